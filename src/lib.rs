@@ -15,6 +15,7 @@
 //! pki         renewal of certificates and of their authority
 //! node        start, reload and stop
 //! backup      the file of a backup; taking and restoring one
+//! logstore    the log store: 30 clear days, and encrypted archives
 //! rescue      export and recovery from a surviving data directory
 //! testmail    a plain SMTP client and server for test mail
 //! drill       failover drills
@@ -32,6 +33,7 @@ pub mod cli;
 pub mod demo;
 mod doctor;
 pub mod drill;
+mod logstore;
 pub mod node;
 mod pki;
 pub mod rescue;

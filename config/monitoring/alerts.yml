@@ -227,6 +227,14 @@ groups:
           summary: "{{ $labels.cluster }} has no room for customers' daily counts."
           runbook: src/docs/alerts.md#holdfastcountsfull
 
+      - alert: HoldfastLogStoreFailing
+        expr: max by (cluster) (holdfast_log_stores_failing) > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }} sees a log store that is silent, behind or failing."
+          runbook: src/docs/alerts.md#holdfastlogstorefailing
+
       - alert: HoldfastDirectoriesOverdue
         expr: max by (cluster) (holdfast_directories_overdue) > 0
         for: 15m

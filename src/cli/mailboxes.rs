@@ -269,6 +269,18 @@ fn print_summary(list: &List) {
 fn listed_domain(access: &Access, domain: &str) -> anyhow::Result<CurrentList> {
     let present = present(access, domain)?;
     if present.changed_by == 0 {
+        let mut main = None;
+        access.call_each(Target::Any, &calls::route_list(), &mut |route| {
+            let alias_of = route
+                .settings
+                .iter()
+                .flat_map(|it| &it.named)
+                .find(|it| route.domain == present.domain && it.0 == "alias_of");
+            main = main.take().or(alias_of.and_then(|it| it.1.as_str()).map(String::from));
+        })?;
+        if let Some(main) = main {
+            bail!("{} is an alias, and has the list of {main}: name that domain", present.domain);
+        }
         bail!("{} has no list of mailboxes: load one with `holdfast mailbox load`", present.domain);
     }
     Ok(present)

@@ -34,6 +34,7 @@ mod customer;
 mod directory;
 mod dkim;
 mod drill;
+mod evidence;
 mod export;
 mod filter;
 mod fleet;
@@ -43,6 +44,9 @@ mod fleet_text;
 pub(crate) mod init;
 mod knot_config;
 mod log_filter;
+mod logs;
+mod logs_export;
+mod logs_stores;
 mod mailboxes;
 mod members;
 mod new_node;
@@ -173,6 +177,11 @@ enum Command {
     /// List and run the directories that feed customers' mailbox lists
     #[command(subcommand)]
     Directory(directory::DirectoryCommand),
+    /// Run a log store; verify, export and destroy its archives
+    #[command(subcommand)]
+    Logs(logs::LogsCommand),
+    /// Write signed answers to an auditor's questions
+    Evidence(evidence::Options),
     /// Approve networks, resume senders and set limits for customers' outgoing mail
     #[command(subcommand)]
     Sending(sending::SendingCommand),
@@ -316,6 +325,8 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Dkim(command) => dkim::run(command)?,
         Command::Customer(command) => customer::run(command)?,
         Command::Directory(command) => directory::run(command)?,
+        Command::Logs(command) => logs::run(command)?,
+        Command::Evidence(options) => evidence::run(options)?,
         Command::Sending(command) => sending::run(command)?,
         Command::Quarantine(command) => quarantine::run(command)?,
         Command::Filter(command) => filter::run(command)?,

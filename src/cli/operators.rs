@@ -25,9 +25,12 @@ pub(super) enum OperatorCommand {
         /// The name for the audit log. Without one, write operator.pem for the admin `operator`
         #[arg(value_parser = parse_name)]
         name: Option<String>,
-        /// read: change nothing; queue: also change queued mail and pause domains; admin: everything [default: read]
+        /// read: change nothing; queue: also change queued mail and pause domains; admin: everything; monitor: only metrics without domains; logs: a log store [default: read]
         #[arg(long, requires = "name")]
         role: Option<Role>,
+        /// Mark the certificate as a US person's
+        #[arg(long)]
+        us_person: bool,
         /// The directory with ca.crt and ca.key [default: pki, or that of each cluster in HOLDFAST_FLEET]
         #[arg(long)]
         dir: Option<PathBuf>,
@@ -52,10 +55,10 @@ pub(super) enum OperatorCommand {
 
 pub(super) fn run(command: OperatorCommand) -> anyhow::Result<()> {
     match command {
-        OperatorCommand::Operator { name, role, dir, json } => {
+        OperatorCommand::Operator { name, role, us_person, dir, json } => {
             let name = name.unwrap_or_else(|| UNNAMED.into());
             let role = role.unwrap_or(if name == UNNAMED { Role::Admin } else { Role::Read });
-            issue(&Operator { name, role, issued_unix_ms: unix_ms() }, &directories(dir)?, json)
+            issue(&Operator { name, role, issued_unix_ms: unix_ms(), us_person }, &directories(dir)?, json)
         }
         OperatorCommand::Revoke { name, access } => revoke(&name, &access),
         OperatorCommand::Revoked { access } => {
@@ -103,10 +106,14 @@ fn issue(operator: &Operator, directories: &[PathBuf], json: bool) -> anyhow::Re
         let (certificate, key) = authority.issue(operator.certificate_names(), name, VALID_DAYS)?;
         write_new(&path, &format!("{certificate}{key}"), 0o600)?;
         let file = path.display().to_string();
+        let mark = if operator.us_person { ", marked as a US person's" } else { "" };
         match json {
-            true => println!("{}", json!({ "file": file, "name": name, "role": role })),
-            false if name == UNNAMED => println!("wrote {file}"),
-            false => println!("wrote {file}: operator {name}, role {role}"),
+            true => println!(
+                "{}",
+                json!({ "file": file, "name": name, "role": role, "us_person": operator.us_person })
+            ),
+            false if name == UNNAMED => println!("wrote {file}{mark}"),
+            false => println!("wrote {file}: operator {name}, role {role}{mark}"),
         }
     }
     Ok(())

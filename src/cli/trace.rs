@@ -192,6 +192,9 @@ fn verify_file(options: &VerifyOptions) -> anyhow::Result<()> {
         .and_then(|file| file.take(RECEIPT_BYTES_MAX + 1).read_to_end(&mut bytes))
         .with_context(|| format!("reading {name}"))?;
     ensure!(bytes.len() as u64 <= RECEIPT_BYTES_MAX, "{name} is too large for a receipt");
+    if holdfast_relay::trace::evidence::signed::is_evidence(&bytes) {
+        return super::evidence::verify(&options.file, &bytes, (&trust, &source), options.json);
+    }
     let verified = verify(&bytes, &trust);
     if let (Err(e), true) = (&verified, options.json) {
         println!("{}", json!({"valid": false, "error": format!("{e:#}"), "trusted_from": source}));

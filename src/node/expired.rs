@@ -29,7 +29,13 @@ pub(super) async fn wait_for_renewal(config: &Config) -> anyhow::Result<()> {
     let listener = server::bind(config.admin.listen).await.map_err(anyhow::Error::msg)?;
     let (handle, mut jobs) = PkiHandle::channel();
     let audit = StartupRecorder::open(config.node.id, &config.node.data_dir);
-    let port = tokio::spawn(renewal_server::run(listener, admin_tls.clone(), handle, audit));
+    let port = tokio::spawn(renewal_server::run(
+        listener,
+        admin_tls.clone(),
+        handle,
+        audit,
+        config.admin.us_persons_only,
+    ));
     tracing::error!("{reason}. This node waits for that on {}, and then starts", config.admin.listen);
     let mut store = CertificateStore::default();
     loop {

@@ -240,6 +240,9 @@ impl JoinedNode<'_> {
             cluster_id: config.cluster.id.clone(),
             commit: COMMIT,
             facts,
+            stores: Default::default(),
+            uptime: Default::default(),
+            looks: Default::default(),
         });
         operations.serve_journal();
         let admin_listener = admin_server::bind(config.admin.listen).await.map_err(anyhow::Error::msg)?;
@@ -254,6 +257,7 @@ impl JoinedNode<'_> {
             panel.service.clone(),
         ));
         tokio::spawn(operations.clone().journal_members());
+        tokio::spawn(operations.clone().record_uptime(config.node.data_dir.clone()));
         tokio::spawn(operations.clone().keep_contact());
         operations.steering.offer_keys(tls::smtp_keys(&config)?, false);
         tokio::spawn(operations.clone().steer());

@@ -37,10 +37,11 @@ use super::signals::{SignalAction, Signals};
 use super::tls;
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 51] = [
+const RELOADABLE: [&str; 52] = [
     "admin.ca",
     "admin.cert",
     "admin.key",
+    "admin.us_persons_only",
     "authentication.",
     "cluster.ca",
     "cluster.cert",

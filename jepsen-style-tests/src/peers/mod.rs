@@ -6,6 +6,7 @@ pub mod graph;
 pub mod haproxy;
 pub mod knot;
 pub mod ldap_servers;
+pub mod log_servers;
 pub mod milter;
 pub mod name_server;
 pub mod odd_directory;

@@ -3,6 +3,7 @@
 pub mod conditions;
 pub mod customer;
 pub(crate) mod damage;
+pub mod log_store;
 pub mod nemesis;
 pub mod nodes;
 pub mod record;

@@ -16,6 +16,7 @@ mod front_door;
 mod hostile_clients;
 mod interrupted;
 mod leases;
+mod log_store;
 mod logins;
 mod machines;
 mod mailboxes;

@@ -191,6 +191,8 @@ pub enum Request {
     Node(NodeRequest),
     /// A request about the clusters of a fleet.
     Fleet(FleetRequest),
+    /// A request of a log store, or about logs and evidence.
+    Logs(super::logs::LogsRequest),
 }
 
 /// A line of an answer.

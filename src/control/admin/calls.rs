@@ -448,3 +448,7 @@ pub fn drill_search(secret: &str, age_ms: u64) -> Call<SearchResult> {
 pub fn drill_clean(secret: &str) -> Call<DrillsEnded> {
     drill(secret, DrillAction::Clean)
 }
+/// Makes a request about logs, whose variant decides the answer's type.
+pub fn logs<A>(request: super::logs::LogsRequest) -> Call<A> {
+    call(Request::Logs(request))
+}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::tables::mailboxes::MailboxList;
-use holdfast_relay::tls::operator::{Operator, Role};
+use holdfast_relay::tls::operator::Operator;
 use serde_json::json;
 
 use super::answers::mailboxes::{List, ListChanged, ListItem};
@@ -41,7 +41,7 @@ pub(super) async fn answer(
 ) -> Result<(), OperationError> {
     let change = policy::change_of(&request);
     // Refusals stay out of the audit log, or anybody could push its records out.
-    let authorized = operations.authorize(operator, change.as_ref().map_or(Role::Read, |change| change.role));
+    let authorized = operations.authorize(operator, request.role());
     authorized.inspect_err(|why| tracing::warn!("a request was refused: {why}"))?;
     if let Some(result) = Box::pin(forward::to_primary(operations, operator, &request, items)).await {
         return result;
@@ -158,6 +158,7 @@ async fn carry_out(
         Request::Customer(it) => Box::pin(super::customer::answer(service, &operator.name, &it)).await?,
         Request::Sending(it) => Box::pin(super::sending::answer(service, &operator.name, &it)).await?,
         Request::Quarantine(it) => json!(Box::pin(it.answer(service, &operator.name, act)).await?),
+        Request::Logs(it) => Box::pin(it.answer(operations, service, &operator.name)).await?,
         Request::DkimShow => json!(Box::pin(operations.service_keys()).await?),
         Request::DkimNew => json!(Box::pin(operations.new_service_key()).await?),
         Request::DkimRevoke { selector } => json!(Box::pin(operations.revoke_service_key(&selector)).await?),

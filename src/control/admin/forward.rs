@@ -37,7 +37,14 @@ const RETRY_PAUSE: Duration = Duration::from_millis(300);
 #[expect(clippy::large_enum_variant, reason = "each call has one, for a moment")]
 pub(super) enum Forwarded {
     /// A request. The answer's head is its failure, if any, and the body has an item on each line.
-    Request { name: String, role: String, issued_unix_ms: u64, request: Request },
+    Request {
+        name: String,
+        role: String,
+        issued_unix_ms: u64,
+        #[serde(default)]
+        us_person: bool,
+        request: Request,
+    },
     /// Entries for customers' activity, about what an operator did to a replica's mail.
     Activity { name: String, entries: Vec<(String, String, ActivityTopic)> },
 }
@@ -62,7 +69,7 @@ pub(super) fn is_for_primary(request: &Request) -> bool {
             | Request::Quarantine(_)
             | Request::DkimNew
             | Request::DkimRevoke { .. }
-    )
+    ) || matches!(request, Request::Logs(it) if it.is_for_primary())
 }
 
 /// Has the primary answer an authorised request; `None` if this cluster answers it.
@@ -110,7 +117,13 @@ async fn ask(
     let (name, role, issued_unix_ms) =
         (operator.name.clone(), operator.role.to_string(), operator.issued_unix_ms);
     let call = Parcel::new(
-        &Forwarded::Request { name, role, issued_unix_ms, request: request.clone() },
+        &Forwarded::Request {
+            name,
+            role,
+            issued_unix_ms,
+            request: request.clone(),
+            us_person: operator.us_person,
+        },
         Bytes::new(),
     );
     let unknown = |why| {

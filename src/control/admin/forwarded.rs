@@ -22,8 +22,8 @@ use crate::operations::fleet_call::Parcel;
 /// If it is of another version, or not about settings.
 pub async fn answer(operations: &Operations, service: &Arc<Service>, call: Parcel) -> Result<Parcel, String> {
     let (operator, request) = match call.head()? {
-        Forwarded::Request { name, role, issued_unix_ms, request } => {
-            (Operator { name, role: role.parse()?, issued_unix_ms }, request)
+        Forwarded::Request { name, role, issued_unix_ms, us_person, request } => {
+            (Operator { name, role: role.parse()?, issued_unix_ms, us_person }, request)
         }
         Forwarded::Activity { name, entries } => {
             Box::pin(panel::record_activity(service, &name, entries)).await;

@@ -270,6 +270,12 @@ pub fn answer(request: &str, text: impl FnOnce() -> String) -> String {
         _ => Response::line("404 Not Found", "there is /metrics, and nothing else"),
     })
 }
+/// Leaves out the series that name a domain or a route's hosts.
+pub(super) fn without_domains(text: &str) -> String {
+    text.split_inclusive('\n')
+        .filter(|line| !line.contains("domain=\"") && !line.contains("hosts=\""))
+        .collect()
+}
 
 #[cfg(test)]
 mod tests {

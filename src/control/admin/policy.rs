@@ -29,13 +29,29 @@ pub(super) struct Change {
 }
 
 impl Request {
+    /// Returns the role that the request needs.
+    pub(super) fn role(&self) -> Role {
+        match self {
+            Request::Logs(request) => request.role(),
+            _ => change_of(self).map_or(Role::Read, |change| change.role),
+        }
+    }
+
+    /// Returns the request's name, without its arguments.
+    pub(super) fn name(&self) -> String {
+        let json = json!(self);
+        Vec::from_iter(["request", "action"].iter().filter_map(|key| json.get(key)?.as_str()))
+            .join(" ")
+            .replace('_', " ")
+    }
+
     /// Returns true if the request may change state, so that a lost answer leaves its outcome open.
     pub fn changes(&self) -> bool {
         change_of(self).is_some()
     }
 }
 
-/// Classifies a request. `None` means that it only reads: every role may send it, unrecorded.
+/// Classifies a request. `None` means that it only reads, and stays out of the audit log.
 pub(super) fn change_of(request: &Request) -> Option<Change> {
     use DrillAction::{
         Arm, Begin, CheckCluster, CheckNode, Clean, Count, End, Poll, Record, Search, Survey, TakeOver,
@@ -118,6 +134,7 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
         Request::Quarantine(request) => (Queue, Quorum, request.recorded_as()?),
         Request::Customer(request) => (Admin, Quorum, request.recorded_as()?),
         Request::Sending(request) => (Admin, Quorum, request.recorded_as()?),
+        Request::Logs(request) => (request.role(), Quorum, request.recorded_as()?),
         Request::DkimNew => (Admin, Quorum, "dkim new".into()),
         Request::DkimRevoke { selector } => {
             (Admin, Quorum, format!("dkim revoke {}", selector.escape_debug()))

@@ -31,6 +31,7 @@ pub async fn run(
     tls: Arc<Reloadable<TlsAcceptor>>,
     pki: PkiHandle,
     audit: StartupRecorder,
+    us_persons_only: bool,
 ) {
     let slots = PendingHandshakes::new(CONNECTIONS_MAX);
     loop {
@@ -38,7 +39,8 @@ pub async fn run(
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let (slot, served) = (slots.enter(), Box::pin(serve(stream, tls.get(), pki.clone(), audit.clone())));
+        let (slot, served) =
+            (slots.enter(), Box::pin(serve(stream, tls.get(), pki.clone(), audit.clone(), us_persons_only)));
         tokio::spawn(async move {
             if let Some(Ok(Err(e))) = slot.complete(timeout(CONNECTION_TIMEOUT, served)).await {
                 tracing::debug!(error = %e, "an operator's connection ended");
@@ -52,6 +54,7 @@ async fn serve(
     tls: Arc<TlsAcceptor>,
     pki: PkiHandle,
     audit: StartupRecorder,
+    us_persons_only: bool,
 ) -> anyhow::Result<()> {
     let mut stream = tls.accept(stream).await?;
     let operator = stream.get_ref().1.peer_certificates().and_then(|chain| Operator::of(chain.first()?));
@@ -62,6 +65,11 @@ async fn serve(
     let changes = request.changes();
     let result = match (request, operator) {
         (_, None) => refused("the certificate is not an operator's"),
+        (Request::Pki(_), Some(operator))
+            if operator.role < Role::Read || us_persons_only && !operator.us_person =>
+        {
+            refused("the certificate lacks the role, or the mark that [admin] us_persons_only requires")
+        }
         (Request::Pki(_), Some(operator)) if changes && operator.role < Role::Admin => {
             refused("changing certificates needs the role admin")
         }

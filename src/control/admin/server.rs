@@ -33,7 +33,7 @@ use crate::operations::error::OperationError;
 use crate::operations::node_status::NodeStatus;
 
 /// Connections served at once; further connections wait.
-const CONNECTIONS_MAX: usize = 32;
+const CONNECTIONS_MAX: usize = 32 + 2 * crate::operations::log_stores::link::STORES_MAX;
 /// Connections that have not shown a certificate yet.
 const HANDSHAKES_MAX: usize = 256;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -107,8 +107,13 @@ async fn serve(
         return Ok(());
     }
     let (sender, mut items) = mpsc::channel::<Value>(256);
+    let request = serde_json::from_str::<Request>(&line);
+    // A store's own copy is no look.
+    let person = operator.as_ref().filter(|it| it.role != Role::Logs);
+    let mut watcher =
+        person.zip(request.as_ref().ok()).and_then(|(it, request)| operations.watch(it, &request.name()));
     let answer = async {
-        let result = match (&operator, serde_json::from_str::<Request>(&line)) {
+        let result = match (&operator, request) {
             (None, Ok(Request::PeerView)) if is_member() => send(&sender, operations.peer_view().await).await,
             (None, Ok(Request::RouteSurvey)) if is_member() => {
                 send(&sender, Box::pin(operations.survey_routes()).await).await
@@ -132,9 +137,9 @@ async fn serve(
     let write = async {
         let all = async {
             while let Some(item) = items.recv().await {
-                let mut line = serde_json::to_vec(&ResponseLine::Item(item))?;
-                line.push(b'\n');
-                writer.write_all(&line).await?;
+                let line = serde_json::to_string(&ResponseLine::Item(item))? + "\n";
+                watcher.iter_mut().for_each(|it| it.read(&line));
+                writer.write_all(line.as_bytes()).await?;
             }
             anyhow::Ok(())
         };
@@ -154,14 +159,19 @@ async fn serve(
 
 /// Returns the HTTP response to `request`, which only a revoked operator is refused.
 fn metrics_response(operations: &Operations, operator: Option<&Operator>, request: &str) -> String {
-    match operator.map(|operator| operations.authorize(operator, Role::Read)) {
+    match operator.map(|operator| operations.authorize(operator, Role::Monitor)) {
         Some(Err(why)) => respond(request, |_| Response::line("403 Forbidden", why)),
         _ => metrics::answer(request, || {
-            sample(operations).text()
+            let all = sample(operations).text()
                 + &backup::gauge(operations)
                 + &metrics::customers::text(operations)
                 + &metrics::fleet::text(operations)
-                + &operations.delivery.counters().text()
+                + &operations.delivery.counters().text();
+            if operator.map_or(operations.admits_us_persons_only(), |it| it.role < Role::Read) {
+                return metrics::without_domains(&all);
+            }
+            operator.and_then(|it| operations.watch(it, "metrics")).iter_mut().for_each(|it| it.read(&all));
+            all
         }),
     }
 }

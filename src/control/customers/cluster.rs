@@ -21,6 +21,8 @@ use holdfast_relay::tenancy::flow::Flow;
 use holdfast_relay::tenancy::{Event, PageRequest, Permission, Realm, ServiceResult, View};
 pub use holdfast_relay::tls::certificate::Expiry;
 
+const DRILLS_SHOWN: usize = 10;
+
 /// Time in which a node without the primary confirms that its own cluster has a quorum.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -64,7 +66,10 @@ impl Caller {
             let own = own.map_or(0, |fleet| fleet.own);
             // The same operation turns a key back into an id.
             let by_id = all.members.into_iter().map(|(key, addresses)| (member_key(own, key), addresses));
-            Ok((by_id.collect(), view.all(&DrillRecord::prefix())?))
+            Ok((
+                by_id.collect(),
+                Vec::from_iter(view.all(&DrillRecord::prefix())?.into_iter().take(DRILLS_SHOWN)),
+            ))
         })?;
         let datacenters = self.service.datacenters();
         // In a fleet, a cluster that has its quorum may still lack the primary.

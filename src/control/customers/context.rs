@@ -60,6 +60,8 @@ pub struct Service {
     pub(super) logins: LoginLimits,
     /// Held while a request makes a key or scans the queue, so that such work takes one core at most.
     pub(super) heavy_work: tokio::sync::Mutex<()>,
+    /// Held while evidence is made or a day's log is fetched, which bounds their memory.
+    pub(super) reporting: tokio::sync::Mutex<()>,
     settings: Reloadable<ServiceSettings>,
     /// The last poll of [`Service::watch_members`].
     pub(super) last_report: Reloadable<Option<ClusterReport>>,
@@ -79,6 +81,7 @@ impl Service {
         Arc::new(Service {
             operations,
             logins: LoginLimits::default(),
+            reporting: tokio::sync::Mutex::default(),
             heavy_work: tokio::sync::Mutex::default(),
             settings: Reloadable::new(settings),
             last_report: Reloadable::new(None),

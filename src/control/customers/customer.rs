@@ -97,7 +97,7 @@ impl CustomerInfo {
         }
     }
 
-    fn versioned(view: &View<'_>, customer: &Customer) -> ServiceResult<Versioned<CustomerInfo>> {
+    pub(super) fn versioned(view: &View<'_>, customer: &Customer) -> ServiceResult<Versioned<CustomerInfo>> {
         view.versioned(CustomerInfo::new(view, customer))
     }
 }
@@ -368,6 +368,7 @@ impl Caller {
             let customer = self.principal.customer(tx, id, Permission::CustomersManage)?;
             CustomerInfo::versioned(tx, &customer)?.version.check(expected)?;
             delete_claims(tx, &customer.id)?;
+            super::logs::retention::outlive(tx, &customer.id)?;
             let realm = Realm::Customer(customer.id.clone());
             tx.guard(&Person::prefix(&realm));
             for mut person in tx.all(&Person::prefix(&realm))? {

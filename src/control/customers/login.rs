@@ -179,10 +179,7 @@ impl Service {
         let Some(customer) = person.realm.customer().filter(|_| !is_admitted) else { return Ok(()) };
         let remedy = match person.identity {
             Some(_) => format!("Log in at {}", self.sso_url(&Sso::login_of(view, customer)?)),
-            None => {
-                "Use it when you open your invitation. An administrator can send you a new one by a reset."
-                    .into()
-            }
+            None => "Ask an administrator to reset your account, and choose it in the new invitation.".into(),
         };
         Err(ServiceError::Refused(format!("Your organisation requires single sign-on. {remedy}")))
     }

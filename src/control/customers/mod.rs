@@ -14,6 +14,7 @@
 //! | `domain_dns`, `domain_settings` | lookups of a domain's TXT and MX records; its named settings |
 //! | `domain_alias`, `recipient_check` | a domain that follows another; the test of an asked server |
 //! | `directories/` | lists that follow LDAP or Microsoft 365 |
+//! | `evidence/` | the answers for an auditor |
 //! | `sso/` | single sign-on |
 //! | `domain_status` | a domain's status for one caller |
 //! | `relay`, `relay_check`, `test_mail` | a domain's route and its check; a real test mail |
@@ -45,6 +46,7 @@ pub mod domain_settings;
 mod domain_status;
 pub mod domains;
 pub mod egress;
+pub mod evidence;
 pub mod filter;
 mod health;
 pub mod keys;

@@ -84,12 +84,17 @@ pub struct Revoked {
 }
 
 impl Operations {
+    /// Returns `[admin] us_persons_only`.
+    pub fn admits_us_persons_only(&self) -> bool {
+        self.facts.get().config.as_ref().is_some_and(|it| it.admin.us_persons_only)
+    }
+
     /// Checks that `operator` is not revoked and has at least the role `needed`.
     ///
     /// # Errors
     /// The refusal, with its remedy.
     pub fn authorize(&self, operator: &Operator, needed: Role) -> Result<(), OperationError> {
-        let Operator { name, role, issued_unix_ms } = operator;
+        let Operator { name, role, issued_unix_ms, us_person } = operator;
         if let Some(revocation) = lock(&self.queue).revocations().covering(name, *issued_unix_ms) {
             return Err(OperationError::Refused(format!(
                 "the certificate of {name} was revoked by {} at {}: ask for one issued after that time",
@@ -97,7 +102,12 @@ impl Operations {
                 time_text(revocation.until_unix_ms)
             )));
         }
-        if *role < needed {
+        if !us_person && *role != Role::Monitor && self.admits_us_persons_only() {
+            return Err(OperationError::Refused(format!(
+                "the certificate of {name} is not marked as a US person's, which [admin] us_persons_only requires: use one from `holdfast pki operator NAME --us-person`"
+            )));
+        }
+        if *role < needed || needed == Role::Logs && matches!(role, Role::Read | Role::Queue) {
             return Err(OperationError::Refused(format!(
                 "{name} has the role {role}, and this command needs the role {needed}: use another --identity"
             )));

@@ -144,6 +144,9 @@ pub struct PeerView {
     pub egress: Vec<IpAddr>,
     /// Its limit on open files; `None` if it has none.
     pub open_files_max: Option<u64>,
+    /// True if there is a restricted customer, and the node admits unmarked operators.
+    #[serde(default)]
+    pub exposes_restricted: bool,
 }
 
 impl Operations {
@@ -159,6 +162,7 @@ impl Operations {
             egress: NodeStatus::of_member(&report, self.cluster.id())
                 .map(|own| own.egress)
                 .unwrap_or_default(),
+            exposes_restricted: !self.admits_us_persons_only() && self.has_restricted_customer(),
             open_files_max: getrlimit(Resource::Nofile).current,
             unix_ms: clock::wall().timestamp_millis(),
         }

@@ -63,6 +63,12 @@ pub struct Operations {
     pub facts: Arc<Reloadable<NodeFileFacts>>,
     /// This node's trace journal.
     pub journal: Arc<Journal>,
+    /// The log stores that call this node.
+    pub stores: super::log_stores::link::StoreLinks,
+    /// The seconds in which this node took mail.
+    pub uptime: Mutex<holdfast_relay::trace::uptime::Uptime>,
+    /// The hour, and the operators' reads that were journaled in it.
+    pub looks: Mutex<(u64, std::collections::BTreeSet<holdfast_relay::trace::look::Look>)>,
     /// The identity that signs receipts, as of the last reload.
     pub signer: Reloadable<Signer>,
 }

@@ -50,6 +50,8 @@ pub enum Topic {
     Mail,
     /// A question for the journals of all its nodes, from the primary.
     Journals,
+    /// A request for a cluster's part of the evidence, from the primary.
+    Census,
 }
 
 /// A call or an answer.

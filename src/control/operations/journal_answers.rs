@@ -87,6 +87,8 @@ impl Operations {
             Question::State { inquiry, since, purpose } => {
                 Ok(json!(self.state_within(inquiry, purpose, (since, deadline), turn()).await?))
             }
+            Question::Tail(cursors) => Ok(json!(self.tail(cursors).await?)),
+            Question::Uptime => Ok(json!(*lock(&self.uptime))),
             Question::Counts(stored) => {
                 let serial = u64::from(clock::random()) << 32 | u64::from(clock::random());
                 Ok(json!(lock(&self.journal.tally).offer(&stored, serial)))

@@ -10,6 +10,7 @@ use futures_util::future::{BoxFuture, join_all};
 use holdfast_cluster::NoAnswer;
 use holdfast_relay::trace::listing::Wanted;
 use holdfast_relay::trace::receipt::{AbsenceCause, Absent, Answer, AskedCluster, Inquiry, Receipt};
+use holdfast_relay::trace::rows::tail::Cursor;
 use holdfast_relay::trace::scope::Scope;
 use holdfast_relay::trace::statement::Time;
 use serde::de::DeserializeOwned;
@@ -42,6 +43,10 @@ pub enum Question {
     },
     /// Asks for the counts that it offers, unless their serial is among these.
     Counts(Vec<u64>),
+    /// Asks for its journal after these cursors.
+    Tail([Cursor; 2]),
+    /// Asks for the seconds in which it took mail.
+    Uptime,
 }
 
 /// The use of a statement.
@@ -143,6 +148,13 @@ impl Operations {
             (cluster, by_node)
         };
         Box::pin(join_all(self.clusters_to_ask().into_iter().map(ask)))
+    }
+
+    /// Asks one node of this cluster.
+    pub(super) async fn ask_journal<T: DeserializeOwned>(&self, node: u64, question: &Question) -> Option<T> {
+        let answer =
+            self.cluster.ask_member(node, serde_json::json!(question).to_string().into(), NODE_TIMEOUT).await;
+        serde_json::from_slice::<Result<T, String>>(&answer.ok()?).ok()?.ok()
     }
 
     async fn ask_members(&self, question: &Question, absent: &[Absent]) -> ByNode {

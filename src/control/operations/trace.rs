@@ -74,7 +74,7 @@ impl Operations {
         drop(holdfast_cluster::blocking(note).await);
     }
 
-    pub(super) fn outline(&self) -> Option<Outline> {
+    pub(crate) fn outline(&self) -> Option<Outline> {
         lock(&self.queue).fleet().map(Outline::of)
     }
 
@@ -215,7 +215,7 @@ impl Operations {
         signed.map_err(interrupted)?.map_err(|e| OperationError::Refused(format!("cannot sign: {e:#}")))
     }
 
-    pub(super) fn own_statement(&self, coverage: Coverage, messages: Vec<Account>) -> Statement {
+    pub(crate) fn own_statement(&self, coverage: Coverage, messages: Vec<Account>) -> Statement {
         let (node, members) = (self.cluster.id(), self.cluster.members());
         let placement = members.get(&node).map(|member| &member.placement);
         Statement {
@@ -290,7 +290,7 @@ fn mailbox_of(queue: &Queue, address: &str) -> Option<String> {
 }
 
 /// Runs `read` with the sight of `scope`.
-pub(super) fn within<T>(scope: &Scope, queue: &Mutex<Queue>, read: impl FnOnce(Sight<'_>) -> T) -> T {
+pub(crate) fn within<T>(scope: &Scope, queue: &Mutex<Queue>, read: impl FnOnce(Sight<'_>) -> T) -> T {
     read(Sight { scope, mailbox_of: &|address| mailbox_of(&lock(queue), address) })
 }
 

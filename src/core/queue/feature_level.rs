@@ -82,6 +82,8 @@ pub const FILTER: u8 = 17;
 pub const ACCOUNTS: u8 = 18;
 /// The level that directories and single sign-on need.
 pub const DIRECTORIES: u8 = 19;
+/// Adds log stores, retention and legal holds, which an older node would not honour.
+pub const LOG_STORES: u8 = DIRECTORIES;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

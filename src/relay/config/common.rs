@@ -81,8 +81,10 @@ pub fn joining_name(id: u64) -> String {
 /// Returns a line `name = value` for each of `settings` that all nodes should share.
 pub fn common_settings(mut settings: BTreeMap<String, Value>) -> String {
     let hostname = settings.get("smtp.hostname").and_then(Value::as_str).unwrap_or_default().to_owned();
-    settings
-        .retain(|name, _| name == "storage.key_file" || !PER_NODE.iter().any(|own| name.starts_with(own)));
+    settings.retain(|name, _| {
+        ["admin.us_persons_only", "storage.key_file"].contains(&name.as_str())
+            || !PER_NODE.iter().any(|own| name.starts_with(own))
+    });
     settings.entry("smtp.tls_cert".into()).or_insert("".into());
     let updates = settings.remove("fleet.dns").and_then(|it| it.as_table().cloned()).unwrap_or_default();
     settings.insert("fleet.dns.names".into(), Value::Array(Vec::new()));

@@ -100,6 +100,9 @@ pub fn host_of(address: &str) -> &str {
 pub struct AdminSection {
     /// Listening address for operators.
     pub listen: SocketAddr,
+    /// Refuses operators whose certificates are not marked as a US person's.
+    #[serde(default)]
+    pub us_persons_only: bool,
     /// The authority of operators.
     pub ca: PathBuf,
     /// Certificate that operators see.

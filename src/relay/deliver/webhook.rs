@@ -23,7 +23,7 @@ const URL_BYTES_MAX: usize = 2000;
 
 /// Returns host, port and path of a webhook's URL, or its fault.
 fn parse(url: &str, guard: &Guard) -> Result<(String, u16, String), String> {
-    const FORM: &str = "Write a URL with a host name, such as https://hooks.example.net/mail.";
+    const FORM: &str = "Write a URL with a host name, such as https://www.example.net/path.";
     let uri: Uri = url.parse().ok().filter(|_| url.len() <= URL_BYTES_MAX).ok_or(FORM)?;
     let authority = uri
         .authority()

@@ -369,3 +369,18 @@ impl Excerpt {
 pub fn erase(tx: &mut Transaction<'_>, customer: &CustomerId) {
     tx.delete_under(&Kind::Activity.key(&format!("{customer}/")));
 }
+/// Lists a realm's entries from after `after_us`, each with its time in microseconds.
+pub fn entries_after(view: &View<'_>, realm: &Realm, after_us: i64) -> Vec<(i64, Activity)> {
+    let mut all = Vec::new();
+    for prefix in logs_of(realm, true).iter().flat_map(|log| RINGS.iter().map(|ring| ring.prefix(log))) {
+        let timed = view.scan(&prefix, None).filter_map(|(name, bytes)| {
+            Some((i64::MAX - i64::from_str_radix(name.get(..16)?, 16).ok()?, bytes))
+        });
+        all.extend(
+            timed
+                .take_while(|(us, _)| *us > after_us)
+                .filter_map(|(us, bytes)| Some((us, decode(bytes).ok()?))),
+        );
+    }
+    all
+}

@@ -16,6 +16,7 @@
 //! | `mailboxes` | the plan for a change to a mailbox list |
 //! | `alias` | domains that follow another |
 //! | `directory` | directories that feed lists; what a reading changes |
+//! | `retention` | how long a customer's logs are kept; its hold and its leaving |
 //! | `sso` | single sign-on: issuers, attempts, the checks of a token |
 //! | `roster` | changes to people; the last administrator stays |
 //! | `password`, `totp`, `recovery_codes`, `login_link`, `password_link` | proofs of identity |
@@ -80,6 +81,7 @@ pub mod recovery_codes;
 pub mod relay;
 pub mod relay_advice;
 pub mod relay_host;
+pub mod retention;
 pub mod roster;
 pub mod secret;
 pub mod sending;

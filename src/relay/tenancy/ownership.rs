@@ -51,6 +51,7 @@ pub fn grant(tx: &mut Transaction<'_>, claim: &mut Domain) -> ServiceResult<()> 
         Domain { proof_token, proven_at: None, locked_down_at: None, ..old }.save(tx)?;
     }
     claim.proven_at = Some(tx.now());
+    super::retention::Retention::stay(tx, &claim.customer)?;
     tx.put(&Owner::key(&claim.name), &Owner { customer: claim.customer.clone() })?;
     claim.save(tx)
 }

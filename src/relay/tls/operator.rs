@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `NAME.ROLE.operator.holdfast.internal` | the name and the role |
 //! | `MS.issued.holdfast.internal` | Unix time of issue in milliseconds; otherwise `notBefore` counts |
+//! | `us-person.holdfast.internal` | the issuer states that the operator is a US person |
 //! | `operator.holdfast.internal` | an admin; by itself, the one named `operator` |
 //!
 //! Older versions know only the last form and grant it everything, so only admins carry it.
@@ -20,10 +21,15 @@ use super::certificate::{OPERATOR_NAME, names};
 pub const UNNAMED: &str = "operator";
 const NAME_BYTES_MAX: usize = 32;
 const ISSUED_SUFFIX: &str = ".issued.holdfast.internal";
+const US_PERSON: &str = "us-person.holdfast.internal";
 
 /// The rights of an operator. Each role includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
+    /// Gets only the metrics that name no domain.
+    Monitor,
+    /// A log store. Only `admin` includes its rights.
+    Logs,
     /// Changes nothing.
     Read,
     /// Changes queued mail, and pauses domains.
@@ -35,6 +41,8 @@ pub enum Role {
 impl fmt::Display for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Role::Monitor => "monitor",
+            Role::Logs => "logs",
             Role::Read => "read",
             Role::Queue => "queue",
             Role::Admin => "admin",
@@ -46,8 +54,10 @@ impl FromStr for Role {
     type Err = String;
 
     fn from_str(word: &str) -> Result<Role, String> {
-        let role = [Role::Read, Role::Queue, Role::Admin].into_iter().find(|role| role.to_string() == word);
-        role.ok_or_else(|| "the roles are read, queue and admin".into())
+        let role = [Role::Monitor, Role::Logs, Role::Read, Role::Queue, Role::Admin]
+            .into_iter()
+            .find(|role| role.to_string() == word);
+        role.ok_or_else(|| "the roles are read, queue and admin; and for programs, monitor and logs".into())
     }
 }
 
@@ -60,6 +70,8 @@ pub struct Operator {
     pub role: Role,
     /// Time of issue. A revocation covers the certificates issued up to its own time.
     pub issued_unix_ms: u64,
+    /// True if the certificate is marked as a US person's.
+    pub us_person: bool,
 }
 
 impl Operator {
@@ -77,14 +89,21 @@ impl Operator {
         };
         let not_before = X509Certificate::from_der(leaf).ok()?.1.validity().not_before.timestamp();
         let issued = names.iter().find_map(|name| name.strip_suffix(ISSUED_SUFFIX)?.parse().ok());
-        Some(Operator { name, role, issued_unix_ms: issued.unwrap_or(not_before.max(0) as u64 * 1000) })
+        let us_person = names.iter().any(|name| name == US_PERSON);
+        Some(Operator {
+            name,
+            role,
+            us_person,
+            issued_unix_ms: issued.unwrap_or(not_before.max(0) as u64 * 1000),
+        })
     }
 
     /// Returns the DNS names for this operator's certificate.
     pub fn certificate_names(&self) -> Vec<String> {
-        let Operator { name, role, issued_unix_ms } = self;
+        let Operator { name, role, issued_unix_ms, us_person } = self;
         let mut names =
             vec![format!("{name}.{role}.{OPERATOR_NAME}"), format!("{issued_unix_ms}{ISSUED_SUFFIX}")];
+        names.extend(us_person.then(|| US_PERSON.into()));
         names.extend((*role == Role::Admin).then(|| OPERATOR_NAME.into()));
         names
     }
@@ -126,7 +145,12 @@ mod tests {
     fn only_an_admin_is_an_operator_to_older_versions_and_no_operator_is_a_peer() {
         for name in ["oncall", UNNAMED, "node-1.peer", "x.admin", "7.issued", "night_shift"] {
             for role in [Role::Read, Role::Queue, Role::Admin] {
-                let operator = Operator { name: parse_name(name).unwrap(), role, issued_unix_ms: 1234 };
+                let operator = Operator {
+                    name: parse_name(name).unwrap(),
+                    role,
+                    issued_unix_ms: 1234,
+                    us_person: role == Role::Queue,
+                };
                 let leaf = certificate(operator.certificate_names());
                 assert_eq!(Operator::of(&leaf), Some(operator));
                 assert_eq!(is_valid_for(&leaf, OPERATOR_NAME), role == Role::Admin, "{name}");

@@ -41,6 +41,15 @@ struct Pending {
 }
 
 impl Feed {
+    /// Adds a line that is no mail event. Its writer bounds their rate.
+    pub(super) fn add_note(&self, time: Time, line: &str) {
+        let pending = &mut lock(&self.0)[Part::Messages as usize];
+        match pending.records.len() > BUFFER_BYTES_MAX {
+            true => _ = pending.dropped_from.get_or_insert(time),
+            false => pending.records.extend([&time.0.to_string(), " ", line, "\n"]),
+        }
+    }
+
     /// Adds those of `lines` that the journal keeps.
     pub fn add<'a>(&self, time: Time, lines: impl Iterator<Item = Line<'a>>) {
         self.add_all([(time, lines)].into_iter());

@@ -44,7 +44,7 @@ pub(super) struct JournalFile {
     pub(super) number: u64,
     pub(super) begun: Time,
     pub(super) written: Time,
-    bytes: u64,
+    pub(super) bytes: u64,
 }
 
 impl JournalFile {

@@ -13,7 +13,7 @@ use holdfast_storage::Keyring;
 
 use super::attribution::{Ownership, attribute};
 use super::feed::{Feed, Part};
-use super::files::Files;
+use super::files::{Files, JournalFile};
 use super::frame::Content;
 use super::statement::{Coverage, Gap, GapCause, Time};
 use super::tally::Tally;
@@ -152,6 +152,12 @@ impl Journal {
     pub fn close(&self) {
         self.flush();
         lock(&self.writer).parts.iter_mut().for_each(|(files, _)| files.close(clock::wall().into()));
+    }
+
+    /// Returns a part's files as they are now, and their keys. Blocks.
+    pub(super) fn files(&self, part: Part) -> (Vec<JournalFile>, Keyring) {
+        let files = &lock(&self.writer).parts[part as usize].0;
+        (files.list.iter().cloned().collect(), files.keys.clone())
     }
 
     /// Passes the batches that may have records within `window` to `each`, newest first, each with

@@ -20,7 +20,7 @@ use super::story::Outcome;
 use crate::mail_event::{Act, Kind, MailEvent, Record, Status};
 
 /// Longest time between an event and the writing of its record.
-const WRITTEN_WITHIN_MS: u64 = 60_000;
+pub const WRITTEN_WITHIN_MS: u64 = 60_000;
 
 /// A place in the list. Places sort oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -63,7 +63,8 @@ pub struct Listed {
     pub refusals_from: Option<Time>,
 }
 
-struct Search<'a> {
+/// A listing in progress.
+pub struct Search<'a> {
     sight: Sight<'a>,
     wanted: &'a Wanted,
     query: Option<Query>,
@@ -72,8 +73,33 @@ struct Search<'a> {
     places: BTreeMap<Place, Option<Refusal>>,
 }
 
-impl Search<'_> {
-    fn read(&mut self, written: Time, batch: &str) -> ControlFlow<()> {
+impl<'a> Search<'a> {
+    /// Begins a listing. `is_queued` tells if the cluster still has a message.
+    pub fn new(sight: Sight<'a>, wanted: &'a Wanted, is_queued: &'a dyn Fn(MessageId) -> bool) -> Self {
+        Search {
+            sight,
+            wanted,
+            query: Query::parse_leniently(&wanted.query),
+            is_queued,
+            places: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the places. `unread` is the time up to which records were left unread for lack of time.
+    pub fn finish(self, unread: Option<Time>) -> Listed {
+        let Search { mut places, wanted, .. } = self;
+        let is_cut = places.len() > wanted.limit && places.pop_first().is_some();
+        let floor = unread.map(|time| Place { time, name: String::new() }.min(wanted.before.clone()));
+        Listed {
+            floor: floor.max(places.keys().next().filter(|_| is_cut).cloned()),
+            places: places.into_iter().collect(),
+            is_slow: unread.is_some(),
+            ..Listed::default()
+        }
+    }
+
+    /// Reads a batch with no record after `written`. Breaks once such batches can add nothing.
+    pub fn read(&mut self, written: Time, batch: &str) -> ControlFlow<()> {
         if self.places.len() > self.wanted.limit
             && self.places.keys().next().is_some_and(|it| written < it.time)
         {
@@ -116,7 +142,7 @@ impl Search<'_> {
     /// Returns the place that `event` gives its message, unless it says nothing of the wanted outcome.
     fn place_of(&self, record: &Record<'_>, event: &MailEvent<'_>) -> Option<Place> {
         let age_s = match (event, self.wanted.outcome) {
-            (MailEvent::RefusedRecipient { .. }, _) => {
+            (MailEvent::RefusedRecipient { .. }, None | Some(Outcome::Refused)) => {
                 let name = format!("~{:08x}", crc32fast::hash(record.line.as_bytes()));
                 return Some(Place { time: Time(record.unix_ms), name });
             }
@@ -151,8 +177,7 @@ impl Journal {
         is_queued: &dyn Fn(MessageId) -> bool,
         deadline: Instant,
     ) -> Listed {
-        let query = Query::parse_leniently(&wanted.query);
-        let mut search = Search { sight, wanted, query, is_queued, places: BTreeMap::new() };
+        let mut search = Search::new(sight, wanted, is_queued);
         let is_refused = wanted.outcome.map(|outcome| outcome == Outcome::Refused);
         let [refusals, mut coverage] = [Part::Refusals, Part::Messages].map(|part| {
             let until = match part {
@@ -170,15 +195,10 @@ impl Journal {
         let floor = unread(&coverage).max(unread(&refusals));
         coverage.gaps.extend(refusals.gaps.into_iter().filter(|gap| gap.cause != GapCause::Crash));
         coverage.gaps.retain(|gap| gap.cause != GapCause::NotSearched);
-        let mut places = search.places;
-        let is_cut = places.len() > wanted.limit && places.pop_first().is_some();
-        let floor = floor.map(|time| Place { time, name: String::new() }.min(wanted.before.clone()));
         Listed {
-            floor: floor.clone().max(places.keys().next().filter(|_| is_cut).cloned()),
-            places: places.into_iter().collect(),
-            is_slow: floor.is_some(),
             coverage: Coverage { gaps: joined(coverage.gaps), ..coverage },
             refusals_from: refusals.from,
+            ..search.finish(floor)
         }
     }
 }

@@ -15,19 +15,25 @@
 //! | `story`, `wording` | merging one cluster's statements, and putting the result into words |
 //! | `stories`, `outline` | a receipt's stories, also across a fleet; that fleet's clusters |
 //! | `receipt`, `page`, `signature`, `verify` | receipts as JSON and HTML, and their checks |
+//! | `look`, `uptime` | operators' reads; the seconds in which the node took mail |
+//! | `rows/` | from all nodes' journals to each customer's rows and figures |
+//! | `evidence/` | an auditor's document, as signed JSON and HTML |
 
 pub mod account;
 pub mod attribution;
+pub mod evidence;
 pub mod feed;
 mod files;
 mod frame;
 pub mod journal;
 pub mod listing;
+pub mod look;
 pub mod outline;
 pub mod page;
 mod query;
 pub mod receipt;
 pub mod refusal;
+pub mod rows;
 pub mod scope;
 pub mod search;
 pub mod signature;
@@ -35,6 +41,7 @@ pub mod statement;
 pub mod stories;
 pub mod story;
 pub mod tally;
+pub mod uptime;
 pub mod verify;
 pub mod wording;
 

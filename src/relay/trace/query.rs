@@ -64,7 +64,7 @@ impl Query {
     }
 
     /// False if no record of `batch` can match.
-    pub(super) fn may_match(&self, batch: &str) -> bool {
+    pub fn may_match(&self, batch: &str) -> bool {
         let words = match self {
             Query::Id(id) => return contains(batch, &id.to_string()),
             Query::Names(names) => names,

@@ -171,3 +171,15 @@ fn seen<'a>(record: Record<'a>, sight: Option<Sight<'_>>) -> Option<MailEvent<'a
         None => record.event(),
     }
 }
+/// Returns what a customer sees of each message in `batch`, which has one node's records in their order.
+pub fn accounts_in(batch: &str, sight: Sight<'_>) -> Vec<Account> {
+    let mut messages = BTreeMap::<_, Vec<_>>::new();
+    for (record, _) in Record::all(batch) {
+        if let Some((id, event)) = seen(record, Some(sight)).and_then(|it| Some((it.message()?, it))) {
+            messages.entry(id).or_default().push((Time(record.unix_ms), event));
+        }
+    }
+    let mut accounts = Vec::from_iter(messages.into_iter().map(|(id, events)| account(id, events)));
+    accounts.iter_mut().for_each(drop_foreign_notices);
+    accounts
+}

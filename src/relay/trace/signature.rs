@@ -39,6 +39,15 @@ impl Signer {
     /// # Errors
     /// If the files are unreadable, expired, or do not belong together.
     pub fn sign(&self, inquiry: &Inquiry, statement: Statement) -> anyhow::Result<Answer> {
+        self.sign_as(statement, &|answer| answer.signed_bytes(inquiry))
+    }
+
+    /// Signs the bytes that `message` makes of the answer.
+    pub(super) fn sign_as(
+        &self,
+        statement: Statement,
+        message: &dyn Fn(&Answer) -> Vec<u8>,
+    ) -> anyhow::Result<Answer> {
         let mut chain = certificate::chain("[cluster] cert", &self.cert)?;
         let authorities = certificate::chain("[cluster] ca", &self.ca)?;
         let authority = issuer(&chain, &authorities, statement.made_at)
@@ -50,8 +59,9 @@ impl Signer {
         let signer = key.choose_scheme(&schemes).context("[cluster] key cannot sign")?;
         let certificates = chain.iter().map(|der| BASE64.encode(der)).collect();
         let mut answer = Answer { statement, certificates, signature: String::new() };
-        answer.signature = BASE64.encode(&signer.sign(&answer.signed_bytes(inquiry))?);
-        check(inquiry, &answer, &authorities).context("[cluster] cert and key do not belong together")?;
+        answer.signature = BASE64.encode(&signer.sign(&message(&answer))?);
+        check_bytes(&message(&answer), "receipt", &answer, &authorities)
+            .context("[cluster] cert and key do not belong together")?;
         Ok(answer)
     }
 }
@@ -85,17 +95,26 @@ pub(super) fn check(
     answer: &Answer,
     trusted: &[CertificateDer<'static>],
 ) -> anyhow::Result<Fingerprint> {
+    check_bytes(&answer.signed_bytes(inquiry), "receipt", answer, trusted)
+}
+
+/// Does the same for a signature over `message`, which is a `document` in words.
+pub(super) fn check_bytes(
+    message: &[u8],
+    document: &str,
+    answer: &Answer,
+    trusted: &[CertificateDer<'static>],
+) -> anyhow::Result<Fingerprint> {
     let (node, chain) = (answer.statement.node, chain_of(answer));
-    let changed = || format!("the signature of node {node} does not match: the receipt was changed");
+    let changed = || format!("the signature of node {node} does not match: the {document} was changed");
     let leaf =
         chain.first().and_then(|der| webpki::EndEntityCert::try_from(der).ok()).with_context(changed)?;
     let signature = BASE64.decode(answer.signature.as_bytes()).ok();
     let signature =
         signature.filter(|bytes| BASE64.encode(bytes) == answer.signature).with_context(changed)?;
-    let message = answer.signed_bytes(inquiry);
     let algorithms = default_provider().signature_verification_algorithms.all;
     ensure!(
-        algorithms.iter().any(|each| leaf.verify_signature(*each, &message, &signature).is_ok()),
+        algorithms.iter().any(|each| leaf.verify_signature(*each, message, &signature).is_ok()),
         changed()
     );
     let name = ServerName::try_from(holdfast_cluster::node_name(node))?;

@@ -17,6 +17,21 @@ use crate::mail_event::{COPIES_NOT_NEEDED, NO_COPIES};
 pub struct Time(pub u64);
 
 impl Time {
+    /// Returns its day in UTC, counted from 1970.
+    pub fn day(self) -> u64 {
+        self.0 / 86_400_000
+    }
+
+    /// Returns the beginning of such a day.
+    pub fn of_day(day: u64) -> Time {
+        Time(day.saturating_mul(86_400_000))
+    }
+
+    /// Reads a date such as `2027-01-31` as such a day.
+    pub fn parse_day(date: &str) -> Option<u64> {
+        Time::try_from(format!("{}T00:00:00Z", date.trim())).ok().map(Time::day)
+    }
+
     fn utc(self) -> DateTime<Utc> {
         self.0.try_into().ok().and_then(DateTime::from_timestamp_millis).unwrap_or_default()
     }
@@ -343,5 +358,20 @@ impl Step {
             | Step::Ceded { to: name } => Some(name),
             _ => None,
         }
+    }
+}
+impl GapCause {
+    /// Says why a node lacks records of its own; `None` if they are another's.
+    pub(super) fn words(self) -> Option<&'static str> {
+        Some(match self {
+            GapCause::Crash => "it stopped abruptly",
+            GapCause::NoRoom => "its disk was nearly full",
+            GapCause::WriteFailed => "its journal could not be written",
+            GapCause::Overload => "its disk did not keep up",
+            GapCause::Damage => "its journal is damaged",
+            GapCause::KeyMissing => "their at-rest key is not in its key file",
+            GapCause::NotSearched => "the search reached its limit",
+            GapCause::MemberLeft(_) | GapCause::ClusterLeft(_) => return None,
+        })
     }
 }

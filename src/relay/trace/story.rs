@@ -442,16 +442,7 @@ fn journal_limits(statement: &Statement, from: Time, to: Time, spots: &mut Vec<S
         Some(_) => {}
     }
     for gap in coverage.gaps.iter().filter(|gap| gap.from <= to && gap.to >= from) {
-        let why = match gap.cause {
-            GapCause::Crash => "it stopped abruptly",
-            GapCause::NoRoom => "its disk was nearly full",
-            GapCause::WriteFailed => "its journal could not be written",
-            GapCause::Overload => "its disk did not keep up",
-            GapCause::Damage => "its journal is damaged",
-            GapCause::KeyMissing => "their at-rest key is not in its key file",
-            GapCause::NotSearched => "the search reached its limit",
-            GapCause::MemberLeft(_) | GapCause::ClusterLeft(_) => continue,
-        };
+        let Some(why) = gap.cause.words() else { continue };
         spots.push(format!("Node {node} may lack records from {} to {}: {why}.", gap.from, gap.to));
     }
 }

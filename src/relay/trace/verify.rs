@@ -23,6 +23,16 @@ pub struct Trust {
     pub fingerprints: Vec<[u8; 32]>,
 }
 
+impl Trust {
+    /// Lists the trusted authorities, with the answer's own if that is pinned.
+    pub(super) fn for_answer(&self, answer: &super::receipt::Answer) -> Vec<CertificateDer<'static>> {
+        let is_pinned = |der: &CertificateDer<'_>| {
+            self.fingerprints.iter().any(|pin| HEXLOWER.encode(pin) == Fingerprint::of(der).sha256)
+        };
+        self.certificates.iter().cloned().chain(signature::chain_of(answer).pop().filter(is_pinned)).collect()
+    }
+}
+
 /// A receipt that has passed every check.
 #[derive(Debug)]
 pub struct Verified {
@@ -63,13 +73,9 @@ pub fn verify(file: &[u8], trust: &Trust) -> anyhow::Result<Verified> {
         has_the_asked_statements(&receipt),
         "its statements are not those of the nodes that were asked: the receipt was changed"
     );
-    let is_pinned = |der: &CertificateDer<'_>| {
-        trust.fingerprints.iter().any(|pin| HEXLOWER.encode(pin) == Fingerprint::of(der).sha256)
-    };
     let mut authorities: Vec<Authority> = Vec::new();
     for answer in &receipt.answers {
-        let mut trusted = trust.certificates.clone();
-        trusted.extend(signature::chain_of(answer).pop().filter(is_pinned));
+        let trusted = trust.for_answer(answer);
         let datacenter = receipt.inquiry.datacenter_of(&answer.statement).map(String::from);
         let certificate =
             signature::check(&receipt.inquiry, answer, &trusted).map_err(|error| match &datacenter {

@@ -131,3 +131,18 @@ fn the_schedule_removes_only_what_two_readings_lack_and_shows_a_late_run() {
         [&json!(["p20@acme.example"]), &json!(["p0@acme.example"])]
     );
 }
+#[test]
+fn a_changed_search_removes_nobody_unseen_and_a_failure_shows_at_the_list() {
+    let (panel, acme, server, path) = start_synced();
+    server.set(people(1..21));
+    panel.api().patch(&path, json!({ "filter": "(!(cn=p0))" })).assert_ok();
+    assert_eq!(
+        sync(&panel, &path, "", "needs_attention")["lists"][0]["needs_force"],
+        "The changed search lacks 1 mailbox."
+    );
+    assert_eq!([reply(&panel, "p0"), reply(&panel, "p20")], [250; 2]);
+    panel.superuser().browser.open(&format!("{}/mailboxes", acme.domain_path)).assert_text("is not in sync");
+    sync(&panel, &path, "force=true", "ok");
+    server.set(people(2..21));
+    assert!(sync(&panel, &path, "dry_run=true", "preview")["lists"][0]["needs_force"].is_null());
+}

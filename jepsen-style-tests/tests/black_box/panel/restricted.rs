@@ -150,6 +150,7 @@ impl World {
         let [(_, quarantined), _] = panel.furnish_filter(&tenant);
         items.extend([quarantined.trim_end_matches("-0").into(), quarantined]);
         items.push(panel.idle_directory(&tenant, "synced.example"));
+        key.patch(&format!("{}/retention", tenant.path), json!({ "days": 3653 })).assert_ok();
         key.patch(&format!("{}/sso", tenant.path), self.issuer.settings()).assert_ok();
         key.patch(&panel.domain(&tenant, "alias.example"), json!({ "alias_of": DOMAIN })).assert_ok();
         let contacts = json!({ "addresses": ["oncall.falcon@people.example"] });

@@ -16,6 +16,7 @@ use crate::operations::Operations;
 pub(in crate::admin) fn text(operations: &Operations) -> String {
     let mut out = Gauges::default();
     directories(operations, &mut out);
+    log_stores(operations, &mut out);
     let queue = lock(&operations.queue);
     let view = View::new(&queue, clock::wall());
     out.one("customer_outages", "Outages of which customers were told.", Outage::count(&view) as u64);
@@ -27,6 +28,17 @@ pub(in crate::admin) fn text(operations: &Operations) -> String {
     let help = "How far back the journal reaches, if its size limit cuts that short; otherwise 0.";
     out.one("trace_shortened_to_seconds", help, operations.journal.shortened_to_s().map_or(0, |s| s.max(1)));
     out.0
+}
+
+fn log_stores(operations: &Operations, out: &mut Gauges) {
+    let stores = operations.log_stores().stores;
+    let failing = stores.iter().filter(|it| !it.problems.is_empty()).count();
+    out.one("log_stores", "Known log stores.", stores.len() as u64);
+    out.one("log_stores_failing", "Log stores that are silent, behind or failing.", failing as u64);
+    let lags = stores
+        .iter()
+        .filter_map(|it| Some((format!("{{store=\"{}\"}}", it.store.name), it.behind_s? as f64)));
+    out.family("log_store_behind_seconds", "Time since a log store last had all records.", lags.collect());
 }
 
 fn directories(operations: &Operations, out: &mut Gauges) {

@@ -299,6 +299,7 @@ fn feed_for(view: &View<'_>, directory: &Directory, domain: &str) -> ServiceResu
                 domain: domain.into(),
                 directory: directory.id.clone(),
                 is_confirmed: false,
+                holds_removals: false,
                 always: [].into(),
             });
         }

@@ -73,7 +73,17 @@ fn store(
     mut directory: Directory,
     settings: &DirectorySettings,
 ) -> ServiceResult<Versioned<DirectoryInfo>> {
-    let feeds = settings.feeds(tx, &directory)?;
+    let mut feeds = settings.feeds(tx, &directory)?;
+    let search = |source: &Source| match source {
+        Source::Ldap(it) => {
+            [it.url(), it.bind_dn.clone(), it.base_dn.clone(), it.filter.clone(), it.attributes.join(" ")]
+                .join("\n")
+        }
+        Source::Graph(it) => it.tenant.clone(),
+    };
+    if tx.get(&directory.key())?.is_some_and(|old| search(&old.source) != search(&directory.source)) {
+        feeds.values_mut().for_each(|feed| feed.holds_removals = feed.is_confirmed);
+    }
     READINGS.spend(tx, directory.customer.as_str())?;
     for old in Feed::of(tx, &directory)?.iter().filter(|old| !feeds.contains_key(&old.domain)) {
         Feed::end(tx, &directory.customer, &old.domain);
@@ -128,6 +138,15 @@ impl Caller {
         })?;
         let items = page.items.iter().map(|it| self.read(|view| Ok(DirectoryInfo::of(view, it)?.value)));
         Ok(Page { items: items.collect::<ServiceResult<_>>()?, next: page.next })
+    }
+
+    /// True if the last run of a visible customer's directory has failed, is late or waits for a person.
+    pub fn is_out_of_sync(&self, customer: &str, id: &DirectoryId) -> ServiceResult<bool> {
+        use holdfast_relay::tenancy::directory::runs::DirectoryState::{Failed, NeedsAttention, Overdue};
+        let key = Directory::prefix(&self.visible_customer(customer)?.id).key(id.as_str());
+        let standing =
+            self.read(|view| view.get(&key)?.map(|it| super::info::standing(view, &it)).transpose())?;
+        Ok(matches!(standing, Some((Failed | NeedsAttention | Overdue, _))))
     }
 
     /// Lists the customers that have a directory and that the caller sees.

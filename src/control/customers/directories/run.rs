@@ -142,10 +142,12 @@ impl Service {
         let feed = facts.feed.clone();
         let Decision { result, mut entries, lacked } = in_background(move || decide(facts)).await?;
         if matches!(result.shown.outcome, ListOutcome::Applied | ListOutcome::RemovalsHeld) {
-            if entries.is_empty() && !feed.is_confirmed {
+            let holds_removals = feed.holds_removals && result.shown.outcome != ListOutcome::Applied;
+            if entries.is_empty() && (!feed.is_confirmed || holds_removals != feed.holds_removals) {
                 entries.push(vec![ListChange::Enforce]);
             }
-            self.store_reading(job, &feed, version, &plan_of(&result.shown), &entries).await?;
+            self.store_reading(job, (&feed, holds_removals), version, &plan_of(&result.shown), &entries)
+                .await?;
         }
         Ok((result, lacked))
     }
@@ -153,7 +155,7 @@ impl Service {
     async fn store_reading(
         &self,
         job: &Job,
-        feed: &Feed,
+        (feed, holds_removals): (&Feed, bool),
         mut only_if: LogIndex,
         plan: &MailboxPlan,
         entries: &[Vec<ListChange>],
@@ -187,7 +189,7 @@ impl Service {
                     &LastChange::key(&claim),
                     &LastChange { by: actor.name, at: tx.now(), text: plan.summary(), complete: true },
                 )?;
-                tx.put(&key, &Feed { is_confirmed: true, ..feed.clone() })
+                tx.put(&key, &Feed { is_confirmed: true, holds_removals, ..feed.clone() })
             });
             only_if = stored.await?.1.map_or(only_if, |committed| committed.index);
         }

@@ -25,6 +25,7 @@ use holdfast_relay::trace::story::{Outcome, RecipientStory, Story};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::stored::StoreSearch;
 use crate::customers::caller::Caller;
 use crate::operations::journals::{Answers, Purpose, Question};
 use crate::operations::waiting::WaitingItem;
@@ -248,7 +249,11 @@ impl LogPage {
             self.complete_since = self.complete_since.max(Some(timestamp(std::mem::take(from))));
         }
         receipt.inquiry.since = Some(since);
-        for gap in stories::search_limits(&receipt) {
+        self.add_gaps(stories::search_limits(&receipt));
+    }
+
+    fn add_gaps(&mut self, gaps: Vec<String>) {
+        for gap in gaps {
             if !self.gaps.contains(&gap) {
                 self.gaps.push(gap);
             }
@@ -304,10 +309,18 @@ impl Caller {
         page: &mut LogPage,
     ) -> (BTreeMap<Place, Vec<LogItem>>, Option<Cursor>) {
         let question = Question::List(scope.clone(), wanted.clone());
-        let Answers { clusters, items } =
-            self.service.operations.ask_journals::<(Listed, Answer)>(&question, &[]).await;
-        let (lists, statements): (Vec<_>, _) = items.into_iter().unzip();
-        page.refusals_since = lists.iter().filter_map(|it| it.refusals_from.map(timestamp)).max();
+        let mut stores = StoreSearch::new(&self.service.operations, scope);
+        let (Answers { clusters, items }, stored) = tokio::join!(
+            self.service.operations.ask_journals::<(Listed, Answer)>(&question, &[]),
+            Box::pin(stores.list(wanted))
+        );
+        let (mut lists, mut statements): (Vec<_>, Vec<_>) = items.into_iter().unzip();
+        page.refusals_since = lists
+            .iter()
+            .zip(&mut statements)
+            .filter_map(|(list, it)| stores.extend_reach(list, it).map(timestamp))
+            .max();
+        lists.extend(stored);
         let is_slow = wanted.read_above.is_some() || lists.iter().any(|it| it.is_slow);
         let mut floor = lists.iter().filter_map(|it| it.floor.clone()).max();
         let mut places = BTreeMap::from_iter(lists.into_iter().flat_map(|it| it.places));
@@ -333,7 +346,8 @@ impl Caller {
         }
         if let Some(oldest) = messages.values().min() {
             let (ids, since) = (messages.keys().cloned().collect(), Time(oldest.0.saturating_sub(SLACK_MS)));
-            let receipt = self.statements(scope, ids, since, Purpose::List, &clusters).await.0;
+            let asked = self.statements(scope, Vec::clone(&ids), since, Purpose::List, &clusters);
+            let receipt = Box::pin(stores.complete(asked, ids, since)).await.0;
             let listed = BTreeSet::from_iter(page.items.iter().filter_map(|item| item.id.as_ref()));
             for story in stories::of(&receipt).into_iter().filter(|story| !listed.contains(&story.id)) {
                 // Other nodes only reckon the arrival, so its own place decides on which page a message is.
@@ -347,6 +361,7 @@ impl Caller {
             page.note_gaps(receipt, gaps_since);
         }
         page.note_gaps(Answers { clusters, items: statements }.into_receipt(Inquiry::default()), gaps_since);
+        page.add_gaps(stores.limits(gaps_since, wanted.before.time));
         found.retain(|_, items| !items.is_empty());
         (found, floor.map(|before| Cursor { before, is_slow }))
     }

@@ -11,6 +11,7 @@ use holdfast_relay::trace::{stories, wording};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::stored::StoreSearch;
 use crate::customers::caller::Caller;
 use crate::operations::journals::Purpose;
 
@@ -120,11 +121,18 @@ impl Caller {
         let (scope, look) =
             self.log_scope(customer, None, &format!("{verb} message {}", id.unwrap_or(MessageId(0))))?;
         let ids = vec![id.ok_or(ServiceError::NotFound)?.to_string()];
-        let (receipt, clusters) = self.statements(&scope, ids, Time(0), Purpose::Story, &[]).await;
-        let story = stories::of(&receipt)
+        let mut stores = StoreSearch::new(&self.service.operations, &scope);
+        let asked = self.statements(&scope, ids.clone(), Time(0), Purpose::Story, &[]);
+        let (receipt, clusters) = Box::pin(stores.complete(asked, ids, Time(0))).await;
+        let mut story = stories::of(&receipt)
             .pop()
             .filter(|story| !story.recipients.is_empty())
             .ok_or(ServiceError::NotFound)?;
+        let [first, last] =
+            [story.events.first(), story.events.last()].map(|it| it.map_or(Time(0), |it| it.event.time));
+        story.missing.extend(Vec::from_iter(
+            stores.limits(first, last).into_iter().filter(|it| !story.missing.contains(it)),
+        ));
         self.look(look).await?;
         Ok((story, scope, clusters))
     }
@@ -140,8 +148,10 @@ impl Caller {
         for _ in 0..SIGNING_ROUNDS_MAX {
             let (receipt, clusters) =
                 self.statements(&scope, vec![story.id.clone()], Time(0), Purpose::Receipt, &expected).await;
-            if clusters == expected && stories::of(&receipt).iter().any(|it| !it.recipients.is_empty()) {
-                return Ok(receipt);
+            if clusters == expected {
+                let is_known = stories::of(&receipt).iter().any(|it| !it.recipients.is_empty());
+                let gone = "A receipt is signed by the nodes that handled the message, and none that answers has its records any more.";
+                return is_known.then_some(receipt).ok_or(ServiceError::Refused(gone.into()));
             }
             expected = clusters;
         }

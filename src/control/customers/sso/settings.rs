@@ -40,6 +40,8 @@ pub struct SingleSignOn {
     pub linked: Vec<String>,
     /// The people who have only a password.
     pub unlinked: Vec<String>,
+    /// The people who have neither a link, a password nor an invitation, and so need a reset.
+    pub locked_out: Vec<String>,
 }
 
 /// Changes to single sign-on. What is left out stays.
@@ -130,6 +132,7 @@ impl Caller {
             password_keeper: addresses(&|it| Some(&it.id) == keeper).pop(),
             linked: addresses(&|it| it.identity.is_some()),
             unlinked: addresses(&|it| it.identity.is_none() && it.is_active()),
+            locked_out: addresses(&|it| !it.is_active() && it.invitation.is_none()),
         };
         Ok(Versioned { value, version: view.version(&sso)? })
     }

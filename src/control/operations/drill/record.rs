@@ -11,7 +11,7 @@ use crate::operations::error::OperationError;
 use crate::operations::records::{RecordChange, RecordWrite};
 
 /// Drills that are kept. The oldest makes room.
-const DRILLS_MAX: usize = 10;
+const DRILLS_MAX: usize = 1000;
 /// Most bytes of a drill's name or title.
 const TEXT_BYTES_MAX: usize = 200;
 

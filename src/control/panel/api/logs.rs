@@ -1,7 +1,9 @@
-//! API operations for the log and for a domain's counts.
+//! API operations for the log, its retention, the evidence, and a domain's counts.
 
 use crate::customers::counts::{CountsQuery, DomainCounts};
+use crate::customers::evidence::files::EvidenceDays;
 use crate::customers::logs::list::{LogPage, LogQuery};
+use crate::customers::logs::retention::{LogRetention, RetentionUpdate};
 use crate::customers::logs::story::LogStory;
 use crate::panel::payload::Verbatim;
 use crate::panel::prelude::*;
@@ -18,6 +20,29 @@ pub(super) fn routes(routes: &mut Routes) {
     routes
         .get(&at("/domains/{domain}/counts"), "Get the counts of a domain", counts)
         .describe("They lag by some seconds, and are kept for 400 days.");
+    routes.get(&at("/retention"), "Get the retention of logs", retention);
+    routes.patch(&at("/retention"), "Change the retention of logs", update_retention).if_match();
+    routes.get(&at("/evidence"), "Get the evidence", evidence).describe("Needs `logs_view`, `activity_view` and `people_manage`. Save it byte for byte: `holdfast receipt verify` checks it.");
+}
+
+async fn retention(cx: Context, (): (), (): ()) -> ApiResult<Tagged<LogRetention>> {
+    let it = cx.caller()?.retention(cx.param("customer")).await?;
+    Ok(Tagged(it.version, it.value))
+}
+
+async fn update_retention(
+    cx: Context,
+    (): (),
+    Json(update): Json<RetentionUpdate>,
+) -> ApiResult<Tagged<LogRetention>> {
+    let it = cx.caller()?.update_retention(cx.param("customer"), &update, cx.version().as_ref()).await?;
+    Ok(Tagged(it.version, it.value))
+}
+
+async fn evidence(cx: Context, days: EvidenceDays, (): ()) -> ApiResult<Verbatim> {
+    let evidence = cx.caller()?.evidence(Some(cx.param("customer")), &days).await?;
+    let [_, json] = cx.caller()?.sign_evidence(evidence).await?;
+    Ok(Verbatim(json))
 }
 
 async fn list(cx: Context, query: LogQuery, (): ()) -> ApiResult<Json<LogPage>> {

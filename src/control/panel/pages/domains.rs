@@ -208,7 +208,7 @@ async fn save_alias(cx: Context) -> PageResult {
     match save_named(&cx, &["alias_of"]).await {
         Ok(()) if cx.field("alias_of").is_empty() => {
             return Reply::redirect(below(&cx, "/mailboxes"))
-                .notice("The domain is no alias. Check its list.")
+                .notice("The domain is no longer an alias. Check its list.")
                 .ok();
         }
         Ok(()) => {

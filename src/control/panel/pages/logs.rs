@@ -74,7 +74,12 @@ async fn list(cx: Context) -> PageResult {
             ". We keep no subjects."
         } }
     };
-    Screen::new("Log", body).lead("What became of each message, newest first.").ok()
+    let (caller, customer) = (cx.caller()?, cx.param("customer"));
+    let links = html! {
+        @if caller.may(customer, Permission::SettingsView) { (ui::link_button(&format!("/customers/{customer}/retention"), "Retention")) }
+        @if caller.auditable_customer(customer).is_ok() { (ui::link_button(&format!("/customers/{customer}/evidence"), "Evidence")) }
+    };
+    Screen::new("Log", body).actions(links).lead("What became of each message, newest first.").ok()
 }
 
 fn search(cx: &Context) -> Result<Markup, Failure> {

@@ -73,7 +73,9 @@ async fn list(cx: Context) -> PageResult {
     let body = html! {
         @if let Some(main) = main { (alias_note(&cx, main, "/mailboxes")) }
         @if let Some(id) = &page.directory {
-            (ui::callout(Tone::Info, html! {
+            @let is_behind = cx.caller()?.is_out_of_sync(customer, id)?;
+            (ui::callout(if is_behind { Tone::Warn } else { Tone::Info }, html! {
+                @if is_behind { strong { "This list is not in sync. " } }
                 "A directory feeds this list. What you add by hand is always accepted. "
                 @if may(&cx, Permission::SettingsView) { a href=(realm::path(&cx, &format!("directories/{id}"))) { "See its last run" } }
             }))

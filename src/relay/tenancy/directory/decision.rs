@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | has nobody of the domain | the list stays |
 //! | is a dry run, or a first run whose preview nobody has confirmed | a preview |
-//! | removes over a fifth, or the catch-all, and nobody has forced just these removals | additions only |
+//! | removes over a fifth, the catch-all, or anything under a new search, and nobody has forced that | additions only |
 //! | removes anything that no earlier reading has lacked too | additions; read again |
 //! | is any other | all of it |
 
@@ -66,6 +66,8 @@ pub fn decide(Facts { feed, list, mut found, request, seen, lacked }: Facts) -> 
     difference.removed.retain(|name| lacked.as_ref().is_none_or(|lacked| lacked.contains(name)));
     let (removed_hash, objection) =
         (secret::hash(&format!("{:?}", difference.removed)), objection(&difference));
+    let objection = objection.or((feed.holds_removals && !difference.removed.is_empty())
+        .then(|| format!("The changed search lacks {}.", mailboxes(difference.removed.len()))));
     let is_open =
         |it: &FeedResult| matches!(it.shown.outcome, ListOutcome::Preview | ListOutcome::RemovalsHeld);
     let confirmed = seen.filter(|it| request.is_some() && is_open(it) && it.removed_hash == removed_hash);

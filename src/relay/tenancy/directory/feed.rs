@@ -25,6 +25,9 @@ pub struct Feed {
     pub directory: DirectoryId,
     /// True once a person has confirmed a preview. Until then no run changes the list.
     pub is_confirmed: bool,
+    /// True from a change of the search until a run is wholly applied. Any removal then needs a person.
+    #[serde(default)]
+    pub holds_removals: bool,
     /// The names that the list has whatever the directory says.
     pub always: BTreeSet<String>,
 }

@@ -53,7 +53,7 @@ impl DirectoryState {
     pub fn label(self) -> &'static str {
         match self {
             DirectoryState::NotRun => "Not read yet",
-            DirectoryState::Preview => "Preview waits",
+            DirectoryState::Preview => "Awaits confirmation",
             DirectoryState::Ok => "In sync",
             DirectoryState::NeedsAttention => "Needs attention",
             DirectoryState::Failed => "Failed",

@@ -99,7 +99,13 @@ async fn show(cx: Context) -> PageResult {
     let mut facts = vec![("State", badge(directory.state)), ("Last in sync", synced(&directory))];
     facts.push((
         "Next run",
-        directory.next_run_at.map_or(html! { "Once you confirm a preview" }, |at| ui::ago(at.0)),
+        directory.next_run_at.map_or(html! { "Once you confirm a preview" }, |at| {
+            if directory.running {
+                html! { "Running now" }
+            } else {
+                ui::ago(at.0)
+            }
+        }),
     ));
     facts.extend(directory.last_run.iter().flat_map(run_facts));
     let is_current = !directory.running && directory.state != DirectoryState::NotRun;
@@ -159,7 +165,7 @@ fn finding(directory: &DirectoryInfo) -> Markup {
 fn run_facts(run: &Run) -> Vec<(&'static str, Markup)> {
     let number = |count: usize| ui::number(count as u64);
     let mut facts =
-        vec![("Last run", html! { (ui::time(run.at.0)) ", in " (ui::duration(run.seconds.max(1))) })];
+        vec![("Last run", html! { (ui::time(run.at.0)) ", took " (ui::duration(run.seconds.max(1))) })];
     if let Some(read) = &run.read {
         facts.push((
             "Addresses found",
@@ -250,6 +256,18 @@ async fn sync(cx: Context) -> PageResult {
         .sync_directory(place(&cx), &SyncTerms { dry_run, force, confirms, wait: Some(WAIT_S) })
         .await
     {
+        Ok(it)
+            if !it.running
+                && !cx.field("confirms").is_empty()
+                && it.lists.iter().any(|list| list.needs_force.is_some()) =>
+        {
+            let why = if force {
+                "the directory has changed since. Review the new result"
+            } else {
+                "tick the box to confirm them"
+            };
+            return Reply::redirect(below(&cx, "")).notice(format!("The removals still wait: {why}.")).ok();
+        }
         Ok(_) => return Reply::redirect(below(&cx, "")).ok(),
         Err(error) => cx.reject(error)?,
     }

@@ -108,7 +108,7 @@ fn ldap_fields(cx: &Context, form: &Form, kind: DirectoryKind) -> Result<Markup,
     Ok(html! {
         (ui::card("Server", html! {
             p { "Let " a href="/addresses" { "our addresses" } " through your firewall. We always encrypt." }
-            (form.input("server", "Server").hint("`ldaps://dc.example.org`, or `ldap://…` for StartTLS. A forest needs port 3269."))
+            (form.input("server", "Server").hint("`ldaps://dc.example.org`, or `ldap://…` for StartTLS."))
             (form.input("bind_dn", "Account").autocomplete("off").hint(format!("One that can only read, such as `{account}`.")))
             (if place(cx).1.is_empty() { password } else { password.optional().hint("Leave it empty to keep it, unless the server changes.") })
             (unencrypted_warning(cx, "this password")?)
@@ -133,7 +133,7 @@ fn graph_fields(cx: &Context, form: &Form) -> Result<Markup, Failure> {
         html! {
             ol {
                 li { "In Microsoft Entra, make a new app registration." }
-                li { "Give it the application permissions " code { "User.Read.All" } " and " code { "GroupMember.Read.All" } ", and grant admin consent." }
+                li { "Give it the application permissions " code { "User.Read.All" } " and " code { "GroupMember.Read.All" } " of Microsoft Graph, and grant admin consent." }
                 li { "Enter its two ids here. You then get a certificate to upload, so we need no secret of yours." }
             }
             (form.radios("cloud", "Cloud", &CLOUDS))

@@ -59,6 +59,7 @@ fn state(sso: &SingleSignOn) -> Markup {
         @if sso.linked.is_empty() {
             (ui::callout(Tone::Warn, html! { "Not tried yet. Each person links their account once, under " a href="/account" { "Account" } "." }))
         }
+        @if !sso.locked_out.is_empty() { (ui::callout(Tone::Warn, html! { "These people cannot log in until you reset them under People: " (sso.locked_out.join(", ")) })) }
         (ui::copy("Your login address: bookmark it, or add it to your portal", &sso.login_url))
         (ui::facts(vec![("Linked", list(&sso.linked)), ("Not linked", list(&sso.unlinked)), ("Second factor", factor)]))
     }

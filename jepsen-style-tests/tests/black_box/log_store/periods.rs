@@ -1,0 +1,105 @@
+//! The clock moves through 7 days, 30 days, a retention, a hold and a customer's leaving.
+
+use std::time::{Duration, SystemTime};
+
+use jepsen_style_tests::panel::{PATIENCE, Tenant};
+use jepsen_style_tests::run::log_store::LogStore;
+use jepsen_style_tests::tools::{faketime, files_contain, wait_for};
+use serde_json::json;
+
+use super::{deliveries, relay, search, start};
+use crate::authentication::said;
+use crate::filter::assert_has;
+use crate::panel::notices::{restart_with_clocks, set_clocks};
+
+#[test]
+fn each_period_ends_on_its_day_and_a_wrong_clock_deletes_nothing() {
+    let Some(library) = faketime() else { return };
+    let (mut panel, acme, bolt) = start(&|_, text| text);
+    let Some(mut store) = LogStore::prepare("vault", &[&panel.nodes], "") else { return };
+    store.with_clock(&library);
+    restart_with_clocks(&mut panel, library);
+    store.start();
+    let (page, browser) = (format!("{}/retention", acme.path), panel.administrator(&acme).browser);
+    browser
+        .submit(browser.open(&page).form_with("days").set("days", "30"))
+        .assert_text("we delete all logs older than 30 days");
+    assert_has(&panel.wait_mail(&acme.administrator, 1).body, &["shortened"]);
+    panel.api().patch(&page, json!({ "days": 29 })).assert_status(422);
+    panel.api().patch(&page, json!({ "leaving": true })).assert_text("Remove all domains first");
+    panel.api().patch(&page, json!({ "days": 33 })).assert_ok();
+
+    // Day 0 is tomorrow. The real hour may end meanwhile, so "before midnight" is 22 o'clock.
+    let midnight = 24 - (SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() / 3600 % 24) as i64;
+    let go_to = |day: i64, hour: i64| {
+        set_clocks(&panel, midnight + day * 24 + hour);
+        store.set_clock(midnight + day * 24 + hour);
+        std::thread::sleep(Duration::from_secs(8));
+        store.wait_working(&panel.nodes);
+    };
+    go_to(0, 12);
+    let id = relay(&panel, &["ann@acme.example", "bob@bolt.example"]);
+    let date = search(&panel, &acme, "")["items"][0]["time"].as_str().unwrap()[..10].to_string();
+    let has = |place: &str, it: &Tenant| {
+        store.shell(&format!("ls store/{place}/{} || true", it.id)).contains(&date)
+    };
+    let found = || search(&panel, &acme, "q=ann@acme.example")["items"][0]["outcome"] == "delivered";
+    let in_journal = || files_contain(&panel.nodes.data(1).join("trace"), b"ann@acme.example");
+    let state = || [in_journal(), found(), has("clear", &acme), has("archive", &acme)];
+    let expect = |day, hour, wanted| {
+        go_to(day, hour);
+        wait_for(&format!("{wanted:?} on day {day}, after {:?}", state()), PATIENCE, || state() == wanted);
+    };
+    expect(0, 22, [true, true, true, false]);
+    assert!(
+        panel
+            .nodes
+            .ask(&["logs", "destroy", &bolt.id])
+            .stderr
+            .starts_with(b"holdfast: the customer has not left")
+    );
+    panel.api().delete(&bolt.domain_path).assert_ok();
+    assert_has(&said(&panel, &format!("logs retention {} --leave", bolt.id)), &["left 20"]);
+    expect(7, 10, [true; 4]);
+    let destroy = || said(&panel, &format!("logs destroy {}", bolt.id));
+    assert_has(&destroy(), &["can be destroyed from"]);
+
+    store.set_clock(24 * 100);
+    store.wait_status(&panel.nodes, "nothing is deleted");
+    expect(7, 23, [false, true, true, true]);
+    expect(30, 22, [false, true, true, true]);
+    expect(31, 0, [false, false, false, true]);
+    assert!(
+        !store
+            .shell("zstd -dcf store/clear/*/*/* store/spool/* store/state.json || true")
+            .contains("bob@bolt")
+    );
+    expect(33, 22, [false, false, false, true]);
+    ["acme.example", &bolt.id].iter().for_each(|it| {
+        assert_has(&said(&panel, &format!("logs retention {it} --hold")), &["legal hold since"])
+    });
+    expect(34, 0, [false, false, false, true]);
+    assert_has(&destroy(), &["legal hold"]);
+    panel.api().delete(&bolt.path).assert_text("legal hold");
+    ["acme.example", &bolt.id]
+        .iter()
+        .for_each(|it| drop(said(&panel, &format!("logs retention {it} --lift-hold"))));
+    wait_for("the deletion", PATIENCE, || !has("archive", &acme));
+
+    assert_has(&destroy(), &["no export"]);
+    let rows = store.export(&panel.nodes, &bolt.id);
+    assert!(
+        deliveries(&rows) == [id]
+            && rows.iter().any(|it| it["record"]["text"] == "Chose to leave the service")
+    );
+    assert_has(&destroy(), &["vault: the logs and the key"]);
+    assert!(!store.shell("ls -R store").contains(&bolt.id));
+    let everything = store.shell(
+        "for key in store/keys/vault/*.age; do age -d -i superuser.key $key; done >all.key
+        for file in store/archive/*/*.zst.age; do age -d -i all.key $file | zstd -d; done",
+    );
+    assert!(everything.contains("logs manifest 1") && !everything.contains("@bolt.example"));
+    panel.api().get(&bolt.path).assert_status(404);
+    assert_has(&said(&panel, "logs verify"), &[" 0 faults"]);
+    assert_has(&said(&panel, "audit"), &["logs destroy", "--hold"]);
+}

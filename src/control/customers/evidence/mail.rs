@@ -1,0 +1,196 @@
+//! The answers about mail: its TLS, its copies, its erasure, and its domains' settings.
+
+use std::collections::BTreeSet;
+
+use holdfast_core::queue::tables::routes::TlsPolicy;
+use holdfast_core::text::{duration_in_words, thousands};
+use holdfast_relay::tenancy::ServiceResult;
+use holdfast_relay::tenancy::domain::Domain;
+use holdfast_relay::tls::certificate;
+use holdfast_relay::trace::evidence::document::Mark::{Configured, Measured, NoData};
+use holdfast_relay::trace::evidence::document::Section;
+use holdfast_relay::trace::rows::figures::{Cases, NO_TLS, UNKNOWN_TLS};
+
+use super::facts::{Facts, node_name, number, yes};
+
+const NO_MAIL: &str = "The records have no such mail in these days.";
+
+impl Facts<'_> {
+    pub(super) fn tls(&self) -> ServiceResult<Section> {
+        let mut it = Section::new("Was mail encrypted on its way?", "HIPAA 164.312(e); NIST 3.13.8");
+        let [mut sessions, mut domains, mut certificates] = <[Cases; 3]>::default();
+        for (title, hop, nouns, counts) in [
+            ("TLS from senders", "received", "received message|received messages", &self.figures.tls_in),
+            ("TLS on delivery", "delivered", "delivery|deliveries", &self.figures.tls_out),
+        ] {
+            let (all, [clear, unknown]) = (
+                counts.values().sum(),
+                [NO_TLS, UNKNOWN_TLS].map(|word| counts.get(word).copied().unwrap_or(0)),
+            );
+            let text = format!(
+                "Of {}, {} had TLS and {} travelled in the clear.",
+                number(all, nouns),
+                thousands(all - clear - unknown),
+                thousands(clear)
+            );
+            if all == 0 {
+                it.answer(title, NoData, NO_MAIL)
+            } else {
+                it.answer(title, Measured.if_met(clear == 0), text)
+            }
+            counts.iter().for_each(|(session, count)| sessions.add(&[&hop, session, count]));
+        }
+        let names = self.read(|view| {
+            Ok(match &self.customer {
+                Some(it) => view
+                    .all(&Domain::prefix(&it.id))?
+                    .into_iter()
+                    .filter(|it| it.proven_at.is_some())
+                    .map(|it| it.name)
+                    .collect(),
+                None => Vec::from_iter(view.queue().routes().keys().cloned()),
+            })
+        })?;
+        let (mut inbound, mut outbound, mut filtered) = (0, 0, 0);
+        for name in &names {
+            let Some(route) =
+                self.read(|view| Ok(view.queue().routes().get(name).and_then(|it| it.route.clone())))?
+            else {
+                continue;
+            };
+            inbound += u64::from(route.require_sender_tls);
+            outbound += u64::from(
+                !matches!(route.tls, TlsPolicy::None | TlsPolicy::Opportunistic) || !route.pins.is_empty(),
+            );
+            filtered += u64::from(route.filter);
+            let quarantine = if route.filter && route.quarantine.0 {
+                number(route.quarantine_days.0.into(), "day|days")
+            } else {
+                "no".into()
+            };
+            domains.add(&[
+                name,
+                &if route.require_sender_tls { "required" } else { "optional" },
+                &route.tls.word(),
+                &yes(route.filter),
+                &quarantine,
+            ]);
+        }
+        it.answer("Domains' settings", Configured, format!("Of {}, TLS is required of senders for {inbound}, and on delivery for {outbound}. The content filter is on for {filtered}.", number(domains.total, "domain|domains")));
+        it.answer(
+            "TLS between nodes",
+            Configured,
+            "Nodes, datacenters and log stores always use TLS with a certificate at both ends.",
+        );
+        for (node, status) in self.statuses().filter(|_| self.customer.is_none()) {
+            status.certificates.iter().for_each(|it| {
+                certificates.add(&[&node, &it.setting, &certificate::date(it.expires_unix_s)])
+            });
+        }
+        it.list("TLS sessions", &["Hop", "Trust, protocol and cipher", "Count"], sessions);
+        it.list("Hops in the clear", &["Time", "Queue id", "Hop"], self.figures.cleartext.clone());
+        it.list("Domains", &["Domain", "TLS of senders", "TLS on delivery", "Filter", "Quarantine"], domains);
+        it.list("Certificates", &["Node", "Setting", "Expires"], certificates);
+        Ok(it)
+    }
+
+    pub(super) fn copies(&self) -> Section {
+        let mut it = Section::new("Where did copies lie?", "HIPAA 164.308(a)(7)");
+        let ([mut places, mut nodes], [mut all, mut apart, mut kept, mut alone]) =
+            (<[Cases; 2]>::default(), [0; 4]);
+        for (name, figures) in &self.by_cluster {
+            for (key, count) in &figures.placements {
+                let mut parts = key.split('\t');
+                let [ids, power, network, keeper] = [(); 4].map(|()| parts.next().unwrap_or_default());
+                all += count;
+                apart += count
+                    * u64::from(
+                        [power, network]
+                            .iter()
+                            .all(|labels| BTreeSet::from_iter(labels.split('+')).len() > 1),
+                    );
+                let keeper = match keeper {
+                    "" | "none" => "none",
+                    "not-needed" => "delivered before the reply",
+                    name => name,
+                };
+                *(if keeper == "none" { &mut alone } else { &mut kept }) += count;
+                places.add(&[&format!("{name} {ids}").trim(), &power, &network, &keeper, count]);
+            }
+        }
+        let of_all = |count| format!("{} of {}", thousands(count), number(all, "message|messages"));
+        match all {
+            0 => it.answer("Two machines", NoData, NO_MAIL),
+            _ => it.answer("Two machines", Measured.if_met(apart == all), format!("Before the sender was answered, {} lay on disk on machines with different labels for power and for network. The operator sets those labels.", of_all(apart))),
+        }
+        if self.censuses.len() > 1 && all > 0 {
+            it.answer(
+                "Two datacenters",
+                Measured.if_met(alone == 0),
+                format!("{} had by then also reached a second datacenter, or been delivered.", of_all(kept)),
+            );
+        }
+        for (name, census) in self.answering() {
+            for (id, [datacenter, power, network], status) in &census.nodes {
+                let key = status.as_ref().map_or("did not answer", |it| {
+                    it.at_rest.as_ref().and_then(|it| it.key.as_deref()).unwrap_or("none")
+                });
+                nodes.add(&[&node_name(name, *id), datacenter, power, network, &key]);
+            }
+        }
+        it.answer(
+            "Nodes",
+            Configured,
+            format!("Waiting mail can lie on any of the {} below.", number(nodes.total, "node|nodes")),
+        );
+        it.list(
+            "Copies at acceptance",
+            &["Nodes", "Power", "Network", "Second datacenter", "Messages"],
+            places,
+        );
+        it.list("Nodes", &["Node", "Datacenter", "Power", "Network", "Key at rest"], nodes);
+        it
+    }
+
+    pub(super) fn erasure(&self) -> Section {
+        let (mut it, figures) =
+            (Section::new("How soon was mail erased?", "HIPAA 164.310(d)(2); NIST 3.8.3"), &self.figures);
+        let (late, unconfirmed) = (figures.late.total, figures.unconfirmed.total);
+        let allowed =
+            duration_in_words(self.answering().map(|it| it.1.erase_within_ms / 1000).max().unwrap_or(0));
+        it.answer("Time allowed", Configured, format!("Each running node overwrites its copy within {allowed} of the last recipient's result. A stopped node does so when it returns."));
+        if figures.erasures + unconfirmed == 0 {
+            it.answer("Erasure", NoData, NO_MAIL);
+            return it;
+        }
+        let slowest = figures.longest_erasure_ms as f64 / 1000.0;
+        it.answer(
+            "Erasure",
+            Measured.if_met(late == 0),
+            format!(
+                "{} overwritten, {} of them late. The slowest took {slowest:.1} seconds.",
+                number(figures.erasures, "copy was|copies were"),
+                thousands(late)
+            ),
+        );
+        it.answer("Erasure on every node", Measured.if_met(unconfirmed == 0), match unconfirmed {
+            0 => "Every node recorded the erasure of every finished message.".into(),
+            _ => format!("For {}, a node has recorded no erasure. It is away, lost that record, or never had the message.", number(unconfirmed, "finished message|finished messages")),
+        });
+        it.answer(
+            "Longest wait",
+            Measured,
+            format!(
+                "From arrival to delivery or return: about {}.",
+                duration_in_words(figures.longest_wait_s.max(1))
+            ),
+        );
+        it.list("Late erasures", &["Erased", "Queue id", "Node", "Seconds"], figures.late.clone());
+        it.list(
+            "Unconfirmed erasures",
+            &["Finished", "Queue id", "No record from"],
+            figures.unconfirmed.clone(),
+        );
+        it
+    }
+}

@@ -1,0 +1,242 @@
+//! The answers about people: who has access, who looked, and what was changed.
+
+use std::collections::BTreeSet;
+
+use holdfast_relay::tenancy::activity::{self, ActivityKind, RETENTION_DAYS};
+use holdfast_relay::tenancy::api_key::ApiKey;
+use holdfast_relay::tenancy::person::Person;
+use holdfast_relay::tenancy::sso::settings::Sso;
+use holdfast_relay::tenancy::{Realm, Role, ServiceResult};
+use holdfast_relay::trace::evidence::document::Mark::{Configured, Measured, NoData, NotMet, Stated};
+use holdfast_relay::trace::evidence::document::Section;
+use holdfast_relay::trace::rows::figures::Cases;
+use holdfast_relay::trace::wording::listed;
+
+use super::facts::{Facts, number, time, yes};
+
+impl Facts<'_> {
+    fn realm(&self) -> Realm {
+        self.customer.as_ref().map_or(Realm::Staff, |it| Realm::Customer(it.id.clone()))
+    }
+
+    pub(super) fn access(&self) -> ServiceResult<Section> {
+        let mut it = Section::new("Who has access?", "HIPAA 164.312(a), (d); NIST 3.1.1, 3.5.3");
+        let people = self.read(|view| view.all(&Person::prefix(&self.realm())))?;
+        let [mut listed, mut keys, mut operators] = <[Cases; 3]>::default();
+        for person in &people {
+            let login = match (person.password_hash.is_some(), person.identity.is_some()) {
+                (true, true) => "password or single sign-on",
+                (true, false) => "password",
+                (false, true) => "single sign-on",
+                (false, false) => "only invited",
+            };
+            let reach = match self.customer {
+                Some(_) if person.role.is_per_domain() => {
+                    Vec::from_iter(person.domains.iter().cloned()).join(", ")
+                }
+                Some(_) => "all".into(),
+                None => yes(person.us_person).into(),
+            };
+            listed.add(&[
+                &person.address,
+                &person.role.label(),
+                &reach,
+                &login,
+                &yes(person.totp_secret.is_some()),
+            ]);
+        }
+        for key in self.read(|view| view.all(&ApiKey::prefix(&self.realm())))? {
+            let used =
+                self.read(|view| view.get(&key.use_key()))?.map_or("never".into(), |it| time(it.at).date());
+            keys.add(&[
+                &key.name,
+                &Vec::from_iter(key.permissions.iter().map(|it| it.word())).join(", "),
+                &time(key.expires_at),
+                &used,
+            ]);
+        }
+        let [active, guarded] = [false, true].map(|needs| {
+            people.iter().filter(|it| it.is_active() && (!needs || it.totp_secret.is_some())).count() as u64
+        });
+        let whose = if self.customer.is_some() { "The customer" } else { "The staff" };
+        it.answer(
+            "Accounts",
+            Configured,
+            format!(
+                "{whose} has {} in the panel, {guarded} with the panel's second factor, and {}.",
+                number(active, "account|accounts"),
+                number(keys.total, "API key|API keys")
+            ),
+        );
+        if let Some(customer) = &self.customer {
+            if let Some(sso) = self.read(|view| view.get(&Sso::key(&customer.id)))? {
+                match sso.second_factor {
+                    Some(said) => it.answer(
+                        "Single sign-on",
+                        Stated,
+                        format!(
+                            "{} enforces a second factor, so the panel asks for none. Stated by {} on {}.",
+                            sso.issuer,
+                            said.by,
+                            time(said.at).date()
+                        ),
+                    ),
+                    None => it.answer(
+                        "Single sign-on",
+                        Configured,
+                        format!("A login at {} is followed by the panel's second factor.", sso.issuer),
+                    ),
+                }
+            }
+            let staff = self.read(|view| view.all(&Person::prefix(&Realm::Staff)))?;
+            let [superusers, support] = [Role::Superuser, Role::Support].map(|role| {
+                staff
+                    .iter()
+                    .filter(|it| it.role == role && it.is_active() && (it.us_person || !customer.restricted))
+                    .count() as u64
+            });
+            let limit = if customer.restricted {
+                "Only staff marked as US persons see this customer in the panel"
+            } else {
+                "All staff see this customer in the panel"
+            };
+            it.answer(
+                "The service's staff",
+                Configured,
+                format!(
+                    "{limit}: {}, and {support} in support, who need its consent to read logs.",
+                    number(superusers, "superuser|superusers")
+                ),
+            );
+        }
+        let is_restricted = self
+            .customer
+            .as_ref()
+            .map_or_else(|| self.service.operations.has_restricted_customer(), |it| it.restricted);
+        if is_restricted {
+            let (mark, nodes) = self
+                .of_all_nodes(|it| it.settings.lines().any(|line| line == "admin.us_persons_only = true"));
+            it.answer("US persons only", mark, format!("{nodes} refuse operators who are not marked as US persons. The system cannot verify that mark."));
+        }
+        it.answer("Operators' second factor", NotMet, "An operator's certificate is one factor. Root on a node can read the mail that waits there, and the system cannot record that.");
+        for key in self.figures.operators.keys() {
+            operators.add(&Vec::from_iter(Vec::from_iter(key.split('\t')).iter().map(|it| it as _)));
+        }
+        it.list(
+            "People",
+            &[
+                "Address",
+                "Role",
+                if self.customer.is_some() { "Domains" } else { "US person" },
+                "Login",
+                "Second factor",
+            ],
+            listed,
+        );
+        it.list("API keys", &["Name", "Permissions", "Expires", "Last used"], keys);
+        it.list("Operators seen", &["Certificate", "Role", "Marked as US person"], operators);
+        Ok(it)
+    }
+
+    /// Lists the changes in the activity, or all else. Also returns the number by staff, and a word on its reach.
+    fn activity(&self, of_changes: bool) -> ServiceResult<(Cases, u64, String)> {
+        let (from, mut cases, mut by_staff) = (self.span().0, Cases::default(), 0);
+        let entries =
+            self.read(|view| Ok(activity::entries_after(view, &self.realm(), from.0 as i64 * 1000 - 1)))?;
+        for (_, it) in entries
+            .iter()
+            .filter(|(_, it)| self.covers(it.at) && (it.kind == ActivityKind::Change) == of_changes)
+        {
+            let about = it
+                .domain
+                .as_ref()
+                .filter(|name| !it.text.contains(*name))
+                .map(|name| format!(" ({name})"))
+                .unwrap_or_default();
+            cases.add(&[
+                &time(it.at),
+                &it.actor.name,
+                &yes(it.actor.is_staff),
+                &format!("{}{about}", it.text),
+            ]);
+            by_staff += u64::from(it.actor.is_staff);
+        }
+        let reach = self.read(|view| activity::reach(view, &self.realm(), true))?;
+        let expired =
+            holdfast_relay::trace::statement::Time::of_day(self.now.day().saturating_sub(RETENTION_DAYS - 1));
+        let since = reach.iter().filter_map(|it| it.complete_since.map(time)).fold(expired, Ord::max);
+        Ok((
+            cases,
+            by_staff,
+            if since > from {
+                format!(" Entries from before {since} may be only in the archives.")
+            } else {
+                String::new()
+            },
+        ))
+    }
+
+    pub(super) fn looks(&self) -> ServiceResult<Section> {
+        let mut it = Section::new("Who looked?", "HIPAA 164.312(b); NIST 3.3.1, 3.3.2");
+        let ((cases, by_staff, reach), looks) = (self.activity(false)?, &self.figures.looks);
+        let rest = if self.customer.is_some() {
+            format!(", {by_staff} of them by the service's staff")
+        } else {
+            " by staff. Their looks at a customer are in that customer's evidence".into()
+        };
+        it.answer(
+            "In the panel",
+            Measured,
+            format!(
+                "{}{rest}. The same look counts once an hour.{reach}",
+                number(cases.total, "look, login or refusal|looks, logins and refusals")
+            ),
+        );
+        let unmarked: u64 =
+            self.figures.operators.iter().filter(|it| it.0.ends_with("\tno")).map(|it| it.1).sum();
+        let subject = if self.customer.is_some() { " named this customer" } else { "" };
+        let mark = Measured.if_met(unmarked == 0 || !self.customer.as_ref().is_some_and(|it| it.restricted));
+        it.answer("Operators' reads", mark, format!("{} to operators{subject}; {unmarked} went to a certificate without the mark of a US person. Each node counts the same command once an hour.", number(looks.total, "answer|answers")));
+        it.list("Looks in the panel", &["Time", "Who", "Staff", "What"], cases);
+        it.list("Reads by operators", &["Time", "Certificate", "Command"], looks.clone());
+        Ok(it)
+    }
+
+    pub(super) fn changes(&self) -> ServiceResult<Section> {
+        let mut it = Section::new("What was changed?", "HIPAA 164.312(b), (c); NIST 3.4.1, 3.4.3");
+        let ((cases, by_staff, reach), mut acts) = (self.activity(true)?, Cases::default());
+        it.answer(
+            "Changes in the panel",
+            Measured,
+            format!(
+                "{}, {by_staff} of them by the service's staff.{reach}",
+                number(cases.total, "change|changes")
+            ),
+        );
+        for (name, census) in self.answering() {
+            let place = if name.is_empty() { String::new() } else { format!(" at {name}") };
+            match &census.chain {
+                Ok(Some((since, hash))) => it.answer("Audit log", Measured, format!("The hash chain of operators' acts{place} is unbroken since {since}. Its last hash begins with {hash:.16}.")),
+                Ok(None) => it.answer("Audit log", NoData, format!("No operator's act is recorded{place}.")),
+                Err(why) => it.answer("Audit log", NotMet, format!("The hash chain of operators' acts{place} is broken: {why}")),
+            }
+            acts.merge(&census.acts);
+        }
+        let versions = Vec::from_iter(BTreeSet::from_iter(self.statuses().map(|it| &it.1.version)));
+        let drift = self.answering().map(|it| it.1.drift.len() as u64).sum();
+        let mark = self.of_all_nodes(|_| true).0.if_met(drift == 0);
+        let settings = if drift == 0 {
+            "Their settings agree".into()
+        } else {
+            format!("They differ in {}", number(drift, "setting|settings"))
+        };
+        it.answer(
+            "Versions and settings",
+            mark,
+            format!("The nodes that answered run Holdfast {}. {settings}.", listed(&versions)),
+        );
+        it.list("Changes in the panel", &["Time", "Who", "Staff", "What"], cases);
+        it.list("Acts of operators", &["Time", "Certificate", "Act", "Result"], acts);
+        Ok(it)
+    }
+}

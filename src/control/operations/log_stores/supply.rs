@@ -1,0 +1,155 @@
+//! All that a store fetches from a node: its journal, its uptime, the audit log and the activity.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_relay::clock;
+use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::customer::Customer;
+use holdfast_relay::tenancy::{Realm, View, activity};
+use holdfast_relay::trace::rows::follower::Tail;
+use holdfast_relay::trace::rows::row::SERVICE;
+use holdfast_relay::trace::rows::tail::Cursor;
+use holdfast_relay::trace::statement::Time;
+use holdfast_relay::trace::uptime::Uptime;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::operations::context::Operations;
+use crate::operations::error::OperationError;
+use crate::operations::records::read_barrier;
+
+const UPTIME_INTERVAL: Duration = Duration::from_millis(250);
+/// Most audit records, and most entries of the activity, in one answer.
+const ACTS_MAX: usize = 10_000;
+/// Age at which an entry of the activity is surely committed, and at which the primary's store surely has it.
+const SETTLED_US: (i64, i64) = (15_000_000, 600_000_000);
+
+/// A store's position in the audit log and the activity.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ActsCursor {
+    /// Number, hash and time of the last audit record.
+    audit: (u64, String, u64),
+    activity_us: i64,
+}
+
+/// A row that comes from the replicated state.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ActRow {
+    /// Its owner.
+    pub owner: String,
+    /// Its time.
+    pub time: Time,
+    /// Its place, which begins with its kind and a slash.
+    pub place: String,
+    /// Its other members.
+    pub fields: Value,
+}
+
+impl Operations {
+    /// Records each second in which this node takes mail, for as long as it runs.
+    pub async fn record_uptime(self: Arc<Self>, data_dir: PathBuf) {
+        let (path, mut is_whole) = (Arc::new(data_dir.join("uptime")), false);
+        let file = path.clone();
+        let known = holdfast_cluster::blocking(move || Uptime::read(&file)).await;
+        *lock(&self.uptime) = known.unwrap_or_default();
+        loop {
+            let changed =
+                self.readiness.why_not().is_none().then(|| lock(&self.uptime).mark(clock::unix_s()));
+            if let Some(first) = changed.flatten() {
+                let (runs, path) = (lock(&self.uptime).clone(), path.clone());
+                let write = move || runs.write(if is_whole { first } else { 0 }, &path);
+                is_whole = holdfast_cluster::blocking(write).await.flatten().is_ok();
+            }
+            tokio::time::sleep(UPTIME_INTERVAL).await;
+        }
+    }
+
+    /// Returns `[queue] erase_within`.
+    pub(crate) fn erase_within_ms(&self) -> u64 {
+        self.facts.get().config.as_ref().map_or(0, |it| it.queue.erase_within.ms())
+    }
+
+    /// Returns this node's journal after `cursors`.
+    ///
+    /// # Errors
+    /// If the journal is off or unreadable.
+    pub async fn tail(&self, cursors: [Cursor; 2]) -> Result<Tail, OperationError> {
+        let (journal, node) = (self.journal.clone(), self.cluster.id());
+        let read = holdfast_cluster::blocking(move || journal.tail(node, cursors)).await.flatten();
+        let (frames, has_more) = read.map_err(|why| OperationError::Refused(why.to_string()))?;
+        let uptime = Uptime(
+            lock(&self.uptime).0.iter().filter(|run| run.1 >= cursors[0].seen_ms / 1000).copied().collect(),
+        );
+        let members = self.cluster.members().into_keys().collect();
+        Ok(Tail { frames, has_more, uptime, members, erase_within_ms: self.erase_within_ms() })
+    }
+
+    /// Returns the audit records and the activity after `cursor`. Only the primary gives activity.
+    ///
+    /// # Errors
+    /// If this node may be behind.
+    pub async fn acts_after(
+        &self,
+        mut cursor: ActsCursor,
+    ) -> Result<(ActsCursor, Vec<ActRow>), OperationError> {
+        read_barrier(&self.cluster).await?;
+        let (records, (number, hash, last_ms), mut rows) =
+            (self.audit_trail().records, cursor.audit.clone(), Vec::new());
+        let known = records.iter().rposition(|it| it.hash == hash);
+        // A restore renumbers the chain, and a flood displaces its beginning.
+        let first = known
+            .map_or_else(|| records.iter().take_while(|it| it.event.unix_ms <= last_ms).count(), |at| at + 1);
+        if let Some(next) = records.get(first).filter(|_| known.is_none() && number > 0) {
+            let fields = json!({ "cause": format!("the audit log no longer has record {number}") });
+            rows.push(ActRow {
+                owner: SERVICE.into(),
+                time: Time(next.event.unix_ms),
+                place: format!("gap/audit/{number}"),
+                fields,
+            });
+        }
+        for record in records[first..].iter().take(ACTS_MAX) {
+            cursor.audit = (record.number, record.hash.clone(), record.event.unix_ms);
+            let (time, place) = (Time(record.event.unix_ms), format!("audit/{}", record.number));
+            rows.push(ActRow { owner: SERVICE.into(), time, place, fields: json!({ "record": **record }) });
+        }
+        let (now_us, is_replica) = (clock::wall().timestamp_micros(), lock(&self.queue).is_replica());
+        cursor.activity_us = match is_replica {
+            true => cursor.activity_us.max(now_us - SETTLED_US.1),
+            false => self.add_activity(cursor.activity_us, now_us - SETTLED_US.0, &mut rows),
+        };
+        Ok((cursor, rows))
+    }
+
+    /// Adds the oldest entries between two times. Returns the time of the last.
+    fn add_activity(&self, after_us: i64, until_us: i64, rows: &mut Vec<ActRow>) -> i64 {
+        let customers =
+            View::new(&lock(&self.queue), clock::wall()).all(&Customer::index(true)).unwrap_or_default();
+        let mut by_time = BTreeMap::<_, Vec<_>>::new();
+        for realm in customers.into_iter().map(Realm::Customer).chain([Realm::Staff]) {
+            // One lock for each, because Raft waits for the queue.
+            let entries =
+                activity::entries_after(&View::new(&lock(&self.queue), clock::wall()), &realm, after_us);
+            let owner = if realm == Realm::Staff { SERVICE.into() } else { realm.to_string() };
+            for (us, mut entry) in entries.into_iter().filter(|it| it.0 <= until_us) {
+                entry.client.take_if(|_| entry.actor.is_staff && realm != Realm::Staff);
+                let (time, place) = (Time(us as u64 / 1000), format!("activity/{us}"));
+                by_time.entry(us).or_default().push(ActRow {
+                    owner: owner.clone(),
+                    time,
+                    place,
+                    fields: json!({ "record": entry }),
+                });
+                if by_time.len() > ACTS_MAX {
+                    by_time.pop_last();
+                }
+            }
+        }
+        let last_us = by_time.keys().next_back().copied();
+        rows.extend(by_time.into_values().flatten());
+        last_us.unwrap_or(after_us)
+    }
+}

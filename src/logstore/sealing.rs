@@ -1,0 +1,161 @@
+//! Encrypts finished days, and takes them to the archive under a manifest.
+//!
+//! Files are made in `staging/`, which one rename turns into the outbox. That is sent until it is there.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+use holdfast_control::operations::log_stores::protocol::ArchiveFile;
+use holdfast_relay::trace::rows::figures::Figures;
+use holdfast_relay::trace::rows::row::Sorted;
+use holdfast_relay::trace::statement::Time;
+
+use super::disk;
+use super::layout::{FORMAT, Manifest, Part, Sealed, Summary};
+use super::programs::{command, run, wrap};
+use super::spool::compress;
+use super::store::{Store, now};
+
+/// Time after a day's end at which it is archived.
+pub(super) const SEAL_AFTER_MS: u64 = 3_600_000;
+
+impl Store {
+    /// Fills the outbox with the days before `open_day`, and with all days of the customer `whole`.
+    pub(super) fn seal(&self, open_day: u64, whole: Option<&str>) -> anyhow::Result<()> {
+        let (layout, staging, mut added) = (&self.layout, self.layout.dir.join("staging"), Vec::new());
+        disk::remove(&staging)?;
+        let generation = self.spool.live().generation;
+        for owner in layout.clear_owners()? {
+            let parts = layout.unsealed(&owner, generation, &layout.sealed(&owner)?)?;
+            let days = parts.chunk_by(|a, b| a.newest.day() == b.newest.day());
+            for parts in days.filter(|it| it[0].newest.day() < open_day || whole == Some(&owner)) {
+                added.push(self.seal_day(&owner, parts, &staging)?);
+            }
+        }
+        if added.is_empty() {
+            Ok(())
+        } else {
+            self.post(Manifest { added, generation, open_day, ..Manifest::default() })
+        }
+    }
+
+    fn seal_day(&self, owner: &str, parts: &[Part], staging: &Path) -> anyhow::Result<ArchiveFile> {
+        let Part { generation, newest, .. } = parts[parts.len() - 1];
+        let (sealed, day) = (Sealed { owner: owner.into(), date: newest.date(), generation }, newest.day());
+        let (file, plain, mut figures, mut damaged) =
+            (self.layout.archive(&sealed), self.layout.dir.join("plain"), Figures::default(), false);
+        let mut joined = disk::create(&plain)?;
+        let mut reader = File::open(&plain)?;
+        disk::remove(&plain)?;
+        joined.write_all(&compress(&self.gap_rows(owner, day))?)?;
+        let is_whole = |parts: &[Part]| {
+            run(command("zstd", &["-qt"]).args(parts.iter().map(|it| &it.rows)), io::empty()).is_ok()
+        };
+        let all_whole = is_whole(parts);
+        // zstd stops at damage, so damaged parts come last.
+        let (good, bad): (Vec<_>, Vec<_>) =
+            parts.iter().partition(|it| all_whole || is_whole(std::slice::from_ref(it)));
+        for part in good.iter().chain(&bad) {
+            io::copy(&mut File::open(&part.rows)?, &mut joined)?;
+            match disk::read_json(&part.figures()) {
+                Ok(Some(more)) => figures.merge(&more),
+                _ => damaged = true,
+            }
+        }
+        let path = staging.join(&file);
+        run(
+            command("age", &["-r", self.public_key(owner, staging)?.trim()]).stdout(disk::create(&path)?),
+            Read::by_ref(&mut reader),
+        )?;
+        let archive = ArchiveFile {
+            file,
+            bytes: path.metadata()?.len(),
+            sha256: disk::sha256(File::open(&path)?)?,
+            damaged: damaged || !bad.is_empty(),
+        };
+        let summary = Summary { archive, figures };
+        disk::write(&staging.join(self.layout.summary(&sealed)), &serde_json::to_vec(&summary)?)?;
+        Ok(summary.archive)
+    }
+
+    /// Returns the gaps that touch `day`, as rows of `owner`.
+    pub(super) fn gap_rows(&self, owner: &str, day: u64) -> Vec<u8> {
+        let state = &self.spool.live().state;
+        let mut sorted = Sorted { cluster: Some(state.cluster.clone()), ..Sorted::default() };
+        for gap in state.splitter.gaps_on(&(day..=day)) {
+            let fields = serde_json::json!({ "node": gap.node, "until": gap.to, "cause": gap.cause });
+            let time = gap.from.max(Time::of_day(day));
+            sorted.add(owner, time, ("gap", &format!("gap/{}/{}-{}", gap.node, time.0, gap.to.0)), fields);
+        }
+        sorted.days.into_values().flat_map(|it| it.rows).collect()
+    }
+
+    /// Returns an owner's public key, and stages its key files. The private half is on no disk in the clear.
+    fn public_key(&self, owner: &str, staging: &Path) -> anyhow::Result<String> {
+        let names = self.layout.keys(owner);
+        let [wrapped, public] = names.each_ref().map(|it| self.layout.dir.join(it));
+        if !public.exists() || !wrapped.exists() {
+            ensure!(
+                self.layout.sealed(owner)?.is_empty(),
+                "{} or its .pub is missing; copy them back from the archive",
+                wrapped.display()
+            );
+            let secret = run(&mut command("age-keygen", &[]), io::empty())?;
+            disk::remove(&public)?;
+            disk::write(&wrapped, &wrap(&secret, &self.settings.superuser_keys)?)?;
+            disk::replace(&public, &run(&mut command("age-keygen", &["-y"]), &secret[..])?)?;
+        }
+        // Only new keys are sent, so damage here cannot spread. Links leave no second copy to overwrite.
+        if self.layout.sealed(owner)?.is_empty() && !staging.join(&names[0]).exists() {
+            fs::create_dir_all(staging.join(self.layout.own("keys")))?;
+            names.iter().try_for_each(|it| fs::hard_link(self.layout.dir.join(it), staging.join(it)))?;
+        }
+        Ok(fs::read_to_string(public)?)
+    }
+
+    /// Chains a manifest to the last, and turns the staged files into the outbox.
+    pub(super) fn post(&self, new: Manifest) -> anyhow::Result<()> {
+        let ((head, last), staging) = (self.layout.head(&self.layout.dir)?, self.layout.dir.join("staging"));
+        let (generation, open_day) = (
+            new.generation.max(last.generation),
+            if new.added.is_empty() { last.open_day } else { new.open_day },
+        );
+        let manifest = Manifest {
+            format: FORMAT,
+            number: head.number + 1,
+            previous: head.sha256,
+            made_at: now(),
+            generation,
+            open_day,
+            ..new
+        };
+        disk::write(
+            &staging.join(self.layout.manifest(manifest.number)),
+            &serde_json::to_vec_pretty(&manifest)?,
+        )?;
+        disk::commit(&staging, &self.layout.dir.join("outbox"))
+    }
+
+    /// Sends any outbox. `delete` carries out its manifest's deletions.
+    pub(super) fn publish(&self, delete: impl FnOnce(&Manifest) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        let (dir, outbox) = (&self.layout.dir, self.layout.dir.join("outbox"));
+        if outbox.exists() {
+            let manifest = self.layout.head(&outbox)?.1;
+            self.archive.put(&outbox).context("the archive takes no files")?;
+            delete(&manifest)?;
+            ["summaries", "manifests"]
+                .iter()
+                .try_for_each(|it| disk::copy_tree(&outbox.join(it), &dir.join(it)))?;
+            disk::remove(&dir.join("staging")).and_then(|()| disk::commit(&outbox, &dir.join("staging")))?;
+            tracing::info!(
+                added = manifest.added.len(),
+                deleted = manifest.deleted.len(),
+                "archived manifest {}",
+                manifest.number
+            );
+        }
+        disk::remove(&dir.join("staging"))
+    }
+}

@@ -1,0 +1,230 @@
+//! The state that the store's threads share, and the checks of its start.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::Path;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow, ensure};
+use holdfast_control::admin::calls;
+use holdfast_control::admin::client::{AdminClient, Target};
+use holdfast_control::admin::logs::LogsRequest;
+use holdfast_control::operations::log_stores::protocol::{StoreReport, Task};
+use holdfast_relay::clock;
+use holdfast_relay::config::Config;
+use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::retention::CLEAR_DAYS;
+use holdfast_relay::tls::operator::{Operator, Role};
+use holdfast_relay::tls::x509::X509;
+use holdfast_relay::trace::statement::Time;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::runtime::Handle;
+
+use super::archive::Archive;
+use super::clickhouse::ClickHouse;
+use super::layout::{FORMAT, Layout};
+use super::settings::{ClusterAccess, Settings};
+use super::spool::{Spool, State, compress};
+use super::{disk, programs};
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// Most problems in a report.
+const PROBLEMS_MAX: usize = 20;
+
+/// The way to one cluster.
+pub(super) struct Cluster {
+    pub(super) client: AdminClient,
+    /// The members' admin addresses, as last heard.
+    pub(super) members: Mutex<BTreeMap<u64, String>>,
+    /// The clock of each member that answers, minus ours, in milliseconds.
+    pub(super) answering: Mutex<BTreeMap<u64, i64>>,
+}
+
+impl Cluster {
+    /// Also returns the name in the certificate.
+    fn open(access: &ClusterAccess) -> anyhow::Result<(String, Cluster)> {
+        let remedy = || {
+            format!(
+                "{} is no certificate of a store; issue one with `holdfast pki operator NAME --role logs`",
+                access.identity.display()
+            )
+        };
+        let operator = Operator::of(X509::read(&access.identity).with_context(remedy)?.der())
+            .filter(|it| it.role == Role::Logs)
+            .with_context(remedy)?;
+        let client = AdminClient::new(&Config::load(&access.config)?, &access.identity)?;
+        Ok((
+            operator.name,
+            Cluster { members: client.addresses().into(), answering: Mutex::default(), client },
+        ))
+    }
+
+    pub(super) async fn ask<T: DeserializeOwned>(
+        &self,
+        node: u64,
+        request: LogsRequest,
+    ) -> anyhow::Result<T> {
+        let (address, call) =
+            (lock(&self.members).get(&node).cloned().context("it is no member")?, calls::logs(request));
+        let answer =
+            tokio::time::timeout(CALL_TIMEOUT, self.client.call(Target::At(node, &address), &call)).await;
+        Ok(answer.with_context(|| format!("node {node} at {address} did not answer"))??.typed)
+    }
+
+    pub(super) fn answering(&self) -> Vec<u64> {
+        lock(&self.answering).keys().copied().collect()
+    }
+}
+
+/// Returns the first answer of the nodes of `clusters`.
+pub(super) async fn ask_any<T: DeserializeOwned>(
+    clusters: &[Cluster],
+    request: LogsRequest,
+) -> anyhow::Result<T> {
+    let mut answer = Err(anyhow!("no node answers"));
+    for (cluster, node) in
+        clusters.iter().flat_map(|it| it.answering().into_iter().map(move |node| (it, node)))
+    {
+        answer = cluster.ask(node, request.clone()).await;
+        if answer.is_ok() {
+            break;
+        }
+    }
+    answer
+}
+
+/// An operator's task with its token, and its result once it has run.
+pub(super) type Ordered = (u64, Task, Option<Result<Value, String>>);
+
+pub(super) struct Store {
+    pub(super) settings: Settings,
+    pub(super) layout: Layout,
+    pub(super) spool: Spool,
+    pub(super) archive: Archive,
+    pub(super) index: Option<ClickHouse>,
+    /// Its own cluster, then the others.
+    pub(super) clusters: Vec<Cluster>,
+    pub(super) runtime: Handle,
+    pub(super) tasks: Mutex<Vec<Ordered>>,
+    /// The last time at which it had all records of the nodes that answer.
+    pub(super) caught_up_at: Mutex<Instant>,
+    problems: Mutex<BTreeMap<String, String>>,
+    _lock: File,
+}
+
+pub(super) fn now() -> Time {
+    clock::wall().into()
+}
+
+/// Returns the oldest day that is still clear at `time`.
+pub(super) fn first_clear_day(time: Time) -> u64 {
+    time.day().saturating_sub(CLEAR_DAYS)
+}
+
+impl Store {
+    pub(super) fn open(file: &Path, runtime: Handle) -> anyhow::Result<Store> {
+        let settings = Settings::load(file)?;
+        compress(b"").and(programs::run(&mut programs::command("age-keygen", &[]), &b""[..]))?;
+        programs::wrap(b"", &settings.superuser_keys)
+            .context("superuser_keys takes the public keys that age-keygen prints")?;
+        let archive = Archive::open(&settings.archive)?;
+        let (names, clusters): (Vec<_>, Vec<_>) = [&settings.cluster]
+            .into_iter()
+            .chain(&settings.other)
+            .map(Cluster::open)
+            .collect::<Result<_, _>>()?;
+        let (name, cluster, dir) = (&names[0], clusters[0].client.cluster_id(), &settings.dir);
+        ensure!(
+            names.iter().all(|it| it == name),
+            "the identities are those of {}; a store has one name in all clusters",
+            names.join(", ")
+        );
+        let index =
+            settings.clickhouse.as_ref().map(|it| ClickHouse::new(it, name, runtime.clone())).transpose()?;
+        let _lock = std::fs::create_dir_all(dir)
+            .and_then(|()| File::open(dir))
+            .with_context(|| format!("dir = {}", dir.display()))?;
+        ensure!(_lock.try_lock().is_ok(), "another store runs in {}", dir.display());
+        let layout = Layout { dir: dir.clone(), store: name.clone() };
+        let begin = || {
+            begin(&layout, &archive, cluster)
+                .context("a new store must first look into its archive; check `archive`")
+        };
+        let spool = Spool::open(layout.clone(), settings.buffer.0, begin)?;
+        let known = [spool.live().state.store.clone(), spool.live().state.cluster.clone()];
+        ensure!(
+            known == [name, cluster],
+            "{} is that of the store {} of cluster {}; use its certificate, or another dir",
+            dir.display(),
+            known[0],
+            known[1]
+        );
+        let caught_up_at = clock::now().into();
+        Ok(Store {
+            settings,
+            layout,
+            spool,
+            archive,
+            index,
+            clusters,
+            runtime,
+            tasks: Mutex::default(),
+            caught_up_at,
+            problems: Mutex::default(),
+            _lock,
+        })
+    }
+
+    /// Keeps the failure of a `step` in the reports until that step succeeds.
+    pub(super) fn note<T>(&self, step: &str, result: anyhow::Result<T>) -> anyhow::Result<T> {
+        let mut problems = lock(&self.problems);
+        match &result {
+            Ok(_) if problems.remove(step).is_some() => tracing::info!("{step} works again"),
+            Err(why) if problems.insert(step.into(), format!("{why:#}")).is_none() => {
+                tracing::warn!("{step}: {why:#}")
+            }
+            _ => {}
+        }
+        result
+    }
+
+    pub(super) fn report(&self) -> StoreReport {
+        StoreReport {
+            cluster: self.clusters[0].client.cluster_id().into(),
+            behind_s: clock::now().duration_since(*lock(&self.caught_up_at)).as_secs(),
+            problems: lock(&self.problems)
+                .iter()
+                .take(PROBLEMS_MAX)
+                .map(|(step, why)| format!("{step}: {why}"))
+                .collect(),
+        }
+    }
+}
+
+/// Begins an empty directory. It takes over what an earlier disk has archived under this name.
+fn begin(layout: &Layout, archive: &Archive, cluster: &str) -> anyhow::Result<(u64, State)> {
+    ["manifests", "keys", "summaries"]
+        .iter()
+        .try_for_each(|kind| archive.get(&layout.own(kind), &layout.dir))?;
+    let last = layout.head(&layout.dir)?.1;
+    // An upload that the loss cut short is in no manifest, so its rows are archived again.
+    for owner in disk::names(&layout.dir.join(layout.own("summaries")))? {
+        for it in layout.sealed(&owner)?.iter().filter(|it| it.generation >= last.generation) {
+            disk::remove(&layout.dir.join(layout.summary(it)))?;
+        }
+    }
+    let (store, cluster) = (layout.store.clone(), cluster.into());
+    Ok((
+        last.generation + 1,
+        State {
+            format: FORMAT,
+            store,
+            cluster,
+            created_at: now(),
+            first_day: last.open_day,
+            ..State::default()
+        },
+    ))
+}
