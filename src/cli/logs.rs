@@ -160,7 +160,7 @@ fn verify(access: &Access) -> anyhow::Result<()> {
     });
     ensure!(
         failed.is_empty(),
-        "the archives of {} did not pass; restore any named file from a backup",
+        "the archives of {} did not pass. Start a store that does not answer; restore a damaged file from a backup",
         listed(&failed)
     );
     Ok(())
@@ -237,6 +237,8 @@ fn statements(file: &Path, access: &Access) -> anyhow::Result<()> {
         .try_into()
         .with_context(|| format!("{}: each [topic] has text, author and date", file.display()))?;
     let (count, done) = (all.len(), Gateway::open(access)?.ask(LogsRequest::Statements(all))?);
-    access.show(&done, |()| println!("the evidence now quotes {}", counted(count, "statement")));
+    access.show(&done, |()| {
+        println!("the evidence now quotes {}, and no earlier one", counted(count, "statement"))
+    });
     Ok(())
 }

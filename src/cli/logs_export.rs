@@ -1,4 +1,4 @@
-//! Writes a customer's export. The superuser's key stays on this machine, and no archive is decrypted.
+//! Writes a customer's export. The superuser's key stays here, and no archive is decrypted.
 #![expect(clippy::disallowed_methods, reason = "this is the edge to the export's file")]
 
 use std::fs::{self, File};

@@ -1,4 +1,4 @@
-//! ClickHouse as an index of the clear files. It finds rows; the search that reads them is the same.
+//! ClickHouse as an index of the clear files. It finds rows, which the same search then reads.
 //!
 //! | table | row |
 //! | --- | --- |

@@ -1,6 +1,6 @@
 //! Encrypts finished days, and takes them to the archive under a manifest.
 //!
-//! Files are made in `staging/`, which one rename turns into the outbox. That is sent until it is there.
+//! Files are made in `staging/`. One rename makes that the outbox, which is sent until it arrives.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};

@@ -1,4 +1,4 @@
-//! Reads the archive back: the chain of manifests up to the audit log, and each file that they list.
+//! Reads the archive back: the chain of manifests up to the audit log, and each listed file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

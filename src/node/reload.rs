@@ -424,6 +424,8 @@ pub(super) fn facts(
 ) -> anyhow::Result<NodeFileFacts> {
     let mut effective = old.clone();
     effective.fleet = new.fleet.clone();
+    effective.admin.us_persons_only = new.admin.us_persons_only;
+    effective.trace = new.trace.clone();
     effective.authentication = new.authentication.clone();
     (effective.filter, effective.quarantine) = (new.filter.clone(), new.quarantine.clone());
     effective.queue = new.queue.clone();

@@ -36,7 +36,8 @@ impl Panel {
         })
     }
 
-    fn start_archived_with(mut nodes: Nodes, dns: ZoneServer, edit: fn(&str) -> String) -> Panel {
+    /// As [`Panel::start_archived`], with an edit of each node file.
+    pub fn start_archived_with(mut nodes: Nodes, dns: ZoneServer, edit: impl Fn(&str) -> String) -> Panel {
         let server = Customer::start_at(&format!("127.0.0.1:{SERVER_PORT}"));
         server.set_down(true);
         dns.set("relay.example", "A", &["127.0.0.1"]);

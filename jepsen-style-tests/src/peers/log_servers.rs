@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::tools::{program, unpacked, wait_for};
 
-const CLICKHOUSE: &str = "<yandex><http_port>8123</http_port><listen_host>127.0.0.1</listen_host><path>./</path>
+const CLICKHOUSE: &str = "<yandex><logger><level>error</level></logger><http_port>8123</http_port><listen_host>127.0.0.1</listen_host><path>./</path>
     <mark_cache_size>268435456</mark_cache_size><timezone>UTC</timezone><profiles><default/></profiles><quotas><default/></quotas>
     <users><default><password>secret</password><networks><ip>127.0.0.1</ip></networks><profile>default</profile><quota>default</quota></default></users></yandex>";
 const IDENTITY: &str = r#"{"identities":[{"name":"store","credentials":[{"accessKey":"store","secretKey":"secret"}],"actions":["Admin","Read","Write","List"]}]}"#;

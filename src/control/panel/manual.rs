@@ -17,6 +17,8 @@ pages! {
     "customers" "From the invitation to your first relayed mail.",
     "customer-server" "Settings for Exchange, Postfix, Google Workspace and others.",
     "log" "Find a message, see what waits, pause for planned work, and read the charts.",
+    "retention" "Choose how long your logs are kept, or leave with them.",
+    "evidence" "Get signed answers for your auditor.",
     "notices" "Be told of an outage by mail or webhook.",
     "quarantine" "Get a message back, and set up the filter.",
     "mailboxes" "Keep the list of your addresses.",

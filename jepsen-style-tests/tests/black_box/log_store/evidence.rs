@@ -45,7 +45,7 @@ fn a_cleartext_hop_a_late_erasure_and_an_outage_show_with_and_without_a_store() 
 
     panel.nodes.kill_all();
     let began = Instant::now();
-    std::thread::sleep(Duration::from_secs(37));
+    std::thread::sleep(Duration::from_secs(40));
     (1..=3).for_each(|id| panel.nodes.start(id));
     wait_for("a 250", PATIENCE, || (1..=3).any(|node| try_mail(&panel, node, "ann@acme.example").is_some()));
     let down_s = began.elapsed().as_secs_f64();
@@ -158,6 +158,17 @@ fn the_files_are_signed_and_strangers_text_stays_text() {
     )
     .unwrap();
     assert_has(&verify("own.html"), &["is valid"]);
+    let before_all = panel.api().get(&format!("{}/evidence?from=2020-01-01&to=2020-01-31", acme.path)).json();
+    for title in [
+        "Operators' reads",
+        "In the panel",
+        "Changes in the panel",
+        "Completeness of the log",
+        "Erasure",
+        "Availability",
+    ] {
+        assert_has(&answer(&before_all, title), &["no_data"]);
+    }
     run("evidence --from 2026-01-01 --to 2999-01-01 --out service");
     let service: Value = serde_json::from_str(&shell(dir, "cat service/evidence.json")).unwrap();
     assert_has(&part(&service, "lists", "Acts of operators").to_string(), &["logs statements"]);

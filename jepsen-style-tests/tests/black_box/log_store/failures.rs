@@ -66,7 +66,10 @@ fn the_search_outlives_the_journals_and_names_gaps_and_a_silent_store() {
     panel.api().get(&format!("{story}/receipt")).assert_status(409);
     panel.api().get(&format!("{}/logs/{}", bolt.path, ids[1])).assert_status(404);
     panel.api().patch(&acme.domain_path, serde_json::json!({ "mailbox_login": true })).assert_ok();
-    let own = panel.mailbox_user("ann@acme.example").open(&format!("{}/logs", acme.path)).assert_text("lab@");
+    let own = panel
+        .mailbox_user("ann@acme.example")
+        .open(&format!("{}/logs", acme.path))
+        .assert_text("sender@client");
     assert!(!own.body.contains("joann") && !own.body.contains("annie"));
     assert_has(&answer(&evidence_of(&panel, &acme), "Completeness of the log"), &["not_met"]);
     let (browser, day) = (&panel.superuser().browser, &before[0]["time"].as_str().unwrap()[..10]);

@@ -75,7 +75,8 @@ fn clickhouse_and_s3_give_the_same_search_and_archives_and_may_be_away() {
     for batch in 0..18 {
         let mut client = Client::connect(1, &panel.nodes.smtp(1 + batch % 3)).unwrap();
         (batch * 50..batch * 50 + 50).map(|n| format!("m{n}")).for_each(|name| {
-            assert!(client.transact(&name, &["ann@acme.example"], &message(&name, 300)).id.is_some())
+            let open = client.open_from(&name, &name, &["ann@acme.example"], &message(&name, 300)).unwrap();
+            assert!(client.finish(open).id.is_some())
         });
     }
     panel.nodes.wait_drained(PATIENCE);

@@ -7,6 +7,7 @@ mod kills;
 mod large;
 mod marks;
 mod periods;
+mod upgrade;
 
 use std::collections::BTreeSet;
 

@@ -43,6 +43,8 @@ pub(super) struct Facts<'a> {
     /// Beginning, end, place and cause of missing records.
     pub(super) gaps: Cases,
     pub(super) sources: Vec<String>,
+    /// True if some journal or store covers a part of the days.
+    pub(super) has_records: bool,
 }
 
 /// Returns a number with its noun, which is given as `one|many`.
@@ -106,6 +108,7 @@ impl<'a> Facts<'a> {
                 .await;
         let (by_cluster, figures, uptime, gaps) = Default::default();
         let mut facts = Facts {
+            has_records: false,
             service,
             customer,
             days,
@@ -147,6 +150,7 @@ impl<'a> Facts<'a> {
         let (since, until) =
             (measured.since.max(from), measured.read.values().copied().max().unwrap_or_default().min(end));
         let mail = if name.is_empty() { "Mail".into() } else { format!("Mail at {name}") };
+        self.has_records |= since < until;
         self.sources.push(match since < until {
             true => format!("{mail}: {source}, from {since} to {until}."),
             false => format!("{mail}: nothing of these days is in {source}."),

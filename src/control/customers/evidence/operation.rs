@@ -52,7 +52,8 @@ impl Facts<'_> {
                 format!("The logs of {} have no store, and are not archived.", listed(names)),
             ),
         }
-        it.answer("Completeness of the log", Measured.if_met(self.gaps.total == 0), match self.gaps.total {
+        it.answer("Completeness of the log", (if self.has_records { Measured } else { NoData }).if_met(self.gaps.total == 0), match self.gaps.total {
+            0 if !self.has_records => "No journal or store covers these days.".into(),
             0 => "No node or store reports a gap.".into(),
             gaps => format!("Records may be missing for {} of time. All figures about mail and operators leave those out.", number(gaps, "span|spans")),
         });
@@ -125,7 +126,7 @@ impl Facts<'_> {
         );
         let (mark, nodes) = self.of_all_nodes(|it| it.at_rest.as_ref().is_some_and(|it| it.key.is_some()));
         it.answer("Encryption at rest", mark, format!("{nodes} encrypt mail and logs with AES-256-GCM. The system cannot see whether disks are encrypted."));
-        it.answer("Validated cryptography", NotMet, "Neither Holdfast's cryptography nor that of the archives is FIPS-validated, as NIST 3.13.11 asks.");
+        it.answer("Validated cryptography", NotMet, "NIST 3.13.11 requires FIPS-validated cryptography. That of Holdfast and of its archives is not validated.");
         it.answer("End-to-end encryption", NotMet, "A relay sees mail unless its sender encrypts it, so 22 CFR 120.54(a)(5) does not cover it. Handling of ITAR data rests on (a)(2): US persons in the United States.");
         it
     }

@@ -118,7 +118,7 @@ impl Facts<'_> {
                 .of_all_nodes(|it| it.settings.lines().any(|line| line == "admin.us_persons_only = true"));
             it.answer("US persons only", mark, format!("{nodes} refuse operators who are not marked as US persons. The system cannot verify that mark."));
         }
-        it.answer("Operators' second factor", NotMet, "An operator's certificate is one factor. Root on a node can read the mail that waits there, and the system cannot record that.");
+        it.answer("Operators' second factor", NotMet, "An operator's certificate is one factor, and only those that were used are listed. Root on a node can read the mail that waits there, and the system cannot record that.");
         for key in self.figures.operators.keys() {
             operators.add(&Vec::from_iter(Vec::from_iter(key.split('\t')).iter().map(|it| it as _)));
         }
@@ -186,7 +186,7 @@ impl Facts<'_> {
         };
         it.answer(
             "In the panel",
-            Measured,
+            if cases.total > 0 || self.has_records && reach.is_empty() { Measured } else { NoData },
             format!(
                 "{}{rest}. The same look counts once an hour.{reach}",
                 number(cases.total, "look, login or refusal|looks, logins and refusals")
@@ -194,9 +194,12 @@ impl Facts<'_> {
         );
         let unmarked: u64 =
             self.figures.operators.iter().filter(|it| it.0.ends_with("\tno")).map(|it| it.1).sum();
-        let subject = if self.customer.is_some() { " named this customer" } else { "" };
-        let mark = Measured.if_met(unmarked == 0 || !self.customer.as_ref().is_some_and(|it| it.restricted));
-        it.answer("Operators' reads", mark, format!("{} to operators{subject}; {unmarked} went to a certificate without the mark of a US person. Each node counts the same command once an hour.", number(looks.total, "answer|answers")));
+        let subject = if self.customer.is_some() { " that showed this customer" } else { "" };
+        // An absence of reads is a finding only where no record is missing.
+        let is_known = looks.total > 0 || self.has_records && self.gaps.total == 0;
+        let mark = (if is_known { Measured } else { NoData })
+            .if_met(unmarked == 0 || !self.customer.as_ref().is_some_and(|it| it.restricted));
+        it.answer("Operators' reads", mark, format!("The records have {}{subject}, {unmarked} of them by a certificate without the mark of a US person. Each node counts the same command once an hour.", number(looks.total, "read|reads")));
         it.list("Looks in the panel", &["Time", "Who", "Staff", "What"], cases);
         it.list("Reads by operators", &["Time", "Certificate", "Command"], looks.clone());
         Ok(it)
@@ -207,7 +210,7 @@ impl Facts<'_> {
         let ((cases, by_staff, reach), mut acts) = (self.activity(true)?, Cases::default());
         it.answer(
             "Changes in the panel",
-            Measured,
+            if cases.total > 0 || self.has_records && reach.is_empty() { Measured } else { NoData },
             format!(
                 "{}, {by_staff} of them by the service's staff.{reach}",
                 number(cases.total, "change|changes")

@@ -132,7 +132,7 @@ impl RetentionUpdate {
             texts.push(if leaves { "Chose to leave the service" } else { "Chose to stay" }.into());
             if leaves {
                 let text = format!(
-                    "{by} has told us that {} leaves.\n\nAsk us for the export of your logs. After 30 days we may destroy them, and your accounts. To stay, go to Log, Retention in the panel.",
+                    "{by} has told us that {} leaves.\n\nAsk us for the export of your logs soon, because your retention still applies. After 30 days we may destroy them, and your accounts. To stay, go to Log, Retention in the panel.",
                     customer.name
                 );
                 outbox::tell_administrators(tx, customer, "", "Your organisation is leaving", &text)?;
@@ -210,7 +210,7 @@ impl Caller {
                 "Choose one of the last 30 days. Ask us for an export of older ones.",
             )
         })?;
-        self.look(Event::customer(&id, format!("Downloaded the log of {}", date.trim()))).await?;
+        self.look(Event::customer(&id, format!("Asked for the log of {}", date.trim()))).await?;
         let (_turn, operations, mut all) =
             (self.service.turn_to_report().await?, &self.service.operations, Vec::new());
         for it in operations.log_stores().stores {

@@ -1,4 +1,4 @@
-//! A node's side of the log stores. A store calls the nodes; no node calls a store or waits for one.
+//! A node's side of the log stores. A store calls the nodes, and no mail waits for one.
 //!
 //! | file | content |
 //! | --- | --- |

@@ -61,7 +61,7 @@ async fn show(cx: Context) -> PageResult {
         (notes(&it, archiving))
         (ui::card("Archives", html! { @if may_change {
             (form.post(html! {
-                (form.select("days", "Keep each day's log for", &choices).hint("Five years are usual under ITAR, and six under HIPAA. A shorter time counts after a week, and all administrators are told."))
+                (form.select("days", "Keep each day's log for", &choices).hint("Five years are usual under ITAR, and six under HIPAA. A shorter time takes effect after a week, and all administrators are told."))
                 (ui::actions(ui::submit("Save")))
             }))
         } @else { p { "Each day's log is kept for " (in_words(it.days)) "." } } }))
@@ -83,7 +83,7 @@ async fn show(cx: Context) -> PageResult {
                 p { strong { "You left on " (ui::date(left.0)) ". " } "30 days after that we may destroy your logs and accounts." }
                 @if let Some(at) = it.exported_at { p { "Your export was made on " (ui::date(at.0)) ". The activity has its digest." } }
                 @else { p { "For your export, " a href="/help/retention#leaving" { "send us a public key" } " and your id, " code { (customer) } "." } }
-            } @else { p { "Remove your domains first. You then get one export of all your logs, and after 30 days we destroy them. Until then you can change your mind." } }
+            } @else { p { "Remove your domains first. You then get one export of the logs that are still within your retention, and after 30 days we may destroy them. Until then you can change your mind." } }
             @if may_change { (switch("leaving", it.left_at.is_some(), ["Leave", "Stay"])) }
         }))
     };

@@ -1,4 +1,4 @@
-//! Pure. The evidence as a page: a summary that fills the first sheet, then each question.
+//! Pure. The evidence as a page: a summary, then each question.
 
 use holdfast_core::text::thousands;
 use maud::{Markup, html};
@@ -44,7 +44,7 @@ pub(super) fn render(evidence: &Evidence, signer: &Statement) -> String {
             } }
             h2 { "Not met" }
             table.answers { @for (number, it) in evidence.marked(Mark::NotMet) {
-                tr { th scope="row" { a href={ "#q" (number) } { (it.title) " (" (number) ")" } } td { (it.text) } }
+                tr { th scope="row" { a href={ "#q" (number) } { "§" (number) " " (it.title) } } td { (it.text) } }
             } }
             h2 { "Sources" }
             ul { @for source in &evidence.sources { li { (source) } } }
