@@ -11,7 +11,7 @@ use holdfast_core::queue::record_change::ListWrite;
 use holdfast_core::queue::tables::mailboxes::ListChange;
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::activity::{self, ActivityKind, Topic};
-use holdfast_relay::tenancy::directory::decision::{Decision, Facts, decide};
+use holdfast_relay::tenancy::directory::decision::{Decision, Facts, decide_changes};
 use holdfast_relay::tenancy::directory::feed::Feed;
 use holdfast_relay::tenancy::directory::reading::{Reading, Targets};
 use holdfast_relay::tenancy::directory::result::{FeedResult, ListOutcome, ListResult};
@@ -140,7 +140,7 @@ impl Service {
             ))
         })?;
         let feed = facts.feed.clone();
-        let Decision { result, mut entries, lacked } = in_background(move || decide(facts)).await?;
+        let Decision { result, mut entries, lacked } = in_background(move || decide_changes(facts)).await?;
         if matches!(result.shown.outcome, ListOutcome::Applied | ListOutcome::RemovalsHeld) {
             let holds_removals = feed.holds_removals && result.shown.outcome != ListOutcome::Applied;
             if entries.is_empty() && (!feed.is_confirmed || holds_removals != feed.holds_removals) {

@@ -58,7 +58,7 @@ fn objection(difference: &Difference) -> Option<String> {
 }
 
 /// Applies the table. A long list takes long, so the queue must not be locked.
-pub fn decide(Facts { feed, list, mut found, request, seen, lacked }: Facts) -> Decision {
+pub fn decide_changes(Facts { feed, list, mut found, request, seen, lacked }: Facts) -> Decision {
     let (found_count, is_enforced) = (found.len(), list.as_ref().is_some_and(|list| list.is_enforced));
     let present = BTreeSet::from_iter(list.iter().flat_map(MailboxList::names).map(String::from));
     found.extend(feed.always);
