@@ -155,6 +155,8 @@ def first_day(staff):
 
 
 def read_everything(staff):
+    directory = {"kind": "ldap", "server": "ldaps://relay.example", "bind_dn": "cn=reader", "password": "secret"}
+    staff.ids["directory"] = staff("add_directory", {**directory, "base_dn": "o=clinic", "domains": [DOMAIN]})["id"]
     sender = Program(staff.client, staff.key, **SETUP["sender"])
     sender.ids["message"] = sender.ids["item"].split("-")[0]
     for name, operation in OPERATIONS.items():

@@ -32,7 +32,7 @@ pub(super) fn restrict_data_directory(dir: &Path) {
 /// Returns true for the names that the log, the index and the trace journal create in a data directory.
 fn is_store_entry(name: &str) -> bool {
     matches!(name, "LOCK" | "superblock" | "superblock.new" | "superblock.damaged" | "index" | "index.aside")
-        || matches!(name, "trace" | "refusals")
+        || matches!(name, "trace" | "refusals" | "uptime")
         || name.starts_with("index-key-")
         || name.strip_prefix("summary-").is_some_and(|id| id.parse::<u64>().is_ok())
         || name.strip_prefix("segment-").is_some_and(|slot| slot.parse::<u32>().is_ok())
