@@ -34,6 +34,12 @@ pub struct Options {
 impl Options {
     /// The command that does it again.
     pub fn command(&self) -> String {
+        if let ("service", Some(rate)) = (self.workload.as_str(), self.fleet_rate) {
+            let Options { seconds, seed, .. } = self;
+            return format!(
+                "cargo run --release -p jepsen-style-tests -- service --rate {rate} --seconds {seconds} --seed {seed}"
+            );
+        }
         format!(
             "cargo run --release -p jepsen-style-tests -- run {} --nemesis {} --seconds {} --seed {}{}",
             self.fleet_rate
@@ -62,7 +68,7 @@ pub(crate) fn keep(folder: &Path, options: &Options, history: &History, nodes: &
 ///
 /// # Panics
 /// If a file cannot be written.
-pub(crate) fn keep_history(folder: &Path, options: &Options, history: &History) {
+pub fn keep_history(folder: &Path, options: &Options, history: &History) {
     std::fs::create_dir_all(folder).expect("the run's folder can be made");
     let file = std::fs::File::create(folder.join(HISTORY)).expect("a file of the run");
     history.write(&mut std::io::BufWriter::new(file)).expect("the history is kept");

@@ -16,5 +16,6 @@ pub mod peers;
 pub mod random;
 pub mod run;
 pub mod scratch;
+pub mod service;
 mod tls;
 pub mod tools;

@@ -5,7 +5,7 @@ use std::process::{ExitCode, Termination};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Parser, Subcommand};
-use jepsen_style_tests::checkers::history::History;
+use jepsen_style_tests::checkers::history::{Event, History, What};
 use jepsen_style_tests::checkers::verdict::{Answer, Judgement};
 use jepsen_style_tests::checkers::{report, verdict};
 use jepsen_style_tests::folder::{self, Options};
@@ -43,6 +43,8 @@ enum Command {
     },
     /// Run after run with other seeds, workloads and nemeses, until the time is over or a promise is broken; unknown if one of them was
     Soak(Soak),
+    /// Soak the whole service: three datacenters with customers, filter, sending, a directory and log stores; needs root
+    Service(Service),
     /// Measure Holdfast and the installed Postfix, NATS and etcd by turns; needs root
     Compare(bench::compare::Options),
     /// Measure the checks of senders, and signing beside Postfix with OpenDKIM; needs root
@@ -79,6 +81,22 @@ struct Soak {
     /// Append a line for each run to this file
     #[arg(long)]
     ledger: Option<PathBuf>,
+}
+
+#[derive(Args)]
+struct Service {
+    /// How long things are broken; a datacenter burns halfway through
+    #[arg(long, default_value_t = 3600)]
+    seconds: u64,
+    /// Messages a second, half of them customers' mail
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(2..=200))]
+    rate: u64,
+    /// What chances are taken from; the time if not given
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Where to keep the folder of the run
+    #[arg(long, default_value = "target/runs")]
+    dir: PathBuf,
 }
 
 #[derive(Args)]
@@ -174,6 +192,7 @@ fn main() -> ExitCode {
             };
             one(&options, workload, &nemeses, &dir).report()
         }
+        Command::Service(service) => prepare(false).unwrap_or_else(|| run_service(&service)),
         Command::Soak(soak) => soak.until_broken(),
         Command::Compare(_)
         | Command::Authentication(_)
@@ -245,6 +264,33 @@ fn run_fleet(run: &Run) -> ExitCode {
     };
     let folder = fresh_folder(&options, &run.dir);
     conclude(&options, &fleet::trial::run(&options, &nemeses, &folder), &folder).report()
+}
+
+fn run_service(&Service { seconds, rate, seed, ref dir }: &Service) -> ExitCode {
+    if !hosts::is_inside() {
+        return usage("the soak takes namespaces, which cannot be had here");
+    }
+    let seed = seed.unwrap_or_else(seed_of_now);
+    let mut options = Options {
+        workload: "service".into(),
+        nemeses: Vec::new(),
+        seconds,
+        seed,
+        loopback: false,
+        fleet_rate: Some(rate),
+    };
+    let folder = fresh_folder(&options, dir);
+    eprintln!("nine nodes of {}, seed {seed}", nodes::binary().display());
+    let Some((mut history, findings)) = jepsen_style_tests::service::soak::run(&mut options, &folder) else {
+        return usage("the soak takes rspamd, clamd, slapd, age and zstd; `.ci/install` brings them");
+    };
+    for finding in findings {
+        println!("{:<7}{}", if finding.holds { "ok" } else { "BROKEN" }, finding.text);
+        let at = history.events.last().map_or(0, |event| event.at);
+        history.events.push(Event { at, what: What::Checked { holds: finding.holds, text: finding.text } });
+    }
+    folder::keep_history(&folder, &options, &history);
+    conclude(&options, &history, &folder).report()
 }
 
 /// Under `cargo run` the program that is tested is built as well: only this one was. In a test it has been.

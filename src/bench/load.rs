@@ -55,6 +55,10 @@ pub(crate) struct Load {
     pub(crate) message_bytes: usize,
     pub(crate) from: String,
     pub(crate) domain: String,
+    /// Number of subdomains of `domain` that take turns in its place.
+    pub(crate) subdomains: Option<u32>,
+    /// Messages after which a connection is closed.
+    pub(crate) per_connection: Option<u64>,
     pub(crate) recipients: usize,
     /// Messages per second of an open loop.
     pub(crate) rate: Option<u32>,
@@ -165,7 +169,7 @@ impl Clients<'_> {
         self.load.rate.map(|rate| self.run.began + Duration::from_secs(number) / rate)
     }
 
-    /// Keeps one connection busy. After a failure it moves on to the next server.
+    /// Keeps one connection busy. Each new one goes to the next server.
     async fn client(&self, first_server: usize) -> anyhow::Result<()> {
         let mut template = Template::new(&self.load.from, self.load.message_bytes);
         for server in self.load.servers.iter().cycle().skip(first_server) {
@@ -193,15 +197,20 @@ impl Clients<'_> {
 
     async fn session(&self, mut client: Client, template: &mut Template) -> io::Result<()> {
         let (Load { from, domain, recipients, .. }, mut commands) = (self.load, Vec::new());
-        while self.goes_on() {
+        for _ in (0..self.load.per_connection.unwrap_or(u64::MAX)).take_while(|_| self.goes_on()) {
             let number = self.next.replace(self.next.get() + 1);
+            let label = self
+                .load
+                .subdomains
+                .map(|count| format!("d{}.", 1 + number % u64::from(count)))
+                .unwrap_or_default();
             let due = self.due(number);
             if let Some(due) = due {
                 tokio::time::sleep_until(due.into()).await;
             }
             commands.clear();
             write!(commands, "MAIL FROM:<{from}>\r\n")?;
-            (1..=*recipients).try_for_each(|n| write!(commands, "RCPT TO:<user{n}@{domain}>\r\n"))?;
+            (1..=*recipients).try_for_each(|n| write!(commands, "RCPT TO:<user{n}@{label}{domain}>\r\n"))?;
             commands.extend(b"DATA\r\n");
             let sent_us = (due.unwrap_or_else(clock::now) - self.run.began).as_micros() as u64;
             let message = template.stamped(Stamp { run: self.run.tag, number, sent_us });

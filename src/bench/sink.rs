@@ -52,6 +52,7 @@ pub(crate) struct Delivery {
 
 pub(crate) struct Sink {
     pub(crate) address: SocketAddr,
+    delay: Duration,
     run: Run,
     arrivals: Mutex<Arrivals>,
 }
@@ -65,10 +66,15 @@ fn self_signed() -> anyhow::Result<TlsAcceptor> {
 
 impl Sink {
     /// Listens at `address`, and follows the messages of `run`.
-    pub(crate) async fn start(address: SocketAddr, starttls: bool, run: Run) -> anyhow::Result<Arc<Sink>> {
+    pub(crate) async fn start(
+        address: SocketAddr,
+        starttls: bool,
+        delay: Duration,
+        run: Run,
+    ) -> anyhow::Result<Arc<Sink>> {
         let tls = starttls.then(self_signed).transpose()?;
         let listener = TcpListener::bind(address).await.with_context(|| format!("listening at {address}"))?;
-        let sink = Arc::new(Sink { address: listener.local_addr()?, run, arrivals: Mutex::default() });
+        let sink = Arc::new(Sink { address: listener.local_addr()?, delay, run, arrivals: Mutex::default() });
         let server = sink.clone();
         let session = move |client| server.clone().serve(client, tls.clone());
         tokio::spawn(smtp_server::accept(listener, CONNECTIONS_MAX, session));
@@ -113,6 +119,10 @@ impl Inbox for Sink {
 
     fn is_down(&self) -> bool {
         false
+    }
+
+    fn delay(&self) -> Duration {
+        self.delay
     }
 
     fn has_mailbox(&self, _: &str) -> bool {

@@ -66,6 +66,15 @@ pub(super) struct LoadOptions {
     /// Recipients of each message
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..=100))]
     recipients: u16,
+    /// Spread the messages over this many subdomains of the recipients' domain: d1, d2 and so on
+    #[arg(long, value_parser = value_parser!(u32).range(1..))]
+    subdomains: Option<u32>,
+    /// Close each connection after this many messages; most senders bring one [default: never]
+    #[arg(long, value_parser = value_parser!(u64).range(1..))]
+    per_connection: Option<u64>,
+    /// Milliseconds that the sink takes for each message
+    #[arg(long, default_value_t = 0, value_parser = value_parser!(u64).range(..=10_000))]
+    sink_delay_ms: u64,
     /// Start this many messages per second, and count latency from the time at which each is due
     /// [default: as fast as they are answered]
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
@@ -100,7 +109,7 @@ pub(super) fn run(command: BenchCommand) -> anyhow::Result<ExitCode> {
 }
 
 async fn watch_sink(listen: SocketAddr, starttls: bool) -> anyhow::Result<ExitCode> {
-    let sink = Sink::start(listen, starttls, Run::begin(0)).await?;
+    let sink = Sink::start(listen, starttls, Duration::ZERO, Run::begin(0)).await?;
     println!("discarding all mail at {}; Ctrl-C ends", sink.address);
     let (mut seconds, mut before) = (tokio::time::interval(Duration::from_secs(1)), 0);
     loop {
@@ -121,7 +130,18 @@ async fn measure(
     sink: Option<SocketAddr>,
     shape: LoadOptions,
 ) -> anyhow::Result<ExitCode> {
-    let LoadOptions { messages, connections, size, recipients, rate, starttls, json } = shape;
+    let LoadOptions {
+        messages,
+        connections,
+        size,
+        recipients,
+        subdomains,
+        per_connection,
+        sink_delay_ms,
+        rate,
+        starttls,
+        json,
+    } = shape;
     ensure!(size <= MESSAGE_BYTES_MAX as u64, "--size: at most {}MiB", MESSAGE_BYTES_MAX >> 20);
     ensure!(
         size * u64::from(connections) <= MEMORY_MAX,
@@ -136,14 +156,27 @@ async fn measure(
         servers.iter().map(|server| parse::socket_text(server)).collect::<Result<Vec<_>, _>>()?;
     let run = Run::begin(messages);
     let sink = match sink {
-        Some(address) => Some(Sink::start(address, starttls, run).await?),
+        Some(address) => {
+            Some(Sink::start(address, starttls, Duration::from_millis(sink_delay_ms), run).await?)
+        }
         None => None,
     };
     if servers.is_empty() {
         servers.extend(sink.as_ref().map(|sink| sink.address.to_string()));
     }
     let (connections, message_bytes, recipients) = (connections.into(), size as usize, recipients.into());
-    let load = Load { servers, connections, message_bytes, from, domain, recipients, rate, starttls };
+    let load = Load {
+        servers,
+        connections,
+        message_bytes,
+        from,
+        domain,
+        subdomains,
+        per_connection,
+        recipients,
+        rate,
+        starttls,
+    };
     let mut report = Report { accepted: load::send(&load, run).await?, delivered: None };
     if let Some(sink) = sink {
         report.delivered = Some(sink.delivery(report.accepted.messages, PATIENCE).await);

@@ -215,9 +215,9 @@ fn retention(
 fn print_retention(name: &str, LogRetention { customer, retention: it, .. }: &LogRetention) {
     let former = it
         .former
-        .map(|it| format!(" from {}; until then {}", it.until, in_words(it.days)))
+        .map(|it| format!(", taking effect at {}; until then {}", it.until, in_words(it.days)))
         .unwrap_or_default();
-    println!("{customer}{name}: {}{former}", in_words(it.days));
+    println!("{customer}{name}: kept for {}{former}", in_words(it.days));
     for (what, at) in [
         ("legal hold since", it.held_since),
         ("left", it.left_at),

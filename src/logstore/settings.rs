@@ -62,7 +62,11 @@ impl Settings {
     pub(super) fn load(file: &Path) -> anyhow::Result<Settings> {
         let (mut it, name): (Settings, _) = (read_toml(file)?, file.display());
         ensure!(
-            !it.superuser_keys.is_empty() && it.superuser_keys.iter().all(|key| !key.contains("SECRET-KEY")),
+            it.superuser_keys.iter().all(|key| !key.contains("SECRET-KEY")),
+            "{name}: superuser_keys has a private key, which must never lie on this machine. Make a new one with `age-keygen` elsewhere, and enter its public age1..."
+        );
+        ensure!(
+            !it.superuser_keys.is_empty(),
             "{name}: superuser_keys needs public keys. Run `age-keygen -o superuser.key` on another machine, and enter the age1... that it prints"
         );
         ensure!(DAYS.contains(&it.service_days), "{name}: service_days must be from 30 to 3653");

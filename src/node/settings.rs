@@ -136,6 +136,7 @@ pub(crate) fn delivery_config(
         public_addresses: d.public_addresses.clone(),
         tls_reports: d.tls_reports,
         connection_age_max: d.max_connection_age.0,
+        pipeline_messages: d.pipeline_messages,
         eight_bit: d.eight_bit,
         utf8_header: d.utf8_header,
         lifetimes: Lifetimes { mail: config.queue.lifetime.ms(), notices: config.queue.notice_lifetime.ms() },

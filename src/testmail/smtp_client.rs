@@ -1,6 +1,7 @@
 //! A plain SMTP client for test mail. It never retries, so each message has one outcome.
 
 use std::io;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use holdfast_cluster::net;
@@ -22,6 +23,13 @@ const READ_BYTES: usize = 32 << 10;
 const LINE_BYTES_MAX: u64 = 2048;
 const REPLY_LINES_MAX: usize = 100;
 const EHLO: &str = "EHLO client.holdfast.invalid";
+
+/// TLS without resumption, so that each connection costs the server what a stranger's does.
+static TLS: LazyLock<Result<Arc<rustls::ClientConfig>, rustls::Error>> = LazyLock::new(|| {
+    let mut config = ClientTls::new(Vec::new())?.config(&CertificateCheck::Any, TlsMin::default())?;
+    Arc::make_mut(&mut config).resumption = rustls::client::Resumption::disabled();
+    Ok(config)
+});
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
@@ -76,8 +84,7 @@ impl Connection {
         let offers = good(connection.command(EHLO).await?)?;
         if offers.contains("STARTTLS") && starttls {
             good(connection.command("STARTTLS").await?)?;
-            let tls = ClientTls::new(Vec::new())
-                .and_then(|tls| tls.config(&CertificateCheck::Any, TlsMin::default()));
+            let tls = TLS.clone();
             let name = ServerName::try_from("localhost").map_err(io::Error::other)?;
             let handshake =
                 TlsConnector::from(tls.map_err(io::Error::other)?).connect(name, connection.0.into_inner());

@@ -30,6 +30,10 @@ pub(crate) trait Inbox: Sync {
     fn is_stalled(&self) -> bool {
         false
     }
+    /// Time that the server takes for each message.
+    fn delay(&self) -> Duration {
+        Duration::ZERO
+    }
     fn has_mailbox(&self, local: &str) -> bool;
     /// Takes a message for these local parts, before the 250.
     fn deliver(&self, mailboxes: &[String], message: &[u8]);
@@ -77,6 +81,7 @@ pub(crate) async fn serve(
             client.write(&std::mem::take(&mut replies)).await?;
         }
         while verb == "MAIL" && inbox.is_stalled() {
+            client.write(&std::mem::take(&mut replies)).await?;
             tokio::time::sleep(STALL_CHECK_INTERVAL).await;
         }
         let reply: &[u8] = match (verb.to_ascii_uppercase().as_str(), tls) {
@@ -105,6 +110,9 @@ pub(crate) async fn serve(
                 client.write(&std::mem::take(&mut replies)).await?;
                 let message =
                     timeout(IO_TIMEOUT, read_data(&mut client, inbox.message_bytes_max())).await??;
+                if !inbox.delay().is_zero() {
+                    tokio::time::sleep(inbox.delay()).await;
+                }
                 inbox.deliver(&std::mem::take(&mut mailboxes), &message);
                 b"250 2.0.0 Ok\r\n"
             }

@@ -8,13 +8,19 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use super::cases::{ACCEPT, CASES, Case, DEAD, FAR, MANY, REAL, REAL_BYTES, RELAY, SERVICE};
 use super::cluster::{Cluster, NOWHERE};
-use super::disk::JournaledDisk;
+use super::disk::{JournaledDisk, bytes_written};
+use super::distance::away_from;
 use super::load::{Load, Report};
 use super::meter::{cpu_seconds, figure, hardware, median, peak_mib};
 use super::plot;
 use super::stores::{self, Kind, Store};
+use super::turns::with_default_storage;
+use crate::fleet::Setup;
+use crate::fleet::trial::NAMES;
 use crate::peers::postfix::Postfix;
+use crate::service::site::Site;
 use crate::tools::{is_installed, program};
 
 const HOLDFAST: &str = "Holdfast, three nodes";
@@ -44,45 +50,6 @@ pub struct Options {
     base_port: u16,
 }
 
-/// One kind of load.
-#[derive(Clone, Copy)]
-struct Case {
-    name: &'static str,
-    title: &'static str,
-    /// Further options of `holdfast bench send`.
-    load: &'static str,
-    /// Divides the number of messages.
-    fewer: u64,
-    relays: bool,
-    /// Set for the cases that only Holdfast runs: its settings of `[storage]`.
-    storage: Option<&'static str>,
-}
-
-const ACCEPT: Case =
-    Case { name: "accept", title: "Accepted", load: "", fewer: 1, relays: false, storage: None };
-const RELAY: Case = Case { name: "relay", title: "Relayed to the end", relays: true, ..ACCEPT };
-const WIDE: Case = Case {
-    name: "wide",
-    title: "Accepted over 200 connections",
-    load: "--connections 200",
-    storage: Some(""),
-    ..ACCEPT
-};
-const CASES: [Case; 7] = [
-    ACCEPT,
-    RELAY,
-    Case { name: "starttls", title: "Relayed, STARTTLS in and out", load: "--starttls", fewer: 2, ..RELAY },
-    Case { name: "large", title: "Relayed, 64 KiB", load: "--size 64KiB", fewer: 8, ..RELAY },
-    WIDE,
-    Case {
-        name: "slow-disk",
-        title: "The same, 5 ms added to each sync",
-        storage: Some("sync_delay = \"5ms\""),
-        ..WIDE
-    },
-    Case { name: "failover", title: "Leader killed", load: "--rate 500", fewer: 20, ..WIDE },
-];
-
 /// The runs of each system, by the name of what was measured.
 #[derive(Default)]
 struct Results {
@@ -108,7 +75,7 @@ impl Results {
     fn add_load(&mut self, system: &str, case: Case, report: &Report, cpu: f64) {
         let rate = report.number(if case.relays { "delivered/per_second" } else { "accepted/per_second" });
         self.add(system, case, "messages/s", rate);
-        if [ACCEPT.name, RELAY.name].contains(&case.name) {
+        if [ACCEPT.name, RELAY.name, REAL.name].contains(&case.name) {
             self.add(system, case, "CPU s per 1,000", 1000.0 * cpu / report.number("accepted/messages"));
             self.add(system, case, "final reply p99 ms", report.number("accepted/latency_ms/p99"));
         }
@@ -142,6 +109,8 @@ struct Bench<'a> {
     options: &'a Options,
     disk: &'a Path,
     sink: String,
+    /// The same sink, 70 ms away.
+    far_sink: String,
     results: Results,
 }
 
@@ -149,6 +118,64 @@ impl Bench<'_> {
     fn load_of(&self, case: Case, messages: u64) -> String {
         let sink = if case.relays { format!("--sink {}", self.sink) } else { String::new() };
         format!("--messages {} {} {sink}", (messages / case.fewer).max(1), case.load)
+    }
+
+    fn destination(&self, case: Case) -> &str {
+        if case.name == FAR.name { &self.far_sink } else { &self.sink }
+    }
+
+    /// Gives each subdomain a destination of its own: a first host, and a second that is never up.
+    fn many(&mut self, case: Case, cluster: &Cluster, dir: &Path) -> Result<(), String> {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").map_err(|e| e.to_string())?;
+        let silent = listener.local_addr().map_err(|e| e.to_string())?.to_string();
+        let route = |n: u32, domain: &str, to: &str| {
+            format!("[routes.\"d{n}.{domain}\"]\nto = [\"{to}\", \"127.1.{}.{}:1\"]\n", n / 256, n % 256)
+        };
+        let dead = (1..=100).map(|n| route(n, "dead.test", if n % 5 == 0 { NOWHERE } else { &silent }));
+        let routes = String::from_iter((1..=900).map(|n| route(n, "bench.test", &self.sink)).chain(dead));
+        std::fs::write(dir.join("routes.toml"), routes).map_err(|e| e.to_string())?;
+        cluster.ask(&format!("apply {}/routes.toml --yes", dir.display()))?;
+        let (servers, messages) = (cluster.smtp(&[1, 2, 3]), self.options.messages);
+        if case.name == DEAD.name {
+            Load::run(&servers, "--domain dead.test --subdomains 100 --messages 3000")?;
+        }
+        self.smtp(HOLDFAST, case, &servers, &cluster.pids(), messages)?;
+        let report = Load::run(&servers, &(self.load_of(case, messages / 20) + " --rate 500"))?;
+        self.results.add(
+            HOLDFAST,
+            case,
+            "p99 ms to the server at 500/s",
+            report.number("delivered/latency_ms/p99"),
+        );
+        Ok(())
+    }
+
+    /// Sends to all nodes of a fleet, for a customer whose mail is checked and scanned.
+    fn service(&mut self) -> Result<(), String> {
+        let port = self.options.base_port + 99;
+        let Some(site) = Site::start() else { return Ok(()) };
+        let fleet = site.fleet(Setup::new(&NAMES).without_relays(), port, with_default_storage);
+        let (panel, domain) = (fleet.panel(), "clinic.example");
+        let clinic = panel.relayed_customer("Clinic", domain, &["user1"]);
+        panel.set_filter(&clinic, serde_json::json!({ "on": true, "quarantine_at": 14 }));
+        let route = serde_json::json!({ "hosts": [format!("relay.example:{port}")], "tls": "opportunistic" });
+        panel.api().put(&format!("{}/route?force=true", clinic.domain_path), route).assert_ok();
+        let servers = Vec::from_iter(fleet.addresses().into_iter().map(|it| it.1)).join(",");
+        let send = |messages| {
+            Load::run(
+                &servers,
+                &format!("{} --domain {domain} --from lab@far.example", self.load_of(SERVICE, messages)),
+            )
+        };
+        let report = send(self.options.messages / 10).and_then(|_| send(self.options.messages))?;
+        let log = NAMES.map(|name| fleet.maillog(name)).concat();
+        for proof in ["dmarc=pass", "score="] {
+            if (log.matches(proof).count() as f64) < report.number("accepted/messages") {
+                return Err(format!("the fleet has relayed mail without `{proof}` in its log"));
+            }
+        }
+        self.results.add_load(HOLDFAST, SERVICE, &report, f64::NAN);
+        Ok(())
     }
 
     /// Warms up the processes `pids`, then measures them.
@@ -161,11 +188,25 @@ impl Bench<'_> {
         messages: u64,
     ) -> Result<(), String> {
         Load::run(servers, &self.load_of(case, messages / 10))?;
-        let before = cpu_seconds(pids);
+        if case.name == REAL.name {
+            std::thread::sleep(Duration::from_secs(2));
+        }
+        let (written, before) = (bytes_written(self.disk), cpu_seconds(pids));
         let report = Load::run(servers, &self.load_of(case, messages))?;
         // Erasing, indexing and unlinking count too.
         std::thread::sleep(Duration::from_secs(2));
         self.results.add_load(system, case, &report, cpu_seconds(pids) - before);
+        if case.name == REAL.name {
+            // Segments are recycled after the next checkpoints.
+            std::thread::sleep(Duration::from_secs(if system == HOLDFAST { 10 } else { 0 }));
+            let mail = REAL_BYTES * report.number("accepted/messages");
+            self.results.add(
+                system,
+                case,
+                "bytes written for each byte",
+                (bytes_written(self.disk) - written) / mail,
+            );
+        }
         Ok(())
     }
 
@@ -176,8 +217,13 @@ impl Bench<'_> {
             "[log]\noutput = \"mail-{{id}}.log\"\n[storage]\nreserve_bytes = \"128MiB\"\n{storage}\n"
         );
         let mut cluster = Cluster::open(&dir.path().join("cluster"), self.options.base_port, &settings)?;
-        cluster
-            .ask(&format!("route set bench.test --to {}", if case.relays { &self.sink } else { NOWHERE }))?;
+        if case.load == MANY.load {
+            return self.many(case, &cluster, dir.path());
+        }
+        cluster.ask(&format!(
+            "route set bench.test --to {}",
+            if case.relays { self.destination(case) } else { NOWHERE }
+        ))?;
         let servers = cluster.smtp(&[1, 2, 3]);
         if case.name == "failover" {
             let (leader, messages) = (cluster.leader()?, self.options.messages.max(20_000));
@@ -196,12 +242,15 @@ impl Bench<'_> {
     }
 
     fn postfix(&mut self, case: Case) -> Result<(), String> {
-        let (host, port) = self.sink.split_once(':').unwrap_or_default();
+        let (host, port) = self.destination(case).split_once(':').unwrap_or_default();
         let mut settings = format!("relayhost = [{host}]:{port}\nin_flow_delay = 0\n");
         if !case.relays {
             settings += "smtpd_client_restrictions = check_client_access static:HOLD\n";
         }
-        if case.load == "--starttls" {
+        if case.name == FAR.name {
+            settings += "smtp_tls_connection_reuse = yes\n";
+        }
+        if case.load.contains("--starttls") {
             let pem = self.disk.join("postfix.pem");
             let mut openssl = Command::new(program("openssl").ok_or("no OpenSSL")?);
             openssl.args(
@@ -233,7 +282,8 @@ impl Bench<'_> {
             case,
             &postfix.address(),
             &Vec::from_iter(postfix.pid()),
-            self.options.messages / FEWER,
+            // Both get the same backlog, so that opening the connections weighs the same.
+            self.options.messages / if case.name == FAR.name { 1 } else { FEWER },
         )
     }
 
@@ -260,6 +310,9 @@ impl Bench<'_> {
     }
 
     fn turn(&mut self, case: Case) -> Result<(), String> {
+        if case.name == SERVICE.name {
+            return self.service();
+        }
         self.holdfast(case)?;
         if case.storage.is_none() && is_installed("postfix") {
             self.postfix(case)?;
@@ -281,7 +334,8 @@ impl Bench<'_> {
 pub fn run(options: &Options) -> Result<(), String> {
     let disk = JournaledDisk::within(&options.scratch)?;
     let sink = format!("127.0.0.1:{}", options.base_port + 99);
-    let mut bench = Bench { options, disk: &disk.mount, sink, results: Results::default() };
+    let far_sink = away_from(sink.clone(), Duration::from_millis(70)).map_err(|e| e.to_string())?;
+    let mut bench = Bench { options, disk: &disk.mount, sink, far_sink, results: Results::default() };
     let is_wanted =
         |case: &Case| options.only.is_empty() || options.only.iter().any(|name| name == case.name);
     for _ in 0..options.runs {

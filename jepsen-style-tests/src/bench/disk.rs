@@ -40,6 +40,23 @@ impl JournaledDisk {
     }
 }
 
+/// Syncs the file system at `mount`, and returns the bytes that its device has written so far.
+pub(super) fn bytes_written(mount: &Path) -> f64 {
+    let script = r#"sync -f .; cat "/sys/block/$(basename "$(findmnt -n -o SOURCE -M .)")/stat""#;
+    let stat = Command::new("sh")
+        .args(["-c", script])
+        .current_dir(mount)
+        .output()
+        .map(|it| it.stdout)
+        .unwrap_or_default();
+    512.0
+        * String::from_utf8_lossy(&stat)
+            .split_whitespace()
+            .nth(6)
+            .and_then(|it| it.parse().ok())
+            .unwrap_or(f64::NAN)
+}
+
 impl Drop for JournaledDisk {
     fn drop(&mut self) {
         drop(Command::new("umount").arg("--lazy").arg(&self.mount).status());

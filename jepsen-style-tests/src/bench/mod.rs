@@ -2,17 +2,19 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `compare`, `plot` | Holdfast beside other systems, by turns |
+//! | `compare`, `cases`, `plot` | Holdfast beside other systems, by turns |
 //! | `authentication`, `filter`, `turns` | the cost of checking and signing; of scanning; their method |
 //! | `scale`, `quarantine`, `log` | the cost of a long queue; of a full quarantine; of full journals |
 //! | `cluster`, `load` | three nodes in a given directory; the load generator |
 //! | `stores` | NATS and etcd, with their clients |
-//! | `disk`, `meter` | a file system with a journal; processor time, memory and medians |
+//! | `disk`, `distance`, `meter` | a file system with a journal; a far server; CPU, memory and medians |
 
 pub mod authentication;
+mod cases;
 mod cluster;
 pub mod compare;
 mod disk;
+mod distance;
 pub mod filter;
 pub(crate) mod load;
 pub mod log;

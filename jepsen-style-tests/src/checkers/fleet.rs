@@ -28,7 +28,7 @@ const ADOPTS: [&str; 7] =
     ["lose-datacenter", "isolate-datacenter", "burn", "return-empty", "restore", "recover", "drain"];
 
 /// A checker for each promise that holds in a fleet.
-pub const ALL: [(&str, &str, Checker); 9] = [
+pub const ALL: [(&str, &str, Checker); 10] = [
     ("P1", "nothing that was acknowledged is lost, no notice is missing, and the counters add up", kept),
     ("P2", "two nodes had it at the 250, and so had another datacenter", copied),
     ("P3", "what was handed off is unreadable in time, in all datacenters", readable::check),
@@ -38,7 +38,24 @@ pub const ALL: [(&str, &str, Checker); 9] = [
     ("P8", "no node ends by itself", limits::check),
     ("P9", "the fleet is well again after each fault", damage::check),
     ("P10", "a notice for each failure, and none for anything else", told),
+    ("S", "customers' mail, logs and evidence agree; memory and disk return to their level", service),
 ];
+
+fn checked(history: &History) -> impl Iterator<Item = (u64, bool, &String)> {
+    history.events.iter().filter_map(|event| match &event.what {
+        What::Checked { holds, text } => Some((event.at, *holds, text)),
+        _ => None,
+    })
+}
+
+/// Returns [`ALL`], with the last only for a run of the whole service.
+pub(super) fn checkers_of(history: &History) -> &'static [(&'static str, &'static str, Checker)] {
+    &ALL[..ALL.len() - usize::from(checked(history).next().is_none())]
+}
+
+fn service(history: &History) -> Vec<Offence> {
+    checked(history).filter(|it| !it.1).map(|(at, _, text)| Offence::new("S", "service", at, text)).collect()
+}
 
 /// The index of a node's datacenter.
 pub fn datacenter_of(node: u64) -> usize {
@@ -175,6 +192,7 @@ pub(super) fn conditions(history: &History, nemeses: &[String]) -> Vec<Condition
     expect("the counters of all clusters were read".into(), balances >= datacenters);
     let probed = |node| oks_of(history, &format!("{PROBE}{node}")).next().is_some();
     expect("each node took mail when all was mended".into(), (1..=3 * datacenters).all(probed));
+    checked(history).filter(|it| it.1).for_each(|it| expect(it.2.clone(), true));
     expect("senders got notices".into(), history.notices().next().is_some());
     let (windows, heirs) = (history.windows(), heirs(history));
     for name in nemeses {
@@ -298,6 +316,7 @@ mod tests {
             (copied("la"), &["P2"]),
             (copied("not-needed"), &["P2"]),
             (What::Balance { datacenter: "lv".into(), entered: 3, accounted: 2 }, &["P1"]),
+            (What::Checked { holds: false, text: "a leak".into() }, &["S"]),
             (What::Searched { node: 9, found: vec!["m".into()] }, &["P3"]),
             (What::Notice(notice), &["P10"]),
         ] {

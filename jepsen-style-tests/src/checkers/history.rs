@@ -132,6 +132,13 @@ pub enum What {
         /// The node.
         node: u64,
     },
+    /// A promise of the whole service was checked.
+    Checked {
+        /// True if it held.
+        holds: bool,
+        /// The promise and its figures.
+        text: String,
+    },
     /// A cluster's counters of messages were read.
     Balance {
         /// Its datacenter.

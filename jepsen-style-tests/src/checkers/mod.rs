@@ -70,7 +70,7 @@ pub const ALL: [(&str, &str, Checker); 10] = [
 
 /// The checkers for a history: those of one cluster, or those of a fleet.
 pub fn of(history: &History) -> &'static [(&'static str, &'static str, Checker)] {
-    if history.datacenters().is_empty() { &ALL } else { &fleet::ALL }
+    if history.datacenters().is_empty() { &ALL } else { fleet::checkers_of(history) }
 }
 
 /// All offences, in the order of the promises.

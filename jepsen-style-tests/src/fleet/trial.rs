@@ -57,7 +57,7 @@ pub struct Trial {
     /// The clusters.
     pub fleet: Fleet,
     pub(super) random: Random,
-    record: Record,
+    pub(crate) record: Record,
     epoch: SystemTime,
     destinations: Arc<Destinations>,
     senders: Senders,

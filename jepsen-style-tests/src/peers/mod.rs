@@ -2,6 +2,7 @@
 
 pub mod dovecot;
 pub mod exim;
+pub mod far_host;
 pub mod graph;
 pub mod haproxy;
 pub mod knot;

@@ -188,6 +188,7 @@ fn master(port: u16) -> String {
         }
         lines.push(fields.join(" "));
     }
+    lines.push("tlsproxy unix - - n - 0 tlsproxy".into());
     lines.push("postlog unix-dgram n - n - 1 postlogd".into());
     lines.join("\n") + "\n"
 }

@@ -19,6 +19,15 @@ pub fn shell(dir: &Path, script: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into()
 }
 
+/// Issues a store's certificate for `nodes`, and returns the section that uses it.
+fn admit(name: &str, section: &str, nodes: &Nodes) -> String {
+    let pki = nodes.dir().join("pki").display().to_string();
+    assert!(
+        holdfast(&["pki", "operator", name, "--role", "logs", "--us-person", "--dir", &pki]).status.success()
+    );
+    format!("{section}\nconfig = \"{}\"\nidentity = \"{pki}/operator-{name}.pem\"\n", nodes.config(1))
+}
+
 /// A store with a superuser's key and a customer's.
 pub struct LogStore {
     /// Its name.
@@ -40,22 +49,20 @@ impl LogStore {
         );
         let mut text = format!("dir = \"store\"\nsuperuser_keys = [\"{}\"]\n{settings}\n", key.trim());
         for (at, nodes) in clusters.iter().enumerate() {
-            let (pki, section) = (
-                nodes.dir().join("pki").display().to_string(),
-                if at == 0 { "[cluster]" } else { "[[other]]" },
-            );
-            assert!(
-                holdfast(&["pki", "operator", name, "--role", "logs", "--us-person", "--dir", &pki])
-                    .status
-                    .success()
-            );
-            text += &format!(
-                "{section}\nconfig = \"{}\"\nidentity = \"{pki}/operator-{name}.pem\"\n",
-                nodes.config(1)
-            );
+            text += &admit(name, if at == 0 { "[cluster]" } else { "[[other]]" }, nodes);
         }
         fs::write(scratch.path().join("logs.toml"), text).expect("a scratch file");
         Some(LogStore { name: name.into(), env: Vec::new(), scratch, process: None })
+    }
+
+    /// Adds `new` to its other clusters, in place of the one whose files are in `old`.
+    pub(crate) fn replace_other(&self, old: &Path, new: &Nodes) {
+        let text = fs::read_to_string(self.path("logs.toml")).expect("a scratch file");
+        let parts = text
+            .split("[[other]]")
+            .filter(|it| it.contains("[cluster]") || !it.contains(&*old.to_string_lossy()));
+        let text = Vec::from_iter(parts).join("[[other]]") + &admit(&self.name, "[[other]]", new);
+        fs::write(self.path("logs.toml"), text).expect("a scratch file");
     }
 
     /// Starts the store `vault`, and waits until it works.

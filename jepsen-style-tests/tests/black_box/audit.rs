@@ -40,6 +40,8 @@ queue | "quarantine","work":{"act":"discard"},"selection":{"ids":[],"to":"r@a.ex
 read  | "sending","action":"list" |
 read  | "sending","action":"limits","customer":"a.example","update":{} |
 read  | "customer","action":"usage" |
+read  | "customer","action":"directories" |
+read  | "customer","action":"sso","customer":"a.example","allows_passwords":false |
 read  | "node","action":"settings" |
 read  | "audit","action":"list","since_unix_ms":0,"records":true |
 read  | "audit","action":"revoked" |
@@ -60,6 +62,14 @@ read  | "fleet","action":"candidacy" |
 read  | "fleet","action":"drain","name":"la","dry_run":true |
 read  | "fleet","action":"take_over","name":"la","force":true,"dry_run":true |
 read  | "fleet","action":"remove","name":"la","dry_run":true |
+read  | "logs","action":"status" |
+read  | "logs","action":"retentions" |
+read  | "logs","action":"retention","with":["a.example","show"] |
+logs  | "logs","action":"tail","with":[{"file":[0,0],"frames":[0,0],"seen_ms":0},{"file":[0,0],"frames":[0,0],"seen_ms":0}] |
+logs  | "logs","action":"acts","with":{"audit":[0,"",0],"activity_us":0} |
+logs  | "logs","action":"call","with":[{"cluster":"c","behind_s":0,"problems":[]},false] |
+logs  | "logs","action":"answer","with":[0,"",true] |
+logs  | "logs","action":"policy","with":["c",null] |
 queue | "queue_retry","older_than_ms":7200000 | queue retry --older-than 2h
 queue | "queue_remove","selector":{"from":"\"canary one\"@a.example"},"dry_run":false | queue remove --from *@a.example
 queue | "queue_change","action":{"bounce":"spam"},"selector":{"ids":[]},"dry_run":false | queue bounce (0 ids) --because "spam"
@@ -83,6 +93,8 @@ admin | "panel_invite","address":"oncall@a.example","superuser":true,"us_person"
 admin | "dkim_new" | dkim new
 admin | "dkim_revoke","selector":"old" | dkim revoke old
 admin | "customer","action":"suspend","customer":"a.example","suspends":true | customer suspend a.example
+admin | "customer","action":"sync","customer":"a.example","directory":"d","terms":{} | directory sync a.example
+admin | "customer","action":"sso","customer":"a.example","allows_passwords":true | customer sso --allow-passwords a.example
 admin | "sending","action":"approve","id":"none" | sending approve none
 admin | "sending","action":"resume","id":"none" | sending resume none
 admin | "sending","action":"limits","customer":"a.example","update":{"customer_per_day":0} | sending limits a.example --customer-per-day 0
@@ -111,6 +123,11 @@ admin | "backup","action":"check","backup":DIGEST,"tags":[] |
 admin | "backup","action":"begin","backup":DIGEST,"tags":[],"cluster":"c","taken_unix_ms":0 | restore: begin backup 070707070707 of cluster c, ...
 admin | "backup","action":"load","backup":DIGEST,"number":0,"part":"" |
 admin | "backup","action":"finish","backup":DIGEST,"parts":0 | restore: finish backup 070707070707
+admin | "logs","action":"order","with":["vault",{"run":[0,"verify"]}] |
+admin | "logs","action":"forget","with":"vault" | logs forget vault
+admin | "logs","action":"retention","with":["a.example",{"update":{"days":40}}] | logs retention a.example --days 40
+admin | "logs","action":"statements","with":{} | logs statements
+admin | "logs","action":"evidence","with":["a.example",{}] |
 admin | "node_drain","force":false | node drain
 admin | "node_resume" | node resume
 "#;
@@ -218,7 +235,7 @@ fn every_role_gets_exactly_its_requests_and_every_change_is_recorded() {
     let nodes = Nodes::start_with(|_, text| text);
     nodes.wait_level(AUDIT_LEVEL);
     let roles = ["read", "queue", "admin"];
-    roles.iter().for_each(|role| issue(&nodes, role, role));
+    roles.iter().chain(&["logs", "monitor"]).for_each(|role| issue(&nodes, role, role));
     issue(&nodes, "revoked", "admin");
     succeeded(nodes.insist(&["pki", "revoke", "revoked"]));
     let node =
@@ -262,6 +279,9 @@ fn every_role_gets_exactly_its_requests_and_every_change_is_recorded() {
             assert!(!said.contains("not a request"), "{line}: {said}");
             assert_eq!(!said.contains("needs the role"), is_allowed, "{role}, {line}: {said}");
             expected.extend((is_allowed && !action.is_empty()).then(|| format!("{role}: {action}")));
+        }
+        for role in ["logs", "monitor"] {
+            assert_eq!(!ask(role, request).contains("needs the role"), role == needed, "{role}, {line}");
         }
         assert!(ask("revoked", request).contains("was revoked by operator"), "{line}");
         // `doctor` asks for views with the node's own certificate.

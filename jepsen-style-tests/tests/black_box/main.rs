@@ -2,6 +2,7 @@
 
 mod audit;
 mod authentication;
+mod backlogs;
 mod backup;
 mod certificates;
 mod client_names;

@@ -157,6 +157,8 @@ pub struct DeliverySection {
     pub max_connections: usize,
     /// Age at which a connection is closed, even with mail waiting.
     pub max_connection_age: Span,
+    /// True if an envelope may follow the final dot before it in the same write.
+    pub pipeline_messages: bool,
     /// Timeout for connecting.
     pub connect_timeout: Span,
     /// Timeout for the reply to the final dot; other replies get half of it.
@@ -322,7 +324,8 @@ impl Default for DeliverySection {
             probe_min: seconds(1),
             probe_max: seconds(60),
             max_connections_per_destination: 20,
-            max_connections: 500,
+            max_connections: 2000,
+            pipeline_messages: true,
             max_connection_age: seconds(300),
             connect_timeout: seconds(30),
             reply_timeout: seconds(600),

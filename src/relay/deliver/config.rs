@@ -70,6 +70,8 @@ pub struct DeliverySettings {
     pub tls_reports: bool,
     /// Age at which a connection is closed, even if more mail waits.
     pub connection_age_max: Duration,
+    /// True if an envelope may follow the final dot before it in the same write.
+    pub pipeline_messages: bool,
     /// Treatment of 8-bit content for a host without 8BITMIME.
     pub eight_bit: EightBit,
     /// Treatment of a UTF-8 header for a host without SMTPUTF8, if all addresses are ASCII.

@@ -1,6 +1,5 @@
 //! Wakes idle workers: those of one destination, or all.
 
-use std::array;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use tokio::sync::Notify;
@@ -9,14 +8,14 @@ use tokio::sync::futures::Notified;
 use crate::schedule::DestinationId;
 
 /// Number of slots that all destinations share.
-const SLOTS: usize = 64;
+const SLOTS: usize = 2048;
 
 /// Wake-ups by the destination's hash. A worker may also wake for another destination.
-pub(crate) struct JobSignal([Notify; SLOTS]);
+pub(crate) struct JobSignal(Box<[Notify]>);
 
 impl Default for JobSignal {
     fn default() -> JobSignal {
-        JobSignal(array::from_fn(|_| Notify::new()))
+        JobSignal((0..SLOTS).map(|_| Notify::new()).collect())
     }
 }
 

@@ -3,20 +3,21 @@
 //! A worker connects, then repeats: claim a job, run the transaction, tell the scheduler how the
 //! host behaved, record the results.
 
+mod claims;
+
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use holdfast_core::queue::Message;
-use holdfast_core::queue::content::Content;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::tables::routes::RouteLimits;
 use holdfast_core::smtp::address::Mailbox;
-use tokio::sync::watch;
 use tracing::Instrument;
 
 use super::attempt::{AttemptResult, AttemptSource, FollowUp, RespondingHost};
+use super::client::ahead::{Ahead, NextJob};
 use super::client::connection::Connection;
 use super::client::refusal::{Rejection, Verdict};
 use super::client::throttling::Throttling;
@@ -26,7 +27,7 @@ use super::connector::Connector;
 use super::context::DeliveryContext;
 use super::diagnostic::{Diagnostic, EnhancedStatus};
 use super::host::candidate::ResolveError;
-use super::host::family::{OtherFamily, Refuser, SecondChance, may_depend_on_family};
+use super::host::family::{Refuser, SecondChance, may_depend_on_family};
 use super::host::next_hop::NextHop;
 use super::in_flight::{FinalDotGuard, InFlight};
 use super::job_board::{JobBoard, RECHECK_MS};
@@ -37,12 +38,10 @@ use super::results::record::Results;
 use super::tls::requirement::{TlsRequirement, trust_word};
 use crate::clock;
 use crate::mail_event::MailEvent;
-use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, Job, NoJob, Refusal, limits_of};
+use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, Job, Refusal, limits_of};
 use crate::sync::lock;
 use crate::tenancy::evidence::{Watch, listed};
 
-/// Time that an idle connection waits for the next job.
-const KEEPALIVE: Duration = Duration::from_secs(2);
 /// Command timeout for backscatter, which has few connections and hosts chosen by untrusted
 /// clients. The final dot keeps the normal timeout, or the DSN would be sent twice.
 const BACKSCATTER_COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
@@ -98,8 +97,10 @@ impl Workers {
             is_backscatter: destination.ends_with(BACKSCATTER_SUFFIX),
             limits: limits_of(&destination),
             session: self.next_session.fetch_add(1, Ordering::Relaxed),
+            claimed_ahead: Mutex::default(),
         };
         worker.run(&self.connector).await;
+        worker.give_back();
         lock(&leadership.scheduler).closed(&destination, self.context.now_ms());
         leadership.wake.notify_one();
     }
@@ -117,6 +118,8 @@ struct Worker<'a> {
     limits: RouteLimits,
     /// The session's number in the mail log.
     session: u64,
+    /// The job whose envelope follows the current message's final dot.
+    claimed_ahead: Mutex<Option<(Arc<Message>, Job)>>,
 }
 
 /// The end of a worker's wait for a job.
@@ -148,10 +151,9 @@ impl Worker<'_> {
     async fn serve(&self, next_hop: &NextHop, mut connection: Connection, mut connect_time: Duration) {
         let (cluster, term) = (&self.context.cluster, self.leadership.term);
         connection.log_tls(&self.context.log, self.session);
-        let opened = clock::now();
         let mut term_ended = self.leadership.ended.subscribe();
         loop {
-            let (message, job) = match self.next_job(&mut connection, opened, &mut term_ended).await {
+            let (message, job) = match self.next_job(&mut connection, &mut term_ended).await {
                 IdleEnd::Claimed(message, job) => (message, job),
                 IdleEnd::Disconnected => return,
                 IdleEnd::Quit => return connection.quit().await,
@@ -170,87 +172,32 @@ impl Worker<'_> {
             }
             let job = self.separate(&connection, &message, job);
             // Only the first transaction logs the time spent connecting.
-            if !self
-                .deliver(next_hop, &mut connection, &message, job, std::mem::take(&mut connect_time))
-                .await
-            {
+            let connect_time = std::mem::take(&mut connect_time);
+            if !self.deliver_series(next_hop, &mut connection, (message, job), connect_time).await {
                 return;
             }
         }
     }
 
-    /// Claims the next job, waiting up to [`KEEPALIVE`] for one.
-    async fn next_job(
+    /// Attempts a job, and each whose envelope goes ahead. Returns true if the host awaits a command.
+    async fn deliver_series(
         &self,
+        next_hop: &NextHop,
         connection: &mut Connection,
-        opened: Instant,
-        term_ended: &mut watch::Receiver<bool>,
-    ) -> IdleEnd {
-        // Untrusted clients could otherwise use DSNs to keep many connections to a third party
-        // open.
-        let keepalive = if self.is_backscatter { Duration::ZERO } else { KEEPALIVE };
-        let mut idle_since = None;
-        loop {
-            // Subscribe before claiming, so a job added in between is not missed.
-            let job_added = self.leadership.job_signal.notified(self.destination);
-            let age_max = self.context.config.get().settings.connection_age_max;
-            let is_old = connection.transactions > 0 && clock::now().duration_since(opened) > age_max;
-            let is_used_up = self
-                .limits
-                .messages_per_connection
-                .is_some_and(|max| connection.transactions >= u64::from(max.get()));
-            if is_old
-                || is_used_up
-                || connection.needs_new_connection
-                || self.is_newly_avoided(connection)
-                || self.in_flight.is_paused()
-                || *term_ended.borrow()
-            {
-                return IdleEnd::Quit;
+        (mut message, mut job): (Arc<Message>, Job),
+        mut connect_time: Duration,
+    ) -> bool {
+        let mut ahead = None;
+        while self.deliver(next_hop, connection, &mut ahead, &message, job, connect_time).await {
+            if ahead.is_none() {
+                return true;
+            } else if self.must_close(connection) {
+                break;
             }
-            let until_allowed = match self.jobs.claim_to_send(self.leadership, self.destination) {
-                Ok((message, job)) => return IdleEnd::Claimed(message, job),
-                Err(NoJob::Surplus) => return IdleEnd::Quit,
-                Err(NoJob::Until(at_ms)) => {
-                    Duration::from_millis(at_ms.saturating_sub(self.context.now_ms()))
-                }
-                Err(NoJob::Empty) => Duration::MAX,
-            };
-            // Other workers' jobs wake this one too, which does not extend its idle time.
-            let idle_time = clock::now().duration_since(*idle_since.get_or_insert_with(clock::now));
-            let time_left = keepalive.saturating_sub(idle_time);
-            if time_left.is_zero() {
-                return IdleEnd::Quit;
-            }
-            self.set_idle(true);
-            let end = tokio::select! {
-                () = job_added => None,
-                () = connection.wait_for_input() => Some(IdleEnd::Disconnected),
-                _ = term_ended.changed() => Some(IdleEnd::Quit),
-                () = tokio::time::sleep(time_left.min(until_allowed)) => None,
-            };
-            self.set_idle(false);
-            if let Some(end) = end {
-                return end;
-            }
+            let Some(next) = lock(&self.claimed_ahead).take() else { break };
+            ((message, job), connect_time) = (next, Duration::ZERO);
         }
-    }
-
-    /// Requeues the recipients that get another header field than the first, or whose domain the host wants apart.
-    fn separate(&self, connection: &Connection, message: &Message, job: Job) -> Job {
-        let domain = |n: u16| message.envelope.recipients[n as usize].address.domain();
-        let first = job.recipients[0];
-        let is_in_first = |n: &u16| {
-            *n == first
-                || Content::is_same_for(message, [first, *n])
-                    && (domain(*n) == domain(first) || !connection.wants_single_domain())
-        };
-        if job.recipients.iter().all(is_in_first) {
-            return job;
-        }
-        let (first, others) = job.recipients.iter().copied().partition(is_in_first);
-        self.requeue(Job::new(message, others, job.attempts), None);
-        Job::new(message, first, job.attempts)
+        false
     }
 
     /// Attempts one job and records its results. Returns true if the connection is still usable.
@@ -258,13 +205,14 @@ impl Worker<'_> {
         &self,
         next_hop: &NextHop,
         connection: &mut Connection,
+        ahead: &mut Option<Ahead>,
         message: &Message,
         job: Job,
         connect_time: Duration,
     ) -> bool {
         let open = self.in_flight.open();
         let started = clock::now();
-        let (mut end, mut findings, final_dot) = self.transact(connection, message, &job).await;
+        let (mut end, mut findings, final_dot) = self.transact(connection, ahead, message, &job).await;
         let transaction_time = clock::now().duration_since(started);
         let is_usable = matches!(end, TransactionEnd::Done(_));
         let mut changes_family = false;
@@ -306,6 +254,7 @@ impl Worker<'_> {
     async fn transact(
         &self,
         connection: &mut Connection,
+        ahead: &mut Option<Ahead>,
         message: &Message,
         job: &Job,
     ) -> (TransactionEnd, Findings, Option<FinalDotGuard>) {
@@ -332,18 +281,11 @@ impl Worker<'_> {
             utf8_header: config.settings.utf8_header,
             in_flight: self.in_flight,
             on_sender_accepted: &on_sender_accepted,
+            next: self,
         };
         drop(config);
         let span = tracing::debug_span!("transaction", id = %message.id);
-        transaction::run(&context, connection, message, &job.recipients).instrument(span).await
-    }
-
-    /// True if another connection has met a refusal of this one's IP version since it was opened.
-    fn is_newly_avoided(&self, connection: &Connection) -> bool {
-        let own = Some(Refuser::of(&connection.host));
-        matches!(connection.other_family, OtherFamily::Untried(_))
-            && connection.avoided != own
-            && self.context.families.avoided(self.destination, clock::now()) == own
+        transaction::run(&context, connection, ahead, message, &job.recipients).instrument(span).await
     }
 
     /// Defers the refusals that the other IP version may not get. Returns true if all recipients go

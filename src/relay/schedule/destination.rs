@@ -79,7 +79,7 @@ pub enum NoJob {
     Empty,
     /// The route's rate allows the next job at this time.
     Until(u64),
-    /// The connection must close, because throttling has lowered the limit.
+    /// The connection must close, because throttling has lowered the limit or others wait for its place.
     Surplus,
 }
 
@@ -119,6 +119,8 @@ pub(super) struct Destination {
     pub(super) is_probed: bool,
     /// True while the destination is in the scheduler's ready ring.
     pub(super) is_in_ready_ring: bool,
+    /// True while it waits for room among the scheduler's further connections.
+    pub(super) awaits_further: bool,
     /// The destination's position among the scheduler's due probes.
     pub(super) due: Option<(DestinationClass, u64)>,
     /// The class, unless the destination is unresponsive.
@@ -156,6 +158,7 @@ impl Destination {
             last_closed_on: None,
             is_probed: false,
             is_in_ready_ring: false,
+            awaits_further: false,
             due: None,
             class,
         }
@@ -184,6 +187,13 @@ impl Destination {
     pub(super) fn wants_connection(&self) -> bool {
         // Idle connections, including those being opened, will each take a job.
         !self.is_down() && self.rate.is_none() && self.open < self.limit && self.ready.len() > self.idle
+    }
+
+    /// True if more jobs are ready than idle and new connections could take now.
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.is_down()
+            && self.rate.is_none()
+            && self.ready.len() > self.idle + self.limit.saturating_sub(self.open)
     }
 
     /// Returns the time of the next probe, or of the next connection that the route's rate allows.
@@ -366,6 +376,7 @@ impl Destination {
     pub(super) fn is_idle(&self, now_ms: u64) -> bool {
         self.ready.is_empty()
             && !self.is_in_ready_ring
+            && !self.awaits_further
             && self.open == 0
             && self.probe_at_ms.is_none_or(|at| at <= now_ms)
             && self.rate.as_ref().is_none_or(|rate| rate.next_at_ms() <= now_ms)

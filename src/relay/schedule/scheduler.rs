@@ -12,6 +12,7 @@
 //! | hosts of routes | a quarter is reserved |
 //! | unresponsive domains | at most a quarter |
 //! | backscatter | at most an eighth |
+//! | further connections: all but a destination's first | at most half, or `FURTHER_MIN` |
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -29,6 +30,9 @@ const READIED_MAX: usize = 5000;
 /// Largest retry request whose jobs are moved to the front.
 const PRIORITIZED_MAX: usize = 1000;
 
+/// Further connections that are allowed even if they are more than half of all.
+const FURTHER_MIN: usize = 500;
+
 /// Bounds over all destinations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionLimits {
@@ -45,6 +49,8 @@ pub struct Scheduler {
     destinations: BTreeMap<DestinationId, Destination>,
     /// By class: destinations that are up and can use another connection, in turn order.
     ready_ring: [VecDeque<DestinationId>; CLASSES],
+    /// By class: destinations that had their turn while no further connection was allowed.
+    awaiting_further: [VecDeque<DestinationId>; CLASSES],
     /// By class: destinations with jobs that wait for a probe or for their rate, by that time.
     probes: [BTreeSet<(u64, DestinationId)>; CLASSES],
     /// The class of the last connection opened.
@@ -59,6 +65,8 @@ pub struct Scheduler {
     open_mx: usize,
     open_unresponsive: usize,
     open_backscatter: usize,
+    /// Open connections beyond the first of each destination.
+    open_further: usize,
     /// Number of known destinations at which the idle ones are dropped next.
     cleanup_at: usize,
     release: Release,
@@ -90,6 +98,8 @@ impl Scheduler {
             open_mx: 0,
             open_unresponsive: 0,
             open_backscatter: 0,
+            open_further: 0,
+            awaiting_further: Default::default(),
             cleanup_at: CLEANUP_MIN,
             release: Release::default(),
         }
@@ -307,11 +317,23 @@ impl Scheduler {
 
     /// Returns the next destination of `class` that is up and can use another connection.
     fn next_ready(&mut self, class: DestinationClass) -> Option<DestinationId> {
+        let allows_further = self.open_further < FURTHER_MIN.max(self.limits.connections_max / 2);
+        while allows_further && let Some(key) = self.awaiting_further[class as usize].pop_front() {
+            let Some(destination) = self.destinations.get_mut(&key) else { continue };
+            destination.awaits_further = false;
+            if destination.wants_connection() {
+                return Some(key);
+            }
+        }
         while let Some(key) = self.ready_ring[class as usize].pop_front() {
             let Some(destination) = self.destinations.get_mut(&key) else { continue };
             destination.is_in_ready_ring = false;
-            if destination.wants_connection() {
+            if !destination.wants_connection() {
+                continue;
+            } else if allows_further || destination.open == 0 {
                 return Some(key);
+            } else if !std::mem::replace(&mut destination.awaits_further, true) {
+                self.awaiting_further[class as usize].push_back(key);
             }
         }
         None
@@ -324,6 +346,7 @@ impl Scheduler {
         destination.is_probed |= destination.is_down();
         let class = destination.class();
         destination.open_unresponsive += usize::from(class == DestinationClass::Unresponsive);
+        self.open_further += usize::from(destination.open > 1);
         self.open += 1;
         self.open_mx += usize::from(class != DestinationClass::Route);
         self.open_unresponsive += usize::from(class == DestinationClass::Unresponsive);
@@ -337,7 +360,18 @@ impl Scheduler {
     /// # Errors
     /// If the connection must wait or close.
     pub fn may_send(&self, key: &DestinationId, now_ms: u64) -> Result<(), NoJob> {
-        self.destinations.get(key).ok_or(NoJob::Empty)?.may_send(now_ms)
+        let destination = self.destinations.get(key).ok_or(NoJob::Empty)?;
+        let class = destination.class();
+        let others_wait = !self.has_room(class) && !self.ready_ring[class as usize].is_empty();
+        if others_wait && destination.ready.is_empty() {
+            return Err(NoJob::Surplus);
+        }
+        destination.may_send(now_ms)
+    }
+
+    /// True if a destination has a job that only a busy connection can take.
+    pub fn has_backlog(&self, key: &DestinationId) -> bool {
+        self.destinations.get(key).is_some_and(Destination::has_backlog)
     }
 
     /// Counts a transaction against the route's rate.
@@ -510,6 +544,7 @@ impl Scheduler {
     /// A connection was closed.
     pub fn closed(&mut self, key: &DestinationId, now_ms: u64) {
         let Some(destination) = self.destinations.get_mut(key) else { return };
+        self.open_further -= usize::from(destination.open > 1);
         destination.open = destination.open.saturating_sub(1);
         destination.is_probed = false;
         if destination.open == 0 {

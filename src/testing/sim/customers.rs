@@ -51,7 +51,7 @@ async fn serve(
     // Of the message under way: its number, and what came of it in chunks (RFC 3030).
     let (mut message, mut chunks) = (None, Vec::new());
     let takes_chunks = chance.below(2) == 0;
-    // What it was told last is read once it says more.
+    // The node has read a reply once it says more than an envelope, which may have gone ahead.
     let mut told: Option<Copy> = None;
     say(&mut c, "220 customer.test").await?;
     loop {
@@ -59,7 +59,9 @@ async fn serve(
         if c.read_line(&mut line).await.ok()? == 0 {
             return None;
         }
-        told.take().into_iter().for_each(|copy| lock(ledger).is_read(copy));
+        if !["MAIL", "RCPT", "DATA"].iter().any(|verb| line.starts_with(verb)) {
+            told.take().into_iter().for_each(|copy| lock(ledger).is_read(copy));
+        }
         let is_calm = lock(ledger).is_calm();
         let defers =
             domain == DOMAINS[2] && lock(ledger).datacenters.as_ref().is_some_and(|it| it.is_deferring);
@@ -103,6 +105,7 @@ async fn serve(
             "DATA" => {
                 say(&mut c, "354 go").await?;
                 let octets = data(&mut c).await?;
+                told.take().into_iter().for_each(|copy| lock(ledger).is_read(copy));
                 told = conclude(&mut c, node, &recipients, &octets, &mut chance, ledger).await?;
             }
             "BDAT" if takes_chunks => {

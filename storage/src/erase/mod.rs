@@ -24,6 +24,7 @@ use crate::codec::{self, DeletedKeys, Intent, SalvageReset};
 use crate::limits::ERASE_ROUND_BYTES_MAX;
 use crate::log::request::{WriteEffect, WriteRequest};
 use crate::log::shared::LogShared;
+use crate::log::zeroing::Zeroing;
 use crate::position::{LogIndex, LogPosition, SegmentId};
 use crate::record::{Kind, Record};
 use crate::threading::mpsc::{SyncSender, channel};
@@ -279,7 +280,10 @@ impl Eraser {
             let io = |e: std::io::Error| format!("recycling segment {id}: {e}");
             if let Some(segment) = self.inner.retire(id).map_err(io)? {
                 tracing::debug!(segment = id.0, "recycled");
-                self.inner.recycle_file(segment.slot, segment.file, segment.other_key).map_err(io)?;
+                let zeroing = Zeroing::of(&segment);
+                self.inner
+                    .recycle_file(segment.slot, segment.file, zeroing, segment.other_key)
+                    .map_err(io)?;
             }
         }
         Ok(())

@@ -11,6 +11,11 @@ const STREAMING_BYTES_PER_SECOND: u64 = 40 << 20;
 /// Mean size of a batch from which the log may be streaming.
 const STREAMING_BATCH_BYTES: u64 = 256 << 10;
 
+/// Mean size of an entry from which [`LARGE_BYTES_PER_SECOND`] is enough.
+const LARGE_ENTRY_BYTES: u64 = 16 << 10;
+/// Rate that uses up the pool's segments between two checkpoints, so that new files are needed.
+const LARGE_BYTES_PER_SECOND: u64 = 12 << 20;
+
 /// What was written in one window.
 #[derive(Clone, Copy, Default)]
 struct Totals {
@@ -55,8 +60,9 @@ impl WriteLoad {
 
     /// True if the disk's bandwidth matters more than the latency of a sync.
     pub(super) fn is_streaming(&self, now: Instant) -> bool {
-        let Totals { batches, bytes, .. } = self.rates(now);
+        let Totals { batches, bytes, entries } = self.rates(now);
         bytes >= STREAMING_BYTES_PER_SECOND.max(batches * STREAMING_BATCH_BYTES)
+            || bytes >= LARGE_BYTES_PER_SECOND.max(entries * LARGE_ENTRY_BYTES)
     }
 }
 
@@ -83,6 +89,8 @@ mod tests {
             (20, 100, 450, (true, false)),
             (10, 12, 780, (true, true)),
             (10, 4, 1024, (false, true)),
+            (5, 2, 76, (false, true)),
+            (50, 1, 76, (false, false)),
         ] {
             let (mut load, mut now) = (WriteLoad::default(), clock::now());
             for _ in 0..1000 {

@@ -42,7 +42,7 @@ pub(crate) mod state;
 pub(crate) mod summary;
 mod superblock;
 mod writer;
-mod zeroing;
+pub(crate) mod zeroing;
 
 use std::sync::Arc;
 

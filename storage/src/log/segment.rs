@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 
 use super::shared::LogShared;
 use super::state::Segment;
+use super::zeroing::Zeroing;
 use crate::codec::SalvageReset;
 use crate::disk::{Disk, DiskFile};
 use crate::limits::POOL_SEGMENTS_MAX;
@@ -117,7 +118,7 @@ impl LogShared {
         let made = if free < 2 * self.segment_bytes {
             Err(std::io::ErrorKind::StorageFull.into())
         } else {
-            self.create_segment_file(&|file| self.zero_in_steps(file))
+            self.create_segment_file(&|file| self.zero_in_steps(file, Zeroing::All))
         };
         match made {
             Ok(spare) => {
@@ -137,12 +138,13 @@ impl LogShared {
         &self,
         slot: u32,
         file: Arc<dyn DiskFile>,
+        zeroing: Zeroing,
         in_the_clear: bool,
     ) -> std::io::Result<()> {
         let is_wanted = !self.skips_zeroing() && lock(&self.pool).len() < POOL_SEGMENTS_MAX;
         let mut is_whole = true;
         if is_wanted || in_the_clear {
-            match self.zero_in_steps(&*file) {
+            match self.zero_in_steps(&*file, zeroing) {
                 // One that was cut short while it was made, and there is no room for the rest; what it has is zeros now.
                 Err(e) if is_disk_full(&e) => {
                     file.sync_data()?;
@@ -164,7 +166,7 @@ impl LogShared {
         for slot in slots {
             let file = self.disk.open(&file_name(slot))?;
             // It may be one that was to be overwritten when the power went.
-            self.recycle_file(slot, file, self.options.keys.active_key().is_some())?;
+            self.recycle_file(slot, file, Zeroing::All, self.options.keys.active_key().is_some())?;
         }
         Ok(())
     }
@@ -299,7 +301,7 @@ mod tests {
         for in_the_clear in [false, true] {
             let file = disk.create(&file_name(99)).expect("a sound disk");
             file.write_at(b"old", 0).expect("a sound disk");
-            log.inner.recycle_file(99, file.clone(), in_the_clear).expect("a sound disk");
+            log.inner.recycle_file(99, file.clone(), Zeroing::All, in_the_clear).expect("a sound disk");
             assert!(!disk.list().expect("a sound disk").contains(&file_name(99)));
             let mut found = [0; 3];
             file.read_at(&mut found, 0).expect("it is still open");
@@ -310,6 +312,21 @@ mod tests {
         drop(log);
         disk.crash();
         assert_eq!(open(&disk).body(LogIndex(29)).ok(), Some(body));
+    }
+
+    #[test]
+    fn p3_zeroing_the_remains_leaves_no_byte_on_the_medium_and_skips_the_rest() {
+        let (log, disk) = (open(&SimDisk::new(1)), SimDisk::new(2));
+        let bytes = log.inner.segment_bytes;
+        let file = create(&disk, 0, bytes).expect("a sound disk");
+        for at in [0, 4095, (1 << 20) - 1, bytes - 2] {
+            file.write_at(b"xx", at).and_then(|()| file.sync_data()).expect("a sound disk");
+        }
+        disk.flip(&file_name(0), 2_000_000, 3);
+        let before = disk.operations();
+        log.inner.zero_in_steps(&*file, Zeroing::Remains).expect("a sound disk");
+        assert!(disk.operations() - before < 20);
+        assert!(disk.medium(&file_name(0)) == vec![0; bytes as usize]);
     }
 
     /// A segment goes on the strength of what stands at the log's end. If the disk has lost that, the superblock knows how far it went.

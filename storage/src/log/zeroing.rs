@@ -3,13 +3,17 @@
 //! A burst of zeros delays the writer's syncs, so they go in steps with pauses while it writes.
 //! A streaming log gets files that are only allocated. Each sync of such a file also commits the
 //! file system's journal, which costs less than a large batch's worth of zeros.
+//!
+//! A segment of large, erased bodies is nearly all zeros. It is read from the medium, and only its
+//! other blocks are written.
 
 use std::time::{Duration, Instant};
 
 use super::shared::LogShared;
-use super::state::LogState;
+use super::state::{LogState, Segment};
 use crate::clock;
 use crate::disk::DiskFile;
+use crate::limits::BLOCK_BYTES;
 use crate::threading::lock;
 
 /// Bytes that are written between two pauses.
@@ -17,6 +21,39 @@ const STEP_BYTES: u64 = 1 << 20;
 const STEP_PAUSE: Duration = Duration::from_millis(15);
 /// Wait of a dead body after which the pauses end, because the same thread erases it.
 const ERASE_DELAY_MAX: Duration = Duration::from_millis(500);
+
+/// Length from which an erased body is worth skipping.
+const LARGE_BODY_BYTES: u32 = 32 << 10;
+
+/// The blocks of a file that get zeros.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Zeroing {
+    All,
+    /// Those that do not read as zeros.
+    Remains,
+}
+
+impl Zeroing {
+    /// Chooses for a segment without live records.
+    pub(crate) fn of(segment: &Segment) -> Zeroing {
+        let large: u32 =
+            segment.erased.iter().map(|(_, bytes)| *bytes).filter(|it| *it >= LARGE_BODY_BYTES).sum();
+        if !segment.other_key && large > segment.end / 2 { Zeroing::Remains } else { Zeroing::All }
+    }
+}
+
+/// Zeroes the blocks in `from..to` that do not read as zeros, or all if they cannot be read.
+fn zero_remains(file: &dyn DiskFile, from: u64, to: u64, buffer: &mut Vec<u8>) -> std::io::Result<()> {
+    const ZEROS: &[u8] = &[0; BLOCK_BYTES as usize];
+    buffer.resize((to - from) as usize, 0);
+    if file.read_from_medium(buffer, from).is_err() {
+        return file.write_zeros(from, to);
+    }
+    let blocks = buffer.chunks(ZEROS.len()).zip((from..).step_by(ZEROS.len()));
+    blocks
+        .filter(|(block, _)| *block != ZEROS)
+        .try_for_each(|(block, at)| file.write_at(&ZEROS[..block.len()], at))
+}
 
 /// True if the writer needs the file soon, or a dead body has waited long.
 fn is_urgent(state: &LogState, has_spare: bool, segment_bytes: u64, now: Instant) -> bool {
@@ -31,8 +68,8 @@ impl LogShared {
     }
 
     /// Zeroes and syncs a segment file on the eraser's thread. A nearly full disk gets no pauses.
-    pub(super) fn zero_in_steps(&self, file: &dyn DiskFile) -> std::io::Result<()> {
-        let mut synced = self.state().synced;
+    pub(super) fn zero_in_steps(&self, file: &dyn DiskFile, zeroing: Zeroing) -> std::io::Result<()> {
+        let (mut synced, mut buffer) = (self.state().synced, Vec::new());
         for from in (0..self.segment_bytes).step_by(STEP_BYTES as usize) {
             let before = std::mem::replace(&mut synced, self.state().synced);
             if synced != before && self.has_spare_room() {
@@ -41,9 +78,13 @@ impl LogShared {
                     self.pause(STEP_PAUSE);
                 }
             }
-            file.write_zeros(from, self.segment_bytes.min(from + STEP_BYTES))?;
+            let to = self.segment_bytes.min(from + STEP_BYTES);
+            match zeroing {
+                Zeroing::All => file.write_zeros(from, to)?,
+                Zeroing::Remains => zero_remains(file, from, to, &mut buffer)?,
+            }
         }
-        file.sync_data()
+        file.sync_data().map(|()| file.evict())
     }
 }
 

@@ -24,6 +24,7 @@ fn search_export_and_evidence_reach_the_store_of_a_burnt_datacenter() {
     of_la.wait_working(fleet.nodes("la"));
     let mut ids = ["la", "lv"].map(|at| fleet.send(at, "lab", &["ann@acme.example"], 500).id.unwrap());
     fleet.wait_drained();
+    of_la.wait_working(fleet.nodes("la"));
     assert_has(
         &String::from_utf8_lossy(&fleet.ask("la", "logs status").stderr),
         &["no store fetches the logs of lv"],
@@ -61,6 +62,11 @@ fn search_export_and_evidence_reach_the_store_of_a_burnt_datacenter() {
         &String::from_utf8_lossy(&export.arg("--partial").output().unwrap().stdout),
         &["left out: the store of-la"],
     );
+    fleet.run("lv", "fleet remove la");
+    get("evidence").assert_text("its store did not answer");
+    of_la.start();
+    wait_for("the gap at its end", PATIENCE, || get("evidence").body.contains("nothing later was fetched"));
+    of_la.kill();
     fleet.run("lv", "logs forget of-la");
     fleet.run("lv", "logs verify");
 }

@@ -24,6 +24,8 @@ use crate::operations::node_status::NodeStatus;
 const STORE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Age of a node's last records from which the rest counts as missing.
 const UNREAD_MS: u64 = 60_000;
+/// The name of a cluster that was removed, and whose store remains.
+const FORMER: &str = "a former cluster";
 
 pub(super) struct Facts<'a> {
     pub(super) service: &'a Service,
@@ -80,19 +82,30 @@ impl<'a> Facts<'a> {
             operations.stores.ask::<(Measured, Holdings)>(&it.store.name, &question, STORE_TIMEOUT)
         }))
         .await;
+        let (present, mut former_gaps) = (operations.clusters_to_ask(), Vec::new());
         for (StoreStatus { store, datacenter, .. }, answer) in stores.stores.iter().zip(answers) {
+            let is_former = present.iter().all(|it| it.1.cluster != store.cluster);
+            if is_former {
+                // Its nodes never return to report what their store has missed.
+                former_gaps.push(match answer.as_ref().ok().and_then(|it| it.0.read.values().min()) {
+                    Some(read) => {
+                        (*read, Time(read.0 + UNREAD_MS), "it is gone, and nothing later was fetched")
+                    }
+                    None => (Time(0), now, "its store did not answer"),
+                });
+            }
             let Ok((measured, held)) = answer else {
                 sources.push(format!("The log store \"{}\" did not answer.", store.name));
                 continue;
             };
             stored.entry(store.cluster.clone()).or_insert((
-                datacenter.clone().unwrap_or_default(),
+                if is_former { FORMER.into() } else { datacenter.clone().unwrap_or_default() },
                 format!("the log store \"{}\"", store.name),
                 measured,
             ));
             holdings.push(held);
         }
-        let asked = Vec::from_iter(operations.clusters_to_ask().into_iter().map(|(number, it)| {
+        let asked = Vec::from_iter(present.into_iter().map(|(number, it)| {
             (
                 number,
                 Terms {
@@ -141,6 +154,7 @@ impl<'a> Facts<'a> {
             census.iter().for_each(|it| facts.uptime.merge(&it.uptime));
             facts.censuses.insert(cluster.name, census);
         }
+        former_gaps.into_iter().for_each(|(from, to, cause)| facts.add_gap(from, to, FORMER, cause));
         stored.into_values().for_each(|(name, source, measured)| facts.add(&name, &source, &measured));
         facts
     }

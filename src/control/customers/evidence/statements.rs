@@ -49,8 +49,10 @@ impl Caller {
         for (topic, it) in all {
             let fault = if TOPICS.iter().all(|known| known.0 != topic) {
                 format!("is no topic; use {}", TOPICS.map(|it| it.0).join(", "))
-            } else if Time::parse_day(&it.date).is_none() {
-                "needs a date such as 2027-01-31".into()
+            } else if Time::parse_day(&it.date)
+                .is_none_or(|day| day > Time::from(holdfast_relay::clock::wall()).day() + 1)
+            {
+                "needs a date such as 2026-01-31 that is not in the future".into()
             } else if it.text.trim().is_empty()
                 || it.author.trim().is_empty()
                 || it.text.len() + it.author.len() > TEXT_BYTES_MAX

@@ -136,6 +136,13 @@ pub(super) async fn send_chunks(
     Ok(BodySent::AllButTheEnd(end))
 }
 
+/// True if DATA is known to carry the same bytes as BDAT. It adds a missing last line end.
+pub(super) fn needs_no_chunks(read: ReadPiece<'_>, message: &Message, recipients: &[u16]) -> bool {
+    let content = Content::of(message, recipients);
+    !content.has_several_pieces()
+        && content.parts(read).last().is_some_and(|it| it.is_ok_and(|it| it.ends_with(b"\r\n")))
+}
+
 fn read_piece(read: ReadPiece<'_>, message: &Message, index: LogIndex) -> Result<Bytes, TransactionError> {
     match read(index) {
         Ok(bytes) => Ok(bytes),

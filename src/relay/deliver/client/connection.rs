@@ -98,7 +98,10 @@ pub struct Connection {
     pub accepted_sender: bool,
     /// True once the host can no longer reject the TLS handshake.
     is_tls_confirmed: bool,
-    hints: Arc<HostHints>,
+    /// True if the last transaction delivered its message.
+    pub(super) has_delivered: bool,
+    pub(crate) opened: std::time::Instant,
+    pub(super) hints: Arc<HostHints>,
     /// Protocol and cipher, if encrypted.
     pub tls: Option<String>,
 }
@@ -137,6 +140,10 @@ impl ConnectionError {
     /// Returns the error for a host whose `reply` denies this node mail for the domain.
     pub fn denies_client(reply: &str) -> ConnectionError {
         ConnectionError(Diagnostic { code: DiagnosticCode::Reply(550), text: reply.into() })
+    }
+
+    pub(super) fn skipped_reply() -> ConnectionError {
+        broken(EnhancedStatus::PROTOCOL_ERROR, "the host left out a reply")
     }
 
     /// Appends `more` to the text.
@@ -323,6 +330,8 @@ impl Dialer {
             reports_system_failure: false,
             accepted_sender: false,
             is_tls_confirmed: false,
+            has_delivered: false,
+            opened: clock::now(),
             hints: self.hints.clone(),
             tls: None,
         })

@@ -6,6 +6,7 @@
 //! | `credentials.rs` | passwords for relay hosts |
 //! | `transaction.rs` | one message, from MAIL to the final reply |
 //! | `envelope.rs` | EHLO capabilities; the MAIL and RCPT commands |
+//! | `ahead.rs` | the next envelope, in one write with a final dot |
 //! | `body.rs` | the content, after DATA or in BDAT chunks |
 //! | `reply_policy.rs` | the meaning of a reply for a recipient |
 //! | `recipient_probe.rs` | asks a host for recipients without sending mail |
@@ -15,6 +16,7 @@
 //! | `throttling.rs` | the replies that ask for less mail |
 //! | `transaction_end.rs` | the ways in which a transaction ends |
 
+pub(crate) mod ahead;
 mod body;
 pub mod connection;
 pub mod credentials;

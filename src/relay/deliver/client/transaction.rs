@@ -16,16 +16,19 @@ use holdfast_core::queue::tables::routes::Protocol;
 use holdfast_core::queue::{Message, Queue};
 use holdfast_core::smtp::reply::ReceivedReply;
 
-use super::body::{BodySent, send_chunks, send_data};
+use super::ahead::{Ahead, Answer, FinalReply, NextJob};
+use super::body::{BodySent, needs_no_chunks, send_chunks, send_data};
 use super::connection::{Connection, ConnectionError};
 use super::envelope::{EnvelopeCommands, MissingExtension, envelope_commands};
 use super::reply_policy::{ReplyClass, Stage, classify_reply, delivery_status};
 use super::split::{Split, refuses_several_domains, says_too_many};
 use super::throttling::Throttling;
 use super::transaction_end::{DisconnectStage, Findings, TransactionEnd, TransactionError};
+use crate::clock;
 use crate::config::EightBit;
 use crate::deliver::attempt::AttemptResult;
 use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
+use crate::deliver::host::hints::AheadLesson;
 use crate::deliver::in_flight::{FinalDotGuard, InFlight};
 use crate::deliver::leadership::final_dot_permit;
 
@@ -50,12 +53,16 @@ pub(crate) struct TransactionContext<'a> {
     pub(crate) in_flight: &'a Arc<InFlight>,
     /// Called when the host accepts MAIL, so other mail need not wait for this transaction's end.
     pub(crate) on_sender_accepted: &'a (dyn Fn() + Sync),
+    pub(crate) next: &'a dyn NextJob,
 }
 
 /// Sends `message` to `recipients`. The caller keeps the guard until the settler has the results.
+///
+/// `ahead` is this message's envelope if that is sent already, and afterwards the next one's.
 pub(crate) async fn run(
     context: &TransactionContext<'_>,
     connection: &mut Connection,
+    ahead: &mut Option<Ahead>,
     message: &Message,
     recipients: &[u16],
 ) -> (TransactionEnd, Findings, Option<FinalDotGuard>) {
@@ -67,8 +74,11 @@ pub(crate) async fn run(
         split: Split::default(),
         findings: Findings::default(),
         final_dot: None,
+        uses_chunks: false,
+        next_envelope: None,
     };
-    let exchanged = transaction.exchange(recipients).await;
+    let exchanged = transaction.exchange(recipients, ahead.take()).await;
+    *ahead = transaction.next_envelope.take();
     let final_dot = transaction.final_dot.take();
     let parts = std::mem::take(&mut transaction.split).into_parts();
     let findings = Findings { parts, ..std::mem::take(&mut transaction.findings) };
@@ -112,19 +122,28 @@ struct OutboundTransaction<'a> {
     split: Split,
     findings: Findings,
     final_dot: Option<FinalDotGuard>,
+    /// True if the content goes by BDAT.
+    uses_chunks: bool,
+    next_envelope: Option<Ahead>,
 }
 
 impl OutboundTransaction<'_> {
     /// Runs the dialogue. On `Ok` each recipient has a result and the connection is usable.
-    async fn exchange(&mut self, recipients: &[u16]) -> Result<(), TransactionError> {
-        self.check_in_step().await?;
-        let EnvelopeCommands { mail, rcpt, impossible } = self.prepare_envelope(recipients);
+    async fn exchange(&mut self, recipients: &[u16], ahead: Option<Ahead>) -> Result<(), TransactionError> {
+        if ahead.is_none() {
+            self.check_in_step().await?;
+            self.choose_chunks();
+        }
+        let EnvelopeCommands { mail, rcpt, impossible } = self.envelope_of(self.message, recipients);
         self.record_missing_extensions(impossible);
         if rcpt.is_empty() {
             return Ok(());
         }
         self.split = Split::new(rcpt.len());
-        let envelope = self.send_envelope(mail, rcpt).await;
+        let envelope = match ahead {
+            Some(ahead) => self.resume_envelope(ahead, mail, rcpt).await?,
+            None => self.send_envelope(mail, rcpt).await,
+        };
         let is_sender_accepted = self.on_mail_reply(&envelope)?;
         let accepted = if is_sender_accepted { self.on_rcpt_replies(&envelope)? } else { Vec::new() };
         if let Some(error) = envelope.lost {
@@ -136,7 +155,7 @@ impl OutboundTransaction<'_> {
         let sent = self.send_body(&accepted, envelope.at_data()).await?;
         let is_in_step = self.connection.has_no_pending_input().await;
         let early_reply = match sent {
-            BodySent::AllButTheEnd(end) if is_in_step => return self.complete_message(&end, &accepted).await,
+            BodySent::AllButTheEnd(end) if is_in_step => return self.complete_message(end, &accepted).await,
             BodySent::Refused(stage, reply) => return self.on_body_refused(stage, &reply, &accepted).await,
             BodySent::AllButTheEnd(_) => self.read_reply().await?,
             BodySent::Lost(why) => {
@@ -150,6 +169,8 @@ impl OutboundTransaction<'_> {
     fn finish(mut self, recipients: &[u16], exchanged: Result<(), TransactionError>) -> TransactionEnd {
         let Err(error) = exchanged else {
             self.connection.transactions += 1;
+            self.connection.has_delivered =
+                self.results.iter().any(|it| it.status == DeliveryStatus::Delivered);
             return TransactionEnd::Done(self.results);
         };
         let (why, stage) = match error {
@@ -183,11 +204,15 @@ impl OutboundTransaction<'_> {
         Err(TransactionError::broken(EnhancedStatus::PROTOCOL_ERROR, &why))
     }
 
-    fn prepare_envelope(&mut self, recipients: &[u16]) -> EnvelopeCommands {
+    fn choose_chunks(&mut self) {
         // BDAT may have failed on another connection since EHLO, and LMTP servers rarely know it.
         self.connection.offered.chunking &= self.connection.takes_chunks() != Some(false) && !self.is_lmtp();
+        self.uses_chunks = self.connection.offered.chunking;
+    }
+
+    fn envelope_of(&self, message: &Message, recipients: &[u16]) -> EnvelopeCommands {
         let TransactionContext { eight_bit, utf8_header, .. } = *self.context;
-        envelope_commands(self.message, recipients, &self.connection.offered, eight_bit, utf8_header)
+        envelope_commands(message, recipients, &self.connection.offered, eight_bit, utf8_header)
     }
 
     /// Records a result for recipients that need an extension which the host lacks.
@@ -210,18 +235,76 @@ impl OutboundTransaction<'_> {
         }
     }
 
+    /// Takes the replies to an envelope that went ahead. A refused one is sent again by itself.
+    async fn resume_envelope(
+        &mut self,
+        mut ahead: Ahead,
+        mail: String,
+        rcpt: Vec<(u16, String)>,
+    ) -> Result<EnvelopeReplies, TransactionError> {
+        match ahead.answer(self.connection).await {
+            Answer::Accepted => {
+                let recipients = rcpt.into_iter().map(|(number, _)| number).collect();
+                return Ok(EnvelopeReplies { recipients, replies: ahead.into_replies(), lost: None });
+            }
+            Answer::Closed | Answer::Stumbled => return Err(TransactionError::Stale),
+            Answer::Refused => {}
+        }
+        if self.check_in_step().await.is_err()
+            || self.reset().await.is_err()
+            || self.check_in_step().await.is_err()
+        {
+            ahead.conclude(self.connection, AheadLesson::Stumbles);
+            return Err(TransactionError::Stale);
+        }
+        let envelope = self.send_envelope(mail, rcpt).await;
+        let passes_alone = envelope.replies.iter().any(|reply| reply.code == 354);
+        ahead.conclude(
+            self.connection,
+            if passes_alone { AheadLesson::Stumbles } else { AheadLesson::Nothing },
+        );
+        Ok(envelope)
+    }
+
+    /// Appends the next job's envelope to `end`, if that can go ahead.
+    fn append_next_envelope(&self, end: &mut Vec<u8>) -> Option<Ahead> {
+        let (connection, TransactionContext { cluster, next, .. }) = (&*self.connection, self.context);
+        let is_able = connection.offered.pipelining && connection.has_delivered && !self.is_lmtp();
+        if !is_able || !connection.hints.may_go_ahead(connection.host.address, clock::now()) {
+            return None;
+        }
+        let (message, recipients) = next.claim_ahead(connection)?;
+        let EnvelopeCommands { mail, rcpt, impossible } = self.envelope_of(&message, &recipients);
+        let fits = impossible.is_empty()
+            && !self.seeks_culprit(&recipients)
+            && (!connection.offered.chunking
+                || needs_no_chunks(&|index| cluster.body(index), &message, &recipients));
+        let Some(ahead) = fits.then(|| Ahead::begin(connection, rcpt.len() + 2)).flatten() else {
+            next.give_back();
+            return None;
+        };
+        for line in [&*mail].into_iter().chain(rcpt.iter().map(|it| &*it.1)).chain(["DATA"]) {
+            end.extend_from_slice(line.as_bytes());
+            end.extend_from_slice(b"\r\n");
+        }
+        Some(ahead)
+    }
+
+    /// True if a disconnect is likely. It can swallow pipelined replies, and so hide its cause.
+    fn seeks_culprit(&self, recipients: &[u16]) -> bool {
+        recipients.len() > 1 && self.connection.failed_recently()
+    }
+
     /// Sends MAIL, each RCPT and, unless the body goes in chunks, DATA.
     async fn send_envelope(&mut self, mail: String, rcpt: Vec<(u16, String)>) -> EnvelopeReplies {
         let (recipients, rcpt): (Vec<u16>, Vec<String>) = rcpt.into_iter().unzip();
         let mut commands = vec![mail];
         commands.extend(rcpt);
-        if !self.connection.offered.chunking {
+        if !self.uses_chunks {
             commands.push("DATA".into());
         }
         let mut replies = Vec::with_capacity(commands.len());
-        // A disconnect can swallow pipelined replies, which hides the recipient that caused it.
-        let seeks_culprit = recipients.len() > 1 && self.connection.failed_recently();
-        let is_pipelined = self.connection.offered.pipelining && !seeks_culprit;
+        let is_pipelined = self.connection.offered.pipelining && !self.seeks_culprit(&recipients);
         let sent = match is_pipelined {
             true => self.send_pipelined(&commands, &mut replies).await,
             false => self.send_one_by_one(&commands, &mut replies).await,
@@ -252,7 +335,7 @@ impl OutboundTransaction<'_> {
         replies: &mut Vec<ReceivedReply>,
     ) -> Result<(), ConnectionError> {
         for (n, line) in commands.iter().enumerate() {
-            let is_data = n + 1 == commands.len() && !self.connection.offered.chunking;
+            let is_data = n + 1 == commands.len() && !self.uses_chunks;
             if is_data && !replies[1..].iter().any(|reply| is_good(Stage::Rcpt, reply)) {
                 break;
             }
@@ -352,7 +435,7 @@ impl OutboundTransaction<'_> {
     ) -> Result<BodySent, TransactionError> {
         let TransactionContext { cluster, data_timeout, .. } = *self.context;
         let read = |index| cluster.body(index);
-        let sent = match (self.connection.offered.chunking, data_reply) {
+        let sent = match (self.uses_chunks, data_reply) {
             (true, _) => send_chunks(&read, self.connection, self.message, recipients, data_timeout).await,
             (false, None) => {
                 return Err(TransactionError::broken(EnhancedStatus::PROTOCOL_ERROR, "no reply to DATA"));
@@ -396,12 +479,13 @@ impl OutboundTransaction<'_> {
     }
 
     /// Sends the message's end under a permit, and records the final replies.
-    async fn complete_message(&mut self, end: &[u8], accepted: &[u16]) -> Result<(), TransactionError> {
+    async fn complete_message(&mut self, mut end: Vec<u8>, accepted: &[u16]) -> Result<(), TransactionError> {
+        self.next_envelope = self.append_next_envelope(&mut end);
         let permit = self.permit().await.ok_or(TransactionError::NotAttempted)?;
-        send_end(self.connection, permit, end).await.map_err(unanswered)?;
+        send_end(self.connection, permit, &end).await.map_err(unanswered)?;
         let mut ending = Ok(());
         for recipients in accepted.chunks(self.recipients_per_reply(accepted)) {
-            let reply = self.connection.reply(self.context.data_timeout).await.map_err(unanswered)?;
+            let reply = self.read_final_reply().await?;
             if self.detect_unknown_bdat(&reply) {
                 return Err(TransactionError::closing(&reply));
             }
@@ -410,6 +494,18 @@ impl OutboundTransaction<'_> {
             ending = ending.and(check_not_closing(Stage::End, &reply));
         }
         ending
+    }
+
+    async fn read_final_reply(&mut self) -> Result<ReceivedReply, TransactionError> {
+        let TransactionContext { next, data_timeout, .. } = *self.context;
+        let Some(ahead) = &mut self.next_envelope else {
+            return self.connection.reply(data_timeout).await.map_err(unanswered);
+        };
+        match ahead.final_reply(self.connection, next, data_timeout).await {
+            FinalReply::Counts(reply) => Ok(reply),
+            FinalReply::Void => Err(TransactionError::Stale),
+            FinalReply::Missing(error) => Err(unanswered(error)),
+        }
     }
 
     /// Registers the final dot and gets its permit; `None` during a drain or without the lease.
@@ -483,7 +579,7 @@ impl OutboundTransaction<'_> {
     /// Its reply is no verdict on the message. It reads the chunk as commands, so the connection
     /// must end; the next one uses DATA.
     fn detect_unknown_bdat(&self, reply: &ReceivedReply) -> bool {
-        let is_unknown = self.connection.offered.chunking && matches!(reply.code, 500..=504);
+        let is_unknown = self.uses_chunks && matches!(reply.code, 500..=504);
         if is_unknown {
             tracing::warn!(
                 host = self.connection.host.name,

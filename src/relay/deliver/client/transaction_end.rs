@@ -17,7 +17,7 @@ pub(crate) enum TransactionEnd {
     Lost(Vec<AttemptResult>, DisconnectStage),
     /// The message left the queue, or this node may not deliver now.
     NotAttempted,
-    /// A reused connection had ended or was used up, which counts as no attempt.
+    /// A reused connection had ended, was used up or stumbled, which counts as no attempt.
     Stale,
 }
 

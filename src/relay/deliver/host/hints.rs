@@ -1,5 +1,5 @@
 //! Remembers how hosts behaved: BDAT support, failed TLS, silence, lost connections,
-//! one domain at a time.
+//! one domain at a time, envelopes that go ahead.
 //!
 //! Hints are only an optimization. They are bounded, expire, and are lost at a restart or reload.
 
@@ -12,6 +12,17 @@ use crate::sync::lock;
 
 /// Hosts that are remembered in each respect; the oldest goes when there are more.
 const HOSTS_MAX: usize = 1000;
+/// Guarded destinations with hints of their own; the longest unused goes when there are more.
+const GUARDED_MAX: usize = 10_000;
+
+/// The outcome of an envelope that went ahead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AheadLesson {
+    Works,
+    Stumbles,
+    /// The host refuses that envelope in any case.
+    Nothing,
+}
 
 /// A host, by its address; and by the name for which it was asked, where what it does may depend on
 /// that: a stranger can give it any name.
@@ -33,6 +44,10 @@ pub struct HostHints {
     failures: HintTable,
     silence: HintTable,
     single_domain: HintTable,
+    /// The results of trials with an envelope that goes ahead.
+    ahead: HintTable,
+    /// Hosts on trial, and those that stumbled after a good trial.
+    ahead_paused: HintTable,
     /// The separate hints of guarded destinations, with their last use.
     guarded: Mutex<BTreeMap<String, (Arc<HostHints>, Instant)>>,
 }
@@ -47,6 +62,8 @@ impl Default for HostHints {
             failures: table(10),
             silence: table(5),
             single_domain: table(24 * 60),
+            ahead: table(24 * 60),
+            ahead_paused: table(10),
             guarded: Mutex::default(),
         }
     }
@@ -63,6 +80,10 @@ impl HintTable {
         hosts.insert((name.into(), address), (what, now));
     }
 
+    fn forget(&self, (name, address): (&str, SocketAddr)) {
+        lock(&self.hosts).remove(&(name.to_owned(), address));
+    }
+
     fn get(&self, (name, address): (&str, SocketAddr), now: Instant) -> Option<bool> {
         let hosts = lock(&self.hosts);
         let (what, since) = hosts.get(&(name.to_owned(), address)).copied()?;
@@ -75,7 +96,7 @@ impl HostHints {
     pub fn of_guarded(&self, destination: &str, now: Instant) -> Arc<HostHints> {
         let mut all = lock(&self.guarded);
         let hints = all.remove(destination).map(|(hints, _)| hints).unwrap_or_default();
-        if all.len() >= HOSTS_MAX
+        if all.len() >= GUARDED_MAX
             && let Some(oldest) = all.iter().min_by_key(|(_, (_, used))| *used).map(|(key, _)| key.clone())
         {
             all.remove(&oldest);
@@ -92,6 +113,32 @@ impl HostHints {
     /// Whether it takes chunks, if it was found out.
     pub fn takes_chunks(&self, host: SocketAddr, now: Instant) -> Option<bool> {
         self.chunks.get(("", host), now)
+    }
+
+    /// True unless the host has stumbled over an envelope that went ahead, or is on trial.
+    pub(crate) fn may_go_ahead(&self, host: SocketAddr, now: Instant) -> bool {
+        self.ahead.get(("", host), now).unwrap_or_else(|| self.ahead_paused.get(("", host), now).is_none())
+    }
+
+    /// Returns whether an envelope that goes ahead now is the host's trial; `None` if none may.
+    pub(crate) fn begin_ahead(&self, host: SocketAddr, now: Instant) -> Option<bool> {
+        if self.ahead.get(("", host), now) == Some(true) {
+            return Some(false);
+        }
+        self.may_go_ahead(host, now).then(|| self.ahead_paused.note(("", host), true, now)).map(|()| true)
+    }
+
+    /// Remembers a trial for a day. Later stumbling may be an outage, so it only calls for a new trial.
+    pub(crate) fn end_ahead(&self, host: SocketAddr, is_trial: bool, lesson: AheadLesson, now: Instant) {
+        match (is_trial, lesson) {
+            (true, AheadLesson::Nothing) => self.ahead_paused.forget(("", host)),
+            (true, _) => self.ahead.note(("", host), lesson == AheadLesson::Works, now),
+            (false, AheadLesson::Stumbles) => {
+                self.ahead_paused.note(("", host), true, now);
+                self.ahead.forget(("", host));
+            }
+            (false, _) => {}
+        }
     }
 
     /// The TLS that it offered did not come about.

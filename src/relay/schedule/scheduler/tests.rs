@@ -376,3 +376,33 @@ fn a_job_that_waits_comes_back_at_its_time() {
     assert_eq!(s.open_next(500), Some("d".into()));
     assert_eq!(s.take(&"d".into()), Some(job(1)));
 }
+
+#[test]
+fn p8_servers_that_fall_silent_at_full_speed_leave_each_other_one_a_connection() {
+    let mut s = scheduler();
+    let per_destination =
+        ConcurrencyPolicy { connections_initial: 20, connections_max: 20, ..s.limits.per_destination };
+    s.set_limits(ConnectionLimits { connections_max: 2000, per_destination });
+    let open = |s: &mut Scheduler| Vec::from_iter(std::iter::from_fn(|| s.open_next(0)));
+    (0..3000).for_each(|n| s.add(&format!("silent{}", n % 100), job(n)));
+    let silent = open(&mut s);
+    assert_eq!(silent.len(), 100 + 1000);
+    (0..1600).for_each(|n| s.add(&format!("well{}", n % 800), job(n)));
+    assert_eq!(BTreeSet::from_iter(open(&mut s)).len(), 800);
+    for key in &silent {
+        s.not_reached(key, "", 0, 0);
+        s.closed(key, 0);
+    }
+    assert_eq!((open(&mut s).len(), s.open_further), (800, 800), "each gets its second");
+}
+
+#[test]
+fn an_idle_connection_makes_room_only_if_another_destination_waits() {
+    let mut s = scheduler();
+    (0..10).for_each(|n| s.add(&n.to_string(), job(n)));
+    let open = Vec::from_iter(std::iter::from_fn(|| s.open_next(0)));
+    s.take(&open[0]);
+    assert_eq!(s.may_send(&open[0], 0), Ok(()));
+    s.add(&"waiting".into(), job(10));
+    assert_eq!([0, 1].map(|n| s.may_send(&open[n], 0)), [Err(NoJob::Surplus), Ok(())]);
+}

@@ -1,0 +1,71 @@
+//! The loads of `compare`.
+
+/// One kind of load.
+#[derive(Clone, Copy)]
+pub(super) struct Case {
+    pub(super) name: &'static str,
+    pub(super) title: &'static str,
+    /// Further options of `holdfast bench send`.
+    pub(super) load: &'static str,
+    /// Divides the number of messages.
+    pub(super) fewer: u64,
+    pub(super) relays: bool,
+    /// Set for the cases that only Holdfast runs: its settings of `[storage]`.
+    pub(super) storage: Option<&'static str>,
+}
+
+pub(super) const ACCEPT: Case =
+    Case { name: "accept", title: "Accepted", load: "", fewer: 1, relays: false, storage: None };
+pub(super) const RELAY: Case = Case { name: "relay", title: "Relayed to the end", relays: true, ..ACCEPT };
+const WIDE: Case = Case {
+    name: "wide",
+    title: "Accepted over 200 connections",
+    load: "--connections 200",
+    storage: Some(""),
+    ..ACCEPT
+};
+pub(super) const REAL: Case = Case {
+    name: "real",
+    title: "Real mail",
+    load: "--size 75000 --starttls --per-connection 1",
+    fewer: 4,
+    ..RELAY
+};
+/// The size in the load of [`REAL`].
+pub(super) const REAL_BYTES: f64 = 75_000.0;
+pub(super) const FAR: Case =
+    Case { name: "far", title: "A backlog to a server 70 ms away", load: "--starttls", fewer: 16, ..RELAY };
+pub(super) const MANY: Case = Case {
+    name: "many",
+    title: "900 servers that take 200 ms",
+    load: "--subdomains 900 --sink-delay-ms 200",
+    storage: Some(""),
+    ..RELAY
+};
+pub(super) const DEAD: Case = Case { name: "dead", title: "The same beside 100 dead or silent ones", ..MANY };
+pub(super) const SERVICE: Case = Case {
+    name: "service",
+    title: "Real mail through a fleet of nine nodes, checked and filtered",
+    fewer: 40,
+    storage: Some(""),
+    ..REAL
+};
+pub(super) const CASES: [Case; 12] = [
+    ACCEPT,
+    RELAY,
+    Case { name: "starttls", title: "Relayed, STARTTLS in and out", load: "--starttls", fewer: 2, ..RELAY },
+    Case { name: "large", title: "Relayed, 64 KiB", load: "--size 64KiB", fewer: 8, ..RELAY },
+    REAL,
+    FAR,
+    MANY,
+    DEAD,
+    SERVICE,
+    WIDE,
+    Case {
+        name: "slow-disk",
+        title: "The same, 5 ms added to each sync",
+        storage: Some("sync_delay = \"5ms\""),
+        ..WIDE
+    },
+    Case { name: "failover", title: "Leader killed", load: "--rate 500", fewer: 20, ..WIDE },
+];

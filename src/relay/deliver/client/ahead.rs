@@ -1,0 +1,183 @@
+//! The envelope that goes ahead: in one write with the final dot before it (RFC 2920 §3.1).
+//!
+//! It always ends with DATA. No other command gets 354, so that reply's place proves which command
+//! each reply belongs to.
+//!
+//! | the host | the earlier message | this envelope |
+//! | --- | --- | --- |
+//! | sends 354 in its place | its reply counts | gets its content |
+//! | refuses the envelope | its reply counts | is sent again by itself, and only that counts |
+//! | closes before MAIL | a 2yz counts | goes to another connection |
+//! | stumbles: too many replies, or none | a 2yz counts | the same |
+//! | stumbles: 354 comes too early | is unanswered | the same |
+//! | stumbles: refuses the dot for what follows | is sent again by itself | the same |
+//!
+//! One connection makes a trial before others send ahead. A host that stumbles is remembered.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::queue::Message;
+use holdfast_core::smtp::reply::ReceivedReply;
+use tokio::time::timeout;
+
+use super::connection::{Connection, ConnectionError};
+use super::reply_policy::mentions;
+use crate::clock;
+use crate::deliver::diagnostic::EnhancedStatus;
+use crate::deliver::host::hints::AheadLesson;
+
+/// Longest wait of a claimed job for the earlier message's reply, and then for its own replies.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Longest wait of a delivery's result for the 354. A crash meanwhile repeats that delivery.
+const PROOF_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The source of a connection's next job.
+pub(crate) trait NextJob: Sync {
+    /// Claims a job that no other connection could take now. Returns its message and recipients.
+    fn claim_ahead(&self, connection: &Connection) -> Option<(Arc<Message>, Vec<u16>)>;
+    /// Requeues that job, if it is still claimed.
+    fn give_back(&self);
+}
+
+/// An envelope that went ahead, with its replies so far.
+pub(crate) struct Ahead {
+    /// Number of commands: MAIL, each RCPT, and DATA.
+    commands: usize,
+    replies: Vec<ReceivedReply>,
+    is_trial: bool,
+    is_closed: bool,
+}
+
+/// The reply to a final dot that an envelope followed.
+pub(super) enum FinalReply {
+    Counts(ReceivedReply),
+    /// A refusal that the envelope may have caused.
+    Void,
+    /// The host may have the message.
+    Missing(ConnectionError),
+}
+
+/// The host's answer to an envelope that went ahead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    Accepted,
+    Refused,
+    Closed,
+    Stumbled,
+}
+
+/// True if a reply objects to the order or the syntax of commands.
+fn blames_protocol(reply: &ReceivedReply) -> bool {
+    reply.code >= 400
+        && (matches!(reply.code, 500..=504)
+            || matches!(EnhancedStatus::of_reply(reply), EnhancedStatus(_, 5, 0..=2))
+            || mentions(reply, &["pipelin", "synchroni"]))
+}
+
+impl Ahead {
+    /// Returns `None` if the host has stumbled, or is on trial at another connection.
+    pub(super) fn begin(connection: &Connection, commands: usize) -> Option<Ahead> {
+        let is_trial = connection.hints.begin_ahead(connection.host.address, clock::now())?;
+        Some(Ahead { commands, replies: Vec::new(), is_trial, is_closed: false })
+    }
+
+    /// Reads the reply to the dot before this envelope. A slow host loses the next job meanwhile.
+    pub(super) async fn final_reply(
+        &mut self,
+        connection: &mut Connection,
+        next: &dyn NextJob,
+        time_limit: Duration,
+    ) -> FinalReply {
+        let (reply, is_late) = match timeout(PATIENCE, connection.reply(time_limit)).await {
+            Ok(reply) => (reply, false),
+            Err(_) => {
+                next.give_back();
+                (connection.reply(time_limit.saturating_sub(PATIENCE)).await, true)
+            }
+        };
+        let judged = match reply {
+            Err(error) => FinalReply::Missing(error),
+            Ok(reply) if blames_protocol(&reply) => FinalReply::Void,
+            Ok(reply) => {
+                self.read(connection, if reply.code < 500 { PROOF_TIMEOUT } else { PATIENCE }).await;
+                match self.replies.first() {
+                    _ if self.lacks_reply() => FinalReply::Missing(ConnectionError::skipped_reply()),
+                    mail if reply.code >= 500 && mail.is_none_or(|it| it.code >= 300) => FinalReply::Void,
+                    _ => FinalReply::Counts(reply),
+                }
+            }
+        };
+        if is_late || !matches!(judged, FinalReply::Counts(_)) {
+            self.conclude(connection, AheadLesson::Stumbles);
+        }
+        judged
+    }
+
+    /// Reads the remaining replies. After a refusal the caller finds out whether the host stumbled.
+    pub(super) async fn answer(&mut self, connection: &mut Connection) -> Answer {
+        self.read(connection, PATIENCE).await;
+        let answer = self.classify();
+        match answer {
+            Answer::Accepted => self.conclude(connection, AheadLesson::Works),
+            Answer::Refused => {}
+            // Many hosts limit the messages of a connection.
+            Answer::Closed if !self.is_trial => {}
+            Answer::Closed | Answer::Stumbled => self.conclude(connection, AheadLesson::Stumbles),
+        }
+        answer
+    }
+
+    pub(super) fn into_replies(self) -> Vec<ReceivedReply> {
+        self.replies
+    }
+
+    /// Remembers the lesson of this envelope.
+    pub(super) fn conclude(&self, connection: &Connection, lesson: AheadLesson) {
+        if lesson == AheadLesson::Stumbles {
+            tracing::info!(
+                host = connection.host.name,
+                "a host stumbles over pipelined messages, and gets them one by one"
+            );
+        }
+        connection.hints.end_ahead(connection.host.address, self.is_trial, lesson, clock::now());
+    }
+
+    async fn read(&mut self, connection: &mut Connection, time_limit: Duration) {
+        let all = async {
+            while self.replies.len() < self.commands && !self.is_closed && !self.lacks_reply() {
+                match connection.reply(2 * PATIENCE).await {
+                    Ok(reply) if reply.code != 421 => self.replies.push(reply.shortened()),
+                    _ => self.is_closed = true,
+                }
+            }
+        };
+        // Missing replies are judged by their number.
+        let _ = timeout(time_limit, all).await;
+    }
+
+    /// True if the 354 came before its place.
+    fn lacks_reply(&self) -> bool {
+        self.replies.len() < self.commands && self.replies.last().is_some_and(|it| it.code == 354)
+    }
+
+    fn classify(&self) -> Answer {
+        let is_good = |reply: &ReceivedReply| reply.code / 100 == 2;
+        match &self.replies[..] {
+            [] if self.is_closed => Answer::Closed,
+            all if all.len() < self.commands || all.iter().any(|it| matches!(it.code, 500 | 502)) => {
+                Answer::Stumbled
+            }
+            [mail, rcpt @ .., data]
+                if data.code == 354
+                    && is_good(mail)
+                    && rcpt.iter().any(is_good)
+                    && !rcpt.iter().any(blames_protocol) =>
+            {
+                Answer::Accepted
+            }
+            [.., data] if data.code >= 400 => Answer::Refused,
+            _ => Answer::Stumbled,
+        }
+    }
+}
