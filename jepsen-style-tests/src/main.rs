@@ -282,7 +282,7 @@ fn run_service(&Service { seconds, rate, seed, ref dir }: &Service) -> ExitCode 
     let folder = fresh_folder(&options, dir);
     eprintln!("nine nodes of {}, seed {seed}", nodes::binary().display());
     let Some((mut history, findings)) = jepsen_style_tests::service::soak::run(&mut options, &folder) else {
-        return usage("the soak takes rspamd, clamd, slapd, age and zstd; `.ci/install` brings them");
+        return usage("the soak takes root and the programs of `.ci/install`, which cannot be had here");
     };
     for finding in findings {
         println!("{:<7}{}", if finding.holds { "ok" } else { "BROKEN" }, finding.text);

@@ -63,6 +63,8 @@ struct Needed {
     must_match: bool,
     /// True for the at-rest key, which may be a new one.
     is_at_rest_key: bool,
+    /// True for a scanner's socket.
+    is_socket: bool,
 }
 
 pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
@@ -175,6 +177,7 @@ fn needed_files(mut config: Config, model: &NodeSettings) -> anyhow::Result<Vec<
     let users = config.smtp.listener.iter().filter_map(|listener| listener.users.clone());
     let tsig = config.fleet.dns.iter().map(|dns| dns.key_file.clone());
     let shared = [config.delivery.credentials.clone(), config.authentication.key_file.clone()];
+    let sockets = [&config.filter.local, &config.filter.full, &config.filter.clamd].map(Clone::clone);
     let passwords = Vec::from_iter(users.chain(tsig).chain(shared));
     let (key, mut seen) = (config.storage.key_file.clone(), BTreeSet::from([config.node.data_dir.clone()]));
     let paths = config.paths().zip(member.paths()).filter(|(path, _)| seen.insert(path.to_path_buf()));
@@ -183,6 +186,7 @@ fn needed_files(mut config: Config, model: &NodeSettings) -> anyhow::Result<Vec<
         source: source.display().to_string(),
         must_match: passwords.contains(path),
         is_at_rest_key: *path == key,
+        is_socket: sockets.contains(path),
     });
     Ok(needed.collect())
 }
@@ -232,9 +236,10 @@ fn print_steps(new: &NewNode, archive: &Path, origin: &str, needed: &[Needed], c
     );
     println!("On {host}, in the directory for the node file:");
     println!("  tar xf {}", shell_word(&archive.file_name().unwrap_or_default().to_string_lossy()));
-    println!("  # review hostname, listen, bind and public_addresses in node-{id}.toml");
-    for Needed { file, source, must_match, is_at_rest_key } in needed {
+    println!("  # review hostname, listen, bind, public_addresses and any [fleet] public in node-{id}.toml");
+    for Needed { file, source, must_match, is_at_rest_key, is_socket } in needed {
         match (must_match, is_at_rest_key) {
+            _ if *is_socket => println!("  # start the scanner that listens at {file}"),
             (true, _) => println!("  # provide {file}: copy the member's {source} unchanged"),
             (_, true) => {
                 println!("  # provide {file}: make a key with `openssl rand -hex 32`, closed to other users")

@@ -108,7 +108,7 @@ async fn fetch(store: Arc<Store>) {
         drop(spawn_blocking(append).await);
         if !has_more {
             if is_whole {
-                *lock(&store.caught_up_at) = began;
+                *lock(&store.caught_up_at) = Some(began);
             }
             sleep(FETCH_INTERVAL).await;
         }

@@ -108,8 +108,8 @@ pub(super) struct Store {
     pub(super) clusters: Vec<Cluster>,
     pub(super) runtime: Handle,
     pub(super) tasks: Mutex<Vec<Ordered>>,
-    /// The last time at which it had all records of the nodes that answer.
-    pub(super) caught_up_at: Mutex<Instant>,
+    /// The last time at which it had all records of the nodes that answer, if any since its start.
+    pub(super) caught_up_at: Mutex<Option<Instant>>,
     problems: Mutex<BTreeMap<String, String>>,
     _lock: File,
 }
@@ -161,7 +161,6 @@ impl Store {
             known[0],
             known[1]
         );
-        let caught_up_at = clock::now().into();
         Ok(Store {
             settings,
             layout,
@@ -171,7 +170,7 @@ impl Store {
             clusters,
             runtime,
             tasks: Mutex::default(),
-            caught_up_at,
+            caught_up_at: Mutex::default(),
             problems: Mutex::default(),
             _lock,
         })
@@ -190,10 +189,20 @@ impl Store {
         result
     }
 
+    /// Returns the time since it had everything. After a start, its newest record tells that.
+    fn behind_s(&self) -> u64 {
+        if let Some(at) = *lock(&self.caught_up_at) {
+            return clock::now().duration_since(at).as_secs();
+        }
+        let state = &self.spool.live().state;
+        let newest = Some(state.splitter.until).filter(|it| it.0 > 0).unwrap_or(state.created_at);
+        now().0.saturating_sub(newest.0) / 1000
+    }
+
     pub(super) fn report(&self) -> StoreReport {
         StoreReport {
             cluster: self.clusters[0].client.cluster_id().into(),
-            behind_s: clock::now().duration_since(*lock(&self.caught_up_at)).as_secs(),
+            behind_s: self.behind_s(),
             problems: lock(&self.problems)
                 .iter()
                 .take(PROBLEMS_MAX)

@@ -138,7 +138,7 @@ impl Store {
         let deadline = clock::after(CATCH_UP_TIMEOUT);
         for _ in 0..2 {
             let began = clock::now();
-            while *lock(&self.caught_up_at) < began && !self.clusters[0].answering().is_empty() {
+            while *lock(&self.caught_up_at) < Some(began) && !self.clusters[0].answering().is_empty() {
                 ensure!(clock::now() < deadline, "it is behind the nodes; see `holdfast logs status`");
                 std::thread::sleep(POLL_INTERVAL);
             }

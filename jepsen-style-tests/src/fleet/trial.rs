@@ -230,7 +230,8 @@ impl Drop for Trial {
 /// Reads the counters in the `queue` of a cluster's status.
 fn balance(datacenter: &str, queue: &Value) -> Option<What> {
     let sum = |names: &[&str]| names.iter().filter_map(|name| queue["totals"][name].as_u64()).sum::<u64>();
-    let settled = sum(&["handed_off", "bounced", "removed", "withdrawn", "ceded"]);
+    let settled =
+        sum(&["handed_off", "bounced", "removed", "withdrawn", "ceded", "discarded", "quarantined"]);
     let (entered, accounted) = (sum(&["accepted", "adopted"]), queue["messages"].as_u64()? + settled);
     queue["totals"].is_object().then(|| What::Balance { datacenter: datacenter.into(), entered, accounted })
 }

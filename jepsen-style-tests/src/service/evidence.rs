@@ -34,7 +34,10 @@ pub(super) fn check(
     let ids = |is: &dyn Fn(&Value) -> bool| {
         BTreeSet::from_iter(rows.iter().filter(|it| is(it)).filter_map(|it| it["id"].as_str()))
     };
-    let (named, accepted) = (ids(&|_| true), ids(&|it| it["kind"] == "accepted"));
+    let (named, accepted) = (
+        ids(&|_| true),
+        ids(&|it| it["line"].as_str().is_some_and(|line| line.contains(": acknowledged, "))),
+    );
     let (archived, missing): (Vec<&Letter>, Vec<_>) = own
         .iter()
         .filter(|it| it.code == 250)

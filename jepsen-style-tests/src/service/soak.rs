@@ -35,6 +35,7 @@ const LEVEL_WITHIN: Duration = Duration::from_secs(720);
 
 /// Runs the soak, and adds each fault to `options`. Returns `None` if a program is missing.
 pub fn run(options: &mut Options, folder: &Path) -> Option<(History, Vec<Finding>)> {
+    crate::machines::hosts::run("ip link set lo up").expect("a network of our own");
     let (mut site, rate, mut random) =
         (Site::start()?, options.fleet_rate?.div_ceil(2), Random::new(options.seed));
     let fleet = site.fleet(Setup::new(&NAMES), 636, |_, text| text);

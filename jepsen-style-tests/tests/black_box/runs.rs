@@ -145,3 +145,14 @@ fn the_exit_status_is_the_verdict() {
     let listed = text(&command(&["list"]).stdout);
     assert!(["kill-leader", "steady", "P10"].iter().all(|word| listed.contains(word)), "{listed}");
 }
+
+#[test]
+fn the_whole_service_outlives_its_primary_datacenter() {
+    let dir = tempfile::tempdir().unwrap();
+    let output = command(&["service", "--seconds", "10", "--dir", dir.path().to_str().unwrap()]);
+    let (told, how) = (text(&output.stdout), text(&output.stderr));
+    if let Some(what) = lacking(&how) {
+        return skip(what);
+    }
+    assert!(output.status.success() && told.contains("messages are in its archives"), "{told}{how}");
+}

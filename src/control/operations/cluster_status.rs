@@ -200,6 +200,7 @@ impl Operations {
                 .into_iter()
                 .chain(self.bouncing())
                 .chain(self.unused_logins())
+                .chain(self.log_stores().failures())
                 .chain(self.fleet_drift())
                 .collect(),
             members,

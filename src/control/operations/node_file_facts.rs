@@ -138,7 +138,7 @@ fn describe((name, values): (&str, NodesByValue<'_>)) -> String {
         return format!("{file} differs: the file has other entries {}", groups.join(" than "));
     }
     let groups = Vec::from_iter(values.iter().map(|(value, ids)| format!("{value} {}", on(ids))));
-    format!("{name} differs: {}", groups.join(", but "))
+    format!("{} differs: {}", name.trim_end(), groups.join(", but "))
 }
 
 /// Names each setting in which the nodes differ, with each value and the nodes that have it.
@@ -171,7 +171,7 @@ pub(crate) fn drift_between_clusters(clusters: &[(String, String)]) -> Vec<Strin
             None => {
                 let groups =
                     Vec::from_iter(values.iter().map(|(value, all)| format!("{value} in {}", names(all))));
-                format!("{name} differs: {}", groups.join(", but "))
+                format!("{} differs: {}", name.trim_end(), groups.join(", but "))
             }
         }
     };

@@ -85,6 +85,9 @@ pub fn common_settings(mut settings: BTreeMap<String, Value>) -> String {
         ["admin.us_persons_only", "storage.key_file"].contains(&name.as_str())
             || !PER_NODE.iter().any(|own| name.starts_with(own))
     });
+    // The space keeps earlier versions, whose default was lower, from seeing drift.
+    let total = settings.remove("delivery.max_connections");
+    settings.extend(total.map(|value| ("delivery.max_connections ".into(), value)));
     settings.entry("smtp.tls_cert".into()).or_insert("".into());
     let updates = settings.remove("fleet.dns").and_then(|it| it.as_table().cloned()).unwrap_or_default();
     settings.insert("fleet.dns.names".into(), Value::Array(Vec::new()));
@@ -144,6 +147,14 @@ mod tests {
             lines(include_str!("../../../config/node-1.toml")),
             lines(include_str!("../../../config/node-2.toml"))
         );
+    }
+
+    #[test]
+    fn a_changed_default_is_no_drift_for_an_earlier_version() {
+        let all = lines(include_str!("../../../config/node-1.toml"));
+        let mut names = all.iter().filter_map(|line| Some(line.split_once(" = ")?.0));
+        assert!(names.clone().all(|name| name != "delivery.max_connections"));
+        assert!(names.any(|name| name.trim_end() == "delivery.max_connections"));
     }
 
     #[test]

@@ -62,6 +62,14 @@ fn search_export_and_evidence_reach_the_store_of_a_burnt_datacenter() {
         &String::from_utf8_lossy(&export.arg("--partial").output().unwrap().stdout),
         &["left out: the store of-la"],
     );
+    // A restart does not hide its lag.
+    let behind_s = || {
+        serde_json::from_slice::<serde_json::Value>(&fleet.ask("lv", "logs status --json").stdout).ok()?["stores"][0]["behind_s"].as_u64()
+    };
+    wait_for("its silence", PATIENCE, || behind_s().is_none());
+    of_la.start();
+    wait_for("its return", PATIENCE, || behind_s().inspect(|lag| assert!(*lag >= 10, "{lag}")).is_some());
+    of_la.kill();
     fleet.run("lv", "fleet remove la");
     get("evidence").assert_text("its store did not answer");
     of_la.start();

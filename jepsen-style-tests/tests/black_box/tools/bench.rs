@@ -41,6 +41,15 @@ fn the_counts_agree_with_those_of_the_cluster_and_the_destination() {
     assert_eq!(customer.count(), 60);
     assert!(customer.taken().iter().all(|copy| (20_480..21_000).contains(&copy.octets.len())));
 
+    (1..=2).for_each(|n| nodes.route(&format!("d{n}.bench.test"), &sink));
+    let count = |text: &str| (1..=3).map(|id| nodes.maillog(id).matches(text).count()).sum::<usize>();
+    let before = count(": connect from");
+    let found = report(&format!(
+        "{send} --messages 30 --sink {sink} --subdomains 2 --per-connection 1 --sink-delay-ms 200"
+    ));
+    assert!(found["delivered"]["latency_ms"]["p50"].as_f64() >= Some(200.0), "{found}");
+    assert!(count(": connect from") >= before + 30 && count("to=<user1@d2.bench.test>") > 0);
+
     assert_fails(&bench(&format!("{send} --messages 9 --domain unrouted.example")), "9 × 5");
 }
 

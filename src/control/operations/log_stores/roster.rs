@@ -55,6 +55,13 @@ pub struct Stores {
 }
 
 impl Stores {
+    /// Names each failing store for `status`. Its reasons may name a customer, so they are left out.
+    pub(crate) fn failures(self) -> impl Iterator<Item = String> {
+        let failing = self.stores.into_iter().filter(|it| !it.problems.is_empty());
+        failing
+            .map(|it| format!("the log store \"{}\" is failing; see `holdfast logs status`", it.store.name))
+    }
+
     /// True if each cluster has a store, and all work.
     pub fn is_good(&self) -> bool {
         self.without_store.is_empty() && self.stores.iter().all(|it| it.problems.is_empty())
