@@ -69,10 +69,10 @@ pub(super) struct LoadOptions {
     /// Spread the messages over this many subdomains of the recipients' domain: d1, d2 and so on
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     subdomains: Option<u32>,
-    /// Close each connection after this many messages; most senders bring one [default: never]
-    #[arg(long, value_parser = value_parser!(u64).range(1..))]
+    /// Close each connection after this many messages; most senders bring one
+    #[arg(long, value_parser = value_parser!(u64).range(1..=1_000_000))]
     per_connection: Option<u64>,
-    /// Milliseconds that the sink takes for each message
+    /// Milliseconds that the sink takes for each message, up to 10000
     #[arg(long, default_value_t = 0, value_parser = value_parser!(u64).range(..=10_000))]
     sink_delay_ms: u64,
     /// Start this many messages per second, and count latency from the time at which each is due
@@ -142,6 +142,7 @@ async fn measure(
         starttls,
         json,
     } = shape;
+    ensure!(sink_delay_ms == 0 || sink.is_some(), "--sink-delay-ms needs --sink");
     ensure!(size <= MESSAGE_BYTES_MAX as u64, "--size: at most {}MiB", MESSAGE_BYTES_MAX >> 20);
     ensure!(
         size * u64::from(connections) <= MEMORY_MAX,

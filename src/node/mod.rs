@@ -86,6 +86,9 @@ pub(crate) use settings::{NodeStorage, cluster_marker, cluster_settings};
 
 /// Open files besides the SMTP connections: log segments, the index, peers and DNS queries.
 const OTHER_OPEN_FILES: usize = 1000;
+/// Lifetime of an idle thread for blocking work. With tokio's ten seconds, periodic tasks keep a
+/// burst's threads and their heaps alive.
+const IDLE_THREAD_LIFETIME: std::time::Duration = std::time::Duration::from_millis(700);
 
 /// Time for the trace journal to be synced at a stop.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -105,8 +108,11 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
         Config::load_strict(file).or_else(|why| Config::load(file).inspect(|_| tracing::warn!("{why}")))?;
     tracing::info!(node = config.node.id, "starting Holdfast {VERSION}");
     file_system::check(&config)?;
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(worker_threads()).enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(worker_threads())
+        .thread_keep_alive(IDLE_THREAD_LIFETIME)
+        .enable_all()
+        .build()?;
     // Joining may wait long for peers. Meanwhile SIGTERM exits at once, and SIGHUP does no harm.
     let (signals, stopping) = {
         let _within = runtime.enter();

@@ -20,7 +20,7 @@ pub enum Quirk {
     Adds(&'static str),
     /// It drops the message, and sends this as its reply.
     Drops(&'static str),
-    /// It takes the message, and refuses this command of the envelope.
+    /// It takes the message, and refuses this command of the envelope, or with `.` its content.
     Refuses(&'static str),
     /// It takes the message, and says so once the next has come by another connection.
     Stalls,
@@ -113,7 +113,7 @@ fn serve(mut stream: &TcpStream, quirk: Quirk, good: usize, seen: &Mutex<Seen>) 
                     (if next.is_some() && state.ahead > good { quirk } else { Quirk::None }, state.delay);
                 let reply = match quirk {
                     Quirk::Drops(reply) => reply,
-                    _ if to.starts_with("spam") => "554 5.7.1 Unwanted\r\n",
+                    _ if to.starts_with("spam") || refused == "." => "554 5.7.1 Unwanted\r\n",
                     _ => {
                         state.taken.push((to, line));
                         "250 Taken\r\n"

@@ -75,7 +75,8 @@ pub(super) fn check(
         let agrees = shown.len() == seen.len()
             && seen.iter().zip(&shown).all(|(seen, shown)| (*seen..=seen + uncertain).contains(shown));
         let text = format!(
-            "\"{title}\" is {mark} with {shown:?}; senders saw {seen:?} and {uncertain} without a reply"
+            "the evidence agrees on \"{title}\" ({mark}): it counts {shown:?} {}, and senders {seen:?} with {uncertain} more unanswered",
+            if seen.len() == 3 { "in all, with TLS and without" } else { "as copied and in all" }
         );
         findings.push(Finding { holds: agrees && is_met == (mark == "measured"), text });
     }
@@ -88,7 +89,7 @@ pub(super) fn check_availability(evidence: &Value, mut acknowledged_at: Vec<u64>
     let silent_s: u64 = acknowledged_at.windows(2).map(|pair| (pair[1] - pair[0]) / 1000).sum();
     let (_, text, numbers) = answer(evidence, "Availability");
     let text = format!(
-        "\"Availability\" is {}; senders saw {silent_s} s without a 250",
+        "\"Availability\" is {}; the pauses between two 250s would allow up to {silent_s}",
         text.split(" since").next().unwrap_or(text)
     );
     Finding { holds: numbers.first().is_some_and(|down_s| *down_s as u64 <= silent_s), text }

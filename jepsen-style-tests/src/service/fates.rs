@@ -77,7 +77,7 @@ impl Fates {
                 it.code != 250 && !it.is_uncertain() && copies(it) > 0
             }),
             // A recovery comes just before a fault, whenever its message arrived.
-            unless(format!("{repeated} messages came twice, each at a fault"), &|it| {
+            unless(format!("only a fault made a message come twice ({repeated} did)"), &|it| {
                 copies(it) > 1
                     && it.kind != Kind::Suspicious
                     && !faults.iter().any(|fault| it.was_struck(fault))

@@ -274,7 +274,7 @@ fn every_role_gets_exactly_its_requests_and_every_change_is_recorded() {
         };
         let mut is_allowed = false;
         for role in roles {
-            is_allowed |= role == needed;
+            is_allowed |= role == needed || role == "admin";
             let said = ask(role, request);
             assert!(!said.contains("not a request"), "{line}: {said}");
             assert_eq!(!said.contains("needs the role"), is_allowed, "{role}, {line}: {said}");

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use jepsen_style_tests::panel::PATIENCE;
 use jepsen_style_tests::peers::exim::Exim;
 use jepsen_style_tests::peers::far_host::{FarHost, Quirk};
-use jepsen_style_tests::peers::odd_host::log;
+use jepsen_style_tests::peers::odd_host::{PIPELINING, good, host, log};
 use jepsen_style_tests::peers::postfix::Postfix;
 use jepsen_style_tests::run::customer::{Chunks, Customer};
 use jepsen_style_tests::run::nodes::Nodes;
@@ -83,7 +83,10 @@ fn p1_a_host_that_stumbles_gets_each_message_once_and_is_remembered() {
         Quirk::Refuses("RCPT"),
         Quirk::Refuses("DATA"),
     ];
-    let cases = quirks.into_iter().flat_map(|it| [(it, 0), (it, 3)]).chain([(Quirk::Closes, 0)]);
+    let cases = quirks
+        .into_iter()
+        .flat_map(|it| [(it, 0), (it, 3)])
+        .chain([Quirk::Closes, Quirk::Drops("550 5.7.1 No\r\n"), Quirk::Refuses(".")].map(|it| (it, 0)));
     let hosts = Vec::from_iter(cases.map(|(quirk, good)| (quirk, good, FarHost::start(quirk, good))));
     for (n, (_, _, host)) in hosts.iter().enumerate() {
         host.seen().is_down = true;
@@ -95,6 +98,22 @@ fn p1_a_host_that_stumbles_gets_each_message_once_and_is_remembered() {
     for (quirk, good, host) in &hosts {
         assert_eq!((recipients(host), host.seen().ahead), (names(12), good + 1), "{quirk:?} after {good}");
     }
+}
+
+#[test]
+fn a_refusal_of_a_used_connection_bounces_nothing() {
+    let nodes = start("max_connections_per_destination = 1\npipeline_messages = false");
+    for refusal in ["550 5.7.0 Too many messages in this session\r\n", "503 5.5.1 Nested MAIL\r\n"] {
+        let used = std::sync::Mutex::new(std::collections::BTreeSet::new());
+        let (address, _) = host(PIPELINING, move |connection, line| match line {
+            _ if used.lock().unwrap().contains(&connection) => refusal,
+            "." if used.lock().unwrap().insert(connection) => "250 Taken\r\n",
+            _ => good(line),
+        });
+        release_backlog(&nodes, "test.example", &names(5), &address);
+        nodes.wait_drained(PATIENCE);
+    }
+    assert_eq!(log(&nodes).matches("status=sent (250 Taken").count(), 10);
 }
 
 #[test]
@@ -160,8 +179,8 @@ fn postfix_and_exim_take_a_backlog_without_stumbling() {
     assert_eq!(log(&nodes).matches("status=sent").count(), 40);
     assert!((1..=3).all(|id| !nodes.stderr(id).contains("stumbles")));
     // Both offer CHUNKING, so only an envelope that went ahead has DATA.
-    wait_for("the end of the session", PATIENCE, || postfix.maillog().contains("mail=20 rcpt=20 data=18"));
-    assert_eq!(exim.log().matches(" K ").count(), 2, "{}", exim.log());
+    wait_for("the end of the session", PATIENCE, || postfix.maillog().contains("mail=20 rcpt=20 data=17"));
+    assert_eq!(exim.log().matches(" K ").count(), 3, "{}", exim.log());
 }
 
 #[test]

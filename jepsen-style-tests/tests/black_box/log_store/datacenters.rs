@@ -75,6 +75,6 @@ fn search_export_and_evidence_reach_the_store_of_a_burnt_datacenter() {
     of_la.start();
     wait_for("the gap at its end", PATIENCE, || get("evidence").body.contains("nothing later was fetched"));
     of_la.kill();
-    fleet.run("lv", "logs forget of-la");
+    wait_for("its removal", PATIENCE, || fleet.ask("lv", "logs forget of-la").status.success());
     fleet.run("lv", "logs verify");
 }

@@ -12,7 +12,7 @@
 //! | stumbles: 354 comes too early | is unanswered | the same |
 //! | stumbles: refuses the dot for what follows | is sent again by itself | the same |
 //!
-//! One connection makes a trial before others send ahead. A host that stumbles is remembered.
+//! One connection makes a trial before others send ahead. No refusal counts in a trial.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,9 +22,8 @@ use holdfast_core::smtp::reply::ReceivedReply;
 use tokio::time::timeout;
 
 use super::connection::{Connection, ConnectionError};
-use super::reply_policy::mentions;
+use super::reply_policy::blames_protocol;
 use crate::clock;
-use crate::deliver::diagnostic::EnhancedStatus;
 use crate::deliver::host::hints::AheadLesson;
 
 /// Longest wait of a claimed job for the earlier message's reply, and then for its own replies.
@@ -67,14 +66,6 @@ pub(super) enum Answer {
     Stumbled,
 }
 
-/// True if a reply objects to the order or the syntax of commands.
-fn blames_protocol(reply: &ReceivedReply) -> bool {
-    reply.code >= 400
-        && (matches!(reply.code, 500..=504)
-            || matches!(EnhancedStatus::of_reply(reply), EnhancedStatus(_, 5, 0..=2))
-            || mentions(reply, &["pipelin", "synchroni"]))
-}
-
 impl Ahead {
     /// Returns `None` if the host has stumbled, or is on trial at another connection.
     pub(super) fn begin(connection: &Connection, commands: usize) -> Option<Ahead> {
@@ -89,38 +80,47 @@ impl Ahead {
         next: &dyn NextJob,
         time_limit: Duration,
     ) -> FinalReply {
-        let (reply, is_late) = match timeout(PATIENCE, connection.reply(time_limit)).await {
-            Ok(reply) => (reply, false),
+        let reply = match timeout(PATIENCE, connection.reply(time_limit)).await {
+            Ok(reply) => reply,
             Err(_) => {
                 next.give_back();
-                (connection.reply(time_limit.saturating_sub(PATIENCE)).await, true)
+                self.conclude(connection, AheadLesson::Stumbles);
+                connection.reply(time_limit.saturating_sub(PATIENCE)).await
             }
         };
-        let judged = match reply {
-            Err(error) => FinalReply::Missing(error),
-            Ok(reply) if blames_protocol(&reply) => FinalReply::Void,
+        let (judged, lesson) = match reply {
+            Err(error) => (FinalReply::Missing(error), AheadLesson::Lost),
+            Ok(reply) if self.voids(connection, &reply) => return FinalReply::Void,
             Ok(reply) => {
                 self.read(connection, if reply.code < 500 { PROOF_TIMEOUT } else { PATIENCE }).await;
-                match self.replies.first() {
+                let judged = match self.replies.first() {
                     _ if self.lacks_reply() => FinalReply::Missing(ConnectionError::skipped_reply()),
                     mail if reply.code >= 500 && mail.is_none_or(|it| it.code >= 300) => FinalReply::Void,
-                    _ => FinalReply::Counts(reply),
-                }
+                    _ => return FinalReply::Counts(reply),
+                };
+                (judged, AheadLesson::Stumbles)
             }
         };
-        if is_late || !matches!(judged, FinalReply::Counts(_)) {
-            self.conclude(connection, AheadLesson::Stumbles);
-        }
+        self.conclude(connection, lesson);
         judged
     }
 
-    /// Reads the remaining replies. After a refusal the caller finds out whether the host stumbled.
+    /// True if this envelope may have caused a refusal of its own message, or of the one before.
+    pub(super) fn voids(&self, connection: &Connection, reply: &ReceivedReply) -> bool {
+        let is_blamed = blames_protocol(reply);
+        if is_blamed {
+            self.conclude(connection, AheadLesson::Stumbles);
+        }
+        // A trial without a conclusion is repeated after a pause.
+        is_blamed || self.is_trial && reply.code >= 400
+    }
+
+    /// Reads the remaining replies. After consent or a refusal, the caller concludes.
     pub(super) async fn answer(&mut self, connection: &mut Connection) -> Answer {
         self.read(connection, PATIENCE).await;
         let answer = self.classify();
         match answer {
-            Answer::Accepted => self.conclude(connection, AheadLesson::Works),
-            Answer::Refused => {}
+            Answer::Accepted | Answer::Refused => {}
             // Many hosts limit the messages of a connection.
             Answer::Closed if !self.is_trial => {}
             Answer::Closed | Answer::Stumbled => self.conclude(connection, AheadLesson::Stumbles),
@@ -128,19 +128,19 @@ impl Ahead {
         answer
     }
 
-    pub(super) fn into_replies(self) -> Vec<ReceivedReply> {
-        self.replies
+    pub(super) fn take_replies(&mut self) -> Vec<ReceivedReply> {
+        std::mem::take(&mut self.replies)
     }
 
     /// Remembers the lesson of this envelope.
     pub(super) fn conclude(&self, connection: &Connection, lesson: AheadLesson) {
-        if lesson == AheadLesson::Stumbles {
+        if connection.hints.end_ahead(connection.host.address, self.is_trial, lesson, clock::now()) {
             tracing::info!(
                 host = connection.host.name,
-                "a host stumbles over pipelined messages, and gets them one by one"
+                "a host stumbles over pipelined messages, and gets them one by one for {}",
+                if self.is_trial { "a day" } else { "a minute" }
             );
         }
-        connection.hints.end_ahead(connection.host.address, self.is_trial, lesson, clock::now());
     }
 
     async fn read(&mut self, connection: &mut Connection, time_limit: Duration) {

@@ -15,6 +15,8 @@
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::smtp::reply::ReceivedReply;
 
+use crate::deliver::diagnostic::EnhancedStatus;
+
 /// The command that a reply answers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stage {
@@ -62,6 +64,14 @@ pub fn delivery_status(stage: Stage, class: ReplyClass) -> Option<DeliveryStatus
         (_, ReplyClass::Later | ReplyClass::Closing) => Some(DeliveryStatus::Deferred),
         (_, ReplyClass::Failed) => Some(DeliveryStatus::Failed),
     }
+}
+
+/// True if a reply objects to the order or the syntax of commands.
+pub(super) fn blames_protocol(reply: &ReceivedReply) -> bool {
+    reply.code >= 400
+        && (matches!(reply.code, 500..=504)
+            || matches!(EnhancedStatus::of_reply(reply), EnhancedStatus(_, 5, 0..=2))
+            || mentions(reply, &["pipelin", "synchroni", "protocol"]))
 }
 
 /// True if the reply has one of the lower-case `phrases`. Punctuation counts as a space. Addresses

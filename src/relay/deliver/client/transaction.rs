@@ -20,7 +20,7 @@ use super::ahead::{Ahead, Answer, FinalReply, NextJob};
 use super::body::{BodySent, needs_no_chunks, send_chunks, send_data};
 use super::connection::{Connection, ConnectionError};
 use super::envelope::{EnvelopeCommands, MissingExtension, envelope_commands};
-use super::reply_policy::{ReplyClass, Stage, classify_reply, delivery_status};
+use super::reply_policy::{ReplyClass, Stage, blames_protocol, classify_reply, delivery_status, mentions};
 use super::split::{Split, refuses_several_domains, says_too_many};
 use super::throttling::Throttling;
 use super::transaction_end::{DisconnectStage, Findings, TransactionEnd, TransactionError};
@@ -75,6 +75,7 @@ pub(crate) async fn run(
         findings: Findings::default(),
         final_dot: None,
         uses_chunks: false,
+        own_envelope: None,
         next_envelope: None,
     };
     let exchanged = transaction.exchange(recipients, ahead.take()).await;
@@ -124,6 +125,8 @@ struct OutboundTransaction<'a> {
     final_dot: Option<FinalDotGuard>,
     /// True if the content goes by BDAT.
     uses_chunks: bool,
+    /// The envelopes of this message and of the next, if they went ahead.
+    own_envelope: Option<Ahead>,
     next_envelope: Option<Ahead>,
 }
 
@@ -245,7 +248,8 @@ impl OutboundTransaction<'_> {
         match ahead.answer(self.connection).await {
             Answer::Accepted => {
                 let recipients = rcpt.into_iter().map(|(number, _)| number).collect();
-                return Ok(EnvelopeReplies { recipients, replies: ahead.into_replies(), lost: None });
+                let replies = self.own_envelope.insert(ahead).take_replies();
+                return Ok(EnvelopeReplies { recipients, replies, lost: None });
             }
             Answer::Closed | Answer::Stumbled => return Err(TransactionError::Stale),
             Answer::Refused => {}
@@ -352,7 +356,10 @@ impl OutboundTransaction<'_> {
     fn on_mail_reply(&mut self, envelope: &EnvelopeReplies) -> Result<bool, TransactionError> {
         let reply = envelope.replies.first();
         let class = reply.map(|reply| classify_reply(Stage::Mail, reply.code));
-        if matches!(class, None | Some(ReplyClass::Closing)) && self.is_reused() && self.results.is_empty() {
+        // Some hosts refuse for what the connection has carried, so only a new one can give the verdict.
+        let is_used_up = matches!(class, None | Some(ReplyClass::Closing))
+            || reply.is_some_and(|it| it.code >= 500 && (blames_protocol(it) || mentions(it, &["too many"])));
+        if is_used_up && self.is_reused() && self.results.is_empty() {
             return Err(TransactionError::Stale);
         }
         let Some(reply) = reply else {
@@ -486,6 +493,11 @@ impl OutboundTransaction<'_> {
         let mut ending = Ok(());
         for recipients in accepted.chunks(self.recipients_per_reply(accepted)) {
             let reply = self.read_final_reply().await?;
+            match &self.own_envelope {
+                Some(ahead) if ahead.voids(self.connection, &reply) => return Err(TransactionError::Stale),
+                Some(ahead) => ahead.conclude(self.connection, AheadLesson::Works),
+                None => {}
+            }
             if self.detect_unknown_bdat(&reply) {
                 return Err(TransactionError::closing(&reply));
             }

@@ -20,6 +20,8 @@ const GUARDED_MAX: usize = 10_000;
 pub(crate) enum AheadLesson {
     Works,
     Stumbles,
+    /// The connection ended, as in any outage.
+    Lost,
     /// The host refuses that envelope in any case.
     Nothing,
 }
@@ -63,7 +65,7 @@ impl Default for HostHints {
             silence: table(5),
             single_domain: table(24 * 60),
             ahead: table(24 * 60),
-            ahead_paused: table(10),
+            ahead_paused: table(1),
             guarded: Mutex::default(),
         }
     }
@@ -128,17 +130,32 @@ impl HostHints {
         self.may_go_ahead(host, now).then(|| self.ahead_paused.note(("", host), true, now)).map(|()| true)
     }
 
-    /// Remembers a trial for a day. Later stumbling may be an outage, so it only calls for a new trial.
-    pub(crate) fn end_ahead(&self, host: SocketAddr, is_trial: bool, lesson: AheadLesson, now: Instant) {
+    /// Remembers a trial for a day; later trouble only calls for a new one. Returns true at a new stumble.
+    pub(crate) fn end_ahead(
+        &self,
+        host: SocketAddr,
+        is_trial: bool,
+        lesson: AheadLesson,
+        now: Instant,
+    ) -> bool {
+        use AheadLesson::{Lost, Nothing, Stumbles, Works};
+        let host = ("", host);
         match (is_trial, lesson) {
-            (true, AheadLesson::Nothing) => self.ahead_paused.forget(("", host)),
-            (true, _) => self.ahead.note(("", host), lesson == AheadLesson::Works, now),
-            (false, AheadLesson::Stumbles) => {
-                self.ahead_paused.note(("", host), true, now);
-                self.ahead.forget(("", host));
+            (false, Works | Nothing) => return false,
+            (true, _) => {
+                if lesson != Nothing {
+                    self.ahead.note(host, lesson == Works, now);
+                }
+                self.ahead_paused.forget(host);
             }
-            (false, _) => {}
+            (false, _) if self.ahead.get(host, now) != Some(true) => return false,
+            (false, Lost) => self.ahead.forget(host),
+            (false, Stumbles) => {
+                self.ahead_paused.note(host, true, now);
+                self.ahead.forget(host);
+            }
         }
+        lesson == Stumbles || is_trial && lesson == Lost
     }
 
     /// The TLS that it offered did not come about.
