@@ -52,6 +52,9 @@ def example_body(operation, domain):
         "reports": {"label": "spam", "message": "From: a@pest.example\n\nBuy now"},
         "quarantine-acts": {"act": "delete", "ids": ["none"]},
         "notices": {"addresses": ["oncall@people.example"]},
+        "directories": {**SETUP["directory"], "domains": [domain]},
+        "sso": SETUP["sso"],
+        "retention": {"days": 3000},
         "pause": {"hours": 4},
         "sending": {"require_tls": True},
         "sending-limits": {"customer_per_day": 30000},
@@ -96,6 +99,8 @@ class Customer:
             return self.members.get(operation.path.split("/{" + name)[0], "none")
         # An act that uses its item up has one of its own.
         ids = {**self.ids, "item": self.ids.get(operation.path.rsplit("/", 1)[1], self.ids["item"])}
+        if operation.path.endswith("{directory}/certificate"):
+            ids.update(SETUP["microsoft"])
         return {p.name: ids.get(p.name) or member(p.name) for p in operation.path_parameters}
 
     def send_example(self, operation):

@@ -22,6 +22,7 @@ fn search_export_and_evidence_reach_the_store_of_a_burnt_datacenter() {
     ));
     of_la.start();
     of_la.wait_working(fleet.nodes("la"));
+    fleet.nodes("la").metrics(1).inspect(|it| assert_has(it, &["log_store_behind_seconds{store=\"of-la\"}"]));
     let mut ids = ["la", "lv"].map(|at| fleet.send(at, "lab", &["ann@acme.example"], 500).id.unwrap());
     fleet.wait_drained();
     of_la.wait_working(fleet.nodes("la"));

@@ -5,6 +5,9 @@ use std::process::Command;
 
 use jepsen_style_tests::machines::network;
 use jepsen_style_tests::panel::Panel;
+use jepsen_style_tests::peers::odd_directory::OddDirectory;
+use jepsen_style_tests::peers::odd_issuer::OddIssuer;
+use jepsen_style_tests::peers::tls_server::with_port;
 use jepsen_style_tests::tools::unpacked;
 use serde_json::{Value, json};
 
@@ -33,7 +36,10 @@ fn schemathesis_gets_no_answer_that_the_description_lacks() {
     if !network::is_own() {
         return;
     }
-    let panel = Panel::start_with_every_feature(&|_, text| text);
+    let (directory, issuer) = (OddDirectory::start(), OddIssuer::start());
+    directory.set(["it@examples.example", "it@generated.example"].map(String::from).to_vec());
+    let panel =
+        Panel::start_with_every_feature(&|_, text| issuer.admitted_in(&with_port(&text, directory.port)));
     let customers = ["examples.example", "generated.example"].map(|domain| {
         let tenant = panel.customer("Acme", domain);
         let ids = panel.furnish_filter(&tenant);
@@ -45,11 +51,15 @@ fn schemathesis_gets_no_answer_that_the_description_lacks() {
         let ids = ids.into_iter().chain(spare).chain(panel.furnish_sending(&tenant));
         Value::from_iter(ids.chain([("customer", tenant.id), ("domain", domain.into())]))
     });
+    let cloud = panel.customer("Cloud", "cloud.example");
     let setup = json!({
+        "microsoft": { "customer": cloud.id, "directory": panel.idle_directory(&cloud, "tenant.example") },
         "url": format!("https://{}", panel.endpoint.address(panel.nodes.wait_leader())),
         "key": panel.api().key,
         "relay_port": panel.server_port(),
         "customers": customers,
+        "directory": directory.settings(),
+        "sso": issuer.settings(),
     });
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/api/conformance.py");
     let status =

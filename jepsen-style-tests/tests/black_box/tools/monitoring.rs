@@ -276,7 +276,7 @@ pub(crate) fn assert_dashboard_and_manual(prometheus: &Prometheus, dashboard: &s
     let series = prometheus.query(&format!("last_over_time({{__name__=~'{prefix}.+'}}[5m])"));
     let mut served =
         BTreeSet::from_iter(series.iter().map(|it| family(it["metric"]["__name__"].as_str().unwrap())));
-    served.extend(FILTER_GAUGES.into_iter().filter(is_wanted));
+    served.extend(FILTER_GAUGES.into_iter().chain(["holdfast_log_store_behind_seconds"]).filter(is_wanted));
     assert_eq!(served, names(RUNBOOKS));
     assert!(names(ALERTS).is_subset(&served));
 }
