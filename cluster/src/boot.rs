@@ -326,6 +326,7 @@ impl StartingNode {
             status_extension: OnceLock::new(),
             answerer: OnceLock::new(),
             reserve_bytes,
+            refused_body: Mutex::default(),
             backpressure: Arc::default(),
         };
         Ok((Cluster { inner: Arc::new(inner) }, addresses))

@@ -19,6 +19,7 @@ use crate::clock;
 use crate::machine::{AdmissionRefused, StateMachine};
 use crate::peer::client::{LocalNode, Peer};
 use crate::peer::frame::KnownMembers;
+use crate::peer::room::RefusedBody;
 use crate::placement::wait::{PlacedIndex, PlacementWaiter};
 use crate::placement::{Member, is_placed};
 use crate::raft::state_machine_adapter::{Raft, StateMachineAdapter};
@@ -78,6 +79,8 @@ pub(crate) struct ClusterShared {
     pub(crate) answerer: OnceLock<Answerer>,
     /// Disk space reserved for draining the queue.
     pub(crate) reserve_bytes: u64,
+    /// The body that this follower last refused for lack of space.
+    pub(crate) refused_body: Mutex<RefusedBody>,
     /// Limit on proposals while this node's disk lags.
     pub(crate) backpressure: Arc<ProposalBackpressure>,
 }

@@ -12,7 +12,7 @@
 //! | is drained, or its disk lags 10 s | one such is not drained | the leader steps down |
 //!
 //! A follower without room refuses bodies and keeps running. Settlements still reach it, because
-//! the entries of settled messages carry no body (`cluster/src/peer/server.rs`).
+//! the entries of settled messages carry no body (`cluster/src/peer/room.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

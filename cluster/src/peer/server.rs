@@ -4,7 +4,6 @@ use std::sync::{Arc, Once};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
-use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
@@ -21,15 +20,15 @@ use super::handlers::{access_of, respond};
 use super::isolation::PeerStream;
 use super::outbox::Outbox;
 use super::pending_handshakes::{HandshakeSlot, PendingHandshakes};
+use super::room::has_room;
 use super::tls::is_node;
-use crate::cluster::{Cluster, ClusterShared};
+use crate::cluster::Cluster;
 use crate::limits::{
     APPENDS_IN_FLIGHT_MAX, CONNECT_TIMEOUT, REQUEST_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, TCP_USER_TIMEOUT,
 };
 use crate::net::{Listener, Stream};
 use crate::raft::codec::entry_from_stored;
 use crate::raft::types::{TypeConfig, log_id, position, raft_vote, stored_vote};
-use crate::sync::lock;
 use crate::{clock, early_election};
 
 /// Limit on authenticated connections. Each peer has a handful.
@@ -126,30 +125,6 @@ fn parse_append(frame: Frame) -> Result<AppendEntriesRequest<TypeConfig>, String
         entries: entries.map_err(|e| e.to_string())?,
         leader_commit: head.commit.map(log_id),
     })
-}
-
-/// True if the disk has room for an append. Entries that are already in the log need none.
-fn has_room(inner: &ClusterShared, request: &AppendEntriesRequest<TypeConfig>) -> bool {
-    let bodies = request.entries.iter().filter_map(|entry| match &entry.payload {
-        EntryPayload::Normal(proposal) => Some(proposal.body.len() as u64),
-        EntryPayload::Blank | EntryPayload::Membership(_) => None,
-    });
-    if inner.has_room_for(bodies.sum(), 0) {
-        return true;
-    }
-    let (mut more, mut draining) = (0, 0);
-    for entry in &request.entries {
-        let at = position(&entry.log_id);
-        let EntryPayload::Normal(proposal) = &entry.payload else { continue };
-        let bytes = proposal.body.len() as u64;
-        if bytes == 0 || inner.log.term_of(at.index) == Some(at.term) {
-            continue;
-        }
-        let machine = lock(&inner.machine);
-        let into = if machine.frees_space(&proposal.command) { &mut draining } else { &mut more };
-        *into += bytes;
-    }
-    inner.has_room_for(more, draining)
 }
 
 /// Feeds a stream of appends to Raft and answers each when it is durable here.

@@ -188,3 +188,38 @@ fn p6_one_full_disk_stops_nobody() {
     });
     drop(nodes);
 }
+
+/// The leader appends a body alone. Its only follower returns full, by a reserve that the leader does not share.
+#[test]
+fn p6_a_body_in_flight_to_a_full_follower_blocks_no_settlement() {
+    let customer = Customer::start();
+    customer.set_down(true);
+    let mut nodes = Nodes::start_all(customer.address());
+    let leader = nodes.wait_leader();
+    let (full, absent) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    nodes.kill(absent);
+    let mut client = Client::connect(leader, &nodes.smtp(leader)).unwrap();
+    let mut history = vec![client.transact("queued", &["r"], &message("queued", 1000))];
+    assert_eq!(history[0].outcome, Outcome::Ok);
+    let octets = message("in-flight", 1000);
+    let transaction = client.open("in-flight", &["r"], &octets).ok().unwrap();
+    let text = std::fs::read_to_string(nodes.config(full)).unwrap();
+    let text = text.replace("reserve_bytes = \"16MiB\"", "reserve_bytes = \"1048576GiB\"");
+    std::fs::write(nodes.config(full), text).unwrap();
+    nodes.kill(full);
+    std::thread::scope(|scope| {
+        let sending = scope.spawn(|| client.finish(transaction));
+        wait_for("the leader to append it, or to give up", Duration::from_secs(60), || {
+            sending.is_finished() || files_contain(&nodes.data(leader), b"canary-in-flight-line")
+        });
+        nodes.start(full);
+        history.push(sending.join().unwrap());
+    });
+    customer.set_down(false);
+    nodes.wait_drained(Duration::from_secs(40));
+    wait_for("the leader to refuse mail", Duration::from_secs(20), || {
+        let mut client = Client::connect(leader, &nodes.smtp(leader)).unwrap();
+        client.say("MAIL FROM:<late@client.test.example>\r\n").unwrap() == 452
+    });
+    judge(&history, &customer.taken()).assert_good();
+}

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_cluster::{ClusterReport, FOLLOWER, LogIndex, Placement};
+use holdfast_relay::receive::not_accepting::NotAccepting;
 
 use super::error::OperationError;
 use super::node_status::NodeStatus;
@@ -25,7 +26,7 @@ const SUCCESSOR_LAG_ENTRIES_MAX: u64 = 1000;
 pub struct Voter {
     /// Its power and network labels.
     pub placement: Placement,
-    /// Free bytes on the disk; `None` while the voter is unreachable.
+    /// Free bytes on the disk, or 0 below its own reserve; `None` while the voter is unreachable.
     pub free: Option<u64>,
     /// True for a follower that has caught up.
     pub is_eligible_leader: bool,
@@ -89,9 +90,12 @@ pub fn voters(report: &ClusterReport, leader: u64, overdue: Option<LogIndex>) ->
     for (&id, (member, node)) in report.nodes.iter().filter(|(id, _)| report.voters.contains(id)) {
         // A follower that also lacks the overdue entry has no faster disk.
         let is_faster = overdue.is_none_or(|overdue| matched(report, id) >= overdue.0);
+        // A voter's own reserve may be larger than the leader's.
+        let is_full = NodeStatus::of_member(report, id)
+            .is_some_and(|status| status.why_not == Some(NotAccepting::DiskFull));
         let voter = Voter {
             placement: member.placement.clone(),
-            free: node.as_ref().map(|node| node.disk_free_bytes),
+            free: node.as_ref().map(|node| if is_full { 0 } else { node.disk_free_bytes }),
             is_eligible_leader: is_eligible(report, id) && is_faster,
             should_not_lead: NodeStatus::is_drained(report, id) || overdue.is_some() && id == leader,
         };
