@@ -19,7 +19,7 @@ use crate::clock;
 use crate::machine::{AdmissionRefused, StateMachine};
 use crate::peer::client::{LocalNode, Peer};
 use crate::peer::frame::KnownMembers;
-use crate::peer::room::RefusedBody;
+use crate::peer::refused_body::RefusedBody;
 use crate::placement::wait::{PlacedIndex, PlacementWaiter};
 use crate::placement::{Member, is_placed};
 use crate::raft::state_machine_adapter::{Raft, StateMachineAdapter};

@@ -14,7 +14,7 @@
 //! | `append_connection`, `heartbeat` | outgoing appends and heartbeats |
 //! | `server`, `pending_handshakes` | incoming connections |
 //! | `handlers` | the answer to each request |
-//! | `room` | whether the disk takes an append |
+//! | `room`, `refused_body` | whether the disk takes an append |
 //! | `isolation` | the drill's switch that cuts this node off |
 
 mod access;
@@ -27,6 +27,7 @@ pub(crate) mod isolation;
 pub(crate) mod network;
 mod outbox;
 pub(crate) mod pending_handshakes;
-pub(crate) mod room;
+pub(crate) mod refused_body;
+mod room;
 pub(crate) mod server;
 pub(crate) mod tls;
