@@ -93,7 +93,7 @@ fn sync(domain: String, terms: SyncTerms, access: &Access) -> anyhow::Result<()>
     Ok(())
 }
 
-fn print(ListedDirectory { customer_name, directory, .. }: &ListedDirectory) {
+fn print(ListedDirectory { customer, customer_name, directory }: &ListedDirectory) {
     let last = directory.last_run.as_ref().map(|run| format!(", last run {}", run.at)).unwrap_or_default();
     let running = if directory.running { ", running now" } else { "" };
     println!(
@@ -103,6 +103,9 @@ fn print(ListedDirectory { customer_name, directory, .. }: &ListedDirectory) {
         directory.state.label()
     );
     directory.last_run.iter().flat_map(|run| &run.failure).for_each(|why| println!("  {why}"));
+    if directory.state == DirectoryState::NeedsAttention && directory.lists.is_empty() {
+        println!("  Removals wait, or a domain has nobody. See `holdfast directory list {customer}`.");
+    }
     for list in &directory.lists {
         let (domain, added, removed) = (&list.domain, list.added_count, list.removed_count);
         match list.outcome {

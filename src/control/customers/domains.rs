@@ -293,7 +293,16 @@ impl Caller {
             }
             info.with_version(tx, &claim)
         });
-        Ok(updated.await?.0)
+        let updated = updated.await?.0;
+        if !update.settings.0.contains_key("alias_of") {
+            return Ok(updated);
+        }
+        // The status follows an alias only once that is committed.
+        let committed = self.read(|view| {
+            let access = self.principal.domain(view, customer, domain, Permission::DomainChange)?;
+            self.versioned_info(view, &access.domain)
+        });
+        Ok(committed.ok().filter(|it| it.version == updated.version).unwrap_or(updated))
     }
 
     /// Removes a claim, and the route and list of a proven one.

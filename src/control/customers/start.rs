@@ -1,6 +1,9 @@
 //! Checks the five steps of a domain's setup.
 
 use holdfast_core::queue::settings::RecipientCheck;
+use holdfast_relay::tenancy::directory::feed::Feed;
+use holdfast_relay::tenancy::directory::runs::DirectoryState;
+use holdfast_relay::tenancy::directory::settings::Directory;
 use holdfast_relay::tenancy::dns_checks::StepState::{Blocked, Done, Open, Problem};
 use holdfast_relay::tenancy::dns_checks::{DnsRecord, PublishedMx, StepCheck, judge_mx};
 use holdfast_relay::tenancy::domain::Domain;
@@ -12,6 +15,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::caller::Caller;
+use super::directories::info::standing;
 use super::domain_dns::{NO_ANSWER, find_mx, find_proof};
 use super::domains::DomainInfo;
 
@@ -56,7 +60,7 @@ impl Caller {
         domain: &str,
     ) -> ServiceResult<Versioned<DomainChecks>> {
         self.look_at_domain(customer, domain, Permission::DomainView, "the domain").await?;
-        let (version, info, (relay, mailboxes), claim) = self.read(|view| {
+        let (version, info, (relay, mailboxes), stale_list, claim) = self.read(|view| {
             let claim = self.principal.domain(view, customer, domain, Permission::DomainView)?.domain;
             let info = self.domain_info(view, &claim)?;
             let steps = match claim.proven_at {
@@ -66,7 +70,7 @@ impl Caller {
                     StepCheck::new(Blocked, "After step 1, give us the addresses that exist."),
                 ),
             };
-            Ok((view.version(&claim)?, info, steps, claim))
+            Ok((view.version(&claim)?, info, steps, directory_warning(view, &claim)?, claim))
         })?;
         let (config, ours, name) =
             (self.service.operations.delivery.config(), self.service.mx_hosts()?, &claim.name);
@@ -90,7 +94,7 @@ impl Caller {
             None if hides_mx => StepCheck::new(Blocked, "The MX records are checked after step 1."),
             None => StepCheck::new(Problem, NO_ANSWER),
         };
-        let warnings = found.as_deref().map(|found| warnings(&info, found)).unwrap_or_default();
+        let warnings = found.iter().flat_map(|found| warnings(&info, found)).chain(stale_list).collect();
         if mx.is_done() && !info.has_relay {
             mx = StepCheck::new(Problem, "All MX records point here, but steps 1 and 2 must be done first.");
         }
@@ -154,6 +158,25 @@ fn mailboxes_step(view: &View<'_>, claim: &Domain) -> ServiceResult<StepCheck> {
             format!("The list has {}. Mail to other addresses is refused.", mailboxes(list.len())),
         ),
     })
+}
+
+/// Warns if the directory that feeds the domain, or its main domain, does not keep the list up to date.
+fn directory_warning(view: &View<'_>, claim: &Domain) -> ServiceResult<Option<String>> {
+    let fed = view.queue().alias_of(&claim.name).unwrap_or(&claim.name);
+    let Some(feed) = view.get(&Feed::key(&claim.customer, fed))?.filter(|feed| feed.is_confirmed) else {
+        return Ok(None);
+    };
+    let Some(directory) = view.get(&Directory::prefix(&claim.customer).key(feed.directory.as_str()))? else {
+        return Ok(None);
+    };
+    let cause = match standing(view, &directory)?.0 {
+        DirectoryState::Failed => "The last sync with your directory failed",
+        DirectoryState::Overdue => "The sync with your directory is overdue",
+        _ => return Ok(None),
+    };
+    Ok(Some(format!(
+        "{cause}, so mail to new colleagues may be refused. An administrator finds the details under Directories."
+    )))
 }
 
 /// Lists the defaults of mail servers that would reject mail once it comes through us.

@@ -25,7 +25,8 @@ fn an_alias_follows_relay_list_and_filter_and_only_its_own_customer() {
     api.put(&format!("{alias}/mailboxes"), json!({ "addresses": ["bob"] })).assert_ok();
     follow(&alias, "acme.example").assert_status(422).assert_text("bob@alias.example");
     panel.relay_mailboxes(&acme, &["bob"]);
-    assert_eq!(follow(&alias, " ACME.example ").assert_ok().json()["mailboxes"], 2);
+    let changed = follow(&alias, " ACME.example ").assert_ok().json();
+    assert!(changed["mailboxes"] == 2 && changed["status"]["label"] != "Needs a relay", "{changed}");
     let replies = || ["ann", "ann-news", "carl"].map(|name| reply(&panel, &format!("{name}@alias.example")));
     assert_eq!(replies(), [250, 550, 550]);
     api.patch(&acme.domain_path, json!({ "subaddress_delimiter": "-" })).assert_ok();

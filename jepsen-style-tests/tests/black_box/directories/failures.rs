@@ -9,6 +9,7 @@ use jepsen_style_tests::random::Random;
 use serde_json::{Value, json};
 
 use super::{fails, list, people, start, start_synced, sync};
+use crate::authentication::said;
 use crate::filter::assert_has;
 
 fn assert_unharmed(panel: &mut Panel) {
@@ -42,6 +43,9 @@ fn p5_no_failure_of_a_directory_changes_its_list() {
         fails(&panel, &acme, &path, "We found nobody");
     }
     browser.open(&path).assert_text("We found nobody");
+    for page in ["", "/start"] {
+        browser.open(&format!("{}{page}", acme.domain_path)).assert_text("sync with your directory failed");
+    }
     let mail = panel.wait_mail(&acme.administrator, 1).body;
     println!("{mail}");
     assert_has(&mail, &["3 times in a row", "more pages", &path]);
@@ -59,6 +63,7 @@ fn p5_no_failure_of_a_directory_changes_its_list() {
     fails(&panel, &acme, &path, "refuses the account");
     change(json!({ "password": PASSWORD }));
     assert_eq!(sync(&panel, &path, "", "ok")["failures"], 0);
+    assert_eq!(panel.api().get(&format!("{}/checks", acme.domain_path)).json()["warnings"], json!([]));
     assert_eq!(panel.mails(&acme.administrator).len(), 2);
 
     let second = panel.domain(&acme, "second.example");
@@ -68,6 +73,7 @@ fn p5_no_failure_of_a_directory_changes_its_list() {
     for _ in 0..2 {
         assert_eq!(sync(&panel, &path, "force=true", "needs_attention")["lists"][0]["outcome"], "empty");
     }
+    assert_has(&said(&panel, "directory list"), &["a domain has nobody"]);
     assert_eq!(list(&panel, &acme).0, 20);
     panel.api().delete(&second).assert_ok();
     assert_eq!(panel.api().get(&path).json()["domains"], json!(["acme.example"]));
