@@ -350,7 +350,12 @@ impl History {
                 .iter()
                 .any(|&(node, from, to)| node == sent.node && sent.ended_ms >= from && sent.begun_ms <= to)
         };
-        self.sent.iter().filter(|sent| !is_hit(sent)).collect()
+        // A restart explains a node's other refusals, but no full disk.
+        let lacked_room = |sent: &Sent| {
+            self.faults.is_empty()
+                && matches!(&sent.answer, Answer::Refused(text) if text.contains("no room"))
+        };
+        self.sent.iter().filter(|sent| lacked_room(sent) || !is_hit(sent)).collect()
     }
 }
 

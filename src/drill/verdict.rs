@@ -493,6 +493,20 @@ mod tests {
     }
 
     #[test]
+    fn a_restart_in_an_own_drill_hides_no_full_disk() {
+        for (reply, counted) in [("452 4.3.1 Error: no room", 1), ("421 4.3.2 shutting down", 0)] {
+            let mut case = Case::good();
+            case.history.faults.clear();
+            let sent = &mut case.history.sent[0];
+            sent.answer = Answer::Refused(reply.into());
+            let (node, at_ms, state) = (sent.node, sent.ended_ms + 1000, NodeState::Silent);
+            case.history.samples =
+                vec![Sample { node, at_ms, state, lacks_quorum: false, leads: None, waiting: 0 }];
+            assert_eq!(case.judge().figures().not_accepted, counted, "{reply}");
+        }
+    }
+
+    #[test]
     fn a_lost_quorum_shows_in_the_figures_of_an_own_drill_and_an_election_does_not() {
         let figures = |silent: &[u64], lacks_quorum| {
             let mut case = Case::good();
