@@ -156,11 +156,11 @@ impl World {
             status => status.to_string(),
         };
         loop {
-            // A journal that had no room keeps this alert up for a quarter of an hour.
+            // A journal that had no room keeps this alert up for a quarter of an hour, also across a restart.
             let mut alerts = self.prometheus.alerts();
             if !self
                 .prometheus
-                .query("holdfast_output_dropped_lines_total{output='trace_journal'} > 0")
+                .query("max_over_time(holdfast_output_dropped_lines_total{output='trace_journal'}[15m]) > 0")
                 .is_empty()
             {
                 alerts.remove("HoldfastOutputFailing");
