@@ -31,7 +31,6 @@ use crate::peer::server::serve;
 use crate::placement::Member;
 use crate::placement::wait::PlacementWaiter;
 use crate::quorum_contact::QuorumContact;
-use crate::raft::acknowledgements::GuardedNetwork;
 use crate::raft::log_store::LogStore;
 use crate::raft::state_machine_adapter::{Raft, StartupBodies, StateMachineAdapter};
 use crate::raft::types::position;
@@ -387,7 +386,7 @@ async fn start_raft(
 ) -> Result<(), StartError> {
     let inner = &cluster.inner;
     let config = config.validate().map_err(|e| StartError::State(format!("consensus settings: {e}")))?;
-    let network = GuardedNetwork::new(RaftTransport { local: inner.local.clone() });
+    let network = RaftTransport { local: inner.local.clone() };
     let store = LogStore::new(inner.log.clone());
     let raft = Raft::new(inner.id, Arc::new(config), network, store, inner.state_machine.clone())
         .await

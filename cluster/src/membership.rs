@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_storage::LogIndex;
-use openraft::ChangeMembers;
+use openraft::{ChangeMembers, RaftMetrics};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::{ClientWriteResponse, Precondition};
@@ -191,6 +191,13 @@ impl Cluster {
         to: ChangeMembers<u64, Member>,
         retain: bool,
     ) -> Result<(), ChangeError> {
+        // openraft refuses a change until a new leader has committed an entry of its own term.
+        let wait = self.raft().wait(Some(COMMIT_TIMEOUT));
+        let is_settled = |now: &RaftMetrics<TypeConfig>| {
+            let applied = now.last_applied.as_ref().map(|id| position(id).term.0);
+            !now.state.is_leader() || applied == Some(now.current_term)
+        };
+        drop(wait.metrics(is_settled, "an entry of this term").await);
         let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: change.known };
         let at = committed(self.raft().change_membership_if(to, retain, [unchanged])).await?;
         change.known = Some(at);
@@ -463,8 +470,8 @@ async fn applied(peer: &Peer) -> u64 {
     }
 }
 
-/// Finishes what a leader has left half done: a change goes by way of a membership of two halves, and until it has left that both must
-/// agree. Ends with the node.
+/// Finishes a change that a leader has left in a joint membership, where both halves must agree.
+/// Changing one voter needs no such step, but a leader of an older version takes it. Ends with the node.
 pub(crate) async fn finish_joint_changes(cluster: Cluster) {
     let mut logged = false;
     loop {

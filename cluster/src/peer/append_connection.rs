@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::time::timeout_at;
 
 use super::client::{LocalNode, Reader, Writer, connect};
@@ -70,19 +70,19 @@ impl AppendConnection {
     }
 
     /// Returns the answer to the oldest request, and its round-trip time. Safe to cancel.
-    pub(super) async fn receive(&mut self) -> Result<(StreamAppendResult<TypeConfig>, Duration), String> {
+    pub(super) async fn receive(&mut self) -> Result<(AppendResult<TypeConfig>, Duration), String> {
         let deadline = self.waiting_since + APPEND_TIMEOUT;
         let frame =
             timeout_at(deadline.into(), self.reader.next()).await.map_err(|_| "no answer to an append")??;
         let answer = match frame.head("append answer").map_err(|e| e.to_string())? {
             AppendAnswer::Durable(at) => Ok(at.map(log_id)),
-            AppendAnswer::Conflict(at) => Err(StreamAppendError::Conflict(log_id(at))),
-            AppendAnswer::HigherVote(vote) => Err(StreamAppendError::HigherVote(raft_vote(&vote))),
+            AppendAnswer::Conflict(at) => Err(AppendError::Conflict { log_id: log_id(at), hint: None }),
+            AppendAnswer::HigherVote(vote) => Err(AppendError::HigherVote(raft_vote(&vote))),
         };
         let (sent, now) = (self.unanswered.answer().ok_or("an answer without a request")?, clock::now());
         self.waiting_since = now;
         // A conflict counts too, because the follower renews its promise before it compares logs.
-        if !matches!(answer, Err(StreamAppendError::HigherVote(_))) {
+        if !matches!(answer, Err(AppendError::HigherVote(_))) {
             self.local.contact().acknowledged(self.target, sent, now);
         }
         Ok((answer, now.saturating_duration_since(sent.at)))

@@ -172,6 +172,15 @@ pub(crate) struct VoteRequest {
     pub(crate) transfer: bool,
 }
 
+impl VoteRequest {
+    /// True if `leader` asked for this election, which releases its followers from their promise.
+    ///
+    /// The frame need not name the leader: a term has only one, and its successor campaigns in the next.
+    pub(crate) fn is_hand_over_from(&self, leader: Vote) -> bool {
+        self.transfer && leader.committed && self.vote.term.0.checked_sub(1) == Some(leader.term.0)
+    }
+}
+
 /// An answer.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub(crate) enum PeerResponse {
@@ -322,6 +331,17 @@ mod tests {
         put_head(&mut out, 0, &head, raw.len());
         out.extend(raw);
         out
+    }
+
+    #[test]
+    fn p4_a_hand_over_ends_only_the_promise_to_the_leader_that_asked() {
+        let vote = |term, committed| Vote { term: Term(term), committed, ..Vote::default() };
+        let request = |transfer| VoteRequest { vote: vote(5, false), last: None, transfer };
+        assert!(request(true).is_hand_over_from(vote(4, true)));
+        assert!(!request(false).is_hand_over_from(vote(4, true)));
+        for other in [vote(3, true), vote(4, false), vote(5, true), vote(6, true)] {
+            assert!(!request(true).is_hand_over_from(other), "{other:?}");
+        }
     }
 
     #[test]

@@ -239,7 +239,11 @@ async fn vote(cluster: &Cluster, raft: &Raft, r: frame::VoteRequest, pre: bool) 
         return (PeerResponse::Failed(why), Bytes::new());
     }
     let mut request = VoteRequest::new(raft_vote(&r.vote), r.last.map(log_id));
-    request.leadership_transfer = r.transfer;
+    if r.transfer
+        && let Ok(own) = raft.with_raft_state(|state| stored_vote(state.vote_ref())).await
+    {
+        request.leadership_transfer_from = r.is_hand_over_from(own).then(|| raft_vote(&own));
+    }
     let response = if pre { raft.pre_vote(request).await } else { raft.vote(request).await };
     let answer = match response {
         Ok(v) => PeerResponse::Vote {

@@ -1,14 +1,15 @@
 //! Sends heartbeats to one follower over a lasting connection, and logs late answers.
 //!
-//! openraft abandons a heartbeat after one interval, and a follower answers only after its pending
-//! fsync. A separate task therefore owns the connection, which survives late answers and slow
-//! handshakes. A late answer is never taken for the answer to a newer heartbeat.
+//! A follower answers only after its pending fsync, and openraft sends no heartbeat while one is in
+//! flight. A follower with a slow disk would thus stop hearing its leader, so each call ends after one
+//! interval. A separate task owns the connection, which survives late answers and slow handshakes.
+//! A late answer is never taken for the answer to a newer heartbeat.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::sync::{mpsc, oneshot};
 
 use super::append_connection::AppendConnection;
@@ -21,11 +22,11 @@ const HEARTBEATS_IN_FLIGHT_MAX: usize = 64;
 /// Shortest time between two warnings about one follower.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
-type Answer = Result<StreamAppendResult<TypeConfig>, String>;
+type Answer = Result<AppendResult<TypeConfig>, String>;
 
 struct Heartbeat {
     request: AppendEntriesRequest<TypeConfig>,
-    /// Time after which openraft stops waiting.
+    /// Time after which the sender stops waiting.
     time_limit: Duration,
     answer: oneshot::Sender<Answer>,
 }
@@ -40,15 +41,18 @@ impl HeartbeatSender {
         HeartbeatSender(sender)
     }
 
-    /// Sends a heartbeat and waits for its answer. Safe to cancel.
+    /// Sends a heartbeat and waits up to `time_limit` for its answer. Safe to cancel.
     pub(super) async fn send(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
         time_limit: Duration,
     ) -> Answer {
         let (answer, answered) = oneshot::channel();
-        self.0.send(Heartbeat { request, time_limit, answer }).await.map_err(|_| "shutting down")?;
-        answered.await.map_err(|_| "connection closed")?
+        let exchange = async {
+            self.0.send(Heartbeat { request, time_limit, answer }).await.map_err(|_| "shutting down")?;
+            answered.await.map_err(|_| "connection closed")?
+        };
+        tokio::time::timeout(time_limit, exchange).await.map_err(|_| "no answer in time")?
     }
 }
 
@@ -97,7 +101,7 @@ impl HeartbeatTask {
                     let is_rejected = answer.is_err();
                     let waiter = match answer {
                         // A higher vote rejects all heartbeats, and only the newest is still awaited.
-                        Err(StreamAppendError::HigherVote(_)) => waiting.pop_back(),
+                        Err(AppendError::HigherVote(_)) => waiting.pop_back(),
                         _ => waiting.pop_front(),
                     };
                     if let Some(waiter) = waiter {
@@ -154,6 +158,21 @@ impl LateAnswers {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft::types::Vote;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unanswered_heartbeat_does_not_hold_back_the_next() {
+        let (sender, _unread) = mpsc::channel(1);
+        let (sender, interval) = (HeartbeatSender(sender), Duration::from_millis(100));
+        // The first waits for its answer, and the second for room.
+        for _ in 0..2 {
+            let vote = Vote::new_committed(1, 1);
+            let request =
+                AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+            let answer = tokio::time::timeout(2 * interval, sender.send(request, interval)).await;
+            assert!(answer.expect("the call ends after one interval").is_err());
+        }
+    }
 
     #[test]
     fn the_first_late_heartbeat_is_logged_at_once_and_the_next_are_summed() {

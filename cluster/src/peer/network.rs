@@ -16,7 +16,7 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, VoteRequest,
+    AppendEntriesRequest, SnapshotResponse, AppendResult, VoteRequest,
     VoteResponse,
 };
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
@@ -31,6 +31,7 @@ use crate::limits::{
     APPEND_BYTES_MAX, APPEND_ENTRIES_MAX, APPENDS_IN_FLIGHT_MAX, REQUEST_TIMEOUT, SNAPSHOT_PART_TIMEOUT,
 };
 use crate::placement::Member;
+use crate::raft::snapshot_sync;
 use crate::raft::state_machine_adapter::{Snapshot, SnapshotSource};
 use crate::raft::types::{TypeConfig, Vote, log_id, position, raft_vote, stored_vote};
 
@@ -128,7 +129,7 @@ struct AppendStream<'s, S> {
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendStream<'_, S> {
-    async fn next(mut self) -> Option<(Result<StreamAppendResult<TypeConfig>, RpcError>, Option<Self>)> {
+    async fn next(mut self) -> Option<(Result<AppendResult<TypeConfig>, RpcError>, Option<Self>)> {
         loop {
             let in_flight = self.connection.in_flight();
             if self.input_ended && in_flight == 0 {
@@ -200,7 +201,7 @@ fn vote_request(rpc: &VoteRequest<TypeConfig>) -> frame::VoteRequest {
     frame::VoteRequest {
         vote: stored_vote(&rpc.vote),
         last: rpc.last_log_id.as_ref().map(position),
-        transfer: rpc.leadership_transfer,
+        transfer: rpc.leadership_transfer_from.is_some(),
     }
 }
 
@@ -211,16 +212,16 @@ impl RaftNetworkV2<TypeConfig> for Link {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
         let mut answers = self.stream_append(futures_util::stream::iter([rpc]), option).await?;
-        answers.next().await.unwrap_or_else(|| Err(broken("no answer"))).map(Into::into)
+        answers.next().await.unwrap_or_else(|| Err(broken("no answer")))
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -316,14 +317,18 @@ impl RaftNetworkV2<TypeConfig> for Link {
                 Err(why) => Err(broken(why)),
             }
         };
-        tokio::select! {
-            closed = cancel => Err(StreamingError::Closed(closed)),
-            answer = ask => match answer {
-                Ok(PeerResponse::Snapshot(vote)) => Ok(SnapshotResponse::new(raft_vote(&vote))),
-                Ok(_) => Err(StreamingError::Network(NetworkError::from_string("not an answer to a snapshot"))),
-                Err(e) => Err(StreamingError::Unreachable(Unreachable::from_string(e.to_string()))),
+        let answer = tokio::select! {
+            closed = cancel => return Err(StreamingError::Closed(closed)),
+            answer = ask => answer.map_err(unreachable)?,
+        };
+        let theirs = match answer {
+            PeerResponse::Snapshot(theirs) if raft_vote(&theirs) > vote => raft_vote(&theirs),
+            PeerResponse::Snapshot(_) => {
+                snapshot_sync::confirm(self, vote, snapshot.meta.last_log_id, option).await?
             }
-        }
+            _ => return Err(broken("not an answer to a snapshot").into()),
+        };
+        Ok(SnapshotResponse::new(theirs))
     }
 
     async fn transfer_leader(

@@ -4,7 +4,7 @@ use std::sync::{Arc, Once};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
@@ -167,8 +167,8 @@ async fn serve_appends(
                     cluster.inner.local.contact().heard_from_leader(clock::now());
                     AppendAnswer::Durable(at.as_ref().map(position))
                 }
-                Err(StreamAppendError::Conflict(at)) => AppendAnswer::Conflict(position(&at)),
-                Err(StreamAppendError::HigherVote(vote)) => AppendAnswer::HigherVote(stored_vote(&vote)),
+                Err(AppendError::Conflict { log_id: at, hint: _ }) => AppendAnswer::Conflict(position(&at)),
+                Err(AppendError::HigherVote(vote)) => AppendAnswer::HigherVote(stored_vote(&vote)),
             };
             out.put(0, &answer, Vec::new());
             // One sync completes several appends, whose answers share a write.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::testing::log::StoreBuilder;
 use openraft::{Config, RaftLogReader, RaftNetworkFactory, RaftNetworkV2};
@@ -42,12 +42,12 @@ impl RaftNetworkV2<TypeConfig> for EmptyLearner {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        if request.prev_log_id.is_some() {
-            return Ok(AppendEntriesResponse::Conflict);
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        if let Some(log_id) = request.prev_log_id {
+            return Ok(Err(AppendError::Conflict { log_id, hint: None }));
         }
         self.0.send_modify(|count| *count += u32::from(request.entries.is_empty()));
-        Ok(AppendEntriesResponse::Success)
+        Ok(Ok(request.entries.last().map(|entry| entry.log_id)))
     }
 
     async fn vote(

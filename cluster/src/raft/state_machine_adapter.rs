@@ -21,11 +21,11 @@ use crate::blocking::blocking;
 use crate::machine::{Delta, SnapshotChunks, StateMachine, StateSnapshot};
 use crate::placement::Member;
 use crate::raft::codec::CheckpointTables;
-use crate::raft::types::{EncodedResult, LogId, SnapshotMeta, StoredMembership, TypeConfig, position};
+use crate::raft::types::{Membership, EncodedResult, LogId, SnapshotMeta, StoredMembership, TypeConfig, position};
 use crate::snapshot::parts::{SnapshotAssembler, SnapshotPart, SnapshotReader};
 use crate::sync::lock;
 
-pub(crate) type Snapshot = openraft::storage::Snapshot<CommittedLeaderId<u64>, u64, Member, SnapshotSource>;
+pub(crate) type Snapshot = openraft::storage::Snapshot<CommittedLeaderId<u64>, Membership, SnapshotSource>;
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachineAdapter>;
 
 /// A complete incoming snapshot. Its rows are in the log and take effect on installation.
