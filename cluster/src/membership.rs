@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_storage::LogIndex;
-use openraft::{ChangeMembers, RaftMetrics};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::{ClientWriteResponse, Precondition};
+use openraft::{ChangeMembers, RaftMetrics};
 
 use crate::clock;
 use crate::cluster::Cluster;

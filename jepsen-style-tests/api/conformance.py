@@ -22,7 +22,7 @@ from schemathesis.checks import not_a_server_error
 from schemathesis.specs.openapi import checks
 
 SETUP = json.loads(sys.argv[1])
-SEED = int(os.environ.get("HOLDFAST_SEED", 1))
+SEED = int(os.environ.get("HOLDFAST_SEED") or os.environ.get("HOLDFAST_SUITE_SEED", 1))
 REQUESTS = int(os.environ.get("HOLDFAST_FUZZ", 8))
 PATIENCE_S = 60
 CHECKS = [not_a_server_error, checks.status_code_conformance, checks.content_type_conformance,

@@ -1,5 +1,10 @@
 //! Numbers from a seed, so that a run can be chosen again.
 
+/// The seed of `cargo suite`, which only its `--seed` and `--explore` change.
+pub fn suite_seed() -> u64 {
+    std::env::var("HOLDFAST_SUITE_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(1)
+}
+
 /// SplitMix64 (Steele, Lea, Flood: Fast Splittable Pseudorandom Number Generators, 2014).
 #[derive(Clone, Debug)]
 pub struct Random(u64);

@@ -11,31 +11,32 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use foreign_programs::is_bare;
-pub use foreign_programs::{is_installed, needed, program, programs, skip, skip_even_in_ci};
+pub use foreign_programs::{is_installed, needed, program, programs, skip};
 use memchr::memmem;
 
 /// Waits until `condition` holds. Nothing sleeps for its own sake.
 ///
 /// # Panics
 /// If it does not hold in time.
-pub fn wait_for(what: &str, patience: Duration, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + patience;
-    while !condition() {
-        assert!(Instant::now() < deadline, "waited {patience:?} for {what}");
-        std::thread::sleep(Duration::from_millis(25));
-    }
+#[track_caller]
+pub fn wait_for(what: &str, patience: Duration, condition: impl FnMut() -> bool) {
+    assert!(waited(patience, condition), "waited {patience:?} for {what}");
 }
 
-/// The same; whether it did.
+/// The same; whether it did. A costly condition, such as one that runs a command, is asked less often.
 pub(crate) fn waited(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + patience;
-    while !condition() {
+    loop {
+        let asked = Instant::now();
+        if condition() {
+            return true;
+        }
         if Instant::now() > deadline {
             return false;
         }
-        std::thread::sleep(Duration::from_millis(100));
+        let pause = (4 * asked.elapsed()).clamp(Duration::from_millis(25), Duration::from_millis(300));
+        std::thread::sleep(pause.min(deadline.saturating_duration_since(Instant::now())));
     }
-    true
 }
 
 /// The library by which a program has a wall clock of its own, if it is installed.

@@ -2,24 +2,26 @@
 //! commit index and [placement](crate::placement) both rest on that count.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::future::pending;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
+};
 use openraft::testing::log::StoreBuilder;
 use openraft::{Config, EntryPayload, RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::snapshot_sync::{CONFIRM_ATTEMPTS_MAX, confirm};
-use crate::placement::Member;
 use crate::contract::{Builder, at};
+use crate::placement::Member;
 use crate::raft::state_machine_adapter::{Raft, Snapshot, SnapshotSource};
 use crate::raft::types::{Entry, Proposal, SnapshotMeta, TypeConfig, Vote, log_id, stored_vote};
 
@@ -90,10 +92,14 @@ impl RaftNetworkV2<TypeConfig> for Follower {
         if fails || has_entries && script.borrow().refuses_entries {
             return Err(RPCError::Unreachable(Unreachable::from_string("scripted")));
         }
-        if let Some(log_id) = request.prev_log_id && script.borrow().has_lost_log {
+        if let Some(log_id) = request.prev_log_id
+            && script.borrow().has_lost_log
+        {
             return Ok(Err(AppendError::Conflict { log_id, hint: None }));
         }
-        if has_entries { hold_answer(script).await; }
+        if has_entries {
+            hold_answer(script).await;
+        }
         Ok(Ok(request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)))
     }
 

@@ -21,7 +21,9 @@ use crate::blocking::blocking;
 use crate::machine::{Delta, SnapshotChunks, StateMachine, StateSnapshot};
 use crate::placement::Member;
 use crate::raft::codec::CheckpointTables;
-use crate::raft::types::{Membership, EncodedResult, LogId, SnapshotMeta, StoredMembership, TypeConfig, position};
+use crate::raft::types::{
+    EncodedResult, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig, position,
+};
 use crate::snapshot::parts::{SnapshotAssembler, SnapshotPart, SnapshotReader};
 use crate::sync::lock;
 

@@ -115,11 +115,6 @@ pub fn needed<T>(what: &str, found: Option<T>) -> Option<T> {
 /// If `HOLDFAST_REQUIRE_PEERS` is set, as it is in CI.
 pub fn skip(what: &str) {
     assert!(std::env::var_os("HOLDFAST_REQUIRE_PEERS").is_none(), "{what} is not installed or not available");
-    skip_even_in_ci(what);
-}
-
-/// As [`skip`], for something that `.ci/install` cannot provide.
-pub fn skip_even_in_ci(what: &str) {
     eprintln!("{SKIPPED}{what}");
 }
 

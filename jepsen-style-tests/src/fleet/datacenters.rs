@@ -126,6 +126,9 @@ impl Fleet {
                 self.setup.add_public(index as u64 + 1, id, self.network.node_file(base_port, id, text));
             (self.setup.edit)(name, id, add_panel(id, text))
         });
+        if let Some(program) = &self.setup.program {
+            nodes.use_program(program.clone());
+        }
         if let Some(library) = &self.setup.faketime {
             nodes.with_clocks(library.clone());
         }

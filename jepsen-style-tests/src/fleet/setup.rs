@@ -31,6 +31,7 @@ pub struct Setup {
     has_public: bool,
     pub(super) take_over_after: Option<Duration>,
     pub(super) faketime: Option<PathBuf>,
+    pub(super) program: Option<PathBuf>,
     pub(super) regions: Vec<(String, String)>,
     pub(super) edit: Edit,
 }
@@ -47,6 +48,7 @@ impl Setup {
             has_public: false,
             take_over_after: None,
             faketime: None,
+            program: None,
             regions: Vec::new(),
             edit: Box::new(|_, _, text| text),
         }
@@ -86,6 +88,11 @@ impl Setup {
     /// Each node has a wall clock of its own, by this library.
     pub fn with_clocks(self, faketime: PathBuf) -> Setup {
         Setup { faketime: Some(faketime), ..self }
+    }
+
+    /// The nodes run another version's program, until `Nodes::use_program`.
+    pub fn with_program(self, program: PathBuf) -> Setup {
+        Setup { program: Some(program), ..self }
     }
 
     /// Passes `--region` to the `init` of one datacenter.

@@ -37,6 +37,16 @@ pub fn binary() -> PathBuf {
     panic!("target/*/holdfast is missing: run the tests of the whole workspace");
 }
 
+/// The program of the version from which upgrades are tested. Skips the test if it is missing.
+pub fn older_binary() -> Option<PathBuf> {
+    let built = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("target/older/holdfast");
+    let path = std::env::var_os("HOLDFAST_OLDER_BINARY").map_or(built, PathBuf::from);
+    crate::tools::needed(
+        "the program that jepsen-style-tests/build-older builds",
+        path.is_file().then_some(path),
+    )
+}
+
 /// Runs the product's command line to its end.
 ///
 /// # Panics

@@ -4,26 +4,35 @@ use std::time::Duration;
 
 use crate::discover::Test;
 
-/// Days within which every long test runs once.
-pub const TURNS: u64 = 7;
+/// The runs that include a test. A run of one set includes those before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Set {
+    /// Every run.
+    #[default]
+    Quick,
+    /// `--long`, which CI runs.
+    Long,
+    /// Only `--all`.
+    Extra,
+}
 
-/// How a test uses the machine, which decides what may run beside it.
+/// How a test uses the machine, which decides what may run beside it. Tests start in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Load {
     /// Computes without any deadline, so it runs at the lowest priority beside everything else.
     Background,
+    /// Loads a cluster or measures it, so only background tests run beside it.
+    Alone,
     /// Keeps one core busy.
     Busy,
     /// Waits for processes and timers most of the time.
     Idle,
-    /// Loads a cluster or measures it, so only background tests run beside it.
-    Alone,
 }
 
 impl Load {
     /// Time after which a test counts as hung.
     pub fn timeout(self) -> Duration {
-        Duration::from_mins(if self == Load::Background { 30 } else { 8 })
+        Duration::from_mins(if self == Load::Background { 45 } else { 8 })
     }
 }
 
@@ -32,8 +41,7 @@ impl Load {
 pub struct Job {
     pub test: Test,
     pub load: Load,
-    /// `None` for a quick test, which is in every run.
-    pub turn: Option<u64>,
+    pub set: Set,
     /// An environment variable, as `NAME=VALUE`.
     pub variable: Option<String>,
 }
@@ -43,15 +51,11 @@ impl Job {
         let variant = self.variable.as_ref().map(|name| format!(" +{name}")).unwrap_or_default();
         format!("{}::{}{variant}", self.test.target, self.test.function)
     }
-
-    pub fn runs_in(&self, turn: u64) -> bool {
-        self.turn.is_none_or(|own| own == turn)
-    }
 }
 
 struct Rule {
     line: usize,
-    turn: Option<u64>,
+    set: Set,
     load: Load,
     prefix: String,
     variable: Option<String>,
@@ -69,10 +73,10 @@ impl Plan {
 
     /// Makes a job of each test, and one more for each variant. A rule without a test is an error.
     pub fn jobs(&self, tests: Vec<Test>) -> Result<Vec<Job>, String> {
-        let plain = |test| Job { test, load: Load::Busy, turn: None, variable: None };
+        let plain = |test| Job { test, load: Load::Busy, set: Set::Quick, variable: None };
         let all: Vec<Job> = tests.into_iter().map(plain).collect();
         let (mut jobs, mut unmatched) = (Vec::new(), all.clone());
-        for Rule { line, turn, load, prefix, variable } in &self.0 {
+        for Rule { line, set, load, prefix, variable } in &self.0 {
             let matches = |job: &Job| job.name().starts_with(prefix);
             let matched: Vec<Job> = match variable {
                 Some(_) => all.iter().filter(|job| matches(job)).cloned().collect(),
@@ -84,7 +88,7 @@ impl Plan {
                 ));
             }
             jobs.extend(matched.into_iter().map(|job| Job {
-                turn: *turn,
+                set: *set,
                 load: *load,
                 variable: variable.clone(),
                 ..job
@@ -95,18 +99,35 @@ impl Plan {
     }
 }
 
-pub fn parse_turn(word: &str) -> Result<u64, String> {
-    let turn = word.parse().ok().filter(|turn| (1..=TURNS).contains(turn));
-    turn.ok_or(format!("a turn is a number from 1 to {TURNS}, not `{word}`"))
+/// Checks that CI runs each test that the page of `guarantees` names, and each run one for each guarantee.
+pub fn check_guarantees(jobs: &[Job], guarantees: &str) -> Result<(), String> {
+    let plain = jobs.iter().filter(|job| job.variable.is_none());
+    let functions = plain.filter_map(|job| Some((job.set, job.test.function.rsplit("::").next()?)));
+    let named = Vec::from_iter(functions.filter(|(_, name)| guarantees.contains(&format!("`{name}`"))));
+    if let Some((_, name)) = named.iter().find(|(set, _)| *set == Set::Extra) {
+        return Err(format!("plan.txt: guarantees.md names {name}; make it quick or long"));
+    }
+    for guarantee in (1..=10).map(|number| format!("p{number}")) {
+        let guards = named.iter().filter(|(_, name)| name.split('_').any(|word| word == guarantee));
+        if guards.map(|(set, _)| *set).min() != Some(Set::Quick) {
+            return Err(format!("plan.txt: make one of the {guarantee}_ tests in guarantees.md quick"));
+        }
+    }
+    Ok(())
 }
 
 fn parse_rule(line: usize, text: &str) -> Result<Rule, String> {
     let (text, variable) =
         text.split_once(" +").map_or((text, None), |(text, name)| (text, Some(name.into())));
-    let [turn, load, prefix] = text.split_whitespace().collect::<Vec<_>>()[..] else {
-        return Err("write TURN LOAD PREFIX [+VARIABLE=VALUE]".into());
+    let [set, load, prefix] = text.split_whitespace().collect::<Vec<_>>()[..] else {
+        return Err("write SET LOAD PREFIX [+VARIABLE=VALUE]".into());
     };
-    let turn = (turn != "*").then(|| parse_turn(turn)).transpose()?;
+    let set = match set {
+        "quick" => Set::Quick,
+        "long" => Set::Long,
+        "extra" => Set::Extra,
+        _ => return Err(format!("a set is quick, long or extra, not `{set}`")),
+    };
     let load = match load {
         "background" => Load::Background,
         "busy" => Load::Busy,
@@ -114,7 +135,7 @@ fn parse_rule(line: usize, text: &str) -> Result<Rule, String> {
         "alone" => Load::Alone,
         _ => return Err(format!("a load is background, busy, idle or alone, not `{load}`")),
     };
-    Ok(Rule { line, turn, load, prefix: prefix.into(), variable })
+    Ok(Rule { line, set, load, prefix: prefix.into(), variable })
 }
 
 #[cfg(test)]
@@ -127,25 +148,34 @@ mod tests {
     }
 
     #[test]
-    fn long_tests_run_in_their_turn_and_all_others_always() {
-        let jobs = jobs("2 alone t::a::long\n* idle t::a\n3 busy t::a::quick +KEY=1").unwrap();
-        let names = |turn| jobs.iter().filter(|job| job.runs_in(turn)).map(Job::name).collect::<Vec<_>>();
-        assert_eq!(names(1), ["t::a::quick", "t::new"]);
-        assert_eq!(names(2), ["t::a::long", "t::a::quick", "t::new"]);
-        assert_eq!(names(3), ["t::a::quick", "t::a::quick +KEY=1", "t::new"]);
+    fn the_first_matching_rule_counts_and_a_new_test_is_quick() {
+        let jobs = jobs("long alone t::a::long\nquick idle t::a\nextra busy t::a::quick +KEY=1").unwrap();
+        let names = |set| jobs.iter().filter(|job| job.set == set).map(Job::name).collect::<Vec<_>>();
+        assert_eq!(names(Set::Quick), ["t::a::quick", "t::new"]);
+        assert_eq!(names(Set::Long), ["t::a::long"]);
+        assert_eq!(names(Set::Extra), ["t::a::quick +KEY=1"]);
+    }
+
+    #[test]
+    fn no_plan_may_leave_out_a_guarantee() {
+        let names = ["p1_p2_p3_p4_p5_p6_p7_p8_p9_a", "p10_b", "p10_c"];
+        let check = |plan| {
+            let test = |name| Test { target: "t".into(), function: format!("m::{name}"), ..Test::default() };
+            let jobs = Plan::parse(plan)?.jobs(names.map(test).into())?;
+            check_guarantees(&jobs, &format!("`{}`", names.join("`, `")))
+        };
+        assert_eq!(check("long busy t::m::p10_b"), Ok(()));
+        assert!(check("extra busy t::m::p10_b").unwrap_err().contains("names p10_b"));
+        assert!(check("long busy t::m::p10_").unwrap_err().contains("the p10_ tests"));
+        assert!(check("long busy t::m::p1_").unwrap_err().contains("the p1_ tests"));
     }
 
     #[test]
     fn a_wrong_or_stale_rule_is_named_by_its_line() {
-        for rule in [
-            "0 idle t::new",
-            "99 idle t::new",
-            "* fast t::new",
-            "* idle",
-            "* idle t::gone",
-            "1 idle t::a::long",
-        ] {
-            let error = jobs(&format!("* idle t::a\n{rule}")).err().unwrap_or_default();
+        for rule in
+            ["1 idle t::new", "long fast t::new", "long idle", "long idle t::gone", "long idle t::a::long"]
+        {
+            let error = jobs(&format!("quick idle t::a\n{rule}")).err().unwrap_or_default();
             assert!(error.starts_with("plan.txt:2: "), "{rule}: {error}");
         }
     }

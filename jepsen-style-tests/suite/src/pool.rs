@@ -18,6 +18,7 @@ pub struct Pool {
 }
 
 impl Pool {
+    /// Jobs of equal load start in the given order.
     pub fn new(mut jobs: Vec<Job>, cores: usize) -> Pool {
         jobs.sort_by_key(|job| job.load);
         let (background, foreground) = jobs.into_iter().partition(|job| job.load == Load::Background);
@@ -59,7 +60,7 @@ mod tests {
     #[test]
     fn every_job_runs_once_and_only_background_jobs_share_with_one_that_runs_alone() {
         for cores in [1, 2, 64] {
-            let job = |load| Job { test: Default::default(), load, turn: None, variable: None };
+            let job = |load| Job { test: Default::default(), load, set: Default::default(), variable: None };
             let loads = [Load::Alone, Load::Idle, Load::Background, Load::Busy].repeat(20);
             let mut pool = Pool::new(loads.into_iter().map(job).collect(), cores);
             let mut running = VecDeque::new();

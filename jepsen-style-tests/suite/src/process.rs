@@ -1,6 +1,6 @@
 //! Runs one test in its own process. Tests stay in our process group, so that Ctrl-C reaches them.
 
-use std::ffi::OsStr;
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::process::{Child, Command, Stdio};
@@ -9,6 +9,18 @@ use std::time::{Duration, Instant};
 use foreign_programs::{Links, SKIPPED};
 
 use crate::plan::{Job, Load};
+
+/// The variables from which our own tests, proptest and shuttle take their seeds.
+const SEED_VARIABLES: [&str; 3] = ["HOLDFAST_SUITE_SEED", "PROPTEST_RNG_SEED", "SHUTTLE_RANDOM_SEED"];
+
+/// What all tests of a run have in common.
+pub struct Surroundings {
+    /// The folders with the programs that a test can ask for.
+    pub host_path: OsString,
+    pub seed: u64,
+    /// True to show the output as it comes.
+    pub echo: bool,
+}
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome {
@@ -21,8 +33,11 @@ pub enum Outcome {
 
 pub struct Finished {
     pub name: String,
+    pub load: Load,
     pub outcome: Outcome,
     pub time: Duration,
+    /// CPU time of the test and of the processes that it waited for.
+    pub cpu: Duration,
     pub output: String,
 }
 
@@ -34,6 +49,7 @@ impl Finished {
 
 pub struct Running {
     name: String,
+    load: Load,
     child: Child,
     started: Instant,
     timeout: Option<Duration>,
@@ -45,13 +61,11 @@ pub struct Running {
 }
 
 impl Running {
-    /// Starts a test that can ask for the programs in the folders of `host_path`.
     pub fn start(
         job: &Job,
         lane: usize,
         timeout: Option<Duration>,
-        echo: bool,
-        host_path: &OsStr,
+        surroundings: &Surroundings,
     ) -> io::Result<Running> {
         let path = std::env::temp_dir().join(format!("holdfast-suite-{}-{lane}", std::process::id()));
         let (writer, log) = (File::options().append(true).create_new(true).open(&path)?, File::open(&path)?);
@@ -63,22 +77,29 @@ impl Running {
         command.current_dir(&job.test.package_dir).env("HOLDFAST_LANE", lane.to_string());
         let folder = format!("links/{}-{lane}", std::process::id());
         let links = Links::create(std::env::current_exe()?.with_file_name(folder))?;
-        links.confine(&mut command, host_path);
+        links.confine(&mut command, &surroundings.host_path);
+        // A library's own variable wins, because its failures name the value that repeats them.
+        let is_ours = |name: &&str| name.starts_with("HOLDFAST_") || std::env::var_os(name).is_none();
+        command.envs(
+            SEED_VARIABLES.into_iter().filter(is_ours).map(|name| (name, surroundings.seed.to_string())),
+        );
         let child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
         Ok(Running {
             name: job.name(),
+            load: job.load,
             child,
             started: Instant::now(),
             timeout,
             log,
             output: Vec::new(),
-            echo,
+            echo: surroundings.echo,
             _links: links,
         })
     }
 
     /// Returns the result once the test has ended. Kills a test that is past its timeout.
     pub fn poll(&mut self) -> io::Result<Option<Finished>> {
+        let cpu_before = cpu_of_children()?;
         let (status, time) = (self.child.try_wait()?, self.started.elapsed());
         let seen = self.output.len();
         self.log.read_to_end(&mut self.output)?;
@@ -94,8 +115,23 @@ impl Running {
         }
         let output = String::from_utf8_lossy(&self.output).into_owned();
         let outcome = status.map_or(Outcome::TimedOut, |status| outcome(status.success(), &output));
-        Ok(Some(Finished { name: self.name.clone(), outcome, time, output }))
+        Ok(Some(Finished {
+            name: self.name.clone(),
+            load: self.load,
+            outcome,
+            time,
+            cpu: cpu_of_children()? - cpu_before,
+            output,
+        }))
     }
+}
+
+/// Returns the CPU time of all children that were waited for: fields 16 and 17 of proc_pid_stat(5).
+fn cpu_of_children() -> io::Result<Duration> {
+    let stat = fs::read_to_string("/proc/self/stat")?;
+    let after_name = stat.rsplit(") ").next().unwrap_or_default();
+    let ticks: u64 = after_name.split(' ').skip(13).take(2).filter_map(|word| word.parse::<u64>().ok()).sum();
+    Ok(Duration::from_millis(10 * ticks))
 }
 
 fn outcome(exited_well: bool, output: &str) -> Outcome {
@@ -143,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_test_does_not_see_an_installed_program_unasked() {
+    fn a_test_gets_the_seed_and_sees_no_installed_program_unasked() {
         let dir = tempfile::tempdir().unwrap();
         let script = |name: &str, line: &str| {
             let file = dir.path().join(name);
@@ -152,11 +188,14 @@ mod tests {
             file
         };
         script("peer", "true");
-        for (line, expected) in [("sleep 0", Outcome::Passed), ("peer", Outcome::Failed)] {
+        for (line, expected) in
+            [("sleep 0 && [ $HOLDFAST_SUITE_SEED = 7 ]", Outcome::Passed), ("peer", Outcome::Failed)]
+        {
             let program = script("forged", &format!("{line} && echo 'test result: ok. 1 passed'"));
             let test = Test { program, package_dir: dir.path().into(), ..Test::default() };
-            let job = Job { test, load: Load::Busy, turn: None, variable: None };
-            let mut running = Running::start(&job, 0, None, false, dir.path().as_os_str()).unwrap();
+            let job = Job { test, load: Load::Busy, set: Default::default(), variable: None };
+            let surroundings = Surroundings { host_path: dir.path().into(), seed: 7, echo: false };
+            let mut running = Running::start(&job, 0, None, &surroundings).unwrap();
             running.child.wait().unwrap();
             assert_eq!(running.poll().unwrap().unwrap().outcome, expected, "{line}");
         }

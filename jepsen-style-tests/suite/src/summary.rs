@@ -1,9 +1,14 @@
-//! Reports a run: the output of failed tests, what was skipped, and the totals.
+//! Reports a run: the slowest and the failed tests, what was skipped or left out, and the totals.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::plan::{Job, Set};
 use crate::process::{Finished, Outcome};
+use crate::times::Times;
+
+/// Lines of a failed test's output that the summary repeats, from its first panic on.
+const FAILURE_LINES: usize = 12;
 
 pub fn line(test: &Finished) -> String {
     let word = match test.outcome {
@@ -12,15 +17,24 @@ pub fn line(test: &Finished) -> String {
         Outcome::Failed => "FAIL",
         Outcome::TimedOut => "HUNG",
     };
-    format!("{word} {:>6.1} s  {}", test.time.as_secs_f64(), test.name)
+    format!("{word} {:>6.1} s {:>6.1} s CPU  {}", test.time.as_secs_f64(), test.cpu.as_secs_f64(), test.name)
 }
 
-pub fn text(tests: &[Finished], build_time: Duration, test_time: Duration) -> String {
+pub fn text(tests: &[Finished], seed: u64, build_time: Duration, test_time: Duration) -> String {
     let failed: Vec<&Finished> = tests.iter().filter(|test| test.failed()).collect();
-    let mut text: String =
-        failed.iter().map(|test| format!("\n---- {}\n{}", test.name, test.output)).collect();
-    text += "\n";
-    text.extend(failed.iter().map(|test| line(test) + "\n"));
+    let mut text = String::from("\n");
+    if tests.len() > 10 {
+        let mut by_cpu = Vec::from_iter(tests);
+        by_cpu.sort_by_key(|test| std::cmp::Reverse(test.cpu));
+        text += "The ten tests that took the most CPU time:\n";
+        text.extend(by_cpu[..10].iter().map(|test| line(test) + "\n").chain(["\n".into()]));
+    }
+    for test in &failed {
+        text += &(line(test) + "\n");
+        let panic = test.output.lines().skip_while(|line| !line.contains("panicked at"));
+        text.extend(panic.take(FAILURE_LINES).map(|line| format!("     {line:.300}\n")));
+        text += &format!("     again: cargo suite --seed {seed} '{}'\n\n", test.name);
+    }
 
     let mut lacking = BTreeMap::<&str, usize>::new();
     for test in tests {
@@ -30,7 +44,7 @@ pub fn text(tests: &[Finished], build_time: Duration, test_time: Duration) -> St
     }
     let (failed, skipped) = (failed.len(), lacking.values().sum::<usize>());
     text += &format!(
-        "{} tests: {} passed, {failed} failed, {skipped} skipped (built in {} s, ran in {} s)\n",
+        "{} tests: {} passed, {failed} failed, {skipped} skipped (seed {seed}, built in {} s, ran in {} s)\n",
         tests.len(),
         tests.len() - failed - skipped,
         build_time.as_secs(),
@@ -43,19 +57,50 @@ pub fn text(tests: &[Finished], build_time: Duration, test_time: Duration) -> St
     text
 }
 
+/// Counts the tests that did not run. If CI does not run them either, names each with its cost.
+pub fn left_out(jobs: &[Job], times: &Times) -> String {
+    if jobs.is_empty() {
+        return String::new();
+    }
+    if jobs.iter().any(|job| job.set < Set::Extra) {
+        return format!("{} long tests were left out; `cargo suite --all` runs them too.\n", jobs.len());
+    }
+    let names = jobs.iter().map(Job::name).map(|name| format!("{:>6} s  {name}\n", times.of(&name)));
+    format!("Only `cargo suite --all` runs these {} tests:\n{}", jobs.len(), String::from_iter(names))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::plan::Load;
+
+    #[test]
+    fn tests_that_ci_leaves_out_are_named_with_their_cost() {
+        let job = |set| Job { test: Default::default(), load: Load::Busy, set, variable: None };
+        let times = Times::parse("90 30 ::").unwrap();
+        assert!(left_out(&[job(Set::Extra)], &times).ends_with(" 90 s  ::\n"));
+        assert!(left_out(&[job(Set::Long), job(Set::Extra)], &times).starts_with("2 long tests"));
+    }
 
     #[test]
     fn skipped_tests_are_counted_apart_with_the_remedy() {
-        let test =
-            |outcome| Finished { name: "t".into(), outcome, time: Duration::ZERO, output: "why".into() };
+        let test = |outcome| Finished {
+            name: "t".into(),
+            load: Load::Busy,
+            outcome,
+            time: Duration::ZERO,
+            cpu: Duration::ZERO,
+            output: "panicked at a.rs".into(),
+        };
         let tests = [Outcome::Passed, Outcome::TimedOut, Outcome::Skipped("swaks".into())].map(test);
-        let text = text(&tests, Duration::ZERO, Duration::ZERO);
-        for part in
-            ["---- t\nwhy", "1 passed, 1 failed, 1 skipped", "1 skipped for lack of swaks", ".ci/install"]
-        {
+        let text = text(&tests, 7, Duration::ZERO, Duration::ZERO);
+        for part in [
+            "panicked at a.rs",
+            "--seed 7 't'",
+            "1 passed, 1 failed, 1 skipped",
+            "1 skipped for lack of swaks",
+            ".ci/install",
+        ] {
             assert!(text.contains(part), "{text}");
         }
     }

@@ -1,7 +1,7 @@
 //! P4 without faults: a rolling restart and a rolling upgrade, with SIGTERM under load. Each node hands
 //! over, finishes what is open and ends with 0; each copy is taken exactly once.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::{Outcome, Sent};
 use jepsen_style_tests::checkers::{Verdict, judge};
+use jepsen_style_tests::fleet::{Fleet, Setup};
 use jepsen_style_tests::run::customer::Customer;
-use jepsen_style_tests::run::nodes::{Nodes, binary};
+use jepsen_style_tests::run::nodes::{Nodes, binary, older_binary};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{skip_even_in_ci, wait_for};
+use jepsen_style_tests::tools::wait_for;
 use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,10 +28,15 @@ struct Load {
 
 impl Load {
     fn start(nodes: &Nodes) -> Load {
+        Load::start_at((1..=3).map(|node| (node, nodes.smtp(node))).collect(), Duration::from_millis(4))
+    }
+
+    /// Takes nodes numbered from 1, and each client's pause between two messages.
+    fn start_at(addresses: Vec<(u64, String)>, pause: Duration) -> Load {
         let mut load = Load { stop: Arc::default(), history: Arc::default(), clients: Vec::new() };
-        for node in 1..=3 {
-            let (address, stop, history) = (nodes.smtp(node), load.stop.clone(), load.history.clone());
-            load.clients.push(std::thread::spawn(move || send_until(&stop, node, &address, &history)));
+        for (node, address) in addresses {
+            let (stop, history) = (load.stop.clone(), load.history.clone());
+            load.clients.push(std::thread::spawn(move || send_until(&stop, node, &address, pause, &history)));
         }
         load
     }
@@ -41,15 +47,16 @@ impl Load {
         wait_for("each node to accept mail", TIMEOUT, || {
             let history = self.history.lock().unwrap();
             let accepted = || history[before..].iter().filter(|sent| sent.outcome == Outcome::Ok);
-            (1..=3).all(|node| accepted().filter(|sent| sent.node == node).count() >= count)
+            (1..=self.clients.len() as u64)
+                .all(|node| accepted().filter(|sent| sent.node == node).count() >= count)
         });
     }
 
     /// Stops, lets the queue drain, and asserts that nothing is lost, altered or invented.
-    fn finish(self, nodes: &Nodes, customer: &Customer) -> Verdict {
+    fn finish(self, drain: impl FnOnce(), customer: &Customer) -> Verdict {
         self.stop.store(true, Ordering::SeqCst);
         self.clients.into_iter().for_each(|client| client.join().unwrap());
-        nodes.wait_drained(TIMEOUT);
+        drain();
         let history = self.history.lock().unwrap();
         let verdict = judge(&history, &customer.taken());
         let accepted = history.iter().filter(|sent| sent.outcome == Outcome::Ok).count();
@@ -59,7 +66,7 @@ impl Load {
     }
 }
 
-fn send_until(stop: &AtomicBool, node: u64, address: &str, history: &Mutex<Vec<Sent>>) {
+fn send_until(stop: &AtomicBool, node: u64, address: &str, pause: Duration, history: &Mutex<Vec<Sent>>) {
     let (mut connection, mut count) = (None, 0);
     while !stop.load(Ordering::SeqCst) {
         connection = connection.or_else(|| Client::connect(node, address).ok());
@@ -74,7 +81,7 @@ fn send_until(stop: &AtomicBool, node: u64, address: &str, history: &Mutex<Vec<S
             connection = None;
         }
         history.lock().unwrap().push(sent);
-        std::thread::sleep(Duration::from_millis(4));
+        std::thread::sleep(pause);
     }
 }
 
@@ -100,7 +107,7 @@ fn p4_a_rolling_restart_hands_each_copy_off_once() {
         load.wait_accepted(33);
         restart(&mut nodes, id);
     }
-    let verdict = load.finish(&nodes, &customer);
+    let verdict = load.finish(|| nodes.wait_drained(TIMEOUT), &customer);
     // Unless a leader stood still for a moment, and another one was elected.
     let is_quiet = nodes.term() <= term.map(|term| term + led);
     assert!(
@@ -118,12 +125,16 @@ fn operate(program: &Path, nodes: &Nodes, words: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Has `leader` lead while every node accepts mail, and while both programs set and list routes.
-fn lead(leader: u64, nodes: &Nodes, load: &Load, older: &Path) {
+fn transfer_to(leader: u64, nodes: &Nodes) {
     if nodes.wait_leader() != leader {
         operate(&binary(), nodes, &format!("cluster transfer --to {leader}"));
     }
     wait_for("the chosen leader", TIMEOUT, || nodes.leader() == Some(leader));
+}
+
+/// Has `leader` lead while every node accepts mail, and while both programs set and list routes.
+fn lead(leader: u64, nodes: &Nodes, load: &Load, older: &Path) {
+    transfer_to(leader, nodes);
     let (term, delivered) = (nodes.term(), || nodes.maillog(leader).matches("status=sent").count());
     let before = delivered();
     load.wait_accepted(100);
@@ -141,9 +152,7 @@ fn lead(leader: u64, nodes: &Nodes, load: &Load, older: &Path) {
 
 #[test]
 fn p1_p4_a_rolling_upgrade_loses_nothing_and_repeats_nothing() {
-    let Some(older) = std::env::var_os("HOLDFAST_OLDER_BINARY").map(PathBuf::from) else {
-        return skip_even_in_ci("an older program in HOLDFAST_OLDER_BINARY");
-    };
+    let Some(older) = older_binary() else { return };
     let (customer, mut nodes) = (Customer::start(), Nodes::prepare_by(&older));
     (1..=3).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
@@ -160,5 +169,32 @@ fn p1_p4_a_rolling_upgrade_loses_nothing_and_repeats_nothing() {
     }
     nodes.wait_level(level_of(&nodes, 3).unwrap());
     load.wait_accepted(100);
-    assert_eq!(load.finish(&nodes, &customer).duplicated, []);
+    assert_eq!(load.finish(|| nodes.wait_drained(TIMEOUT), &customer).duplicated, []);
+}
+
+#[test]
+fn p1_p4_a_rolling_upgrade_of_a_fleet_loses_nothing_and_repeats_nothing() {
+    let Some(older) = older_binary() else { return };
+    let customer = Customer::start();
+    let mut fleet = Fleet::start_with(Setup::new(&["la", "lv", "ny"]).with_program(older.clone()));
+    fleet.route("test.example", customer.address());
+    let load = Load::start_at(fleet.addresses(), Duration::from_millis(200));
+    // The primary is second, so each of its versions serves replicas of both.
+    for name in ["lv", "la", "ny"] {
+        fleet.nodes_mut(name).use_program(binary());
+        for upgraded in 1..=3 {
+            restart(fleet.nodes_mut(name), upgraded);
+            for leader in [3, 1] {
+                transfer_to(leader, fleet.nodes(name));
+                let delivered = || fleet.nodes(name).maillog(leader).matches("status=sent").count();
+                let before = delivered();
+                load.wait_accepted(5);
+                wait_for("the leader's deliveries", TIMEOUT, || delivered() >= before + 5);
+                fleet.wait_well();
+                fleet.route(&format!("{name}-{upgraded}-{leader}.example"), customer.address());
+                operate(&older, fleet.nodes(name), "fleet status");
+            }
+        }
+    }
+    assert_eq!(load.finish(|| fleet.wait_drained(), &customer).duplicated, []);
 }

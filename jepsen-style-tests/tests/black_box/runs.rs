@@ -2,11 +2,11 @@
 
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::SystemTime;
 
 use jepsen_style_tests::checkers::NAME;
 use jepsen_style_tests::checkers::history::{Event, Fault, History, Outcome, Sent, What, digest};
 use jepsen_style_tests::folder::Options;
+use jepsen_style_tests::random::suite_seed;
 use jepsen_style_tests::run::nemesis;
 use jepsen_style_tests::tools::skip;
 
@@ -55,7 +55,7 @@ fn valid(workload: &str, nemeses: &str, seconds: &str, more: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().display().to_string();
     let run = ["run", "--workload", workload, "--nemesis", nemeses, "--seconds", seconds, "--dir", &path];
-    let output = command(&[&run, more].concat());
+    let output = command(&[&run[..], &["--seed", &suite_seed().to_string()], more].concat());
     let (told, how) = (text(&output.stdout), text(&output.stderr));
     if let Some(what) = lacking(&how) {
         return skip(what);
@@ -71,15 +71,23 @@ fn valid(workload: &str, nemeses: &str, seconds: &str, more: &[&str]) {
     assert_eq!((again.status.code(), text(&again.stdout)), (Some(0), told));
 }
 
-/// Each day a sixth of all nemeses, so that every one has its turn.
-#[test]
-fn mixed_mail_under_nemeses_of_the_day_breaks_no_promise() {
-    const TURNS: u64 = 6;
-    let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
-    let day = since_1970.as_secs() / 86_400;
-    let names = nemesis::all().zip(0..).filter(|(_, n)| (n + day).is_multiple_of(TURNS));
-    let names: Vec<&str> = names.map(|(nemesis, _)| nemesis.name).collect();
-    valid("mixed", &names.join(","), "20", &[]);
+/// Deals all nemeses out to tests of these names.
+macro_rules! parts_of_all_nemeses {
+    ($($name:ident),*) => {
+        const PARTS: &[&str] = &[$(stringify!($name)),*];
+        $(#[test]
+        fn $name() {
+            let dealt = nemesis::all().zip(PARTS.iter().cycle());
+            let own = dealt.filter(|(_, part)| **part == stringify!($name));
+            valid("mixed", &Vec::from_iter(own.map(|(nemesis, _)| nemesis.name)).join(","), "20", &[]);
+        })*
+    };
+}
+
+mod mixed_mail_under_each_nemesis {
+    use super::*;
+
+    parts_of_all_nemeses!(part_1, part_2, part_3, part_4);
 }
 
 #[test]
@@ -149,7 +157,9 @@ fn the_exit_status_is_the_verdict() {
 #[test]
 fn the_whole_service_outlives_its_primary_datacenter() {
     let dir = tempfile::tempdir().unwrap();
-    let output = command(&["service", "--seconds", "10", "--dir", dir.path().to_str().unwrap()]);
+    let seed = suite_seed().to_string();
+    let output =
+        command(&["service", "--seed", &seed, "--seconds", "10", "--dir", dir.path().to_str().unwrap()]);
     let (told, how) = (text(&output.stdout), text(&output.stderr));
     if let Some(what) = lacking(&how) {
         return skip(what);

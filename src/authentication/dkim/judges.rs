@@ -105,7 +105,7 @@ fn submitted(file: &[u8]) -> Vec<u8> {
 fn corpus() -> Option<Vec<Vec<u8>>> {
     let find = "import test.test_email as it; print(it.__path__[0] + '/data', end='')";
     let cpython =
-        needed("libpython3-testsuite", run(Command::new(program("python3")?).args(["-c", find])).ok())?;
+        needed("libpython3-testsuite", run(Command::new(program("python3")?).args(["-I", "-c", find])).ok())?;
     let unpacked = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../../target/peers/spamassassin/usr/share/doc/spamassassin/examples");
     let samples = std::env::var_os("HOLDFAST_SPAMASSASSIN_SAMPLES").map_or(unpacked, PathBuf::from);
@@ -140,9 +140,9 @@ fn run(command: &mut Command) -> Result<String, String> {
 
 fn dkimpy(script: &str) -> Option<Command> {
     let mut python = Command::new(program("python3")?);
-    let probe = run(Command::new(python.get_program()).args(["-c", IMPORTS]));
+    let probe = run(Command::new(python.get_program()).args(["-I", "-c", IMPORTS]));
     needed("python3-dkim and python3-nacl", probe.ok())?;
-    python.args(["-c", &[IMPORTS, script].concat()]);
+    python.args(["-I", "-c", &[IMPORTS, script].concat()]);
     Some(python)
 }
 

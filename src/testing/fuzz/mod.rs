@@ -111,8 +111,7 @@ fn run(name: &str, reader: Reader, corpus: &str) {
     let is_slow = name == "backups" || name.starts_with("mailbox_") || name.starts_with("http_");
     let usual = if is_slow { INPUTS / 20 } else { INPUTS };
     let inputs = std::env::var("HOLDFAST_FUZZ").ok().and_then(|text| text.parse().ok()).unwrap_or(usual);
-    let seed = std::env::var("HOLDFAST_SEED").ok().and_then(|text| text.parse().ok());
-    let seed = seed.unwrap_or_else(|| holdfast_relay::clock::unix_s() / 86_400);
+    let seed = super::sim::single_seed();
     let began = Instant::now();
     match fuzz(reader, corpus.lines().map(plain).collect(), inputs, seed) {
         Ok(kept) => {

@@ -41,7 +41,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 pub(crate) use chance::Chance;
-use holdfast_relay::clock;
 use world::World;
 
 const TEST: &str = "testing::sim::p1_whatever_is_broken_no_mail_is_lost";
@@ -114,6 +113,21 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|text| text.parse().ok())
 }
 
+/// The seed of `cargo suite`, which only its `--seed` and `--explore` change.
+fn suite_seed() -> u64 {
+    number("HOLDFAST_SUITE_SEED").unwrap_or(1)
+}
+
+/// The seed of a test that runs only one: `HOLDFAST_SEED`, or else the suite's.
+pub(crate) fn single_seed() -> u64 {
+    number("HOLDFAST_SEED").unwrap_or_else(suite_seed)
+}
+
+/// The first of a million seeds that no other seed of the suite leads to.
+fn first_seed() -> u64 {
+    suite_seed() * 1_000_000
+}
+
 /// Runs a seed in a process of its own, on one core. Whether all was well, and what it said of the seed.
 fn run_apart(test: &str, seed: u64, faults: Duration, core: usize) -> (bool, String) {
     let ran = std::process::Command::new(std::env::current_exe().expect("this is a program"))
@@ -177,9 +191,7 @@ fn run_seeds(test: &str, seeds: std::ops::Range<u64>, faults: Duration) -> u64 {
 fn p1_whatever_is_broken_no_mail_is_lost() {
     let faults = Duration::from_secs(number("HOLDFAST_SECONDS").unwrap_or(60));
     let Some(seed) = number("HOLDFAST_SEED") else {
-        // New ones each day, so that time finds what today does not.
-        let days = clock::unix_s() / 86_400;
-        let first = days * 1_000_000;
+        let first = first_seed();
         let seeds = number("HOLDFAST_SEEDS").unwrap_or(2);
         assert_eq!(run_seeds(TEST, first..first + seeds, faults), 0, "seeds that were not well: see above");
         return;

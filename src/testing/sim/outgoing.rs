@@ -9,7 +9,7 @@ use holdfast_relay::sync::lock;
 use super::relay::NODES;
 use super::submitters::{LIMIT, account};
 use super::world::World;
-use super::{clients, judge, nemesis, number, play};
+use super::{clients, judge, nemesis, play, single_seed};
 
 /// No credential gets more mail out than its limit, and each node's count covers what left.
 #[test]
@@ -46,5 +46,5 @@ fn p8_no_fault_lets_a_credential_pass_its_limit() {
             .then_some(())
             .ok_or(format!("no limit was reached: {left:?}"))
     };
-    println!("{}", play(number("HOLDFAST_SEED").unwrap_or(1), script).unwrap());
+    println!("{}", play(single_seed(), script).unwrap());
 }

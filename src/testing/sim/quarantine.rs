@@ -9,7 +9,7 @@ use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 
 use super::world::World;
-use super::{clients, nemesis, number, play};
+use super::{clients, nemesis, play, single_seed};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR_MS: u64 = 3_600_000;
@@ -56,5 +56,5 @@ fn p1_quarantine_outlasts_faults_and_is_erased_after_15_days() {
             .then_some(())
             .ok_or(format!("{ledger:?} after 15 days"))
     };
-    println!("{}", play(number("HOLDFAST_SEED").unwrap_or(1), script).unwrap());
+    println!("{}", play(single_seed(), script).unwrap());
 }

@@ -1,7 +1,7 @@
 //! Checks that no source goes round `foreign_programs::program`.
 //!
 //! `cargo suite` hides every program that a running test has not asked for. This check covers the
-//! tests that do not run today, and the ways past a `PATH`.
+//! tests that are not in this run, and the ways past a `PATH`.
 
 use super::tokens::{Token, lex};
 use super::tree::{Sources, assert_none, forged, read_all, root};

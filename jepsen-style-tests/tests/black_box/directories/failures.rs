@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::peers::odd_directory::{OddDirectory, PASSWORD, done, element, entries, message};
-use jepsen_style_tests::random::Random;
+use jepsen_style_tests::random::{Random, suite_seed};
 use serde_json::{Value, json};
 
 use super::{fails, list, people, start, start_synced, sync};
@@ -122,7 +122,7 @@ fn an_endless_reply_meets_the_bound_on_memory() {
 #[test]
 fn fuzzed_replies_stop_no_node() {
     let replies: usize = std::env::var("HOLDFAST_REPLIES").map_or(60, |it| it.parse().unwrap());
-    let (server, random) = (OddDirectory::start(), Mutex::new(Random::new(1)));
+    let (server, random) = (OddDirectory::start(), Mutex::new(Random::new(suite_seed())));
     server.set_script(move |id, stream| {
         let (mut bytes, mut random) =
             ([entries(id, &people(0..2)), done(id, 0, Some(""))].concat(), random.lock().unwrap());

@@ -7,6 +7,7 @@ use jepsen_style_tests::checkers::verdict::{self, Answer};
 use jepsen_style_tests::checkers::{judge, report};
 use jepsen_style_tests::fleet::trial::Trial;
 use jepsen_style_tests::fleet::{Fleet, PATIENCE, nemesis};
+use jepsen_style_tests::random::suite_seed;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::tools::wait_for;
 
@@ -14,9 +15,32 @@ const NAMES: [&str; 3] = ["ams", "fra", "mad"];
 /// Messages a second, which an unoptimised fleet bears on a busy machine.
 const RATE: u64 = 12;
 
+/// Nemeses, each with the datacenter that it strikes.
+type Faults = &'static [(&'static str, &'static str)];
+
+const KEEPER_FAILS: Faults = &[
+    ("cut-link", "ams"),
+    ("freeze-datacenter", "fra"),
+    ("fill-datacenter", "mad"),
+    ("kill-a-leader", "ams"),
+    ("drain", "fra"),
+];
+const DISKS_ARE_LOST: Faults = &[("burn", "ams"), ("return-empty", "mad")];
+const RETURNS_WHOLE: Faults =
+    &[("kill-datacenter", "mad"), ("lose-datacenter", "fra"), ("isolate-datacenter", "ams")];
+const RETURNS_OLDER: Faults = &[("restore", "ams"), ("recover", "mad")];
+
+#[test]
+fn each_nemesis_strikes_in_a_test() {
+    let faults = [KEEPER_FAILS, DISKS_ARE_LOST, RETURNS_WHOLE, RETURNS_OLDER].concat();
+    for nemesis in nemesis::ALL {
+        assert!(faults.iter().any(|(name, _)| *name == nemesis.name), "add {} to a list", nemesis.name);
+    }
+}
+
 /// Lets each nemesis strike its datacenter in one fleet under load, and judges all nine nodes.
-fn survive(faults: &[(&str, &str)]) {
-    let mut trial = Trial::start(Fleet::start(&NAMES), RATE, u64::from(std::process::id()));
+fn survive(faults: Faults) {
+    let mut trial = Trial::start(Fleet::start(&NAMES), RATE, suite_seed());
     for (name, victim) in faults {
         assert!(trial.inflict(&nemesis::named(name).unwrap(), victim), "the fleet is unwell after {name}");
     }
@@ -30,22 +54,22 @@ fn survive(faults: &[(&str, &str)]) {
 
 #[test]
 fn p5_nobody_else_notices_a_cut_link_or_a_frozen_or_full_keeper() {
-    survive(&[("cut-link", "ams"), ("freeze-datacenter", "fra"), ("fill-datacenter", "mad")]);
+    survive(KEEPER_FAILS);
 }
 
 #[test]
 fn p1_a_datacenter_burns_or_returns_empty_under_load() {
-    survive(&[("burn", "ams"), ("return-empty", "mad")]);
+    survive(DISKS_ARE_LOST);
 }
 
 #[test]
 fn p4_a_datacenter_that_returns_whole_delivers_nothing_that_was_taken_over() {
-    survive(&[("kill-datacenter", "mad"), ("lose-datacenter", "fra"), ("isolate-datacenter", "ams")]);
+    survive(RETURNS_WHOLE);
 }
 
 #[test]
 fn p1_a_restored_or_recovered_datacenter_loses_nothing() {
-    survive(&[("restore", "ams"), ("recover", "mad")]);
+    survive(RETURNS_OLDER);
 }
 
 fn accepted(fleet: &Fleet, at: &str, name: &str, recipients: &[&str], bytes: usize) -> Sent {

@@ -25,7 +25,8 @@ const SEED: &str = "7208";
 /// Returns each case of `script` with our verdict, or `None` if the test is skipped.
 fn judged(script: &str, packages: &str) -> Option<Vec<(Value, &'static str)>> {
     let python = program("python3")?;
-    let output = Command::new(python).args(["-B", "-c", PRELUDE, script, SEED]).output().unwrap();
+    // Without `-I`, a Python that lacks the module imports our folder `spf`.
+    let output = Command::new(python).args(["-I", "-B", "-c", PRELUDE, script, SEED]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let scenarios: Vec<Value> = needed(packages, serde_json::from_slice(&output.stdout).unwrap())?;
     let mut cases = Vec::new();

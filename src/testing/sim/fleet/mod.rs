@@ -16,7 +16,7 @@ use holdfast_relay::sync::lock;
 
 use super::mail::Told;
 use super::world::World;
-use super::{clients, judge, number, run_seeds, seeded, sites, stay_on};
+use super::{clients, first_seed, judge, number, run_seeds, seeded, sites, stay_on};
 
 const TEST: &str = "testing::sim::fleet::p1_no_datacenter_loses_mail";
 
@@ -72,14 +72,15 @@ fn run(seed: u64, choose: impl FnOnce(&mut World) -> Vec<(Episode, u64)>) -> Res
     Ok(judge::judge(&world)?.took(world.now(), began.elapsed(), world.trace()).printed(&world))
 }
 
-/// P1, P3, P4 and P6 of a fleet. `HOLDFAST_SEEDS` is how many seeds are run, and `HOLDFAST_SEED` is
-/// one alone. A seed plays one episode for each minute of `HOLDFAST_SECONDS`.
+/// P1, P3, P4 and P6 of a fleet. `HOLDFAST_SEEDS` is how many seeds are run, by default one for each
+/// episode, and `HOLDFAST_SEED` is one alone. A seed plays one episode
+/// for each minute of `HOLDFAST_SECONDS`.
 #[test]
 fn p1_no_datacenter_loses_mail() {
     let seconds = number("HOLDFAST_SECONDS").unwrap_or(60);
     let Some(seed) = number("HOLDFAST_SEED") else {
-        let first = holdfast_relay::clock::unix_s() / 86_400 * 1_000_000;
-        let seeds = first..first + number("HOLDFAST_SEEDS").unwrap_or(2);
+        let first = first_seed();
+        let seeds = first..first + number("HOLDFAST_SEEDS").unwrap_or(EPISODES.len() as u64);
         return assert_eq!(
             run_seeds(TEST, seeds, Duration::from_secs(seconds)),
             0,
