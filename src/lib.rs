@@ -4,9 +4,9 @@
 //! neither power nor network. It is erased from every node once its destination has taken it.
 //! `src/docs/architecture.md` has the map.
 //!
-//! This crate assembles a node from `holdfast-core`, `holdfast-relay` and `holdfast-control`, and
-//! has the command line with its tools. It must not know openraft. A running node's decisions about
-//! a message, or about a person's rights, belong to those crates.
+//! This crate assembles a node from `holdfast-core`, `holdfast-relay`, `holdfast-control` and
+//! `holdfast-panel`, and has the command line with its tools. It must not know openraft. A running node's
+//! decisions about a message, or about a person's rights, belong to those crates.
 //!
 //! A module may name only the modules listed before it. `src/testing/tidy` enforces this list.
 //!

@@ -1,4 +1,4 @@
-"""The scripts' side of src/control/panel/chromium.rs: a browser behind a load balancer, and its findings."""
+"""The scripts' side of src/panel/chromium.rs: a browser behind a load balancer, and its findings."""
 
 import contextlib
 import json

@@ -4,6 +4,8 @@ use tracing_subscriber::EnvFilter;
 
 const DEFAULT: &str = "holdfast=info,warn,openraft=error,hickory_net=off";
 const CRATES: [&str; 4] = ["holdfast", "holdfast_core", "holdfast_relay", "holdfast_control"];
+/// Names for the crate of the panel.
+const PANEL: [&str; 2] = ["holdfast::panel", "holdfast_control::panel"];
 /// Other names that are accepted for modules.
 const ALIASES: [(&str, &str); 3] = [
     ("operations::service::customers", "customers::customer"),
@@ -20,6 +22,9 @@ pub(super) fn from_env() -> EnvFilter {
 /// Repeats each directive about a module for every crate.
 fn expand(directives: &str) -> String {
     let expanded = directives.split(',').flat_map(|directive| {
+        if let Some(rest) = PANEL.iter().find_map(|name| directive.strip_prefix(name)) {
+            return vec![format!("holdfast_panel{rest}")];
+        }
         let Some(rest) = directive.strip_prefix("holdfast::") else { return vec![directive.into()] };
         let aliased =
             ALIASES.iter().find_map(|(alias, name)| Some(format!("{name}{}", rest.strip_prefix(alias)?)));
@@ -34,5 +39,6 @@ fn a_module_is_found_in_its_crate() {
     assert!(has("warn,holdfast::deliver=debug", "holdfast_relay::deliver=debug"));
     assert!(has("holdfast::node=debug", "holdfast::node=debug"));
     assert!(has("holdfast::operations::service::login=debug", "holdfast_control::customers::login=debug"));
+    assert!(has("holdfast::panel::server=debug", "holdfast_panel::server=debug"));
     assert_eq!(expand(DEFAULT), DEFAULT);
 }

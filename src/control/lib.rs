@@ -10,11 +10,9 @@
 //! operations  operator actions as typed functions
 //! customers   all that the panel and its API do, with its authorisation
 //! admin       the operators' port
-//! panel       the customers' panel and API
 //! ```
 
 pub mod admin;
 pub mod customers;
 pub mod directory;
 pub mod operations;
-pub mod panel;

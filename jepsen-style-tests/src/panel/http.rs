@@ -203,8 +203,7 @@ impl Response {
 
     /// Whether the page has a script other than the panel's own.
     pub fn has_foreign_script(&self) -> bool {
-        const OWN: &str =
-            concat!("<script>", include_str!("../../../src/control/panel/panel.js"), "</script>");
+        const OWN: &str = concat!("<script>", include_str!("../../../src/panel/panel.js"), "</script>");
         html::elements(&self.body.replacen(OWN, "", 1)).any(|it| it.tag == "script")
     }
 

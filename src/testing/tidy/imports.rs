@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::modules::{ModuleTree, Reference, TestCode, crate_folders};
-use super::tree::{PRODUCT_CRATES, Sources, assert_none, forged, read_all};
+use super::tree::{PANEL, PRODUCT_CRATES, Sources, assert_none, forged, read_all};
 
 /// Each file's dependencies, with the first line and path that cause them.
 type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
@@ -22,7 +22,10 @@ fn order_offenders(sources: &Sources) -> Vec<String> {
     let tree = ModuleTree::read(sources, "src", TestCode::Included);
     let libs = crate_folders(sources, "src").into_iter().map(|folder| &sources[&format!("{folder}/lib.rs")]);
     let order: Vec<&str> = libs.flat_map(|lib| declared_order(lib)).collect();
-    let modules: BTreeSet<&str> = tree.files.keys().filter_map(|module| module.first().copied()).collect();
+    let mut modules: BTreeSet<&str> =
+        tree.files.keys().filter_map(|module| module.first().copied()).collect();
+    // Cargo keeps the panel in its place.
+    modules.remove(PANEL);
     let listed = order.iter().copied().collect();
     let mut offenders = Vec::new();
     offenders.extend(modules.difference(&listed).map(|name| format!("lib.rs: the order lacks {name}")));

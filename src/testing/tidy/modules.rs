@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::tokens::{Token, is_word, item_end, lex, without_tests};
-use super::tree::{INNER_CRATES, Sources};
+use super::tree::{INNER_CRATES, PANEL, Sources};
 
 /// Longest chain of imports that is followed. Ends the search in cases like `use a::a;`.
 const IMPORT_CHAIN_MAX: usize = 12;
@@ -58,6 +58,9 @@ impl<'a> ModuleTree<'a> {
             tree.folder = folder;
             tree.read_file(&[]);
         }
+        if sources.contains_key(&format!("{folder}/{PANEL}/lib.rs")) {
+            tree.read_file(&[PANEL]);
+        }
         tree
     }
 
@@ -70,7 +73,8 @@ impl<'a> ModuleTree<'a> {
         let mut module = module.to_vec();
         for (at, &name) in path.iter().enumerate() {
             match name {
-                "crate" => module.clear(),
+                "crate" => module.truncate(usize::from(module.first() == Some(&PANEL))),
+                "holdfast_panel" => module = vec![PANEL],
                 _ if name.strip_prefix("holdfast_").is_some_and(|name| INNER_CRATES.contains(&name)) => {
                     module.clear()
                 }
@@ -102,7 +106,7 @@ impl<'a> ModuleTree<'a> {
 
     fn read_file(&mut self, module: &[&'a str]) {
         let name = if module.is_empty() { "lib".into() } else { module.join("/") };
-        let candidates = [".rs", "/mod.rs"].map(|end| format!("{}/{name}{end}", self.folder));
+        let candidates = [".rs", "/mod.rs", "/lib.rs"].map(|end| format!("{}/{name}{end}", self.folder));
         let found = candidates.iter().find_map(|path| self.sources.get_key_value(path));
         let (file, text) = found.unwrap_or_else(|| panic!("none of {candidates:?} exists"));
         match self.test_code {

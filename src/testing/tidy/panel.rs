@@ -17,7 +17,7 @@ const OUT_OF_BOUNDS: [&str; 8] = [
 /// Ways to rights without credentials, and to unescaped HTML.
 const FORBIDDEN_WORDS: [&str; 3] = ["operator_caller", "holdfast_cluster::Cluster", "PreEscaped"];
 /// Files that embed texts from this repository in pages, and may leave those unescaped.
-const OWN_TEXTS: [&str; 2] = ["src/control/panel/assets.rs", "src/control/panel/manual.rs"];
+const OWN_TEXTS: [&str; 2] = ["src/panel/assets.rs", "src/panel/manual.rs"];
 
 fn offenders(sources: &Sources) -> Vec<String> {
     let (tree, mut offenders) = (ModuleTree::read(sources, "src", TestCode::Excluded), Vec::new());
@@ -29,7 +29,7 @@ fn offenders(sources: &Sources) -> Vec<String> {
             offenders.push(format!("{}:{line}: names {target}", tree.files[module]));
         }
     }
-    for (file, text) in sources.iter().filter(|(file, _)| file.starts_with("src/control/panel/")) {
+    for (file, text) in sources.iter().filter(|(file, _)| file.starts_with("src/panel/")) {
         let words = if OWN_TEXTS.contains(&&**file) { &FORBIDDEN_WORDS[..2] } else { &FORBIDDEN_WORDS };
         offenders.extend(super::forbidden(file, text, words));
     }
@@ -52,20 +52,20 @@ fn a_way_around_the_caller_is_caught() {
         ("src/core/lib.rs", "mod queue;"),
         ("src/core/queue/mod.rs", "mod state; pub use state::Queue;"),
         ("src/core/queue/state.rs", "pub struct Queue;"),
-        ("src/control/lib.rs", "mod operations; mod panel;"),
+        ("src/control/lib.rs", "mod operations;"),
         ("src/control/operations/mod.rs", "mod context; pub use context::Operations;"),
         ("src/control/operations/context.rs", "pub struct Operations;"),
         (
-            "src/control/panel/mod.rs",
-            "use crate::operations::Operations; fn f() { s.operator_caller() }\nuse holdfast_core::queue::Queue;",
+            "src/panel/lib.rs",
+            "use holdfast_control::operations::Operations; fn f() { s.operator_caller() }\nuse holdfast_core::queue::Queue;",
         ),
     ]);
     assert_eq!(
         offenders(&sources),
         [
-            "src/control/panel/mod.rs:1: names src/control/operations/context.rs",
-            "src/control/panel/mod.rs:2: names src/core/queue/state.rs",
-            "src/control/panel/mod.rs: has `operator_caller`"
+            "src/panel/lib.rs:1: names src/control/operations/context.rs",
+            "src/panel/lib.rs:2: names src/core/queue/state.rs",
+            "src/panel/lib.rs: has `operator_caller`"
         ]
     );
 }

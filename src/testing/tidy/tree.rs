@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 /// The crates within `src/`, lowest first. They count as one tree with the root package.
 pub(super) const INNER_CRATES: [&str; 4] = ["authentication", "core", "relay", "control"];
+/// The crate within `src/` that counts as one module of that tree, just below the root package.
+pub(super) const PANEL: &str = "panel";
 /// Source folders of the product's crates.
 pub(super) const PRODUCT_CRATES: [&str; 3] = ["src", "cluster/src", "storage/src"];
 

@@ -1,0 +1,21 @@
+//! The API for the cluster's state and a domain's traffic.
+
+use holdfast_relay::tenancy::flow::Flow;
+
+use crate::prelude::*;
+use holdfast_control::customers::cluster::ClusterOverview;
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.get("/api/v1/cluster", "Get the state of the cluster", cluster).describe("Needs `cluster_view`.");
+    routes
+        .get("/api/v1/customers/{customer}/domains/{domain}/traffic", "Get the traffic of a domain", traffic)
+        .describe("Needs `domain_view`. All figures are zero until the domain is proven.");
+}
+
+async fn cluster(cx: Context, (): (), (): ()) -> ApiResult<Json<ClusterOverview>> {
+    Ok(Json(cx.caller()?.cluster_overview().await?))
+}
+
+async fn traffic(cx: Context, (): (), (): ()) -> ApiResult<Json<Flow>> {
+    Ok(Json(cx.caller()?.domain_traffic(cx.param("customer"), cx.param("domain")).await?))
+}

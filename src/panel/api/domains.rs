@@ -1,0 +1,86 @@
+//! API operations for domains.
+
+use holdfast_relay::tenancy::{Page, PageRequest, Permission, Versioned};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use holdfast_control::customers::domains::{DomainInfo, DomainUpdate};
+
+use crate::prelude::*;
+
+/// A domain to claim.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct NewDomain {
+    /// The name, such as `example.org` or `bücher.example`.
+    name: String,
+}
+
+/// The terms of an assignment.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Assignment {
+    /// Takes the domain away from another customer who owns it.
+    #[serde(default)]
+    take_over: bool,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct Removal {
+    /// Removes the domain even if its MX still points here.
+    #[serde(default)]
+    force: bool,
+}
+
+pub(super) fn routes(routes: &mut Routes) {
+    let all = "/api/v1/customers/{customer}/domains";
+    let one = &format!("{all}/{{domain}}");
+    routes.get(all, "List domains", list);
+    routes.post(all, "Add a domain", claim).describe("The domain has no effect on mail until it is proven.");
+    routes.get(one, "Get a domain", get);
+    routes.patch(one, "Change a domain", update).if_match();
+
+    routes.delete(one, "Remove a domain", remove).if_match().describe(
+        "Also removes its relay and mailboxes. Gets 409 while mail waits, or while the MX points here.",
+    );
+    routes
+        .post(&format!("{one}/proof"), "Prove a domain", prove)
+        .describe("Publish `proof_record` first. A 409 says what was found instead.");
+    routes.post(&format!("{one}/assignment"), "Assign a domain without proof", assign).describe(
+        "For superusers who are US persons. The domain keeps its route, mailboxes and waiting mail.",
+    );
+}
+
+pub(super) fn tagged<T>(Versioned { version, value }: Versioned<T>) -> ApiResult<Tagged<T>> {
+    Ok(Tagged(version, value))
+}
+
+async fn list(cx: Context, request: PageRequest, (): ()) -> ApiResult<Json<Page<DomainInfo>>> {
+    Ok(Json(cx.caller()?.domains(cx.param("customer"), &request).await?))
+}
+
+async fn claim(cx: Context, (): (), Json(new): Json<NewDomain>) -> ApiResult<Created<DomainInfo>> {
+    Ok(Created(cx.caller()?.claim_domain(cx.param("customer"), &new.name).await?))
+}
+
+async fn get(cx: Context, (): (), (): ()) -> ApiResult<Tagged<DomainInfo>> {
+    tagged(cx.caller()?.domain_for(cx.param("customer"), cx.param("domain"), Permission::DomainView).await?)
+}
+
+async fn update(cx: Context, (): (), Json(update): Json<DomainUpdate>) -> ApiResult<Tagged<DomainInfo>> {
+    let (customer, domain) = (cx.param("customer"), cx.param("domain"));
+    tagged(cx.caller()?.update_domain(customer, domain, &update, cx.version().as_ref()).await?)
+}
+
+async fn remove(cx: Context, removal: Removal, (): ()) -> ApiResult<()> {
+    let (customer, domain) = (cx.param("customer"), cx.param("domain"));
+    Ok(cx.caller()?.remove_domain(customer, domain, cx.version().as_ref(), removal.force).await?)
+}
+
+async fn prove(cx: Context, (): (), (): ()) -> ApiResult<Tagged<DomainInfo>> {
+    tagged(cx.caller()?.prove_domain(cx.param("customer"), cx.param("domain")).await?)
+}
+
+async fn assign(cx: Context, (): (), Json(terms): Json<Assignment>) -> ApiResult<Tagged<DomainInfo>> {
+    tagged(cx.caller()?.assign_domain(cx.param("customer"), cx.param("domain"), terms.take_over).await?)
+}

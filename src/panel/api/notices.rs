@@ -1,0 +1,28 @@
+//! API operations for the contacts who are told of an outage.
+
+use holdfast_relay::tenancy::Versioned;
+
+use crate::prelude::*;
+use holdfast_control::customers::notices::contacts::{Notices, NoticesUpdate};
+
+pub(super) fn routes(routes: &mut Routes) {
+    const PATH: &str = "/api/v1/customers/{customer}/notices";
+    routes.get(PATH, "Get the contacts for notices", get);
+    routes.patch(PATH, "Change the contacts for notices", update).if_match();
+    routes.post(&format!("{PATH}/test"), "Send a test notice", test).describe("Ten a day.");
+}
+
+async fn get(cx: Context, (): (), (): ()) -> ApiResult<Tagged<Notices>> {
+    let Versioned { version, value } = cx.caller()?.notices(cx.param("customer")).await?;
+    Ok(Tagged(version, value))
+}
+
+async fn update(cx: Context, (): (), Json(update): Json<NoticesUpdate>) -> ApiResult<Tagged<Notices>> {
+    let Versioned { version, value } =
+        cx.caller()?.update_notices(cx.param("customer"), &update, cx.version().as_ref()).await?;
+    Ok(Tagged(version, value))
+}
+
+async fn test(cx: Context, (): (), (): ()) -> ApiResult<()> {
+    Ok(cx.caller()?.test_notices(cx.param("customer")).await?)
+}

@@ -1,0 +1,88 @@
+//! API operations for the people of a customer and of the staff.
+
+use holdfast_relay::tenancy::{Page, PageRequest};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::prelude::*;
+use crate::realm::{BASES, customer};
+use holdfast_control::customers::people::{IssuedInvitation, NewPerson, PersonInfo, PersonUpdate};
+
+const SUMMARIES: [[&str; 6]; 2] = [
+    [
+        "List people",
+        "Invite a person",
+        "Get a person",
+        "Change a person",
+        "Remove a person",
+        "Reset a person",
+    ],
+    [
+        "List staff",
+        "Invite a staff member",
+        "Get a staff member",
+        "Change a staff member",
+        "Remove a staff member",
+        "Reset a staff member",
+    ],
+];
+
+/// The confirmation of a reset; usually `{}`.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Reset {
+    /// An unused code from the second factor of the key's maker. Required to reset a US person.
+    #[serde(default)]
+    code: String,
+}
+
+pub(super) fn routes(routes: &mut Routes) {
+    let changes =
+        |text: &str| format!("{text} Needs `people_manage` and every permission of the person's role.");
+    for (base, [listing, inviting, reading, updating, removing, resetting]) in
+        BASES.into_iter().zip(SUMMARIES)
+    {
+        let (all, one) = (format!("/api/v1{base}/people"), format!("/api/v1{base}/people/{{person}}"));
+        routes.get(&all, listing, list).describe("Needs `people_manage`.");
+        routes.post(&all, inviting, invite).describe(&changes("Mails the invitation, and returns its link."));
+        routes.get(&one, reading, read).describe("Needs `people_manage`.");
+        routes
+            .patch(&one, updating, update)
+            .if_match()
+            .describe(&changes("Takes effect on open sessions and keys."));
+        routes
+            .delete(&one, removing, remove)
+            .if_match()
+            .describe(&changes("The last administrator or superuser stays."));
+        routes.post(&format!("{one}/reset"), resetting, reset).describe(&changes(
+            "Ends password, second factor, sessions and keys, and mails a new invitation.",
+        ));
+    }
+}
+
+async fn list(cx: Context, request: PageRequest, (): ()) -> ApiResult<Json<Page<PersonInfo>>> {
+    Ok(Json(cx.caller()?.people(customer(&cx), &request).await?))
+}
+
+async fn invite(cx: Context, (): (), Json(new): Json<NewPerson>) -> ApiResult<Created<IssuedInvitation>> {
+    Ok(Created(cx.caller()?.invite_person(customer(&cx), &new).await?))
+}
+
+async fn read(cx: Context, (): (), (): ()) -> ApiResult<Tagged<PersonInfo>> {
+    let person = cx.caller()?.person(customer(&cx), cx.param("person")).await?;
+    Ok(Tagged(person.version, person.value))
+}
+
+async fn update(cx: Context, (): (), Json(update): Json<PersonUpdate>) -> ApiResult<Tagged<PersonInfo>> {
+    let person =
+        cx.caller()?.update_person(customer(&cx), cx.param("person"), cx.version().as_ref(), &update).await?;
+    Ok(Tagged(person.version, person.value))
+}
+
+async fn remove(cx: Context, (): (), (): ()) -> ApiResult<()> {
+    Ok(cx.caller()?.remove_person(customer(&cx), cx.param("person"), cx.version().as_ref()).await?)
+}
+
+async fn reset(cx: Context, (): (), Json(reset): Json<Reset>) -> ApiResult<Json<IssuedInvitation>> {
+    Ok(Json(cx.caller()?.reset_person(customer(&cx), cx.param("person"), &reset.code).await?))
+}

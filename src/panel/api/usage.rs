@@ -1,0 +1,23 @@
+//! API operations for usage by month.
+
+use holdfast_relay::tenancy::Page;
+
+use crate::prelude::*;
+use holdfast_control::customers::usage::{Usage, UsageQuery};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes
+        .get("/api/v1/usage", "List the usage of all customers", of_all)
+        .describe("One month, for billing.");
+    routes
+        .get("/api/v1/customers/{customer}/usage", "List the usage of a customer", of_customer)
+        .describe("By month, newest first.");
+}
+
+async fn of_all(cx: Context, query: UsageQuery, (): ()) -> ApiResult<Json<Page<Usage>>> {
+    Ok(Json(cx.caller()?.usage(&query).await?))
+}
+
+async fn of_customer(cx: Context, (): (), (): ()) -> ApiResult<Json<Page<Usage>>> {
+    Ok(Json(cx.caller()?.customer_usage(cx.param("customer")).await?))
+}

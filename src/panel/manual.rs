@@ -1,0 +1,128 @@
+//! The customers' part of the manual, rendered from its Markdown.
+//!
+//! A link to a page for operators becomes plain text. Prose gets the service's name.
+
+use holdfast_relay::tenancy::site::PRODUCT;
+use maud::{Markup, PreEscaped};
+use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd, html};
+
+/// Declares the pages by their file names, each with what it tells.
+macro_rules! pages {
+    ($($name:literal $about:literal,)*) => {
+        pub(super) const PAGES: &[Page] = &[$(Page { name: $name, about: $about, text: include_str!(concat!("../docs/", $name, ".md")) },)*];
+    };
+}
+
+pages! {
+    "customers" "From the invitation to your first relayed mail.",
+    "customer-server" "Settings for Exchange, Postfix, Google Workspace and others.",
+    "log" "Find a message, see what waits, pause for planned work, and read the charts.",
+    "retention" "Choose how long your logs are kept, or leave with them.",
+    "evidence" "Get signed answers for your auditor.",
+    "notices" "Be told of an outage by mail or webhook.",
+    "quarantine" "Get a message back, and set up the filter.",
+    "mailboxes" "Keep the list of your addresses.",
+    "directories" "Sync that list from Active Directory, LDAP or Microsoft 365.",
+    "single-sign-on" "Log in with your organisation's identity provider.",
+    "sending" "Send your own mail through us.",
+    "roles" "People, rights, a lost phone, and keys.",
+    "api" "Do all this from your own programs.",
+}
+
+/// One page.
+pub(super) struct Page {
+    pub(super) name: &'static str,
+    pub(super) about: &'static str,
+    text: &'static str,
+}
+
+/// Returns the anchor of a heading, as the manual's links spell it.
+fn anchor(heading: &str) -> String {
+    let kept = heading.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
+    kept.map(|c| if c == ' ' { '-' } else { c.to_ascii_lowercase() }).collect()
+}
+
+/// Returns where a link of the manual leads within the panel, if anywhere.
+fn target(link: &str) -> Option<String> {
+    let (file, part) = link.split_at(link.find('#').unwrap_or(link.len()));
+    let page = PAGES.iter().find(|page| file.strip_suffix(".md") == Some(page.name));
+    page.map(|page| format!("/help/{}{part}", page.name))
+        .or((file.is_empty() || link.starts_with("https://")).then(|| link.into()))
+}
+
+impl Page {
+    pub(super) fn title(&self) -> &'static str {
+        self.text.lines().next().unwrap_or_default().trim_start_matches("# ")
+    }
+
+    /// Renders all below the title, for the service `name`.
+    pub(super) fn render(&self, name: &str) -> Markup {
+        let body = self.text.split_once('\n').unwrap_or_default().1;
+        let (mut events, mut is_code, mut is_linked) = (Vec::new(), false, false);
+        for (event, range) in Parser::new_ext(body, Options::ENABLE_TABLES).into_offset_iter() {
+            match event {
+                Event::Start(Tag::Heading { level, .. }) => {
+                    let id = anchor(body[range].trim_start_matches('#').trim());
+                    events.push(Event::Start(Tag::Heading {
+                        level,
+                        id: Some(id.into()),
+                        classes: Vec::new(),
+                        attrs: Vec::new(),
+                    }));
+                }
+                Event::Start(Tag::Link { link_type, dest_url, title, id }) => {
+                    let link = target(&dest_url)
+                        .map(|to| Event::Start(Tag::Link { link_type, dest_url: to.into(), title, id }));
+                    is_linked = link.is_some();
+                    events.extend(link);
+                }
+                Event::End(TagEnd::Link) if !is_linked => {}
+                // A table scrolls by itself on a phone. Its alignment would need inline styles.
+                Event::Start(Tag::Table(_)) => events.extend([
+                    Event::Html("<div class=\"scrolls\" tabindex=\"0\">".into()),
+                    Event::Start(Tag::Table(Vec::new())),
+                ]),
+                Event::End(TagEnd::Table) => events.extend([event, Event::Html("</div>".into())]),
+                Event::Start(Tag::CodeBlock(_)) | Event::End(TagEnd::CodeBlock) => {
+                    is_code = !is_code;
+                    events.push(event);
+                }
+                Event::Text(text) if !is_code => events.push(Event::Text(text.replace(PRODUCT, name).into())),
+                Event::Html(_) | Event::InlineHtml(_) => {}
+                _ => events.push(event),
+            }
+        }
+        let mut page = String::new();
+        html::push_html(&mut page, events.into_iter());
+        PreEscaped(page)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_link_leads_to_a_page_and_heading_of_the_panel() {
+        for page in PAGES {
+            let html = page.render("<Relay>").0;
+            assert!(
+                !html.contains("<Relay>") && !html.contains("style=") && !html.contains("<img"),
+                "{}",
+                page.name
+            );
+            let links = html.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next());
+            for (path, part) in links
+                .filter(|it| !it.starts_with("https://"))
+                .map(|it| it.split_once('#').unwrap_or((it, "")))
+            {
+                let other = PAGES.iter().find(|it| {
+                    path == format!("/help/{}", it.name) || path.is_empty() && it.name == page.name
+                });
+                let has_part =
+                    |it: &Page| part.is_empty() || it.render("").0.contains(&format!("id=\"{part}\""));
+                assert!(other.is_some_and(has_part), "{}: {path}#{part}", page.name);
+            }
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! Pages for a customer's domains: the list, and one domain's settings, assignment and removal.
+
+use holdfast_core::queue::named_setting::text_of;
+use holdfast_relay::tenancy::mailboxes::mailboxes;
+use holdfast_relay::tenancy::unicode::readable;
+use holdfast_relay::tenancy::{PageRequest, Permission, Versioned};
+
+use crate::form::Form;
+use crate::prelude::*;
+use crate::status;
+use holdfast_control::customers::domain_settings::{SettingsChange, offered};
+use holdfast_control::customers::domains::{DomainInfo, DomainUpdate};
+
+/// The route of a domain's home page, below which its other pages are.
+pub(super) const DOMAIN: &str = "/customers/{customer}/domains/{domain}";
+
+/// The named settings that have forms of their own.
+const SET_APART: [&str; 3] = ["recipient_check", "control_address", "alias_of"];
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/customers/{customer}", home);
+    routes.page("/customers/{customer}/domains", list);
+    routes.form("/customers/{customer}/domains", claim);
+    routes.page(&format!("{DOMAIN}/settings"), settings);
+    routes.form(&format!("{DOMAIN}/settings"), save);
+    routes.form(&format!("{DOMAIN}/settings/alias"), save_alias);
+    routes.form(&format!("{DOMAIN}/settings/assignment"), assign);
+    routes.page(&format!("{DOMAIN}/settings/remove"), ask_to_remove);
+    routes.form(&format!("{DOMAIN}/settings/remove"), remove);
+}
+
+/// Returns the customer and the domain that the request names.
+pub(super) fn place(cx: &Context) -> (&str, &str) {
+    (cx.param("customer"), cx.param("domain"))
+}
+
+/// Returns the path of a page of the request's domain.
+pub(super) fn below(cx: &Context, page: &str) -> String {
+    format!("{}/{}{page}", list_path(cx), encode(cx.param("domain")))
+}
+
+/// True if the caller has `permission` at the request's customer.
+pub(super) fn may(cx: &Context, permission: Permission) -> bool {
+    cx.caller().is_ok_and(|caller| caller.may(cx.param("customer"), permission))
+}
+
+/// Says that the domain follows `main`, and links to `page` of that domain.
+pub(super) fn alias_note(cx: &Context, main: &str, page: &str) -> Markup {
+    let link = html! { a href={ (list_path(cx)) "/" (main) (page) } { (readable(main)) } };
+    ui::callout(
+        Tone::Info,
+        html! { "This domain is an alias of " (link) ", and follows its relay, list and settings. Change them there." },
+    )
+}
+
+/// Saves the posted values of these named settings.
+pub(super) async fn save_named(cx: &Context, names: &[&str]) -> Result<(), Failure> {
+    let settings =
+        SettingsChange(names.iter().map(|name| (name.to_string(), cx.field(name).into())).collect());
+    let ((customer, name), update) = (place(cx), DomainUpdate { settings, ..DomainUpdate::default() });
+    Ok(cx.caller()?.update_domain(customer, name, &update, cx.version().as_ref()).await.map(drop)?)
+}
+
+fn list_path(cx: &Context) -> String {
+    format!("/customers/{}/domains", encode(cx.param("customer")))
+}
+
+/// Leads to the home page of a customer's only domain, or else to the list.
+async fn home(cx: Context) -> PageResult {
+    let page = cx.caller()?.domains(cx.param("customer"), &PageRequest::default()).await?;
+    match &page.items[..] {
+        [only] => Reply::redirect(format!("{}/{}", list_path(&cx), only.name)).ok(),
+        _ => Reply::redirect(list_path(&cx)).ok(),
+    }
+}
+
+async fn list(cx: Context) -> PageResult {
+    let page = cx.caller()?.domains(cx.param("customer"), &cx.page_request()).await?;
+    let (path, is_search) = (list_path(&cx), !cx.query("q").is_empty());
+    let rows: Vec<_> = page.items.iter().map(|domain| row(&path, domain)).collect();
+    let form = cx.form(&path);
+    let body = html! {
+        (ui::card("", html! {
+            @if is_search || rows.len() > 10 { (cx.search("Search domains")) }
+            @if !rows.is_empty() {
+                (ui::table("Domains", &["Domain", "State", "#Mailboxes"], rows))
+            } @else if is_search {
+                (ui::empty("No domain matches", html! { "Try a shorter part of the name." }))
+            } @else {
+                (ui::empty("No domains yet", html! { "We relay mail only for the domains in this list." }))
+            }
+            (cx.pager(page.next.as_deref()))
+        }))
+        @if may(&cx, Permission::DomainsManage) {
+            (ui::card("Add a domain", form.post(html! {
+                (form.input("name", "Domain").hint("The part after the @, such as `example.org`."))
+                (ui::actions(ui::submit("Add domain")))
+            })))
+        }
+    };
+    Screen::new("Domains", body).ok()
+}
+
+fn row(path: &str, domain: &DomainInfo) -> Vec<Markup> {
+    let name = html! {
+        a href={ (path) "/" (domain.name) } { (domain.display_name) }
+        @if domain.display_name != domain.name { " " code.muted.small { (domain.name) } }
+        @if let Some(main) = &domain.settings.0.alias_of { " " span.muted.small { "alias of " (readable(main)) } }
+    };
+    let state = status::badge(domain.status.state, domain.status.label);
+    let count = domain.mailboxes.map_or("No list".into(), |count| ui::number(count as u64));
+    vec![name, state, html! { @if domain.proven { (count) } }]
+}
+
+async fn claim(cx: Context) -> PageResult {
+    match cx.caller()?.claim_domain(cx.param("customer"), cx.field("name")).await {
+        Ok(domain) => {
+            let notice = format!("Added {}.", domain.display_name);
+            return Reply::redirect(format!("{}/{}", list_path(&cx), domain.name)).notice(notice).ok();
+        }
+        Err(error) => cx.reject(error)?,
+    }
+    list(cx).await
+}
+
+async fn settings(cx: Context) -> PageResult {
+    let (caller, (customer, name)) = (cx.caller()?, place(&cx));
+    let Versioned { value: domain, version } =
+        caller.domain_for(customer, name, Permission::DomainChange).await?;
+    let form =
+        cx.form(&below(&cx, "/settings")).with_flag("mailbox_login", domain.mailbox_login).version(&version);
+    let form = offered().fold(form, |form, (it, _)| form.with(it.name, text_of(&it.get(&domain.settings.0))));
+    let main = domain.settings.0.alias_of.as_deref();
+    let alias =
+        cx.form(&below(&cx, "/settings/alias")).version(&version).with("alias_of", main.unwrap_or_default());
+    let assignment = cx.form(&below(&cx, "/settings/assignment"));
+    let body = html! {
+        (ui::card("", form.post(html! {
+            (form.checkbox("mailbox_login", "Mailbox users may log in").hint(
+                "Everybody in the list of mailboxes can ask for a link by mail, and then sees only their own \
+                 mailbox. Turning this off locks them out at once."))
+            @if let Some(main) = main { (alias_note(&cx, main, "/settings")) }
+            @else if domain.has_relay { (named_settings(&form, caller.checks_senders(), domain.settings.0.filter)) } @else {
+                p.muted { "More settings appear here once the domain has a relay." }
+            }
+            (ui::actions(ui::submit("Save")))
+        })))
+        @if domain.proven {
+            (ui::card("Follow another domain", alias.post(html! {
+                p { "An alias has the relay, the mailboxes and the settings of its main domain. We rewrite no address, so your server must know both." }
+                (alias.input("alias_of", "Main domain").optional().hint("Another of your domains. Leave it empty for no alias."))
+                (ui::actions(ui::submit_as("save", "alias", "Set main domain")))
+            })))
+        }
+        @if !domain.proven && caller.may_assign_domains() {
+            (ui::card("Assign without proof", assignment.post(html! {
+                p { "Make sure first that " (domain.display_name)
+                    @if domain.display_name != domain.name { " (" code { (domain.name) } ")" }
+                    " belongs to this customer. The customer gets its "
+                    "route, its mailboxes and any mail that waits for it." }
+                (assignment.checkbox("take_over", "Take it away from another customer who owns it"))
+                (ui::actions(ui::submit("Assign domain")))
+            })))
+        }
+        @if may(&cx, Permission::DomainsManage) {
+            (ui::card("Remove the domain", html! {
+                p { "The next page shows what goes with it." }
+                (ui::actions(ui::link_button(&below(&cx, "/settings/remove"), "Remove domain…")))
+            }))
+        }
+    };
+    Screen::new("Domain settings", body).ok()
+}
+
+fn named_settings(form: &Form, checks_senders: bool, is_filtered: bool) -> Markup {
+    html! {
+        @for (setting, label) in offered().filter(|(it, _)| !SET_APART.contains(&it.name) && (checks_senders || it.name != "dmarc")) {
+            @let choices = Vec::from_iter(setting.choices().into_iter().filter(|(word, _)| is_filtered || word != "quarantine"));
+            @if choices.is_empty() {
+                (form.input(setting.name, label).hint(setting.help()))
+            } @else {
+                (form.radios(setting.name, label, &choices).hint(setting.help()))
+            }
+        }
+    }
+}
+
+/// Reads the named settings that the form has. A value that does not fit is refused with the change.
+fn posted_settings(cx: &Context) -> SettingsChange {
+    let posted = offered().map(|(it, _)| (it, cx.field(it.name))).filter(|(_, typed)| !typed.is_empty());
+    SettingsChange(
+        posted.map(|(it, typed)| (it.name.into(), it.parse(typed).unwrap_or(typed.into()))).collect(),
+    )
+}
+
+async fn save(cx: Context) -> PageResult {
+    let (customer, name) = place(&cx);
+    let mailbox_login = Some(cx.checked("mailbox_login"));
+    let update = DomainUpdate { mailbox_login, locked_down: None, settings: posted_settings(&cx) };
+    match cx.caller()?.update_domain(customer, name, &update, cx.version().as_ref()).await {
+        Ok(_) => return Reply::redirect(below(&cx, "/settings")).notice("The settings are saved.").ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    settings(cx).await
+}
+
+async fn save_alias(cx: Context) -> PageResult {
+    match save_named(&cx, &["alias_of"]).await {
+        Ok(()) if cx.field("alias_of").is_empty() => {
+            return Reply::redirect(below(&cx, "/mailboxes"))
+                .notice("The domain is no longer an alias. Check its list.")
+                .ok();
+        }
+        Ok(()) => {
+            return Reply::redirect(below(&cx, "/relay"))
+                .notice("The domain is an alias. Check that your server takes its mail.")
+                .ok();
+        }
+        Err(error) => cx.reject(error)?,
+    }
+    settings(cx).await
+}
+
+async fn assign(cx: Context) -> PageResult {
+    let (customer, name) = place(&cx);
+    match cx.caller()?.assign_domain(customer, name, cx.checked("take_over")).await {
+        Ok(_) => return Reply::redirect(below(&cx, "")).notice("The domain is assigned.").ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    settings(cx).await
+}
+
+async fn ask_to_remove(cx: Context) -> PageResult {
+    let (customer, name) = place(&cx);
+    let Versioned { value: domain, version } =
+        cx.caller()?.domain_for(customer, name, Permission::DomainsManage).await?;
+    let form = cx.form(&below(&cx, "/settings/remove")).version(&version);
+    let consequences = html! {
+        @if domain.proven {
+            p { "We will refuse all mail for this domain. Its proof and its relay are deleted." }
+            @if let Some(count) = domain.mailboxes {
+                p { "The list of " (mailboxes(count)) " is deleted too. "
+                    a href=(below(&cx, "/mailboxes.csv")) { "Export it" } " if you want to keep it." }
+            }
+            p { "Point the MX records elsewhere a day before. The domain cannot be removed while mail waits "
+                "for your server, so nothing that we accepted is lost." }
+            (form.checkbox("force", "Force the removal even if the MX still points here"))
+        } @else {
+            p { "The domain is not proven, so no mail is affected. If you add it again, it needs a new TXT record." }
+        }
+    };
+    let body = form.confirm(consequences, "Remove domain", &below(&cx, "/settings"));
+    Screen::new(format!("Remove {}?", domain.display_name), body).ok()
+}
+
+async fn remove(cx: Context) -> PageResult {
+    let (customer, name) = place(&cx);
+    match cx.caller()?.remove_domain(customer, name, cx.version().as_ref(), cx.checked("force")).await {
+        Ok(()) => return Reply::redirect(list_path(&cx)).notice(format!("Removed {name}.")).ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    ask_to_remove(cx).await
+}

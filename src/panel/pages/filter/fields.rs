@@ -1,0 +1,92 @@
+//! The fields that the forms of a domain's and of a mailbox's filter share.
+
+use holdfast_core::queue::named_setting::text_of;
+use holdfast_relay::tenancy::filter::settings::SomeRights;
+use holdfast_relay::tenancy::sentence;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::prelude::*;
+
+/// The rights of mailbox users, each with its label.
+pub(super) const RIGHTS: [(&str, &str); 6] = [
+    ("log_in", "Log in"),
+    ("view", "See their quarantine and get digests"),
+    ("read", "Read the text of quarantined mail"),
+    ("recover", "Have quarantined mail delivered"),
+    ("senders", "Allow and block senders"),
+    ("thresholds", "Set their own scores"),
+];
+pub(super) const QUARANTINE_AT: &str = "Quarantine from a score of";
+pub(super) const REFUSE_AT: &str = "Refuse from a score of";
+pub(super) const HOURS: &str = "Hours of the digests";
+
+/// Returns the values of a right with their labels.
+pub(super) fn choices_of_right(name: &str) -> &'static [(&'static str, &'static str)] {
+    if name == "recover" {
+        &[("yes", "Yes"), ("ask", "They must ask"), ("no", "No")]
+    } else {
+        &[("true", "Yes"), ("false", "No")]
+    }
+}
+
+/// Returns a stored value as a person types it.
+pub(super) fn typed(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::Array(items) if items.is_empty() => "none".into(),
+        Value::Array(items) => Vec::from_iter(items.iter().map(text_of)).join(", "),
+        Value::Number(number) => number.as_f64().unwrap_or_default().to_string(),
+        other => text_of(other),
+    }
+}
+
+/// Gives `form` the fields of `stored`, and those of the objects in it.
+pub(super) fn filled(form: Form, stored: &Value) -> Form {
+    let fields = stored.as_object().into_iter().flatten();
+    fields.fold(
+        form,
+        |form, (name, value)| {
+            if value.is_object() { filled(form, value) } else { form.with(name, typed(value)) }
+        },
+    )
+}
+
+/// Reads a posted choice or number; `None` if it is empty.
+pub(super) fn posted<T: DeserializeOwned>(cx: &Context, name: &str) -> Result<Option<T>, Failure> {
+    let text = cx.field(name);
+    let value = serde_json::from_str(&text.replace(',', ".")).unwrap_or(Value::from(text));
+    (!text.is_empty()).then(|| T::deserialize(value)).transpose().map_err(|why| match why.to_string() {
+        remedy if remedy.starts_with("choose") => Failure::invalid(name, sentence(&remedy)),
+        _ => Failure::invalid(name, "Enter a plain number, or pick one of the choices."),
+    })
+}
+
+/// Reads the posted hours, written as `8, 16`, `08:00` or `4pm`; `None` if the field is empty.
+pub(super) fn posted_hours(cx: &Context) -> Option<Vec<u8>> {
+    let text =
+        cx.field("digest_hours").to_lowercase().replace(":00", "").replace(" am", "am").replace(" pm", "pm");
+    let hour = |word: &str| match (word.strip_suffix("am"), word.strip_suffix("pm")) {
+        (None, None) => word.parse().ok(),
+        (am, pm) => am
+            .or(pm)?
+            .parse()
+            .ok()
+            .filter(|it| (1..=12).contains(it))
+            .map(|it: u8| it % 12 + 12 * u8::from(am.is_none())),
+    };
+    let words = text.split([',', ';', ' ']).filter(|word| !["", "and", "none"].contains(word));
+    // Anything else is refused as an hour that is too large.
+    (!text.is_empty()).then(|| words.map(|word| hour(word).unwrap_or(u8::MAX)).collect())
+}
+
+pub(super) fn posted_rights(cx: &Context) -> Result<SomeRights, Failure> {
+    Ok(SomeRights {
+        log_in: posted(cx, "log_in")?,
+        view: posted(cx, "view")?,
+        read: posted(cx, "read")?,
+        recover: posted(cx, "recover")?,
+        senders: posted(cx, "senders")?,
+        thresholds: posted(cx, "thresholds")?,
+    })
+}

@@ -1,0 +1,85 @@
+//! The page of one mailbox's exceptions, for its user and for administrators.
+
+use holdfast_relay::tenancy::Permission;
+use holdfast_relay::tenancy::filter::settings::Exceptions;
+use serde_json::{Value, json};
+
+use super::fields::{
+    HOURS, QUARANTINE_AT, REFUSE_AT, RIGHTS, choices_of_right, filled, posted, posted_hours, posted_rights,
+    typed,
+};
+use crate::navigation::mailbox_page;
+use crate::pages::domains::{DOMAIN, may};
+use crate::prelude::*;
+use crate::realm::{self, place};
+use holdfast_control::customers::filter::mailbox::MailboxFilter;
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page(&format!("{DOMAIN}/mailboxes/{{mailbox}}/filter"), show);
+    routes.form(&format!("{DOMAIN}/mailboxes/{{mailbox}}/filter"), save);
+}
+
+async fn show(cx: Context) -> PageResult {
+    let MailboxFilter { address, own, domain } = cx.caller()?.mailbox_filter(place(&cx)).await?;
+    let (is_own, sets_scores) =
+        (cx.caller()?.principal().mailbox.is_some(), may(&cx, Permission::MailboxFilterChange));
+    let (form, usual) = (filled(cx.form(cx.path()).version(&own.version), &json!(own.value)), json!(domain));
+    let field = |name: &str, label: &str, hint: &str| {
+        form.input(name, label).optional().hint(format!("{hint} If empty: {}.", typed(&usual[name])))
+    };
+    let fields = html! { fieldset.bare disabled[!is_own && !sets_scores] {
+        (ui::card("", html! {
+            (field("digest_hours", HOURS, &format!("Such as `8, 12, 16`, or `none`, in the time of {}.", domain.digest_zone)))
+            @if sets_scores || !is_own {
+                (field("quarantine_at", QUARANTINE_AT, "A lower score keeps more back.").decimal())
+                (field("refuse_at", REFUSE_AT, "The sender is told.").decimal())
+            }
+        }))
+        @if !is_own { (ui::card("What its user may do", rights(&form, &usual["users"]))) }
+        @if is_own || sets_scores { (ui::actions(ui::submit("Save"))) }
+    } };
+    let body = html! {
+        @if !domain.on { (ui::callout(Tone::Info, html! { "The domain's filter is off, so no new mail is kept back." })) }
+        (form.post(fields))
+    };
+    let links = html! {
+        (ui::link_button(&mailbox_page(cx.param("customer"), &address, "senders"), "Its senders"))
+        (ui::link_button(&realm::path(&cx, &format!("quarantine?to={}", encode(&address))), "Its quarantine"))
+    };
+    let screen = Screen::new("Filter", body).lead(format!("The settings of {address}."));
+    if !is_own && may(&cx, Permission::QuarantineView) { screen.actions(links).ok() } else { screen.ok() }
+}
+
+fn rights(form: &Form, of_domain: &Value) -> Markup {
+    html! { div.columns { @for (name, label) in RIGHTS {
+        @let choices = choices_of_right(name);
+        @let usual = choices.iter().find(|(value, _)| *value == typed(&of_domain[name])).map_or("", |(_, text)| text);
+        (form.select(name, label, &[&[("", &*format!("As the domain: {}", usual.to_lowercase()))], choices].concat()))
+    } } }
+}
+
+/// Reads the form. The parts that the caller's form lacks stay as they are.
+fn posted_exceptions(cx: &Context, mut all: Exceptions) -> Result<Exceptions, Failure> {
+    if may(cx, Permission::FilterChange) {
+        all.rights = posted_rights(cx)?;
+    }
+    if may(cx, Permission::MailboxFilterChange) {
+        (all.quarantine_at, all.refuse_at) = (posted(cx, "quarantine_at")?, posted(cx, "refuse_at")?);
+    }
+    Ok(Exceptions { digest_hours: posted_hours(cx), ..all })
+}
+
+async fn save(cx: Context) -> PageResult {
+    let caller = cx.caller()?;
+    let saved = match posted_exceptions(&cx, caller.mailbox_filter(place(&cx)).await?.own.value) {
+        Ok(new) => {
+            caller.set_mailbox_filter(place(&cx), new, cx.version().as_ref()).await.map_err(Failure::from)
+        }
+        Err(failure) => Err(failure),
+    };
+    match saved {
+        Ok(_) => return Reply::redirect(cx.path()).notice("The settings are saved.").ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    show(cx).await
+}

@@ -1,0 +1,16 @@
+//! Pages for the filter: a domain's settings, a mailbox's exceptions, and sender lists.
+
+mod domain;
+mod fields;
+mod mailbox;
+mod senders;
+
+pub(super) use senders::entries;
+
+use crate::routes::Routes;
+
+pub(super) fn routes(routes: &mut Routes) {
+    domain::routes(routes);
+    mailbox::routes(routes);
+    senders::routes(routes);
+}

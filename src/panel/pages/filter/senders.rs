@@ -1,0 +1,110 @@
+//! The page of a domain's or a mailbox's allowed and blocked senders.
+
+use holdfast_core::text::counted;
+use holdfast_relay::tenancy::filter::senders::{SenderAction, SenderEntry};
+use holdfast_relay::tenancy::{Permission, Role};
+
+use crate::pages::domains::{DOMAIN, may};
+use crate::prelude::*;
+use crate::realm::{self, place};
+
+pub(super) fn routes(routes: &mut Routes) {
+    for base in [DOMAIN, &format!("{DOMAIN}/mailboxes/{{mailbox}}")] {
+        routes.page(&format!("{base}/senders"), show);
+        routes.form(&format!("{base}/senders"), add);
+        routes.form(&format!("{base}/senders/remove"), remove);
+    }
+}
+
+fn path(cx: &Context) -> &str {
+    cx.path().trim_end_matches("/remove")
+}
+
+async fn show(cx: Context) -> PageResult {
+    let (page, me) = (cx.caller()?.senders(place(&cx), &cx.page_request()).await?, cx.caller()?.principal());
+    let (may_change, is_search, form) = (
+        may(&cx, Permission::SendersChange),
+        !cx.query("q").is_empty(),
+        cx.form(path(&cx)).with("sender", cx.query("sender")),
+    );
+    let entry = |entry: &SenderEntry| {
+        html! { li {
+            span {
+                @if entry.blocks() { (ui::badge(Tone::Bad, "Blocked")) } @else { (ui::badge(Tone::Good, "Allowed")) }
+                " " bdi { (entry.sender) }
+                @if let Some(network) = &entry.network { " " span.small.muted { "from " (network) } }
+            }
+            @if may_change { button type="submit" name="sender" value=(entry.sender) aria-label={ "Remove " (entry.sender) } { "Remove" } }
+        } }
+    };
+    let domains = me.domains.as_ref().filter(|all| me.role == Role::QuarantineManager && all.len() > 1);
+    let body = html! {
+        @if let Some(domains) = domains {
+            nav.actions aria-label="Domains" { @for name in domains { (ui::link_button(&realm::path(&cx, &format!("domains/{name}/senders")), name)) } }
+        }
+        (ui::card("", html! {
+            @if is_search || page.items.len() > 10 { (cx.search("Find a sender")) }
+            @if !page.items.is_empty() {
+                (cx.form(&format!("{}/remove", path(&cx))).post(html! { ul.addresses { @for it in &page.items { (entry(it)) } } }))
+            } @else if is_search {
+                (ui::empty("No sender matches", html! { "Try a shorter part of the address." }))
+            } @else {
+                (ui::empty("Nobody is allowed or blocked", html! { "Each message is judged by its score." }))
+            }
+            (cx.pager(page.next.as_deref()))
+        }))
+        @if may_change {
+            (ui::card("Add senders", form.post(html! {
+                (form.textarea("sender", "Addresses or domains").hint("One on each line. A domain includes its subdomains.").rows(3))
+                @if me.mailbox.is_none() {
+                    (form.input("network", "Network").optional().hint("Leave it empty, unless you allow a device that has neither SPF nor DKIM. Then name its network: `192.0.2.0/24`."))
+                }
+                (ui::actions(html! { (ui::submit_as("action", "allow", "Allow")) (ui::submit_as("action", "block", "Block")) }))
+                p.small.muted {
+                    "Blocked mail is refused, even if the sender is also allowed. Allowed mail skips the spam check "
+                    "if we can confirm its sender; viruses are still stopped."
+                }
+                p.small.muted { "Is an allowed sender still kept back? Open that message and press \"Deliver and allow\"." }
+            })))
+        }
+    };
+    let whose = place(&cx).mailbox.map_or_else(|| format!("all of {}", cx.param("domain")), String::from);
+    Screen::new("Senders", body).lead(format!("Allowed and blocked for {whose}.")).ok()
+}
+
+/// Cuts pasted text into senders. Within a name, as in `Lee, Ann <ann@example.org>`, a comma separates nothing.
+pub(in crate::pages) fn entries(text: &str) -> Vec<&str> {
+    let lines = text.split(['\n', '\r', ';']).flat_map(|line| match line.contains('<') {
+        true => Vec::from_iter(line.split('<').skip(1).filter_map(|rest| rest.split('>').next())),
+        false => Vec::from_iter(line.split([',', ' ', '\t'])),
+    });
+    lines.map(str::trim).filter(|entry| !entry.is_empty()).collect()
+}
+
+async fn add(cx: Context) -> PageResult {
+    let (action, verb) = if cx.field("action") == "allow" {
+        (SenderAction::Allow, "Allowed")
+    } else {
+        (SenderAction::Block, "Blocked")
+    };
+    let network = Some(cx.field("network")).filter(|typed| !typed.is_empty());
+    match cx.caller()?.add_senders(place(&cx), &entries(cx.field("sender")), action, network).await {
+        Ok(added) => {
+            return Reply::redirect(path(&cx))
+                .notice(format!("{verb} {}.", counted(added.len(), "sender")))
+                .ok();
+        }
+        Err(error) => cx.reject(error)?,
+    }
+    show(cx).await
+}
+
+async fn remove(cx: Context) -> PageResult {
+    match cx.caller()?.remove_sender(place(&cx), cx.field("sender")).await {
+        Ok(()) => return Reply::redirect(path(&cx)).notice("The sender is removed from the list.").ok(),
+        // A second click finds the entry gone. The page is refused if the list is hidden.
+        Err(ServiceError::NotFound) => {}
+        Err(error) => cx.reject(error)?,
+    }
+    show(cx).await
+}

@@ -1,0 +1,221 @@
+//! The log: a search for messages and refusals, and the way of one message.
+
+use holdfast_relay::tenancy::Permission;
+use holdfast_relay::tenancy::counts::Measure;
+use holdfast_relay::trace::page;
+use holdfast_relay::trace::story::Outcome;
+
+use super::domains::may;
+use crate::navigation::mailbox_page;
+use crate::prelude::*;
+use crate::realm;
+use holdfast_control::customers::logs::list::{LogItem, LogPage, LogQuery};
+use holdfast_control::customers::logs::story::{LogStep, LogStory};
+
+const PAGE_SIZE: usize = 50;
+/// Each outcome with its word in a query, its label and its colour.
+const OUTCOMES: [(Outcome, &str, &str, Tone); 7] = [
+    (Outcome::Delivered, "delivered", "Delivered", Tone::Good),
+    (Outcome::Waiting, "waiting", "Waiting", Tone::Info),
+    (Outcome::Quarantined, "quarantined", "Quarantined", Tone::Warn),
+    (Outcome::Refused, "refused", "Refused", Tone::Bad),
+    (Outcome::Bounced, "bounced", "Bounced", Tone::Bad),
+    (Outcome::Discarded, "discarded", "Deleted", Tone::Neutral),
+    (Outcome::Removed, "removed", "Removed", Tone::Neutral),
+];
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/customers/{customer}/logs", list);
+    routes.page("/customers/{customer}/logs/{message}", show);
+    routes.page("/customers/{customer}/logs/{message}/receipt", receipt);
+}
+
+pub(super) fn sender(address: &str) -> Markup {
+    html! { @if address.is_empty() { "a mail system" } @else { bdi { (address) } } }
+}
+
+fn badge(outcome: Outcome) -> Markup {
+    let found = OUTCOMES.iter().find(|it| it.0 == outcome);
+    found.map_or_else(|| ui::badge(Tone::Neutral, "Not known"), |(_, _, label, tone)| ui::badge(*tone, label))
+}
+
+fn gaps(heading: &str, gaps: &[String]) -> Markup {
+    html! { @if !gaps.is_empty() {
+        (ui::callout(Tone::Warn, html! { p { strong { (heading) } } ul.small #gaps { @for gap in gaps { li { (ui::with_times(gap)) } } } }))
+    } }
+}
+
+async fn list(cx: Context) -> PageResult {
+    let given = |name| Some(cx.query(name).trim().to_string()).filter(|it| !it.is_empty());
+    let [q, domain, outcome, from, to, after] = ["q", "domain", "outcome", "from", "to", "after"].map(given);
+    let is_narrowed = [&q, &domain, &outcome, &from, &to].iter().any(|it| it.is_some());
+    let query = LogQuery { q, domain, outcome, from, to, after, limit: Some(PAGE_SIZE) };
+    let page = match cx.caller()?.logs(cx.param("customer"), &query).await {
+        Err(error @ ServiceError::Invalid(_)) => cx.reject(error).map(|()| LogPage::default())?,
+        page => page?,
+    };
+    let body = html! {
+        (gaps("Some mail may be missing from this list", &page.gaps))
+        (ui::card("", html! {
+            (search(&cx)?)
+            @if !page.items.is_empty() { ul.messages.log { @for item in &page.items { (row(&cx, item)) } } }
+            @else if page.next.is_some() { (ui::empty("Nothing found so far", html! { "The next page searches older mail." })) }
+            @else if is_narrowed {
+                (ui::empty("No mail matches", html! {
+                    p { @if page.gaps.is_empty() { "In the time that the log covers, nobody has offered us such a message. " } "Mailing services often send from another address than the one that you see, so try the recipient." }
+                    a href=(cx.path()) { "Show all mail" }
+                }))
+            } @else { (ui::empty("No mail yet", html! { "Each message shows here within seconds, also one that we refuse." })) }
+            (cx.pager(page.next.as_deref()))
+        }))
+        @if let Some(since) = page.complete_since { p.small.muted {
+            "The log reaches back to " (ui::time(since.0))
+            @if let Some(refusals) = page.refusals_since.filter(|at| *at > since.plus(60)) { ", and for refusals to " (ui::time(refusals.0)) }
+            ". We keep no subjects."
+        } }
+    };
+    let (caller, customer) = (cx.caller()?, cx.param("customer"));
+    let links = html! {
+        @if caller.may(customer, Permission::SettingsView) { (ui::link_button(&format!("/customers/{customer}/retention"), "Retention")) }
+        @if caller.auditable_customer(customer).is_ok() { (ui::link_button(&format!("/customers/{customer}/evidence"), "Evidence")) }
+    };
+    Screen::new("Log", body).actions(links).lead("What became of each message, newest first.").ok()
+}
+
+fn search(cx: &Context) -> Result<Markup, Failure> {
+    let domains = cx.caller()?.log_domains(cx.param("customer"))?;
+    let select = |name: &str, label: &str, choices: Vec<(&str, &str)>| {
+        html! { select #(name) name=(name) aria-label=(label) {
+            option value="" { "Any " (label.to_lowercase()) }
+            @for (value, text) in choices { option value=(value) selected[value == cx.query(name)] { (text) } }
+        } }
+    };
+    Ok(html! {
+        form method="get" action=(cx.path()) role="search" {
+            div.search.wide {
+                input #q type="search" name="q" value=(cx.query("q")) aria-label="Recipient, sender, domain or id" placeholder="Recipient, sender, domain or id";
+                (select("outcome", "Outcome", OUTCOMES.iter().map(|it| (it.1, it.2)).collect()))
+                @if domains.len() > 1 { (select("domain", "Domain", domains.iter().map(|name| (&**name, &**name)).collect())) }
+                button.primary type="submit" { "Search" }
+            }
+            details open[!cx.query("from").is_empty() || !cx.query("to").is_empty()] {
+                summary.small { "Choose days" }
+                div.days { @for (name, label) in [("from", "From"), ("to", "To")] {
+                    label { (label) input #(name) type="date" name=(name) value=(cx.query(name)); }
+                } }
+            }
+        }
+    })
+}
+
+fn row(cx: &Context, item: &LogItem) -> Markup {
+    let to = html! { strong { bdi { (item.to) } } };
+    html! { li {
+        span.outcome { @if item.put_off { (ui::badge(Tone::Warn, "Put off")) } @else { (badge(item.outcome)) } }
+        div {
+            p {
+                @if let Some(id) = &item.id { a href=(realm::path(cx, &format!("logs/{id}"))) { (to) } } @else { (to) }
+                span.muted { " from " } (sender(&item.from))
+            }
+            @if let Some(reason) = &item.reason {
+                p.small {
+                    (Measure::of_refusal(reason).label()) ". " @if item.put_off { "The sender was told to try again. " }
+                    (remedy(cx, item, reason))
+                }
+            }
+            @if let Some(detail) = item.detail.as_ref().filter(|_| item.outcome != Outcome::Delivered) {
+                p.small.muted { bdi { (detail) } @if let Some(client) = &item.client { " · " (client) } }
+            }
+        }
+        span.small.muted.when { (ui::time(item.time.0)) }
+    } }
+}
+
+/// Links to the page on which the cause of a refusal can be removed.
+fn remedy(cx: &Context, item: &LogItem, reason: &str) -> Markup {
+    let domain =
+        realm::path(cx, &format!("domains/{}", encode(item.to.rsplit('@').next().unwrap_or_default())));
+    let senders = match cx.caller().ok().map(|it| it.principal()).filter(|me| me.mailbox.is_some()) {
+        Some(me) => mailbox_page(cx.param("customer"), &me.actor.name, "senders"),
+        None => format!("{domain}/senders"),
+    };
+    html! {
+        @if reason == "filter" && !item.from.is_empty() && may(cx, Permission::SendersChange) {
+            a href={ (senders) "?sender=" (encode(&item.from)) } { "Allow this sender" }
+        } @else if reason == "unknown_mailbox" && may(cx, Permission::MailboxesChange) {
+            a href={ (domain) "/mailboxes" } { "Add the mailbox" }
+        }
+    }
+}
+
+fn step(step: &LogStep, names_node: bool) -> Markup {
+    let (title, tone) = match &*step.step {
+        "handed off" => ("Delivered", "good"),
+        "acknowledged" => ("Accepted", "info"),
+        "deferred" => ("Delayed", "warn"),
+        "note" if step.text.starts_with("sender checked") => ("Sender checked", "neutral"),
+        "quarantined" => ("Quarantined", "warn"),
+        word @ ("bounced" | "refused") => (word, "bad"),
+        word => (word, "neutral"),
+    };
+    let text = step.text.strip_prefix("sender checked, ").unwrap_or(&step.text);
+    html! { li.(tone) {
+        p { strong { (title[..1].to_uppercase()) (title[1..]) } " " bdi { (text) } }
+        @if let Some(reply) = &step.reply { p.small { code { (reply) } } }
+        p.small.muted {
+            (ui::moment(step.time.0))
+            @if names_node { " · " @if let Some(name) = &step.datacenter { (name) " " } "node " (step.node) }
+        }
+    } }
+}
+
+fn summary(cx: &Context, story: &LogStory) -> Markup {
+    let recipients = html! { ul.plain { @for it in &story.recipients { li {
+        bdi { (it.to) } " " (badge(it.outcome))
+        @if let Some(detail) = it.detail.as_ref().filter(|_| it.outcome != Outcome::Delivered) { " " bdi.small.muted { (detail) } }
+        @if it.outcome == Outcome::Quarantined && may(cx, Permission::QuarantineView) {
+            " " a.small href={ (realm::path(cx, "quarantine")) "?to=" (encode(&it.to)) } { "Open the quarantine" }
+        }
+    } } } };
+    let mut facts =
+        vec![("To", recipients), ("From", story.from.as_deref().map_or(html! { "Not on record" }, sender))];
+    facts.extend(story.message_id.as_ref().map(|id| ("Message-ID", ui::value(id))));
+    facts.push(("Queue id", ui::value(&story.id)));
+    facts.extend(story.size.map(|bytes| ("Size", html! { (ui::number(bytes.div_ceil(1024))) " KiB" })));
+    ui::facts(facts)
+}
+
+async fn show(cx: Context) -> PageResult {
+    let story = cx.caller()?.log_story(cx.param("customer"), cx.param("message")).await?;
+    let receipt = realm::path(&cx, &format!("logs/{}/receipt", story.id));
+    let way = html! {
+        ol.timeline {
+            @for it in story.steps.iter().filter(|it| !it.is_internal) { (step(it, false)) }
+            li.(if story.erased_at.is_some() { "good" } else { "neutral" }) {
+                @match story.copies.strip_prefix("Erased").filter(|_| story.erased_at.is_some()) {
+                    Some(places) => p { strong { "Erased" } (places) },
+                    None => p { strong { "Our copies:" } " " (story.copies) },
+                }
+                @if let Some(at) = story.erased_at { p.small.muted { (ui::moment(at.0)) } }
+            }
+        }
+        (ui::details("Every record of our nodes", html! { ol.timeline { @for it in &story.steps { (step(it, true)) } } }))
+    };
+    let body = html! {
+        (gaps("This story may be incomplete", &story.gaps))
+        (ui::card("", summary(&cx, &story)))
+        (ui::card("Its way", way))
+        p.small.muted { "The receipt is this story, signed by our nodes. It is also available " a href={ (receipt) "?format=json" } { "as JSON" } "." }
+    };
+    let actions = html! { (ui::link_button(&realm::path(&cx, "logs"), "Back to the log")) (ui::primary_link(&receipt, "Download the receipt")) };
+    Screen::new("Message", body).actions(actions).ok()
+}
+
+async fn receipt(cx: Context) -> PageResult {
+    let receipt = cx.caller()?.log_receipt(cx.param("customer"), cx.param("message")).await?;
+    let (ending, media_type, text) = match cx.query("format") {
+        "json" => ("json", "application/json", receipt.to_json()),
+        _ => ("html", "text/html; charset=utf-8", page::render(&receipt)),
+    };
+    Reply::download(format!("receipt-{}.{ending}", receipt.inquiry.query), media_type, text.into_bytes()).ok()
+}

@@ -1,0 +1,194 @@
+//! The page of one quarantined message, and the parts that a digest's link shares with it.
+
+use holdfast_core::queue::quarantine::{Class, QuarantineAct};
+use holdfast_relay::filter::reading::Reading;
+use holdfast_relay::tenancy::Permission;
+use holdfast_relay::tenancy::filter::decision::Decision;
+use holdfast_relay::tenancy::filter::settings::RecoverRight;
+
+use crate::pages::domains::may;
+use crate::prelude::*;
+use crate::realm;
+use holdfast_control::customers::quarantine::access::{Found, QuarantineItem};
+use holdfast_control::customers::quarantine::acts::Choice;
+
+/// The confirmation of a request.
+pub(super) const ASKED: &str = "We have asked for it. It arrives in the mailbox once somebody agrees.";
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/customers/{customer}/quarantine/{item}", show);
+    routes.form("/customers/{customer}/quarantine/{item}", act);
+}
+
+pub(super) fn subject(item: &QuarantineItem) -> Markup {
+    html! { bdi { @if item.subject.is_empty() { "(no subject)" } @else { (item.subject) } } }
+}
+
+pub(super) fn sender(item: &QuarantineItem) -> Markup {
+    html! {
+        @if !item.from_name.is_empty() { bdi { (item.from_name) } " " }
+        bdi.muted { @if item.from.is_empty() { "(no sender)" } @else { "<" (item.from) ">" } }
+    }
+}
+
+pub(super) fn class_badge(class: Class) -> Markup {
+    let tone = match class {
+        Class::Virus | Class::Unscannable => Tone::Bad,
+        Class::Spoofed | Class::Banned => Tone::Warn,
+        _ => Tone::Neutral,
+    };
+    ui::badge(tone, class.label())
+}
+
+fn reason(class: Class) -> &'static str {
+    match class {
+        Class::Virus => "Our scanner found a virus in it.",
+        Class::Unscannable => "Our scanners failed on it, so it may be harmful.",
+        Class::Spoofed => "The sender's domain says that this is not its mail.",
+        Class::Banned => "It has a kind of file that can harm your computer.",
+        Class::BadHeader | Class::BadMime => "It is built in a way that honest mail rarely is.",
+        Class::Blocked => "Its sender is on a list of blocked senders.",
+        Class::Spam | Class::Clean | Class::Allowed | Class::Unchecked => "It looks like unwanted mail.",
+    }
+}
+
+/// Renders what is known of an item, and the buttons that the caller may press.
+pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
+    let from = html! {
+        (sender(item))
+        @if !item.authenticated { br; span.small.muted { "We cannot confirm that it comes from this address." } }
+    };
+    let (form, choices) = (cx.form(cx.path()), item.choices);
+    let main = |value: &str, label: &str| {
+        let class = if item.class.is_dangerous() { "danger" } else { "primary" };
+        html! { button.(class) type="submit" name="act" value=(value) { (label) } }
+    };
+    let buttons = html! {
+        @match item.recover {
+            RecoverRight::Yes => (main("deliver", if item.class.is_dangerous() { "Deliver anyway" } else { "Deliver" })),
+            RecoverRight::Ask if item.asked_at.is_none() => (main("ask", "Ask for it")),
+            RecoverRight::Ask | RecoverRight::No => {}
+        }
+        @if choices.allow { (ui::submit_as("act", "allow", "Deliver and allow")) }
+        @if choices.block { (ui::submit_as("act", "block", "Delete and block")) }
+        (ui::submit_as("act", "delete", "Delete"))
+    };
+    let body = html! {
+        h2.subject { (subject(item)) }
+        p { (class_badge(item.class)) " " (reason(item.class)) }
+        (ui::facts(vec![("From", from), ("To", html! { bdi { (item.to) } })]))
+        @if item.unchecked.is_some() && !item.class.is_dangerous() {
+            (ui::callout(Tone::Warn, html! { "Our scanners could not check all of it. Take care with its attachments and links." }))
+        }
+        @if let Some(at) = item.asked_at { (ui::callout(Tone::Info, html! { "Its delivery was asked for " (ui::ago(at.0)) "." })) }
+        @if item.recover == RecoverRight::No { p { "Only an administrator can have it delivered." } }
+        @if choices.delete {
+            (form.post(html! {
+                @if choices.report {
+                    (form.checkbox("report", "Report it: as not spam if I deliver it, as spam if I delete it")
+                        .hint("Our staff then keep a copy, and may read it to improve the filter."))
+                }
+                div.actions.choices { (buttons) }
+            }))
+        }
+        p.small.muted {
+            @if choices.allow || choices.block { "Allowing or blocking counts for this sender's further mail to this mailbox. " }
+            @if choices.block && !item.authenticated { "If the address is forged, blocking also stops its real owner. " }
+            "The message came " (ui::ago(item.received_at.0)) ", and is erased on " (ui::date(item.expires_at.0)) "."
+        }
+    };
+    ui::card("", body)
+}
+
+/// Reads the pressed button; `None` stands for a request.
+pub(super) fn posted_choice(cx: &Context) -> Result<Option<Choice>, Failure> {
+    let act = match cx.field("act") {
+        "ask" => return Ok(None),
+        "deliver" | "allow" => QuarantineAct::Recover,
+        "delete" | "block" => QuarantineAct::Discard,
+        _ => return Err(Failure::invalid("act", "Press one of the buttons.")),
+    };
+    Ok(Some(Choice {
+        act,
+        lists_sender: matches!(cx.field("act"), "allow" | "block"),
+        reports: cx.checked("report"),
+    }))
+}
+
+/// Returns the page of a message about which somebody has decided.
+pub(super) fn outcome(decision: &Decision, next_step: Markup) -> Screen {
+    let (title, verb, sequel) = match decision.act {
+        QuarantineAct::Recover => {
+            ("On its way", "recovered", "It arrives within moments, or as soon as your mail server is back.")
+        }
+        QuarantineAct::Discard => (
+            "Deleted",
+            "deleted",
+            "It cannot be brought back. If you need it, ask the sender to send it again.",
+        ),
+    };
+    let body = html! {
+        p { "This message was " (verb) " " (ui::ago(decision.at.0)) " by " bdi { (decision.by) } "." }
+        p { (sequel) }
+        (next_step)
+    };
+    Screen::new(title, ui::card("", body)).narrow()
+}
+
+fn content(reading: &Reading) -> Markup {
+    let list = |title: &str, lines: &[String]| {
+        html! {
+            @if !lines.is_empty() { h3 { (title) } ul.plain { @for line in lines { li { code { bdi { (line) } } } } } }
+        }
+    };
+    html! {
+        @if reading.text.is_empty() { p.muted { "It has no text." } } @else { pre.letter dir="auto" { (reading.text) } }
+        @if reading.is_cut { p.muted { "The message goes on beyond this." } }
+        (list("Its links lead to", &reading.links))
+        (list("Attachments", &reading.attachments))
+    }
+}
+
+async fn show(cx: Context) -> PageResult {
+    let back = ui::link_button(&realm::path(&cx, "quarantine"), "Back to the quarantine");
+    let found = cx
+        .caller()?
+        .quarantined(cx.param("customer"), cx.param("item"), may(&cx, Permission::QuarantineRead))
+        .await?;
+    let (item, reading) = match found {
+        Found::Quarantined(found) => found,
+        Found::Decided(decision) => return outcome(&decision, ui::actions(back)).ok(),
+        Found::Nothing => return Err(Failure::not_found()),
+    };
+    let findings = vec![
+        ("Score", html! { @if let Some(score) = item.score { (format!("{score:.1}")) } @else { "None" } }),
+        ("Rules", html! { code { (item.rules.join(", ")) } }),
+        ("Envelope sender", html! { bdi { "<" (item.sender) ">" } }),
+        ("Received", ui::time(item.received_at.0)),
+        ("Size", html! { (ui::number(item.size.div_ceil(1024))) " KiB" }),
+        ("Id", html! { code { (item.id) } }),
+    ];
+    let body = html! {
+        (card(&cx, &item))
+        @if let Some(reading) = &reading { (ui::card("Text", content(reading))) }
+        (ui::details("What the filter found", ui::facts(findings)))
+    };
+    Screen::new("Quarantined message", body).actions(back).ok()
+}
+
+async fn act(cx: Context) -> PageResult {
+    let (caller, customer, id) = (cx.caller()?, cx.param("customer"), cx.param("item"));
+    caller.require(customer, Permission::QuarantineRecover)?;
+    let done = match posted_choice(&cx) {
+        Ok(Some(choice)) => {
+            caller.act_on(customer, id, choice).await.map(|acted| acted.detail).map_err(Failure::from)
+        }
+        Ok(None) => caller.ask_for(customer, id).await.map(|()| ASKED.into()).map_err(Failure::from),
+        Err(failure) => Err(failure),
+    };
+    match done {
+        Ok(notice) => return Reply::redirect(realm::path(&cx, "quarantine")).notice(notice).ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    show(cx).await
+}

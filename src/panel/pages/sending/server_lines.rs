@@ -1,0 +1,86 @@
+//! The lines and steps by which a customer's server sends through us.
+
+use holdfast_relay::tenancy::sending::credential::CredentialKind;
+
+use crate::prelude::*;
+use holdfast_control::customers::sending::credentials::CredentialInfo;
+use holdfast_control::customers::sending::overview::Smarthost;
+
+/// Words the ports, as in `587 (STARTTLS) or 465 (TLS)`.
+pub(super) fn ports(smarthost: &Smarthost) -> String {
+    let ports = smarthost
+        .ports
+        .iter()
+        .map(|it| format!("{} ({})", it.port, if it.implicit_tls { "TLS" } else { "STARTTLS" }));
+    Vec::from_iter(ports).join(" or ")
+}
+
+/// Renders the steps for `credential`. `password` is known only at its creation.
+pub(super) fn render(smarthost: &Smarthost, credential: &CredentialInfo, password: Option<&str>) -> Markup {
+    let (host, first) = (&smarthost.host, smarthost.ports[0]);
+    let login = (credential.kind == CredentialKind::Login)
+        .then(|| (credential.id.as_str(), password.unwrap_or("PASSWORD")));
+    match credential.kind {
+        CredentialKind::Microsoft => html! {
+            p { "Turn on DKIM for your domain in Microsoft Defender first. Microsoft connects to port 25 only." }
+            (ui::copy("Exchange Online PowerShell", &format!(
+                "New-OutboundConnector -Name Holdfast -ConnectorType Partner -RecipientDomains * `\n  \
+                 -UseMXRecord $false -SmartHosts {host} -TlsSettings DomainValidation -TlsDomain {host}")))
+        },
+        CredentialKind::Google => html! { ol {
+            li { "In the Admin console, open Apps, Google Workspace, Gmail. Turn on DKIM under " strong { "Authenticate email" } "." }
+            li { "Under " strong { "Hosts" } ", add " code { (host) } " with port " code { (first.port) } ", and require TLS." }
+            li { "Under " strong { "Routing" } ", add a rule for outbound messages that changes the route to that host." }
+        } },
+        CredentialKind::Login | CredentialKind::Network => html! {
+            (ui::details("Postfix", html! {
+                @if login.is_some() { p { "On Debian and Ubuntu, a login needs the package " code { "libsasl2-modules" } "." } }
+                (ui::copy("As root", &postfix(smarthost, login)))
+            }))
+            @if !first.implicit_tls {
+                (ui::details("Exchange Server", html! {
+                    (ui::copy("Exchange Management Shell", &exchange(host, first.port, login)))
+                    p { "Then disable your other send connectors for the internet." }
+                }))
+            }
+            @if let Some((user, _)) = login {
+                (ui::details("Google", html! {
+                    p {
+                        "For one address, open Gmail's settings, Accounts, " strong { "Send mail as" } ". Enter the server "
+                        code { (host) } ", port " code { (first.port) } ", the user name " code { (user) } " and the password."
+                    }
+                    p { "A whole tenant of Google Workspace or Microsoft 365 cannot log in. If the form offers no kind for it, ask support." }
+                }))
+            }
+        },
+    }
+}
+
+fn postfix(Smarthost { host, ports }: &Smarthost, login: Option<(&str, &str)>) -> String {
+    let place = format!("[{host}]:{}", ports[0].port);
+    let mut lines = vec![
+        format!("postconf 'relayhost = {place}'"),
+        "postconf 'smtp_tls_security_level = secure'".into(),
+        "postconf 'smtp_tls_CApath = /etc/ssl/certs'".into(),
+    ];
+    lines.extend(ports[0].implicit_tls.then(|| "postconf 'smtp_tls_wrappermode = yes'".into()));
+    if let Some((user, password)) = login {
+        lines.extend([
+            "postconf 'smtp_sasl_auth_enable = yes' 'smtp_sasl_tls_security_options = noanonymous'".into(),
+            "postconf 'smtp_sasl_password_maps = texthash:/etc/postfix/smarthost'".into(),
+            format!("(umask 077; echo '{place} {user}:{password}' > /etc/postfix/smarthost)"),
+        ]);
+    }
+    lines.join("\n") + "\npostfix reload"
+}
+
+fn exchange(host: &str, port: u16, login: Option<(&str, &str)>) -> String {
+    let security = login.map_or("-RequireTLS $true".into(), |(user, _)| {
+        format!(
+            "-SmartHostAuthMechanism BasicAuthRequireTLS -AuthenticationCredential (Get-Credential {user})"
+        )
+    });
+    format!(
+        "New-SendConnector -Name Holdfast -AddressSpaces * -DNSRoutingEnabled $false `\n  -SmartHosts {host} -Port {port} `\n  {security}"
+    )
+}

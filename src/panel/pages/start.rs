@@ -1,0 +1,211 @@
+//! The Start page: five steps from a claimed domain to relayed mail.
+
+use holdfast_relay::tenancy::dns_checks::{MX_PREFERENCE, StepCheck, StepState};
+use holdfast_relay::tenancy::domain_status::MailState;
+use holdfast_relay::tenancy::{Permission, Version, Versioned};
+
+use super::domains::{DOMAIN, below, may, place};
+use crate::prelude::*;
+use crate::{flow, status};
+use holdfast_control::customers::domains::DomainUpdate;
+use holdfast_control::customers::start::DomainChecks;
+
+/// Interval of reloads while the page waits for a DNS record. It leaves time to copy a value.
+const REFRESH_S: u64 = 30;
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page(&format!("{DOMAIN}/start"), start);
+    routes.form(&format!("{DOMAIN}/proof"), prove);
+    routes.form(&format!("{DOMAIN}/lockdown"), confirm_lockdown);
+}
+
+pub(super) async fn start(cx: Context) -> PageResult {
+    let (customer, name) = place(&cx);
+    let Versioned { value: checks, version } = cx.caller()?.domain_checks(customer, name).await?;
+    let traffic = match checks.domain.has_relay {
+        true => Some(flow::domain_card(&cx.caller()?.domain_traffic(customer, name).await?)),
+        false => None,
+    };
+    let mail = &checks.domain.status;
+    let steps = vec![
+        step("Prove that the domain is yours", &checks.proof, proof(&cx, &checks)),
+        relay_step(&cx, &checks),
+        step(
+            "Add your mailboxes",
+            &checks.mailboxes,
+            html! { (finding(&checks.mailboxes)) (mailboxes(&cx, &checks.mailboxes)) },
+        ),
+        step("Point the MX records here", &checks.mx, html! { (finding(&checks.mx)) (mx(&cx, &checks)) }),
+        step("Take mail from us alone", &checks.lockdown, lockdown(&cx, &checks, &version)),
+    ];
+    let body = html! {
+        @if checks.domain.has_relay || mail.is_trouble() { (status::callout(mail)) }
+        @for warning in &checks.warnings { (ui::callout(Tone::Bad, html! { p { (warning) } })) }
+        (ui::steps(steps)) (traffic.unwrap_or_default())
+    };
+    let name = &checks.domain.display_name;
+    let screen = Screen::new("Start", body).tab("Start").lead(match checks.done {
+        5 => format!("All five steps are done. Mail for {name} flows through us."),
+        done => format!("{done} of 5 steps done for {name}."),
+    });
+    let awaited = if checks.domain.proven { &checks.mx } else { &checks.proof };
+    let is_page = ["", "/start"].iter().any(|page| cx.path() == below(&cx, page));
+    let waits = matches!(awaited.state, StepState::Open | StepState::Problem) && is_page;
+    if waits { screen.refresh(REFRESH_S).ok() } else { screen.ok() }
+}
+
+pub(super) fn step(title: &str, check: &StepCheck, body: Markup) -> ui::Step {
+    let (tone, state) = match check.state {
+        StepState::Done => (Tone::Good, "Done"),
+        StepState::Open => (Tone::Info, "To do"),
+        StepState::Found => (Tone::Info, "Record found"),
+        StepState::Blocked => (Tone::Neutral, "Later"),
+        StepState::Problem => (Tone::Warn, "Needs attention"),
+    };
+    ui::Step { title: title.into(), tone, state: state.into(), body }
+}
+
+fn finding(check: &StepCheck) -> Markup {
+    html! { p { (ui::prose(&check.detail)) } }
+}
+
+/// Returns a name as DNS editors want it: relative to its zone.
+pub(super) fn relative<'a>(name: &'a str, zone: &str) -> &'a str {
+    name.strip_suffix(zone).map_or(name, |rest| rest.strip_suffix('.').unwrap_or("@"))
+}
+
+fn proof(cx: &Context, checks: &DomainChecks) -> Markup {
+    let (record, is_found) = (&checks.domain.proof_record, checks.proof.state == StepState::Found);
+    if checks.domain.proven {
+        return finding(&checks.proof);
+    }
+    html! {
+        @if !is_found {
+            p {
+                "Add this " strong { "TXT" } " record to " (checks.zone) " at your DNS provider"
+                @if let Some(server) = checks.name_servers.first() { ", who runs " code { (server) } }
+                ". It does not affect your mail."
+            }
+            (ui::copy("Name or host", relative(&record.name, &checks.zone)))
+            (ui::copy("Value", &record.value))
+            (ui::details("For a zone file", ui::copy("TXT record", &format!("{}. IN TXT \"{}\"", record.name, record.value))))
+        }
+        (finding(&checks.proof))
+        @if may(cx, Permission::DomainChange) {
+            (cx.form(&below(cx, "/proof")).post(ui::actions(html! {
+                (ui::submit("Prove domain"))
+                @if cx.caller().is_ok_and(|caller| caller.may_assign_domains()) {
+                    (ui::link_button(&below(cx, "/settings"), "Assign without proof…"))
+                }
+            })))
+        }
+    }
+}
+
+/// Renders step 2. In trouble it takes the label of the status, which stands above the steps.
+fn relay_step(cx: &Context, checks: &DomainChecks) -> ui::Step {
+    let (title, mail) = ("Tell us where to relay", &checks.domain.status);
+    let body = match mail.state {
+        MailState::Ok | MailState::Setup => {
+            return step(title, &checks.relay, html! { (finding(&checks.relay)) (relay(cx, checks)) });
+        }
+        MailState::Paused | MailState::Interrupted => {
+            html! { p { "The cause is with us, not with your server." } }
+        }
+        _ => relay(cx, checks),
+    };
+    ui::Step { title: title.into(), tone: status::tone(mail.state), state: mail.label.into(), body }
+}
+
+fn relay(cx: &Context, checks: &DomainChecks) -> Markup {
+    let (page, may_change) = (below(cx, "/relay"), may(cx, Permission::RouteChange));
+    let present =
+        checks.mx_found.iter().find(|mx| !mx.ours && !mx.host.is_empty() && !checks.domain.has_relay);
+    let button = match checks.relay.state {
+        StepState::Blocked => return html! {},
+        _ if !may_change => ui::link_button(&page, "View the relay"),
+        StepState::Done => ui::link_button(&below(cx, "/test-mail"), "Send a test mail"),
+        StepState::Problem => ui::primary_link(&page, "See what is wrong"),
+        _ if checks.domain.has_relay => ui::primary_link(&page, "Check your mail server"),
+        _ => ui::primary_link(&page, "Name your mail server"),
+    };
+    html! {
+        @if let Some(mx) = present { (ui::copy("Usually this is your present MX", &mx.host)) }
+        (ui::actions(button))
+    }
+}
+
+fn mailboxes(cx: &Context, check: &StepCheck) -> Markup {
+    html! {
+        @if matches!(check.state, StepState::Open | StepState::Problem) && may(cx, Permission::MailboxesChange) {
+            (ui::actions(ui::primary_link(&below(cx, "/mailboxes/import"), "Upload or paste a list")))
+        }
+    }
+}
+
+fn mx(cx: &Context, checks: &DomainChecks) -> Markup {
+    let lines =
+        checks.mx_records.iter().map(|mx| format!("{}. IN MX {MX_PREFERENCE} {}.", mx.name, mx.value));
+    let zone_file = ui::copy("MX records", &lines.collect::<Vec<_>>().join("\n"));
+    if checks.mx.is_done() || !checks.relay.is_done() {
+        return ui::details("Our MX records", zone_file);
+    }
+    html! {
+        (ui::callout(Tone::Info, html! {
+            p { strong { "Prepare your server first. " } a href="/addresses" { "Our addresses" } " has lines to copy." }
+            ul { @for change in &checks.before_mx { li { (change) } } }
+        }))
+        @if checks.has_mta_sts {
+            (ui::callout(Tone::Warn, html! { p {
+                "This domain has an MTA-STS policy. Add our servers to it and change its id first, or senders "
+                "who enforce it will not deliver."
+            } }))
+        }
+        p {
+            "Replace all " strong { "MX" } " records with one for each server below. Give each the name "
+            code { (relative(&checks.domain.name, &checks.zone)) } " and the priority " code { (MX_PREFERENCE) } "."
+        }
+        @for record in &checks.mx_records { (ui::copy("Mail server", &record.value)) }
+        (ui::details("For a zone file", zone_file))
+        (ui::actions(ui::link_button(&below(cx, "/start"), "Check again")))
+    }
+}
+
+fn lockdown(cx: &Context, checks: &DomainChecks, version: &Version) -> Markup {
+    let form = cx.form(&below(cx, "/lockdown")).version(version);
+    let is_done = checks.lockdown.is_done();
+    html! {
+        (finding(&checks.lockdown))
+        @if checks.domain.proven && !is_done {
+            p {
+                a href="/addresses" { "Our addresses" } " has lines to copy for Exchange Online, Postfix and a "
+                "firewall. We cannot test this from our side, so you tick this step yourself."
+            }
+        }
+        @if checks.domain.proven && may(cx, Permission::DomainChange) {
+            (form.post(ui::actions(match is_done {
+                true => ui::submit_as("locked_down", "", "Mark as not done"),
+                false => ui::submit_as("locked_down", "on", "Mark as done"),
+            })))
+        }
+    }
+}
+
+async fn prove(cx: Context) -> PageResult {
+    let (customer, name) = place(&cx);
+    match cx.caller()?.prove_domain(customer, name).await {
+        Ok(_) => return Reply::redirect(below(&cx, "")).notice("The domain is proven.").ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    start(cx).await
+}
+
+async fn confirm_lockdown(cx: Context) -> PageResult {
+    let (customer, name) = place(&cx);
+    let update = DomainUpdate { locked_down: Some(cx.checked("locked_down")), ..DomainUpdate::default() };
+    match cx.caller()?.update_domain(customer, name, &update, cx.version().as_ref()).await {
+        Ok(_) => return Reply::redirect(below(&cx, "/start")).notice("Step 5 is updated.").ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    start(cx).await
+}

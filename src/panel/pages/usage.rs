@@ -1,0 +1,62 @@
+//! Pages of usage by month: all customers' for staff, and a customer's own.
+
+use holdfast_relay::clock;
+use holdfast_relay::tenancy::Timestamp;
+
+use crate::prelude::*;
+use holdfast_control::customers::usage::{Usage, UsageQuery, months};
+
+const HEADINGS: [&str; 7] =
+    ["#Domains", "#Mailboxes", "#Received", "#Delivered", "#Quarantined", "#Refused", "#Sent"];
+const LEAD: &str =
+    "Mail is counted in recipients, and months in UTC. Mailboxes are the month's largest number.";
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/usage", of_all);
+    routes.page("/usage/export", export);
+    routes.page("/customers/{customer}/settings/usage", of_customer);
+}
+
+fn table(first: &str, all: &[Usage], name: fn(&Usage) -> Markup) -> Markup {
+    let row = |it: &Usage| {
+        [name(it)].into_iter().chain(it.figures().map(|figure| html! { (ui::number(figure)) })).collect()
+    };
+    ui::table("Usage", &[&[first][..], &HEADINGS].concat(), all.iter().map(row).collect())
+}
+
+fn month(cx: &Context) -> Option<String> {
+    Some(cx.query("month").to_string()).filter(|it| !it.is_empty())
+}
+
+async fn of_all(cx: Context) -> PageResult {
+    let page = cx
+        .caller()?
+        .usage(&UsageQuery { month: month(&cx), after: cx.page_request().after, limit: None })
+        .await?;
+    let body = html! {
+        form.search method="get" action="/usage" {
+            select name="month" aria-label="Month" {
+                @for name in months(Timestamp(clock::unix_s())) { option selected[name == cx.query("month")] { (name) } }
+            }
+            button type="submit" { "Show" }
+        }
+        @if page.items.is_empty() { (ui::empty("No customers in this month", html! {})) } @else {
+            (table("Customer", &page.items, |it| html! { a href={ "/customers/" (it.customer) "/settings/usage" } { (it.name) } }))
+        }
+        (cx.pager(page.next.as_deref()))
+    };
+    let export =
+        ui::link_button(&format!("/usage/export?month={}", encode(cx.query("month"))), "Download as CSV");
+    Screen::new("Usage", ui::card("", body)).lead(LEAD).actions(export).ok()
+}
+
+async fn export(cx: Context) -> PageResult {
+    let all = cx.caller()?.all_usage(month(&cx)).await?;
+    let name = all.first().map_or("usage.csv".into(), |it| format!("usage-{}.csv", it.month));
+    Reply::download(name, "text/csv; charset=utf-8", Usage::csv(&all).into_bytes()).ok()
+}
+
+async fn of_customer(cx: Context) -> PageResult {
+    let months = cx.caller()?.customer_usage(cx.param("customer")).await?.items;
+    Screen::new("Usage", ui::card("", table("Month", &months, |it| html! { (it.month) }))).lead(LEAD).ok()
+}

@@ -1,0 +1,107 @@
+//! The page of a domain's waiting mail, with an attempt now and a pause for planned work.
+
+use holdfast_relay::tenancy::Permission;
+use holdfast_relay::tenancy::domain_status::{DomainStatus, MailState};
+
+use super::domains::{DOMAIN, below, may, place};
+use super::logs::sender;
+use crate::prelude::*;
+use crate::{realm, status};
+use holdfast_control::customers::waiting::{WaitingItem, WaitingPage, WaitingQuery};
+
+const PAGE_SIZE: usize = 50;
+const HOURS: [(&str, &str); 5] =
+    [("1", "1 hour"), ("4", "4 hours"), ("12", "12 hours"), ("24", "1 day"), ("72", "3 days")];
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page(&format!("{DOMAIN}/queue"), show);
+    routes.form(&format!("{DOMAIN}/queue/retry"), retry);
+    routes.form(&format!("{DOMAIN}/queue/pause"), pause);
+    routes.form(&format!("{DOMAIN}/queue/resume"), resume);
+}
+
+/// Renders "Deliver now", if mail waits and the caller can have it tried.
+pub(super) fn retry_button(cx: &Context, mail: &DomainStatus) -> Markup {
+    let is_offered = mail.waiting > 0 && mail.state != MailState::Paused && may(cx, Permission::RouteChange);
+    html! { @if is_offered { (cx.form(&below(cx, "/queue/retry")).post(ui::submit("Deliver now"))) } }
+}
+
+async fn show(cx: Context) -> PageResult {
+    let (caller, (customer, name)) = (cx.caller()?, place(&cx));
+    let domain = caller.domain_for(customer, name, Permission::DomainView).await?.value;
+    let query = WaitingQuery { after: cx.page_request().after, limit: Some(PAGE_SIZE) };
+    let page = match may(&cx, Permission::LogsView) {
+        true => Some(caller.waiting_mail(customer, name, &query).await?),
+        false => None,
+    };
+    let may_steer = domain.has_relay && may(&cx, Permission::RouteChange);
+    let is_paused = page.as_ref().is_some_and(|page| page.paused_until.is_some());
+    let (button, form) =
+        (retry_button(&cx, &domain.status), cx.form(&below(&cx, "/queue/pause")).with("hours", 4));
+    let actions = html! {
+        @if is_paused && may_steer { (ui::actions(cx.form(&below(&cx, "/queue/resume")).post(ui::submit("Resume delivery")))) }
+        @else if !button.0.is_empty() { (ui::actions(button)) }
+    };
+    let body = html! {
+        (status::callout_with(&domain.status, actions))
+        @if let Some(page) = &page { (ui::card("", list(&cx, page))) }
+        @else { p.muted { "Only those who may search the customer's log see the single messages." } }
+        @if may_steer {
+            (ui::card("Planned work", form.post(html! {
+                p { "While delivery is paused, we keep taking your mail. Nothing expires, and your contacts get no notice." }
+                (form.select("hours", if is_paused { "Resume by itself, from now on, after" } else { "Resume by itself after" }, &HOURS))
+                (ui::actions(ui::submit_as("pause", "1", if is_paused { "Change the pause" } else { "Pause delivery" })))
+            })))
+        }
+    };
+    Screen::new("Waiting mail", body)
+        .lead("Mail that we have taken, and your server has not yet.")
+        .tab("Waiting mail")
+        .ok()
+}
+
+fn list(cx: &Context, page: &WaitingPage) -> Markup {
+    let row = |item: &WaitingItem| {
+        html! { li { div {
+            p { a href=(realm::path(cx, &format!("logs/{}", item.id))) { strong { bdi { (item.to) } } } span.muted { " from " } (sender(&item.from)) }
+            @if let Some(reply) = &item.last_reply { p.small { code { (reply) } } }
+            p.small.muted {
+                "Came " (ui::time(item.received_at.0)) ". "
+                @if let Some(at) = item.expires_at { "Expires on " (ui::date(at.0)) "." } @else { "Does not expire for now." }
+            }
+        } } }
+    };
+    html! {
+        @if !page.missing_datacenters.is_empty() {
+            (ui::callout(Tone::Warn, html! { "This list lacks the mail in " (page.missing_datacenters.join(" and ")) ", which gave no answer." }))
+        }
+        @if !page.items.is_empty() { ul.messages { @for item in &page.items { (row(item)) } } }
+        @else if page.next.is_some() { (ui::empty("Nothing found so far", html! { "The next page looks further." })) }
+        @else if page.missing_datacenters.is_empty() { (ui::empty("No mail waits", html! { "If your server is down, your mail waits here and goes when it is back." })) }
+        (cx.pager(page.next.as_deref()))
+    }
+}
+
+async fn finish(cx: Context, result: Result<&str, ServiceError>) -> PageResult {
+    match result {
+        Ok(notice) => return Reply::redirect(below(&cx, "/queue")).notice(notice).ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    show(cx).await
+}
+
+async fn retry(cx: Context) -> PageResult {
+    let result = cx.caller()?.retry_waiting(cx.param("customer"), cx.param("domain")).await;
+    finish(cx, result.map(|()| "We are trying your server now. Reload this page to see the result.")).await
+}
+
+async fn pause(cx: Context) -> PageResult {
+    let hours = cx.field("hours").parse().unwrap_or(0);
+    let result = cx.caller()?.pause_delivery(cx.param("customer"), cx.param("domain"), hours).await;
+    finish(cx, result.map(|_| "Delivery is paused.")).await
+}
+
+async fn resume(cx: Context) -> PageResult {
+    let result = cx.caller()?.resume_delivery(cx.param("customer"), cx.param("domain")).await;
+    finish(cx, result.map(|()| "Delivery is resumed.")).await
+}
