@@ -212,9 +212,11 @@ impl Nodes {
 }
 
 /// Ports that are free now, such that base + 1 to base + 33 are.
+///
+/// They lie below 32768. From there on, any outgoing connection could take one before its node listens.
 fn free_base_port(others: &[Nodes]) -> anyhow::Result<u16> {
     for _ in 0..200 {
-        let base = 20_000 + (clock::random() % 400) as u16 * 100;
+        let base = 20_000 + (clock::random() % 25) as u16 * 40;
         let ports = (1..=3).flat_map(|n| [n, n + 10, n + 20, n + PANEL_PORTS]);
         let is_free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
         if others.iter().all(|other| other.base_port != base) && ports.map(|n| base + n).all(is_free) {
@@ -294,4 +296,9 @@ impl Customer {
         drop(self.child.kill().await);
         drop(self.reader.await);
     }
+}
+
+#[test]
+fn no_outgoing_connection_can_take_a_port_of_the_demo() {
+    assert!((0..20).all(|_| free_base_port(&[]).unwrap() + PANEL_PORTS + 3 < 32_768));
 }
