@@ -60,7 +60,10 @@ pub(crate) struct Sink {
 fn self_signed() -> anyhow::Result<TlsAcceptor> {
     let made = rcgen::generate_simple_self_signed(["sink.holdfast.invalid".into()])?;
     let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let provider = rustls::crypto::aws_lc_rs::default_provider().into();
+    let config = rustls::ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth();
     Ok(Arc::new(config.with_single_cert(vec![made.cert.into()], key.into())?).into())
 }
 

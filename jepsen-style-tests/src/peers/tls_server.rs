@@ -74,7 +74,12 @@ impl Certificate {
             PrivateKeyDer::from_pem_file(key).expect("ours"),
         );
         let config = Arc::new(
-            ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).expect("they fit"),
+            ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+                .with_safe_default_protocol_versions()
+                .expect("the provider has them")
+                .with_no_client_auth()
+                .with_single_cert(chain, key)
+                .expect("they fit"),
         );
         let (listener, session) =
             (TcpListener::bind(("127.0.0.1", port)).expect("a free port"), Arc::new(session));

@@ -479,7 +479,7 @@ impl Nodes {
 
     /// Waits until mail is accepted, and each node that runs takes connections.
     pub fn wait_accepting(&self) {
-        wait_for_status("mail to be accepted", Duration::from_secs(30), || {
+        wait_for("mail to be accepted", Duration::from_secs(30), || {
             self.status()
                 .is_some_and(|s| s["accepting"] == true && s["leader"].is_u64() && s["stale"] == false)
         });
@@ -500,7 +500,7 @@ impl Nodes {
     /// Waits until all members are healthy; what `status --json` says then.
     pub fn wait_healthy(&self) -> Value {
         let mut status = Value::Null;
-        wait_for_status("all members to be healthy", Duration::from_secs(40), || {
+        wait_for("all members to be healthy", Duration::from_secs(40), || {
             status = self.status().unwrap_or_default();
             let all = status["nodes"].as_array();
             all.is_some_and(|nodes| nodes.iter().all(|node| node["healthy"] == true))
@@ -510,7 +510,7 @@ impl Nodes {
 
     /// Waits until all nodes know that the cluster uses what a feature level brings: with it, EHLO announces more.
     pub fn wait_level(&self, level: u64) {
-        wait_for_status("the cluster's feature level", PATIENCE, || {
+        wait_for("the cluster's feature level", PATIENCE, || {
             self.status().is_some_and(|status| status["feature_level"].as_u64() >= Some(level))
         });
         self.wait_applied();
@@ -588,7 +588,7 @@ impl Nodes {
     /// Waits until the queue is empty.
     pub fn wait_drained(&self, patience: Duration) {
         let drained = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            wait_for_status("the queue to drain", patience, || self.queued() == Some(0));
+            wait_for("the queue to drain", patience, || self.queued() == Some(0));
         }));
         if let Err(panic) = drained {
             let waiting = self.ask(&["queue", "list", "--json"]);
@@ -622,17 +622,6 @@ impl Drop for Nodes {
 
 fn host_of(machine: Option<u64>) -> String {
     machine.map_or("127.0.0.1".into(), |machine| Hosts::address(machine).to_string())
-}
-
-/// As [`wait_for`], but polls less often, because each `status` starts a process.
-fn wait_for_status(what: &str, patience: Duration, mut condition: impl FnMut() -> bool) {
-    wait_for(what, patience, || {
-        let holds = condition();
-        if !holds {
-            std::thread::sleep(Duration::from_millis(200));
-        }
-        holds
-    });
 }
 
 /// Ports such that base + 1 to base + 23 are free now. The listeners of the tests bind before they are used, and a test that

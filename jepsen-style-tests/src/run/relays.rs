@@ -159,6 +159,10 @@ impl Shared {
 
     /// One connection, both ways, until an end of it closes or is reset.
     fn hand_on(self: &Arc<Shared>, call: TcpStream, own: u16, to: u64, target: u16) {
+        let connect = || TcpStream::connect((Ipv4Addr::LOCALHOST, target));
+        // Finding the caller is costly. While no link is cut, the many calls for a dead node end before that.
+        let is_whole = lock(&self.fates).of.is_empty();
+        let Ok(early) = is_whole.then(connect).transpose() else { return };
         // Only nodes call here: one that is not recognised calls again.
         let port = call.peer_addr().map_or(0, |peer| peer.port());
         let Some(from) = (self.who)(port, own) else { return };
@@ -167,7 +171,7 @@ impl Shared {
         if !self.passes(from, to) || called.elapsed() > CALL {
             return;
         }
-        let Ok(other) = TcpStream::connect((Ipv4Addr::LOCALHOST, target)) else { return };
+        let Ok(other) = early.map_or_else(connect, Ok) else { return };
         let (Ok(call_again), Ok(other_again)) = (call.try_clone(), other.try_clone()) else { return };
         let back = self.clone();
         let back = std::thread::spawn(move || back.pump(other_again, call_again, to, from));
