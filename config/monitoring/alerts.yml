@@ -131,6 +131,14 @@ groups:
           summary: "The {{ $labels.output }} of {{ $labels.instance }} is blocked or drops lines."
           runbook: src/docs/alerts.md#holdfastoutputfailing
 
+      - alert: HoldfastJobFailing
+        expr: holdfast_job_failing == 1 or holdfast_job_overdue == 1 or increase(holdfast_job_panics_total[1h]) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The background job {{ $labels.name }} of {{ $labels.instance }} fails or hangs."
+          runbook: src/docs/alerts.md#holdfastjobfailing
+
       - alert: HoldfastErasureLate
         expr: min_over_time(holdfast_erase_backlog_bodies[10m]) > 1000
         for: 5m

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use holdfast_control::admin::logs::{Called, LogsRequest};
 use holdfast_control::operations::log_stores::protocol::StoreQuestion;
+use holdfast_relay::background::{ROUND_MAX, RunsOn};
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::trace::rows::follower::{Follower, Tail};
@@ -64,7 +65,9 @@ async fn fetch(store: Arc<Store>) {
     let cursors = store.spool.live().state.splitter.cursors.clone();
     let (cluster, mut follower, mut acts_due) =
         (&store.clusters[0], Follower::new(cursors, Time(0)), clock::now());
+    let job = store.background.register("fetch", RunsOn::Node);
     loop {
+        job.begin_round(ROUND_MAX);
         let (began, answering) = (clock::now(), cluster.answering());
         let asked =
             Vec::from_iter(answering.iter().filter_map(|node| Some((*node, follower.question(*node)?))));
@@ -118,7 +121,9 @@ async fn fetch(store: Arc<Store>) {
 /// Keeps a call to one node open.
 async fn call(store: Arc<Store>, at: usize, node: u64) {
     let (cluster, mut has_failed) = (&store.clusters[at], false);
+    let job = store.background.register("calls", RunsOn::Node);
     loop {
+        job.begin_round(ROUND_MAX);
         let waits = cluster.answering().contains(&node);
         match cluster.ask(node, LogsRequest::Call(store.report(), waits)).await {
             Ok(Called { members, questions, now: theirs }) => {

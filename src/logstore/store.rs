@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, ensure};
@@ -11,6 +11,7 @@ use holdfast_control::admin::calls;
 use holdfast_control::admin::client::{AdminClient, Target};
 use holdfast_control::admin::logs::LogsRequest;
 use holdfast_control::operations::log_stores::protocol::{StoreReport, Task};
+use holdfast_relay::background::Background;
 use holdfast_relay::clock;
 use holdfast_relay::config::Config;
 use holdfast_relay::sync::lock;
@@ -99,6 +100,7 @@ pub(super) async fn ask_any<T: DeserializeOwned>(
 pub(super) type Ordered = (u64, Task, Option<Result<Value, String>>);
 
 pub(super) struct Store {
+    pub(super) background: Background,
     pub(super) settings: Settings,
     pub(super) layout: Layout,
     pub(super) spool: Spool,
@@ -161,7 +163,12 @@ impl Store {
             known[0],
             known[1]
         );
+        let background = {
+            let _within = runtime.enter();
+            Background::new(Arc::new(|_| std::process::abort()))
+        };
         Ok(Store {
+            background,
             settings,
             layout,
             spool,
@@ -207,6 +214,7 @@ impl Store {
                 .iter()
                 .take(PROBLEMS_MAX)
                 .map(|(step, why)| format!("{step}: {why}"))
+                .chain(self.background.problems())
                 .collect(),
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use holdfast_control::operations::log_stores::protocol::{Inventory, Task};
+use holdfast_relay::background::RunsOn;
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::trace::rows::row::SERVICE;
@@ -21,6 +22,8 @@ use super::store::{Store, first_clear_day, now};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause between two looks at the policy, and between two tries of a failed step.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// Time after which a round is overdue. It may verify the whole archive.
+const UPKEEP_ROUND_MAX: Duration = Duration::from_secs(12 * 3600);
 /// Longest wait of an export for the nodes' newest records.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 const LOAD_BYTES: usize = 32 << 20;
@@ -30,8 +33,10 @@ impl Store {
     pub(super) fn keep_up(&self) {
         self.note_verification();
         let (mut due, mut archived, mut expired) = (clock::after(UPKEEP_INTERVAL / 5), None, None);
+        let job = self.background.register("upkeep", RunsOn::Node);
         loop {
             std::thread::sleep(POLL_INTERVAL);
+            job.begin_round(UPKEEP_ROUND_MAX);
             let next = lock(&self.tasks).iter().find(|it| it.2.is_none()).cloned();
             if let Some((token, task, _)) = next {
                 let result = self.carry_out(&task).map_err(|why| format!("{why:#}"));

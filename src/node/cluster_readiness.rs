@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use holdfast_cluster::placement::is_placed;
 use holdfast_cluster::{Cluster, NodeReport};
 use holdfast_control::operations::node_status::NodeStatus;
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::receive::not_accepting::NotAccepting;
 use holdfast_relay::reloadable::Reloadable;
@@ -18,10 +19,14 @@ const PLACEMENT_LAG_ENTRIES_MAX: u64 = 10_000;
 const NO_PLACEMENT_GRACE: Duration = Duration::from_secs(10);
 
 /// Keeps `from_peers` up to date for as long as the node runs.
-pub(super) async fn run(cluster: Cluster, from_peers: Arc<Reloadable<Option<NotAccepting>>>) {
+pub(super) async fn run(
+    cluster: Cluster,
+    from_peers: Arc<Reloadable<Option<NotAccepting>>>,
+    job: BackgroundJob,
+) {
     let mut unplaced_since: Option<Instant> = None;
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        job.rest(POLL_INTERVAL).await;
         let report = cluster.report().await;
         // Only the leader knows whether there is room for one more.
         let leader = report.leader.filter(|leader| *leader != cluster.id());

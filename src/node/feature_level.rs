@@ -13,6 +13,7 @@ use holdfast_core::queue::feature_level::{NEWEST, OLDEST, TAGS};
 use holdfast_core::queue::fleet::FleetTable;
 use holdfast_core::queue::tagged::Tags;
 use holdfast_core::queue::{Command, Queue, known_tags};
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::fleet::Fleet;
 use holdfast_relay::sync::lock;
@@ -43,19 +44,19 @@ pub(super) async fn wait_for_first(cluster: &Cluster, queue: &Mutex<Queue>) {
 
 /// Polls until the cluster allows all that this version knows. Only the leader proposes; a repeated
 /// proposal is harmless.
-pub(super) async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>, fleet: Fleet) {
+pub(super) async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>, fleet: Fleet, job: BackgroundJob) {
     let formation_ends = clock::after(FORMATION_TIMEOUT);
     loop {
         let is_forming = lock(&queue).level() == OLDEST && clock::now() < formation_ends;
-        tokio::time::sleep(if is_forming { FORMATION_POLL_INTERVAL } else { POLL_INTERVAL }).await;
+        job.rest(if is_forming { FORMATION_POLL_INTERVAL } else { POLL_INTERVAL }).await;
         let (level, tags) = {
             let queue = lock(&queue);
             (queue.level(), queue.tags().clone())
         };
         if level >= NEWEST && known_tags::all().is_subset(&tags) {
-            return;
+            return job.finish();
         }
-        let Some(term) = cluster.leading() else { continue };
+        let Some(term) = job.leading() else { continue };
         let report = cluster.report().await;
         // An unreachable member knows nothing, because it may return with an older version.
         let members = report.nodes.keys().map(|id| NodeStatus::of_member(&report, *id).unwrap_or_default());

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use holdfast_core::smtp::address::Mailbox;
+use holdfast_relay::background::{Background, RunsOn};
 use holdfast_relay::config::{Config, ListenerSection, ListenerTls, parse_networks};
 use holdfast_relay::counters::Counters;
 use holdfast_relay::deliver::engine::DeliveryEngine;
@@ -57,12 +58,14 @@ impl ListenerFactory {
         counters: Arc<Counters>,
         readiness: &Readiness,
         delivery: &DeliveryEngine,
+        background: &Background,
     ) -> ListenerFactory {
         let Readiness { admission, intake, sessions, .. } = readiness.clone();
         let greylist = Arc::new(GreylistPolicy::new(intake.clone()));
-        tokio::spawn(greylist.clone().run());
+        background.start("greylist", RunsOn::Node, &greylist, GreylistPolicy::run);
         let refusals = Arc::new(Refusals::default());
-        tokio::spawn(refusals.clone().run(intake.clone()));
+        let state = (refusals.clone(), intake.clone());
+        background.start("sending_refusals", RunsOn::Node, &state, |(it, intake), job| it.run(intake, job));
         ListenerFactory {
             log,
             counters,

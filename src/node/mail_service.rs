@@ -10,6 +10,7 @@ use holdfast_control::operations::node_file_facts::NodeFileFacts;
 use holdfast_control::operations::steering::Steering;
 use holdfast_control::operations::succession::successor;
 use holdfast_core::queue::Queue;
+use holdfast_relay::background::{Background, RunsOn};
 use holdfast_relay::clock;
 use holdfast_relay::config::Config;
 use holdfast_relay::counters::Counters;
@@ -38,6 +39,7 @@ const AWAIT_RESTORE_FILE: &str = "await-restore";
 
 /// The mail-handling parts of a running node.
 pub(crate) struct MailService {
+    background: Background,
     cluster: Cluster,
     queue: Arc<Mutex<Queue>>,
     pub(super) readiness: Readiness,
@@ -60,6 +62,7 @@ impl MailService {
         queue: Arc<Mutex<Queue>>,
         cluster: Cluster,
         facts: Arc<Reloadable<NodeFileFacts>>,
+        background: &Background,
     ) -> anyhow::Result<MailService> {
         let admission = Arc::new(Admission::new(config.smtp.stop_delay.0));
         let from_peers: Arc<Reloadable<Option<NotAccepting>>> = Arc::default();
@@ -69,7 +72,7 @@ impl MailService {
             reserve_bytes: config.storage.reserve_bytes.0,
             why_unplaced: Box::new(move || Option::clone(&reason.get()).map(String::from)),
         };
-        let fleet = Fleet::start(cluster.clone(), queue.clone(), log.clone(), settings);
+        let fleet = Fleet::start(cluster.clone(), queue.clone(), log.clone(), settings, background);
         let intake = Intake::new(
             cluster.clone(),
             queue.clone(),
@@ -87,11 +90,10 @@ impl MailService {
         let shared_settings = intake.shared_settings().clone();
         shared_settings.start(new_id.clone());
         intake.scanners().configure(&config.filter);
-        tokio::spawn(intake.scanners().clone().watch(queue.clone()));
+        intake.scanners().watch(&queue, background);
         let settings = shared_settings.clone();
-        tokio::spawn(
-            Upkeep { cluster: cluster.clone(), queue: queue.clone(), settings, log: log.clone() }.run(),
-        );
+        Upkeep { cluster: cluster.clone(), queue: queue.clone(), settings, log: log.clone() }
+            .start(background);
         let delivery = DeliveryEngine::new(
             cluster.clone(),
             queue.clone(),
@@ -106,26 +108,26 @@ impl MailService {
         let sessions =
             Arc::new(SessionLimits::new(config.smtp.max_sessions, config.smtp.max_sessions_per_client));
         let steering = Arc::new(Steering::new(&config.node.data_dir));
-        publish_status(
-            &cluster,
-            &delivery,
-            &intake,
-            admission.clone(),
-            sessions.clone(),
-            facts,
-            steering.clone(),
-        );
-        tokio::spawn(feature_level::run(cluster.clone(), queue.clone(), intake.fleet().clone()));
-        tokio::spawn(learn_own_hosts(cluster.clone(), delivery.own_hosts().clone()));
-        let reserve = config.storage.reserve_bytes.0;
-        let when_unfit =
-            tokio::spawn(capacity::run(cluster.clone(), queue.clone(), delivery.clone(), reserve));
-        let when_removed =
-            tokio::spawn(leadership::hand_over_when_removed(cluster.clone(), delivery.clone()));
         let listed = Arc::new(Reloadable::new(Listed::Undecided));
         let readiness = Readiness { admission, intake, from_peers, sessions, listed };
-        let listeners = ListenerFactory::start(log, counters, &readiness, &delivery);
+        publish_status(&cluster, &delivery, &readiness, background.clone(), facts, steering.clone());
+        let state = (cluster.clone(), queue.clone(), readiness.intake.fleet().clone());
+        background.start("feature_level", RunsOn::Leader, &state, |(cluster, queue, fleet), job| {
+            feature_level::run(cluster, queue, fleet, job)
+        });
+        let own_hosts = delivery.own_hosts().clone();
+        background.start("own_hosts", RunsOn::Node, &cluster, move |cluster, job| {
+            learn_own_hosts(cluster, own_hosts.clone(), job)
+        });
+        let reserve = config.storage.reserve_bytes.0;
+        // These two are vital, because a panic during a hand-over would leave delivery paused.
+        let when_unfit = capacity::run(cluster.clone(), queue.clone(), delivery.clone(), reserve);
+        let when_unfit = tokio::spawn(background.vital("capacity", Box::pin(when_unfit)));
+        let when_removed = leadership::hand_over_when_removed(cluster.clone(), delivery.clone());
+        let when_removed = tokio::spawn(background.vital("leaving", Box::pin(when_removed)));
+        let listeners = ListenerFactory::start(log, counters, &readiness, &delivery, background);
         Ok(MailService {
+            background: background.clone(),
             cluster,
             queue,
             readiness,
@@ -155,7 +157,7 @@ impl MailService {
         let mut listeners = BTreeMap::new();
         for (address, listener, context) in bound {
             let context = Arc::new(Reloadable::new(context));
-            listener::spawn(listener, context.clone());
+            listener::spawn(listener, context.clone(), &self.background);
             listeners.insert(address, context);
         }
         Ok(listeners)

@@ -58,6 +58,7 @@ use holdfast_control::operations::drill::state::DrillState;
 use holdfast_control::operations::node_file_facts::{NodeFileFacts, StartCheckFn};
 use holdfast_control::operations::pki::PkiHandle;
 use holdfast_core::queue::Queue;
+use holdfast_relay::background::{Background, EndProcess, RunsOn};
 use holdfast_relay::config::Config;
 use holdfast_relay::config::common::joining_name;
 use holdfast_relay::counters::Counters;
@@ -93,7 +94,7 @@ const IDLE_THREAD_LIFETIME: std::time::Duration = std::time::Duration::from_mill
 /// Time for the trace journal to be synced at a stop.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Exit status after the log has stopped: the disk cannot be trusted.
+/// Exit status after the log, consensus or a vital background job has stopped.
 const EXIT_DISK: i32 = 4;
 
 /// Runs a node until it is told to stop.
@@ -121,7 +122,11 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
         (Signals::new()?, stopping)
     };
     let (queue, counters) = (Arc::new(Mutex::new(Queue::default())), Arc::new(Counters::default()));
-    runtime.spawn(supervisor::watch(queue.clone()));
+    let background = {
+        let _within = runtime.enter();
+        Background::new(end_process(&config))
+    };
+    runtime.spawn(background.guard("supervisor", Box::pin(supervisor::watch(queue.clone()))));
     runtime.block_on(Box::pin(expired::wait_for_renewal(&config)))?;
     // Taken before the files are read, so that no later change is missed.
     let stamps = stamps(&config);
@@ -144,7 +149,8 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
     let readiness = Arc::new(OnceLock::new());
     if let Some(address) = config.smtp.health {
         let listener = runtime.block_on(listener::bind(address)).map_err(anyhow::Error::msg)?;
-        runtime.spawn(health::run(listener, readiness.clone()));
+        runtime
+            .spawn(background.guard("health_listener", Box::pin(health::run(listener, readiness.clone()))));
     }
     let cluster = match holdfast_cluster::start(settings, queue.clone()) {
         Err(StartError::Removed(why)) => return Err(RemovedNode::new(&config, why).into()),
@@ -153,7 +159,7 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
     stopping.abort();
     let node =
         JoinedNode { file, config, stamps, peer_tls, facts, key_ids, log, counters, journal, queue, cluster };
-    runtime.block_on(node.serve(signals, &readiness))
+    runtime.block_on(node.serve(signals, &readiness, &background))
 }
 
 /// Returns the number of threads for SMTP and the panel. The other cores serve consensus and the log.
@@ -167,13 +173,28 @@ fn open_storage(config: &Config, counters: Arc<Counters>) -> anyhow::Result<Node
     let keys = at_rest_keys::keyring(&config.storage.key_file)?;
     let shelf = SledDirectory::within(&config.node.data_dir, keys.active_key());
     let index = EncryptedIndexStore { store: shelf, keys: keys.clone() };
-    let name = config.node.name.clone();
     // After a failed fsync no write can be trusted, so the process exits at once (ATC'20).
-    let end = move |why: &str| {
+    Ok(NodeStorage { disk: Arc::new(disk), index: Box::new(index), keys, end: end_process(config) })
+}
+
+fn end_process(config: &Config) -> EndProcess {
+    let name = config.node.name.clone();
+    Arc::new(move |why: &str| {
         diagnostics::line(&format!("holdfast: {name}: ending: {why}"));
         std::process::exit(EXIT_DISK);
-    };
-    Ok(NodeStorage { disk: Arc::new(disk), index: Box::new(index), keys, end: Arc::new(end) })
+    })
+}
+
+/// Starts the jobs that the simulation does without.
+fn start_jobs(background: &Background, cluster: &Cluster, counters: Arc<Counters>, mail: &MailService) {
+    background.start("leader_changes", RunsOn::Node, cluster, move |cluster, job| {
+        status::count_leader_changes(cluster, counters.clone(), job)
+    });
+    let from_peers = mail.readiness.from_peers.clone();
+    background.start("cluster_readiness", RunsOn::Node, cluster, move |cluster, job| {
+        cluster_readiness::run(cluster, from_peers.clone(), job)
+    });
+    background.start("tls_reports", RunsOn::Node, &Arc::downgrade(&mail.delivery), report_sender::run);
 }
 
 /// A node that has joined its cluster and does not serve yet.
@@ -194,7 +215,12 @@ struct JoinedNode<'a> {
 
 impl JoinedNode<'_> {
     /// Starts delivery, the admin port and the SMTP listeners, and stops them on a signal.
-    async fn serve(self, signals: Signals, readiness: &OnceLock<Readiness>) -> anyhow::Result<()> {
+    async fn serve(
+        self,
+        signals: Signals,
+        readiness: &OnceLock<Readiness>,
+        background: &Background,
+    ) -> anyhow::Result<()> {
         let JoinedNode {
             file,
             config,
@@ -217,9 +243,9 @@ impl JoinedNode<'_> {
             queue.clone(),
             cluster.clone(),
             facts.clone(),
+            background,
         )?;
-        tokio::spawn(status::count_leader_changes(cluster.clone(), counters));
-        tokio::spawn(cluster_readiness::run(cluster.clone(), mail.readiness.from_peers.clone()));
+        start_jobs(background, &cluster, counters, &mail);
         let (pki, pki_jobs) = PkiHandle::channel();
         let start_check = StartCheck {
             file: file.into(),
@@ -232,8 +258,9 @@ impl JoinedNode<'_> {
         let start_check: StartCheckFn = Arc::new(move || start_check.run().map_err(|why| format!("{why:#}")));
         facts.set(NodeFileFacts { start_check: Some(start_check), ..NodeFileFacts::clone(&facts.get()) });
         let operations = Arc::new(Operations {
+            background: background.clone(),
             pki,
-            audit: AuditRecorder::start(cluster.clone(), queue.clone(), &config.node.data_dir),
+            audit: AuditRecorder::start(cluster.clone(), queue.clone(), &config.node.data_dir, background),
             cluster: cluster.clone(),
             queue,
             delivery: mail.delivery.clone(),
@@ -256,20 +283,12 @@ impl JoinedNode<'_> {
         // Comes first, so that operators also wait for a new cluster's feature level.
         let listeners = mail.open(&config).await?;
         let panel = panel::Panel::start(&config, operations.clone()).await?;
-        tokio::spawn(admin_server::run(
-            admin_listener,
-            admin_tls.clone(),
-            operations.clone(),
-            panel.service.clone(),
-        ));
-        tokio::spawn(operations.clone().journal_members());
-        tokio::spawn(operations.clone().record_uptime(config.node.data_dir.clone()));
-        tokio::spawn(operations.clone().keep_contact());
         operations.steering.offer_keys(tls::smtp_keys(&config)?, false);
-        tokio::spawn(operations.clone().steer());
-        tokio::spawn(operations.clone().watch_for_stranded_mail());
-        watchdog::start(cluster.clone(), mail.delivery.clone())?;
-        tokio::spawn(report_sender::run(Arc::downgrade(&mail.delivery)));
+        operations.start_jobs(config.node.data_dir.clone()).await;
+        let admin =
+            admin_server::run(admin_listener, admin_tls.clone(), operations.clone(), panel.service.clone());
+        tokio::spawn(background.guard("admin_listener", Box::pin(admin)));
+        watchdog::start(cluster.clone(), mail.delivery.clone(), background)?;
         drop(readiness.set(mail.readiness.clone()));
         tracing::info!(node = config.node.id, "serving");
         supervisor::serving();
@@ -293,8 +312,10 @@ impl JoinedNode<'_> {
         };
         let mut restart = None;
         let removed = tokio::select! {
-            Ok(ordered) = faults => {
-                restart = ordered;
+            ordered = faults => {
+                // A panic could leave a fault in place.
+                let ordered = ordered.inspect_err(|_| background.end_process("drill_faults", "panicked"));
+                restart = ordered.ok().flatten();
                 None
             }
             () = reload::until_stop(signals, pki_jobs, reload) => None,

@@ -110,20 +110,8 @@ impl Panel {
             let limits =
                 SessionLimits::new(config.panel.max_connections, config.panel.max_connections_per_client);
             server::start(address, limits, listener.clone(), handlers.clone()).await?;
-            tokio::spawn(service.clone().watch_members());
         }
-        tokio::spawn(operations.clone().watch_other_clusters());
-        tokio::spawn(operations.clone().watch_service_keys());
-        tokio::spawn(operations.clone().follow_removals());
-        tokio::spawn(service.clone().watch_sending());
-        tokio::spawn(service.clone().empty_outbox());
-        tokio::spawn(service.clone().watch_quarantine());
-        tokio::spawn(service.clone().watch_corpus());
-        tokio::spawn(service.clone().collect_counts());
-        tokio::spawn(service.clone().watch_outages());
-        tokio::spawn(service.clone().call_webhooks());
-        tokio::spawn(service.clone().end_pauses());
-        tokio::spawn(service.clone().sync_directories());
+        service.start_jobs(config.panel.listen.is_some());
         serve_clusters(&operations, service.clone(), handlers);
         Ok(Panel { service, listener })
     }

@@ -1,5 +1,6 @@
 //! Collects the status that this node publishes in its report to peers and operators.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,14 +11,14 @@ use holdfast_control::operations::node_status::{
     AtRest, FilterStatus, NodeActivity, NodeLink, NodeStatus, Scrub,
 };
 use holdfast_control::operations::steering::Steering;
+use holdfast_relay::background::{Background, BackgroundJob, JobState};
 use holdfast_relay::config::{Config, host_of};
 use holdfast_relay::counters::Counters;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::maillog::diagnostics;
 use holdfast_relay::own_hosts::{Identity, OwnHosts};
 use holdfast_relay::receive::intake::Intake;
-use holdfast_relay::receive::limits::admission::Admission;
-use holdfast_relay::receive::limits::sessions::SessionLimits;
+use holdfast_relay::receive::not_accepting::Readiness;
 use holdfast_relay::reloadable::Reloadable;
 use holdfast_storage::ScrubReport;
 
@@ -30,7 +31,7 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const OWN_HOSTS_PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
 
 /// Keeps the members' names and addresses current. Followers need them too, for the postmaster.
-pub(super) async fn learn_own_hosts(cluster: Cluster, own_hosts: Arc<OwnHosts>) {
+pub(super) async fn learn_own_hosts(cluster: Cluster, own_hosts: Arc<OwnHosts>, job: BackgroundJob) {
     let (mut pause, pause_max) = OWN_HOSTS_PAUSES;
     loop {
         let report = cluster.report().await;
@@ -41,13 +42,13 @@ pub(super) async fn learn_own_hosts(cluster: Cluster, own_hosts: Arc<OwnHosts>) 
         own_hosts.set_members(
             report.nodes.keys().map(|id| (*id, NodeStatus::of_member(&report, *id).map(identity))),
         );
-        tokio::time::sleep(pause).await;
+        job.rest(pause).await;
         pause = (pause * 3 / 2).min(pause_max);
     }
 }
 
 /// Counts the changes of leader for as long as the node runs.
-pub(super) async fn count_leader_changes(cluster: Cluster, counters: Arc<Counters>) {
+pub(super) async fn count_leader_changes(cluster: Cluster, counters: Arc<Counters>, job: BackgroundJob) {
     let mut known = None;
     loop {
         if let Some(leader) = cluster.leader()
@@ -55,7 +56,7 @@ pub(super) async fn count_leader_changes(cluster: Cluster, counters: Arc<Counter
         {
             counters.leader_changes.inc();
         }
-        tokio::time::sleep(LEADER_POLL_INTERVAL).await;
+        job.rest(LEADER_POLL_INTERVAL).await;
     }
 }
 
@@ -63,14 +64,14 @@ pub(super) async fn count_leader_changes(cluster: Cluster, counters: Arc<Counter
 pub(super) fn publish_status(
     cluster: &Cluster,
     delivery: &Arc<DeliveryEngine>,
-    intake: &Arc<Intake>,
-    admission: Arc<Admission>,
-    sessions: Arc<SessionLimits>,
+    readiness: &Readiness,
+    background: Background,
     facts: Arc<Reloadable<NodeFileFacts>>,
     steering: Arc<Steering>,
 ) {
+    let Readiness { admission, intake, sessions, .. } = readiness.clone();
     // Weak references avoid a cycle, because both hold the cluster.
-    let (delivery, intake) = (Arc::downgrade(delivery), Arc::downgrade(intake));
+    let (delivery, intake) = (Arc::downgrade(delivery), Arc::downgrade(&intake));
     cluster.set_status_extension(move |cluster| {
         let (Some(delivery), Some(intake)) = (delivery.upgrade(), intake.upgrade()) else {
             return Vec::new();
@@ -99,8 +100,13 @@ pub(super) fn publish_status(
             ("diagnostics", diagnostics::state()),
             ("trace_journal", delivery.log().journal_state()),
         ];
-        let fleet_problems =
+        let mut fleet_problems =
             cluster.leading().map(|_| fleet_health::problems(&intake.queue())).unwrap_or_default();
+        let mut jobs = BTreeMap::new();
+        for (name, state) in background.states().into_iter().filter(|(_, it)| *it != JobState::default()) {
+            fleet_problems.extend(state.problem(name));
+            jobs.insert(name.into(), state);
+        }
         let link = facts.config.as_ref().map(|Config { fleet, .. }| {
             let own = cluster.members().remove(&cluster.id());
             NodeLink {
@@ -134,6 +140,7 @@ pub(super) fn publish_status(
             stalled_s: delivery.pulse().stalled_s(),
             outputs: outputs.map(|(name, state)| (name.into(), state)).into(),
             reach: Arc::unwrap_or_clone(delivery.reach()),
+            jobs,
             fleet_problems,
             steering: steering.beacon().map(Box::new),
         };

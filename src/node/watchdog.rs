@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use holdfast_cluster::Cluster;
 use holdfast_control::operations::succession::{QUORUM_AGE_MAX, successor};
+use holdfast_relay::background::Background;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 
 /// Time for the transactions that can still end. The next leader may repeat the others (P4).
@@ -14,9 +15,14 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts the thread, which runs for as long as the process.
-pub(super) fn start(cluster: Cluster, delivery: Arc<DeliveryEngine>) -> std::io::Result<()> {
+pub(super) fn start(
+    cluster: Cluster,
+    delivery: Arc<DeliveryEngine>,
+    background: &Background,
+) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-    let watch = move || runtime.block_on(watch(&cluster, &delivery));
+    let work = background.vital("watchdog", Box::pin(async move { watch(&cluster, &delivery).await }));
+    let watch = move || runtime.block_on(work);
     std::thread::Builder::new().name("watchdog".into()).spawn(watch).map(drop)
 }
 

@@ -19,6 +19,7 @@
 //! tls           keys and certificates
 //! config        the node file
 //! tenancy       customers, people and their rights
+//! background    lasting loops: their start, restart and health
 //! mail_event    the events of the mail log, and their renderings
 //! trace         the journal of each message's way, and receipts
 //! maillog       the mail log
@@ -32,6 +33,7 @@
 //! deliver       the leader's delivery engine and SMTP client
 //! ```
 
+pub mod background;
 pub mod cause;
 pub mod clock;
 pub mod config;

@@ -120,3 +120,41 @@ fn a_monitoring_system_reads_a_nodes_metrics() {
     let why = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(refused.status.code() == Some(1) && why.contains("not an operator's"), "{why}");
 }
+
+#[test]
+fn a_failing_background_job_shows_until_it_works_again() {
+    let Some(_) = program("curl") else { return };
+    let (customer, patience) = (Customer::start(), Duration::from_secs(90));
+    let nodes = Nodes::start_all(customer.address());
+    let follower = nodes.wait_leader() % 3 + 1;
+    let wait_until_failing = |is_failing: bool| {
+        let line = format!("holdfast_job_failing{{name=\"uptime\"}} {}", u8::from(is_failing));
+        wait_for(&line, patience, || {
+            nodes.ask(&["status", "--check"]).status.success() != is_failing
+                && nodes.metrics(follower).unwrap().contains(&line)
+        });
+    };
+    wait_until_failing(false);
+
+    // The job cannot write its file while a directory has that name.
+    let file = nodes.data(follower).join("uptime");
+    wait_for("the file's replacement", patience, || {
+        std::fs::remove_file(&file).and_then(|()| std::fs::create_dir(&file)).is_ok()
+    });
+    wait_until_failing(true);
+    let status = nodes.wait_healthy();
+    assert_eq!(status["problems"][0], format!("node {follower}: its background job uptime keeps failing"));
+    assert_eq!(status["nodes"][follower as usize - 1]["jobs"]["uptime"]["failing"], true);
+    assert!(nodes.stderr(follower).contains("a background job has failed"));
+
+    let mut client = Client::connect(follower, &nodes.smtp(follower)).unwrap();
+    assert_eq!(client.transact("one", &["r"], &message("one", 900)).outcome, Outcome::Ok);
+    drop(client);
+    wait_for("the delivery", patience, || customer.count() > 0);
+    for verb in ["drain", "resume"] {
+        assert!(nodes.insist(&["node", verb, &follower.to_string()]).status.success());
+    }
+
+    std::fs::remove_dir(&file).unwrap();
+    wait_until_failing(false);
+}

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::NodeReport;
 use holdfast_core::queue::Totals;
+use holdfast_relay::background::JobState;
 use holdfast_relay::deliver::shape::DomainShape;
 use holdfast_relay::http::responder::{Response, respond};
 use holdfast_relay::output_state::OutputState;
@@ -33,6 +34,8 @@ pub(super) struct Sample {
     pub(super) node: NodeReport,
     /// The node, as its other layers see it.
     pub(super) status: NodeStatus,
+    /// All its background jobs.
+    pub(super) jobs: Vec<(&'static str, JobState)>,
     /// The queue, which is the same on all nodes but for what they have still to apply.
     pub(super) totals: Totals,
     /// Age of the oldest message.
@@ -91,6 +94,7 @@ impl Sample {
         let mut out = Gauges::default();
         self.add_node(&mut out);
         self.add_progress(&mut out);
+        self.add_jobs(&mut out);
         self.add_queue(&mut out);
         self.add_filter(&mut out);
         self.add_storage(&mut out);
@@ -171,6 +175,17 @@ impl Sample {
         out.family("output_failing", help, by_output(|state| state.problem.is_some().into()));
         let help = "Lines that a log or journal did not take.";
         out.family("output_dropped_lines_total", help, by_output(|state| state.dropped_lines));
+    }
+
+    fn add_jobs(&self, out: &mut Gauges) {
+        // Prometheus sets the label `job` itself.
+        let by_name = |value: fn(&JobState) -> u64| {
+            self.jobs.iter().map(|(name, it)| (format!("{{name=\"{name}\"}}"), value(it) as f64)).collect()
+        };
+        out.family("job_failing", "Whether a background job keeps failing.", by_name(|it| it.failing.into()));
+        out.family("job_overdue", "Whether a background job hangs.", by_name(|it| it.overdue.into()));
+        out.family("job_errors_total", "Failed steps of a background job.", by_name(|it| it.errors));
+        out.family("job_panics_total", "Panics of a background job.", by_name(|it| it.panics));
     }
 
     fn add_queue(&self, out: &mut Gauges) {

@@ -189,6 +189,7 @@ fn sample(operations: &Operations) -> metrics::Sample {
     let (leads, matched) = (node.role == "leader", cluster.matched());
     let peers = members.keys().filter(|id| leads && **id != node.id);
     metrics::Sample {
+        jobs: operations.background.states(),
         commit: operations.commit,
         // Full session slots concern load balancers; they are no outage.
         is_accepting: readiness.why_not().is_none_or(|why| why == NotAccepting::TooManySessions),

@@ -101,12 +101,6 @@ impl Service {
         self.settings.set(settings);
     }
 
-    /// True if this node leads the cluster that decides the settings.
-    pub(super) fn leads_primary(&self) -> bool {
-        self.operations.cluster.leading().is_some()
-            && self.operations.shared_settings().check_primary().is_ok()
-    }
-
     /// Returns this node's `[filter]`.
     pub(super) fn filter_section(&self) -> Arc<FilterSection> {
         self.operations.readiness.intake.scanners().section()

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use holdfast_core::queue::tables::mailboxes::{MailboxLookup, address};
 use holdfast_core::smtp::address::Mailbox;
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::counts::{self, Counts, DAY_S, HOUR_S, KEPT_DAYS, KEPT_HOURS, Measure, Recent};
 use holdfast_relay::tenancy::customer::Customer;
@@ -182,20 +183,28 @@ fn store(tx: &mut Transaction<'_>, node: &str, offer: &Offer) -> ServiceResult<(
 
 impl Service {
     /// Replicates all nodes' counts whenever this node leads the primary. Never ends.
-    pub async fn collect_counts(self: Arc<Self>) {
+    pub(crate) async fn collect_counts(self: Arc<Self>, job: BackgroundJob) {
         let (mut has_more, mut mailboxes_due) = (false, clock::after(MAILBOXES_INTERVAL));
         loop {
-            tokio::time::sleep(PAUSES[usize::from(has_more)]).await;
+            job.rest(PAUSES[usize::from(has_more)]).await;
             has_more = false;
-            if !self.leads_primary() || self.read(|view| Ok(Owner::exists(view.queue()))) != Ok(true) {
+            if !job.leads() || self.read(|view| Ok(Owner::exists(view.queue()))) != Ok(true) {
                 continue;
             }
-            let mut result = self.collect_offers().await.map(|is_full| has_more = is_full);
-            if clock::now() >= mailboxes_due {
-                (result, mailboxes_due) =
-                    (result.and(self.count_mailboxes().await), clock::after(MAILBOXES_INTERVAL));
+            let note = |why: ServiceError, retry| {
+                tracing::debug!("counts wait for the next round: {why}");
+                if why.is_lasting() {
+                    job.fail_until(&why, retry);
+                }
+            };
+            match self.collect_offers().await {
+                Ok(is_full) => has_more = is_full,
+                Err(why) => note(why, Duration::ZERO),
             }
-            result.unwrap_or_else(|why| tracing::debug!("counts wait for the next round: {why}"));
+            if clock::now() >= mailboxes_due {
+                self.count_mailboxes().await.unwrap_or_else(|why| note(why, MAILBOXES_INTERVAL));
+                mailboxes_due = clock::after(MAILBOXES_INTERVAL);
+            }
         }
     }
 

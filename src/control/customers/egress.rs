@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::ClusterReport;
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::egress::{
@@ -20,28 +21,27 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Service {
-    /// Polls the members for the cluster page, and records changes of their addresses. Never ends.
-    pub async fn watch_members(self: Arc<Self>) {
-        let poll = async {
-            loop {
-                let report = self.operations.cluster.report().await;
-                let is_taken = self.datacenters().iter().any(|it| it.takes_mail && !it.answers_here);
-                self.is_mail_taken_elsewhere.set(is_taken);
-                self.last_report.set(Some(report));
+    /// Polls the members for the cluster page. Never ends.
+    pub(crate) async fn watch_members(self: Arc<Self>, job: BackgroundJob) {
+        loop {
+            let report = self.operations.cluster.report().await;
+            let is_taken = self.datacenters().iter().any(|it| it.takes_mail && !it.answers_here);
+            self.is_mail_taken_elsewhere.set(is_taken);
+            self.last_report.set(Some(report));
+            job.rest(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Records changes of their addresses. A commit may wait long, and must not hold up the poll.
+    pub(crate) async fn watch_addresses(self: Arc<Self>, job: BackgroundJob) {
+        loop {
+            job.rest(POLL_INTERVAL / 8).await;
+            if let Err(error) = self.record_addresses().await {
+                tracing::debug!("the members' addresses were not recorded: {error}");
+                job.note(&error);
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
-        };
-        // A commit may wait long for a quorum, and must not hold up the poll.
-        let record = async {
-            loop {
-                tokio::time::sleep(POLL_INTERVAL / 8).await;
-                if let Err(error) = self.record_addresses().await {
-                    tracing::debug!("the members' addresses were not recorded: {error}");
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                }
-            }
-        };
-        futures_util::future::join(poll, record).await;
+        }
     }
 
     async fn record_addresses(&self) -> ServiceResult<()> {

@@ -24,6 +24,7 @@
 //! | `logs/`, `waiting` | what became of a message; what waits, and the customer's pause |
 //! | `counts`, `usage` | a domain's mail over time; a customer's by month |
 //! | `notices/` | contacts, and the tasks that tell them |
+//! | `jobs` | the list of background jobs |
 //! | `logo` | the service's logo |
 //! | `outbox` | mail to several administrators |
 //! | `sending_offer` | the node file's part in that |
@@ -49,6 +50,7 @@ pub mod egress;
 pub mod evidence;
 pub mod filter;
 mod health;
+mod jobs;
 pub mod keys;
 pub mod login;
 mod login_limits;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use holdfast_core::queue::tables::pauses::PAUSES_MAX;
 use holdfast_core::queue::{MessageId, feature_level};
 use holdfast_core::text::counted;
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::tenancy::activity::Topic;
 use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
 use holdfast_relay::tenancy::counts::HOUR_S;
@@ -156,13 +157,17 @@ impl Caller {
 
 impl Service {
     /// Resumes the pauses that have reached their end, whenever this node leads the primary. Never ends.
-    pub async fn end_pauses(self: Arc<Self>) {
+    pub(crate) async fn end_pauses(self: Arc<Self>, job: BackgroundJob) {
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let overdue = self.leads_primary().then(|| self.read(pause::overdue).ok()).flatten();
+            job.rest(POLL_INTERVAL).await;
+            let overdue = job
+                .leads()
+                .then(|| self.read(pause::overdue).inspect_err(|why| job.note(why)).ok())
+                .flatten();
             for name in overdue.unwrap_or_default() {
                 if let Err(why) = self.operations.set_pause(&name, None, BY_CUSTOMER).await {
                     tracing::warn!("a customer's pause has not ended yet: {why}");
+                    job.note(&why.into());
                 }
             }
         }

@@ -14,6 +14,7 @@ use holdfast_cluster::{Bytes, Cluster, Fence, ProposeError, blocking};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::tables::audit::{AuditEvent, EVENT_BYTES_MAX, FLOOD_DAYS, FLOOD_RECORDS, Stage};
 use holdfast_core::queue::{Command, Queue, feature_level};
+use holdfast_relay::background::{Background, RunsOn};
 use holdfast_relay::clock;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
 use holdfast_relay::sync::lock;
@@ -59,15 +60,21 @@ pub struct AuditRecorder {
 
 impl AuditRecorder {
     /// Opens the spool in `data_dir` and starts the task that empties it.
-    pub fn start(cluster: Cluster, queue: Arc<Mutex<Queue>>, data_dir: &Path) -> Arc<AuditRecorder> {
+    pub fn start(
+        cluster: Cluster,
+        queue: Arc<Mutex<Queue>>,
+        data_dir: &Path,
+        background: &Background,
+    ) -> Arc<AuditRecorder> {
         let recorder =
             Arc::new(AuditRecorder { cluster, queue, spool: Arc::new(AuditSpool::open(data_dir)) });
         let weak = Arc::downgrade(&recorder);
-        tokio::spawn(async move {
+        background.start("audit_spool", RunsOn::Node, &weak, |weak, job| async move {
             while let Some(recorder) = weak.upgrade() {
                 recorder.commit(None, COMMIT_TIMEOUT).await;
-                tokio::time::sleep(FLUSH_INTERVAL).await;
+                job.rest(FLUSH_INTERVAL).await;
             }
+            job.finish();
         });
         recorder
     }

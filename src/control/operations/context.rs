@@ -9,6 +9,7 @@ use holdfast_core::queue::Queue;
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::command::Command;
 use holdfast_core::smtp::address::Mailbox;
+use holdfast_relay::background::Background;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::fleet::Fleet;
@@ -37,6 +38,8 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The entry point of all operations on one node.
 pub struct Operations {
+    /// This node's background jobs.
+    pub background: Background,
     /// The cluster.
     pub cluster: Cluster,
     /// The queue.

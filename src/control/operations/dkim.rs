@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_authentication::dkim::{key_record, publishes};
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::config::DeliveryConfig;
 use holdfast_relay::dns::answer::LookupFailure;
@@ -162,12 +163,14 @@ impl Operations {
     }
 
     /// Looks for the pending key's record, and forgets old keys, while this node leads. Never ends.
-    pub async fn watch_service_keys(self: Arc<Self>) {
+    pub(crate) async fn watch_service_keys(self: Arc<Self>, job: BackgroundJob) {
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let may_change = self.cluster.leading().is_some() && !lock(&self.queue).is_replica();
-            if may_change && let Err(why) = Box::pin(self.advance_service_keys()).await {
+            job.rest(POLL_INTERVAL).await;
+            if job.leads()
+                && let Err(why) = Box::pin(self.advance_service_keys()).await
+            {
                 tracing::debug!("the DKIM keys stay as they are: {why}");
+                job.note(&why.into());
             }
         }
     }

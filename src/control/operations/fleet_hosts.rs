@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::queue::fleet::{ClusterNumber, FleetMember};
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::fleet::Report;
 use holdfast_relay::own_hosts::{Identity, cluster_marker};
@@ -120,7 +121,7 @@ impl Operations {
     }
 
     /// Exchanges names and addresses with the other clusters, for as long as the node runs.
-    pub async fn watch_other_clusters(self: Arc<Self>) {
+    pub(crate) async fn watch_other_clusters(self: Arc<Self>, job: BackgroundJob) {
         let weak = Arc::downgrade(&self);
         let note = move || {
             weak.upgrade().and_then(|it| serde_json::to_vec(&it.hosts_note()).ok()).unwrap_or_default()
@@ -148,7 +149,7 @@ impl Operations {
             self.delivery.own_hosts().set_other_clusters(identity);
             let markers = others.iter().map(|(_, member, _)| cluster_marker(&member.cluster_id)).collect();
             *lock(&self.delivery.config().dialer.fleet_markers) = markers;
-            tokio::time::sleep(POLL_INTERVAL).await;
+            job.rest(POLL_INTERVAL).await;
         }
     }
 }

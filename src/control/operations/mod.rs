@@ -24,6 +24,7 @@
 //! | `fleet_mail`, `fleet_mail_answers`, `fleet_hosts` | the other clusters' waiting mail; their addresses and settings |
 //! | `datacenters` | add, drain, take over and remove the clusters of a fleet; their status |
 //! | `steering` | the addresses that senders are given; probes and availability |
+//! | `jobs` | the list of background jobs |
 //! | `drill` | failover drills |
 //! | `trace` | message traces |
 //! | `audit` | operators and the audit log |
@@ -50,6 +51,7 @@ pub mod fleet_health;
 pub(crate) mod fleet_hosts;
 mod fleet_mail;
 mod fleet_mail_answers;
+mod jobs;
 mod journal_answers;
 pub mod journals;
 pub mod log_stores;

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use holdfast_cluster::{ClusterReport, NodeReport};
 use holdfast_core::queue::tagged::Tags;
 use holdfast_core::text::short_duration;
+use holdfast_relay::background::JobState;
 use holdfast_relay::cause::plain;
 use holdfast_relay::config::filter::Scanner;
 use holdfast_relay::deliver::reach::Reach;
@@ -78,13 +79,17 @@ pub struct NodeStatus {
     /// The state of `mail_log`, `diagnostics` and `trace_journal`.
     #[serde(default)]
     pub outputs: BTreeMap<String, OutputState>,
+    /// Its background jobs that are overdue, or have failed since its start.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub jobs: BTreeMap<String, JobState>,
     /// The destinations that it reaches, as far as the leader has doubts.
     #[serde(default)]
     pub reach: Reach,
     /// Its end of the link between clusters.
     #[serde(default)]
     pub link: Option<NodeLink>,
-    /// On the leader: the ways in which the fleet stops or endangers its mail.
+    /// On the leader: the ways in which the fleet stops or endangers its mail. On any node also the
+    /// problems of `jobs`, so that a version without that field shows them too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fleet_problems: Vec<String>,
     /// Its part in steering.

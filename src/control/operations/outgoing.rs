@@ -7,6 +7,7 @@ use std::time::Duration;
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::outgoing::{Account, Limit};
 use holdfast_core::queue::tables::sending::{Excess, KEPT_S, Refusal};
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
 use holdfast_relay::sync::lock;
@@ -115,12 +116,12 @@ impl Operations {
     }
 
     /// Carries out customers' orders to remove waiting mail, while this node leads. Never ends.
-    pub async fn follow_removals(self: Arc<Self>) {
+    pub(crate) async fn follow_removals(self: Arc<Self>, job: BackgroundJob) {
         // An order is carried out again if it, the term or the count of adopted messages changes.
         let mut done = BTreeMap::new();
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let Some(term) = self.cluster.leading() else { continue };
+            job.rest(POLL_INTERVAL).await;
+            let Some(term) = job.leading() else { continue };
             let names = View::new(&lock(&self.queue), clock::wall()).names(&Removal::prefix());
             done.retain(|name, _| names.binary_search(name).is_ok());
             for name in names {
@@ -134,6 +135,9 @@ impl Operations {
                         state,
                     )
                 };
+                if let Some(Err(why)) = &order {
+                    job.note(why);
+                }
                 let Some(Ok(Some(Removal { selection, at, by }))) = order else { continue };
                 let ids = self.select_outgoing(&selection, at.0).await;
                 let removed = Box::pin(self.delivery.remove(&ids, None, &Actor::new(&by))).await;

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::ClusterReport;
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::reach::{Reach, Stranded, Trade, best_trade};
 use holdfast_relay::deliver::shape::{DomainShape, DomainState};
@@ -58,11 +59,11 @@ struct Watch {
 
 impl Operations {
     /// Plays this node's part for as long as it runs.
-    pub async fn watch_for_stranded_mail(self: Arc<Self>) {
+    pub(crate) async fn watch_for_stranded_mail(self: Arc<Self>, job: BackgroundJob) {
         let (mut term, mut watch, mut next_hand_over) = (None, Watch::new(), clock::now());
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let leading = self.cluster.leading();
+            job.rest(POLL_INTERVAL).await;
+            let leading = job.leading();
             if std::mem::replace(&mut term, leading) != leading {
                 watch = Watch::new();
                 self.delivery.set_reach(Reach::default());
@@ -84,10 +85,15 @@ impl Operations {
             if let Some(Trade { node, helps, harms }) = trade
                 && (harms == 0 || is_settled)
                 && clock::now() >= next_hand_over
-                && self.cluster.leading() == leading
+                && job.leading() == leading
             {
                 tracing::warn!(to = node, helps, harms, "another node reaches more: handing leadership over");
-                self.delivery.hand_over(Some(node), HAND_OVER_TIMEOUT).await;
+                // A panic between its steps would leave delivery paused.
+                let delivery = self.delivery.clone();
+                let hand_over = async move {
+                    delivery.hand_over(Some(node), HAND_OVER_TIMEOUT).await;
+                };
+                self.background.guard("stranded_mail", Box::pin(hand_over)).await;
                 next_hand_over = clock::after(HAND_OVER_PAUSE);
             }
         }

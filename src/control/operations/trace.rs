@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use holdfast_core::queue::message::RecipientState;
 use holdfast_core::queue::{Message, MessageId, Queue};
 use holdfast_core::smtp::address::Mailbox;
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::maillog::{address_for_log, sanitize};
 use holdfast_relay::sync::lock;
@@ -57,10 +58,10 @@ pub struct Matches {
 
 impl Operations {
     /// Journals removals of members and clusters for as long as the node runs, so that stories can name them.
-    pub async fn journal_members(self: Arc<Self>) {
+    pub(crate) async fn journal_members(self: Arc<Self>, job: BackgroundJob) {
         loop {
             self.note_members().await;
-            tokio::time::sleep(MEMBERS_INTERVAL).await;
+            job.rest(MEMBERS_INTERVAL).await;
         }
     }
 

@@ -48,7 +48,6 @@ impl Faults {
     /// Serves drills until one orders a restart.
     pub(crate) async fn serve(self) -> Option<Restart> {
         let operations = &self.operations;
-        tokio::spawn(operations.clone().clean_up_drills());
         let mut orders = operations.drill.incoming_orders.lock().await;
         loop {
             let order = orders.recv().await?;

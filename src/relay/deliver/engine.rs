@@ -71,7 +71,7 @@ impl DeliveryEngine {
         new_id: IdSource,
         config: DeliveryConfig,
     ) -> DeliveryEngine {
-        let settler = Settler::new(cluster.clone(), queue.clone(), log.clone());
+        let settler = Settler::new(cluster.clone(), queue.clone(), log.clone(), shared_settings.background());
         let own_hosts = Arc::new(OwnHosts::default());
         own_hosts.set_local(config.identity.clone());
         let config = Reloadable::new(config);
@@ -119,7 +119,9 @@ impl DeliveryEngine {
 
     /// Starts the task that delivers in every term in which this node leads.
     pub fn spawn(self: Arc<Self>) {
-        tokio::spawn(self.run());
+        // The workers would outlive a restart, and their mail would be scheduled twice.
+        let background = self.context.shared_settings.background().clone();
+        tokio::spawn(background.guard("delivery", Box::pin(self.run())));
     }
 
     async fn run(self: Arc<Self>) {

@@ -16,17 +16,18 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::quarantine::options::Profile;
 use holdfast_core::text::short_duration;
 use serde::{Deserialize, Serialize};
-use tokio::time::{sleep, timeout, timeout_at};
+use tokio::time::{timeout, timeout_at};
 
 use super::judge::{Answer, Scans};
 use super::slots::Slots;
 use super::source::{ScanError, Source};
 use super::{clamd, encrypted, rspamd};
+use crate::background::{Background, BackgroundJob, RunsOn};
 use crate::clock;
 use crate::config::filter::{FilterSection, Scanner};
 use crate::config::network::Network;
@@ -189,14 +190,19 @@ impl Scanners {
     }
 
     /// Probes the scanners that filtered domains need, for as long as the node runs.
-    pub async fn watch(self: Arc<Self>, queue: Arc<Mutex<Queue>>) {
-        join_all(Scanner::ALL.map(|scanner| self.watch_one(scanner, &queue))).await;
+    pub fn watch(self: &Arc<Self>, queue: &Arc<Mutex<Queue>>, background: &Background) {
+        let state = (self.clone(), queue.clone());
+        for scanner in Scanner::ALL {
+            background.start("scanner_probes", RunsOn::Node, &state, move |(it, queue), job| async move {
+                it.watch_one(scanner, &queue, job).await;
+            });
+        }
     }
 
-    async fn watch_one(&self, scanner: Scanner, queue: &Mutex<Queue>) {
+    async fn watch_one(&self, scanner: Scanner, queue: &Mutex<Queue>, job: BackgroundJob) {
         let mut due = clock::now();
         loop {
-            sleep(PROBE_PAUSES[0]).await;
+            job.rest(PROBE_PAUSES[0]).await;
             let is_well =
                 lock(&self.health).get(&scanner).is_some_and(|it| it.why_down.is_none() && it.failures == 0);
             if is_well && clock::now() < due {

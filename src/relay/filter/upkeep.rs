@@ -19,6 +19,7 @@ use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::quarantine::{Holder, ITEMS_MAX, ItemId, Position, QuarantineAct};
 use holdfast_core::queue::{Command, Message, Queue};
 
+use crate::background::{Background, BackgroundJob, ROUND_MAX, RunsOn};
 use crate::clock;
 use crate::fleet::settings::SharedSettings;
 use crate::mail_event::MailEvent;
@@ -52,25 +53,27 @@ pub struct Upkeep {
 }
 
 impl Upkeep {
-    /// Does the work whenever this node leads. Never ends.
-    pub async fn run(self) {
-        tokio::join!(self.follow_decisions(), self.expire());
+    /// Starts the jobs that do the work whenever this node leads.
+    pub fn start(self, background: &Background) {
+        let upkeep = Arc::new(self);
+        background.start("quarantine_decisions", RunsOn::Leader, &upkeep, Self::follow_decisions);
+        background.start("quarantine_expiry", RunsOn::Leader, &upkeep, Self::expire);
     }
 
     /// Returns the term, if this node leads and there is any quarantine.
-    fn term(&self) -> Option<Term> {
-        self.cluster.leading().filter(|_| lock(&self.queue).quarantine_usage(None).items > 0)
+    fn term(&self, job: &BackgroundJob) -> Option<Term> {
+        job.leading().filter(|_| lock(&self.queue).quarantine_usage(None).items > 0)
     }
 
     fn next_holder(&self, after: &Holder) -> Option<Holder> {
         lock(&self.queue).next_holder(after)
     }
 
-    async fn follow_decisions(&self) {
+    async fn follow_decisions(self: Arc<Self>, job: BackgroundJob) {
         let (mut heard, mut all_due) = (BTreeMap::<String, LogIndex>::new(), clock::now());
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let Some(term) = self.term() else { continue };
+            job.rest(POLL_INTERVAL).await;
+            let Some(term) = self.term(&job) else { continue };
             let bells =
                 BTreeMap::from_iter(Decision::bells(&lock(&self.queue)).map(|(it, at)| (it.to_owned(), at)));
             let last = |customer: &String| heard.get(customer).copied().unwrap_or_default();
@@ -107,18 +110,20 @@ impl Upkeep {
         is_done
     }
 
-    async fn expire(&self) {
+    async fn expire(self: Arc<Self>, job: BackgroundJob) {
         loop {
             let (mut holder, mut is_busy) = (Holder::default(), false);
-            while let Some((term, next)) = self.term().zip(self.next_holder(&holder)) {
+            while let Some((term, next)) = self.term(&job).zip(self.next_holder(&holder)) {
                 holder = next;
                 if let Some((items, by)) = self.due(&holder) {
                     is_busy |= self.take_out(term, &items, QuarantineAct::Discard, by).await;
                 }
                 tokio::task::yield_now().await;
             }
-            if !is_busy {
-                tokio::time::sleep(EXPIRY_PAUSE).await;
+            if is_busy {
+                job.begin_round(ROUND_MAX);
+            } else {
+                job.rest(EXPIRY_PAUSE).await;
             }
         }
     }

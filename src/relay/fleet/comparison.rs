@@ -17,6 +17,7 @@ use super::keeper::LIST_PAGE;
 use super::link::Service;
 use super::tenure::Tenure;
 use super::wire::{Answer, Request};
+use crate::background::BackgroundJob;
 use crate::clock;
 use crate::sync::lock;
 
@@ -36,9 +37,18 @@ fn succession(fleet: &FleetTable) -> Vec<(u32, Option<ClusterNumber>)> {
 }
 
 /// Compares whenever that is due, for as long as the task runs.
-pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper: ClusterNumber) {
+pub(super) async fn run(
+    context: Arc<FleetContext>,
+    tenure: Arc<Tenure>,
+    keeper: ClusterNumber,
+    job: BackgroundJob,
+) {
     // Round 0 lasts until the keeper's feed is known. No copy that comes later is missed then.
     let (mut done, mut known, mut repeat_at) = (0, context.view(succession), clock::after(REPEAT_AFTER));
+    if job.is_restarted() {
+        // The succession may have changed meanwhile.
+        repeat_at = clock::now();
+    }
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let current = context.view(succession);

@@ -17,6 +17,7 @@ use super::link::{Link, LinkError, Service};
 use super::peers::Peer;
 use super::tenure::Tenure;
 use super::wire::Answer;
+use crate::background::Background;
 use crate::clock;
 use crate::maillog::MailLog;
 use crate::sync::lock;
@@ -44,6 +45,7 @@ pub struct FleetSettings {
 
 /// The node, as custody sees it.
 pub(super) struct FleetContext {
+    pub(super) background: Background,
     pub(super) cluster: Cluster,
     pub(super) queue: Arc<Mutex<Queue>>,
     pub(super) log: Arc<MailLog>,
@@ -62,10 +64,11 @@ impl FleetContext {
         queue: Arc<Mutex<Queue>>,
         log: Arc<MailLog>,
         settings: FleetSettings,
+        background: Background,
     ) -> Self {
-        let link = Link::new(queue.clone(), cluster.id());
+        let link = Link::new(queue.clone(), cluster.id(), background.clone());
         let ((peers, notes, tenure), straggler_kib) = (Default::default(), Semaphore::new(STRAGGLER_KIB_MAX));
-        FleetContext { cluster, queue, log, link, settings, peers, notes, tenure, straggler_kib }
+        FleetContext { background, cluster, queue, log, link, settings, peers, notes, tenure, straggler_kib }
     }
 
     /// Reads this cluster's view of its fleet; `None` outside a fleet.

@@ -19,6 +19,7 @@ use super::peers::{AWAY_AFTER, Heard};
 use super::takeover::{self, TakeOver};
 use super::wire::Report;
 use super::{keeper, reports, tasks};
+use crate::background::{Background, RunsOn};
 use crate::clock;
 use crate::maillog::MailLog;
 use crate::sync::lock;
@@ -45,12 +46,18 @@ impl Fleet {
         queue: Arc<Mutex<Queue>>,
         log: Arc<MailLog>,
         settings: FleetSettings,
+        background: &Background,
     ) -> Fleet {
-        let context = Arc::new(FleetContext::new(cluster, queue, log, settings));
+        let context = Arc::new(FleetContext::new(cluster, queue, log, settings, background.clone()));
         keeper::serve(&context);
-        tokio::spawn(tasks::listen(context.clone()));
-        tokio::spawn(tasks::lead(context.clone()));
+        background.start("fleet_roster", RunsOn::Node, &context, tasks::listen);
+        // A panic would leave the term's grants and debts in use, with nothing to feed them.
+        tokio::spawn(background.vital("fleet_custody", Box::pin(tasks::lead(context.clone()))));
         Fleet(context)
+    }
+
+    pub(super) fn background(&self) -> &Background {
+        &self.0.background
     }
 
     /// Returns the link to the other clusters.

@@ -13,13 +13,14 @@ use super::dispatch::dispatch;
 use super::lease::{self, LeaseWatch};
 use super::tenure::Tenure;
 use super::{batches, bulk, comparison, reports, sweep, upkeep};
+use crate::background::{BackgroundJob, RunsOn};
 use crate::sync::lock;
 
 const ROSTER_INTERVAL: Duration = Duration::from_millis(200);
 const LEADER_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Listens to every other cluster, on every node.
-pub(super) async fn listen(context: Arc<FleetContext>) {
+pub(super) async fn listen(context: Arc<FleetContext>, job: BackgroundJob) {
     let others = |fleet: &FleetTable| {
         let present = fleet.roster.present().map(|(cluster, _)| cluster);
         Vec::from_iter(present.filter(|cluster| *cluster != fleet.own && !fleet.own_member().is_removed))
@@ -30,11 +31,17 @@ pub(super) async fn listen(context: Arc<FleetContext>) {
         tasks.retain(|cluster, _| others.contains(cluster));
         lock(&context.peers).retain(|cluster, _| others.contains(cluster));
         for cluster in others {
-            tasks
-                .entry(cluster)
-                .or_insert_with(|| JoinSet::from_iter([reports::listen_to(context.clone(), cluster)]));
+            tasks.entry(cluster).or_insert_with(|| {
+                let listen = move |context, _| reports::listen_to(context, cluster);
+                JoinSet::from_iter([context.background.restarting(
+                    "fleet_reports",
+                    RunsOn::Node,
+                    &context,
+                    listen,
+                )])
+            });
         }
-        tokio::time::sleep(ROSTER_INTERVAL).await;
+        job.rest(ROSTER_INTERVAL).await;
     }
 }
 
@@ -58,9 +65,16 @@ async fn lead_term(context: &Arc<FleetContext>, term: Term) {
     lock(&context.queue).begin_fleet_feed();
     *lock(&context.tenure) = Some(tenure.clone());
     let mut tasks = JoinSet::new();
-    tasks.spawn(upkeep::run(context.clone(), tenure.clone()));
-    tasks.spawn(upkeep::watch_for_silence(context.clone(), tenure.clone()));
-    tasks.spawn(sweep::run(context.clone(), tenure.clone()));
+    let (background, state) = (&context.background, (context.clone(), tenure.clone()));
+    tasks.spawn(background.restarting("fleet_upkeep", RunsOn::Leader, &state, |(context, tenure), _| {
+        upkeep::run(context, tenure)
+    }));
+    tasks.spawn(background.restarting("fleet_takeover", RunsOn::Leader, &state, |(context, tenure), _| {
+        upkeep::watch_for_silence(context, tenure)
+    }));
+    tasks.spawn(background.restarting("fleet_sweep", RunsOn::Leader, &state, |(context, tenure), _| {
+        sweep::run(context, tenure)
+    }));
     let (mut by_keeper, mut lease) = (BTreeMap::new(), LeaseWatch::default());
     while context.cluster.leading() == Some(term) && dispatch(context, &tenure) {
         let keepers = context.keepers();
@@ -78,9 +92,20 @@ async fn lead_term(context: &Arc<FleetContext>, term: Term) {
 
 fn serve_keeper(context: &Arc<FleetContext>, tenure: &Arc<Tenure>, keeper: ClusterNumber) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    tasks.spawn(lease::renew(context.clone(), tenure.clone(), keeper));
-    tasks.spawn(batches::run(context.clone(), tenure.clone(), keeper));
-    tasks.spawn(bulk::run(context.clone(), tenure.clone(), keeper));
-    tasks.spawn(comparison::run(context.clone(), tenure.clone(), keeper));
+    let (background, state) = (&context.background, (context.clone(), tenure.clone()));
+    tasks.spawn(background.restarting("fleet_lease", RunsOn::Leader, &state, move |(context, tenure), _| {
+        lease::renew(context, tenure, keeper)
+    }));
+    // A restart would forget the debts that these two have taken.
+    tasks.spawn(
+        background.vital("fleet_batches", Box::pin(batches::run(context.clone(), tenure.clone(), keeper))),
+    );
+    tasks.spawn(background.vital("fleet_bulk", Box::pin(bulk::run(context.clone(), tenure.clone(), keeper))));
+    tasks.spawn(background.restarting(
+        "fleet_comparison",
+        RunsOn::Leader,
+        &state,
+        move |(context, tenure), job| comparison::run(context, tenure, keeper, job),
+    ));
     tasks
 }

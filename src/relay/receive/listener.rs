@@ -16,6 +16,7 @@ use super::connection::serve;
 use super::context::ListenerContext;
 use super::limits::admission::AdmissionState;
 use super::proxy;
+use crate::background::Background;
 use crate::mail_event::{MailEvent, RefusalReason};
 use crate::reloadable::Reloadable;
 
@@ -36,8 +37,8 @@ pub async fn bind(address: SocketAddr) -> Result<Listener, String> {
 /// Starts the task that serves clients until the node goes down.
 ///
 /// A future is compiled in the crate that spawns it, so this crate spawns its own.
-pub fn spawn(listener: Listener, context: Arc<Reloadable<ListenerContext>>) {
-    tokio::spawn(run(listener, context));
+pub fn spawn(listener: Listener, context: Arc<Reloadable<ListenerContext>>, background: &Background) {
+    tokio::spawn(background.guard("smtp_listener", Box::pin(run(listener, context))));
 }
 
 async fn run(listener: Listener, context: Arc<Reloadable<ListenerContext>>) {

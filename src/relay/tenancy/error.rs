@@ -62,6 +62,19 @@ fn join(errors: &[FieldError]) -> String {
 }
 
 impl ServiceError {
+    /// Reports a record that this version cannot read.
+    pub fn unreadable() -> ServiceError {
+        ServiceError::Unavailable(
+            "This node is too old to read these settings. Try again after the upgrade.".into(),
+        )
+    }
+
+    /// True if repeating the step will not help, as it does after a lost race or without a quorum.
+    pub fn is_lasting(&self) -> bool {
+        matches!(self, ServiceError::Invalid(_) | ServiceError::Refused(_))
+            || *self == ServiceError::unreadable()
+    }
+
     /// Reports a fault in one field.
     pub fn invalid(field: &str, message: impl Into<String>) -> ServiceError {
         ServiceError::Invalid(vec![FieldError { field: field.into(), message: message.into() }])

@@ -57,16 +57,10 @@ impl<T> Prefix<T> {
     }
 }
 
-fn too_new() -> ServiceError {
-    ServiceError::Unavailable(
-        "This node is too old to read these settings. Try again after the upgrade.".into(),
-    )
-}
-
 fn parse(bytes: &[u8]) -> ServiceResult<Value> {
-    let value: Value = serde_json::from_slice(bytes).map_err(|_| too_new())?;
+    let value: Value = serde_json::from_slice(bytes).map_err(|_| ServiceError::unreadable())?;
     match value.get("needs").and_then(Value::as_u64) {
-        Some(needs) if needs > MODEL_VERSION => Err(too_new()),
+        Some(needs) if needs > MODEL_VERSION => Err(ServiceError::unreadable()),
         _ => Ok(value),
     }
 }
@@ -86,7 +80,7 @@ pub fn encode_new<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> ServiceResult<T> {
-    serde_json::from_value(parse(bytes)?).map_err(|_| too_new())
+    serde_json::from_value(parse(bytes)?).map_err(|_| ServiceError::unreadable())
 }
 
 /// Encodes `value`, with the fields of `old` that `T` does not know.

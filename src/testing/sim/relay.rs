@@ -12,6 +12,7 @@ use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::command::Command;
 use holdfast_core::queue::tables::routes::{RouteChange, TlsPolicy};
+use holdfast_relay::background::Background;
 use holdfast_relay::clock;
 use holdfast_relay::config::{Config, Size, Span};
 use holdfast_relay::deliver::engine::DeliveryEngine;
@@ -171,6 +172,7 @@ impl Files {
                 Ok(Err(e)) => return lock(&shown).ended = Some(e.to_string()),
                 Err(_) => return lock(&shown).ended = Some("it did not start".into()),
             };
+            let ended = shown.clone();
             let relay = MailService::new(
                 &config,
                 log,
@@ -178,6 +180,7 @@ impl Files {
                 queue.clone(),
                 cluster.clone(),
                 Arc::default(),
+                &Background::new(Arc::new(move |why| lock(&ended).ended = Some(why.to_owned()))),
             )
             .unwrap();
             if let Err(e) = relay.open(&config).await {

@@ -7,6 +7,7 @@
 //! | `panel` | the panel's lack of rights of its own |
 //! | `programs` | the one way to run a foreign program |
 //! | `style` | function length and module heads |
+//! | `tasks` | the one way to start a lasting loop |
 //! | `tree`, `tokens`, `modules` | reading the files, their tokens, and a crate's paths |
 #![expect(clippy::disallowed_methods, reason = "it reads the source tree")]
 
@@ -15,6 +16,7 @@ mod modules;
 mod panel;
 mod programs;
 mod style;
+mod tasks;
 mod tokens;
 mod tree;
 

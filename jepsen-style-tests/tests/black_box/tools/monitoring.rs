@@ -126,6 +126,7 @@ const CAUSES: &[(&str, u32, &str, &str, &str)] = &[
     ("PeerLagging", 10, "peer_lag_entries{peer='2'}", "10000+0", "10001+0"),
     ("LeaderFlapping", 12, "leader_changes_total", "9+0", "0+1"),
     ("OutputFailing", 2, "output_dropped_lines_total{output='mail_log'}", "9+0", "9+1"),
+    ("JobFailing", 5, "job_failing{name='digests'}", "0+0", "1+0"),
     ("ErasureLate", 5, "erase_backlog_bodies", "1000+0", "1001+0"),
     ("DiskDamaged", 1, "scrub_damaged", "0+0", "1+0"),
     ("CertificateExpiring", 60, "certificates_expiring", "0+0", "1+0"),

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use holdfast_core::queue::ledger::Ledger;
 use holdfast_core::queue::tagged::Tags;
+use holdfast_relay::background::JobState;
 use holdfast_relay::deliver::reach::Stranded;
 use holdfast_relay::output_state::OutputState;
 use holdfast_relay::tls::certificate::Certificate;
@@ -109,6 +110,9 @@ pub struct Node {
     /// The state of its mail log, diagnostics and trace journal.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub outputs: BTreeMap<String, OutputState>,
+    /// Its background jobs that are overdue, or have failed since its start.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub jobs: BTreeMap<String, JobState>,
     /// True if it is drained or stopping.
     pub drained: Option<bool>,
     /// The addresses from which it delivers.
@@ -250,6 +254,7 @@ impl From<&MemberStatus> for Node {
             tags: status.map(|status| status.tags.clone()).unwrap_or_default(),
             activity: status.and_then(|status| status.activity.clone()),
             outputs: status.map(|status| status.outputs.clone()).unwrap_or_default(),
+            jobs: status.map(|status| status.jobs.clone()).unwrap_or_default(),
             drained: status.map(|status| status.drained),
             egress: status.map(|status| status.egress.clone()),
             certificates: status.map(|status| status.certificates.clone()),

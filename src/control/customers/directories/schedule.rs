@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_relay::background::{BackgroundJob, ChildTask};
 use holdfast_relay::tenancy::directory::runs::Runs;
 use holdfast_relay::tenancy::directory::settings::Directory;
 use holdfast_relay::tenancy::kind::Kind;
 use holdfast_relay::tenancy::{CustomerId, ServiceResult, View};
 use tokio::sync::Semaphore;
-use tokio::task::JoinHandle;
 
 use super::info::standing;
 use super::report::Job;
@@ -34,16 +34,16 @@ fn last_change(view: &View<'_>) -> ServiceResult<Option<u64>> {
 
 impl Service {
     /// Runs directories whenever this node leads the primary. Never ends.
-    pub async fn sync_directories(self: Arc<Self>) {
-        let mut running = BTreeMap::<CustomerId, (Job, JoinHandle<()>)>::new();
+    pub(crate) async fn sync_directories(self: Arc<Self>, own: BackgroundJob) {
+        let mut running = BTreeMap::<CustomerId, (Job, ChildTask)>::new();
         let (readers, mut seen) = (Arc::new(Semaphore::new(READERS_MAX)), None);
         for poll in 0_u64.. {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let leads = self.leads_primary();
+            own.rest(POLL_INTERVAL).await;
+            let leads = own.leads();
             let is_over = |job: &Job| !leads || self.read(|view| job.require_current(view)).is_err();
             for (_, (_, task)) in running.extract_if(.., |_, (job, task)| task.is_finished() || is_over(job))
             {
-                task.abort();
+                drop(task);
                 seen = None;
             }
             let changed = self.read(last_change).ok().flatten().filter(|_| leads);
@@ -51,9 +51,10 @@ impl Service {
             if changed.is_none() || is_same && !poll.is_multiple_of(POLLS_PER_LOOK) {
                 continue;
             }
-            for job in self.due_jobs().await {
+            for job in self.due_jobs(&own).await {
                 if running.len() < RUNS_MAX && !running.contains_key(&job.directory.customer) {
-                    let task = tokio::spawn(self.clone().run_or_pause(job.clone(), readers.clone()));
+                    let task =
+                        own.start_child(Box::pin(self.clone().run_or_pause(job.clone(), readers.clone())));
                     running.insert(job.directory.customer.clone(), (job, task));
                 }
             }
@@ -61,7 +62,7 @@ impl Service {
     }
 
     /// Lists the runs that are due: those that people wait for, then the longest due.
-    async fn due_jobs(&self) -> Vec<Job> {
+    async fn due_jobs(&self, own: &BackgroundJob) -> Vec<Job> {
         let mut jobs = Vec::new();
         for name in self.read(|view| Ok(view.names(&Directory::all()))).unwrap_or_default() {
             // One lock for each, because Raft waits for the queue.
@@ -71,6 +72,11 @@ impl Service {
                 }
                 _ => Ok(None),
             });
+            if let Err(why) = &due
+                && why.is_lasting()
+            {
+                own.fail_until(why, POLL_INTERVAL * POLLS_PER_LOOK as u32);
+            }
             jobs.extend(due.ok().flatten());
             tokio::task::yield_now().await;
         }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::queue::quarantine::Holder;
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::filter::reading;
 use holdfast_relay::tenancy::filter::settings::DomainFilter;
 use holdfast_relay::tenancy::{Permission, ServiceError, ServiceResult, View, secret};
@@ -119,9 +120,9 @@ impl Service {
     }
 
     /// Erases the reports of domains that no longer consent. Never ends.
-    pub async fn watch_corpus(self: Arc<Self>) {
+    pub(crate) async fn watch_corpus(self: Arc<Self>, job: BackgroundJob) {
         loop {
-            tokio::time::sleep(CONSENT_POLL_INTERVAL).await;
+            job.rest(CONSENT_POLL_INTERVAL).await;
             let (section, intake) = (self.filter_section(), &self.operations.readiness.intake);
             if section.corpus().is_none()
                 || !intake.is_current()
@@ -137,6 +138,7 @@ impl Service {
                     && let Err(why) = holdfast_cluster::blocking(move || erase(&folder)).await.flatten()
                 {
                     tracing::warn!("reports without consent stay in [filter] corpus: {why}");
+                    job.fail(&why);
                 }
             }
         }

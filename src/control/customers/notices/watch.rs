@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_relay::background::{BackgroundJob, ChildTask};
 use holdfast_relay::cause::plain;
 use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::notices::contacts::Contacts;
 use holdfast_relay::tenancy::notices::outage::{self, Sighting, Surroundings};
 use holdfast_relay::tenancy::notices::{notice, webhook};
 use holdfast_relay::tenancy::{CustomerId, ServiceResult};
-use tokio::task::JoinHandle;
 
 use crate::customers::context::Service;
 
@@ -22,13 +22,11 @@ const CALLS_MAX: usize = 64;
 
 impl Service {
     /// Sends the notices that are due, whenever this node leads the primary. Never ends.
-    pub async fn watch_outages(self: Arc<Self>) {
+    pub(crate) async fn watch_outages(self: Arc<Self>, job: BackgroundJob) {
         loop {
-            tokio::time::sleep(WATCH_INTERVAL).await;
-            let customers = self
-                .leads_primary()
-                .then(|| self.read(|view| Ok(view.names(&Contacts::prefix()))).ok())
-                .flatten();
+            job.rest(WATCH_INTERVAL).await;
+            let customers =
+                job.leads().then(|| self.read(|view| Ok(view.names(&Contacts::prefix()))).ok()).flatten();
             let Some(customers) = customers.filter(|all| !all.is_empty()) else { continue };
             if self.catch_up().await.is_err() {
                 continue;
@@ -36,6 +34,7 @@ impl Service {
             for id in customers.iter().filter_map(|id| CustomerId::parse(id)) {
                 if let Err(why) = self.look_after(&id).await {
                     tracing::debug!("a customer's notices wait for the next round: {why}");
+                    job.note(&why);
                 }
                 tokio::task::yield_now().await;
             }
@@ -65,28 +64,30 @@ impl Service {
     }
 
     /// Makes the calls that are due, whenever this node leads the primary. Never ends.
-    pub async fn call_webhooks(self: Arc<Self>) {
-        let mut running = BTreeMap::<CustomerId, JoinHandle<()>>::new();
+    pub(crate) async fn call_webhooks(self: Arc<Self>, job: BackgroundJob) {
+        let mut running = BTreeMap::<CustomerId, ChildTask>::new();
         loop {
-            tokio::time::sleep(CALL_INTERVAL).await;
+            job.rest(CALL_INTERVAL).await;
             running.retain(|_, task| !task.is_finished());
             let waiting = || {
                 self.read(|view| {
                     Ok(BTreeSet::from_iter(webhook::waiting(view.queue()).filter_map(CustomerId::parse)))
                 })
             };
-            for id in self.leads_primary().then(waiting).and_then(Result::ok).unwrap_or_default() {
+            for id in job.leads().then(waiting).and_then(Result::ok).unwrap_or_default() {
                 if running.len() < CALLS_MAX
                     && !running.contains_key(&id)
-                    && let Ok(Some(call)) = self.read(|view| webhook::due(view, &id))
+                    && let Ok(Some(call)) =
+                        self.read(|view| webhook::due(view, &id)).inspect_err(|why| job.note(why))
                 {
-                    running.insert(id.clone(), tokio::spawn(self.clone().call_webhook(id, call)));
+                    let work = self.clone().call_webhook(id.clone(), call, job.clone());
+                    running.insert(id, job.start_child(Box::pin(work)));
                 }
             }
         }
     }
 
-    async fn call_webhook(self: Arc<Self>, id: CustomerId, call: webhook::Call) {
+    async fn call_webhook(self: Arc<Self>, id: CustomerId, call: webhook::Call, job: BackgroundJob) {
         let Ok(contacts) = self.read(|view| view.peek(&Contacts::key(&id))) else { return };
         let failure = match contacts.and_then(|it| it.webhook) {
             Some(hook) => self
@@ -101,6 +102,7 @@ impl Service {
         if let Err(why) = self.commit(|tx| webhook::note_result(tx, &id, &call.id, failure.as_deref())).await
         {
             tracing::debug!("a webhook's call will be repeated: {why}");
+            job.note(&why);
         }
     }
 }

@@ -16,6 +16,7 @@ use futures_util::{StreamExt, stream};
 use holdfast_core::queue::quarantine::{Class, Entry, Holder, ItemId};
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::filter::reading::Heading;
 use holdfast_relay::tenancy::customer::Customer;
@@ -62,25 +63,31 @@ struct Digests<'a> {
 
 impl Service {
     /// Does that work whenever this node leads the primary. Never ends.
-    pub async fn watch_quarantine(self: Arc<Self>) {
+    pub(crate) async fn watch_quarantine(self: Arc<Self>, job: BackgroundJob) {
         // For each holder, the time of its next look, and the orders at its last.
         let mut schedule: BTreeMap<Holder, (u64, u64)> = BTreeMap::new();
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let (now_s, leads) = (clock::unix_s(), self.leads_primary());
+            job.rest(POLL_INTERVAL).await;
+            let (now_s, leads) = (clock::unix_s(), job.leads());
             schedule.retain(|_, (due_s, _)| leads && (now_s + 1..=now_s + QUARTER_S).contains(due_s));
             if !leads {
                 continue;
             }
             let with_orders = |holder: Holder| {
-                Some((self.read(|view| Cursor::of_domain(view, &holder)).ok()?.orders, holder))
+                let cursor = self.read(|view| Cursor::of_domain(view, &holder));
+                Some((cursor.inspect_err(|why| job.note(why)).ok()?.orders, holder))
             };
             let mut due = Vec::from_iter(self.operations.holders(None).into_iter().filter_map(with_orders));
             due.retain(|(orders, holder)| schedule.get(holder).is_none_or(|(_, seen)| seen != orders));
-            let service = &*self;
+            let (service, job) = (&*self, &job);
             let send = |(orders, holder): (u64, Holder)| async move {
                 let sent = Box::pin(service.send_digests(&holder)).await;
                 let sent = sent.inspect_err(|why| tracing::warn!("the digests of a domain are late: {why}"));
+                if let Err(why) = &sent
+                    && why.is_lasting()
+                {
+                    job.fail_until(why, Duration::from_secs(RETRY_S));
+                }
                 (
                     holder,
                     (
@@ -94,10 +101,11 @@ impl Service {
             );
             for holder in self.read(|view| Ok(place::removed(view))).unwrap_or_default() {
                 // The next round repeats a step that fails.
-                drop(
-                    self.commit(|tx| Ok(place::is_removed(tx, &holder) && place::delete_some(tx, &holder)))
-                        .await,
-                );
+                let deleted =
+                    self.commit(|tx| Ok(place::is_removed(tx, &holder) && place::delete_some(tx, &holder)));
+                if let Err(why) = deleted.await {
+                    job.note(&why);
+                }
             }
         }
     }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, stream};
 use holdfast_cluster::LogIndex;
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::dkim_keys::{DkimKeys, KeyState};
@@ -33,37 +34,36 @@ const CHECKS_AT_ONCE: usize = 8;
 type Schedule = BTreeMap<String, (LogIndex, Instant)>;
 
 impl Service {
-    /// Makes the rounds while this node leads the primary, and takes outgoing mail. Never ends.
-    pub async fn watch_sending(self: Arc<Self>) {
-        let limits = async {
-            loop {
-                if self.next_round().await
-                    && let Err(why) = Box::pin(self.tell_excesses()).await
-                {
-                    tracing::debug!("a reached limit is not told yet: {why}");
-                }
+    /// Acts on reached limits while this node leads the primary, and takes outgoing mail. Never ends.
+    pub(crate) async fn watch_limits(self: Arc<Self>, job: BackgroundJob) {
+        loop {
+            if self.next_round(&job).await
+                && let Err(why) = Box::pin(self.tell_excesses()).await
+            {
+                tracing::debug!("a reached limit is not told yet: {why}");
+                job.note(&why);
             }
-        };
-        // Silent name servers must not delay a suspension.
-        let records = async {
-            let (mut schedule, mut after, mut addresses) = (Schedule::new(), None, None);
-            loop {
-                let present = self.next_round().await.then(|| self.sending_addresses());
-                if std::mem::replace(&mut addresses, present) != addresses {
-                    schedule.clear();
-                }
-                if addresses.is_some() {
-                    after = Box::pin(self.check_due(&mut schedule, after)).await;
-                }
+        }
+    }
+
+    /// Checks DNS records likewise. It is a job apart, so that silent name servers delay no suspension.
+    pub(crate) async fn watch_sending(self: Arc<Self>, job: BackgroundJob) {
+        let (mut schedule, mut after, mut addresses) = (Schedule::new(), None, None);
+        loop {
+            let present = self.next_round(&job).await.then(|| self.sending_addresses());
+            if std::mem::replace(&mut addresses, present) != addresses {
+                schedule.clear();
             }
-        };
-        futures_util::future::join(limits, records).await;
+            if addresses.is_some() {
+                after = Box::pin(self.check_due(&mut schedule, after, &job)).await;
+            }
+        }
     }
 
     /// Waits for the next round. Returns true if it is this node's.
-    async fn next_round(&self) -> bool {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        self.settings().offer.is_some() && self.leads_primary()
+    async fn next_round(&self, job: &BackgroundJob) -> bool {
+        job.rest(POLL_INTERVAL).await;
+        self.settings().offer.is_some() && job.leads()
     }
 
     async fn tell_excesses(&self) -> ServiceResult<()> {
@@ -75,7 +75,12 @@ impl Service {
     }
 
     /// Checks the due domains among those after the record `after`. Returns the place to go on from.
-    async fn check_due(&self, schedule: &mut Schedule, after: Option<String>) -> Option<String> {
+    async fn check_due(
+        &self,
+        schedule: &mut Schedule,
+        after: Option<String>,
+        job: &BackgroundJob,
+    ) -> Option<String> {
         let (prefix, now) = (Kind::Dkim.key(""), clock::now());
         let mut page: Vec<(String, LogIndex)> = {
             let queue = lock(&self.operations.queue);
@@ -87,7 +92,12 @@ impl Service {
         page.retain(|(key, version)| schedule.get(key).is_none_or(|(checked, _)| checked != version));
         let start = prefix.len();
         let check = |(key, version): (String, LogIndex)| async move {
-            let pause = self.check_one(&key[start..]).await.unwrap_or(RETRY_PAUSE);
+            let checked = self.check_one(&key[start..]).await;
+            // Any other error may be the customer's.
+            if checked == Err(ServiceError::unreadable()) {
+                job.fail_until(&ServiceError::unreadable(), 2 * RETRY_PAUSE);
+            }
+            let pause = checked.unwrap_or(RETRY_PAUSE);
             (key, (version, clock::after(pause)))
         };
         schedule

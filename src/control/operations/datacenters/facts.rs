@@ -10,6 +10,9 @@ use crate::operations::node_status::NodeStatus;
 
 /// The name of the note that carries [`ClusterFacts`] in a leader's report.
 pub(super) const NOTE: &str = "cluster";
+/// The name of the note with the reporting node's id and bad jobs. It is made on demand, because
+/// the job that gathers the facts may be among them.
+pub(super) const JOBS_NOTE: &str = "jobs";
 
 /// The sum of a cluster's nodes. The field names are part of the link's protocol.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
@@ -35,6 +38,9 @@ pub struct ClusterFacts {
     pub refusals: BTreeSet<String>,
     /// The cluster's own messages that are only in quarantine.
     pub quarantined: u64,
+    /// The problems of background jobs, each with its node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub bad_jobs: Vec<(u64, String)>,
 }
 
 impl ClusterFacts {
@@ -47,7 +53,7 @@ impl ClusterFacts {
             ..ClusterFacts::default()
         };
         for (id, status) in members {
-            let Some(NodeStatus { version, egress, link, .. }) = status else {
+            let Some(NodeStatus { version, egress, link, jobs, .. }) = status else {
                 facts.unreachable.push(id);
                 continue;
             };
@@ -58,6 +64,7 @@ impl ClusterFacts {
             facts.egress.extend(egress);
             facts.public.extend(link.public);
             facts.refusals.extend(link.refusals);
+            facts.bad_jobs.extend(jobs.iter().filter_map(|(name, state)| Some((id, state.problem(name)?))));
         }
         facts
     }
@@ -65,6 +72,17 @@ impl ClusterFacts {
     /// Reads the facts in a report's notes. Only a leader's report has them.
     pub fn in_notes(notes: &BTreeMap<String, Vec<u8>>) -> Option<ClusterFacts> {
         serde_json::from_slice(notes.get(NOTE)?).ok()
+    }
+
+    /// Words the problems of background jobs in the cluster `name`, whose report has these `notes`.
+    pub(super) fn job_problems(&self, name: &str, notes: &BTreeMap<String, Vec<u8>>) -> Vec<String> {
+        let mut all = self.bad_jobs.clone();
+        let own = notes.get(JOBS_NOTE).and_then(|it| serde_json::from_slice::<(u64, Vec<String>)>(it).ok());
+        if let Some((id, problems)) = own {
+            all.retain(|(node, _)| *node != id);
+            all.extend(problems.into_iter().map(|problem| (id, problem)));
+        }
+        all.iter().map(|(id, problem)| format!("node {id} of {name}: {problem}")).collect()
     }
 
     /// Returns the region of the nodes, unless they differ.
@@ -88,4 +106,15 @@ impl ClusterFacts {
         });
         deaf.chain(foreign).collect()
     }
+}
+
+#[test]
+fn a_bad_job_of_any_node_reaches_the_fleet() {
+    let status = |json| Some(serde_json::from_str::<NodeStatus>(json).unwrap());
+    let failing = status(r#"{"egress": [], "jobs": {"a": {"failing": true}, "b": {"panics": 1}}}"#);
+    let facts = ClusterFacts::of(vec![(1, status(r#"{"egress": []}"#)), (2, failing), (3, None)]);
+    let follower = "node 2 of la: its background job a keeps failing";
+    assert_eq!(facts.job_problems("la", &BTreeMap::new()), [follower]);
+    let notes = [(JOBS_NOTE.into(), br#"[1, ["late"]]"#.to_vec())].into();
+    assert_eq!(facts.job_problems("la", &notes), [follower, "node 1 of la: late"]);
 }

@@ -11,7 +11,7 @@ use holdfast_relay::sync::lock;
 use holdfast_relay::tls::x509::X509;
 
 use super::facts::ClusterFacts;
-use super::status::{ClusterLine, FleetStatus, KeeperLine, Links, Timers, state_word};
+use super::status::{ClusterLine, FleetStatus, KeeperLine, Links, SILENT_MS, Timers, state_word};
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
 use crate::operations::steering::availability::Availability;
@@ -59,6 +59,9 @@ impl Operations {
             if let Some((age_ms, report)) = last_report(number) {
                 let facts = ClusterFacts::in_notes(&report.notes).unwrap_or_default();
                 status.problems.extend(facts.faults(&line.name, &roster.region));
+                if age_ms < SILENT_MS {
+                    status.problems.extend(facts.job_problems(&line.name, &report.notes));
+                }
                 status.notes.extend(facts.refusals.iter().map(|refusal| format!("{}: {refusal}", line.name)));
                 let settings = SettingsReport::of(number, report);
                 line.settings = settings.as_ref().map_or("unknown", SettingsReport::word).to_lowercase();

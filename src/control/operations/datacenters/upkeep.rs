@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::queue::fleet::{ClusterNumber, Contact, FleetMember, FleetTable, Roster};
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::reloadable::Reloadable;
 use holdfast_relay::sync::lock;
 
-use super::facts::{ClusterFacts, NOTE};
+use super::facts::{ClusterFacts, JOBS_NOTE, NOTE};
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
 use crate::operations::node_status::NodeStatus;
@@ -17,13 +18,16 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Operations {
     /// Runs for as long as the node does. It is idle outside a fleet.
-    pub async fn keep_contact(self: Arc<Self>) {
+    pub(crate) async fn keep_contact(self: Arc<Self>, job: BackgroundJob) {
         let note = Arc::new(Reloadable::new(Vec::new()));
         let shown = note.clone();
         self.fleet().add_note(NOTE, Box::new(move || shown.get().to_vec()));
+        let (background, id) = (self.background.clone(), self.cluster.id());
+        let own = move || serde_json::to_vec(&(id, background.problems())).unwrap_or_default();
+        self.fleet().add_note(JOBS_NOTE, Box::new(own));
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            if self.cluster.leading().is_none() || lock(&self.queue).fleet().is_none() {
+            job.rest(POLL_INTERVAL).await;
+            if !job.leads() || lock(&self.queue).fleet().is_none() {
                 note.set(Vec::new());
                 continue;
             }
@@ -33,6 +37,7 @@ impl Operations {
                 tracing::warn!(
                     "the fleet does not know this cluster's new addresses or authorities yet: {why}"
                 );
+                job.note(&why.into());
             }
         }
     }

@@ -12,6 +12,7 @@ use holdfast_cluster::Fence;
 use holdfast_core::queue::message::ClusterTime;
 use holdfast_core::queue::tables::routes::RouteChange;
 use holdfast_core::queue::{Command, MessageId, drill_domain};
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
 use holdfast_relay::sync::lock;
 
@@ -27,12 +28,12 @@ const PAGE_MESSAGES: usize = 500;
 
 impl Operations {
     /// Cleans up after drills for as long as the node runs.
-    pub async fn clean_up_drills(self: Arc<Self>) {
+    pub(crate) async fn clean_up_drills(self: Arc<Self>, job: BackgroundJob) {
         let (mut silent_ticks, mut scans_left, mut since) = (0, 0, ClusterTime(0));
         loop {
-            tokio::time::sleep(TICK).await;
+            job.rest(TICK).await;
             let is_heard = self.drill.is_heard.swap(false, Ordering::Relaxed);
-            let (route, term) = (self.drill_routes().pop(), self.cluster.leading());
+            let (route, term) = (self.drill_routes().pop(), job.leading());
             silent_ticks = if is_heard || route.is_none() || term.is_none() { 0 } else { silent_ticks + 1 };
             if let Some((domain, began)) = route {
                 since = if scans_left > 0 { since.min(began) } else { began };

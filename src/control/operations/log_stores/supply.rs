@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::customer::Customer;
@@ -50,7 +51,7 @@ pub struct ActRow {
 
 impl Operations {
     /// Records each second in which this node takes mail, for as long as it runs.
-    pub async fn record_uptime(self: Arc<Self>, data_dir: PathBuf) {
+    pub(crate) async fn record_uptime(self: Arc<Self>, data_dir: PathBuf, job: BackgroundJob) {
         let (path, mut is_whole) = (Arc::new(data_dir.join("uptime")), false);
         let file = path.clone();
         let known = holdfast_cluster::blocking(move || Uptime::read(&file)).await;
@@ -61,9 +62,16 @@ impl Operations {
             if let Some(first) = changed.flatten() {
                 let (runs, path) = (lock(&self.uptime).clone(), path.clone());
                 let write = move || runs.write(if is_whole { first } else { 0 }, &path);
-                is_whole = holdfast_cluster::blocking(write).await.flatten().is_ok();
+                let written = holdfast_cluster::blocking(write).await.flatten();
+                is_whole = written.is_ok();
+                // A full disk has its own alert.
+                if let Err(why) = written
+                    && why.kind() != std::io::ErrorKind::StorageFull
+                {
+                    job.fail(&why);
+                }
             }
-            tokio::time::sleep(UPTIME_INTERVAL).await;
+            job.rest(UPTIME_INTERVAL).await;
         }
     }
 

@@ -1,11 +1,13 @@
 //! A leader's probes: in each interval it speaks to every public address, up to the reply to MAIL.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_cluster::net;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable};
+use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::cause::plain;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
@@ -22,11 +24,11 @@ const REFUSAL_CHARS_MAX: usize = 120;
 
 impl Operations {
     /// Probes once in each interval while this node leads and steers.
-    pub(super) async fn run_probes(&self) {
+    pub(super) async fn run_probes(self: Arc<Self>, job: BackgroundJob) {
         let mut last = None;
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let Some((_, table)) = self.cluster.leading().and_then(|_| self.steered()) else {
+            job.rest(POLL_INTERVAL).await;
+            let Some((_, table)) = job.leading().and_then(|_| self.steered()) else {
                 self.steering.state().probes.clear();
                 continue;
             };

@@ -5,8 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use holdfast_cluster::ClusterReport;
 use holdfast_core::queue::fleet::{ClusterNumber, FleetTable};
+use holdfast_relay::background::{BackgroundJob, RunsOn};
 use holdfast_relay::clock;
 use holdfast_relay::config::Config;
 use holdfast_relay::config::fleet::FleetSection;
@@ -30,21 +32,24 @@ const LISTEN_FOR: Duration = Duration::from_secs(2);
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Operations {
-    /// Steers for as long as the node runs. It is idle outside a fleet, and without the settings.
-    pub async fn steer(self: Arc<Self>) {
+    /// Starts the jobs of steering. They are idle outside a fleet, and without the settings.
+    pub(crate) async fn steer(self: &Arc<Self>) {
         let steering = self.steering.clone();
         let note =
             move || steering.beacon().and_then(|it| serde_json::to_vec(&it.note?).ok()).unwrap_or_default();
         self.fleet().add_note(NOTE, Box::new(note));
         let kept = self.steering.load().await;
         self.steering.state().kept = kept;
-        tokio::join!(
-            self.take_turns(),
-            self.save_steering(),
-            self.run_probes(),
-            self.publish_own(),
-            self.publish_as_heir()
-        );
+        let background = &self.background;
+        let jobs = FuturesUnordered::from_iter([
+            background.restarting("steering", RunsOn::Node, self, |it, _| it.take_turns()),
+            background.restarting("steering_record", RunsOn::Node, self, Self::save_steering),
+            background.restarting("steering_probes", RunsOn::Leader, self, Self::run_probes),
+            background.restarting("steering_dns", RunsOn::Node, self, Self::publish_own),
+            background.restarting("steering_heir_dns", RunsOn::Node, self, Self::publish_as_heir),
+        ]);
+        // One task runs them all, so that none sees the state amid another's step.
+        tokio::spawn(background.guard("steering", Box::pin(jobs.collect::<()>())));
     }
 
     /// Returns the node file's `[fleet]` and the fleet's table, if this node steers.
@@ -55,7 +60,7 @@ impl Operations {
         Some((settings.clone(), table?))
     }
 
-    async fn take_turns(&self) {
+    async fn take_turns(self: Arc<Self>) {
         let (mut began, mut last) = (clock::now(), clock::now());
         loop {
             let next = clock::after(TURN_INTERVAL);
@@ -152,10 +157,10 @@ impl Operations {
         all.filter_map(|(used, most)| (used * 100).checked_div(most)).max().unwrap_or(0).min(100) as u8
     }
 
-    async fn save_steering(&self) {
+    async fn save_steering(self: Arc<Self>, job: BackgroundJob) {
         let mut has_failed = false;
         loop {
-            tokio::time::sleep(SAVE_INTERVAL).await;
+            job.rest(SAVE_INTERVAL).await;
             if !self.steering.state().is_on {
                 continue;
             }
@@ -164,6 +169,9 @@ impl Operations {
                 tracing::warn!("fleet: this node cannot keep its record of availability: {why}");
             }
             has_failed = failure.is_some();
+            if let Some(why) = failure {
+                job.fail(&why);
+            }
         }
     }
 }

@@ -16,6 +16,7 @@ use super::log::log_results;
 use super::notify::Notifier;
 use super::panel_mail;
 use super::settle::{Settlement, Settler};
+use crate::background::RunsOn;
 use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource};
 use crate::deliver::client::transaction_end::Findings;
@@ -72,8 +73,11 @@ impl Results {
     }
 
     fn write_evidence(self: &Arc<Self>) {
-        let results = self.clone();
-        tokio::spawn(async move { results.evidence.write(&results.context, &results.notifier).await });
+        let background = self.context.shared_settings.background();
+        background.start("evidence", RunsOn::Leader, self, |results, job| async move {
+            results.evidence.write(&results.context, &results.notifier).await;
+            job.finish();
+        });
     }
 
     /// True if no final result waits for its commit.

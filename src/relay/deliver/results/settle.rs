@@ -16,6 +16,7 @@ use holdfast_core::queue::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
 use holdfast_core::queue::{MessageId, Queue};
 use tokio::sync::{Semaphore, mpsc};
 
+use crate::background::Background;
 use crate::clock;
 use crate::maillog::MailLog;
 use crate::sync::lock;
@@ -59,11 +60,17 @@ pub(crate) struct Settler {
 }
 
 impl Settler {
-    pub(crate) fn new(cluster: Cluster, scheduled: Arc<Mutex<Queue>>, log: Arc<MailLog>) -> Settler {
+    pub(crate) fn new(
+        cluster: Cluster,
+        scheduled: Arc<Mutex<Queue>>,
+        log: Arc<MailLog>,
+        background: &Background,
+    ) -> Settler {
         let (queue, results) = mpsc::channel(QUEUE_MAX);
         let uncommitted = Arc::new(Mutex::new(BTreeSet::new()));
         let has_committed = Arc::new(AtomicBool::new(false));
-        tokio::spawn(gather(cluster, scheduled, log, results, uncommitted.clone(), has_committed.clone()));
+        let work = gather(cluster, scheduled, log, results, uncommitted.clone(), has_committed.clone());
+        tokio::spawn(background.guard("settlement", Box::pin(work)));
         Settler { queue, uncommitted, has_committed }
     }
 

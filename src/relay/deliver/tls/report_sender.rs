@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::https;
 use super::report::{DailyCounts, ReportHeader, collectors};
+use crate::background::BackgroundJob;
 use crate::clock;
 use crate::deliver::config::DeliveryConfig;
 use crate::deliver::engine::DeliveryEngine;
@@ -27,10 +28,10 @@ const CONCURRENT_REPORTS: usize = 8;
 const RETRY_PAUSES_S: [u64; 4] = [600, 3600, 5 * 3600, 17 * 3600];
 
 /// Sends reports until the engine is dropped.
-pub async fn run(delivery: Weak<DeliveryEngine>) {
+pub async fn run(delivery: Weak<DeliveryEngine>, job: BackgroundJob) {
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let Some(config) = delivery.upgrade().map(|delivery| delivery.config()) else { return };
+        job.rest(POLL_INTERVAL).await;
+        let Some(config) = delivery.upgrade().map(|delivery| delivery.config()) else { return job.finish() };
         for (day, counts) in config.dialer.reports.due(clock::unix_s()) {
             if config.settings.tls_reports {
                 tokio::spawn(send(delivery.clone(), day, counts));

@@ -18,12 +18,14 @@ use super::frame::PAYLOAD_BYTES_MAX;
 use super::server::Server;
 use super::trust::{Identity, Trust, View};
 use super::vocabulary::{Caller, Handler, LinkError, Service};
+use crate::background::Background;
 use crate::config::Config;
 use crate::sync::lock;
 use crate::tls::certificate::{chain, key};
 
 /// A node's end of the link. It is idle until it has settings and the cluster is in a fleet.
 pub struct Link {
+    background: Background,
     trust: Arc<Trust>,
     server: Arc<Server>,
     connections: Mutex<BTreeMap<(Caller, Service), Arc<Connection>>>,
@@ -40,7 +42,7 @@ pub struct LinkSettings {
 
 impl Link {
     /// Returns the link of node `node`, which trusts the roster in `queue`.
-    pub fn new(queue: Arc<Mutex<Queue>>, node: u64) -> Arc<Link> {
+    pub fn new(queue: Arc<Mutex<Queue>>, node: u64, background: Background) -> Arc<Link> {
         let view = move || {
             let queue = lock(&queue);
             queue.fleet().map(|fleet| View {
@@ -49,13 +51,23 @@ impl Link {
                 roster: fleet.roster.clone(),
             })
         };
-        Link::with_view(Box::new(view), node)
+        Link::with_view(Box::new(view), node, background)
     }
 
-    pub(super) fn with_view(view: Box<dyn Fn() -> Option<View> + Send + Sync>, node: u64) -> Arc<Link> {
+    pub(super) fn with_view(
+        view: Box<dyn Fn() -> Option<View> + Send + Sync>,
+        node: u64,
+        background: Background,
+    ) -> Arc<Link> {
         let trust = Arc::new(Trust { node, view, identity: Mutex::default() });
         let server = Arc::new(Server::new(trust.clone()));
-        Arc::new(Link { trust, server, connections: Mutex::default(), listening: Mutex::default() })
+        Arc::new(Link {
+            background,
+            trust,
+            server,
+            connections: Mutex::default(),
+            listening: Mutex::default(),
+        })
     }
 
     /// Reads the node's peer certificate, and listens at `[fleet] listen` if that is set.
@@ -107,7 +119,9 @@ impl Link {
     }
 
     pub(super) fn accept_from(&self, address: SocketAddr, listener: Listener) {
-        let task = tokio::spawn(self.server.clone().accept_from(listener));
+        let task = tokio::spawn(
+            self.background.guard("fleet_listener", Box::pin(self.server.clone().accept_from(listener))),
+        );
         *lock(&self.listening) = Some((address, task.abort_handle()));
     }
 

@@ -17,6 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::frame::{Frame, FrameWriter, Kind};
 use super::trust::{Identity, View};
 use super::{Link, LinkError, Service};
+use crate::background::Background;
 use crate::sync::lock;
 use crate::tls::certificate::OPERATOR_NAME;
 use crate::tls::cluster_ca::Authority;
@@ -41,7 +42,8 @@ impl Node {
     async fn start(name: &str) -> Node {
         let (view, authority) = (Arc::new(Mutex::new(None)), Authority::generate(name).unwrap());
         let shared = view.clone();
-        let link = Link::with_view(Box::new(move || lock(&shared).clone()), 2);
+        let link =
+            Link::with_view(Box::new(move || lock(&shared).clone()), 2, Background::new(Arc::new(|_| {})));
         link.set_identity(identity(&authority, &node_name(2)));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

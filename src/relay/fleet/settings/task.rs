@@ -13,6 +13,7 @@ use super::follower::Progress;
 use super::messages::{Answer, NOTE};
 use super::roles;
 use super::state::SharedSettings;
+use crate::background::{Background, BackgroundJob, RunsOn};
 use crate::clock;
 use crate::fleet::link::{Caller, Service};
 use crate::sync::lock;
@@ -42,11 +43,23 @@ impl SharedSettings {
             })
         };
         self.fleet.link().serve(Service::Settings, Arc::new(handler));
-        tokio::spawn(self.clone().keep_word());
-        tokio::spawn(self.clone().lead());
+        let (background, weak) = (self.background(), Arc::downgrade(self));
+        background.set_leader_test(Box::new(move |runs_on| weak.upgrade()?.leading_for(runs_on)));
+        background.start("settings_word", RunsOn::Node, self, Self::keep_word);
+        background.start("settings_sync", RunsOn::Leader, self, Self::lead);
     }
 
-    async fn keep_word(self: Arc<Self>) {
+    /// Returns the node's background jobs.
+    pub(crate) fn background(&self) -> &Background {
+        self.fleet.background()
+    }
+
+    /// Answers "do I lead?" for the background jobs.
+    fn leading_for(&self, runs_on: RunsOn) -> Option<Term> {
+        self.cluster.leading().filter(|_| runs_on != RunsOn::Primary || self.check_primary().is_ok())
+    }
+
+    async fn keep_word(self: Arc<Self>, job: BackgroundJob) {
         let started = clock::now();
         loop {
             let is_in_fleet = lock(&self.queue).fleet().is_some();
@@ -54,14 +67,14 @@ impl SharedSettings {
                 self.renew_word(clock::now() < started + ALL_PARTNERS_FOR);
                 self.drop_idle_copies();
             }
-            tokio::time::sleep(if is_in_fleet { TICK } else { SLOW_TICK }).await;
+            job.rest(if is_in_fleet { TICK } else { SLOW_TICK }).await;
         }
     }
 
-    async fn lead(self: Arc<Self>) {
+    async fn lead(self: Arc<Self>, job: BackgroundJob) {
         loop {
             let fleet = lock(&self.queue).fleet().cloned();
-            let pause = match (self.cluster.leading(), fleet) {
+            let pause = match (job.leading(), fleet) {
                 (Some(term), Some(fleet)) => Box::pin(self.lead_once(term, &fleet)).await,
                 (None, Some(_)) => Ok(TICK),
                 (_, None) => Ok(SLOW_TICK),

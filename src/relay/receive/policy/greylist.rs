@@ -15,6 +15,7 @@ use holdfast_core::queue::tables::greylist::{
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
 use tokio::sync::Notify;
 
+use crate::background::BackgroundJob;
 use crate::clock;
 use crate::receive::intake::Intake;
 use crate::receive::limits::rate_limiter::RateLimiter;
@@ -93,11 +94,14 @@ impl GreylistPolicy {
     }
 
     /// Has the cluster remember what was noted, for as long as the node runs.
-    pub async fn run(self: Arc<Self>) {
+    pub async fn run(self: Arc<Self>, job: BackgroundJob) {
         let mut other_clusters = self.intake.fleet().greylist_forwarder();
+        if job.is_restarted() {
+            self.wake.notify_one();
+        }
         loop {
-            self.wake.notified().await;
-            tokio::time::sleep(BATCH_INTERVAL).await;
+            job.wait_for(&self.wake).await;
+            job.rest(BATCH_INTERVAL).await;
             let (triplets, networks) = {
                 let pending = self.pending();
                 (pending.triplets.clone(), pending.networks.clone())

@@ -10,6 +10,7 @@ use holdfast_core::queue::Command;
 use holdfast_core::queue::tables::sending::Refusal;
 use tokio::sync::Notify;
 
+use crate::background::BackgroundJob;
 use crate::receive::intake::Intake;
 use crate::sync::lock;
 
@@ -34,15 +35,15 @@ impl Refusals {
     }
 
     /// Commits batches for as long as the node runs.
-    pub async fn run(self: Arc<Self>, intake: Arc<Intake>) {
+    pub async fn run(self: Arc<Self>, intake: Arc<Intake>, job: BackgroundJob) {
         loop {
-            self.added.notified().await;
+            job.wait_for(&self.added).await;
             let by_customer = Vec::from_iter(std::mem::take(&mut *lock(&self.batch)));
             let command = Command::Refusals { by_customer };
             if intake.queue().allows(&command) {
                 intake.commit(&command).await;
             }
-            tokio::time::sleep(COMMIT_PAUSE).await;
+            job.rest(COMMIT_PAUSE).await;
         }
     }
 }

@@ -1,0 +1,28 @@
+//! Starts the background jobs that serve customers.
+
+use std::sync::Arc;
+
+use holdfast_relay::background::RunsOn;
+
+use super::context::Service;
+
+impl Service {
+    /// Starts the jobs, which run for as long as the node.
+    pub fn start_jobs(self: &Arc<Self>, has_panel: bool) {
+        let background = &self.operations.background;
+        if has_panel {
+            background.start("member_poll", RunsOn::Node, self, Self::watch_members);
+            background.start("member_addresses", RunsOn::Node, self, Self::watch_addresses);
+        }
+        background.start("sending_limits", RunsOn::Primary, self, Self::watch_limits);
+        background.start("sending_records", RunsOn::Primary, self, Self::watch_sending);
+        background.start("outbox", RunsOn::Primary, self, Self::empty_outbox);
+        background.start("digests", RunsOn::Primary, self, Self::watch_quarantine);
+        background.start("corpus_consent", RunsOn::Node, self, Self::watch_corpus);
+        background.start("daily_counts", RunsOn::Primary, self, Self::collect_counts);
+        background.start("outage_notices", RunsOn::Primary, self, Self::watch_outages);
+        background.start("webhooks", RunsOn::Primary, self, Self::call_webhooks);
+        background.start("pause_expiry", RunsOn::Primary, self, Self::end_pauses);
+        background.start("directories", RunsOn::Primary, self, Self::sync_directories);
+    }
+}

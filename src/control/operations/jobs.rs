@@ -1,0 +1,25 @@
+//! Starts the background jobs of operations.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use holdfast_relay::background::RunsOn;
+
+use super::context::Operations;
+
+impl Operations {
+    /// Starts the jobs, which run for as long as the node.
+    pub async fn start_jobs(self: &Arc<Self>, data_dir: PathBuf) {
+        let background = &self.background;
+        background.start("fleet_hosts", RunsOn::Node, self, Self::watch_other_clusters);
+        background.start("service_keys", RunsOn::Primary, self, Self::watch_service_keys);
+        background.start("outgoing_removals", RunsOn::Leader, self, Self::follow_removals);
+        background.start("member_journal", RunsOn::Node, self, Self::journal_members);
+        background
+            .start("uptime", RunsOn::Node, self, move |it, job| it.record_uptime(data_dir.clone(), job));
+        background.start("fleet_contact", RunsOn::Leader, self, Self::keep_contact);
+        background.start("stranded_mail", RunsOn::Node, self, Self::watch_for_stranded_mail);
+        background.start("drill_cleanup", RunsOn::Node, self, Self::clean_up_drills);
+        self.steer().await;
+    }
+}

@@ -1,0 +1,124 @@
+//! Pure. Decides whether a background job is failing or overdue.
+//!
+//! All times are seconds for which the process has run, so a paused process makes no job late.
+
+use serde::{Deserialize, Serialize};
+
+/// Errors or panics in a row from which a job is failing.
+const STREAK_MIN: u32 = 3;
+/// Time that those errors must span.
+const ERRORS_SPAN_S: u64 = 20;
+/// Time for a step to fail again after it is due.
+const RETRY_SLACK_S: u64 = 5;
+/// Time without a panic that ends a streak. It exceeds the quarter hour between digests.
+pub(super) const PANIC_MEMORY_S: u64 = 20 * 60;
+/// Longest pause before a restart.
+const RESTART_PAUSE_MAX_S: u64 = 30;
+/// Longest single wait. It exceeds every timeout that a job uses.
+pub(super) const WAIT_MAX_S: u64 = 10 * 60;
+
+/// The state of the background jobs of one name. The field names are part of the peer protocol.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobState {
+    /// True while it keeps failing or panicking.
+    pub failing: bool,
+    /// True while it hangs.
+    pub overdue: bool,
+    /// Failed steps since the process started.
+    pub errors: u64,
+    /// Panics and unexpected returns since the process started.
+    pub panics: u64,
+}
+
+impl JobState {
+    /// Words its problem, if it has one. The cause may name a customer, so only the log has that.
+    pub fn problem(&self, name: &str) -> Option<String> {
+        let words = if self.overdue { "is overdue" } else { "keeps failing" };
+        (self.failing || self.overdue).then(|| format!("its background job {name} {words}"))
+    }
+}
+
+/// Failures in a row.
+#[derive(Clone, Copy, Default)]
+struct Streak {
+    count: u32,
+    first_s: u64,
+    last_s: u64,
+}
+
+impl Streak {
+    fn add(&mut self, now_s: u64) {
+        let first_s = if self.count == 0 { now_s } else { self.first_s };
+        *self = Streak { count: self.count.saturating_add(1), first_s, last_s: now_s };
+    }
+}
+
+/// The recent past of one running job.
+#[derive(Default)]
+pub(super) struct Health {
+    /// The last time that its task ran; `None` if it has no task.
+    pub(super) woken_s: Option<u64>,
+    /// True while it waits for work, which may take forever.
+    pub(super) is_idle: bool,
+    /// True if it may return.
+    pub(super) is_finished: bool,
+    /// The start and the deadline of the present round.
+    round_s: Option<(u64, u64)>,
+    errors: Streak,
+    /// The time by which every failed step has been tried again.
+    retried_s: u64,
+    panics: Streak,
+    leads: bool,
+}
+
+impl Health {
+    pub(super) fn begin_round(&mut self, now_s: u64, limit_s: u64) {
+        self.round_s = Some((now_s, now_s + limit_s));
+    }
+
+    /// Forgets the errors if this round had none, and began after all their retries.
+    pub(super) fn end_round(&mut self) {
+        if self.round_s.take().is_some_and(|(began_s, _)| began_s > self.retried_s) {
+            self.errors = Streak::default();
+        }
+    }
+
+    /// Notes a failed step that is repeated within `retry_s`. Returns true if it begins a streak.
+    pub(super) fn note_error(&mut self, now_s: u64, retry_s: u64) -> bool {
+        self.errors.add(now_s);
+        self.retried_s = self.retried_s.max(now_s + retry_s + RETRY_SLACK_S);
+        self.errors.count == 1
+    }
+
+    /// Notes a panic. Returns the seconds until the restart.
+    pub(super) fn note_panic(&mut self, now_s: u64) -> u64 {
+        if now_s >= self.panics.last_s + PANIC_MEMORY_S {
+            self.panics = Streak::default();
+        }
+        self.panics.add(now_s);
+        2_u64.saturating_pow(self.panics.count - 1).min(RESTART_PAUSE_MAX_S)
+    }
+
+    /// Forgets the failures when the work passes to another node.
+    pub(super) fn note_leading(&mut self, leads: bool) {
+        if std::mem::replace(&mut self.leads, leads) && !leads {
+            (self.errors, self.panics, self.retried_s) = Default::default();
+        }
+    }
+
+    pub(super) fn has_panicked(&self) -> bool {
+        self.panics.count > 0
+    }
+
+    pub(super) fn is_failing(&self, now_s: u64) -> bool {
+        let Health { errors, panics, .. } = self;
+        (errors.count >= STREAK_MIN && errors.last_s >= errors.first_s + ERRORS_SPAN_S)
+            || (panics.count >= STREAK_MIN && now_s < panics.last_s + PANIC_MEMORY_S)
+    }
+
+    pub(super) fn is_overdue(&self, now_s: u64) -> bool {
+        let is_stuck = self.woken_s.is_some_and(|woken_s| now_s > woken_s + WAIT_MAX_S);
+        !self.is_idle && (is_stuck || self.round_s.is_some_and(|(_, due_s)| now_s > due_s))
+    }
+}

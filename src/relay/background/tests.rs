@@ -1,0 +1,143 @@
+//! Jobs that panic, return, fail and hang, on a paused clock.
+
+use std::future::pending;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use holdfast_cluster::Term;
+use tokio::sync::Notify;
+use tokio::time::{advance, sleep};
+
+use super::health::{PANIC_MEMORY_S, WAIT_MAX_S};
+use super::{Background, ROUND_MAX, RunsOn};
+use crate::sync::lock;
+use crate::tenancy::ServiceError;
+
+const SECOND: Duration = Duration::from_secs(1);
+const FAILING: [&str; 1] = ["its background job a keeps failing"];
+const OVERDUE: [&str; 1] = ["its background job a is overdue"];
+
+fn background() -> Background {
+    Background::new(Arc::new(|_| {}))
+}
+
+async fn problems_after(background: &Background, seconds: u64) -> Vec<String> {
+    sleep(Duration::from_secs(seconds)).await;
+    background.problems()
+}
+
+async fn crash() {
+    panic!("a bad record");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_panics_under_a_lock_starts_again_after_growing_pauses() {
+    let (background, runs) = (background(), Arc::new(Mutex::new(0)));
+    background.start("a", RunsOn::Node, &runs, |runs, job| async move {
+        {
+            let mut runs = lock(&runs);
+            *runs += 1;
+            assert!(*runs > 3, "a bad record");
+        }
+        job.wait_for(&Notify::new()).await;
+    });
+    assert!(problems_after(&background, 2).await.is_empty());
+    assert_eq!(problems_after(&background, 4).await, FAILING);
+    assert_eq!(*lock(&runs), 3);
+    assert!(problems_after(&background, PANIC_MEMORY_S + 10).await.is_empty());
+    assert_eq!((*lock(&runs), background.states()[0].1.panics), (4, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_finished_job_may_return() {
+    let background = background();
+    background.start("a", RunsOn::Node, &(), |(), _| async {});
+    background.start("b", RunsOn::Node, &(), |(), job| async move { job.finish() });
+    assert_eq!(problems_after(&background, 2 * WAIT_MAX_S).await, FAILING);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_lasting_errors_count_and_only_while_the_node_leads() {
+    let (background, leads) = (background(), Arc::new(AtomicBool::new(true)));
+    let seen = leads.clone();
+    background.set_leader_test(Box::new(move |_| seen.load(Ordering::Relaxed).then_some(Term(1))));
+    for (name, error) in
+        [("a", ServiceError::unreadable()), ("b", ServiceError::Unavailable("No quorum.".into()))]
+    {
+        background.start(name, RunsOn::Leader, &error, |error, job| async move {
+            loop {
+                job.rest(SECOND).await;
+                if job.leads() {
+                    job.note(&error);
+                }
+            }
+        });
+    }
+    assert!(problems_after(&background, 15).await.is_empty());
+    assert_eq!(problems_after(&background, 15).await, FAILING);
+    leads.store(false, Ordering::Relaxed);
+    assert!(problems_after(&background, 2).await.is_empty());
+    assert!(problems_after(&background, 2 * ROUND_MAX.as_secs()).await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn good_rounds_end_a_failure_only_after_its_retry() {
+    let background = background();
+    background.start("a", RunsOn::Node, &(), |(), job| async move {
+        for round in 0..1000 {
+            job.rest(SECOND).await;
+            if [0, 60, 120].contains(&round) {
+                job.fail_until(&"a bad record", 60 * SECOND);
+            }
+        }
+    });
+    assert_eq!(problems_after(&background, 170).await, FAILING);
+    assert!(problems_after(&background, 30).await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hanging_job_is_overdue_but_not_by_a_pause_of_the_process() {
+    let background = background();
+    let task = tokio::spawn(background.restarting("a", RunsOn::Node, &(), |(), _| pending()));
+    sleep(2 * SECOND).await;
+    advance(24 * ROUND_MAX).await;
+    assert!(problems_after(&background, 2).await.is_empty());
+    assert_eq!(problems_after(&background, WAIT_MAX_S + 10).await, OVERDUE);
+    task.abort();
+    assert!(problems_after(&background, 1).await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_round_that_never_ends_is_overdue() {
+    let background = background();
+    background.start("a", RunsOn::Node, &(), |(), job| async move {
+        job.rest(SECOND).await;
+        loop {
+            sleep(SECOND).await;
+        }
+    });
+    assert!(problems_after(&background, ROUND_MAX.as_secs() - 10).await.is_empty());
+    assert_eq!(problems_after(&background, 30).await, OVERDUE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn panics_of_children_count_for_their_job() {
+    let background = background();
+    let job = background.register("a", RunsOn::Node);
+    let children = [(); 3].map(|()| job.start_child(Box::pin(crash())));
+    assert_eq!(problems_after(&background, 10).await, FAILING);
+    assert!(children.iter().all(super::ChildTask::is_finished));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_vital_job_ends_the_process() {
+    let (tell, told) = std::sync::mpsc::channel();
+    let background = Background::new(Arc::new(move |why| tell.send(why.to_owned()).unwrap()));
+    background.vital("a", Box::pin(crash())).await;
+    background.vital("b", Box::pin(async {})).await;
+    background.guard("c", Box::pin(crash())).await;
+    background.guard("d", Box::pin(async {})).await;
+    let expected = ["a panicked", "b returned", "c panicked"].map(|end| format!("the background job {end}"));
+    assert_eq!(Vec::from_iter(told.try_iter()), expected);
+}
