@@ -109,7 +109,8 @@ impl Panel {
         if let Some(address) = config.panel.listen {
             let limits =
                 SessionLimits::new(config.panel.max_connections, config.panel.max_connections_per_client);
-            server::start(address, limits, listener.clone(), handlers.clone()).await?;
+            server::start(address, limits, listener.clone(), handlers.clone(), &operations.background)
+                .await?;
         }
         service.start_jobs(config.panel.listen.is_some());
         serve_clusters(&operations, service.clone(), handlers);

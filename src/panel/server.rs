@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::Context;
 use axum::Router;
 use holdfast_cluster::net::{Listener, Stream};
+use holdfast_relay::background::Background;
 use holdfast_relay::config::network::Network;
 use holdfast_relay::receive::limits::sessions::{ClientClass, SessionLimits};
 use holdfast_relay::receive::{proxy, tls};
@@ -114,6 +115,7 @@ pub async fn start(
     limits: SessionLimits,
     settings: Arc<Reloadable<ListenerSettings>>,
     handlers: Arc<Handlers>,
+    background: &Background,
 ) -> anyhow::Result<()> {
     let (tell, told) = oneshot::channel();
     let serve = async move {
@@ -126,6 +128,7 @@ pub async fn start(
         drop(tell.send(Ok(())));
         Arc::new(Server { service, settings, limits: Arc::new(limits), router, log }).accept(listener).await;
     };
+    let serve = background.guard("panel_listener", Box::pin(serve));
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.max_blocking_threads(BLOCKING_THREADS_MAX).enable_all().build()?;
     std::thread::Builder::new().name("panel".into()).spawn(move || runtime.block_on(serve))?;
