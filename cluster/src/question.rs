@@ -13,8 +13,10 @@ const ANSWER_BYTES_MAX: usize = 8 << 20;
 /// The reason why a member gave no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoAnswer {
-    /// It was not reached, or took too long.
-    Silent,
+    /// It took too long.
+    Timeout,
+    /// It was not reached, or the connection ended.
+    Unreachable,
     /// It is starting, knows no questions, or has too much to say.
     Refused,
 }
@@ -35,12 +37,16 @@ impl Cluster {
         question: Bytes,
         time_limit: Duration,
     ) -> Result<Bytes, NoAnswer> {
-        let answer = match self.peer(id) {
-            _ if id == self.id() => tokio::time::timeout(time_limit, self.answer(question)).await.ok(),
-            Some(peer) => peer.ask(PeerRequest::Question, vec![question], time_limit).await.ok(),
-            None => None,
+        let ask = async {
+            match self.peer(id) {
+                _ if id == self.id() => Some(self.answer(question).await),
+                // The timeout below comes first, and so differs from a lost connection.
+                Some(peer) => peer.ask(PeerRequest::Question, vec![question], time_limit * 2).await.ok(),
+                None => None,
+            }
         };
-        match answer.ok_or(NoAnswer::Silent)? {
+        let answer = tokio::time::timeout(time_limit, ask).await.or(Err(NoAnswer::Timeout))?;
+        match answer.ok_or(NoAnswer::Unreachable)? {
             (PeerResponse::Done, answer) => Ok(answer),
             _ => Err(NoAnswer::Refused),
         }

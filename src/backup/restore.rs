@@ -7,7 +7,8 @@ use anyhow::{Context, bail, ensure};
 use data_encoding::BASE64;
 use holdfast_control::admin::backup::BackupRequest;
 use holdfast_control::admin::calls;
-use holdfast_control::admin::client::{AdminClient, RequestFailed, Target};
+use holdfast_control::admin::client::{AdminClient, NoNodeAnswered, RequestFailed, Target};
+use holdfast_control::admin::reason::Reason;
 use holdfast_control::operations::backup::{Authorities, RestoreTarget};
 use holdfast_relay::clock;
 use holdfast_storage::Keyring;
@@ -27,12 +28,13 @@ async fn insist(client: &AdminClient, request: BackupRequest) -> anyhow::Result<
         let mut last = None;
         let answered = client.call_each(Target::Any, &call, &mut |item| last = Some(item.typed)).await;
         let Err(error) = answered else { return Ok(last) };
+        let is_lasting = error.downcast_ref().is_some_and(NoNodeAnswered::has_bad_certificate);
         match error.downcast_ref::<RequestFailed>() {
-            Some(failed) if failed.0.text.contains("unknown variant") => {
+            Some(failed) if matches!(failed.0.reason(), Reason::UnknownVariant { .. }) => {
                 bail!("the node runs a version without backups; upgrade it");
             }
             Some(failed) if !failed.0.unknown => return Err(error),
-            _ if clock::now() >= deadline || error.to_string().contains("certificate") => return Err(error),
+            _ if clock::now() >= deadline || is_lasting => return Err(error),
             _ if has_waited => {}
             _ => eprintln!("holdfast: waiting up to {} s for the cluster", STEP_TIMEOUT.as_secs()),
         }

@@ -13,7 +13,8 @@ use anyhow::{Context, anyhow, bail, ensure};
 use data_encoding::BASE64;
 use holdfast_control::admin::backup::{BackupItem, BackupRequest};
 use holdfast_control::admin::calls::{self, Item, Unread};
-use holdfast_control::admin::client::{AdminClient, Target};
+use holdfast_control::admin::client::{AdminClient, Target, reason_of};
+use holdfast_control::admin::reason::Reason;
 use holdfast_storage::Keyring;
 
 use super::contents::Contents;
@@ -93,20 +94,18 @@ async fn fill(
     let answered =
         client.call_each(Target::Any, &calls::backup(BackupRequest::Take { allows_stale }), &mut each).await;
     // The outcome is known, whatever became of the request: there is no file.
-    answered.map_err(|error| anyhow!(with_remedy(&format!("{error:#}"))))?;
+    answered.map_err(|error| anyhow!(with_remedy(&error)))?;
     written?;
     writer.context("the node's answer is empty")?.finish()?.sync_all()?;
     file.rewind()?;
     Contents::read(BufReader::new(file), keys, None).context("reading it back")
 }
 
-fn with_remedy(error: &str) -> String {
-    match error.trim_end_matches(": whether it was done is not known") {
-        why if why.contains("unknown variant") => {
-            "the node runs a version without backups; upgrade it".into()
-        }
-        why if why.ends_with("is there a quorum?") => format!("{why} Without one, use --allow-stale"),
-        why => why.into(),
+fn with_remedy(error: &anyhow::Error) -> String {
+    match reason_of(error) {
+        Reason::UnknownVariant { .. } => "the node runs a version without backups; upgrade it".into(),
+        Reason::Unavailable => format!("{error:#} Without one, use --allow-stale"),
+        _ => format!("{error:#}").trim_end_matches(": whether it was done is not known").into(),
     }
 }
 

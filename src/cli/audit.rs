@@ -7,7 +7,7 @@ use chrono::DateTime;
 use clap::Subcommand;
 use holdfast_control::admin::answers::audit::{AuditEnd, AuditItem, AuditedAct};
 use holdfast_control::admin::calls::{self, Call, Item};
-use holdfast_control::admin::client::Target;
+use holdfast_control::admin::client::{Target, reason_of};
 use holdfast_control::operations::audit_chain::{ChainVerifier, Head};
 use holdfast_control::operations::audit_recorder::unix_ms;
 use holdfast_control::operations::error::OperationError;
@@ -112,7 +112,7 @@ pub(super) fn with_datacenter<T>(site: &Site, mut item: Item<T>) -> Item<T> {
 }
 
 pub(super) fn explain_older_version(error: anyhow::Error) -> anyhow::Error {
-    match error.to_string().starts_with("not a request: unknown variant `audit`") {
+    match reason_of(&error).lacks("audit") {
         true => OperationError::LevelTooLow("the audit log and revocations").into(),
         false => error,
     }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
 use holdfast_control::admin::calls::{self, Call, Item};
-use holdfast_control::admin::client::{RequestFailed, Target};
+use holdfast_control::admin::client::{NoNodeAnswered, RequestFailed, Target, reason_of};
+use holdfast_control::admin::reason::Reason;
 use holdfast_control::operations::datacenters::states::{Changed, Timer};
 use holdfast_control::operations::datacenters::status::{FleetStatus, KeeperLine};
 use holdfast_control::operations::error::OperationError;
@@ -215,7 +216,7 @@ fn ask<A: DeserializeOwned>(at: &Access, call: &Call<A>) -> anyhow::Result<Item<
             Ok(item) => return Ok(item),
             Err(error) => error,
         };
-        if error.to_string().starts_with("not a request: unknown variant `fleet`") {
+        if reason_of(&error).lacks("fleet") {
             return Err(OperationError::LevelTooLow("fleets").into());
         }
         let is_deposed = error.downcast_ref::<RequestFailed>().is_some_and(|failed| failed.0.not_leader);
@@ -260,8 +261,8 @@ fn any_cluster(given: &Access, except: Option<&str>) -> anyhow::Result<(Access, 
                 return Ok((access, answer?));
             }
             Ok(_) => "has no leader",
-            Err(error) if error.to_string().contains("is in no fleet") => "is in no fleet",
-            Err(error) if error.to_string().starts_with("no node answered") => "does not answer",
+            Err(error) if reason_of(error) == Reason::NoFleet => "is in no fleet",
+            Err(error) if error.is::<NoNodeAnswered>() => "does not answer",
             // A refused identity must not be replaced by another one.
             Err(_) if first.is_none() => return Ok((access, answer?)),
             Err(_) => "refuses the request",

@@ -10,7 +10,6 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use holdfast_control::admin::api::RequestError;
 use holdfast_control::admin::calls::{Call, Item};
 use holdfast_control::admin::client::{AdminClient, RequestFailed, Target};
 use holdfast_relay::trace::outline::Outline;
@@ -229,5 +228,5 @@ impl Site {
 
 /// Returns the error of a change that has not reached every cluster: exit status 3.
 pub(super) fn incomplete(text: String) -> anyhow::Error {
-    RequestFailed(RequestError { text, unknown: true, not_leader: false }).into()
+    RequestFailed::unknown(text).into()
 }

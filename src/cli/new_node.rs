@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use holdfast_control::admin::answers::members::NodeSettings;
 use holdfast_control::admin::calls;
-use holdfast_control::admin::client::{Target, peers_of};
+use holdfast_control::admin::client::{Target, peers_of, reason_of};
 use holdfast_relay::config::template::Template;
 use holdfast_relay::config::{Config, PeerSection, PlacementLabels, host_of};
 use holdfast_relay::tls::cluster_ca::{Authority, write_new};
@@ -153,7 +153,7 @@ fn running_settings(new: &NewNode, mut answering: Vec<u64>) -> anyhow::Result<Op
     for id in answering {
         match ask(id) {
             Ok(settings) => return Ok(Some(settings)),
-            Err(error) if error.to_string().starts_with("not a request") => {}
+            Err(error) if reason_of(&error).is_not_understood() => {}
             Err(error) => failure = Some(error),
         }
     }

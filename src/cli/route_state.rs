@@ -3,9 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Context;
-use futures_util::future::join_all;
 use holdfast_control::admin::answers::route_check::{CheckItem, CheckedDomain, CheckedHost, Verdict};
-use holdfast_control::admin::answers::status::Node;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::{RequestFailed, Target};
 use holdfast_control::operations::routes::route_name;
@@ -28,12 +26,11 @@ pub(super) fn check(domain: &str, access: &Access) -> anyhow::Result<ExitCode> {
         CheckItem::Domain(checked) => last = Some((checked.clone(), item.json)),
     })?;
     let (checked, verdict) = last.context("the leader gave no verdict")?;
-    let ask = async |node: &Node| {
-        let answer = client.call(Target::At(node.id, node.admin.as_deref().unwrap_or_default()), &call).await;
-        OtherNode::new(node.id, answer.map(|item| item.typed))
-    };
     let others = status.nodes.iter().filter(|node| node.id != leader && checked.verdict != Verdict::Held);
-    let others = block_on(Box::pin(async { Ok(join_all(others.map(ask)).await) }))?;
+    let others = others.map(|node| (node.id, node.admin.clone().unwrap_or_default())).collect();
+    let asked = block_on(Box::pin(async { Ok(client.call_all(&others, &call).await) }))?;
+    let others =
+        Vec::from_iter(asked.into_iter().map(|(id, it)| OtherNode::new(id, it.map(|item| item.typed))));
     if access.json {
         println!("{}", json!(AllNodes { verdict, node: leader, other_nodes: &others }));
     } else {

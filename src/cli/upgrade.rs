@@ -103,11 +103,15 @@ fn add_missing_versions(access: &Access, status: &mut Status) -> anyhow::Result<
 pub(super) fn run(UpgradeCommand::Plan { access }: UpgradeCommand) -> anyhow::Result<ExitCode> {
     let mut status = access.call(Target::Leader, &calls::status())?.typed;
     add_missing_versions(&access, &mut status)?;
-    // A cluster that is in no fleet, or too old for one, refuses this.
-    let fleet = access.call(Target::Leader, &calls::fleet_status()).ok();
+    let fleet = match access.call(Target::Leader, &calls::fleet_status()) {
+        Ok(fleet) => Some(fleet),
+        // A cluster that is in no fleet, or too old for one, refuses this.
+        Err(_) if status.fleet.is_none() => None,
+        Err(error) => return Err(error.context("stop no node now: the fleet's state is unknown")),
+    };
     // A closed datacenter takes no mail on purpose, and is the best place for an upgrade.
-    let closed = String::from(NotAccepting::NotOpen);
-    status.nodes.iter_mut().for_each(|node| drop(node.why_not.take_if(|why| *why == closed)));
+    let is_closed = |why: &mut String| NotAccepting::from(why.clone()) == NotAccepting::NotOpen;
+    status.nodes.iter_mut().for_each(|node| drop(node.why_not.take_if(is_closed)));
     let mut plan = Plan::of(&status, VERSION, NEWEST);
     if let Some(fleet) = fleet {
         plan = plan.within(&fleet, VERSION);

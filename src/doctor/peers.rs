@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow};
 use futures_util::future::join_all;
 use holdfast_control::admin::calls::{self, Item, Unreadable};
-use holdfast_control::admin::client::{AdminClient, Target};
+use holdfast_control::admin::client::{AdminClient, Target, reason_of};
+use holdfast_control::admin::reason::Reason;
 use holdfast_control::operations::cluster_status::PeerView;
 use holdfast_relay::clock;
 use holdfast_relay::config::{Config, PeerSection};
@@ -30,7 +32,7 @@ struct Answer {
     /// The result of connecting to its peer port from this machine.
     peer_port: Result<(), String>,
     /// Its view, and the milliseconds by which its clock is ahead.
-    view: Result<(PeerView, i64), String>,
+    view: anyhow::Result<(PeerView, i64)>,
 }
 
 /// The answers of the members in the node file.
@@ -64,24 +66,24 @@ pub(super) async fn ask(config: &Config) -> Answers {
             it.map(drop).map_err(|why| why.to_string())
         });
         let view = match &client {
-            Ok(client) => {
-                timeout(VIEW_TIMEOUT, view_of(client, peer)).await.unwrap_or(Err("no answer".into()))
-            }
-            Err(why) => Err(why.clone()),
+            Ok(client) => timeout(VIEW_TIMEOUT, view_of(client, peer))
+                .await
+                .unwrap_or_else(|_| Err(anyhow!("no answer"))),
+            Err(why) => Err(anyhow!("{why}")),
         };
         (peer.id, Answer { admin: peer.admin.clone(), peer_port, view })
     };
     Answers(join_all(config.cluster.peers.iter().map(ask_one)).await.into_iter().collect())
 }
 
-async fn view_of(client: &AdminClient, peer: &PeerSection) -> Result<(PeerView, i64), String> {
+async fn view_of(client: &AdminClient, peer: &PeerSection) -> anyhow::Result<(PeerView, i64)> {
     let mut found = None;
     // The node reads its clock just before it answers.
     let mut take =
         |view: Item<PeerView>| found = Some((view.unix_ms - clock::wall().timestamp_millis(), view));
     match client.call_each(Target::At(peer.id, &peer.admin), &calls::peer_view(), &mut take).await {
-        Err(why) if !why.is::<Unreadable>() => Err(format!("{why:#}")),
-        _ => found.map(|(skew_ms, view)| (view.typed, skew_ms)).ok_or("it runs another version".into()),
+        Err(why) if !why.is::<Unreadable>() => Err(why),
+        _ => found.map(|(skew_ms, view)| (view.typed, skew_ms)).context("it runs another version"),
     }
 }
 
@@ -123,11 +125,11 @@ fn check_connections(config: &Config, answers: &Answers, findings: &mut Findings
         let (id, address, answer) = (peer.id, &peer.address, &answers.0[&peer.id]);
         match (&answer.peer_port, &answer.view) {
             (Ok(()), Ok(_)) => {}
-            (Ok(()), Err(why)) if why.contains("not an operator's") => {
+            (Ok(()), Err(why)) if reason_of(why) == Reason::NotOperator => {
                 findings.ok(format!("node {id} answers; it gives its view once this node is a member"))
             }
             (Ok(()), Err(why)) => {
-                findings.warn(format!("node {id} has its peer port open, but gives no view: {why}"))
+                findings.warn(format!("node {id} has its peer port open, but gives no view: {why:#}"))
             }
             // Before the first start, no peer is running either.
             (Err(why), _) if answers.views().count() == 0 => {

@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::join_all;
 use holdfast_control::admin::calls;
-use holdfast_control::admin::client::{AdminClient, Target};
+use holdfast_control::admin::client::AdminClient;
 use holdfast_control::operations::drill::inspect::name_nodes;
 use holdfast_control::operations::route_survey::RouteSurvey;
 use holdfast_core::text::counted;
@@ -18,17 +17,10 @@ const NAMED_MAX: usize = 20;
 /// Checks the routes from the members `running`, each given with its admin address.
 pub(super) async fn check(config: &Config, running: &BTreeMap<u64, String>, findings: &mut Findings) {
     let Ok(client) = AdminClient::as_node(config) else { return };
-    let call = calls::route_survey();
-    let answers =
-        join_all(running.iter().map(|(id, admin)| client.call(Target::At(*id, admin), &call))).await;
-    let mut surveys = BTreeMap::new();
-    for (id, answer) in running.keys().zip(answers) {
-        match answer {
-            Ok(survey) => drop(surveys.insert(*id, survey.typed)),
-            Err(why) => findings.warn(format!("node {id} did not try the routes; is it upgraded? {why:#}")),
-        }
-    }
-    judge(&surveys, findings);
+    let surveys = client.call_all(running, &calls::route_survey()).await.answers(|id, why| {
+        findings.warn(format!("node {id} did not try the routes; is it upgraded? {why:#}"));
+    });
+    judge(&surveys.into_iter().map(|(id, survey)| (id, survey.typed)).collect(), findings);
 }
 
 fn judge(surveys: &BTreeMap<u64, RouteSurvey>, findings: &mut Findings) {

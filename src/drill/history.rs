@@ -121,6 +121,11 @@ impl Sent {
         self.answer == Answer::Accepted
     }
 
+    /// True if the reply's codes say "mail system full" (RFC 3463 §3.4).
+    fn lacked_room(&self) -> bool {
+        matches!(&self.answer, Answer::Refused(reply) if reply.split([' ', '-']).take(2).eq(["452", "4.3.1"]))
+    }
+
     /// Describes the attempt if it got no 250.
     pub(super) fn failure(&self, setup: &Setup) -> Option<String> {
         match &self.answer {
@@ -351,10 +356,7 @@ impl History {
                 .any(|&(node, from, to)| node == sent.node && sent.ended_ms >= from && sent.begun_ms <= to)
         };
         // A restart explains a node's other refusals, but no full disk.
-        let lacked_room = |sent: &Sent| {
-            self.faults.is_empty()
-                && matches!(&sent.answer, Answer::Refused(text) if text.contains("no room"))
-        };
+        let lacked_room = |sent: &Sent| self.faults.is_empty() && sent.lacked_room();
         self.sent.iter().filter(|sent| lacked_room(sent) || !is_hit(sent)).collect()
     }
 }

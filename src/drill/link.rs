@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use futures_util::future::join_all;
 use holdfast_control::admin::calls::{self, Call, Item};
-use holdfast_control::admin::client::{AdminClient, Target};
+use holdfast_control::admin::client::{AdminClient, Target, reason_of};
 use holdfast_control::admin::drill::DrillAction;
 use holdfast_control::operations::drill::inspect::{DrillMember, NodeView, Survey};
 use holdfast_control::operations::drill::search::SearchResult;
@@ -87,8 +87,12 @@ impl Link {
     /// Has every node that answers try the real routes.
     pub(super) async fn survey_routes(&self) -> Routes {
         let (views, call) = (self.poll_all().await, calls::route_survey());
-        let surveys = join_all(views.keys().map(|id| self.call(*id, &call))).await;
-        let surveys = views.keys().zip(surveys).filter_map(|(id, survey)| Some((*id, survey.ok()?.typed)));
+        let answering = self.members.iter().filter(|member| views.contains_key(&member.id));
+        let nodes = answering.map(|member| (member.id, member.admin.clone())).collect();
+        let surveys = self.client.call_all(&nodes, &call).await.answers(|id, why| {
+            eprintln!("holdfast: node {id} did not try the routes: {why:#}");
+        });
+        let surveys = surveys.into_iter().map(|(id, survey)| (id, survey.typed));
         Routes { leader: self.leader().await.ok(), surveys: surveys.collect() }
     }
 
@@ -103,9 +107,9 @@ pub(super) fn leader_among(views: &BTreeMap<u64, NodeView>) -> Option<u64> {
     views.iter().filter(|(_, view)| view.leads).max_by_key(|(_, view)| view.term).map(|(id, _)| *id)
 }
 
-/// Rewords the answer of a version that knows no drills. Only its text tells.
+/// Rewords the answer of a version that knows no drills.
 fn explain(error: anyhow::Error) -> anyhow::Error {
-    match error.to_string().starts_with("not a request") {
+    match reason_of(&error).is_not_understood() {
         true => anyhow!("a node runs a version without drills: upgrade all nodes first"),
         false => error,
     }

@@ -494,7 +494,12 @@ mod tests {
 
     #[test]
     fn a_restart_in_an_own_drill_hides_no_full_disk() {
-        for (reply, counted) in [("452 4.3.1 Error: no room", 1), ("421 4.3.2 shutting down", 0)] {
+        for (reply, counted) in [
+            ("452 4.3.1 Error: no room", 1),
+            ("452 4.3.1 full", 1),
+            ("421 4.3.2 shutting down", 0),
+            ("421 4.7.0 no room for a session", 0),
+        ] {
             let mut case = Case::good();
             case.history.faults.clear();
             let sent = &mut case.history.sent[0];

@@ -137,7 +137,9 @@ impl From<ServiceError> for Failure {
             ServiceError::VersionRequired => of(Kind::VersionRequired),
             ServiceError::Refused(_) => of(Kind::Refused),
             ServiceError::TooMany(retry_after_s) => Failure { retry_after_s, ..of(Kind::TooMany) },
-            ServiceError::Unavailable(_) => of(Kind::Unavailable),
+            ServiceError::Unavailable(_) | ServiceError::Unconfirmed | ServiceError::Unreadable => {
+                of(Kind::Unavailable)
+            }
         }
     }
 }

@@ -216,7 +216,7 @@ impl<'a> Rotation<'a> {
     /// Waits until the other clusters trust the new authority. They can hear of it only under the old one.
     fn wait_for_fleet(&self, members: &Members) -> anyhow::Result<()> {
         let (next, deadline) = (self.next.certificate().id(), clock::after(FLEET_TIMEOUT));
-        let Some(mut fleet) = members.fleet() else { return Ok(()) };
+        let Some(mut fleet) = members.fleet()? else { return Ok(()) };
         while !fleet.cluster(&fleet.asked).is_some_and(|own| own.authorities.contains(&next)) {
             ensure!(
                 clock::now() < deadline,
@@ -225,7 +225,7 @@ impl<'a> Rotation<'a> {
                 String::from_iter(fleet.problems.iter().map(|problem| format!("\n  {problem}")))
             );
             std::thread::sleep(Duration::from_millis(250));
-            fleet = members.fleet().unwrap_or(fleet);
+            fleet = members.fleet().ok().flatten().unwrap_or(fleet);
         }
         for other in fleet.others(&fleet.asked) {
             (self.progress)(Event::Note { text: format!("{} trusts {next}", other.name) });

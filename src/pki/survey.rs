@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, anyhow};
-use futures_util::future::join_all;
+use anyhow::{Context, anyhow, ensure};
 use holdfast_control::admin::calls;
-use holdfast_control::admin::client::{AdminClient, Target};
+use holdfast_control::admin::client::{AdminClient, Target, reason_of};
+use holdfast_control::admin::reason::Reason;
 use holdfast_control::operations::datacenters::status::FleetStatus;
 use holdfast_control::operations::pki::{NodePki, PkiRequest};
 use tokio::runtime::Runtime;
@@ -41,11 +41,13 @@ impl Members {
     pub(crate) fn survey(&mut self) -> Survey {
         let (mut survey, mut asked) = (Survey::new(), BTreeMap::new());
         for _ in 0..ROUNDS_MAX {
-            let is_open = |id: &u64| asked.get(id) != self.addresses.get(id);
-            let ids: Vec<u64> = self.addresses.keys().copied().filter(is_open).collect();
-            let questions = ids.iter().map(|id| self.exchange(*id, PkiRequest::Status));
-            let answers = self.runtime.block_on(join_all(questions));
-            survey.extend(ids.into_iter().zip(answers.into_iter().map(|a| a.map_err(|e| format!("{e:#}")))));
+            let mut open = self.addresses.clone();
+            open.retain(|id, _| asked.get(id) != self.addresses.get(id));
+            for (id, answer) in
+                self.runtime.block_on(self.client.call_all(&open, &calls::pki(PkiRequest::Status)))
+            {
+                survey.insert(id, answer.map(|state| state.typed).map_err(|error| explain(id, &error)));
+            }
             asked.extend(self.addresses.clone());
             let running = survey.values().flatten().filter(|node| !node.members.is_empty());
             let Some(newest) = running.max_by_key(|node| node.applied_index) else { break };
@@ -62,28 +64,40 @@ impl Members {
     }
 
     /// Returns the fleet as the first member that answers sees it; `None` if none is in a fleet.
-    pub(super) fn fleet(&self) -> Option<FleetStatus> {
-        let call = calls::fleet_status();
-        let ask = |(id, address): (&u64, &String)| {
-            self.runtime.block_on(self.client.call(Target::At(*id, address), &call)).ok()
-        };
-        self.addresses.iter().find_map(ask).map(|status| status.typed)
+    ///
+    /// # Errors
+    /// If no member tells, unless one waits for a new certificate and so cannot know.
+    pub(super) fn fleet(&self) -> anyhow::Result<Option<FleetStatus>> {
+        let (call, mut is_outside, mut silent) = (calls::fleet_status(), false, String::new());
+        for (id, address) in &self.addresses {
+            let error = match self.runtime.block_on(self.client.call(Target::At(*id, address), &call)) {
+                Ok(status) => return Ok(Some(status.typed)),
+                Err(error) => error,
+            };
+            let reason = reason_of(&error);
+            is_outside |= reason == Reason::NoFleet || reason.lacks("fleet");
+            silent += &format!("\n  node {id}: {}", explain(*id, &error));
+        }
+        let is_waiting = |id: &u64| self.ask(*id, PkiRequest::Status).is_ok_and(|it| it.members.is_empty());
+        ensure!(
+            is_outside || self.addresses.keys().any(is_waiting),
+            "no node said whether the cluster is in a fleet:{silent}"
+        );
+        Ok(None)
     }
 
     /// Sends one request to a member, and returns its state afterwards.
     pub(super) fn ask(&self, id: u64, request: PkiRequest) -> anyhow::Result<NodePki> {
-        self.runtime.block_on(self.exchange(id, request))
-    }
-
-    async fn exchange(&self, id: u64, request: PkiRequest) -> anyhow::Result<NodePki> {
         let address = self.addresses.get(&id).with_context(|| format!("node {id} is not a member"))?;
-        let answered = self.client.call(Target::At(id, address), &calls::pki(request)).await;
-        match answered.map_err(|e| format!("{e:#}")) {
-            Ok(state) => Ok(state.typed),
-            Err(why) if why.contains("unknown variant `pki`") => {
-                Err(anyhow!("it runs an older version; upgrade it"))
-            }
-            Err(why) => Err(anyhow!(why.replacen(&format!("node {id} at "), "", 1))),
-        }
+        let answered = self.runtime.block_on(self.client.call(Target::At(id, address), &calls::pki(request)));
+        answered.map(|state| state.typed).map_err(|error| anyhow!(explain(id, &error)))
+    }
+}
+
+/// Words the failure of node `id` for a line that already names it.
+fn explain(id: u64, error: &anyhow::Error) -> String {
+    match reason_of(error).lacks("pki") {
+        true => "it runs an older version; upgrade it".into(),
+        false => format!("{error:#}").replacen(&format!("node {id} at "), "", 1),
     }
 }

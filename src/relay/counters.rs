@@ -49,8 +49,6 @@ const OUTCOME_UNKNOWN: &str = "outcome_unknown";
 const SENDING: &str = "sending";
 /// The label of a refusal by the content filter, whose codes are those of a denied relay.
 const FILTER: &str = "filter";
-/// The words that begin such a refusal.
-pub(crate) const FILTER_REFUSAL: &str = "Refused by the content filter:";
 
 /// The labels of a callout's answers, in the order of their type.
 pub(crate) const CALLOUT_ANSWERS: [&str; 4] = ["exists", "unknown", "accepts_all", "none"];
@@ -252,7 +250,7 @@ pub(crate) fn refusal_reason_of_customer(reply: &Reply) -> &'static str {
 
 /// Returns the label of a refusal.
 pub(crate) fn refusal_reason(reply: &Reply) -> &'static str {
-    if reply.text().strip_prefix("5.7.1 ").is_some_and(|text| text.starts_with(FILTER_REFUSAL)) {
+    if reply.is_filter_refusal() {
         return FILTER;
     }
     let matches = |(_, codes, status): &(&str, &[u16], &str)| {
@@ -283,5 +281,6 @@ mod tests {
         ] {
             assert_eq!(refusal_reason(&Reply::new(code, status, "text")), reason, "{code} {status}");
         }
+        assert_eq!(refusal_reason(&Reply::filter_refusal("spam")), FILTER);
     }
 }

@@ -15,6 +15,7 @@ use super::fleet::FleetRequest;
 use super::node::NodeRequest;
 use super::pki::PkiRequest;
 use super::quarantine::QuarantineRequest;
+use super::reason::Reason;
 use super::sending::SendingRequest;
 use super::trace::TraceRequest;
 use crate::operations::error::OperationError;
@@ -218,6 +219,15 @@ pub struct RequestError {
     /// Nothing was done, and the request should go to the leader.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub not_leader: bool,
+    /// Absent in the answers of earlier versions.
+    reason: Option<Reason>,
+}
+
+impl RequestError {
+    /// Returns the kind of the failure.
+    pub fn reason(&self) -> Reason {
+        self.reason.clone().unwrap_or_else(|| Reason::of_earlier_version(&self.text))
+    }
 }
 
 impl From<OperationError> for RequestError {
@@ -226,6 +236,49 @@ impl From<OperationError> for RequestError {
             text: error.to_string(),
             unknown: matches!(error, OperationError::OutcomeUnknown(_)),
             not_leader: error == OperationError::NotLeader,
+            reason: Some(Reason::of(&error)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn reason_in(error: Value) -> Reason {
+        serde_json::from_value::<RequestError>(error).unwrap().reason()
+    }
+
+    /// Also pins the parser's wording, and the texts that clients of earlier versions read.
+    #[test]
+    fn a_failure_has_the_same_reason_with_and_without_its_code() {
+        let unread = |line: &str| {
+            OperationError::NotARequest(serde_json::from_str::<Request>(line).unwrap_err().to_string())
+        };
+        for (error, reason) in [
+            (unread(r#"{"request":"new"}"#), Reason::UnknownVariant { name: "new".into() }),
+            (unread(r#"{"request":"dkim_revoke","new":1}"#), Reason::UnknownField { name: "new".into() }),
+            (unread("?"), Reason::Malformed),
+            (OperationError::NotOperator, Reason::NotOperator),
+            (OperationError::NoFleet("ny".into()), Reason::NoFleet),
+            (OperationError::Unavailable("no leader".into()), Reason::Unavailable),
+            (OperationError::NotLeader, Reason::Other),
+        ] {
+            assert_eq!(reason_in(json!({ "text": error.to_string(), "unknown": false })), reason);
+            assert_eq!(reason_in(json!(RequestError::from(error))), reason);
+        }
+    }
+
+    #[test]
+    fn the_text_decides_nothing_beside_a_code() {
+        for (code, reason) in
+            [("no_fleet", Reason::NoFleet), ("other", Reason::Other), ("later", Reason::Other)]
+        {
+            let code = json!({ "code": code, "detail": 1 });
+            let error = json!({ "text": "is there a quorum?", "unknown": false, "reason": code });
+            assert_eq!(reason_in(error), reason);
         }
     }
 }

@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use holdfast_relay::config::known_members::KnownMembers;
 use holdfast_relay::config::{Config, PeerSection, PlacementLabels};
@@ -33,11 +33,50 @@ use tokio_rustls::TlsConnector;
 use super::answers::status::{Labels, Node, Status};
 use super::api::{LINE_BYTES_MAX, Request, RequestError, ResponseLine};
 use super::calls::{Call, Item, Unreadable};
+use super::reason::Reason;
+use crate::operations::asking::Asked;
+use crate::operations::error::OperationError;
 
 /// A request that a node answered with a failure.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.text)]
 pub struct RequestFailed(pub RequestError);
+
+impl RequestFailed {
+    /// Returns the failure of a change that may have been carried out: exit status 3.
+    pub fn unknown(text: String) -> RequestFailed {
+        RequestFailed(OperationError::OutcomeUnknown(text).into())
+    }
+}
+
+/// Returns the reason that a node gave for `error`; [`Reason::Other`] if none answered.
+pub fn reason_of(error: &anyhow::Error) -> Reason {
+    error.downcast_ref::<RequestFailed>().map_or(Reason::Other, |failed| failed.0.reason())
+}
+
+/// A request that no node answered, with the error at each.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "no node answered:{}\na node opens this port once its cluster has formed; until then its log says why it waits",
+    indented(.0)
+)]
+pub struct NoNodeAnswered(Vec<anyhow::Error>);
+
+impl NoNodeAnswered {
+    /// True if a node's certificate was refused, which waiting does not mend.
+    pub fn has_bad_certificate(&self) -> bool {
+        self.0.iter().any(|error| error.is::<BadCertificate>())
+    }
+}
+
+fn indented(errors: &[anyhow::Error]) -> String {
+    String::from_iter(errors.iter().map(|error| format!("\n  {error:#}")))
+}
+
+/// A handshake that failed on the node's certificate.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct BadCertificate(String);
 
 /// The node that a call goes to.
 #[derive(Clone, Copy)]
@@ -262,6 +301,39 @@ impl AdminClient {
         misfit.map_or(Ok(()), |why| Err(unreadable(call.request(), why)))
     }
 
+    /// Makes a call at all `nodes` at once, each given with its admin address.
+    pub async fn call_all<A: DeserializeOwned>(
+        &self,
+        nodes: &BTreeMap<u64, String>,
+        call: &Call<A>,
+    ) -> Asked<u64, Item<A>, anyhow::Error> {
+        self.ask_all(nodes, call.request()).await
+    }
+
+    /// As [`AdminClient::call_all`], for a request without a [`Call`].
+    pub(super) async fn ask_all<A: DeserializeOwned>(
+        &self,
+        nodes: &BTreeMap<u64, String>,
+        request: &Request,
+    ) -> Asked<u64, Item<A>, anyhow::Error> {
+        let read = |last| read_last(last).map_err(|why| unreadable(request, why));
+        let results = self.last_items(nodes, request).await;
+        nodes.keys().zip(results).map(|(id, last)| (*id, last.and_then(read))).collect()
+    }
+
+    /// Not generic, so that it is compiled once.
+    fn last_items<'a>(
+        &'a self,
+        nodes: &'a BTreeMap<u64, String>,
+        request: &'a Request,
+    ) -> LocalBoxFuture<'a, Vec<anyhow::Result<Option<Value>>>> {
+        Box::pin(join_all(nodes.iter().map(move |(id, address)| async move {
+            let mut last = None;
+            self.ask_node(*id, address, request, &mut |item| last = Some(item)).await?;
+            anyhow::Ok(last)
+        })))
+    }
+
     async fn send(
         &self,
         to: Target<'_>,
@@ -296,14 +368,11 @@ impl AdminClient {
         let mut failures = Vec::new();
         for (id, address) in &self.nodes {
             match self.ask_node(*id, address, request, each).await {
-                Err(e) if e.downcast_ref::<RequestFailed>().is_none() => failures.push(format!("\n  {e:#}")),
+                Err(e) if e.downcast_ref::<RequestFailed>().is_none() => failures.push(e),
                 answered => return answered,
             }
         }
-        bail!(
-            "no node answered:{}\na node opens this port once its cluster has formed; until then its log says why it waits",
-            failures.concat()
-        )
+        Err(NoNodeAnswered(failures).into())
     }
 
     /// Asks the leader; any node if there is none.
@@ -384,12 +453,9 @@ impl AdminClient {
                 "{e:#}: your identity has expired or is from another authority; ask for a new one"
             ),
             // The request was sent and may have been carried out.
-            None if request.changes() => RequestFailed(RequestError {
-                text: format!("{e:#}: whether it was done is not known"),
-                unknown: true,
-                not_leader: false,
-            })
-            .into(),
+            None if request.changes() => {
+                RequestFailed::unknown(format!("{e:#}: whether it was done is not known")).into()
+            }
             _ => e,
         })
     }
@@ -405,7 +471,7 @@ fn unreadable(request: &Request, why: Unreadable) -> anyhow::Error {
         return why.into();
     }
     let text = format!("the request was carried out, but {why}");
-    RequestFailed(RequestError { text, unknown: true, not_leader: false }).into()
+    RequestFailed::unknown(text).into()
 }
 
 /// Returns true if the node refused the client's certificate. TLS 1.3 reports that at the first read.
@@ -421,11 +487,12 @@ fn with_remedy(error: std::io::Error) -> anyhow::Error {
     use rustls::CertificateError::{Expired, ExpiredContext, UnknownIssuer};
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(Expired | ExpiredContext { .. })) => {
-            anyhow::anyhow!("its certificate has expired; run `holdfast pki renew --all`")
+            BadCertificate("its certificate has expired; run `holdfast pki renew --all`".into()).into()
         }
         Some(rustls::Error::InvalidCertificate(UnknownIssuer)) => {
-            anyhow::anyhow!("{error}; is [admin] ca the cluster's current ca.crt?")
+            BadCertificate(format!("{error}; is [admin] ca the cluster's current ca.crt?")).into()
         }
+        Some(rustls::Error::InvalidCertificate(_)) => BadCertificate(error.to_string()).into(),
         _ => error.into(),
     }
 }
@@ -456,6 +523,19 @@ mod tests {
 
     use super::*;
     use crate::admin::answers::members::Resumed;
+
+    #[test]
+    fn a_bad_certificate_is_known_by_its_type() {
+        use rustls::CertificateError::{BadSignature, Expired, UnknownIssuer};
+        let failure = |error| NoNodeAnswered(vec![with_remedy(error).context("node 1")]);
+        for fault in [Expired, UnknownIssuer, BadSignature] {
+            let error = std::io::Error::other(rustls::Error::InvalidCertificate(fault));
+            assert!(failure(error).has_bad_certificate());
+        }
+        let other = failure(std::io::Error::other("certificate.example is down"));
+        assert!(!other.has_bad_certificate());
+        assert!(other.to_string().starts_with("no node answered:\n  node 1: certificate.example is down\n"));
+    }
 
     #[test]
     fn an_unreadable_answer_to_a_change_does_not_deny_the_change() {

@@ -126,15 +126,15 @@ async fn ask(
         },
         Bytes::new(),
     );
-    let unknown = |why| {
+    let unknown = |why: String| {
         OperationError::OutcomeUnknown(format!(
             "the primary, {primary}, gave no answer ({why}), so the outcome is unknown: look again"
         ))
     };
     let deadline = clock::after(LEADER_TIMEOUT);
     loop {
-        let answer =
-            operations.call_cluster(number, Topic::Admin, &call, ANSWER_TIMEOUT).await.map_err(unknown)?;
+        let answer = operations.call_cluster(number, Topic::Admin, &call, ANSWER_TIMEOUT).await;
+        let answer = answer.map_err(|why| unknown(why.to_string()))?;
         let error: Option<RequestError> = answer.head().map_err(unknown)?;
         if error.as_ref().is_some_and(|error| error.not_leader) && clock::now() < deadline {
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -169,6 +169,7 @@ pub(super) async fn record_activity(
     };
     let call = Parcel::new(&Forwarded::Activity { name: operator.into(), entries }, Bytes::new());
     if let Err(error) = operations.call_cluster(number, Topic::Admin, &call, ACTIVITY_TIMEOUT).await {
+        let error = error.to_string();
         tracing::warn!(error, operator, "a change is in the audit log, but not in its customer's activity");
     }
 }

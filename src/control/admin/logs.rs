@@ -152,7 +152,7 @@ impl LogsRequest {
                 .stores
                 .ask(&store, &StoreQuestion::Order(order), ORDER_TIMEOUT)
                 .await
-                .map_err(OperationError::Refused)?,
+                .map_err(|why| OperationError::Refused(why.to_string()))?,
             Self::Forget(store) => json!(caller().await?.forget_store(&store).await?),
             Self::Retentions => json!(caller().await?.retentions()?),
             Self::Retention(customer, step) => {

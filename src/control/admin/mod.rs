@@ -3,6 +3,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `api` | the requests and answer lines on the wire |
+//! | `reason` | the code of a failed request |
 //! | `answers`, `calls` | the type of each answer, and the request that it belongs to |
 //! | `server`, `client` | the two ends of the connection |
 //! | `policy` | the requests that only read; the role that a change needs, and its wording in the audit log |
@@ -35,6 +36,7 @@ mod panel;
 pub mod pki;
 mod policy;
 pub mod quarantine;
+pub mod reason;
 pub mod renewal_server;
 pub mod route_fallback;
 pub mod sending;

@@ -64,7 +64,7 @@ async fn serve(
     let request: Request = serde_json::from_str(&line)?;
     let changes = request.changes();
     let result = match (request, operator) {
-        (_, None) => refused("the certificate is not an operator's"),
+        (_, None) => Err(OperationError::NotOperator),
         (Request::Pki(_), Some(operator))
             if operator.role < Role::Read || us_persons_only && !operator.us_person =>
         {

@@ -10,19 +10,20 @@ use holdfast_relay::tls::certificate::parse_key_digest;
 use super::answers::routes::{ListedRoute, ListedSettings, RouteChanged};
 use super::api::RequestError;
 use super::calls::{self, Call, Unread};
+use super::reason::Reason;
 use crate::operations::error::OperationError;
 use crate::operations::routes::{DomainRoute, LIMITS_NEED_UPGRADE, RouteSet, SETTINGS_NEED_UPGRADE};
 use crate::operations::settings_patch::SettingsPatch;
 
 /// Returns true if `error` says that the node does not know `route_update`.
 pub fn is_needed(error: &RequestError) -> bool {
-    error.text.starts_with("not a request: unknown variant `route_update`")
+    error.reason().lacks("route_update")
 }
 
 /// Returns the refusal for people, if `error` says that the node does not know a setting.
 pub fn needed_upgrade(error: &RequestError) -> Option<OperationError> {
-    let field = error.text.strip_prefix("not a request: unknown field `")?;
-    Some(if field.starts_with("limits`") { LIMITS_NEED_UPGRADE } else { SETTINGS_NEED_UPGRADE })
+    let Reason::UnknownField { name } = error.reason() else { return None };
+    Some(if name == "limits" { LIMITS_NEED_UPGRADE } else { SETTINGS_NEED_UPGRADE })
 }
 
 /// Merges `patch` into the domain's row of `route_list`. Returns the request that stores the

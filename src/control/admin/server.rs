@@ -125,11 +125,11 @@ async fn serve(
             (None, Ok(Request::Fleet(links @ FleetRequest::Links))) if is_member() => {
                 Box::pin(fleet::answer(&operations, None, links, &sender)).await
             }
-            (None, _) => Err(OperationError::Refused("the certificate is not an operator's".into())),
+            (None, _) => Err(OperationError::NotOperator),
             (Some(operator), Ok(request)) => {
                 Box::pin(dispatch::answer(&operations, &service, operator, request, &sender)).await
             }
-            (_, Err(e)) => Err(OperationError::Invalid(format!("not a request: {e}"))),
+            (_, Err(e)) => Err(OperationError::NotARequest(e.to_string())),
         };
         drop(sender);
         result

@@ -6,16 +6,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, anyhow};
+use anyhow::anyhow;
 use futures_util::future::join_all;
 use holdfast_relay::clock;
 use holdfast_relay::trace::outline::Outline;
-use holdfast_relay::trace::receipt::{AbsenceCause, Absent, AskedCluster, Inquiry, Receipt};
+use holdfast_relay::trace::receipt::{AbsenceCause, Absent, Answer, AskedCluster, Inquiry, Receipt};
 use holdfast_relay::trace::refusal::Refusal;
 use holdfast_relay::trace::statement::Time;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 use super::api::Request;
+use super::calls::Unreadable;
 use super::client::{AdminClient, RequestFailed};
 use super::trace::TraceRequest;
 use crate::operations::trace::Matches;
@@ -67,10 +68,7 @@ pub async fn gather(own: &AdminClient, others: &[&AdminClient], search: Search) 
     let find = Request::Trace(TraceRequest::Find { query: query.clone(), since, limit });
     let mut inquiry = Inquiry { query, since, asked_at: clock::wall().into(), ..Inquiry::default() };
     let mut clusters = Vec::from_iter([own].iter().chain(others).map(|client| Nodes::new(client)));
-    join_all(clusters.iter_mut().map(|nodes| nodes.find(&find)))
-        .await
-        .into_iter()
-        .collect::<anyhow::Result<()>>()?;
+    join_all(clusters.iter_mut().map(|nodes| nodes.find(&find))).await;
     let fleet = keep_one_fleet(&mut clusters);
     let ids: BTreeSet<&String> = clusters.iter().flat_map(|nodes| &nodes.ids).collect();
     let surplus = ids.len().saturating_sub(limit);
@@ -88,10 +86,10 @@ pub async fn gather(own: &AdminClient, others: &[&AdminClient], search: Search) 
         }
         let state = Request::Trace(TraceRequest::State { inquiry: inquiry.clone(), sign });
         let items =
-            join_all(clusters.iter_mut().map(|nodes| nodes.ask(nodes.answering.clone(), &state))).await;
-        let items: Vec<Value> = items.into_iter().flatten().collect();
-        if items.len() == expected {
-            let answers = serde_json::from_value(items.into()).context(UNREADABLE)?;
+            join_all(clusters.iter_mut().map(|nodes| nodes.ask::<Answer>(nodes.answering.clone(), &state)))
+                .await;
+        let answers: Vec<Answer> = items.into_iter().flatten().collect();
+        if answers.len() == expected {
             let receipt = Receipt { format: inquiry.format().into(), inquiry, answers };
             return Ok(Gathered { receipt, refusals, failures: failures(clusters), fleet });
         }
@@ -140,8 +138,6 @@ fn failures(clusters: Vec<Nodes<'_>>) -> Vec<Failure> {
     all
 }
 
-const UNREADABLE: &str = "a node's answer is unreadable; use the version of Holdfast that the nodes run";
-
 /// The nodes of one cluster that were asked, by the result of their last request, and what they found.
 struct Nodes<'a> {
     client: &'a AdminClient,
@@ -163,12 +159,11 @@ impl<'a> Nodes<'a> {
     }
 
     /// Sends the request `find` to the known nodes, and to all members that they name.
-    async fn find(&mut self, find: &Request) -> anyhow::Result<()> {
+    async fn find(&mut self, find: &Request) {
         let (mut next, mut tried) = (self.client.addresses(), BTreeSet::new());
         while !next.is_empty() {
             tried.extend(next.clone());
-            for item in self.ask(next, find).await {
-                let matches: Matches = serde_json::from_value(item).context(UNREADABLE)?;
+            for matches in self.ask::<Matches>(next, find).await {
                 self.ids.extend(matches.ids);
                 self.refusals.extend(matches.refusals);
                 self.more |= matches.more;
@@ -183,7 +178,6 @@ impl<'a> Nodes<'a> {
                 !self.answering.contains_key(id) && !tried.contains(&(*id, address.clone()))
             });
         }
-        Ok(())
     }
 
     /// Forgets the nodes that are known to be no members, and lists the others.
@@ -198,20 +192,14 @@ impl<'a> Nodes<'a> {
     }
 
     /// Sends `request` to all of `nodes` at once. Returns the answers in the order of the ids.
-    async fn ask(&mut self, nodes: Addresses, request: &Request) -> Vec<Value> {
-        let client = self.client;
-        let ask = |(id, address): (u64, String)| async move {
-            let mut answer = Value::Null;
-            let result = client.ask_node(id, &address, request, &mut |item| answer = item).await;
-            (id, address, result.map(|()| answer))
-        };
+    async fn ask<A: DeserializeOwned>(&mut self, nodes: Addresses, request: &Request) -> Vec<A> {
         let mut answers = Vec::new();
-        for (id, address, result) in join_all(nodes.into_iter().map(ask)).await {
+        for (id, result) in self.client.ask_all::<A>(&nodes, request).await {
             match result {
                 Ok(answer) => {
-                    answers.push(answer);
+                    answers.push(answer.typed);
                     self.errors.remove(&id);
-                    self.answering.insert(id, address);
+                    self.answering.insert(id, nodes[&id].clone());
                 }
                 Err(error) => {
                     self.answering.remove(&id);
@@ -225,9 +213,9 @@ impl<'a> Nodes<'a> {
 
 fn cause(error: &anyhow::Error) -> AbsenceCause {
     match error.downcast_ref::<RequestFailed>() {
+        None if error.is::<Unreadable>() => AbsenceCause::Failed,
         None => AbsenceCause::Unreachable,
-        // Earlier versions give no other sign.
-        Some(failed) if failed.0.text.contains("unknown variant `trace`") => AbsenceCause::OldVersion,
+        Some(failed) if failed.0.reason().lacks("trace") => AbsenceCause::OldVersion,
         Some(_) => AbsenceCause::Failed,
     }
 }

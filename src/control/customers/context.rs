@@ -19,7 +19,7 @@ use super::logo::Logo;
 use super::sending_offer::SendingOffer;
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
-use crate::operations::records::{Committed, Notice, RESTORING, RecordChange};
+use crate::operations::records::{Committed, Notice, RecordChange};
 
 /// Attempts at a change that keeps losing races.
 const ATTEMPTS_MAX: u32 = 16;
@@ -205,11 +205,11 @@ impl From<OperationError> for ServiceError {
             }
             OperationError::NoPrimary(_) => ServiceError::Unavailable(NO_PRIMARY.into()),
             OperationError::LevelTooLow(_) => ServiceError::Unavailable(sentence(&error.to_string())),
-            OperationError::OutcomeUnknown(_) | OperationError::Incomplete(_) => ServiceError::Unavailable(
-                "The change was not confirmed in time. Check whether it took effect before you repeat it."
-                    .into(),
-            ),
-            OperationError::Unavailable(text) if text == RESTORING => {
+            OperationError::OutcomeUnknown(_) | OperationError::Incomplete(_) => ServiceError::Unconfirmed,
+            OperationError::NotARequest(_) | OperationError::NotOperator | OperationError::NoFleet(_) => {
+                ServiceError::Refused(sentence(&error.to_string()))
+            }
+            OperationError::Restoring => {
                 ServiceError::Unavailable("The service is being restored. Try again shortly.".into())
             }
             OperationError::NotLeader | OperationError::Unavailable(_) | OperationError::Cancelled => {
@@ -224,10 +224,12 @@ impl From<OperationError> for ServiceError {
 
 impl From<ServiceError> for OperationError {
     fn from(error: ServiceError) -> OperationError {
-        let unknown = || OperationError::OutcomeUnknown("the outcome is unknown: repeat the command".into());
         match error {
-            ServiceError::Unavailable(_) if error == ServiceError::from(unknown()) => unknown(),
+            ServiceError::Unconfirmed => {
+                OperationError::OutcomeUnknown("the outcome is unknown: repeat the command".into())
+            }
             ServiceError::Unavailable(text) => OperationError::Incomplete(text),
+            ServiceError::Unreadable => OperationError::Incomplete(error.to_string()),
             other => OperationError::Refused(other.to_string()),
         }
     }

@@ -101,7 +101,10 @@ impl Service {
     /// # Errors
     /// The reason why there is no answer.
     pub async fn pass_on(&self, primary: ClusterNumber, call: &Parcel) -> Result<Parcel, String> {
-        self.operations.call_cluster(primary, Topic::Panel, call, ANSWER_TIMEOUT).await
+        self.operations
+            .call_cluster(primary, Topic::Panel, call, ANSWER_TIMEOUT)
+            .await
+            .map_err(|why| why.to_string())
     }
 
     /// Describes the clusters of the fleet; none outside one.

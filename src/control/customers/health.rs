@@ -22,7 +22,7 @@ impl Service {
         client: IpAddr,
     ) -> ServiceResult<Caller> {
         match self.session_caller(cookie, client).await {
-            Err(error @ ServiceError::Unavailable(_)) => {
+            Err(error) if error.is_unavailable() => {
                 let known = self.stale_session_caller(cookie, client).ok();
                 let mut caller = known.filter(|it| it.principal.is_staff()).ok_or(error)?;
                 caller.is_stale = true;

@@ -217,7 +217,9 @@ impl Service {
         let (service, settings) = (self.clone(), self.settings());
         let send = async move {
             let sent = service.commit(|tx| login_link::send(tx, &mailbox, &settings.site)).await;
-            if let Err(error @ (ServiceError::Unavailable(_) | ServiceError::Refused(_))) = sent {
+            if let Err(error) = sent
+                && (error.is_unavailable() || matches!(error, ServiceError::Refused(_)))
+            {
                 tracing::warn!("a login link was not sent: {error}");
             }
         };

@@ -333,7 +333,7 @@ fn stopping() -> ServiceError {
 fn interrupted(error: ServiceError) -> ServiceError {
     let text = "Only a part of the change was stored. Send it again to complete it.";
     match error {
-        ServiceError::Unavailable(_) => ServiceError::Unavailable(text.into()),
+        error if error.is_unavailable() => ServiceError::Unavailable(text.into()),
         error => ServiceError::Refused(format!("{error} {text}")),
     }
 }

@@ -67,7 +67,9 @@ impl Service {
         let (service, settings) = (self.clone(), self.settings());
         let send = async move {
             let sent = service.commit(|tx| password_link::send(tx, &address, &settings.site)).await;
-            if let Err(error @ (ServiceError::Unavailable(_) | ServiceError::Refused(_))) = sent {
+            if let Err(error) = sent
+                && (error.is_unavailable() || matches!(error, ServiceError::Refused(_)))
+            {
                 tracing::warn!("a link for a new password was not sent: {error}");
             }
         };

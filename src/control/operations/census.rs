@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::View;
+use holdfast_relay::trace::receipt::AskedCluster;
 use holdfast_relay::trace::rows::figures::{Cases, Figures};
 use holdfast_relay::trace::rows::follower::Follower;
 use holdfast_relay::trace::rows::row::{SERVICE, Sorted};
@@ -18,6 +18,7 @@ use holdfast_relay::trace::statement::Time;
 use holdfast_relay::trace::uptime::Uptime;
 use serde::{Deserialize, Serialize};
 
+use super::asking::{Asked, ask_all};
 use super::audit_chain::ChainVerifier;
 use super::context::Operations;
 use super::drill::record::DrillRecord;
@@ -42,6 +43,9 @@ pub(crate) struct Terms {
 /// A member, with its datacenter, power and network, and its status if it answers.
 pub(crate) type CensusNode = (u64, [String; 3], Option<NodeStatus>);
 
+/// A cluster with its number, and the terms of its census.
+type Subject = (u8, Terms, AskedCluster);
+
 /// One cluster's facts.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Census {
@@ -49,6 +53,9 @@ pub(crate) struct Census {
     pub(crate) drift: Vec<String>,
     pub(crate) erase_within_ms: u64,
     pub(crate) uptime: Uptime,
+    /// The members whose part of `uptime` is missing.
+    #[serde(default)]
+    pub(crate) without_uptime: Vec<u64>,
     pub(crate) drills: Vec<DrillRecord>,
     /// The time of the audit log's first record and the hash of its last, or its fault.
     pub(crate) chain: Result<Option<(Time, String)>, String>,
@@ -77,17 +84,25 @@ impl Measured {
 }
 
 impl Operations {
-    /// Takes the census of the cluster with this number and id; `None` if it is silent.
-    pub(crate) async fn census(&self, number: u8, id: &str, terms: &Terms) -> Option<Census> {
-        if id == self.cluster_id {
-            return Some(Box::pin(self.own_census(terms)).await);
-        }
-        self.fleet().why_silent(number).is_none().then_some(())?;
-        self.call_cluster(number, Topic::Census, &Parcel::new(terms, Bytes::new()), CLUSTER_TIMEOUT)
-            .await
-            .ok()?
-            .head()
-            .ok()
+    /// Takes the census of all `clusters` at once. This cluster comes first.
+    pub(crate) async fn censuses(&self, mut clusters: Vec<Subject>) -> Asked<Subject, Census> {
+        let own =
+            clusters.iter().position(|it| it.2.cluster == self.cluster_id).map(|at| clusters.remove(at));
+        let here = async {
+            let own = own?;
+            let census = Box::pin(self.own_census(&own.1)).await;
+            Some((own, Ok(census)))
+        };
+        let elsewhere = ask_all(clusters, |(number, terms, _)| {
+            self.question_to_cluster(
+                *number,
+                Topic::Census,
+                &Parcel::new(terms, Bytes::new()),
+                CLUSTER_TIMEOUT,
+            )
+        });
+        let (here, elsewhere) = tokio::join!(here, elsewhere);
+        here.into_iter().chain(elsewhere).collect()
     }
 
     /// Answers the primary's census.
@@ -106,8 +121,13 @@ impl Operations {
         let statuses = Vec::from_iter(nodes.iter().filter_map(|it| Some((it.0, it.2.as_ref()?))));
         let (answering, mut uptime) =
             (BTreeSet::from_iter(statuses.iter().map(|it| it.0)), Uptime::default());
-        for runs in join_all(answering.iter().map(|node| self.ask_journal(*node, &Question::Uptime))).await {
-            uptime.merge(&runs.unwrap_or_default());
+        let mut without_uptime = Vec::from_iter(nodes.iter().filter(|it| it.2.is_none()).map(|it| it.0));
+        let asked: Asked<u64, Uptime> = ask_all(Vec::from_iter(answering.clone()), |node| {
+            self.question_to_node(*node, &Question::Uptime)
+        })
+        .await;
+        for (_, runs) in asked.answers(|node, _| without_uptime.push(node)) {
+            uptime.merge(&runs);
         }
         let measured = if terms.reads_journals { self.measure(terms, answering).await } else { None };
         let (trail, mut acts) = (self.audit_trail(), Cases::default());
@@ -136,6 +156,7 @@ impl Operations {
             nodes,
             erase_within_ms: self.erase_within_ms(),
             uptime,
+            without_uptime,
             drills,
             chain,
             acts,
@@ -150,13 +171,10 @@ impl Operations {
             let asked = Vec::from_iter(
                 nodes.iter().filter_map(|node| Some((*node, Question::Tail(follower.question(*node)?)))),
             );
-            for ((node, _), tail) in
-                asked.iter().zip(join_all(asked.iter().map(|it| self.ask_journal(it.0, &it.1))).await)
-            {
-                match tail {
-                    Some(tail) => follower.add(*node, tail),
-                    None => _ = nodes.remove(node),
-                }
+            let tails = ask_all(asked, |(node, question)| self.question_to_node(*node, question)).await;
+            // A silent node's cursor stays behind, so the evidence names the rest as its gap.
+            for ((node, _), tail) in tails.answers(|(node, _), _| _ = nodes.remove(&node)) {
+                follower.add(node, tail);
             }
             let (round, has_more) = follower.round();
             // The next day has the erasures of the last day's end.

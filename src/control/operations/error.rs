@@ -9,6 +9,20 @@ pub enum OperationError {
     /// The arguments are malformed or contradict each other.
     #[error("{0}")]
     Invalid(String),
+    /// The node cannot read the request. The text is the parser's.
+    #[error("not a request: {0}")]
+    NotARequest(String),
+    /// The client has no operator's certificate.
+    #[error("the certificate is not an operator's")]
+    NotOperator,
+    /// The operation needs a fleet, and the cluster with this id is in none.
+    #[error(
+        "cluster {0} is in no fleet; `holdfast fleet init NAME` founds one, and `holdfast fleet add NAME` joins one"
+    )]
+    NoFleet(String),
+    /// The records are unavailable until a restore ends.
+    #[error("the service is being restored")]
+    Restoring,
     /// The named route, message or member does not exist.
     #[error("{0}")]
     NotFound(String),

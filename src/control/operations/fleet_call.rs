@@ -23,6 +23,7 @@ use holdfast_relay::sync::lock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::asking::{self, Pending, Silence};
 use super::context::Operations;
 
 const PIECE: u8 = 0;
@@ -171,6 +172,21 @@ impl Operations {
         self.fleet().link().serve(Service::Control, Arc::new(serve));
     }
 
+    /// Prepares a question to `cluster`. One that is known to be silent is not waited for.
+    pub(super) fn question_to_cluster(
+        &self,
+        cluster: ClusterNumber,
+        topic: Topic,
+        call: &Parcel,
+        timeout: Duration,
+    ) -> Pending<'_> {
+        if let Some(why) = self.fleet().why_silent(cluster) {
+            return Box::pin(std::future::ready(Err(Silence::Unreachable(why))));
+        }
+        let answer = self.call_cluster(cluster, topic, call, timeout);
+        Box::pin(async move { Ok(asking::encode(&answer.await?.head)) })
+    }
+
     /// Calls the leader of `cluster`, or a node that answers. `timeout` is for its work.
     ///
     /// # Errors
@@ -181,7 +197,7 @@ impl Operations {
         topic: Topic,
         call: &Parcel,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Parcel, String>> {
+    ) -> BoxFuture<'_, Result<Parcel, Silence>> {
         let (mut unsent, id) =
             (call.encode(topic), u64::from(clock::random()) << 32 | u64::from(clock::random()));
         Box::pin(async move {
@@ -195,12 +211,14 @@ impl Operations {
                     Some(node) => fleet.link().call(cluster, node, Service::Control, request, timeout).await,
                     None => fleet.call(cluster, Service::Control, request, timeout).await,
                 };
-                let (kind, answered_by, piece) = unframe(reply.map_err(|why| why.to_string())?)?;
+                let (kind, answered_by, piece) = unframe(reply?).map_err(Silence::Undecodable)?;
                 node = Some(answered_by);
                 answer.extend_from_slice(&piece);
                 match kind {
-                    REFUSED => return Err(String::from_utf8_lossy(&piece).into()),
-                    LAST if unsent.is_empty() => return Ok(Parcel::decode(answer.into())?.1),
+                    REFUSED => return Err(Silence::Refused(String::from_utf8_lossy(&piece).into())),
+                    LAST if unsent.is_empty() => {
+                        return Ok(Parcel::decode(answer.into()).map_err(Silence::Undecodable)?.1);
+                    }
                     _ => {}
                 }
             }

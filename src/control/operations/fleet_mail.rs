@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all};
 use holdfast_core::queue::fleet::ClusterNumber;
 use holdfast_core::queue::tables::traffic::{Counts, Day};
 use holdfast_relay::fleet::settings::roles;
@@ -16,12 +15,13 @@ use holdfast_storage::codec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::asking::{Asked, Silence, ask_all};
 use super::context::Operations;
 use super::error::OperationError;
 use super::fleet_call::{Parcel, Topic};
 
 /// The names of clusters that gave no answer, each with the reason.
-type Silent = Vec<(String, String)>;
+type Silent = Vec<(String, Silence)>;
 
 /// Time for figures, while somebody waits for a page.
 const FIGURES_TIMEOUT: Duration = Duration::from_secs(2);
@@ -64,6 +64,18 @@ struct Partner {
     may_have_mail: bool,
 }
 
+/// Returns the answers, and the clusters that may have mail and gave none.
+fn sort_out<T>(asked: Asked<Partner, T>) -> (Vec<T>, Silent) {
+    let mut silent = Silent::new();
+    let answers = asked.answers(|partner, why| {
+        // An undecodable answer may tell of mail, whatever the roster says.
+        if partner.may_have_mail || matches!(why, Silence::Undecodable(_)) {
+            silent.push((partner.name, why));
+        }
+    });
+    (answers.into_iter().map(|(_, answer)| answer).collect(), silent)
+}
+
 impl Operations {
     fn partners(&self) -> Vec<Partner> {
         let queue = lock(&self.queue);
@@ -77,36 +89,21 @@ impl Operations {
     }
 
     /// Asks all other clusters at once. Returns the answers, and the clusters that may have mail and gave none.
-    fn ask_partners<'a>(
-        &'a self,
-        call: &'a MailCall,
+    async fn ask_partners<T: DeserializeOwned>(
+        &self,
+        call: &MailCall,
         timeout: Duration,
-    ) -> BoxFuture<'a, (Vec<Parcel>, Silent)> {
-        Box::pin(async move {
-            let partners = self.partners();
-            let head = lock(&self.queue).settings_journal().head();
-            let call = Parcel::new(call, codec::encode(&head).into());
-            let ask = |partner: &Partner| match self.fleet().why_silent(partner.number) {
-                Some(why) => Box::pin(std::future::ready(Err(why))),
-                None => self.call_cluster(partner.number, Topic::Mail, &call, timeout),
-            };
-            let (results, mut answers, mut failures) =
-                (join_all(partners.iter().map(ask)).await, vec![], vec![]);
-            for (partner, result) in partners.into_iter().zip(results) {
-                match result {
-                    Ok(answer) => answers.push(answer),
-                    Err(why) if partner.may_have_mail => failures.push((partner.name, why)),
-                    Err(_) => {}
-                }
-            }
-            (answers, failures)
-        })
+    ) -> (Vec<T>, Silent) {
+        let head = lock(&self.queue).settings_journal().head();
+        let call = Parcel::new(call, codec::encode(&head).into());
+        let asked =
+            ask_all(self.partners(), |it| self.question_to_cluster(it.number, Topic::Mail, &call, timeout));
+        sort_out(asked.await)
     }
 
     /// Returns the other clusters' answers, and the names of those that gave none.
     pub(super) async fn figures<T: DeserializeOwned>(&self, call: MailCall) -> (Vec<T>, Vec<String>) {
         let (answers, failures) = self.ask_partners(&call, FIGURES_TIMEOUT).await;
-        let answers = answers.iter().filter_map(|answer| answer.head().ok()).collect();
         (answers, failures.into_iter().map(|(name, _)| name).collect())
     }
 
@@ -146,12 +143,11 @@ impl Operations {
             return Ok(sums);
         }
         self.refuse_if_adopting().map_err(refusal)?;
-        let (answers, failures) = self.ask_partners(&call, WORK_TIMEOUT).await;
+        let (answers, failures) = self.ask_partners::<Vec<usize>>(&call, WORK_TIMEOUT).await;
         if let Some((name, why)) = failures.first() {
             return Err(refusal(format!("{name}: {why}")));
         }
-        for answer in answers {
-            let counts: Vec<usize> = answer.head().map_err(refusal)?;
+        for counts in answers {
             sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
         }
         Ok(sums)
@@ -162,6 +158,29 @@ impl Operations {
         match self.fleet().report().map_or(0, |report| report.stranded) {
             0 => Ok(()),
             _ => Err("mail of a lost datacenter is still being adopted".into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_without_an_answer_is_named_unless_it_can_have_no_mail() {
+        for (why, is_always_named) in [
+            (Silence::Timeout(String::new()), false),
+            (Silence::Unreachable(String::new()), false),
+            (Silence::Refused(String::new()), false),
+            (Silence::Undecodable(String::new()), true),
+        ] {
+            for may_have_mail in [true, false] {
+                let partner = |number, name: &str| Partner { number, name: name.into(), may_have_mail };
+                let asked =
+                    Asked::from_iter([(partner(1, "la"), Err(why.clone())), (partner(2, "ny"), Ok(7))]);
+                let named = (may_have_mail || is_always_named).then(|| ("la".to_string(), why.clone()));
+                assert_eq!(sort_out(asked), (vec![7], Vec::from_iter(named)));
+            }
         }
     }
 }

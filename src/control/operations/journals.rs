@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, join_all};
-use holdfast_cluster::NoAnswer;
+use futures_util::future::BoxFuture;
 use holdfast_relay::trace::listing::Wanted;
 use holdfast_relay::trace::receipt::{AbsenceCause, Absent, Answer, AskedCluster, Inquiry, Receipt};
 use holdfast_relay::trace::rows::tail::Cursor;
@@ -15,8 +14,9 @@ use holdfast_relay::trace::scope::Scope;
 use holdfast_relay::trace::statement::Time;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use super::asking::{Asked, Pending, Silence, ask_all};
 use super::context::Operations;
 use super::fleet_call::{Parcel, Topic};
 
@@ -82,6 +82,34 @@ pub fn name_answering(inquiry: &mut Inquiry, clusters: &[AskedCluster]) {
     }
 }
 
+/// Reduces each silence to a cause that receipts and earlier versions know.
+fn with_causes(asked: Asked<u64, Value>) -> ByNode {
+    let cause = |why| match why {
+        Silence::Timeout(_) | Silence::Unreachable(_) => AbsenceCause::Unreachable,
+        Silence::Undecodable(_) | Silence::Refused(_) => AbsenceCause::Failed,
+    };
+    asked.into_iter().map(|(node, result)| (node, result.map_err(cause))).collect()
+}
+
+impl<T: DeserializeOwned> Answers<T> {
+    fn of(clusters: Vec<(AskedCluster, ByNode)>) -> Answers<T> {
+        let mut answers = Answers { clusters: Vec::new(), items: Vec::new() };
+        for (mut cluster, by_node) in clusters {
+            for (node, answer) in by_node {
+                match answer.and_then(|value| serde_json::from_value(value).or(Err(AbsenceCause::Failed))) {
+                    Ok(item) => {
+                        cluster.nodes.push(node);
+                        answers.items.push(item);
+                    }
+                    Err(cause) => cluster.absent.push(Absent { node, cause }),
+                }
+            }
+            answers.clusters.push(cluster);
+        }
+        answers
+    }
+}
+
 impl Answers<Answer> {
     /// Makes a receipt of statements.
     pub fn into_receipt(self, mut inquiry: Inquiry) -> Receipt {
@@ -110,20 +138,7 @@ impl Operations {
         question: &Question,
         earlier: &[AskedCluster],
     ) -> Answers<T> {
-        let mut answers = Answers { clusters: Vec::new(), items: Vec::new() };
-        for (mut cluster, by_node) in self.ask_clusters(question, earlier).await {
-            for (node, answer) in by_node {
-                match answer.and_then(|value| serde_json::from_value(value).or(Err(AbsenceCause::Failed))) {
-                    Ok(item) => {
-                        cluster.nodes.push(node);
-                        answers.items.push(item);
-                    }
-                    Err(cause) => cluster.absent.push(Absent { node, cause }),
-                }
-            }
-            answers.clusters.push(cluster);
-        }
-        answers
+        Answers::of(self.ask_clusters(question, earlier).await)
     }
 
     fn ask_clusters<'a>(
@@ -131,49 +146,55 @@ impl Operations {
         question: &'a Question,
         earlier: &'a [AskedCluster],
     ) -> BoxFuture<'a, Vec<(AskedCluster, ByNode)>> {
-        let ask = move |(number, cluster): (u8, AskedCluster)| async move {
-            let before = earlier.iter().find(|it| it.cluster == cluster.cluster);
-            let absent = before.map(|it| it.absent.clone()).unwrap_or_default();
-            let by_node = if cluster.cluster == self.cluster_id {
-                self.ask_members(question, &absent).await
-            } else if before.is_some_and(|it| it.nodes.is_empty())
-                || self.fleet().why_silent(number).is_some()
-            {
-                Vec::from_iter(absent.iter().map(|it| (it.node, Err(it.cause))))
-            } else {
-                let call = Parcel::new(&(question, absent), Bytes::new());
-                let answer = self.call_cluster(number, Topic::Journals, &call, CLUSTER_TIMEOUT).await;
-                answer.and_then(|answer| answer.head()).unwrap_or_default()
+        Box::pin(async move {
+            let (mut all, mut own, mut others) = (Vec::new(), None, Vec::new());
+            for (at, (number, cluster)) in self.clusters_to_ask().into_iter().enumerate() {
+                let before = earlier.iter().find(|it| it.cluster == cluster.cluster);
+                let absent = before.map(|it| it.absent.clone()).unwrap_or_default();
+                let known = ByNode::from_iter(absent.iter().map(|it| (it.node, Err(it.cause))));
+                if cluster.cluster == self.cluster_id {
+                    own = Some((at, absent));
+                } else if before.is_none_or(|it| !it.nodes.is_empty()) {
+                    others.push((at, number, Parcel::new(&(question, absent), Bytes::new())));
+                }
+                all.push((cluster, known));
+            }
+            let here = async {
+                let (at, absent) = own?;
+                Some((at, self.ask_members(question, &absent).await))
             };
-            (cluster, by_node)
-        };
-        Box::pin(join_all(self.clusters_to_ask().into_iter().map(ask)))
+            let elsewhere = ask_all(others, |(_, number, call)| {
+                self.question_to_cluster(*number, Topic::Journals, call, CLUSTER_TIMEOUT)
+            });
+            let (here, elsewhere) = tokio::join!(here, elsewhere);
+            // A silent cluster stays listed without answering nodes, which is how receipts name it.
+            let answers = elsewhere.answers(|(at, ..), why| {
+                tracing::debug!("the journals of {} gave no answer: {why}", all[at].0.name);
+            });
+            for (at, by_node) in answers.into_iter().map(|((at, ..), it)| (at, it)).chain(here) {
+                all[at].1 = by_node;
+            }
+            all
+        })
     }
 
-    /// Asks one node of this cluster.
-    pub(super) async fn ask_journal<T: DeserializeOwned>(&self, node: u64, question: &Question) -> Option<T> {
-        let answer =
-            self.cluster.ask_member(node, serde_json::json!(question).to_string().into(), NODE_TIMEOUT).await;
-        serde_json::from_slice::<Result<T, String>>(&answer.ok()?).ok()?.ok()
+    /// Prepares a question to one node of this cluster.
+    pub(super) fn question_to_node(&self, node: u64, question: &Question) -> Pending<'_> {
+        let question = Bytes::from(json!(question).to_string());
+        Box::pin(async move { Ok(self.cluster.ask_member(node, question, NODE_TIMEOUT).await?) })
     }
 
     async fn ask_members(&self, question: &Question, absent: &[Absent]) -> ByNode {
-        let question = &Bytes::from(serde_json::json!(question).to_string());
-        let ask = |id: u64| async move {
-            if let Some(known) = absent.iter().find(|it| it.node == id) {
-                return (id, Err(known.cause));
+        let (mut all, mut nodes) = (ByNode::new(), Vec::new());
+        for node in self.cluster.members().into_keys() {
+            match absent.iter().find(|it| it.node == node) {
+                Some(known) => all.push((node, Err(known.cause))),
+                None => nodes.push(node),
             }
-            let answer = match self.cluster.ask_member(id, question.clone(), NODE_TIMEOUT).await {
-                Ok(bytes) => serde_json::from_slice::<Result<Value, String>>(&bytes)
-                    .ok()
-                    .and_then(Result::ok)
-                    .ok_or(AbsenceCause::Failed),
-                Err(NoAnswer::Refused) => Err(AbsenceCause::Failed),
-                Err(NoAnswer::Silent) => Err(AbsenceCause::Unreachable),
-            };
-            (id, answer)
-        };
-        join_all(self.cluster.members().into_keys().map(ask)).await
+        }
+        all.extend(with_causes(ask_all(nodes, |node| self.question_to_node(*node, question)).await));
+        all.sort_by_key(|(node, _)| *node);
+        all
     }
 
     /// Puts the primary's question to this cluster's nodes.
@@ -183,5 +204,26 @@ impl Operations {
     pub async fn answer_about_journals(self: Arc<Self>, call: Parcel) -> Result<Parcel, String> {
         let (question, absent): (Question, Vec<Absent>) = call.head()?;
         Ok(Parcel::new(&self.ask_members(&question, &absent).await, Bytes::new()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silent_refusing_and_undecodable_nodes_are_absent() {
+        let by_node = with_causes(Asked::from_iter([
+            (1, Err(Silence::Timeout(String::new()))),
+            (2, Ok(json!(7))),
+            (3, Err(Silence::Refused(String::new()))),
+            (4, Ok(json!("seven"))),
+        ]));
+        let Answers { clusters, items } = Answers::<u8>::of(vec![(AskedCluster::default(), by_node)]);
+        assert_eq!((items, &clusters[0].nodes), (vec![7], &vec![2]));
+        assert_eq!(
+            Vec::from_iter(clusters[0].absent.iter().map(|it| (it.node, it.cause))),
+            [(1, AbsenceCause::Unreachable), (3, AbsenceCause::Failed), (4, AbsenceCause::Failed)]
+        );
     }
 }

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `aliases` | operators' changes that touch a domain alias or a directory's list |
 //! | `context`, `error` | the parts of the node that operations use; their error type |
+//! | `asking` | ask all nodes, clusters or log stores, and learn who was silent |
 //! | `routes`, `settings_patch` | list, set and remove routes; the merge and checks of `route set` |
 //! | `route_check`, `route_survey` | try a domain's hosts, or all routes, without sending mail |
 //! | `stranded` | find mail that waits only because of the node that leads |
@@ -33,6 +34,7 @@
 //! | `outgoing` | customers' outgoing mail in all clusters: counts, reached limits, removal |
 
 mod aliases;
+pub mod asking;
 pub mod audit;
 pub mod audit_chain;
 pub mod audit_recorder;

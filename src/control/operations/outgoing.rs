@@ -34,6 +34,9 @@ pub struct Usage {
     pub refusals: Vec<Refusal>,
     /// True if a cluster gave no answer.
     pub is_partial: bool,
+    /// The names of those clusters.
+    #[serde(skip)]
+    pub missing: Vec<String>,
 }
 
 impl Operations {
@@ -53,6 +56,7 @@ impl Operations {
             credentials: credentials.iter().map(counts).collect(),
             refusals: refusals.cloned().collect(),
             is_partial: false,
+            missing: Vec::new(),
         }
     }
 
@@ -69,7 +73,7 @@ impl Operations {
             }
             other.refusals.into_iter().for_each(|refusal| refusal.add_to(&mut all.refusals));
         }
-        Usage { is_partial: !silent.is_empty(), ..all }
+        Usage { is_partial: !silent.is_empty(), missing: silent, ..all }
     }
 
     pub(super) fn untold_excesses_here(&self) -> Vec<(Excess, u64)> {
@@ -93,7 +97,10 @@ impl Operations {
 
     /// Lists the reached limits of all clusters that have no record, each with the seconds until its end.
     pub(crate) async fn untold_excesses(&self) -> Vec<(Excess, u64)> {
-        let (others, _) = self.figures::<Vec<(Excess, u64)>>(MailCall::Excesses).await;
+        let (others, silent) = self.figures::<Vec<(Excess, u64)>>(MailCall::Excesses).await;
+        for name in silent {
+            tracing::debug!("{name} gave no answer, so its reached limits wait for the next round");
+        }
         [self.untold_excesses_here(), others.concat()].concat()
     }
 

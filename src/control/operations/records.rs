@@ -24,8 +24,6 @@ use holdfast_relay::receive::intake::Intake;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time for this node to catch up with the leader. It outlasts an election.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(8);
-/// The reason why records are unavailable during a restore.
-pub(crate) const RESTORING: &str = "the service is being restored";
 const LEVEL_TOO_LOW: OperationError = OperationError::LevelTooLow("the panel and its API");
 
 // The queue must remember a change for as long as its proposal is repeated.
@@ -55,7 +53,8 @@ impl Operations {
     /// Waits until this node has applied every change that was confirmed before the call.
     ///
     /// # Errors
-    /// [`OperationError::Unavailable`] without a quorum, if this node is far behind, or during a restore.
+    /// [`OperationError::Unavailable`] without a quorum, or if this node is far behind.
+    /// [`OperationError::Restoring`] during a restore.
     /// [`OperationError::NoPrimary`] in a fleet, except on a primary with its lease.
     pub fn read_barrier(&self) -> BoxFuture<'_, Result<(), OperationError>> {
         Box::pin(async move {
@@ -63,7 +62,7 @@ impl Operations {
             read_barrier(&self.cluster).await?;
             // Half of the records may lack what restricts the other half.
             match self.readiness.intake.queue().is_restoring() {
-                true => Err(OperationError::Unavailable(RESTORING.into())),
+                true => Err(OperationError::Restoring),
                 false => Ok(()),
             }
         })

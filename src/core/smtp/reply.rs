@@ -17,6 +17,7 @@ const KEPT_CHARS_MAX: usize = 1000;
 pub struct Reply {
     code: u16,
     lines: Vec<String>,
+    is_filter_refusal: bool,
 }
 
 impl Reply {
@@ -27,12 +28,23 @@ impl Reply {
         let mut line = String::with_capacity(enhanced.len() + 1 + text.len());
         line.extend([enhanced, " "]);
         line.extend(text.chars().map(|c| if matches!(c, ' '..='~') { c } else { '?' }));
-        Reply { code, lines: vec![line] }
+        Reply::plain(code, vec![line])
     }
 
     /// A reply without one: greeting, EHLO, 354 (RFC 2034 §3).
     pub fn plain(code: u16, lines: Vec<String>) -> Reply {
-        Reply { code, lines }
+        Reply { code, lines, is_filter_refusal: false }
+    }
+
+    /// A refusal by the content filter. Its codes are also those of a denied relay.
+    pub fn filter_refusal(why: &str) -> Reply {
+        let text = format!("Refused by the content filter: {why}");
+        Reply { is_filter_refusal: true, ..Reply::new(550, "5.7.1", &text) }
+    }
+
+    /// True for a reply from [`Reply::filter_refusal`].
+    pub fn is_filter_refusal(&self) -> bool {
+        self.is_filter_refusal
     }
 
     /// The reply code.

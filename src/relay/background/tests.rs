@@ -63,7 +63,7 @@ async fn only_lasting_errors_count_and_only_while_the_node_leads() {
     let seen = leads.clone();
     background.set_leader_test(Box::new(move |_| seen.load(Ordering::Relaxed).then_some(Term(1))));
     for (name, error) in
-        [("a", ServiceError::unreadable()), ("b", ServiceError::Unavailable("No quorum.".into()))]
+        [("a", ServiceError::Unreadable), ("b", ServiceError::Unavailable("No quorum.".into()))]
     {
         background.start(name, RunsOn::Leader, &error, |error, job| async move {
             loop {

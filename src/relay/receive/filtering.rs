@@ -20,7 +20,6 @@ use super::policy::recipient_policy::RejectReason;
 use super::reject_replies::filter_away;
 use super::transaction::Transaction;
 use crate::clock;
-use crate::counters::FILTER_REFUSAL;
 use crate::filter::judge::{Action, Case, Scans, Wishes};
 use crate::filter::policy::{self, DomainPolicy, Origin};
 use crate::filter::scanners::Order;
@@ -223,7 +222,7 @@ impl<'a> Filtering<'a> {
         let virus = scans.virus().map(|name| format!(" {name}")).unwrap_or_default();
         let (reason, full) =
             (class.label().to_lowercase(), if is_full { ", and the quarantine is full" } else { "" });
-        Reply::new(550, "5.7.1", &format!("{FILTER_REFUSAL} {reason}{virus}{full}; id={id}"))
+        Reply::filter_refusal(&format!("{reason}{virus}{full}; id={id}"))
     }
 }
 

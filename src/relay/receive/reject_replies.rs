@@ -5,7 +5,6 @@ use holdfast_core::smtp::command::BadCommand;
 use holdfast_core::smtp::reply::Reply;
 
 use super::policy::recipient_policy::RejectReason;
-use crate::counters::FILTER_REFUSAL;
 use crate::maillog::address_for_log;
 
 /// Answers a rejected recipient.
@@ -32,11 +31,9 @@ pub(crate) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {
             "4.7.1",
             &format!("<{}>: Greylisted, come again in some minutes", address_for_log(mailbox)),
         ),
-        RejectReason::SenderBlocked => Reply::new(
-            550,
-            "5.7.1",
-            &format!("{FILTER_REFUSAL} blocked sender for <{}>", address_for_log(mailbox)),
-        ),
+        RejectReason::SenderBlocked => {
+            Reply::filter_refusal(&format!("blocked sender for <{}>", address_for_log(mailbox)))
+        }
         RejectReason::Suspended => Reply::new(
             450,
             "4.2.1",

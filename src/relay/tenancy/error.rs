@@ -45,6 +45,12 @@ pub enum ServiceError {
     /// The cluster cannot answer now.
     #[error("{0}")]
     Unavailable(String),
+    /// The change may or may not have been committed.
+    #[error("The change was not confirmed in time. Check whether it took effect before you repeat it.")]
+    Unconfirmed,
+    /// This version cannot read a record.
+    #[error("This node is too old to read these settings. Try again after the upgrade.")]
+    Unreadable,
 }
 
 /// Words a wait, rounded up.
@@ -62,17 +68,14 @@ fn join(errors: &[FieldError]) -> String {
 }
 
 impl ServiceError {
-    /// Reports a record that this version cannot read.
-    pub fn unreadable() -> ServiceError {
-        ServiceError::Unavailable(
-            "This node is too old to read these settings. Try again after the upgrade.".into(),
-        )
+    /// True if the fault is the service's, and not the request's.
+    pub fn is_unavailable(&self) -> bool {
+        matches!(self, ServiceError::Unavailable(_) | ServiceError::Unconfirmed | ServiceError::Unreadable)
     }
 
     /// True if repeating the step will not help, as it does after a lost race or without a quorum.
     pub fn is_lasting(&self) -> bool {
-        matches!(self, ServiceError::Invalid(_) | ServiceError::Refused(_))
-            || *self == ServiceError::unreadable()
+        matches!(self, ServiceError::Invalid(_) | ServiceError::Refused(_) | ServiceError::Unreadable)
     }
 
     /// Reports a fault in one field.

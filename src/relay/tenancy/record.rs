@@ -58,9 +58,9 @@ impl<T> Prefix<T> {
 }
 
 fn parse(bytes: &[u8]) -> ServiceResult<Value> {
-    let value: Value = serde_json::from_slice(bytes).map_err(|_| ServiceError::unreadable())?;
+    let value: Value = serde_json::from_slice(bytes).map_err(|_| ServiceError::Unreadable)?;
     match value.get("needs").and_then(Value::as_u64) {
-        Some(needs) if needs > MODEL_VERSION => Err(ServiceError::unreadable()),
+        Some(needs) if needs > MODEL_VERSION => Err(ServiceError::Unreadable),
         _ => Ok(value),
     }
 }
@@ -80,7 +80,7 @@ pub fn encode_new<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> ServiceResult<T> {
-    serde_json::from_value(parse(bytes)?).map_err(|_| ServiceError::unreadable())
+    serde_json::from_value(parse(bytes)?).map_err(|_| ServiceError::Unreadable)
 }
 
 /// Encodes `value`, with the fields of `old` that `T` does not know.

@@ -102,7 +102,7 @@ fn fields_of_a_newer_version_are_kept_or_stop_this_one() {
     assert_eq!(bench.view().get(&key("restricted")).unwrap().unwrap()["retention_days"], 99);
 
     bench.change(|tx| extend(tx, "restricted", "needs"));
-    assert!(matches!(Customer::load(&bench.view(), &customer.id), Err(ServiceError::Unavailable(_))));
+    assert!(matches!(Customer::load(&bench.view(), &customer.id), Err(ServiceError::Unreadable)));
     assert!(bench.change(|tx| customer.save(tx)).is_err());
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use holdfast_core::text::thousands;
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::customer::Customer;
@@ -16,6 +15,7 @@ use holdfast_relay::trace::statement::Time;
 use holdfast_relay::trace::uptime::Uptime;
 
 use crate::customers::context::Service;
+use crate::operations::asking::{Asked, ask_all};
 use crate::operations::census::{Census, Terms};
 use crate::operations::log_stores::protocol::{Holdings, Measured, StoreQuestion};
 use crate::operations::log_stores::roster::{StoreStatus, Stores};
@@ -78,12 +78,12 @@ impl<'a> Facts<'a> {
             (operations.log_stores(), customer.as_ref().map_or(SERVICE.into(), |it| it.id.to_string()));
         let (question, mut stored, mut holdings, mut sources) =
             (StoreQuestion::Figures(owner.clone(), days.clone()), BTreeMap::new(), Vec::new(), Vec::new());
-        let answers = join_all(stores.stores.iter().map(|it| {
-            operations.stores.ask::<(Measured, Holdings)>(&it.store.name, &question, STORE_TIMEOUT)
-        }))
+        let answers: Asked<StoreStatus, (Measured, Holdings)> = ask_all(stores.stores.clone(), |it| {
+            operations.stores.question_to(&it.store.name, &question, STORE_TIMEOUT)
+        })
         .await;
         let (present, mut former_gaps) = (operations.clusters_to_ask(), Vec::new());
-        for (StoreStatus { store, datacenter, .. }, answer) in stores.stores.iter().zip(answers) {
+        for (StoreStatus { store, datacenter, .. }, answer) in answers {
             let is_former = present.iter().all(|it| it.1.cluster != store.cluster);
             if is_former {
                 // Its nodes never return to report what their store has missed.
@@ -99,7 +99,7 @@ impl<'a> Facts<'a> {
                 continue;
             };
             stored.entry(store.cluster.clone()).or_insert((
-                if is_former { FORMER.into() } else { datacenter.clone().unwrap_or_default() },
+                if is_former { FORMER.into() } else { datacenter.unwrap_or_default() },
                 format!("the log store \"{}\"", store.name),
                 measured,
             ));
@@ -116,9 +116,7 @@ impl<'a> Facts<'a> {
                 it,
             )
         }));
-        let censuses =
-            join_all(asked.iter().map(|(number, terms, it)| operations.census(*number, &it.cluster, terms)))
-                .await;
+        let censuses = Box::pin(operations.censuses(asked)).await;
         let (by_cluster, figures, uptime, gaps) = Default::default();
         let mut facts = Facts {
             has_records: false,
@@ -135,7 +133,8 @@ impl<'a> Facts<'a> {
             gaps,
             sources,
         };
-        for ((_, terms, cluster), mut census) in asked.into_iter().zip(censuses) {
+        for ((_, terms, cluster), census) in censuses {
+            let mut census = census.ok();
             match census.as_mut().and_then(|it| it.measured.take()) {
                 Some(measured) => {
                     _ = stored.insert(
@@ -151,6 +150,10 @@ impl<'a> Facts<'a> {
             facts
                 .sources
                 .extend(census.is_none().then(|| format!("The datacenter {} did not answer.", cluster.name)));
+            for node in census.iter().flat_map(|it| &it.without_uptime) {
+                let node = node_name(&cluster.name, *node);
+                facts.sources.push(format!("Availability may be understated: {node} did not answer."));
+            }
             census.iter().for_each(|it| facts.uptime.merge(&it.uptime));
             facts.censuses.insert(cluster.name, census);
         }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use holdfast_relay::trace::listing::{Listed, Wanted};
 use holdfast_relay::trace::receipt::{Answer, AskedCluster, Receipt};
 use holdfast_relay::trace::rows::tail::NodeGap;
@@ -13,6 +12,7 @@ use holdfast_relay::trace::statement::{Account, Statement, Time};
 use serde::de::DeserializeOwned;
 
 use crate::operations::Operations;
+use crate::operations::asking::ask_all;
 use crate::operations::log_stores::protocol::{StoreQuestion, StoredList, StoredRecords};
 use crate::operations::log_stores::roster::StoreStatus;
 use crate::operations::trace::within;
@@ -49,19 +49,12 @@ impl<'a> StoreSearch<'a> {
     }
 
     async fn ask<T: DeserializeOwned>(&mut self, question: StoreQuestion) -> Vec<(StoreStatus, T)> {
-        let (asked, mut answers) = (std::mem::take(&mut self.stores), Vec::new());
-        let results = join_all(
-            asked.iter().map(|it| self.operations.stores.ask(&it.store.name, &question, STORE_TIMEOUT)),
-        )
-        .await;
-        for (store, result) in asked.into_iter().zip(results) {
-            match result {
-                Ok(answer) => answers.push((store, answer)),
-                Err(_) => self
-                    .failures
-                    .push(format!("{} did not answer, so older records may be missing.", name_of(&store))),
-            }
-        }
+        let (stores, links) = (std::mem::take(&mut self.stores), &self.operations.stores);
+        let asked = ask_all(stores, |it| links.question_to(&it.store.name, &question, STORE_TIMEOUT)).await;
+        let answers = asked.answers(|store, _| {
+            let name = name_of(&store);
+            self.failures.push(format!("{name} did not answer, so older records may be missing."));
+        });
         self.stores = answers.iter().map(|it| it.0.clone()).collect();
         answers
     }

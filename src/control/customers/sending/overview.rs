@@ -82,6 +82,9 @@ pub struct Sending {
     pub recipients_this_day: u32,
     /// False if a datacenter's counts and refusals are missing.
     pub complete: bool,
+    /// The datacenters that did not answer. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing_datacenters: Vec<String>,
     /// The first 100 reached limits that stop mail.
     pub suspensions: Vec<SuspensionInfo>,
     /// The last refusals within a week, newest first.
@@ -155,6 +158,7 @@ impl Caller {
                 limits: view.get(&SendingLimits::key(id))?.unwrap_or_default(),
                 recipients_this_day: usage.day,
                 complete: !usage.is_partial,
+                missing_datacenters: usage.missing.clone(),
                 suspensions: self.suspensions_in_force(view, id, &PageRequest::default(), Some(name))?.items,
                 refusals: usage.refusals.iter().filter(belongs_here).cloned().map(shown).collect(),
             };

@@ -28,11 +28,18 @@ pub struct RecordCheck {
     pub detail: String,
     /// The record to publish, if one is missing or wrong.
     pub record: Option<DnsRecord>,
+    /// True if DNS gave no answer.
+    #[serde(skip)]
+    is_unanswered: bool,
 }
 
 impl RecordCheck {
     fn new(state: StepState, detail: impl Into<String>) -> RecordCheck {
-        RecordCheck { state, detail: detail.into(), record: None }
+        RecordCheck { state, detail: detail.into(), record: None, is_unanswered: false }
+    }
+
+    fn unanswered() -> RecordCheck {
+        RecordCheck { is_unanswered: true, ..RecordCheck::new(Problem, NO_ANSWER) }
     }
 
     fn wanting(self, name: &str, value: &str) -> RecordCheck {
@@ -42,7 +49,7 @@ impl RecordCheck {
 
     /// True if the record is in order; `None` if that could not be found out.
     pub(super) fn passed(&self) -> Option<bool> {
-        (self.detail != NO_ANSWER && self.state != StepState::Blocked).then_some(self.state == Done)
+        (!self.is_unanswered && self.state != StepState::Blocked).then_some(self.state == Done)
     }
 }
 
@@ -62,7 +69,7 @@ pub(super) fn judge_dkim(keys: &[KeyReport]) -> RecordCheck {
                 format!("We sign with the key `{}`, and DNS has its record.", key.selector),
             );
         }
-        (_, None, _) => RecordCheck::new(Problem, NO_ANSWER),
+        (_, None, _) => RecordCheck::unanswered(),
         (KeyState::Active, _, end) => {
             let end = end.map(|end| format!(" From {end} we defer your mail.")).unwrap_or_default();
             RecordCheck::new(
@@ -128,7 +135,7 @@ impl<'a> Published<'a> {
             return RecordCheck::new(Done, text);
         }
         if has(Verdict::TempError) {
-            return RecordCheck::new(Problem, NO_ANSWER);
+            return RecordCheck::unanswered();
         }
         let term = |address: &&IpAddr| format!("{}:{address}", if address.is_ipv4() { "ip4" } else { "ip6" });
         let terms = match self.spf_of(include, addresses).await.iter().all(|it| it.verdict == Verdict::Pass) {
@@ -171,7 +178,7 @@ impl<'a> Published<'a> {
                     format!("Your policy for forged mail is `{}`.", policy.as_str()),
                 );
             }
-            (Verdict::Pass | Verdict::TempError, _) => return RecordCheck::new(Problem, NO_ANSWER),
+            (Verdict::Pass | Verdict::TempError, _) => return RecordCheck::unanswered(),
             _ if self.texts[1].1.iter().flatten().next().is_none() => RecordCheck::new(
                 Open,
                 "Large receivers want a DMARC record. This one asks them to refuse nothing.",

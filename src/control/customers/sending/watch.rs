@@ -94,8 +94,8 @@ impl Service {
         let check = |(key, version): (String, LogIndex)| async move {
             let checked = self.check_one(&key[start..]).await;
             // Any other error may be the customer's.
-            if checked == Err(ServiceError::unreadable()) {
-                job.fail_until(&ServiceError::unreadable(), 2 * RETRY_PAUSE);
+            if checked == Err(ServiceError::Unreadable) {
+                job.fail_until(&ServiceError::Unreadable, 2 * RETRY_PAUSE);
             }
             let pause = checked.unwrap_or(RETRY_PAUSE);
             (key, (version, clock::after(pause)))

@@ -71,12 +71,7 @@ impl Operations {
     /// Returns a copy of this cluster's view of its fleet.
     pub(super) fn fleet_table(&self) -> Result<FleetTable, OperationError> {
         let table = lock(&self.queue).fleet().cloned();
-        table.ok_or_else(|| {
-            OperationError::Refused(format!(
-                "cluster {} is in no fleet; `holdfast fleet init NAME` founds one, and `holdfast fleet add NAME` joins one",
-                self.cluster_id
-            ))
-        })
+        table.ok_or_else(|| OperationError::NoFleet(self.cluster_id.to_string()))
     }
 
     /// Commits a change of one cluster's entry in the roster.

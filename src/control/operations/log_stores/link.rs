@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, oneshot};
 
 use super::protocol::{StoreQuestion, StoreReport};
+use crate::operations::asking::{self, Pending, Silence};
 
 /// Longest wait of a store's call.
 const CALL_TIME: Duration = Duration::from_secs(2);
@@ -103,14 +105,35 @@ impl StoreLinks {
         store: &str,
         question: &StoreQuestion,
         timeout: Duration,
-    ) -> Result<T, String> {
+    ) -> Result<T, Silence> {
+        asking::decode(self.question_to(store, question, timeout).await)
+    }
+
+    /// Prepares a question to a store.
+    pub(crate) fn question_to<'a>(
+        &'a self,
+        store: &str,
+        question: &'a StoreQuestion,
+        timeout: Duration,
+    ) -> Pending<'a> {
+        let store = store.to_owned();
+        Box::pin(async move { self.exchange(&store, question, timeout).await })
+    }
+
+    async fn exchange(
+        &self,
+        store: &str,
+        question: &StoreQuestion,
+        timeout: Duration,
+    ) -> Result<Bytes, Silence> {
+        let away = || Silence::Unreachable(SILENT.into());
         let ((asker, mut answered), deadline) = (oneshot::channel(), clock::after(timeout));
         {
             let mut links = lock(&self.links);
-            let link = links.get_mut(store).filter(|it| it.report().is_some()).ok_or(SILENT)?;
+            let link = links.get_mut(store).filter(|it| it.report().is_some()).ok_or_else(away)?;
             link.open.retain(|_, it| !it.asker.is_closed());
             if link.open.len() >= OPEN_MAX {
-                return Err("it is busy".into());
+                return Err(Silence::Refused("it is busy".into()));
             }
             let serial = u64::from(clock::random()) << 32 | u64::from(clock::random());
             link.open.insert(serial, Open { question: Some(question.clone()), answer: String::new(), asker });
@@ -120,10 +143,11 @@ impl StoreLinks {
             if let Ok(answer) =
                 tokio::time::timeout_at(deadline.min(clock::after(CALL_TIME)).into(), &mut answered).await
             {
-                return serde_json::from_str(&answer.or(Err("its answer is too large"))?)
-                    .or(Err("it runs another version"))?;
+                return answer
+                    .map(Bytes::from)
+                    .map_err(|_| Silence::Undecodable("its answer is too large".into()));
             }
         }
-        Err(SILENT.into())
+        Err(if clock::now() < deadline { away() } else { Silence::Timeout(SILENT.into()) })
     }
 }

@@ -174,7 +174,9 @@ fn usage(cx: &Context, sending: &Sending) -> Markup {
         limits.map(|((_, label), value)| vec![html! { (label) }, html! { (ui::number(value.into())) }]);
     html! {
         (ui::stats(vec![("Recipients of all domains this day", ui::number(sending.recipients_this_day.into()))]))
-        @if !sending.complete { p { "One of our datacenters does not answer, so its counts are missing." } }
+        @if !sending.complete {
+            p { "These counts lack the mail in " (sending.missing_datacenters.join(" and ")) ", which gave no answer." }
+        }
         (ui::table("Limits", &["Limit", "#At most"], rows.collect()))
         @if may(cx, Permission::CustomersManage) {
             (ui::actions(ui::link_button(&suspensions::limits_path(cx), "Change the limits")))

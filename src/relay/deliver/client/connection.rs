@@ -383,8 +383,10 @@ fn server_name(
 impl Connection {
     /// Waits for the host's greeting and greets it.
     async fn greet(mut self, dialer: &Dialer) -> Result<Connection, ConnectionError> {
-        let greeting = self.reply(dialer.reply_timeout / 2).await.inspect_err(|why| {
-            self.hints.note_silence(self.host.address, *why == reply_timed_out(), clock::now());
+        let waited = timeout(dialer.reply_timeout / 2, self.read_reply()).await;
+        let has_timed_out = waited.is_err();
+        let greeting = waited.unwrap_or_else(|_| Err(reply_timed_out())).inspect_err(|_| {
+            self.hints.note_silence(self.host.address, has_timed_out, clock::now());
         })?;
         let said = if greeting.code != 220 {
             Err(broken(
@@ -621,49 +623,49 @@ impl Connection {
 
     /// Waits for a reply.
     pub async fn reply(&mut self, time_limit: Duration) -> Result<ReceivedReply, ConnectionError> {
-        let read = async {
-            // Offsets of the first unscanned byte and of the last line's start.
-            let (mut scanned, mut line) = (0, 0);
-            loop {
-                let end = memchr::memrchr(b'\n', &self.buffer[scanned..]).map(|at| scanned + at + 1);
-                (scanned, line) = (self.buffer.len(), end.unwrap_or(line));
-                // Parse only at line ends, so a reply sent byte by byte costs no more than others.
-                if end.is_some() || scanned - line > REPLY_LINE_BYTES_MAX {
-                    match ReceivedReply::take(&self.buffer) {
-                        Ok(Some((reply, used))) => {
-                            self.buffer.advance(used);
-                            (self.is_tls_confirmed, self.awaits_command) = (true, true);
-                            return Ok(reply);
-                        }
-                        Ok(None) => {}
-                        Err(e) => {
-                            return Err(broken(
-                                EnhancedStatus::PROTOCOL_ERROR,
-                                format!("{}: {e}", self.host.name),
-                            ));
-                        }
+        timeout(time_limit, self.read_reply()).await.unwrap_or_else(|_| Err(reply_timed_out()))
+    }
+
+    async fn read_reply(&mut self) -> Result<ReceivedReply, ConnectionError> {
+        // Offsets of the first unscanned byte and of the last line's start.
+        let (mut scanned, mut line) = (0, 0);
+        loop {
+            let end = memchr::memrchr(b'\n', &self.buffer[scanned..]).map(|at| scanned + at + 1);
+            (scanned, line) = (self.buffer.len(), end.unwrap_or(line));
+            // Parse only at line ends, so a reply sent byte by byte costs no more than others.
+            if end.is_some() || scanned - line > REPLY_LINE_BYTES_MAX {
+                match ReceivedReply::take(&self.buffer) {
+                    Ok(Some((reply, used))) => {
+                        self.buffer.advance(used);
+                        (self.is_tls_confirmed, self.awaits_command) = (true, true);
+                        return Ok(reply);
                     }
-                }
-                self.buffer.reserve(4096);
-                match self.stream.read_buf(&mut self.buffer).await {
-                    Ok(0) => {
-                        return Err(broken(
-                            EnhancedStatus::BAD_CONNECTION,
-                            format!("{} closed the connection", self.host.name),
-                        ));
-                    }
-                    Ok(_) => {}
+                    Ok(None) => {}
                     Err(e) => {
                         return Err(broken(
-                            EnhancedStatus::BAD_CONNECTION,
-                            format!("lost connection with {}: {}", self.host.name, explained(&e)),
+                            EnhancedStatus::PROTOCOL_ERROR,
+                            format!("{}: {e}", self.host.name),
                         ));
                     }
                 }
             }
-        };
-        let waited = timeout(time_limit, read).await;
-        waited.unwrap_or_else(|_| Err(reply_timed_out()))
+            self.buffer.reserve(4096);
+            match self.stream.read_buf(&mut self.buffer).await {
+                Ok(0) => {
+                    return Err(broken(
+                        EnhancedStatus::BAD_CONNECTION,
+                        format!("{} closed the connection", self.host.name),
+                    ));
+                }
+                Ok(_) => {}
+                Err(e) => {
+                    return Err(broken(
+                        EnhancedStatus::BAD_CONNECTION,
+                        format!("lost connection with {}: {}", self.host.name, explained(&e)),
+                    ));
+                }
+            }
+        }
     }
 
     /// Logs this connection's TLS under `session`.

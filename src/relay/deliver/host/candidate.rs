@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use holdfast_core::queue::tables::routes::Protocol;
 
-use super::guard::Blocked;
 use crate::deliver::diagnostic::Diagnostic;
 use crate::deliver::tls::report::{AppliedTlsPolicy, TlsFailure};
 use crate::deliver::tls::requirement::TlsRequirement;
@@ -76,6 +75,8 @@ pub struct RejectedHost {
     pub why: Diagnostic,
     /// The entry for the domain's TLS report, if a TLS policy caused the rejection.
     pub tls_failure: Option<(Arc<AppliedTlsPolicy>, TlsFailure)>,
+    /// True if the guard rejected it for an address of this service.
+    pub is_own: bool,
 }
 
 /// The hosts of a destination.
@@ -97,9 +98,7 @@ impl Hosts {
         for host in &mut self.hosts {
             host.seems_own = own.has_name(&host.name) || own.addresses.contains(&host.address.ip());
         }
-        let blocked_as_own = Blocked::Own.to_string();
-        let is_own =
-            |host: &&RejectedHost| own.has_name(&host.name) || host.why.text.ends_with(&blocked_as_own);
+        let is_own = |host: &&RejectedHost| own.has_name(&host.name) || host.is_own;
         if let Some(preference) = self.rejected.iter().filter(is_own).map(|host| host.preference).min() {
             self.hosts.retain(|host| host.preference < preference);
         }

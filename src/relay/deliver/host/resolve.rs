@@ -14,7 +14,7 @@ use holdfast_core::queue::tables::routes::{AddressFamily, TlsPolicy};
 use tokio::time::timeout;
 
 use super::candidate::{Host, Hosts, RejectedHost, ResolveError};
-use super::guard::Guard;
+use super::guard::{Blocked, Guard};
 use super::next_hop::{HostSource, NextHop};
 use super::own_addresses;
 use crate::clock;
@@ -102,7 +102,13 @@ impl DestinationFacts<'_> {
                 "host {name}: it has no IPv{version} address, and the address family allows no other"
             );
             let why = Diagnostic::local(EnhancedStatus::NO_ADDRESS, &why);
-            return hosts.reject(RejectedHost { name: name.clone(), preference, why, tls_failure: None });
+            return hosts.reject(RejectedHost {
+                name: name.clone(),
+                preference,
+                why,
+                tls_failure: None,
+                is_own: false,
+            });
         }
         if let Some(guard) = self.guard {
             let check = |address: &IpAddr| own_addresses::check(guard, SocketAddr::new(*address, port));
@@ -111,7 +117,13 @@ impl DestinationFacts<'_> {
             if let Some(blocked) = blocked.filter(|_| addresses.is_empty()) {
                 let why = format!("host {name} is not contacted: {blocked}");
                 let why = Diagnostic::local(EnhancedStatus::BLOCKED, &why);
-                return hosts.reject(RejectedHost { name: name.clone(), preference, why, tls_failure: None });
+                return hosts.reject(RejectedHost {
+                    name: name.clone(),
+                    preference,
+                    why,
+                    tls_failure: None,
+                    is_own: blocked == Blocked::Own,
+                });
             }
         }
         let tls_facts = HostTlsFacts {
@@ -134,7 +146,13 @@ impl DestinationFacts<'_> {
                 };
                 let why = Diagnostic::parse(why);
                 let tls_failure = applied.map(|applied| (applied, failure));
-                return hosts.reject(RejectedHost { name: name.clone(), preference, why, tls_failure });
+                return hosts.reject(RejectedHost {
+                    name: name.clone(),
+                    preference,
+                    why,
+                    tls_failure,
+                    is_own: false,
+                });
             }
         };
         let reason: Arc<str> = reason(next_hop.tls, next_hop.tls_request, tls_facts).into();
@@ -190,7 +208,7 @@ impl DestinationFacts<'_> {
             }
             AddressError::Failed(why) => why,
         };
-        RejectedHost { name: name.clone(), preference: *preference, why, tls_failure: None }
+        RejectedHost { name: name.clone(), preference: *preference, why, tls_failure: None, is_own: false }
     }
 }
 

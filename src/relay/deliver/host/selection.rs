@@ -196,6 +196,7 @@ mod tests {
             preference,
             why: Diagnostic::parse(why.into()),
             tls_failure: None,
+            is_own: false,
         };
         let ourselves = || ConnectionError(Diagnostic::parse("4.4.6 it is this relay itself".into()));
         let (unreachable, no_name) =
@@ -275,6 +276,7 @@ mod tests {
                 preference,
                 why: Diagnostic::parse(why.into()),
                 tls_failure: None,
+                is_own: false,
             };
             HostAttempts::new(&[rejected], None)
         };

@@ -10,7 +10,7 @@ use rustls::pki_types::ServerName;
 use tokio::sync::oneshot;
 
 use super::frame::{Frame, Kind};
-use super::hello::{Hello, IN_NO_FLEET, Refusal, printable};
+use super::hello::{Hello, Refusal, printable};
 use super::outbox::{Outbox, Ticket};
 use super::trust::{Admitted, Trust};
 use super::vocabulary::{Caller, LinkError, Service};
@@ -111,7 +111,7 @@ impl Connection {
 /// Tells if the node `to` is at its address and accepts this node, or would once it is in the fleet.
 pub(super) async fn probe(trust: &Trust, to: Caller) -> Result<(), LinkError> {
     match connect(trust, to, Service::Probe).await {
-        Err(LinkError::Refused(why)) if why.ends_with(IN_NO_FLEET) => Ok(()),
+        Err(LinkError::NoFleet(_)) => Ok(()),
         made => made.map(drop),
     }
 }

@@ -9,9 +9,8 @@ use super::vocabulary::{LinkError, Service};
 
 /// Longest first frame.
 pub(super) const HELLO_BYTES_MAX: usize = 4096;
-/// The reason of a node without a roster. Callers recognise these words.
-pub(super) const IN_NO_FLEET: &str =
-    "the cluster at this address is in no fleet; it is new, or has lost its data";
+/// The reason of a node without a roster. Earlier versions know it only by these words.
+const IN_NO_FLEET: &str = "the cluster at this address is in no fleet; it is new, or has lost its data";
 /// Most characters of the other side's words that reach a log or an operator.
 const REASON_CHARS_MAX: usize = 300;
 
@@ -46,11 +45,18 @@ pub(super) struct Refusal {
     pub(super) reason: String,
     /// True if the refused cluster was removed from the fleet.
     pub(super) is_removed: bool,
+    /// True if the refusing node has no roster.
+    #[serde(default)]
+    pub(super) is_in_no_fleet: bool,
 }
 
 impl Refusal {
     pub(super) fn new(reason: impl ToString) -> Refusal {
-        Refusal { reason: reason.to_string(), is_removed: false }
+        Refusal { reason: reason.to_string(), is_removed: false, is_in_no_fleet: false }
+    }
+
+    pub(super) fn in_no_fleet() -> Refusal {
+        Refusal { is_in_no_fleet: true, ..Refusal::new(IN_NO_FLEET) }
     }
 
     pub(super) fn frame(&self) -> Frame {
@@ -59,6 +65,8 @@ impl Refusal {
 
     pub(super) fn of(frame: &Frame) -> Refusal {
         match serde_json::from_slice::<Refusal>(&frame.payload) {
+            // Earlier versions send no flag.
+            Ok(refusal) if refusal.reason == IN_NO_FLEET => Refusal::in_no_fleet(),
             Ok(refusal) => Refusal { reason: printable(refusal.reason.as_bytes()), ..refusal },
             Err(_) => Refusal::new("no reason was given"),
         }
@@ -66,7 +74,13 @@ impl Refusal {
 
     /// Returns the error for a caller that got this refusal.
     pub(super) fn received(self) -> LinkError {
-        if self.is_removed { LinkError::Removed } else { LinkError::Refused(self.reason) }
+        if self.is_removed {
+            LinkError::Removed
+        } else if self.is_in_no_fleet {
+            LinkError::NoFleet(self.reason)
+        } else {
+            LinkError::Refused(self.reason)
+        }
     }
 }
 
@@ -78,4 +92,20 @@ pub(super) fn printable(words: &[u8]) -> String {
 
 fn json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).expect("numbers and text have a form in JSON").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_in_no_fleet_is_known_in_either_version() {
+        let earlier = serde_json::json!({ "reason": IN_NO_FLEET, "is_removed": false });
+        let earlier = Frame { kind: Kind::Refusal, call: 0, payload: json(&earlier) };
+        let reworded = Refusal { reason: "other words".into(), ..Refusal::in_no_fleet() };
+        for frame in [earlier, reworded.frame()] {
+            assert!(matches!(Refusal::of(&frame).received(), LinkError::NoFleet(_)));
+        }
+        assert_eq!(Refusal::of(&Refusal::new("no").frame()).received(), LinkError::Refused("no".into()));
+    }
 }

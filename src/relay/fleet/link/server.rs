@@ -13,7 +13,7 @@ use holdfast_core::queue::fleet::ClusterNumber;
 use tokio::sync::Semaphore;
 
 use super::frame::{Frame, Kind, PAYLOAD_BYTES_MAX};
-use super::hello::{Hello, IN_NO_FLEET, Refusal};
+use super::hello::{Hello, Refusal};
 use super::outbox::Outbox;
 use super::trust::{Admitted, Trust};
 use super::vocabulary::{Caller, Handler, Service};
@@ -77,7 +77,7 @@ impl Server {
         let words = match ended {
             Ended::Lost(_) => return,
             // A cluster that is being added gets calls before it has joined.
-            Ended::Refusing(refusal) if refusal.reason == IN_NO_FLEET => return,
+            Ended::Refusing(refusal) if refusal.is_in_no_fleet => return,
             Ended::Refusing(Refusal { reason, .. }) => format!("the link from {from} was refused: {reason}"),
             Ended::Refused(Refusal { reason, .. }) => {
                 format!("{from} has refused its link to here: {reason}")
@@ -103,7 +103,7 @@ impl Server {
             first => Ok(first?),
         };
         let admitted = first.and_then(|first| {
-            let (view, hello) = (view.ok_or_else(|| Refusal::new(IN_NO_FLEET))?, Hello::of(&first)?);
+            let (view, hello) = (view.ok_or_else(Refusal::in_no_fleet)?, Hello::of(&first)?);
             Ok((view.admit(&hello, &wire.chain)?, view.hello(self.trust.node, hello.cluster, hello.service)))
         });
         wire.send(admitted.as_ref().map_or_else(Refusal::frame, |(_, own)| own.frame())).await;

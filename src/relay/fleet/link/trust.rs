@@ -17,7 +17,7 @@ use rustls::version::TLS13;
 use rustls::{AlertDescription, CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::hello::{Hello, IN_NO_FLEET, Refusal};
+use super::hello::{Hello, Refusal};
 use super::vocabulary::{Caller, Service};
 use crate::cause::plain;
 use crate::sync::lock;
@@ -93,7 +93,7 @@ impl Trust {
 
     /// Checks that the roster still admits `peer`.
     pub(super) fn recheck(&self, peer: &Admitted) -> Result<(), Refusal> {
-        let view = (self.view)().ok_or_else(|| Refusal::new(IN_NO_FLEET))?;
+        let view = (self.view)().ok_or_else(Refusal::in_no_fleet)?;
         let member = view.member(peer.caller)?;
         if member.contact.authorities.contains(&peer.authority) {
             return Ok(());
@@ -119,7 +119,10 @@ impl View {
         let member = self.other(cluster)?;
         let FleetMember { name, contact, .. } = member;
         if member.is_removed {
-            return Err(Refusal { reason: format!("{name} was removed from the fleet"), is_removed: true });
+            return Err(Refusal {
+                is_removed: true,
+                ..Refusal::new(format!("{name} was removed from the fleet"))
+            });
         }
         // Ids only rise, so a higher one is that of a node whose addition has not spread yet.
         if contact.nodes.range(node..).next().is_some_and(|(listed, _)| *listed != node) {

@@ -51,6 +51,9 @@ pub enum LinkError {
     /// The other cluster says that this one was removed from the fleet.
     #[error("this cluster was removed from the fleet")]
     Removed,
+    /// The other cluster is in no fleet.
+    #[error("refused: {0}")]
+    NoFleet(String),
     /// One side does not accept the other, or the call.
     #[error("refused: {0}")]
     Refused(String),
