@@ -3,7 +3,7 @@
 use super::tokens::{lex, without_tests};
 use super::tree::{assert_none, read_all};
 
-const FOLDERS: [&str; 3] = ["control/", "node/", "relay/"];
+const FOLDERS: [&str; 4] = ["control/", "node/", "panel/", "relay/"];
 /// The most plain spawns in each file of `src/`. List only work that ends, or is watched otherwise.
 const PLAIN_SPAWNS: &[(&str, usize)] = &[
     ("control/admin/renewal_server.rs", 1),
@@ -15,7 +15,7 @@ const PLAIN_SPAWNS: &[(&str, usize)] = &[
     ("control/operations/drain.rs", 1),
     ("control/operations/journal_answers.rs", 1),
     ("control/operations/members.rs", 1),
-    ("control/panel/server.rs", 3),
+    ("panel/server.rs", 3),
     ("node/expired.rs", 1),
     ("node/mail_service.rs", 1),
     ("node/mod.rs", 3),
