@@ -167,7 +167,7 @@ impl Operations {
         loop {
             job.rest(POLL_INTERVAL).await;
             if job.leads()
-                && let Err(why) = Box::pin(self.advance_service_keys()).await
+                && let Err(why) = Box::pin(self.advance_service_keys(&job)).await
             {
                 tracing::debug!("the DKIM keys stay as they are: {why}");
                 job.note(&why.into());
@@ -175,10 +175,12 @@ impl Operations {
         }
     }
 
-    async fn advance_service_keys(&self) -> Result<(), OperationError> {
+    async fn advance_service_keys(&self, job: &BackgroundJob) -> Result<(), OperationError> {
         let config = self.delivery.config();
         let Some(signing) = &config.signing else { return Ok(()) };
-        let known = signing.keys(&lock(&self.queue)).map_err(OperationError::Unavailable)?;
+        let known = signing.keys(&lock(&self.queue));
+        let known =
+            known.inspect_err(|unreadable| job.fail(unreadable)).map_err(OperationError::Unavailable)?;
         let mut found = None;
         if let Some(key) = known.find(KeyState::Pending) {
             let zone = self.own_zone(&config, &signing.domain).await;

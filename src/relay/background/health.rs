@@ -63,6 +63,8 @@ pub(super) struct Health {
     pub(super) is_idle: bool,
     /// True if it may return.
     pub(super) is_finished: bool,
+    /// True if a panic has left its work undone, and it does not start again.
+    pub(super) is_broken: bool,
     /// The start and the deadline of the present round.
     round_s: Option<(u64, u64)>,
     errors: Streak,
@@ -113,7 +115,8 @@ impl Health {
 
     pub(super) fn is_failing(&self, now_s: u64) -> bool {
         let Health { errors, panics, .. } = self;
-        (errors.count >= STREAK_MIN && errors.last_s >= errors.first_s + ERRORS_SPAN_S)
+        self.is_broken
+            || (errors.count >= STREAK_MIN && errors.last_s >= errors.first_s + ERRORS_SPAN_S)
             || (panics.count >= STREAK_MIN && now_s < panics.last_s + PANIC_MEMORY_S)
     }
 

@@ -5,6 +5,7 @@
 //! | [`Background::start`] | starts again | starts again, unless finished | is overdue |
 //! | [`Background::vital`] | the process ends | the process ends | is overdue |
 //! | [`Background::guard`] | the process ends | nothing | nothing |
+//! | [`Background::contain`] | is failing until mended | nothing | nothing |
 //!
 //! Locks ignore poison, so a restarted job finds shared state as the panic left it. A job that
 //! cannot bear that is vital. A job that hangs is not canceled, because it may be amid a change.
@@ -125,6 +126,20 @@ impl Background {
         Box::pin(async move {
             if panics(work).await {
                 background.end_process(name, "panicked");
+            }
+        })
+    }
+
+    /// Wraps work that reads what strangers send, whose panic must not end one node after the other.
+    /// After a panic `name` is failing until `mended`, when other work has taken over.
+    pub fn contain(&self, name: &'static str, work: Work, mended: Work) -> Work {
+        let background = self.clone();
+        Box::pin(async move {
+            if panics(work).await {
+                let job = background.register(name, RunsOn::Node);
+                job.health().is_broken = true;
+                lock(&background.0.names).entry(name).or_default().panics += 1;
+                mended.await;
             }
         })
     }

@@ -141,3 +141,12 @@ async fn a_vital_job_ends_the_process() {
     let expected = ["a panicked", "b returned", "c panicked"].map(|end| format!("the background job {end}"));
     assert_eq!(Vec::from_iter(told.try_iter()), expected);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_contained_panic_is_failing_until_it_is_mended() {
+    let (background, long) = (background(), Duration::from_secs(2 * PANIC_MEMORY_S));
+    background.contain("b", Box::pin(async {}), Box::pin(pending())).await;
+    tokio::spawn(background.contain("a", Box::pin(crash()), Box::pin(sleep(long))));
+    assert_eq!(problems_after(&background, long.as_secs() - 1).await, FAILING);
+    assert!(problems_after(&background, 2).await.is_empty());
+}

@@ -82,7 +82,12 @@ impl Workers {
         loop {
             let Some(destination) = lock(&leadership.scheduler).open_next(now_ms) else { return };
             let span = tracing::info_span!("delivery", destination, term = leadership.term.0);
-            tokio::spawn(self.clone().run_one(leadership.clone(), destination).instrument(span));
+            let work = Box::pin(self.clone().run_one(leadership.clone(), destination).instrument(span));
+            // After a panic, the worker's message and connection stay claimed until the term ends.
+            let (background, mut ended) =
+                (self.context.shared_settings.background(), leadership.ended.subscribe());
+            let term_ended = Box::pin(async move { drop(ended.wait_for(|has_ended| *has_ended).await) });
+            tokio::spawn(background.contain("delivery_worker", work, term_ended));
         }
     }
 

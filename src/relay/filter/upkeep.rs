@@ -87,7 +87,7 @@ impl Upkeep {
             }
             heard = bells;
             for (customer, after) in due {
-                if !self.carry_out(term, &customer, after).await {
+                if !self.carry_out(&job, term, &customer, after).await {
                     all_due = all_due.min(clock::after(10 * POLL_INTERVAL));
                 }
                 tokio::task::yield_now().await;
@@ -96,10 +96,13 @@ impl Upkeep {
     }
 
     /// Carries out a customer's decisions after entry `after`. Returns false if some must be tried again.
-    async fn carry_out(&self, term: Term, customer: &str, after: LogIndex) -> bool {
+    async fn carry_out(&self, job: &BackgroundJob, term: Term, customer: &str, after: LogIndex) -> bool {
         let mut groups: BTreeMap<_, Vec<ItemId>> = BTreeMap::new();
         for (item, decision) in Decision::at_home(&lock(&self.queue), customer, after) {
-            groups.entry((decision.act, decision.by)).or_default().push(item);
+            match decision {
+                Ok(decision) => groups.entry((decision.act, decision.by)).or_default().push(item),
+                Err(why) => job.fail_until(&format!("the decision about {item}: {why}"), ALL_DECISIONS_PAUSE),
+            }
         }
         let mut is_done = true;
         for ((act, by), items) in groups {

@@ -34,6 +34,7 @@ pub(super) const NOTICE_PAUSE: Duration = Duration::from_millis(200);
 /// Pays the debts that need content, for as long as the task runs.
 pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper: ClusterNumber) {
     let (mut sends, memory) = (JoinSet::new(), Arc::new(Semaphore::new(KIB_MAX)));
+    let background = &context.background;
     loop {
         while sends.try_join_next().is_some() {}
         let now = clock::now();
@@ -41,7 +42,8 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper:
             if context.peer(keeper, |peer| peer.takes_copies(now)) { MESSAGES_MAX - sends.len() } else { 0 };
         for (id, _) in tenure.debts(keeper, |debts| debts.take(true, room, now)) {
             let (context, tenure, memory) = (context.clone(), tenure.clone(), memory.clone());
-            sends.spawn(async move { pay(&context, &tenure, keeper, id, &memory).await });
+            let send = async move { pay(&context, &tenure, keeper, id, &memory).await };
+            sends.spawn(background.guard("fleet_bulk", Box::pin(send)));
         }
         let half_done = async {
             while sends.len() > MESSAGES_MAX / 2 {

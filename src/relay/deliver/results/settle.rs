@@ -69,7 +69,15 @@ impl Settler {
         let (queue, results) = mpsc::channel(QUEUE_MAX);
         let uncommitted = Arc::new(Mutex::new(BTreeSet::new()));
         let has_committed = Arc::new(AtomicBool::new(false));
-        let work = gather(cluster, scheduled, log, results, uncommitted.clone(), has_committed.clone());
+        let work = gather(
+            cluster,
+            scheduled,
+            log,
+            results,
+            uncommitted.clone(),
+            has_committed.clone(),
+            background.clone(),
+        );
         tokio::spawn(background.guard("settlement", Box::pin(work)));
         Settler { queue, uncommitted, has_committed }
     }
@@ -127,6 +135,7 @@ async fn gather(
     mut results: mpsc::Receiver<Settlement>,
     uncommitted: Uncommitted,
     has_committed: Arc<AtomicBool>,
+    background: Background,
 ) {
     let room = Arc::new(Semaphore::new(PROPOSALS_MAX));
     while let Some(first) = results.recv().await {
@@ -163,7 +172,7 @@ async fn gather(
             let Ok(permit) = room.clone().acquire_owned().await else { return };
             let (cluster, queue, uncommitted) = (cluster.clone(), queue.clone(), uncommitted.clone());
             let has_committed = has_committed.clone();
-            tokio::spawn(async move {
+            let commit = async move {
                 let mut names: Vec<(MessageId, u16)> = finished_recipients(&outcomes).collect();
                 names.sort_unstable();
                 let command: Bytes = Command::Settle { outcomes, dsn }.encode().into();
@@ -201,7 +210,8 @@ async fn gather(
                     });
                 }
                 drop(permit);
-            });
+            };
+            tokio::spawn(background.guard("settlement", Box::pin(commit)));
         }
     }
 }

@@ -88,13 +88,13 @@ impl Decision {
     }
 
     /// Lists a customer's decisions after entry `after` whose message this cluster is the home of.
-    pub fn at_home(queue: &Queue, customer: &str, after: LogIndex) -> Vec<(ItemId, Decision)> {
+    pub fn at_home(queue: &Queue, customer: &str, after: LogIndex) -> Vec<(ItemId, ServiceResult<Decision>)> {
         let prefix = Self::prefix(customer);
         let recent = queue.records().range(prefix.as_str(), None).filter(|(_, it)| it.changed_by > after);
         let own = recent.filter_map(|(key, record)| {
             let item =
                 ItemId::parse(&key[prefix.as_str().len()..]).filter(|it| queue.contains(it.message))?;
-            Some((item, decode(&record.value).ok()?))
+            Some((item, decode(&record.value)))
         });
         own.collect()
     }
