@@ -5,8 +5,8 @@
 //! `src/docs/architecture.md` has the map.
 //!
 //! This crate assembles a node from `holdfast-core`, `holdfast-relay`, `holdfast-control` and
-//! `holdfast-panel`, and has the command line with its tools. It must not know openraft. A running node's
-//! decisions about a message, or about a person's rights, belong to those crates.
+//! `holdfast-panel`, and has the command line with its tools. It must not know openraft. A running
+//! node's decisions about a message, or about a person's rights, belong to those crates.
 //!
 //! A module may name only the modules listed before it. `src/testing/tidy` enforces this list.
 //!

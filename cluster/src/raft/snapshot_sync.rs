@@ -1,8 +1,9 @@
 //! Counts a snapshot as a copy only once the follower has synced its entries.
 //!
-//! A follower with a pre-release of openraft 0.10 answers a snapshot at once if it knows those entries
-//! as committed, even unsynced. A leader meets such followers during an upgrade. It therefore sends an
-//! empty append after each snapshot, whose answer waits for the sync in every version.
+//! A follower with a pre-release of openraft 0.10 answers a snapshot at once if it knows those
+//! entries as committed, even unsynced. A leader meets such followers during an upgrade. It
+//! therefore sends an empty append after each snapshot, whose answer waits for the sync in every
+//! version.
 
 use openraft::RaftNetworkV2;
 use openraft::errors::{NetworkError, RPCError};
