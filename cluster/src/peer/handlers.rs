@@ -12,6 +12,7 @@ use openraft::raft::{TransferLeaderRequest, VoteRequest};
 
 use super::access::{self, PeerAccess};
 use super::frame::{self, FormationState, KnownMembers, PeerRequest, PeerResponse};
+use super::room::has_room_for_rows;
 use crate::blocking::blocking;
 use crate::cluster::Cluster;
 use crate::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX, PROPOSAL_TIMEOUT_MAX};
@@ -166,7 +167,7 @@ async fn snapshot_part(
     if inner.installing.try_lock().is_err() {
         return plain(PeerResponse::Installing);
     }
-    if !inner.has_room_for(raw.len() as u64, 0) {
+    if !has_room_for_rows(inner, raw.len() as u64) {
         return failed(&"no room for the rows of a snapshot");
     }
     let part = match blocking(move || decode::<SnapshotPart>("snapshot part", &raw)).await {

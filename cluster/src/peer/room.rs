@@ -1,4 +1,4 @@
-//! Decides whether a follower's disk has room for an append.
+//! Decides whether a follower's disk has room for an append or a snapshot.
 //!
 //! | new bodies in the append | must stay free |
 //! | --- | --- |
@@ -44,4 +44,10 @@ pub(super) fn has_room(inner: &ClusterShared, request: &AppendEntriesRequest<Typ
     let commit = request.leader_commit.as_ref().map(position);
     first_mail.is_some_and(|body| lock(&inner.refused_body).blocks(body, commit, clock::now()))
         && inner.has_room_for(0, more + draining + inner.log.segment_bytes())
+}
+
+/// True if the disk has room for `bytes` of a snapshot's rows. They may use the reserve down to two
+/// segments, because only the snapshot tells a lagging follower which bodies it may erase.
+pub(super) fn has_room_for_rows(inner: &ClusterShared, bytes: u64) -> bool {
+    inner.has_room_for(bytes, 0) || inner.has_room_for(0, bytes + inner.log.segment_bytes())
 }

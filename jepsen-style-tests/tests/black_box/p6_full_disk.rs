@@ -223,3 +223,32 @@ fn p6_a_body_in_flight_to_a_full_follower_blocks_no_settlement() {
     });
     judge(&history, &customer.taken()).assert_good();
 }
+
+#[test]
+fn p3_p6_a_full_follower_that_needs_a_snapshot_catches_up_and_erases() {
+    let customer = Customer::start();
+    customer.set_down(true);
+    let mut nodes = Nodes::start_with(|_, text| text.replace("[storage]", "[storage]\nkeep_entries = 50"));
+    nodes.route("test.example", customer.address());
+    let (leader, patience) = (nodes.wait_leader(), Duration::from_secs(30));
+    let (full, mut client) = (leader % 3 + 1, Client::connect(leader, &nodes.smtp(leader)).unwrap());
+    let mut send =
+        |name: &str, text: &[u8]| assert_eq!(client.transact(name, &["r"], text).outcome, Outcome::Ok);
+    send("first", &[&message("first", 800)[..], b"a line to erase\r\n"].concat());
+    let data = nodes.data(full);
+    wait_for("the follower's copy", patience, || files_contain(&data, b"a line to erase"));
+
+    nodes.kill(full);
+    let of_leader = |key| nodes.status().and_then(|it| it["nodes"][leader as usize - 1][key].as_u64());
+    let missed_from = of_leader("last_index").unwrap();
+    customer.set_down(false);
+    (0..100).map(|n| format!("later{n}")).for_each(|name| send(&name, &message(&name, 800)));
+    nodes.wait_drained(patience);
+    wait_for("the floor to pass the follower", patience, || of_leader("floor_index") > Some(missed_from + 1));
+
+    let text = std::fs::read_to_string(nodes.config(full)).unwrap();
+    let text = text.replace("reserve_bytes = \"16MiB\"", "reserve_bytes = \"900000GiB\"");
+    std::fs::write(nodes.config(full), text).unwrap();
+    nodes.start(full);
+    wait_for("the follower's erasure", patience, || !files_contain(&data, b"a line to erase"));
+}
