@@ -58,13 +58,14 @@ pub(crate) struct Sink {
 }
 
 fn self_signed() -> anyhow::Result<TlsAcceptor> {
-    let made = rcgen::generate_simple_self_signed(["sink.holdfast.invalid".into()])?;
-    let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+    let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let certificate = rcgen::CertificateParams::new(["sink.holdfast.invalid".into()])?.self_signed(&pair)?;
+    let key = PrivatePkcs8KeyDer::from(pair.serialize_der());
     let provider = rustls::crypto::aws_lc_rs::default_provider().into();
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_no_client_auth();
-    Ok(Arc::new(config.with_single_cert(vec![made.cert.into()], key.into())?).into())
+    Ok(Arc::new(config.with_single_cert(vec![certificate.into()], key.into())?).into())
 }
 
 impl Sink {

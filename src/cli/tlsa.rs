@@ -143,7 +143,7 @@ mod tests {
             ("next.crt", vec!["mx.example.com"]),
         ] {
             let names = names.into_iter().map(String::from).collect::<Vec<_>>();
-            let key = KeyPair::generate().unwrap();
+            let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
             let certificate = CertificateParams::new(names).unwrap().self_signed(&key).unwrap();
             std::fs::write(dir.path().join(file), certificate.pem()).unwrap();
         }

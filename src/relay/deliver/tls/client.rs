@@ -195,7 +195,7 @@ mod tests {
     /// where any certificate passes.
     #[test]
     fn a_server_must_have_the_key_of_its_certificate() {
-        let [own, other] = [(); 2].map(|()| KeyPair::generate().unwrap());
+        let [own, other] = [(); 2].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let names = vec!["mx.example".to_string()];
         let certificate = CertificateParams::new(names).unwrap().self_signed(&own).unwrap().der().clone();
         let pin = crate::tls::certificate::key_digest(&certificate).unwrap();

@@ -294,12 +294,13 @@ mod tests {
     fn chain_of(mut own: CertificateParams, days: i64) -> Chain {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let authority = params.self_signed(&key).unwrap();
         let issuer = Issuer::new(params, key);
         own.not_before = rcgen::date_time_ymd(2020, 1, 1);
         own.not_after = rcgen::date_time_ymd(if days < 0 { 2021 } else { 2120 }, 1, 1);
-        let leaf = own.signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap();
+        let leaf =
+            own.signed_by(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), &issuer).unwrap();
         Chain { leaf: leaf.der().clone(), authority: authority.der().clone() }
     }
 
@@ -425,11 +426,16 @@ mod tests {
         own.distinguished_name.push(rcgen::DnType::CommonName, "mx.example");
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let authority = params.self_signed(&key).unwrap().der().clone();
         let signing = &aws_lc_rs::signature::ECDSA_P256_SHA256_ASN1_SIGNING;
         let signer = aws_lc_rs::signature::EcdsaKeyPair::from_pkcs8(signing, key.serialized_der()).unwrap();
-        let newer = own.signed_by(&KeyPair::generate().unwrap(), &Issuer::new(params, key)).unwrap();
+        let newer = own
+            .signed_by(
+                &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+                &Issuer::new(params, key),
+            )
+            .unwrap();
         let [to_be_signed, algorithm, _] = parts(newer.der())[..] else { panic!("a certificate has three") };
         // Version 1 lacks the first field, the version, and the last, the extensions.
         let older = in_der(0x30, &parts(to_be_signed)[1..7]);

@@ -109,7 +109,11 @@ mod tests {
             params.distinguished_name.push(DnType::CommonName, "common.example");
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             (params.not_before, params.not_after) = (date_time_ymd(from, 1, 1), date_time_ymd(to, 1, 1));
-            params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+            params
+                .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+                .unwrap()
+                .der()
+                .clone()
         };
         for (names, years, host, is_good) in [
             (&["mx.example"][..], (2000, 2999), "mx.example", true),
