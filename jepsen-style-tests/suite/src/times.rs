@@ -1,6 +1,6 @@
 //! Reads and writes `times.txt`, by which the slowest tests start first.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::plan::{Job, Load};
 use crate::process::{Finished, Outcome};
@@ -34,7 +34,7 @@ impl Times {
 
     /// Forgets tests that no longer exist.
     pub fn keep_only(&mut self, jobs: &[Job]) {
-        let names: HashSet<String> = jobs.iter().map(Job::name).collect();
+        let names: BTreeSet<String> = jobs.iter().map(Job::name).collect();
         self.0.retain(|name, _| names.contains(name));
     }
 

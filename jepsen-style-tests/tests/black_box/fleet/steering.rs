@@ -205,12 +205,14 @@ fn a_loaded_cluster_gets_less_mail_unless_all_are_loaded() {
 
     let (loaded, _sessions) = (Instant::now(), ["la", "ny"].map(|name| load(&world.fleet, name)));
     world.wait_problem("la", &["high load"]);
-    let all_listed = world.wait_answer(AT_RESOLVER, |all| all.len() == 9);
+    // The resolver asks any server, so its answer may go back while they still differ.
+    let all_listed = world.wait_answer(1, |all| all.len() == 9);
     println!("all nine are listed {:.1?} after all were loaded", all_listed - loaded);
     // The next change by load would be due after 30 s.
     hold_until(all_listed + Duration::from_secs(32));
     assert_eq!(world.wait_agreed(&NAMES).len(), 9);
-    assert_eq!(world.wait_answer(AT_RESOLVER, |all| all.len() == 9), all_listed);
+    assert_eq!(world.wait_answer(1, |all| all.len() == 9), all_listed);
+    assert!(world.wait_answer(AT_RESOLVER, |all| all.len() == 9) < all_listed + 4 * TTL);
     world.finish_unnoticed("la");
 }
 

@@ -41,7 +41,9 @@ fn audit_routes(of_customer: bool) {
     };
     let is_due =
         |row: &&Row| !row.is_api() && row.takes("customer") == of_customer && row.pattern != "/logout";
-    let visits: Vec<Value> = rows().iter().filter(is_due).filter_map(visit).collect();
+    let mut visits: Vec<Value> = rows().iter().filter(is_due).filter_map(visit).collect();
+    // New recovery codes void those that the other forms carry.
+    visits.sort_by_key(|visit| visit["route"] == "POST /account/recovery-codes");
     assert!(visits.len() > 20);
     chromium.run(&mut world.panel, "audit.py", json!({ "visits": visits }));
 }
