@@ -1,9 +1,9 @@
 //! Sends heartbeats to one follower over a lasting connection, and logs late answers.
 //!
-//! A follower answers only after its pending fsync, and openraft sends no heartbeat while one is in
-//! flight. A follower with a slow disk would thus stop hearing its leader, so each call ends after
-//! one interval. A separate task owns the connection, which survives late answers and slow
-//! handshakes. A late answer is never taken for the answer to a newer heartbeat.
+//! openraft sends no heartbeat while one is in flight, so a follower whose answers are late would
+//! stop hearing its leader. Each call therefore ends after one interval. A separate task owns the
+//! connection, which survives late answers and slow handshakes. A late answer is never taken for
+//! the answer to a newer heartbeat.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

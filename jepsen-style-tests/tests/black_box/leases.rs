@@ -69,20 +69,17 @@ fn connections_to(port: u16) -> BTreeSet<String> {
 #[test]
 fn late_heartbeats_keep_their_connection_and_are_logged() {
     let customer = Customer::start();
-    let mut nodes = Nodes::start_all(customer.address());
-    let slow = 1 + nodes.wait_leader() % 3;
-    nodes.kill(slow);
-    let text = std::fs::read_to_string(nodes.config(slow)).unwrap();
-    std::fs::write(nodes.config(slow), text.replace("[storage]", "[storage]\nsync_delay = \"250ms\""))
-        .unwrap();
-    nodes.start(slow);
-    nodes.wait_accepting();
+    let nodes = Nodes::start_all(customer.address());
     let leader = nodes.wait_leader();
+    let slow = 1 + leader % 3;
     let peer_port = port(&nodes, slow, PEER_PORT);
     let (before, mut seen) = (connections_to(peer_port), BTreeSet::new());
     let mut client = Client::connect(leader, &nodes.smtp(leader)).unwrap();
-    // Steady mail keeps the slow disk busy for at least 40 heartbeats.
-    for name in (0..80).map(|number| format!("m{number}")) {
+    // Each pause makes at least one heartbeat late.
+    for name in (0..25).map(|number| format!("m{number}")) {
+        nodes.pause(slow, true);
+        std::thread::sleep(Duration::from_millis(250));
+        nodes.pause(slow, false);
         assert_eq!(client.transact(&name, &["r"], &message(&name, 500)).outcome, Outcome::Ok);
         std::thread::sleep(Duration::from_millis(50));
         seen.extend(connections_to(peer_port));
