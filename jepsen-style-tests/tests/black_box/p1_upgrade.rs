@@ -142,7 +142,7 @@ fn assert_records(panel: &Panel, files: &tempfile::TempDir) {
     root.browser.open(fact("restricted")).assert_text("Orbital");
     support.browser.open(fact("restricted")).assert_status(404);
     let page = |path: &str| admin.browser.open(&format!("{}/{path}", admin.scope)).assert_ok();
-    page("domains/acme.example").assert_text("Accepted 2 Delivered 2");
+    page("domains/acme.example/start").assert_text("Accepted 2 Delivered 2");
     page("people").assert_text("invited@people.example");
     // The key ends by the wall clock, some months after the archive was written.
     let keys = page("keys").assert_text("Provisioning").text().to_lowercase();
