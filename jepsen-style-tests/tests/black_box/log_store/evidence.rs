@@ -13,6 +13,9 @@ use super::{answer, evidence_of, part, relay, start};
 use crate::authentication::said;
 use crate::filter::assert_has;
 
+/// The least time without a quorum.
+const OUTAGE_S: u64 = 24;
+
 fn try_mail(panel: &Panel, node: u64, to: &str) -> Option<String> {
     Client::connect(node, &panel.nodes.smtp(node)).ok()?.transact("lab", &[to], &message("lab", 500)).id
 }
@@ -43,10 +46,14 @@ fn a_cleartext_hop_a_late_erasure_and_an_outage_show_with_and_without_a_store() 
     panel.nodes.wait_healthy();
     wait_for("the late erasure", PATIENCE, || answer(&on_node_1(), "Erasure").starts_with("not_met"));
 
-    panel.nodes.kill_all();
+    // Node 3 is alone twice, and refuses nothing at first: after the others die, and after its start.
     let began = Instant::now();
-    std::thread::sleep(Duration::from_secs(40));
-    (1..=3).for_each(|id| panel.nodes.start(id));
+    (1..=2).for_each(|id| panel.nodes.kill(id));
+    std::thread::sleep(Duration::from_secs(OUTAGE_S / 2));
+    panel.nodes.kill(3);
+    panel.nodes.start(3);
+    std::thread::sleep(Duration::from_secs(OUTAGE_S / 2));
+    (1..=2).for_each(|id| panel.nodes.start(id));
     wait_for("a 250", PATIENCE, || (1..=3).any(|node| try_mail(&panel, node, "ann@acme.example").is_some()));
     let down_s = began.elapsed().as_secs_f64();
     panel.nodes.wait_healthy();
@@ -64,10 +71,9 @@ fn a_cleartext_hop_a_late_erasure_and_an_outage_show_with_and_without_a_store() 
         let outages = part(&evidence, "lists", "Outages")["rows"].as_array().unwrap();
         let shown = outages.iter().map(|it| it[1].as_str().unwrap().parse::<u32>().unwrap()).max().unwrap();
         println!("{source}: senders saw {down_s:.1} s, the evidence {shown} s");
-        assert!(
-            (f64::from(shown) - down_s).abs() <= 2.0
-                && answer(&evidence, "Availability").starts_with("not_met")
-        );
+        // A second at either end counts as up if a part of it was.
+        assert!(u64::from(shown) >= OUTAGE_S - 2 && f64::from(shown) <= down_s + 2.0);
+        assert!(answer(&evidence, "Availability").starts_with("not_met"));
         assert!(["acme", "Acme", &id, &acme.id].iter().all(|it| !other["sections"].to_string().contains(it)));
     };
     check("journals");

@@ -205,10 +205,11 @@ impl Facts<'_> {
             gaps.iter().for_each(|(from, end)| outages.add(&[&Time(from * 1000), &(end - from), &title]));
         };
         let began = self.uptime.0.first().map_or(end, |run| run.0).max(from);
+        let decided = end.min(self.uptime.decided_until(self.now.0 / 1000));
         judge(
             "Availability",
-            (began, end),
-            self.uptime.outages(began, end),
+            (began, decided),
+            self.uptime.outages(began, decided),
             "A second is down unless a node recorded that it was ready for mail. Nodes cannot see outages of DNS or routing.",
         );
         if let Some(probed) =

@@ -14,7 +14,7 @@ use holdfast_relay::trace::rows::follower::Tail;
 use holdfast_relay::trace::rows::row::SERVICE;
 use holdfast_relay::trace::rows::tail::Cursor;
 use holdfast_relay::trace::statement::Time;
-use holdfast_relay::trace::uptime::Uptime;
+use holdfast_relay::trace::uptime::{Unconfirmed, Uptime};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -56,10 +56,14 @@ impl Operations {
         let file = path.clone();
         let known = holdfast_cluster::blocking(move || Uptime::read(&file)).await;
         *lock(&self.uptime) = known.unwrap_or_default();
+        let (mut unconfirmed, began) = (Unconfirmed::default(), clock::now());
         loop {
-            let changed =
-                self.readiness.why_not().is_none().then(|| lock(&self.uptime).mark(clock::unix_s()));
-            if let Some(first) = changed.flatten() {
+            // A start, or a leader without a majority, counts as contact. Neither gives a complete state.
+            let complete = self.cluster.complete_as_of().filter(|_| self.readiness.why_not().is_none());
+            let quorum_age = complete.map(|at| self.cluster.quorum_age().max(clock::now() - at));
+            let seconds = unconfirmed.note(clock::now() - began, clock::unix_s(), quorum_age);
+            let changed = seconds.into_iter().filter_map(|second| lock(&self.uptime).mark(second)).min();
+            if let Some(first) = changed {
                 let (runs, path) = (lock(&self.uptime).clone(), path.clone());
                 let write = move || runs.write(if is_whole { first } else { 0 }, &path);
                 let written = holdfast_cluster::blocking(write).await.flatten();
