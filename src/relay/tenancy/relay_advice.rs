@@ -144,10 +144,21 @@ pub const UNKNOWN_POSTMASTER: Advice = (
     "Send a test mail to an address that exists, or add your mailboxes and check again.",
 );
 
-/// True if a host refused the session permanently, in its greeting or at HELO or LHLO.
+/// Words a host's refusal of the session: its `reply` to `command`, or else its greeting.
+///
+/// Queue and checks store only the diagnostic, so this is a format, which [`is_turned_away`] reads.
+pub(crate) fn session_refusal(host: &str, command: Option<&str>, reply: &str) -> String {
+    match command {
+        None => format!("{host} greeted with {reply}"),
+        Some(command) => format!("{host} answered {command} with {reply}"),
+    }
+}
+
+/// True if a host refused the session permanently. Of its reply, only the code counts.
 pub fn is_turned_away(diagnostic: &str) -> bool {
-    let refusals = [" greeted with 5", " answered HELO with 5", " answered LHLO with 5"];
-    diagnostic.starts_with("4.4.2 ") && refusals.iter().any(|words| diagnostic.contains(words))
+    let Some((ours, reply)) = diagnostic.split_once(" with ") else { return false };
+    let is_refusal = [" greeted", " answered HELO", " answered LHLO"].iter().any(|step| ours.ends_with(step));
+    ours.starts_with("4.4.2 ") && is_refusal && reply.starts_with('5')
 }
 
 /// Explains a failure: a host's reply, or a diagnostic of this relay.
@@ -155,4 +166,17 @@ pub fn explain(diagnostic: &str) -> Advice {
     let text = diagnostic.to_ascii_lowercase();
     let found = ADVICE.iter().find(|(start, words, _)| text.starts_with(start) && text.contains(words));
     found.map_or(LATER, |(.., advice)| *advice)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_code_of_a_reply_makes_a_refusal_permanent() {
+        for command in [None, Some("HELO"), Some("LHLO")] {
+            let judge = |reply| is_turned_away(&format!("4.4.2 {}", session_refusal("mx", command, reply)));
+            assert!(judge("554 away with you") && !judge("421 our backend greeted with 554"));
+        }
+    }
 }

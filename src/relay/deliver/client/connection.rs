@@ -32,6 +32,7 @@ use crate::deliver::tls::report_counts::TlsReportCounts;
 use crate::deliver::tls::requirement::{TlsRequirement, trust_word};
 use crate::mail_event::{HostTls, MailEvent, Relay};
 use crate::maillog::MailLog;
+use crate::tenancy::relay_advice::session_refusal;
 use crate::tls::certificate;
 
 /// The settings and shared state for opening connections.
@@ -391,7 +392,7 @@ impl Connection {
         let said = if greeting.code != 220 {
             Err(broken(
                 EnhancedStatus::BAD_CONNECTION,
-                format!("{} greeted with {}", self.host.name, greeting.one_line()),
+                session_refusal(&self.host.name, None, &greeting.one_line()),
             ))
         } else if greeting.lines.first().is_some_and(|line| dialer.is_own_greeting(line)) {
             Err(broken(EnhancedStatus::ROUTING_LOOP, format!("{} is this relay itself", self.host.name)))
@@ -431,7 +432,7 @@ impl Connection {
         let reply = self.reply(dialer.reply_timeout / 2).await?;
         self.offered = Capabilities::default();
         if reply.code != 250 && (reply.code < 500 || is_lmtp) {
-            let why = format!("{} answered {greeting} with {}", self.host.name, reply.one_line());
+            let why = session_refusal(&self.host.name, Some(greeting), &reply.one_line());
             return Err(broken(EnhancedStatus::BAD_CONNECTION, why));
         }
         if reply.code != 250 {
@@ -441,7 +442,7 @@ impl Connection {
                 250 => Ok(()),
                 _ => Err(broken(
                     EnhancedStatus::BAD_CONNECTION,
-                    format!("{} answered HELO with {}", self.host.name, reply.one_line()),
+                    session_refusal(&self.host.name, Some("HELO"), &reply.one_line()),
                 )),
             };
         }
