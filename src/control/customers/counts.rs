@@ -193,9 +193,7 @@ impl Service {
             }
             let note = |why: ServiceError, retry| {
                 tracing::debug!("counts wait for the next round: {why}");
-                if why.is_lasting() {
-                    job.fail_until(&why, retry);
-                }
+                job.note_until(&why, retry);
             };
             match self.collect_offers().await {
                 Ok(is_full) => has_more = is_full,

@@ -11,8 +11,8 @@ use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
 use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::View;
 use holdfast_relay::tenancy::sending::suspension::{Removal, Selection, Suspension};
+use holdfast_relay::tenancy::{ServiceError, View};
 use serde::{Deserialize, Serialize};
 
 use super::context::Operations;
@@ -148,8 +148,10 @@ impl Operations {
                 let Some(Ok(Some(Removal { selection, at, by }))) = order else { continue };
                 let ids = self.select_outgoing(&selection, at.0).await;
                 let removed = Box::pin(self.delivery.remove(&ids, None, &Actor::new(&by))).await;
-                if removed.is_ok_and(|affected| affected.in_transit == 0) {
-                    done.insert(name, state);
+                match removed {
+                    Ok(affected) if affected.in_transit == 0 => drop(done.insert(name, state)),
+                    Ok(_) => {}
+                    Err(_) => job.note(&ServiceError::Unconfirmed),
                 }
             }
         }

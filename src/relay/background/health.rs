@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 const STREAK_MIN: u32 = 3;
 /// Time that those errors must span.
 const ERRORS_SPAN_S: u64 = 20;
+/// The same for errors that usually pass, such as a lost race or a timeout.
+pub(super) const TRANSIENT_SPAN_S: u64 = 30 * 60;
 /// Time for a step to fail again after it is due.
 const RETRY_SLACK_S: u64 = 5;
 /// Time without a panic that ends a streak. It exceeds the quarter hour between digests.
@@ -54,6 +56,27 @@ impl Streak {
     }
 }
 
+/// Failed steps in a row.
+#[derive(Default)]
+pub(super) struct Errors {
+    streak: Streak,
+    /// The time by which every failed step has been tried again.
+    retried_s: u64,
+}
+
+impl Errors {
+    /// Notes a failed step that is repeated within `retry_s`. Returns true if it begins a streak.
+    pub(super) fn note(&mut self, now_s: u64, retry_s: u64) -> bool {
+        self.streak.add(now_s);
+        self.retried_s = self.retried_s.max(now_s + retry_s + RETRY_SLACK_S);
+        self.streak.count == 1
+    }
+
+    pub(super) fn have_lasted(&self, span_s: u64) -> bool {
+        self.streak.count >= STREAK_MIN && self.streak.last_s >= self.streak.first_s + span_s
+    }
+}
+
 /// The recent past of one running job.
 #[derive(Default)]
 pub(super) struct Health {
@@ -67,9 +90,9 @@ pub(super) struct Health {
     pub(super) is_broken: bool,
     /// The start and the deadline of the present round.
     round_s: Option<(u64, u64)>,
-    errors: Streak,
-    /// The time by which every failed step has been tried again.
-    retried_s: u64,
+    pub(super) errors: Errors,
+    /// Errors that count only after [`TRANSIENT_SPAN_S`].
+    pub(super) transient: Errors,
     panics: Streak,
     leads: bool,
 }
@@ -81,16 +104,12 @@ impl Health {
 
     /// Forgets the errors if this round had none, and began after all their retries.
     pub(super) fn end_round(&mut self) {
-        if self.round_s.take().is_some_and(|(began_s, _)| began_s > self.retried_s) {
-            self.errors = Streak::default();
+        let Some((began_s, _)) = self.round_s.take() else { return };
+        for errors in [&mut self.errors, &mut self.transient] {
+            if began_s > errors.retried_s {
+                *errors = Errors::default();
+            }
         }
-    }
-
-    /// Notes a failed step that is repeated within `retry_s`. Returns true if it begins a streak.
-    pub(super) fn note_error(&mut self, now_s: u64, retry_s: u64) -> bool {
-        self.errors.add(now_s);
-        self.retried_s = self.retried_s.max(now_s + retry_s + RETRY_SLACK_S);
-        self.errors.count == 1
     }
 
     /// Notes a panic. Returns the seconds until the restart.
@@ -105,7 +124,7 @@ impl Health {
     /// Forgets the failures when the work passes to another node.
     pub(super) fn note_leading(&mut self, leads: bool) {
         if std::mem::replace(&mut self.leads, leads) && !leads {
-            (self.errors, self.panics, self.retried_s) = Default::default();
+            (self.errors, self.transient, self.panics) = Default::default();
         }
     }
 
@@ -116,7 +135,7 @@ impl Health {
     pub(super) fn is_failing(&self, now_s: u64) -> bool {
         let Health { errors, panics, .. } = self;
         self.is_broken
-            || (errors.count >= STREAK_MIN && errors.last_s >= errors.first_s + ERRORS_SPAN_S)
+            || errors.have_lasted(ERRORS_SPAN_S)
             || (panics.count >= STREAK_MIN && now_s < panics.last_s + PANIC_MEMORY_S)
     }
 

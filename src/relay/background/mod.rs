@@ -30,7 +30,7 @@ use tokio::time::sleep;
 
 use crate::sync::lock;
 use crate::tenancy::ServiceError;
-use health::Health;
+use health::{Health, TRANSIENT_SPAN_S};
 
 pub use health::JobState;
 
@@ -237,16 +237,29 @@ impl BackgroundJob {
     /// Notes a fault of our own in a step that is repeated within `retry`.
     pub fn fail_until(&self, why: &dyn Display, retry: Duration) {
         lock(&self.background.0.names).entry(self.name).or_default().errors += 1;
-        let is_first = self.health().note_error(self.background.now_s(), retry.as_secs());
+        let is_first = self.health().errors.note(self.background.now_s(), retry.as_secs());
         if is_first {
             tracing::warn!(job = self.name, "a background job has failed: {why}");
         }
     }
 
-    /// Notes `error` as a fault, unless it passes by itself.
+    /// Notes the error of a step that the next round repeats.
     pub fn note(&self, error: &ServiceError) {
-        if error.is_lasting() {
-            self.fail(error);
+        self.note_until(error, Duration::ZERO);
+    }
+
+    /// Notes the error of a step that is repeated within `retry`.
+    ///
+    /// One that usually passes is a fault only if it stays. A missing quorum or primary, an upgrade
+    /// and a restore never are, because `status` names them already.
+    pub fn note_until(&self, error: &ServiceError, retry: Duration) {
+        let has_stayed = || {
+            let mut health = self.health();
+            health.transient.note(self.background.now_s(), retry.as_secs());
+            health.transient.have_lasted(TRANSIENT_SPAN_S)
+        };
+        if error.is_lasting() || (!matches!(error, ServiceError::Unavailable(_)) && has_stayed()) {
+            self.fail_until(error, retry);
         }
     }
 

@@ -9,7 +9,7 @@ use holdfast_cluster::Term;
 use tokio::sync::Notify;
 use tokio::time::{advance, sleep};
 
-use super::health::{PANIC_MEMORY_S, WAIT_MAX_S};
+use super::health::{PANIC_MEMORY_S, TRANSIENT_SPAN_S, WAIT_MAX_S};
 use super::{Background, ROUND_MAX, RunsOn};
 use crate::sync::lock;
 use crate::tenancy::ServiceError;
@@ -79,6 +79,24 @@ async fn only_lasting_errors_count_and_only_while_the_node_leads() {
     leads.store(false, Ordering::Relaxed);
     assert!(problems_after(&background, 2).await.is_empty());
     assert!(problems_after(&background, 2 * ROUND_MAX.as_secs()).await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_that_usually_passes_counts_if_it_stays() {
+    let background = background();
+    for (name, every) in [("a", 1), ("b", 60)] {
+        background.start(name, RunsOn::Node, &every, |every, job| async move {
+            for round in 0..2 * TRANSIENT_SPAN_S {
+                job.rest(SECOND).await;
+                if round.is_multiple_of(every) && round < TRANSIENT_SPAN_S + 300 {
+                    job.note(&ServiceError::Unconfirmed);
+                }
+            }
+        });
+    }
+    assert!(problems_after(&background, TRANSIENT_SPAN_S).await.is_empty());
+    assert_eq!(problems_after(&background, 200).await, FAILING);
+    assert!(problems_after(&background, 200).await.is_empty());
 }
 
 #[tokio::test(start_paused = true)]

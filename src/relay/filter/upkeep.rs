@@ -25,9 +25,9 @@ use crate::fleet::settings::SharedSettings;
 use crate::mail_event::MailEvent;
 use crate::maillog::MailLog;
 use crate::sync::lock;
-use crate::tenancy::View;
 use crate::tenancy::filter::decision::Decision;
 use crate::tenancy::filter::place;
+use crate::tenancy::{ServiceError, View};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause between two looks at all decisions, which find those about adopted mail.
@@ -107,7 +107,7 @@ impl Upkeep {
         let mut is_done = true;
         for ((act, by), items) in groups {
             for items in items.chunks(ITEMS_MAX) {
-                is_done &= self.take_out(term, items, act, &by).await;
+                is_done &= self.take_out(job, term, items, act, &by).await;
             }
         }
         is_done
@@ -119,7 +119,7 @@ impl Upkeep {
             while let Some((term, next)) = self.term(&job).zip(self.next_holder(&holder)) {
                 holder = next;
                 if let Some((items, by)) = self.due(&holder) {
-                    is_busy |= self.take_out(term, &items, QuarantineAct::Discard, by).await;
+                    is_busy |= self.take_out(&job, term, &items, QuarantineAct::Discard, by).await;
                 }
                 tokio::task::yield_now().await;
             }
@@ -149,7 +149,14 @@ impl Upkeep {
     }
 
     /// Commits and logs `act` for those of `items` that are quarantined. Returns true if none is left.
-    async fn take_out(&self, term: Term, items: &[ItemId], act: QuarantineAct, by: &str) -> bool {
+    async fn take_out(
+        &self,
+        job: &BackgroundJob,
+        term: Term,
+        items: &[ItemId],
+        act: QuarantineAct,
+        by: &str,
+    ) -> bool {
         let (mut rows, mut is_all): (Vec<(ItemId, Arc<Message>)>, _) = (Vec::new(), true);
         for item in items {
             let queue = lock(&self.queue);
@@ -168,6 +175,7 @@ impl Upkeep {
             .propose(command.encode().into(), Bytes::new(), Fence::Term(term), false, deadline)
             .await;
         if !proposed.is_ok_and(|it| CommandResult::decode(&it.outcome) == Some(CommandResult::Done)) {
+            job.note_until(&ServiceError::Unconfirmed, ALL_DECISIONS_PAUSE);
             return false;
         }
         let mut batch = self.log.batch(0);

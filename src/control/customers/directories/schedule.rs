@@ -72,10 +72,8 @@ impl Service {
                 }
                 _ => Ok(None),
             });
-            if let Err(why) = &due
-                && why.is_lasting()
-            {
-                own.fail_until(why, POLL_INTERVAL * POLLS_PER_LOOK as u32);
+            if let Err(why) = &due {
+                own.note_until(why, POLL_INTERVAL * POLLS_PER_LOOK as u32);
             }
             jobs.extend(due.ok().flatten());
             tokio::task::yield_now().await;

@@ -83,10 +83,8 @@ impl Service {
             let send = |(orders, holder): (u64, Holder)| async move {
                 let sent = Box::pin(service.send_digests(&holder)).await;
                 let sent = sent.inspect_err(|why| tracing::warn!("the digests of a domain are late: {why}"));
-                if let Err(why) = &sent
-                    && why.is_lasting()
-                {
-                    job.fail_until(why, Duration::from_secs(RETRY_S));
+                if let Err(why) = &sent {
+                    job.note_until(why, Duration::from_secs(RETRY_S));
                 }
                 (
                     holder,
