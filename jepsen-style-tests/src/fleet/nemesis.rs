@@ -19,7 +19,7 @@ const fn new(name: &'static str, about: &'static str, act: fn(&mut Trial, &str, 
     Nemesis { name, about, act }
 }
 
-/// All of them.
+/// Those that any fleet can meet.
 pub const ALL: [Nemesis; 12] = [
     new("cut-link", "one direction between two datacenters is cut for longer than a lease", cut_link),
     new("freeze-datacenter", "all its nodes stand still", freeze),
@@ -35,14 +35,16 @@ pub const ALL: [Nemesis; 12] = [
     new("drain", "it hands its mail over, and is opened again", drain),
 ];
 
+/// Those that need machines with public addresses.
+pub const PUBLIC: [Nemesis; 2] = [
+    new("darken-datacenter", "it loses network and power, is taken over, and returns", darken),
+    new("close-port", "it is well inside, but nobody reaches its port 25", close_port),
+];
+
 /// The faults of a fleet with public addresses that takes over by itself. Only the drain has an operator.
 pub(super) fn unattended() -> Vec<Nemesis> {
     let needs_operator = ["burn", "return-empty", "restore", "recover"];
-    let public = [
-        new("darken-datacenter", "it loses network and power, is taken over, and returns", darken),
-        new("close-port", "it is well inside, but nobody reaches its port 25", close_port),
-    ];
-    ALL.into_iter().filter(|nemesis| !needs_operator.contains(&nemesis.name)).chain(public).collect()
+    ALL.into_iter().filter(|nemesis| !needs_operator.contains(&nemesis.name)).chain(PUBLIC).collect()
 }
 
 /// The one of this name.

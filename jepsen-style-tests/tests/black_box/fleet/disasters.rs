@@ -5,11 +5,12 @@ use std::time::Duration;
 use jepsen_style_tests::checkers::history::{Outcome, Sent};
 use jepsen_style_tests::checkers::verdict::{self, Answer};
 use jepsen_style_tests::checkers::{judge, report};
-use jepsen_style_tests::fleet::trial::Trial;
+use jepsen_style_tests::fleet::trial::{self, Trial};
 use jepsen_style_tests::fleet::{Fleet, PATIENCE, nemesis};
+use jepsen_style_tests::machines::hosts;
 use jepsen_style_tests::random::suite_seed;
 use jepsen_style_tests::run::customer::Customer;
-use jepsen_style_tests::tools::wait_for;
+use jepsen_style_tests::tools::{root, wait_for};
 
 const NAMES: [&str; 3] = ["ams", "fra", "mad"];
 /// Messages a second, which an unoptimised fleet bears on a busy machine.
@@ -38,13 +39,18 @@ fn each_nemesis_strikes_in_a_test() {
     }
 }
 
-/// Lets each nemesis strike its datacenter in one fleet under load, and judges all nine nodes.
 fn survive(faults: Faults) {
-    let mut trial = Trial::start(Fleet::start(&NAMES), RATE, suite_seed());
-    for (name, victim) in faults {
-        assert!(trial.inflict(&nemesis::named(name).unwrap(), victim), "the fleet is unwell after {name}");
+    let faults = faults.iter().map(|(name, victim)| (nemesis::named(name).unwrap(), *victim));
+    survive_in(Fleet::start(&NAMES), faults);
+}
+
+/// Lets each nemesis strike its datacenter under load, and judges all nine nodes.
+fn survive_in(fleet: Fleet, faults: impl Iterator<Item = (nemesis::Nemesis, &'static str)>) {
+    let (mut trial, mut names) = (Trial::start(fleet, RATE, suite_seed()), Vec::new());
+    for (nemesis, victim) in faults {
+        assert!(trial.inflict(&nemesis, victim), "the fleet is unwell after {}", nemesis.name);
+        names.push(nemesis.name.to_string());
     }
-    let names = Vec::from_iter(faults.iter().map(|(name, _)| name.to_string()));
     let judgement = verdict::judge(&trial.finish(), &names);
     println!("{}", report::summary(&judgement));
     let unmet = Vec::from_iter(judgement.conditions.iter().filter(|condition| !condition.is_met));
@@ -70,6 +76,16 @@ fn p4_a_datacenter_that_returns_whole_delivers_nothing_that_was_taken_over() {
 #[test]
 fn p1_a_restored_or_recovered_datacenter_loses_nothing() {
     survive(RETURNS_OLDER);
+}
+
+#[test]
+fn p1_a_datacenter_goes_dark_or_loses_its_port_25_under_load() {
+    if root().is_none() || !hosts::are_own() {
+        return;
+    }
+    let fleet = Fleet::start_with(super::steering_world::apart());
+    assert!(trial::NAMES.iter().all(|name| fleet.becomes_listed(name)));
+    survive_in(fleet, nemesis::PUBLIC.into_iter().zip(trial::NAMES.into_iter().cycle()));
 }
 
 fn accepted(fleet: &Fleet, at: &str, name: &str, recipients: &[&str], bytes: usize) -> Sent {
