@@ -51,6 +51,8 @@ struct Shared {
     tries: Mutex<BTreeMap<String, usize>>,
     down: AtomicBool,
     refusals: Mutex<BTreeMap<String, String>>,
+    /// Refusals after which all of them end; 0 for never.
+    refusals_left: AtomicUsize,
     connections: AtomicUsize,
     closed: AtomicUsize,
     commands: Mutex<Vec<String>>,
@@ -118,6 +120,11 @@ impl Customer {
         };
     }
 
+    /// Ends all refusals after `count` more.
+    pub fn relent_after(&self, count: usize) {
+        self.shared.refusals_left.store(count, Ordering::SeqCst);
+    }
+
     /// What it does about chunks on each connection from now on.
     pub fn set_chunks(&self, chunks: Chunks) {
         *lock(&self.shared.chunks) = Some(chunks);
@@ -172,7 +179,12 @@ fn tried(shared: &Shared, recipient: &str) -> usize {
 }
 
 fn refusal(shared: &Shared, line: &str) -> Option<String> {
-    lock(&shared.refusals).iter().find(|(start, _)| line.starts_with(*start)).map(|(_, reply)| reply.clone())
+    let mut refusals = lock(&shared.refusals);
+    let reply = refusals.iter().find(|(start, _)| line.starts_with(*start))?.1.clone();
+    if shared.refusals_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1)) == Ok(1) {
+        refusals.clear();
+    }
+    Some(reply)
 }
 
 fn serve(stream: TcpStream, shared: &Shared, chunks: Chunks) -> std::io::Result<()> {

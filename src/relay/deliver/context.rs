@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use holdfast_cluster::Cluster;
 use holdfast_core::queue::Queue;
 
+use super::client::refusal::Repeated;
 use super::config::DeliveryConfig;
 use super::diagnostic::{Diagnostic, EnhancedStatus};
 use super::host::candidate::{Hosts, ResolveError};
@@ -34,6 +35,7 @@ pub(crate) struct DeliveryContext {
     pub(crate) own_addresses: OwnAddresses,
     pub(crate) own_hosts: Arc<OwnHosts>,
     pub(crate) families: FamilyRefusals,
+    pub(crate) repeated: Repeated,
 }
 
 impl DeliveryContext {

@@ -86,6 +86,7 @@ impl DeliveryEngine {
             own_addresses: Default::default(),
             own_hosts,
             families: Default::default(),
+            repeated: Default::default(),
         });
         let dsns = Arc::new(DsnTracker::default());
         let notifier = Notifier::new(context.clone(), dsns.clone(), new_id);

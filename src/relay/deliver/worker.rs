@@ -355,14 +355,27 @@ impl Worker<'_> {
             let postmaster =
                 Mailbox::parse(&format!("postmaster@{domain}")).ok().filter(|_| !recipients.is_empty());
             let (config, postmaster) = (self.context.config.get(), postmaster.as_ref());
-            let rejection =
-                Rejection { config: &config, next_hop, message, recipients: &recipients, postmaster };
+            let own = Vec::from_iter(rejected.iter().copied().filter(|it| it.domain() == domain).cloned());
+            let rejection = Rejection {
+                config: &config,
+                next_hop,
+                message,
+                rejected: &own,
+                recipients: &recipients,
+                postmaster,
+            };
             let verdict = rejection.judge(connection, is_usable && !connection.needs_new_connection).await;
+            let verdict = self.context.repeated.limit(verdict, message.id, domain);
             findings.refuses_all |= verdict == Verdict::Refusing;
+            let mut deferred = Vec::new();
             for result in results.iter_mut().filter(|it| it.is_rejected_by_host()) {
                 if verdict != Verdict::Rejected && address(result).domain() == domain {
                     result.status = DeliveryStatus::Deferred;
+                    deferred.push(result.recipient);
                 }
+            }
+            if verdict == Verdict::Outdated {
+                findings.parts.push(deferred);
             }
         }
     }

@@ -184,6 +184,27 @@ fn mail_waits_for_a_server_that_refuses_addresses_that_it_took() {
 }
 
 #[test]
+fn a_repair_at_any_step_of_the_probe_bounces_nothing() {
+    let world = World::start("250ms");
+    let (panel, server) = (&world.panel, &world.panel.server);
+    world.send(&["ann"]);
+    world.expect("ok", 0, "takes your mail");
+    let steps = ["RCPT", "MAIL"].into_iter().flat_map(|command| (1..=3).map(move |step| (command, step)));
+    for (n, (command, step)) in steps.enumerate() {
+        server.set_refusal(command, Some(DENIED));
+        server.relent_after(step);
+        world.send(&["bob"]);
+        wait_for("a result", PATIENCE, || panel.mails("bob@").len() > n || world.count("bounced") > 0);
+        assert_eq!(world.count("bounced"), 0, "{command} was refused {step} times");
+    }
+
+    // A probe has no parameters, so this rejection always seems outdated.
+    server.set_refusal("MAIL FROM:<sender@client.test.example> ", Some("552 5.3.4 too large"));
+    world.send(&["bob"]);
+    world.wait_count("bounced", 1);
+}
+
+#[test]
 fn a_refusing_server_raises_an_alarm_for_customers_and_for_routes_that_ask() {
     let Some(curl) = program("curl") else { return };
     let world = World::start("250ms");
@@ -240,7 +261,6 @@ fn a_relay_that_refuses_is_saved_only_when_confirmed_while_mail_waits() {
 
     // A server that is only down stops no change. One that lacks the mailboxes does.
     set(panel, &world.acme, &server(panel), "opportunistic").assert_ok();
-    // A server that relents between a rejection and our probe would bounce that mail.
     world.expect("unreachable", 10, "cannot be reached");
     wait_for("the last attempt at the other server", PATIENCE, || world.other.is_idle());
     world.other.set_refusal("RCPT", None);
