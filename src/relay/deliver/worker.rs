@@ -230,11 +230,15 @@ impl Worker<'_> {
             if !findings.took_recipient && results.iter().any(AttemptResult::is_rejected_by_host) {
                 let usable = (&mut *connection, is_usable);
                 Box::pin(self.examine_rejections(next_hop, usable, message, results, &mut findings)).await;
+            } else if results.iter().any(AttemptResult::is_rejected_by_host) {
+                self.repeat_early_refusals(message, results, &mut findings);
             }
             self.results.observe(&self.observer(next_hop), message, results, &findings);
         }
         match findings.refuses_all {
-            _ if changes_family => lock(&self.leadership.scheduler).answered(self.destination),
+            _ if changes_family || findings.is_outdated => {
+                lock(&self.leadership.scheduler).answered(self.destination)
+            }
             true => self.report_refusal(next_hop, connection),
             false => self.update_destination(connection, message, &job, &end, &findings),
         }
@@ -365,7 +369,9 @@ impl Worker<'_> {
                 postmaster,
             };
             let verdict = rejection.judge(connection, is_usable && !connection.needs_new_connection).await;
-            let verdict = self.context.repeated.limit(verdict, message.id, domain);
+            let first = results.iter().find(|it| it.is_rejected_by_host() && address(it).domain() == domain);
+            let first = first.map_or(0, |it| it.recipient);
+            let verdict = self.context.repeated.limit(verdict, message.id, first);
             findings.refuses_all |= verdict == Verdict::Refusing;
             let mut deferred = Vec::new();
             for result in results.iter_mut().filter(|it| it.is_rejected_by_host()) {
@@ -375,8 +381,37 @@ impl Worker<'_> {
                 }
             }
             if verdict == Verdict::Outdated {
+                findings.is_outdated = true;
                 findings.parts.push(deferred);
             }
+        }
+    }
+
+    /// Repeats a watched host's refusals by policy that came before its first acceptance, because
+    /// it may have been repaired in between.
+    fn repeat_early_refusals(
+        &self,
+        message: &Message,
+        results: &mut [AttemptResult],
+        findings: &mut Findings,
+    ) {
+        let taken = results.iter().filter(|it| it.status == DeliveryStatus::Delivered).map(|it| it.recipient);
+        let Some(taken) = taken.min().filter(|_| message.envelope.outgoing().is_none()) else { return };
+        let is_affected = |it: &AttemptResult| {
+            let domain = message.envelope.recipients[it.recipient as usize].address.domain();
+            it.recipient < taken
+                && it.is_rejected_by_host()
+                && it.reported_status().starts_with("5.7.")
+                && Watch::of(&lock(&self.context.queue), domain).is_some()
+        };
+        let mut part = Vec::new();
+        for result in results.iter_mut().filter(|it| is_affected(it)) {
+            result.status = DeliveryStatus::Deferred;
+            part.push(result.recipient);
+        }
+        // Each round delivers to a recipient, so this ends.
+        if !part.is_empty() {
+            findings.parts.push(part);
         }
     }
 

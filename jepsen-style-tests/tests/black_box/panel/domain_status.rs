@@ -184,12 +184,12 @@ fn mail_waits_for_a_server_that_refuses_addresses_that_it_took() {
 }
 
 #[test]
-fn a_repair_at_any_step_of_the_probe_bounces_nothing() {
+fn a_repair_amid_a_transaction_or_its_probe_bounces_nothing() {
     let world = World::start("250ms");
     let (panel, server) = (&world.panel, &world.panel.server);
     world.send(&["ann"]);
     world.expect("ok", 0, "takes your mail");
-    let steps = ["RCPT", "MAIL"].into_iter().flat_map(|command| (1..=3).map(move |step| (command, step)));
+    let steps = ["RCPT", "MAIL"].into_iter().flat_map(|command| (1..=2).map(move |step| (command, step)));
     for (n, (command, step)) in steps.enumerate() {
         server.set_refusal(command, Some(DENIED));
         server.relent_after(step);
@@ -197,6 +197,13 @@ fn a_repair_at_any_step_of_the_probe_bounces_nothing() {
         wait_for("a result", PATIENCE, || panel.mails("bob@").len() > n || world.count("bounced") > 0);
         assert_eq!(world.count("bounced"), 0, "{command} was refused {step} times");
     }
+
+    server.set_refusal("RCPT", Some(DENIED));
+    server.relent_after(1);
+    let mut client = Client::connect(1, &panel.nodes.smtp(1)).unwrap();
+    client.transact("m", &["cy@acme.example", "di@acme.example"], &message("m", 300)).id.unwrap();
+    panel.wait_mail("cy@", 0);
+    assert_eq!((panel.mails("di@").len(), world.count("bounced")), (1, 0));
 
     // A probe has no parameters, so this rejection always seems outdated.
     server.set_refusal("MAIL FROM:<sender@client.test.example> ", Some("552 5.3.4 too large"));

@@ -11,9 +11,9 @@
 //! | a temporary reply, or none | waits, and is judged at its next attempt |
 //!
 //! A host may be repaired between the rejection and the probe. So before a bounce it is asked for
-//! the rejected addresses too. If it takes one now, the mail is sent once more.
+//! the rejected addresses too. Unless it refuses them all again, the mail is sent once more.
 
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ use crate::sync::lock;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Rejected addresses to ask for again. Hosts slow down or close after many errors.
 const ASKED_AGAIN_MAX: usize = 3;
-/// Entries of [`Repeated`]. The oldest message gives way.
+/// Entries of [`Repeated`]. The oldest gives way.
 const REPEATED_MAX: usize = 10_000;
 
 /// The meaning of a rejection.
@@ -47,25 +47,25 @@ pub(crate) enum Verdict {
     Outdated,
 }
 
-/// The messages and domains that were sent once more. Their next rejection stands, because a probe
-/// lacks what may have caused it, such as the size.
+/// The messages and recipients that were sent once more. Their next rejection stands, because a
+/// probe lacks what may have caused it, such as the size.
 #[derive(Default)]
-pub(crate) struct Repeated(Mutex<BTreeSet<(MessageId, String)>>);
+pub(crate) struct Repeated(Mutex<VecDeque<(MessageId, u16)>>);
 
 impl Repeated {
     /// Lets [`Verdict::Outdated`] pass once.
-    pub(crate) fn limit(&self, verdict: Verdict, message: MessageId, domain: &str) -> Verdict {
-        let (mut all, key) = (lock(&self.0), (message, domain.to_owned()));
+    pub(crate) fn limit(&self, verdict: Verdict, message: MessageId, recipient: u16) -> Verdict {
+        let (mut all, key) = (lock(&self.0), (message, recipient));
         match verdict {
             Verdict::Outdated if all.contains(&key) => return Verdict::Rejected,
             Verdict::Outdated => {
                 if all.len() >= REPEATED_MAX {
-                    all.pop_first();
+                    all.pop_front();
                 }
-                all.insert(key);
+                all.push_back(key);
             }
             // A new outage may end in the same way.
-            Verdict::Refusing => _ = all.remove(&key),
+            Verdict::Refusing => all.retain(|other| *other != key),
             Verdict::Rejected | Verdict::Unknown => {}
         }
         verdict
@@ -137,6 +137,6 @@ impl Rejection<'_> {
         let plan = ProbePlan { senders: &[&sender], recipients: self.rejected, postmaster: None };
         let again = probe(connection, &plan, clock::after(PROBE_TIMEOUT)).await;
         connection.needs_new_connection |= again.is_cut;
-        !again.is_refused
+        !again.is_refused || (again.is_cut && self.rejected.len() > 1)
     }
 }

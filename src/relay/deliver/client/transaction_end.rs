@@ -36,6 +36,8 @@ pub(crate) struct Findings {
     pub(crate) took_recipient: bool,
     /// True if a probe after the transaction showed that the host refuses all mail.
     pub(crate) refuses_all: bool,
+    /// True if that probe showed that the host works, and may take the rejected mail now.
+    pub(crate) is_outdated: bool,
 }
 
 /// The stage at which a connection was lost.
