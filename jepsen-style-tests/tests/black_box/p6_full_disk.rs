@@ -225,6 +225,31 @@ fn p6_a_body_in_flight_to_a_full_follower_blocks_no_settlement() {
 }
 
 #[test]
+fn p6_a_full_follower_takes_committed_bodies_once_the_other_is_gone() {
+    let (customer, patience) = (Customer::start(), Duration::from_secs(40));
+    customer.set_down(true);
+    let mut nodes = Nodes::start_all(customer.address());
+    let leader = nodes.wait_leader();
+    let (full, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    nodes.kill(full);
+    let mut client = Client::connect(leader, &nodes.smtp(leader)).unwrap();
+    let history = ["a", "b"].map(|name| client.transact(name, &["r"], &message(name, 1000)));
+    assert!(history.iter().all(|it| it.outcome == Outcome::Ok));
+    let text = std::fs::read_to_string(nodes.config(full)).unwrap();
+    let text = text.replace("reserve_bytes = \"16MiB\"", "reserve_bytes = \"1048576GiB\"");
+    std::fs::write(nodes.config(full), text).unwrap();
+    nodes.start(full);
+    let commits = || node(&nodes, leader, "applied_index").unwrap_or(0);
+    let before = commits();
+    wait_for("eight seconds of commits", patience, || commits() > before + 8);
+    assert!(!files_contain(&nodes.data(full), b"canary-a-line"), "it has used its reserve without need");
+    nodes.kill(other);
+    customer.set_down(false);
+    nodes.wait_drained(patience);
+    judge(&history, &customer.taken()).assert_good();
+}
+
+#[test]
 fn p3_p6_a_full_follower_that_needs_a_snapshot_catches_up_and_erases() {
     let customer = Customer::start();
     customer.set_down(true);
