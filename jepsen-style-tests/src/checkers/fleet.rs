@@ -174,7 +174,10 @@ fn told(history: &History) -> Vec<Offence> {
     let mut sent = BTreeMap::new();
     sent.extend(history.sent().map(|(at, sent)| (sent.name.as_str(), at)));
     expiry::check_unless(history, &|name| {
-        sent.get(name).is_some_and(|at| spans.iter().any(|span| span.contains(at)))
+        // The failure lies between the message and its first notice, which may overtake the reply.
+        let told = history.notices().find(|(_, it)| it.name == name).map(|(at, _)| at);
+        let Some((&sent, told)) = sent.get(name).zip(told) else { return false };
+        spans.iter().any(|span| sent.min(told) <= *span.end() && sent.max(told) >= *span.start())
     })
 }
 
@@ -296,6 +299,24 @@ mod tests {
         let adopted = (9, What::Adopted { id: "id-m".into(), node: 5 });
         assert!(offences("burn", lv, 11, vec![adopted, (28, taken("m", "r"))]).is_empty());
         assert_eq!(offences("burn", la, 11, vec![(28, taken("m", "r")), (29, taken("m", "r"))]), ["P4"]);
+    }
+
+    #[test]
+    fn a_second_notice_needs_a_fault_while_the_first_was_made() {
+        let notice = |id: &str| {
+            What::Notice(Notice { name: "b".into(), id: id.into(), recipients: vec!["bounce".into()] })
+        };
+        // A datacenter that is cut off bounces at once, and leaves its client without a reply for long.
+        for (sent_at, told_at, is_excused) in [(40, 12, true), (2, 12, true), (2, 3, false), (30, 31, false)]
+        {
+            let events = vec![
+                (sent_at, sent("b", Outcome::Unknown, &["bounce"])),
+                (told_at, notice("1")),
+                (41, notice("2")),
+            ];
+            let found = offences("isolate-datacenter", &[1, 2, 3], 11, events);
+            assert_eq!(!found.contains(&"P10".into()), is_excused, "{sent_at}, {told_at}");
+        }
     }
 
     #[test]

@@ -180,7 +180,7 @@ struct Sender {
 impl Sender {
     fn work(mut self) {
         let mut connection: Option<Client> = None;
-        let mut count = 0;
+        let (mut count, mut worked_at) = (0, Instant::now());
         let began = Instant::now();
         // Not all in step.
         let mut due =
@@ -200,6 +200,7 @@ impl Sender {
                 connection = connect(self.node, &self.address).ok();
                 match &mut connection {
                     Some(client) => {
+                        worked_at = Instant::now();
                         client.pipelines = self.number.is_multiple_of(2);
                         client.chunk = self.number.is_multiple_of(3).then_some(CHUNK);
                     }
@@ -236,7 +237,11 @@ impl Sender {
             if sent.outcome != Outcome::Ok {
                 connection = None;
             }
-            let began = self.record.at(began);
+            // An idle connection may have been closed at any time since it last worked.
+            let was_closed =
+                dot.is_none() && matches!(sent.outcome, Outcome::Fail(0 | 421)) && self.relayed.is_none();
+            let began = self.record.at(if was_closed { worked_at } else { began });
+            worked_at = Instant::now();
             self.record.note(What::Sent { began, dot, sent: without_domains(sent) });
         }
     }
