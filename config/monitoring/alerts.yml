@@ -328,6 +328,22 @@ groups:
           summary: "{{ $labels.datacenter }} lacks the newest routes and mailboxes."
           runbook: src/docs/alerts.md#holdfastfleetsettingsbehind
 
+      - alert: HoldfastSettingsConflict
+        expr: max(holdfast_fleet_settings_conflicts) > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Both sides of a divided fleet have changed the same setting."
+          runbook: src/docs/alerts.md#holdfastsettingsconflict
+
+      - alert: HoldfastMailDetoured
+        expr: max by (cluster) (holdfast_fleet_detours) > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A server refuses {{ $labels.cluster }}, whose mail leaves through another datacenter."
+          runbook: src/docs/alerts.md#holdfastmaildetoured
+
       - alert: HoldfastDatacenterLost
         expr: max by (datacenter) (holdfast_fleet_state{state="lost"}) == 1
         for: 1h

@@ -21,7 +21,24 @@ fn main() {
     (1..=3).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
     let mut fleet = Fleet::around(nodes, Setup::new(&["la", "lv"]));
-    fleet.form();
+    // The archived cluster has settings of its own.
+    ["init la", "add lv --force", "open lv"]
+        .iter()
+        .for_each(|it| drop(fleet.run("la", &format!("fleet {it}"))));
+    // Each cluster sets one route by itself, which leaves a conflict.
+    for (living, lost, port) in [("lv", "la", 1), ("la", "lv", 2)] {
+        fleet.kill(lost);
+        fleet.restart(living);
+        fleet.wait_status(living, lost, |line| line["state"] != "open");
+        fleet.run(living, &format!("fleet run-alone {living} --yes"));
+        fleet.run(living, &format!("route set both.example --to 127.0.0.1:{port}"));
+    }
+    fleet.restart("lv");
+    let is_well = |fleet: &Fleet| {
+        let status = fleet.run("la", "fleet status");
+        status.contains("1 conflict") && status.matches("PROBLEM").count() == 1
+    };
+    wait_for("the merge", PATIENCE, || is_well(&fleet));
     fleet.run("la", "fleet set --alone-after never");
     fleet.route("test.example", customer.address());
     fleet.route("client.test.example", customer.address());
@@ -47,7 +64,7 @@ fn main() {
             "adopted" => {
                 fleet.run("lv", "fleet drain lv");
                 fleet.run("lv", "fleet open lv");
-                fleet.wait_well();
+                wait_for("the fleet", PATIENCE, || is_well(&fleet));
                 fleet.wait_takes("lv", "r1@test.example");
             }
             "held" => drop(fleet.run(at, &format!("queue hold {id} --yes"))),

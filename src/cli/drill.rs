@@ -116,6 +116,14 @@ pub(super) enum BuiltIn {
     FullDisk(Options),
     /// Crash all nodes of a fleet's datacenter, and have another take over; needs HOLDFAST_FLEET
     DatacenterLoss(DatacenterOptions),
+    /// Crash all other datacenters, and have this one run alone; needs HOLDFAST_FLEET
+    RunAlone {
+        /// Agree that the whole fleet defers new mail until --alone-after has passed
+        #[arg(long)]
+        allow_outage: bool,
+        #[command(flatten)]
+        at: DatacenterOptions,
+    },
 }
 
 #[derive(Args)]
@@ -174,7 +182,7 @@ pub(super) struct AddressOptions {
     /// towards the leader, and a free port]
     #[arg(long, value_name = "ADDRESS", value_parser = sink_address)]
     sink: Option<SocketAddr>,
-    /// A node's SMTP address, in `datacenter-loss` as NAME/ID=HOST:PORT; may be repeated [default: its first public listener]
+    /// A node's SMTP address, in a fleet's drill as NAME/ID=HOST:PORT; may be repeated [default: its first public listener]
     #[arg(long, value_name = "ID=HOST:PORT", value_parser = smtp_address)]
     smtp: Vec<((Option<String>, u64), String)>,
 }
@@ -270,6 +278,7 @@ impl BuiltIn {
             BuiltIn::NetworkFeed(feed) => (&catalog::NETWORK_FEED, None, Some(feed.name), feed.options),
             BuiltIn::CustomerOutage(options) => (&catalog::CUSTOMER_OUTAGE, None, None, options),
             BuiltIn::FullDisk(options) => (&catalog::FULL_DISK, None, None, options),
+            BuiltIn::RunAlone { at, .. } => (&catalog::RUN_ALONE, None, Some(at.name), at.options),
             BuiltIn::DatacenterLoss(at) => (&catalog::DATACENTER_LOSS, None, Some(at.name), at.options),
         };
         let plan = Plan {
@@ -290,11 +299,15 @@ pub(super) fn run(DrillCommand::Drill(action): DrillCommand) -> anyhow::Result<E
 
 async fn act(action: Action) -> anyhow::Result<ExitCode> {
     match action {
+        Action::BuiltIn(BuiltIn::RunAlone { allow_outage: false, .. }) => bail!(
+            "drill refused: the whole fleet would defer new mail until its --alone-after has passed, and then keep \
+             it in one datacenter only; to agree, add --allow-outage"
+        ),
         Action::BuiltIn(drill) => {
             let (plan, report) = drill.plan();
             let client = client(&report.access)?;
             check_writable(&report.out)?;
-            if plan.scenario.drill.cause == Cause::Datacenter {
+            if matches!(plan.scenario.drill.cause, Cause::Datacenter | Cause::OtherDatacenters) {
                 return Box::pin(lose_datacenter(client, &plan, &report)).await;
             }
             let summary =
@@ -427,7 +440,9 @@ fn list(json: bool) {
             Cause::Handover | Cause::SinkOutage => ("", "command", "-"),
             Cause::Node(..) => ("", "node", "[drill] allow_faults"),
             Cause::Operator(_) => (" NAME", "operator", "you, to cut it"),
-            Cause::Datacenter => (" NAME", "datacenter", "a fleet, [drill] allow_faults"),
+            Cause::Datacenter | Cause::OtherDatacenters => {
+                (" NAME", "datacenter", "a fleet, [drill] allow_faults")
+            }
         };
         let value = json!({ "drill": name, "title": title, "for_s": seconds, "caused_by": caused_by });
         show(
@@ -443,7 +458,9 @@ fn schedule(Schedule { drill, on, user, access, options }: Schedule) -> anyhow::
     let mut variables = Vec::new();
     match catalog::ALL.iter().find(|known| known.name == drill).map(|known| known.cause) {
         None => bail!("`{drill}` is no drill: see `holdfast drill list`"),
-        Some(Cause::Operator(_)) => bail!("{drill} needs an operator, so a timer cannot run it"),
+        Some(Cause::Operator(_) | Cause::OtherDatacenters) => {
+            bail!("{drill} needs an operator, so a timer cannot run it")
+        }
         Some(Cause::Datacenter) => {
             let directory = FleetDirectory::from_env(&access)?;
             let directory =

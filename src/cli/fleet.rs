@@ -5,25 +5,21 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
-use holdfast_control::admin::calls::{self, Call, Item};
-use holdfast_control::admin::client::{NoNodeAnswered, RequestFailed, Target, reason_of};
-use holdfast_control::admin::reason::Reason;
+use holdfast_control::admin::calls::{self, Item};
 use holdfast_control::operations::datacenters::states::{Changed, Timer};
 use holdfast_control::operations::datacenters::status::{FleetStatus, KeeperLine};
-use holdfast_control::operations::error::OperationError;
 use holdfast_core::text::thousands;
 use holdfast_relay::clock;
-use holdfast_relay::config::Config;
 use holdfast_relay::config::fleet::parse_name;
-use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::access::Access;
+use super::fleet_asking::{answering, any_cluster, ask, cluster_id, cluster_named};
 use super::fleet_directory::{FleetAccess, FleetDirectory, VARIABLE};
+use super::fleet_force;
 use super::fleet_text as text;
 use super::knot_config::{self, KnotOptions};
 use super::parse::span_ms;
-use super::print::confirm;
 
 /// Pause between two looks at a cluster that is being added.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -33,8 +29,6 @@ const KEEPS_UP_FOR: Duration = Duration::from_secs(3);
 const LAG_MS_MAX: u64 = 2000;
 /// Time without a new copy after which `fleet add` stops waiting.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
-/// Time for a cluster to find its next leader.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(15);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Subcommand)]
@@ -54,6 +48,9 @@ pub(super) enum FleetCommand {
         /// The new cluster's name, which is that of its directory in HOLDFAST_FLEET
         #[arg(value_parser = parse_name)]
         name: String,
+        /// Add it although its node files differ from the fleet's
+        #[arg(long)]
+        force: bool,
         /// Only check that it can be added
         #[arg(long)]
         dry_run: bool,
@@ -64,6 +61,9 @@ pub(super) enum FleetCommand {
     Open {
         /// The cluster's name
         name: String,
+        /// Open a new cluster although some customers' servers refuse it, or its scanners are down
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         access: FleetAccess,
     },
@@ -115,6 +115,30 @@ pub(super) enum FleetCommand {
         #[command(flatten)]
         access: FleetAccess,
     },
+    /// Have the last datacenter take over the panel, the quarantine and the mail of all others
+    RunAlone {
+        /// The name of the cluster that is left
+        name: String,
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
+        /// Only say what it risks
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        access: FleetAccess,
+    },
+    /// Show the settings that both sides of a divided fleet have changed, and choose their values
+    Conflicts {
+        /// Set the other value of these conflicts
+        #[arg(long, value_name = "ID", num_args = 1..)]
+        apply: Vec<String>,
+        /// Keep the present value of these conflicts
+        #[arg(long, value_name = "ID", num_args = 1..)]
+        dismiss: Vec<String>,
+        #[command(flatten)]
+        access: FleetAccess,
+    },
     /// Make a cluster refuse mail, and hand its waiting mail to another without a duplicate. It still
     /// keeps copies
     Drain {
@@ -130,6 +154,9 @@ pub(super) enum FleetCommand {
     Remove {
         /// The cluster's name
         name: String,
+        /// Do not ask at a terminal
+        #[arg(long)]
+        yes: bool,
         /// Only check that it can be removed
         #[arg(long)]
         dry_run: bool,
@@ -152,12 +179,35 @@ fn parse_since(text: &str) -> Result<u64, &'static str> {
 pub(super) fn run(command: FleetCommand) -> anyhow::Result<ExitCode> {
     match command {
         FleetCommand::Init { name, access } => init(name, &access)?,
-        FleetCommand::Add { name, dry_run, access } => add(&name, dry_run, &access)?,
-        FleetCommand::Open { name, access } => {
-            show(&access, &ask(&cluster_named(&access, &name)?, &calls::fleet_open(name))?, text::opened);
+        FleetCommand::Add { name, force, dry_run, access } => add(&name, dry_run, force, &access)?,
+        FleetCommand::RunAlone { name, yes, dry_run, access } => {
+            fleet_force::run_alone(&name, yes, dry_run, &access)?
+        }
+        FleetCommand::Conflicts { apply, dismiss, access } => {
+            let (at, _) = any_cluster(&access, None)?;
+            let mut open = ask(&at, &calls::fleet_conflicts())?;
+            for (id, apply) in
+                apply.into_iter().map(|id| (id, true)).chain(dismiss.into_iter().map(|id| (id, false)))
+            {
+                open = ask(&at, &calls::fleet_resolve(id.clone(), apply))?;
+                eprintln!("{id} is {}", if apply { "applied" } else { "dismissed" });
+            }
+            access.show(&open, text::print_conflicts);
+        }
+        FleetCommand::Open { name, force, access } => {
+            show(
+                &access,
+                &ask(&cluster_named(&access, &name)?, &calls::fleet_open(name, force))?,
+                text::opened,
+            );
         }
         FleetCommand::Status { check, access } => {
-            let (_, status) = any_cluster(&access, None)?;
+            let (_, mut status) = any_cluster(&access, None)?;
+            let living = answering(&access, &status, &status.unheard_by_minority())?;
+            if !living.is_empty() {
+                status.typed.note_answering(&living);
+                status.json = json!(status.typed);
+            }
             access.show(&status, text::print_status);
             return Ok(ExitCode::from(u8::from(check && !status.is_good())));
         }
@@ -181,10 +231,7 @@ pub(super) fn run(command: FleetCommand) -> anyhow::Result<ExitCode> {
         FleetCommand::TakeOver { name, force, yes, dry_run, access } => {
             let (at, status) = any_cluster(&access, Some(&name))?;
             if force {
-                let plan = ask(&at, &calls::fleet_take_over(name.clone(), true, true))?;
-                eprintln!("{}", text::risk_of_force(&plan, &status));
-                let is_agreed = yes || dry_run || confirm(&format!("Take {name} over?"), false);
-                ensure!(is_agreed, "nothing was changed; --yes skips the question");
+                fleet_force::agree_to_takeover(&at, &status, &name, yes || dry_run)?;
             } else if !dry_run && !access.json && status.cluster(&name).is_some_and(|it| it.state == "silent")
             {
                 eprintln!("waiting until the leases of {name} have ended, and its mail is adopted");
@@ -195,82 +242,18 @@ pub(super) fn run(command: FleetCommand) -> anyhow::Result<ExitCode> {
             let at = cluster_named(&access, &name)?;
             show(&access, &ask(&at, &calls::fleet_drain(name, dry_run))?, text::drained);
         }
-        FleetCommand::Remove { name, dry_run, access } => {
-            let (at, _) = any_cluster(&access, Some(&name))?;
-            show(&access, &ask(&at, &calls::fleet_remove(name, dry_run))?, text::removed);
+        FleetCommand::Remove { name, yes, dry_run, access } => {
+            let (at, status) = any_cluster(&access, Some(&name))?;
+            fleet_force::agree_to_removal(&at, &status, &name, yes || dry_run)?;
+            show(&access, &ask(&at, &calls::fleet_remove(name, dry_run))?, |it| text::removed(it, &status));
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn show(access: &Access, changed: &Item<Changed>, in_words: fn(&Changed) -> String) {
+fn show(access: &Access, changed: &Item<Changed>, in_words: impl Fn(&Changed) -> String) {
     access.show(changed, |changed| println!("{}", in_words(changed)));
     text::note_unaware(&changed.unaware);
-}
-
-/// Makes a call at a cluster's leader, and again at the next one after an election.
-fn ask<A: DeserializeOwned>(at: &Access, call: &Call<A>) -> anyhow::Result<Item<A>> {
-    let mut deadline = None;
-    loop {
-        let error = match at.call(Target::Leader, call) {
-            Ok(item) => return Ok(item),
-            Err(error) => error,
-        };
-        if reason_of(&error).lacks("fleet") {
-            return Err(OperationError::LevelTooLow("fleets").into());
-        }
-        let is_deposed = error.downcast_ref::<RequestFailed>().is_some_and(|failed| failed.0.not_leader);
-        if !is_deposed || clock::now() >= *deadline.get_or_insert_with(|| clock::after(ELECTION_TIMEOUT)) {
-            return Err(error);
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
-}
-
-fn cluster_id(access: &Access) -> anyhow::Result<String> {
-    Ok(Config::load(&access.config)?.cluster.id)
-}
-
-/// Returns the access to `name`: from the directory, or else `given`, whose nodes then check the name.
-fn cluster_named(given: &Access, name: &str) -> anyhow::Result<Access> {
-    let listed = FleetDirectory::from_env(given)?.and_then(|mut directory| directory.clusters.remove(name));
-    Ok(listed
-        .filter(|listed| cluster_id(listed).ok() != cluster_id(given).ok())
-        .unwrap_or_else(|| given.clone()))
-}
-
-/// Returns the cluster of `given` and its view of the fleet. Takes another from the directory if
-/// that one has no leader, is in no fleet, or is `except`.
-fn any_cluster(given: &Access, except: Option<&str>) -> anyhow::Result<(Access, Item<FleetStatus>)> {
-    let listed = FleetDirectory::from_env(given)?.map(|directory| directory.clusters).unwrap_or_default();
-    let given_id = cluster_id(given)?;
-    let (same, others): (Vec<_>, Vec<_>) =
-        listed.into_iter().partition(|(_, access)| cluster_id(access).is_ok_and(|id| id == given_id));
-    let given_name = same.into_iter().next().map_or(given_id, |(name, _)| name);
-    let mut clusters = Vec::from_iter([(given_name, given.clone())].into_iter().chain(others));
-    if clusters.len() > 1 {
-        clusters.retain(|(name, _)| Some(&**name) != except);
-    }
-    let (mut first, mut passed_over) = (None, Vec::new());
-    for (name, access) in clusters {
-        let answer = ask(&access, &calls::fleet_status());
-        let why = match &answer {
-            Ok(status) if except.is_some() && status.is_removed() => "was removed",
-            Ok(status) if status.cluster(&status.asked).is_some_and(|own| own.leader.is_some()) => {
-                passed_over.iter().for_each(|why| eprintln!("holdfast: {why}; asking {name}"));
-                return Ok((access, answer?));
-            }
-            Ok(_) => "has no leader",
-            Err(error) if reason_of(error) == Reason::NoFleet => "is in no fleet",
-            Err(error) if error.is::<NoNodeAnswered>() => "does not answer",
-            // A refused identity must not be replaced by another one.
-            Err(_) if first.is_none() => return Ok((access, answer?)),
-            Err(_) => "refuses the request",
-        };
-        passed_over.push(format!("{name} {why}"));
-        first = first.or(Some(answer.map(|status| (access, status))));
-    }
-    first.context("no cluster is left to ask")?
 }
 
 fn init(name: String, access: &Access) -> anyhow::Result<()> {
@@ -281,7 +264,7 @@ fn init(name: String, access: &Access) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn add(name: &str, dry_run: bool, given: &Access) -> anyhow::Result<()> {
+fn add(name: &str, dry_run: bool, force: bool, given: &Access) -> anyhow::Result<()> {
     let directory = FleetDirectory::from_env(given)?.with_context(|| {
         format!("set {VARIABLE} to a directory in which `{name}` holds the new cluster's files from `holdfast init`")
     })?;
@@ -292,7 +275,7 @@ fn add(name: &str, dry_run: bool, given: &Access) -> anyhow::Result<()> {
     ensure!(primary.is_working(), "{}. A cluster is added only while all others answer", primary.absence());
     let primary = cluster_named(given, &primary.name)?;
     let candidate = ask(candidate_access, &calls::fleet_candidacy()).context(name.to_string())?.typed;
-    let place = ask(&primary, &calls::fleet_invite(name.into(), candidate, dry_run))?;
+    let place = ask(&primary, &calls::fleet_invite(name.into(), candidate, dry_run, force))?;
     if dry_run {
         let verb = if place.unchanged { "is already" } else { "can be added as" };
         given.show(&place, |place| println!("{name} {verb} cluster {}; nothing was changed", place.number));
@@ -315,14 +298,15 @@ fn wait_for_copies(primary: &Access, name: &str) -> anyhow::Result<(FleetStatus,
         // A change of leader fails one look.
         let status = ask(primary, &calls::fleet_status()).map(|item| item.typed).unwrap_or_default();
         let line = status.cluster(name).cloned().unwrap_or_default();
-        let needed = status.others(name).flat_map(|it| [it.waiting, it.quarantined]).flatten().sum();
+        let homes = || status.others(name).filter(|it| it.state != "lost");
+        let needed = homes().flat_map(|it| [it.waiting, it.quarantined]).flatten().sum();
         let copies = line.copies.unwrap_or(0);
         let keeps_up =
             |keeper: &KeeperLine| keeper.name == name && keeper.behind_ms.is_some_and(|ms| ms <= LAG_MS_MAX);
         let is_current = line.is_working()
             && line.has_settings()
             && status.unshared == 0
-            && status.others(name).all(|other| other.keepers.iter().any(keeps_up));
+            && homes().all(|other| other.keepers.iter().any(keeps_up));
         if !is_current {
             lagged_at = clock::now();
         } else if copies >= needed || clock::now() >= lagged_at + KEEPS_UP_FOR {

@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | unset | in no fleet | that cluster |
 //! | unset | in a fleet | that cluster, and says so |
-//! | set | in no fleet | that cluster |
+//! | set | in no fleet, or removed and running | that cluster |
 //! | set | in a fleet | each cluster of the fleet, and names those that do not answer |
 
 use std::collections::BTreeMap;
@@ -91,7 +91,7 @@ fn why_unasked(unusable: &BTreeMap<String, String>, name: &str) -> String {
 /// Says that a command saw only one cluster of `fleet`, unless it has no other.
 fn note_only(fleet: &Outline) {
     let others = Vec::from_iter(fleet.present().map(|it| &it.name).filter(|name| **name != fleet.own));
-    if !others.is_empty() {
+    if !others.is_empty() && fleet.present().any(|it| it.name == fleet.own) {
         eprintln!(
             "note: only {} was asked, not {}. To ask all, set {VARIABLE} to a directory with one subdirectory for each cluster.",
             fleet.own,
@@ -138,6 +138,10 @@ impl Reach {
             return Ok(alone(clients.swap_remove(0)));
         };
         fleets.iter().for_each(|fleet| outline.extend(&fleet.outline));
+        if statuses[0].is_ok() && outline.present().all(|it| it.cluster != given) {
+            eprintln!("note: the cluster {given} was removed from its fleet, so only it was asked");
+            return Ok(alone(clients.swap_remove(0)));
+        }
         let has_stranded = fleets.iter().any(|fleet| fleet.stranded > 0);
         let mut reach = Reach { sites: Vec::new(), silent: Vec::new(), has_stranded };
         let mut found = Vec::from_iter(clients.into_iter().zip(statuses));

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::net::IpAddr;
 
+use holdfast_control::operations::datacenters::conflicts::Conflicts;
 use holdfast_control::operations::datacenters::joining::Place;
 use holdfast_control::operations::datacenters::states::Changed;
 use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus, Timers};
@@ -186,14 +187,42 @@ pub(super) fn drained(changed: &Changed) -> String {
     }
 }
 
-pub(super) fn removed(Changed { name, unchanged, dry_run, leaves_one, .. }: &Changed) -> String {
+pub(super) fn removed(
+    Changed { name, unchanged, dry_run, leaves_one, .. }: &Changed,
+    before: &FleetStatus,
+) -> String {
     let risk = if *leaves_one { "\nOne cluster remains, and its mail has no copy elsewhere." } else { "" };
     match (unchanged, dry_run) {
         (true, _) => format!("{name} was removed already"),
         (_, true) => format!("{name} can be removed; nothing was changed"),
+        _ if is_lost(before, name) => format!(
+            "{name} is no member of the fleet any more. Take its addresses out of the MX name.\n\
+             Before you wipe any disk of it, look for mail that only it has, with `holdfast store export`.{risk}"
+        ),
         _ => format!(
             "{name} is no member of the fleet any more. Take its addresses out of the MX name.\n\
              Stop its nodes and wipe their disks, which may still hold mail and customers' data.{risk}"
         ),
     }
+}
+
+pub(super) fn is_lost(status: &FleetStatus, name: &str) -> bool {
+    status.cluster(name).is_some_and(|it| it.state == "lost")
+}
+
+pub(super) fn print_conflicts(Conflicts { total, conflicts }: &Conflicts) {
+    if *total == 0 {
+        return println!("No conflict is open.");
+    }
+    for it in conflicts {
+        println!("{}  {}\n  kept:   {}\n  other:  {}", it.id, it.setting, it.kept, it.other);
+        if !it.can_apply {
+            println!("  To get the other value, change the setting in the usual way, then dismiss this.");
+        }
+    }
+    if *total > conflicts.len() {
+        println!("and {} more", thousands((total - conflicts.len()) as u64));
+    }
+    println!("\nTo keep a value:      holdfast fleet conflicts --dismiss ID");
+    println!("To set the other one: holdfast fleet conflicts --apply ID");
 }

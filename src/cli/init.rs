@@ -1,6 +1,7 @@
 //! `holdfast init`: node files and certificates for a new cluster, and nothing else.
 #![expect(clippy::disallowed_methods, reason = "this is the edge that writes the files of a new cluster")]
 
+mod like;
 pub(super) mod panel_url;
 
 use std::path::{Path, PathBuf};
@@ -62,6 +63,9 @@ pub(crate) struct Options {
     /// The region in which the cluster stores mail; a fleet refuses a cluster of another region
     #[arg(long, value_name = "NAME", requires = "fleet", value_parser = parse_name)]
     pub region: Option<String>,
+    /// Take the region and all other common settings from the running cluster of this node file
+    #[arg(long, value_name = "NODE_FILE", requires = "fleet", conflicts_with_all = ["region", "postmaster"])]
+    pub like: Option<PathBuf>,
 }
 
 impl Options {
@@ -237,18 +241,26 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
             bail!("{} exists: refusing to overwrite it", file.display());
         }
     }
-    std::fs::create_dir_all(&pki).with_context(|| format!("creating {}", pki.display()))?;
     let cluster = format!("{}-{:08x}", options.datacenter, clock::random());
+    let (model, mut texts) = (options.like.as_deref().map(like::Model::fetch).transpose()?, Vec::new());
+    for n in &nodes {
+        let text = node_file(&cluster, options, n, &nodes, postmaster.as_ref());
+        texts.push(match &model {
+            Some(model) => model.apply(&text, &options.datacenter, n.id, &n.host)?,
+            None => text,
+        });
+    }
+    std::fs::create_dir_all(&pki).with_context(|| format!("creating {}", pki.display()))?;
     let authority = Authority::create(&pki, &cluster)?;
     for n in &nodes {
         authority.node_with_alias(&pki, n.id, &n.host, panel.as_ref().map(|url| url.host.as_str()))?;
     }
     authority.operator(&pki)?;
-    for n in &nodes {
-        let text = node_file(&cluster, options, n, &nodes, postmaster.as_ref());
-        write_new(&options.dir.join(format!("node-{}.toml", n.id)), &text, 0o644)?;
+    for (n, text) in nodes.iter().zip(&texts) {
+        write_new(&options.dir.join(format!("node-{}.toml", n.id)), text, 0o644)?;
     }
     println!("cluster {cluster}: wrote {} node files to {}", nodes.len(), options.dir.display());
+    model.iter().try_for_each(|model| model.print_needs(&texts))?;
     println!("keep {} safe: it signs certificates of new nodes", pki.join("ca.key").display());
     if !options.bundle {
         print_next_steps(options, nodes[0].id);
@@ -265,7 +277,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 fn print_next_steps(options: &Options, id: u64) {
     let file = options.dir.join(format!("node-{id}.toml")).display().to_string();
     println!("next, start each node with its file:\n  holdfast run --config {file}");
-    if options.fleet {
+    if options.like.is_some() {
+        println!("then join the fleet with `holdfast fleet add {}`", options.datacenter);
+    } else if options.fleet {
         let name = &options.datacenter;
         println!(
             "then found a fleet with `holdfast fleet init {name}`, or join one with `holdfast fleet add {name}`"

@@ -9,7 +9,7 @@
 //! | `queue`, `queue_list`, `queue_change`, `selection`, `shape`, `top`, `top_screen` | the queue, and its live view |
 //! | `shared_config`, `config_file`, `config_plan` | `export`, `diff` and `apply` |
 //! | `drill`, `trace`, `audit`, `operators`, `pki` | drills, proof, operators and certificates |
-//! | `fleet`, `fleet_text` | several datacenters |
+//! | `fleet`, `fleet_asking`, `fleet_force`, `fleet_text` | several datacenters |
 //! | `backup` | `backup` and `restore` |
 //! | `bench` | load tests |
 //! | `init`, `new_node`, `bundle`, `store`, `tlsa` | commands that work on local files |
@@ -38,7 +38,9 @@ mod evidence;
 mod export;
 mod filter;
 mod fleet;
+mod fleet_asking;
 mod fleet_directory;
+mod fleet_force;
 mod fleet_reach;
 mod fleet_text;
 pub(crate) mod init;

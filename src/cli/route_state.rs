@@ -6,6 +6,7 @@ use anyhow::Context;
 use holdfast_control::admin::answers::route_check::{CheckItem, CheckedDomain, CheckedHost, Verdict};
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::{RequestFailed, Target};
+use holdfast_control::operations::route_check::DatacenterCheck;
 use holdfast_control::operations::routes::route_name;
 use holdfast_core::text::or_dash;
 use serde::Serialize;
@@ -36,9 +37,11 @@ pub(super) fn check(domain: &str, access: &Access) -> anyhow::Result<ExitCode> {
     } else {
         println!("{}", verdict_line(&checked));
         others.iter().for_each(|other| println!("{}", other.line()));
+        checked.other_datacenters.iter().for_each(|other| println!("{}", datacenter_line(other)));
     }
     let mut verdicts = others.iter().filter_map(|other| other.verdict).chain([checked.verdict]);
-    Ok(ExitCode::from(u8::from(verdicts.any(|verdict| verdict != Verdict::Good))))
+    let is_refused_elsewhere = checked.other_datacenters.iter().any(|it| it.good == Some(false));
+    Ok(ExitCode::from(u8::from(is_refused_elsewhere || verdicts.any(|verdict| verdict != Verdict::Good))))
 }
 
 /// The last line of the JSON output.
@@ -118,6 +121,17 @@ fn verdict_line(CheckedDomain { domain, route, verdict, why, .. }: &CheckedDomai
         _ => "its MX, as it has no route".into(),
     };
     format!("mail for {domain} {words}{why} (by {route})")
+}
+
+fn datacenter_line(DatacenterCheck { datacenter, addresses, good, why }: &DatacenterCheck) -> String {
+    match good {
+        Some(true) => format!("from {datacenter}, it would go"),
+        Some(false) => format!("from {datacenter} ({addresses}), it would not go: {}", or_dash(why.as_ref())),
+        None => format!(
+            "{datacenter} was not checked: {}",
+            why.as_deref().unwrap_or("it is silent, or the fleet is not upgraded yet")
+        ),
+    }
 }
 
 fn host_line(checked: &CheckedHost) -> String {

@@ -7,6 +7,7 @@ use clap::Subcommand;
 use holdfast_control::admin::answers::status::{Node, Status};
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::Target;
+use holdfast_control::operations::capability::Capability;
 use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus};
 use holdfast_core::queue::feature_level::NEWEST;
 use holdfast_core::text::Table;
@@ -56,7 +57,11 @@ impl Plan {
                 Some(why) => why,
                 None if !node.healthy => "not healthy",
                 None if node.last_index.unwrap_or(0) + LAG_ENTRIES_MAX < newest => "still catching up",
-                None => return None,
+                None => {
+                    // `why_not` has covered accepting.
+                    let (lost, why) = node.unable.iter().find(|(it, _)| **it != Capability::Accept)?;
+                    return Some(format!("node {} cannot {}: {why}", node.id, lost.words()));
+                }
             };
             Some(format!("node {}: {why}", node.id))
         };
@@ -79,8 +84,11 @@ impl Plan {
         let others = || fleet.others(&fleet.asked);
         let other_clusters = Vec::from_iter(others().filter(|it| !is_done(it)).map(|it| it.name.clone()));
         let away = others().find(|it| !it.is_working() && !matches!(&*it.state, "lost" | "drained"));
+        let unable = others()
+            .filter(|it| it.state == "open")
+            .find_map(|it| Some(format!("{} cannot {}", it.name, it.unable.first()?.words())));
         Plan {
-            wait_for: self.wait_for.or(away.map(ClusterLine::absence)),
+            wait_for: self.wait_for.or(away.map(ClusterLine::absence)).or(unable),
             raises_level: self.raises_level && other_clusters.is_empty(),
             remaining: self.remaining,
             other_clusters,

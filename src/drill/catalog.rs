@@ -15,6 +15,8 @@ pub(crate) enum Cause {
     Operator(Feed),
     /// All nodes of one cluster of a fleet crash.
     Datacenter,
+    /// All nodes of the other clusters crash.
+    OtherDatacenters,
 }
 
 /// The node that a fault hits unless the operator names one.
@@ -75,8 +77,10 @@ pub(crate) const FULL_DISK: Drill =
     drill("full-disk", "A node's disk is full", Cause::Node(Fault::FullDisk, Target::Follower), 10);
 pub(crate) const DATACENTER_LOSS: Drill =
     drill("datacenter-loss", "A whole datacenter fails", Cause::Datacenter, 20);
+pub(crate) const RUN_ALONE: Drill =
+    drill("run-alone", "Only one datacenter is left", Cause::OtherDatacenters, 20);
 
-pub(crate) const ALL: [&Drill; 11] = [
+pub(crate) const ALL: [&Drill; 12] = [
     &HANDOVER,
     &LEADER_CRASH,
     &NODE_DOWN,
@@ -88,6 +92,7 @@ pub(crate) const ALL: [&Drill; 11] = [
     &CUSTOMER_OUTAGE,
     &FULL_DISK,
     &DATACENTER_LOSS,
+    &RUN_ALONE,
 ];
 
 impl Feed {
@@ -111,7 +116,7 @@ impl Cause {
     pub(crate) fn fault(self) -> Option<Fault> {
         match self {
             Cause::Node(fault, _) => Some(fault),
-            Cause::Datacenter => Some(Fault::Crash),
+            Cause::Datacenter | Cause::OtherDatacenters => Some(Fault::Crash),
             _ => None,
         }
     }
@@ -151,6 +156,12 @@ impl Cause {
                  datacenter took over, as by “holdfast fleet take-over”, and delivered from its copies. Only \
                  then did the nodes start again, from their files."
             }
+            Cause::OtherDatacenters => {
+                "The drill's server delayed its replies for a moment, so that test mail waited. Then all nodes \
+                 of the other datacenters replaced their processes by an idle program (execve), as if killed. \
+                 The last one took over, as by “holdfast fleet run-alone”, and took new mail once its timer \
+                 allowed that. Only then did the nodes start again, from their files."
+            }
             Cause::Operator(Feed::Power) => {
                 "The operator was asked to cut the power. The drill waited until the nodes answered neither \
                  it nor their peers, and afterwards checked that they had started anew."
@@ -177,6 +188,16 @@ impl Scenario {
         format!("{} {}", self.drill.name, self.label).trim_end().into()
     }
 
+    /// True if the label names the one datacenter that goes on.
+    pub(crate) fn leaves_one(&self) -> bool {
+        self.drill.cause == Cause::OtherDatacenters
+    }
+
+    /// True if a fleet's drill crashes the datacenter `name`.
+    pub(super) fn crashes(&self, name: &str) -> bool {
+        (name == self.label) != self.leaves_one()
+    }
+
     /// Returns the nodes that each step of the drill takes out.
     pub(super) fn steps(&self, survey: &Survey) -> anyhow::Result<Vec<BTreeSet<u64>>> {
         let leader = survey.leader.context("the cluster has no leader: see `holdfast status`")?;
@@ -187,7 +208,9 @@ impl Scenario {
             return Ok(vec![only(id)]);
         }
         Ok(match self.drill.cause {
-            Cause::Handover | Cause::SinkOutage | Cause::Datacenter => vec![BTreeSet::new()],
+            Cause::Handover | Cause::SinkOutage | Cause::Datacenter | Cause::OtherDatacenters => {
+                vec![BTreeSet::new()]
+            }
             Cause::Node(_, Target::Leader) => vec![only(leader)],
             Cause::Node(_, Target::Follower) => vec![only(followers.max().unwrap_or(leader))],
             Cause::Node(_, Target::EachInTurn) => followers.chain([leader]).map(only).collect(),

@@ -1,4 +1,4 @@
-//! The drill that loses a datacenter: mail waits, its nodes crash, and another takes over.
+//! The drills that lose datacenters: mail waits, their nodes crash, and another takes over.
 //!
 //! Each cluster has its own session and its own route to the one sink, all under one secret. The
 //! heir therefore delivers the adopted test mail without any replicated setting.
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use futures_util::future::{join_all, select_all, try_join, try_join_all};
+use futures_util::future::{join, join_all, select_all, try_join, try_join_all};
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::AdminClient;
 use holdfast_control::admin::drill::DrillAction;
@@ -20,9 +20,8 @@ use holdfast_core::text::counted;
 use holdfast_relay::clock;
 use tokio::time::{sleep, sleep_until};
 
-use super::evidence;
 use super::faults::{EFFECT_TIMEOUT, Step, beat};
-use super::history::{Evidence, Place, Setup, TakeOver};
+use super::history::{Evidence, Place, SECOND_COPY_MS, Setup, TakeOver};
 use super::journal::{Journal, Printer};
 use super::link::{Link, POLL_INTERVAL};
 use super::run::{BASELINE, Plan, SILENCE_MAX, check_flow, show_progress};
@@ -30,6 +29,7 @@ use super::session::{Candidate, Session, stop_signal, wait_until};
 use super::sink::{Sink, SinkMode};
 use super::summary::Summary;
 use super::traffic::Traffic;
+use super::{alone, evidence};
 use crate::node::drill::lifeline::FAULT_MAX;
 
 /// Clusters that a fleet needs to go on taking mail without one of them.
@@ -77,9 +77,12 @@ async fn begin(
         names.join(", ")
     );
     ensure!(
-        names.len() >= CLUSTERS_MIN,
+        plan.scenario.leaves_one() || names.len() >= CLUSTERS_MIN,
         "without {lost}, no datacenter would have a keeper for new mail; this drill needs a fleet of three"
     );
+    if plan.scenario.leaves_one() {
+        alone::check(&given).await?;
+    }
     let (mut candidates, mut first) = (Vec::new(), 1);
     for (name, id) in &clusters {
         let check = async {
@@ -106,7 +109,7 @@ async fn begin(
         Setup { secret: given.secret.clone(), started_unix_ms: journal.started_unix_ms, ..Setup::default() };
     setup.cluster = names.join(", ");
     for (candidate, name) in candidates.into_iter().zip(names) {
-        let fault = plan.scenario.drill.cause.fault().filter(|_| name == lost);
+        let fault = plan.scenario.drill.cause.fault().filter(|_| plan.scenario.crashes(name));
         let start = Session::start(candidate, plan.scenario.name(), fault, journal.clone(), sink.clone());
         let (session, own) = Box::pin(start).await.with_context(|| name.to_string())?;
         setup
@@ -151,7 +154,8 @@ async fn exercise_until_stopped(
     plan: &Plan,
 ) -> anyhow::Result<Evidence> {
     let (journal, stop) = (&sessions[0].journal, stop_signal()?);
-    let is_lost = |session: &Session| session.place.as_ref().is_some_and(|it| it.name == plan.scenario.label);
+    let is_lost =
+        |session: &Session| session.place.as_ref().is_some_and(|it| plan.scenario.crashes(&it.name));
     let (lost, living): (Vec<&Session>, Vec<&Session>) =
         sessions.iter().map(Rc::as_ref).partition(|it| is_lost(it));
     let interruptions = sessions.iter().map(|session| {
@@ -163,7 +167,7 @@ async fn exercise_until_stopped(
             traffic.run().await;
             Ok(())
         };
-        let fault = async { Box::pin(lose(lost[0], &living, setup, plan)).await.map(|()| traffic.stop()) };
+        let fault = async { Box::pin(lose(&lost, &living, setup, plan)).await.map(|()| traffic.stop()) };
         try_join(send, fault).await?;
         anyhow::Ok(Box::pin(gather(sessions, setup, plan.timeout)).await)
     };
@@ -182,17 +186,19 @@ async fn exercise_until_stopped(
 
 /// Crashes the nodes of `lost` until a `living` datacenter has delivered their mail. Dropping the
 /// future closes the lifelines, which heals.
-async fn lose(lost: &Session, living: &[&Session], setup: &Setup, plan: &Plan) -> anyhow::Result<()> {
-    let (journal, name, members) = (&lost.journal, &plan.scenario.label, &lost.link.members);
-    let all = [living, &[lost]].concat();
+async fn lose(lost: &[&Session], living: &[&Session], setup: &Setup, plan: &Plan) -> anyhow::Result<()> {
+    let (journal, sink, name) = (&lost[0].journal, &lost[0].sink, &names_of(lost).join(" and "));
+    let members =
+        Vec::from_iter(lost.iter().flat_map(|at| at.link.members.iter().map(move |it| (at, it.id))));
+    let (all, leaves_one) = ([living, lost].concat(), plan.scenario.leaves_one());
     let links = Vec::from_iter(all.iter().map(|session| &session.link));
     check_flow(journal, setup, plan).await?;
     wait_for_fleet(&links, EFFECT_TIMEOUT).await?;
-    let nodes = BTreeSet::from_iter(members.iter().map(|member| lost.number(member.id)));
+    let nodes = BTreeSet::from_iter(members.iter().map(|(at, id)| at.number(*id)));
     let step = Step { session: living[0], nodes, duration: plan.duration, timeout: plan.timeout };
 
     journal.event("the destination delays its replies, so that test mail waits");
-    lost.sink.set_mode(SinkMode::Stalled);
+    sink.set_mode(SinkMode::Stalled);
     let since = journal.now_ms();
     sleep(PILE_UP).await;
     let has_waiting = || {
@@ -203,15 +209,19 @@ async fn lose(lost: &Session, living: &[&Session], setup: &Setup, plan: &Plan) -
             .any(|it| it.begun_ms >= since && it.is_accepted() && step.nodes.contains(&it.node))
     };
     ensure!(wait_until(EFFECT_TIMEOUT, &has_waiting).await, "{name} accepts no test mail");
+    if leaves_one {
+        sleep(Duration::from_millis(SECOND_COPY_MS)).await;
+    }
     let arm = DrillAction::Arm(Fault::Crash, FAULT_MAX.as_millis() as u64);
-    try_join_all(members.iter().map(|member| lost.link.ask(member.id, arm.clone()))).await?;
-    let lifelines = try_join_all(members.iter().map(|_| lost.sink.lifeline())).await?;
+    try_join_all(members.iter().map(|(at, id)| at.link.ask(*id, arm.clone()))).await?;
+    let lifelines = try_join_all(members.iter().map(|_| sink.lifeline())).await?;
     step.begin(&format!("all {} of {name} crash", counted(members.len(), "node")));
+    step.note(&|fault, _| fault.leaves_one = leaves_one);
     tokio::select! {
         _ = select_all(lifelines.into_iter().map(|lifeline| Box::pin(beat(lifeline)))) => {
             bail!("a node of {name} ended its fault early")
         }
-        held = Box::pin(confirm_and_take_over(&step, lost, name)) => held?,
+        held = Box::pin(confirm_and_take_over(&step, lost, leaves_one)) => held?,
     }
     step.heal(&format!("the nodes of {name} start again"));
 
@@ -219,25 +229,34 @@ async fn lose(lost: &Session, living: &[&Session], setup: &Setup, plan: &Plan) -
         journal.event(&format!("the fleet is NOT whole again: {why:#}"));
         return Ok(());
     }
-    journal.event(&format!("{name} is back in the fleet, and all copies are current"));
+    journal.event(&format!("the fleet has {name} back, and all copies are current"));
     if step.recover(&all).await {
         sleep(BASELINE.min(plan.duration)).await;
     }
     Ok(())
 }
 
+fn names_of<'a>(sessions: &[&'a Session]) -> Vec<&'a str> {
+    sessions.iter().flat_map(|it| &it.place).map(|place| place.name.as_str()).collect()
+}
+
 /// Returns once the crashed datacenter's mail has arrived and the fault's time is over, or if the
 /// others stop relaying.
-async fn confirm_and_take_over(step: &Step<'_>, lost: &Session, name: &str) -> anyhow::Result<()> {
-    let (journal, link, until) = (&lost.journal, &step.session.link, clock::after(step.duration));
-    let is_gone = wait_until(EFFECT_TIMEOUT, &|| lost.views.borrow().is_empty()).await;
+async fn confirm_and_take_over(step: &Step<'_>, lost: &[&Session], leaves_one: bool) -> anyhow::Result<()> {
+    let name = &names_of(lost).join(" and ");
+    let (journal, link, until) = (&step.session.journal, &step.session.link, clock::after(step.duration));
+    let is_gone = wait_until(EFFECT_TIMEOUT, &|| lost.iter().all(|it| it.views.borrow().is_empty())).await;
     ensure!(is_gone, "the fault had no visible effect on {name}: see its nodes' standard error");
     step.note(&|fault, now| (fault.confirmed, fault.sink_resumed_ms) = (true, Some(now)));
-    lost.sink.set_mode(SinkMode::Up);
+    step.session.sink.set_mode(SinkMode::Up);
     let take_over = async {
         journal.event(&format!("TAKEOVER: ordered; it waits until the lease of {name} has run out"));
-        let done = match link.call_leader(&calls::drill_take_over(&link.secret, name)).await {
-            Ok(done) => done.typed,
+        let answer = match leaves_one {
+            true => Box::pin(alone::take_over(link, &names_of(lost))).await,
+            false => link.call_leader(&calls::drill_take_over(&link.secret, name)).await.map(|it| it.typed),
+        };
+        let done = match answer {
+            Ok(done) => done,
             Err(error) => {
                 journal.event(&format!("the takeover FAILED: {error:#}"));
                 return step.note(&|fault, _| fault.take_over = Some(TakeOver::Failed(format!("{error:#}"))));
@@ -254,6 +273,10 @@ async fn confirm_and_take_over(step: &Step<'_>, lost: &Session, name: &str) -> a
             sleep_until(until.into()).await;
         }
     };
+    if leaves_one {
+        Box::pin(join(take_over, alone::hold(step))).await;
+        return Ok(());
+    }
     tokio::select! {
         () = Box::pin(take_over) => {}
         () = Box::pin(step.hold(clock::after(FAULT_MAX))) => {}

@@ -232,6 +232,12 @@ pub(super) struct FaultRecord {
     /// The time until which the sink withheld its replies on purpose.
     #[serde(skip)]
     pub(super) sink_resumed_ms: Option<u64>,
+    /// True if only one datacenter was left.
+    #[serde(skip)]
+    pub(super) leaves_one: bool,
+    /// The time from which that one took mail again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) alone_ms: Option<u64>,
     /// The takeover of a crashed datacenter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) take_over: Option<TakeOver>,
@@ -256,6 +262,8 @@ pub(super) struct History {
 
 /// Time around a node's observed outage in which its clients count as hit by it.
 const OUTAGE_MARGIN_MS: u64 = 3000;
+/// Time for a message to reach its second keeper. The 250 waits only for the first.
+pub(super) const SECOND_COPY_MS: u64 = 3000;
 
 impl History {
     pub(super) fn push(&mut self, record: Record) {
@@ -281,6 +289,8 @@ impl History {
         let (began_ms, ended_ms) = (fault.began_ms.unwrap_or(0), fault.ended_ms.unwrap_or(u64::MAX));
         let is_theirs = |sent: &&Sent| fault.nodes.contains(&sent.node) && sent.begun_ms < ended_ms;
         let accepted = self.sent.iter().filter(is_theirs).filter(|sent| sent.is_accepted());
+        let accepted =
+            accepted.filter(|sent| !fault.leaves_one || sent.ended_ms + SECOND_COPY_MS <= began_ms);
         let mut arrivals = BTreeMap::from_iter(accepted.map(|sent| (sent.number, None)));
         for copy in &self.received {
             arrivals.entry(copy.number).and_modify(|first| *first = first.or(Some(copy.at_ms)));
@@ -357,7 +367,16 @@ impl History {
         };
         // A restart explains a node's other refusals, but no full disk.
         let lacked_room = |sent: &Sent| self.faults.is_empty() && sent.lacked_room();
-        self.sent.iter().filter(|sent| lacked_room(sent) || !is_hit(sent)).collect()
+        // The last datacenter rightly defers mail until it stands alone.
+        let lacked_keeper = |sent: &Sent| {
+            let is_final = matches!(&sent.answer, Answer::Refused(reply) if reply.starts_with('5'));
+            !is_final
+                && self
+                    .faults
+                    .iter()
+                    .any(|it| sent.ended_ms >= it.ordered_ms && Some(sent.begun_ms) <= it.alone_ms)
+        };
+        self.sent.iter().filter(|sent| lacked_room(sent) || !is_hit(sent) && !lacked_keeper(sent)).collect()
     }
 }
 

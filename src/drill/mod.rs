@@ -9,13 +9,14 @@
 //! | `run`, `own` | a built-in drill from start to end; `sink`, `send` and `judge` |
 //! | `session`, `link` | pre-flight checks and polling; requests to the nodes |
 //! | `faults`, `manual` | causing, confirming and healing a fault; faults that the operator causes |
-//! | `fleet`, `fleet_verdict` | the loss of a datacenter, with a session in each cluster; its judgement |
+//! | `fleet`, `alone`, `fleet_verdict` | the loss of a datacenter, with a session in each cluster; its judgement |
 //! | `traffic`, `sink` | the drill's clients and its destination |
 //! | `history`, `journal`, `evidence` | the record; its writer; the nodes' final state |
 //! | `verdict`, `routes`, `summary` | the judgement; that of the real routes; the result as JSON and text |
 //! | `page`, `plot` | the HTML report |
 //! | `timer` | systemd units for regular drills |
 
+mod alone;
 pub(crate) mod catalog;
 mod evidence;
 mod faults;

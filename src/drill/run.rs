@@ -94,7 +94,9 @@ async fn cause_faults(session: &Session, setup: &Setup, plan: &Plan) -> anyhow::
             Cause::SinkOutage => step.take_sink_down().await?,
             Cause::Node(fault, _) => step.inflict(fault).await?,
             Cause::Operator(feed) => manual::cut_feed(&step, feed, &plan.scenario.label).await?,
-            Cause::Datacenter => bail!("{} is a drill of a fleet", plan.scenario.drill.name),
+            Cause::Datacenter | Cause::OtherDatacenters => {
+                bail!("{} is a drill of a fleet", plan.scenario.drill.name)
+            }
         }
         if !step.recover(&[session]).await {
             break;

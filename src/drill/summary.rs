@@ -24,7 +24,7 @@ pub(crate) struct Summary {
     pub(crate) drill: &'static str,
     /// The label of the feed that was cut.
     pub(super) feed: Option<String>,
-    /// The datacenter that crashed.
+    /// The datacenter that crashed, or that ran alone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) datacenter: Option<String>,
     pub(super) title: &'static str,

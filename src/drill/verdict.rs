@@ -335,8 +335,19 @@ impl<'a> Judge<'a> {
         } else if let Some(first) = failures.first().filter(|_| self.evidence.interrupted.is_none()) {
             (Broken, format!("{} of {} attempts failed, first at {first}", failures.len(), attempts.len()))
         } else {
-            self.unconfirmed()
-                .unwrap_or((Kept, format!("all {} attempts at these nodes succeeded", attempts.len())))
+            let outage = self.history.faults.iter().find_map(|it| Some(it.alone_ms? - it.ordered_ms));
+            let outage = outage.map(|ms| {
+                format!(
+                    "the drill's clients needed {} to get mail accepted again; otherwise  ",
+                    measured_duration(ms)
+                )
+            });
+            let finding = format!(
+                "{}all {} attempts at these nodes succeeded",
+                outage.unwrap_or_default(),
+                attempts.len()
+            );
+            self.unconfirmed().unwrap_or((Kept, finding))
         }
     }
 
@@ -613,7 +624,15 @@ mod tests {
     #[test]
     fn each_forged_history_of_a_fleet_fails_exactly_its_promise() {
         type Forgery = fn(&mut Case);
-        let cases: [(&str, &str, Forgery); 10] = [
+        let cases: [(&str, &str, Forgery); 12] = [
+            ("", "", |c| {
+                c.history.faults[0].alone_ms = Some(13_000);
+                c.fail_at(2, 12_000)
+            }),
+            ("service Broken", "node 2", |c| {
+                c.history.faults[0].alone_ms = Some(11_000);
+                c.fail_at(2, 12_000)
+            }),
             ("", "", |_| {}),
             ("take_over Broken", "1 of 1 test message", |c| c.history.received[3].at_ms = 15_500),
             ("take_over Unchecked", "no test mail waited", |c| c.history.received[3].at_ms = 9500),

@@ -18,16 +18,19 @@ const PLACEMENT_LAG_ENTRIES_MAX: u64 = 10_000;
 /// Time without a placement that is tolerated, so that a node can restart.
 const NO_PLACEMENT_GRACE: Duration = Duration::from_secs(10);
 
-/// Keeps `from_peers` up to date for as long as the node runs.
+/// Keeps `from_peers` and `handicap` up to date for as long as the node runs.
 pub(super) async fn run(
     cluster: Cluster,
     from_peers: Arc<Reloadable<Option<NotAccepting>>>,
+    handicap: Arc<Reloadable<Option<String>>>,
     job: BackgroundJob,
 ) {
     let mut unplaced_since: Option<Instant> = None;
     loop {
         job.rest(POLL_INTERVAL).await;
         let report = cluster.report().await;
+        let own = NodeStatus::of_member(&report, cluster.id());
+        handicap.set(own.and_then(|own| own.handicap(&NodeStatus::of_others(&report, cluster.id()))));
         // Only the leader knows whether there is room for one more.
         let leader = report.leader.filter(|leader| *leader != cluster.id());
         let leader = leader.and_then(|leader| NodeStatus::of_member(&report, leader));

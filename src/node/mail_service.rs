@@ -109,7 +109,8 @@ impl MailService {
             Arc::new(SessionLimits::new(config.smtp.max_sessions, config.smtp.max_sessions_per_client));
         let steering = Arc::new(Steering::new(&config.node.data_dir));
         let listed = Arc::new(Reloadable::new(Listed::Undecided));
-        let readiness = Readiness { admission, intake, from_peers, sessions, listed };
+        let readiness =
+            Readiness { admission, intake, from_peers, sessions, listed, handicap: Arc::default() };
         publish_status(&cluster, &delivery, &readiness, background.clone(), facts, steering.clone());
         let state = (cluster.clone(), queue.clone(), readiness.intake.fleet().clone());
         background.start("feature_level", RunsOn::Leader, &state, |(cluster, queue, fleet), job| {

@@ -190,9 +190,9 @@ fn start_jobs(background: &Background, cluster: &Cluster, counters: Arc<Counters
     background.start("leader_changes", RunsOn::Node, cluster, move |cluster, job| {
         status::count_leader_changes(cluster, counters.clone(), job)
     });
-    let from_peers = mail.readiness.from_peers.clone();
+    let (from_peers, handicap) = (mail.readiness.from_peers.clone(), mail.readiness.handicap.clone());
     background.start("cluster_readiness", RunsOn::Node, cluster, move |cluster, job| {
-        cluster_readiness::run(cluster, from_peers.clone(), job)
+        cluster_readiness::run(cluster, from_peers.clone(), handicap.clone(), job)
     });
     background.start("tls_reports", RunsOn::Node, &Arc::downgrade(&mail.delivery), report_sender::run);
 }
@@ -274,6 +274,7 @@ impl JoinedNode<'_> {
             commit: COMMIT,
             facts,
             stores: Default::default(),
+            tunnels: Default::default(),
             uptime: Default::default(),
             looks: Default::default(),
         });

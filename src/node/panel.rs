@@ -86,6 +86,7 @@ fn serve_clusters(operations: &Arc<Operations>, service: Arc<Service>, handlers:
                 Topic::Panel => handlers.answer(call).await,
                 Topic::Journals => operations.answer_about_journals(call).await,
                 Topic::Census => operations.answer_census(call).await,
+                Topic::Tunnel => operations.answer_tunnel(call).await,
                 Topic::Mail => operations.answer_about_mail(call).await,
             }
         })

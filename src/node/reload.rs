@@ -431,6 +431,10 @@ pub(super) fn facts(
     effective.queue = new.queue.clone();
     effective.queue.erase_within = old.queue.erase_within;
     effective.queue.accept_timeout = old.queue.accept_timeout;
+    let keyring =
+        super::at_rest_keys::named_keyring("[authentication] key_file", &new.authentication.key_file)?;
+    let wrapping_key =
+        keyring.active_key().map(|id| format!("authentication.key_file.id = {id}\n")).unwrap_or_default();
     Ok(NodeFileFacts {
         config: Some(effective),
         text: text_in_effect(old, new)?,
@@ -440,7 +444,7 @@ pub(super) fn facts(
         unnamed_host: None,
         members: new.unconfirmed_members(),
         certificates,
-        settings: common_settings(in_effect(old, new)) + &new.password_digests()?,
+        settings: common_settings(in_effect(old, new)) + &new.password_digests()? + &wrapping_key,
         reserve_bytes: old.storage.reserve_bytes.0,
     })
 }

@@ -114,6 +114,7 @@ pub(crate) fn delivery_config(
     let (tls, tls_with_certificate) = delivery_tls(config)?;
     let helo = if d.helo.is_empty() { config.smtp.hostname.clone() } else { d.helo.clone() };
     let dialer = Dialer {
+        tunnel: None,
         bind: d.bind.clone(),
         helo,
         cluster_marker: cluster_marker(config),
@@ -165,6 +166,7 @@ pub(crate) fn delivery_config(
     };
     let signing = signing(config)?;
     Ok(DeliveryConfig {
+        detours: Default::default(),
         dialer,
         resolver,
         settings,

@@ -133,7 +133,9 @@ pub(super) fn publish_status(
             version: VERSION.into(),
             settings: facts.settings.clone(),
             why_unsigned: delivery.signing_key().and_then(Result::err),
-            signing_failure: intake.signing_failure(),
+            signing_failure: intake
+                .signing_failure()
+                .or_else(|| delivery.config().signing.as_ref()?.why_locked(&intake.queue())),
             reload_failures: facts.failures.values().cloned().collect(),
             unnamed_host: facts.unnamed_host.clone(),
             activity: Some(activity),
@@ -150,8 +152,10 @@ pub(super) fn publish_status(
 
 fn filter(intake: &Intake, counters: &Counters, config: &Config) -> Option<FilterStatus> {
     let (scanners, usage) = (intake.scanners().health(), intake.queue().quarantine_usage(None));
+    let defers_mail = intake.scanners().defers_mail(&intake.queue());
     (!scanners.is_empty() || usage.items > 0).then(|| FilterStatus {
         scanners,
+        defers_mail,
         judged: counters.judged(),
         quarantined: usage.items,
         quarantine_bytes: usage.bytes,

@@ -89,6 +89,11 @@ impl Signing {
         Ok(ActiveKey { key: self.open(&DkimKeys::of_service(&domain), active)?, domain, selector })
     }
 
+    /// Returns why this node cannot unwrap the active key, which shows a wrong `key_file` before any mail does.
+    pub fn why_locked(&self, queue: &Queue) -> Option<String> {
+        self.open(&DkimKeys::of_service(&self.domain), self.keys(queue).ok()?.find(KeyState::Active)?).err()
+    }
+
     /// Unwraps a key of the record `owner`.
     pub(crate) fn open(&self, owner: &Key<DkimKeys>, key: &DkimKey) -> Result<Arc<SigningKey>, String> {
         let name = name_of(owner, &key.selector);

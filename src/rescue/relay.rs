@@ -112,6 +112,7 @@ impl<'a> Relay<'a> {
         let RelaySettings { host: name, port, tls, ca, credentials, helo } = settings;
         let authorities = ca.map(|path| certificate::chain("--ca", &path)).transpose()?;
         let dialer = Dialer {
+            tunnel: None,
             bind: Vec::new(),
             helo,
             // Matches no greeting, because the relay may be the recovered cluster itself.

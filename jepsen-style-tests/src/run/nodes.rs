@@ -626,7 +626,7 @@ fn host_of(machine: Option<u64>) -> String {
 
 /// Ports such that base + 1 to base + 23 are free now. The listeners of the tests bind before they are used, and a test that
 /// runs beside this one draws from other ranges.
-pub(crate) fn free_base_port() -> u16 {
+pub fn free_base_port() -> u16 {
     static CLUSTERS: AtomicU16 = AtomicU16::new(0);
     // Each cluster of this process begins to look elsewhere: the ports of one that is starting are not taken yet.
     let own = CLUSTERS.fetch_add(1, Ordering::SeqCst).wrapping_mul(29);

@@ -58,6 +58,7 @@ read  | "drill","action":"view_fleet","secret":"s" |
 read  | "fleet","action":"status" |
 read  | "fleet","action":"availability","span_s":60 |
 read  | "fleet","action":"links" |
+read  | "fleet","action":"conflicts" |
 read  | "fleet","action":"candidacy" |
 read  | "fleet","action":"drain","name":"la","dry_run":true |
 read  | "fleet","action":"take_over","name":"la","force":true,"dry_run":true |
@@ -113,6 +114,7 @@ admin | "fleet","action":"init","name":"la" | fleet init la
 admin | "fleet","action":"invite","name":"lv","dry_run":true,"candidate":{"cluster_id":"c","joined":null,"is_empty":true,"allows":[15,[]],"authorities":[],"facts":{}} | fleet add lv --dry-run
 admin | "fleet","action":"join","name":"lv","invitation":"" | fleet add lv
 admin | "fleet","action":"open","name":"la" | fleet open la
+admin | "fleet","action":"resolve","id":"1f","apply":true | fleet conflicts --apply 1f
 admin | "fleet","action":"drain","name":"la","dry_run":false | fleet drain la
 admin | "fleet","action":"take_over","name":"la","force":true,"dry_run":false | fleet take-over la --force
 admin | "fleet","action":"remove","name":"la","dry_run":false | fleet remove la

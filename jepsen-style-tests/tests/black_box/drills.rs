@@ -392,7 +392,7 @@ fn deliberate_defects_make_the_verdict_broken() {
 #[test]
 fn every_listed_drill_without_an_operator_can_be_scheduled() {
     let list = String::from_utf8(holdfast(&["drill", "list", "--json"]).stdout).unwrap();
-    assert_eq!(list.lines().count(), 11);
+    assert_eq!(list.lines().count(), 12);
     let schedule = |name: &str, rate| {
         holdfast(&["drill", "schedule", name, "--config", "/a b/5%.toml", "--", "--rate", rate])
     };

@@ -10,6 +10,7 @@
 //! | `kept/feature-12.tar.gz` | the same, with the recent ids in packed pages |
 //! | `kept/commit-8268fad.tar.gz` | level 12, with a customer's mailboxes, an export, stories and receipts |
 //! | `kept/feature-15.tar.gz` | a fleet's primary: shared and adopted mail, copies, DSNs, receipts |
+//! | `kept/feature-20.tar.gz` | the same after a merge of settings, with a conflict |
 //! | `kept/feature-16.tar.gz` | outgoing mail, keys, credentials, limits; `authentication::sending` opens it |
 
 use std::collections::BTreeSet;
@@ -191,13 +192,29 @@ fn p1_the_tables_of_feature_level_14_survive_an_upgrade() {
     }
 }
 
-/// The archived cluster comes back without its keeper, takes that over, and delivers the mail of both.
 #[test]
 fn p1_a_fleets_mail_and_copies_of_feature_level_15_survive_an_upgrade() {
+    if kept::can_be_opened() {
+        open_fleet("feature-15");
+    }
+}
+
+#[test]
+fn p1_a_fleets_mail_and_a_conflict_of_feature_level_20_survive_an_upgrade() {
     if !kept::can_be_opened() {
         return;
     }
-    let (mut nodes, files) = unpack("feature-15", NO_NAME_SERVER);
+    let nodes = open_fleet("feature-20");
+    let (conflicts, before) =
+        (succeeded(nodes.insist(&["fleet", "conflicts"])), succeeded(nodes.insist(&["export"])));
+    let (id, _) = conflicts.split_once("  the route of both.example").unwrap();
+    succeeded(nodes.insist(&["fleet", "conflicts", "--apply", id]));
+    assert_ne!(succeeded(nodes.insist(&["export"])), before);
+}
+
+/// The archived cluster comes back without its keeper, takes that over, and delivers the mail of both.
+fn open_fleet(archive: &str) -> Nodes {
+    let (mut nodes, files) = unpack(archive, NO_NAME_SERVER);
     let file = |name: &str| files.path().join(name).display().to_string();
     for receipt in kept::RECEIPTS.map(file) {
         let verify = ["receipt", "verify", &receipt, "--ca", &file("pki/ca.crt"), "--ca", &file("lv-ca.crt")];
@@ -231,6 +248,7 @@ fn p1_a_fleets_mail_and_copies_of_feature_level_15_survive_an_upgrade() {
         let is_it = |it: &Taken| it.recipient == name || it.digest == Some(digest(&message(name, bytes)));
         assert!(taken.iter().any(is_it), "{name}");
     }
+    nodes
 }
 
 /// Checks all that `examples/keep.rs` writes.

@@ -43,6 +43,7 @@ use crate::customers::sending::suspensions::LimitsUpdate;
 use crate::customers::sso::settings::SingleSignOn;
 use crate::customers::usage::Usage;
 use crate::operations::cluster_status::PeerView;
+use crate::operations::datacenters::conflicts::Conflicts;
 use crate::operations::datacenters::joining::{Candidate, Place};
 use crate::operations::datacenters::states::{Changed, Timer};
 use crate::operations::datacenters::status::{FleetStatus, Links};
@@ -148,8 +149,8 @@ pub fn fleet_candidacy() -> Call<Candidate> {
 }
 
 /// Has the primary invite a cluster.
-pub fn fleet_invite(name: String, candidate: Candidate, dry_run: bool) -> Call<Place> {
-    call(Request::Fleet(FleetRequest::Invite { name, candidate: Box::new(candidate), dry_run }))
+pub fn fleet_invite(name: String, candidate: Candidate, dry_run: bool, force: bool) -> Call<Place> {
+    call(Request::Fleet(FleetRequest::Invite { name, candidate: Box::new(candidate), dry_run, force }))
 }
 
 /// Has an invited cluster join.
@@ -158,8 +159,8 @@ pub fn fleet_join(name: String, invitation: String) -> Call<Place> {
 }
 
 /// Lets the asked cluster take mail.
-pub fn fleet_open(name: String) -> Call<Changed> {
-    call(Request::Fleet(FleetRequest::Open { name }))
+pub fn fleet_open(name: String, force: bool) -> Call<Changed> {
+    call(Request::Fleet(FleetRequest::Open { name, force }))
 }
 
 /// Hands the asked cluster's mail over.
@@ -175,6 +176,16 @@ pub fn fleet_take_over(name: String, force: bool, dry_run: bool) -> Call<Changed
 /// Forgets another cluster.
 pub fn fleet_remove(name: String, dry_run: bool) -> Call<Changed> {
     call(Request::Fleet(FleetRequest::Remove { name, dry_run }))
+}
+
+/// Lists the conflicts of settings.
+pub fn fleet_conflicts() -> Call<Conflicts> {
+    call(Request::Fleet(FleetRequest::Conflicts))
+}
+
+/// Closes a conflict, and lists the rest.
+pub fn fleet_resolve(id: String, apply: bool) -> Call<Conflicts> {
+    call(Request::Fleet(FleetRequest::Resolve { id, apply }))
 }
 
 /// Changes the fleet's timers.

@@ -44,6 +44,9 @@ pub enum FleetRequest {
         name: String,
         /// Its answer to [`FleetRequest::Candidacy`].
         candidate: Box<Candidate>,
+        /// Adds it although its settings differ.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        force: bool,
         /// Only checks.
         dry_run: bool,
     },
@@ -58,6 +61,9 @@ pub enum FleetRequest {
     Open {
         /// This cluster's name.
         name: String,
+        /// Opens it without trying the routes.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        force: bool,
     },
     /// Hands this cluster's mail over.
     Drain {
@@ -82,6 +88,15 @@ pub enum FleetRequest {
         /// Only checks.
         dry_run: bool,
     },
+    /// Lists the conflicts of settings.
+    Conflicts,
+    /// Has the primary close a conflict.
+    Resolve {
+        /// The conflict's id.
+        id: String,
+        /// Sets the other value.
+        apply: bool,
+    },
     /// Changes the named timers.
     Set {
         /// Time without a keeper after which a cluster stands alone.
@@ -105,20 +120,26 @@ impl FleetRequest {
     /// Returns the request in the words of the command line; `None` if it changes nothing.
     pub(super) fn recorded_as(&self) -> Option<String> {
         use FleetRequest::{
-            Availability, Candidacy, Drain, Init, Invite, Join, Links, Open, Remove, Set, Status, TakeOver,
+            Availability, Candidacy, Conflicts, Drain, Init, Invite, Join, Links, Open, Remove, Resolve, Set,
+            Status, TakeOver,
         };
+        let forced = |force: &bool| if *force { " --force" } else { "" };
         let (verb, name, options) = match self {
-            Status | Availability { .. } | Links | Candidacy => return None,
+            Status | Availability { .. } | Links | Candidacy | Conflicts => return None,
+            Resolve { id, apply } => {
+                (if *apply { "conflicts --apply" } else { "conflicts --dismiss" }, id, "")
+            }
             Drain { dry_run: true, .. } | TakeOver { dry_run: true, .. } | Remove { dry_run: true, .. } => {
                 return None;
             }
             Init { name } => ("init", name, ""),
             // A dry run connects to the addresses that it is given, so it needs the role too.
-            Invite { name, dry_run, .. } => ("add", name, if *dry_run { " --dry-run" } else { "" }),
+            Invite { name, dry_run: true, .. } => ("add", name, " --dry-run"),
+            Invite { name, force, .. } => ("add", name, forced(force)),
             Join { name, .. } => ("add", name, ""),
-            Open { name } => ("open", name, ""),
+            Open { name, force } => ("open", name, forced(force)),
             Drain { name, .. } => ("drain", name, ""),
-            TakeOver { name, force, .. } => ("take-over", name, if *force { " --force" } else { "" }),
+            TakeOver { name, force, .. } => ("take-over", name, forced(force)),
             Remove { name, .. } => ("remove", name, ""),
             Set { alone_after, take_over_after } => {
                 let option = |name: &str, timer: &Option<Timer>| match timer {
@@ -171,11 +192,17 @@ async fn carry_out(
         FleetRequest::Links => json!(operations.fleet_links().await?),
         FleetRequest::Candidacy => json!(operations.candidacy().await?),
         FleetRequest::Init { name } => json!(operations.found_fleet(&name).await?),
-        FleetRequest::Invite { name, candidate, dry_run } => {
-            json!(operations.invite(&name, &candidate, dry_run).await?)
+        FleetRequest::Invite { name, candidate, dry_run, force } => {
+            json!(operations.invite(&name, &candidate, dry_run, force).await?)
         }
         FleetRequest::Join { invitation, .. } => json!(operations.join_fleet(&invitation).await?),
-        FleetRequest::Open { name } => json!(operations.open_cluster(&name).await?),
+        FleetRequest::Open { name, force } => json!(operations.open_cluster(&name, force).await?),
+        FleetRequest::Conflicts => json!(operations.conflicts()?),
+        FleetRequest::Resolve { id, apply } => {
+            let setting = operations.resolve_conflict(&id, apply).await?;
+            act.inspect(|act| act.set_changes([setting]));
+            json!(operations.conflicts()?)
+        }
         FleetRequest::Drain { name, dry_run } => handed_over(operations.drain_cluster(&name, dry_run).await?),
         FleetRequest::TakeOver { name, force, dry_run } => {
             handed_over(operations.take_over(&name, force, dry_run).await?)

@@ -125,7 +125,8 @@ impl Caller {
             if !has_password(&person, &current_hash) {
                 return Err(ServiceError::invalid("current_password", "This is not your current password."));
             }
-            Person { password_hash: Some(new_hash.clone()), ..person }.save(tx)?;
+            Person { password_hash: Some(new_hash.clone()), password_set_at: Some(tx.now()), ..person }
+                .save(tx)?;
             session::end_all(tx, &session.subject, Some(&session.id));
             Ok(((), own_event(&self.principal, "Changed the password")))
         });

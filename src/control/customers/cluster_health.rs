@@ -14,6 +14,7 @@ use holdfast_relay::tls::certificate::Expiry;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::operations::capability::{Capability, lost_by_all};
 use crate::operations::cluster_status::{BOUNCES_MIN, MemberStatus};
 use crate::operations::drill::inspect::name_nodes;
 use crate::operations::drill::record::{DrillRecord, Verdict};
@@ -212,6 +213,15 @@ impl<'a> Members<'a> {
             findings.push(format!("A certificate {verb} on {}.", certificate.expires_at));
         }
         let statuses: Vec<_> = self.all.iter().filter_map(|it| Some((it.id, it.status.as_ref()?))).collect();
+        for lost in lost_by_all(&Vec::from_iter(statuses.iter().map(|it| it.1))) {
+            match lost {
+                // The verdict itself names these.
+                Capability::Accept | Capability::Deliver => {}
+                Capability::Filter | Capability::Sign | Capability::Panel => {
+                    findings.insert(0, format!("No node can {}.", lost.words()))
+                }
+            }
+        }
         if differing_settings(&statuses).is_some() {
             findings
                 .push("The node files differ in settings that all must share. See `holdfast status`.".into());

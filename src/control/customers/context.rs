@@ -204,7 +204,9 @@ impl From<OperationError> for ServiceError {
                 ServiceError::Refused(sentence(&text))
             }
             OperationError::NoPrimary(_) => ServiceError::Unavailable(NO_PRIMARY.into()),
-            OperationError::LevelTooLow(_) => ServiceError::Unavailable(sentence(&error.to_string())),
+            OperationError::LevelTooLow(_) | OperationError::Unreadable(_) => {
+                ServiceError::Unavailable(sentence(&error.to_string()))
+            }
             OperationError::OutcomeUnknown(_) | OperationError::Incomplete(_) => ServiceError::Unconfirmed,
             OperationError::NotARequest(_) | OperationError::NotOperator | OperationError::NoFleet(_) => {
                 ServiceError::Refused(sentence(&error.to_string()))

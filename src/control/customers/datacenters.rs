@@ -79,6 +79,24 @@ fn steering_fault(line: &SteeringLine) -> Option<&'static str> {
     faults.into_iter().find(|(is_present, _)| *is_present).map(|(_, remark)| remark)
 }
 
+/// Words a lost capability, a problem of another cluster's nodes, or the primary's doubts about the settings.
+fn service_fault(status: &FleetStatus, name: &str) -> Option<String> {
+    let line = status.cluster(name)?;
+    Some(match line.unable.first() {
+        Some(lost) => format!("cannot {}", lost.words()),
+        None if line.primary && status.conflicts > 0 => {
+            "has settings in conflict; see `holdfast fleet conflicts`".into()
+        }
+        None if line.primary && !status.awaited.is_empty() => {
+            "may lack the latest settings, and defers unknown recipients".into()
+        }
+        None if name != status.asked && !line.problems.is_empty() => {
+            "has a problem; see `holdfast fleet status`".into()
+        }
+        None => return None,
+    })
+}
+
 /// Names the working clusters behind which `keeper` lags.
 fn homes_ahead_of(status: &FleetStatus, keeper: &str) -> Vec<String> {
     let is_working = status.cluster(keeper).is_some_and(|it| it.is_working());
@@ -126,7 +144,9 @@ impl Service {
             let behind = homes_ahead_of(&status, name);
             let lag = (!behind.is_empty()).then_some("lacks the latest changes to another's mail");
             let fault = steering_fault(&steering).or(lag).filter(|_| !needs_attention);
-            let (needs_attention, remark) = (needs_attention || fault.is_some(), fault.or(remark));
+            let fault = service_fault(&status, name).filter(|_| !needs_attention).or(fault.map(String::from));
+            let (needs_attention, remark) =
+                (needs_attention || fault.is_some(), fault.or(remark.map(String::from)));
             Datacenter {
                 name: name.into(),
                 listed: steering.listed.map(Vec::from_iter),
@@ -135,7 +155,7 @@ impl Service {
                 answers_here: number == table.own,
                 takes_mail,
                 needs_attention,
-                remark: remark.map(String::from),
+                remark,
             }
         };
         table.roster.present().map(|(number, _)| describe(number)).collect()

@@ -215,7 +215,7 @@ impl Caller {
                 if !take_over {
                     return Err(ServiceError::invalid(
                         "take_over",
-                        format!("{held}. Confirm that it is taken away."),
+                        format!("{held}. Confirm that it is taken away. Mail that waits for them will then bounce."),
                     ));
                 }
                 self.record(

@@ -100,6 +100,7 @@ impl Service {
             for mut person in password_link::accounts(tx, &password_link::find(tx, token)?)? {
                 if person.spend_any_code(tx, code)?.is_some() {
                     person.password_hash = Some(hash.clone());
+                    person.password_set_at = Some(tx.now());
                     person.save(tx)?;
                     password_link::end(tx, token);
                     session::end_all(tx, &person.subject(), None);

@@ -1,8 +1,8 @@
 //! Checks a customer's relay as far as RCPT, and keeps the result. A good check releases the mail.
 //!
-//! The node that is asked connects, because any node may lead and must be let in.
+//! The node that is asked connects, because any node may lead and must be let in. In a fleet it
+//! also connects through each other open datacenter.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -10,7 +10,7 @@ use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::message::TlsRequest;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::clock;
-use holdfast_relay::deliver::client::connection::{ConnectionError, Dialer};
+use holdfast_relay::deliver::client::connection::{ConnectionError, Tunnel};
 use holdfast_relay::deliver::client::recipient_probe::{ProbePlan, ProbeResult, probe};
 use holdfast_relay::deliver::host::candidate::{Host, Hosts, ResolveError};
 use holdfast_relay::deliver::host::family::may_depend_on_family;
@@ -95,12 +95,19 @@ impl HostReport {
                 Some("Turn on STARTTLS with TLS 1.2 or later there, then choose to encrypt always."),
             ),
         };
+        let (finding, remedy) = match &host.from {
+            Some(from) => (
+                format!("The server takes no mail from some of our addresses: {from}."),
+                Some("Admit all our addresses in the firewall and on the server."),
+            ),
+            None => (finding.into(), remedy),
+        };
         HostReport {
             host: host.name,
             address: host.address.map(|address| address.to_string()),
             good: host.problem.is_none(),
             tls: host.tls,
-            finding: finding.into(),
+            finding,
             remedy: remedy.map(Into::into),
             detail: host.problem.or(host.why_clear),
         }
@@ -207,7 +214,8 @@ impl FinishedCheck {
         // A slow check of an earlier route must not replace the check of the present one.
         if route_version(tx, present)? == self.route {
             tx.put(&key, &check)?;
-            if self.good && !tx.is_drained(&access.domain.name) {
+            let is_partly_good = self.hosts.iter().any(|host| host.from.is_some());
+            if (self.good || is_partly_good) && !tx.is_drained(&access.domain.name) {
                 evidence::request_retry(tx, &access.domain.name);
             }
         }
@@ -218,6 +226,25 @@ impl FinishedCheck {
 impl PlannedCheck {
     /// Tries all hosts, and lists their results in the route's order.
     pub(super) async fn run(self, operations: &Operations) -> FinishedCheck {
+        let mut check = self.run_from(operations, None).await;
+        let mut exits = operations.exits().0;
+        exits.retain(|it| it.is_open && check.good);
+        let others =
+            join_all(Vec::from_iter(exits.iter().map(|it| self.run_from(operations, Some(&it.tunnel)))))
+                .await;
+        for (exit, other) in exits.into_iter().zip(others).filter(|(exit, it)| !it.good && !exit.has_failed())
+        {
+            check.good = false;
+            check.hosts.splice(
+                ..0,
+                other.hosts.into_iter().next().map(|it| ProbedHost { from: Some(exit.addresses), ..it }),
+            );
+        }
+        check.hosts.truncate(RESULTS_MAX);
+        check
+    }
+
+    async fn run_from(&self, operations: &Operations, tunnel: Option<&Tunnel>) -> FinishedCheck {
         let failed = |name, why: &str| ProbedHost {
             name,
             problem: Some(without_addresses(why)),
@@ -236,7 +263,7 @@ impl PlannedCheck {
         let mut attempts = HostAttempts::new(&rejected, error);
         let mut results: Vec<_> =
             rejected.into_iter().map(|host| (host.preference, failed(host.name, &host.why.text))).collect();
-        let probes: Vec<_> = hosts.iter().map(|host| self.try_host(operations, host)).collect();
+        let probes: Vec<_> = hosts.iter().map(|host| self.try_host(operations, host, tunnel)).collect();
         let probed = join_all(probes).await;
         let takers =
             hosts.iter().zip(&probed).filter(|(_, (_, it))| it.as_ref().is_ok_and(|it| it.taken.is_some()));
@@ -279,10 +306,10 @@ impl PlannedCheck {
         &self,
         operations: &Operations,
         host: &Host,
+        tunnel: Option<&Tunnel>,
     ) -> (ProbedHost, Result<ProbeResult, ConnectionError>) {
         let config = operations.delivery.config();
-        // Ignore the hints, because an earlier failure may have been repaired.
-        let dialer = Dialer { hints: Arc::default(), ..config.dialer_for(&self.next_hop).into_owned() };
+        let dialer = config.checking_dialer(&self.next_hop, tunnel.cloned());
         let mut result =
             ProbedHost { name: host.name.clone(), address: Some(host.address), ..ProbedHost::default() };
         let opened = timeout(PROBE_TIMEOUT, dialer.open(host, self.next_hop.tls_min, Duration::MAX)).await;

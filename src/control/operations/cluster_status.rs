@@ -266,6 +266,7 @@ fn warnings(members: &[MemberStatus], facts: &NodeFileFacts) -> Vec<String> {
     let members = members.iter().map(|m| (m.id, m.member.clone())).collect();
     certificates
         .chain(unnamed_hosts(&statuses))
+        .chain(statuses.iter().flat_map(|(_, status)| status.detours_in_words()))
         .chain(differing_settings(&statuses))
         .chain(drift(&statuses))
         .chain(facts.misplaced(&members))

@@ -34,7 +34,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time for a fleet's primary to get its lease, and for an heir to become the primary.
 pub(super) const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for a second datacenter to take a change.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The entry point of all operations on one node.
 pub struct Operations {
@@ -68,6 +68,8 @@ pub struct Operations {
     pub journal: Arc<Journal>,
     /// The log stores that call this node.
     pub stores: super::log_stores::link::StoreLinks,
+    /// This node's part in tunnels between datacenters.
+    pub tunnels: super::tunnel_state::Tunnels<Operations>,
     /// The seconds in which this node took mail.
     pub uptime: Mutex<holdfast_relay::trace::uptime::Uptime>,
     /// The hour, and the operators' reads that were journaled in it.

@@ -149,11 +149,17 @@ impl Operations {
         }
     }
 
-    /// Checks that the cluster takes mail without this node and the nodes already drained.
+    /// Checks that the cluster can do all that it does now, without this node and those already drained.
     async fn may_be_stopped(&self) -> Result<(), String> {
         let report = self.cluster.report().await;
         let drained = report.nodes.keys().copied().filter(|id| NodeStatus::is_drained(&report, *id));
         let gone: BTreeSet<u64> = drained.chain([self.cluster.id()]).collect();
-        self.cluster.can_do_without(&gone).await
+        self.cluster.can_do_without(&gone).await?;
+        let (own, others) = (
+            NodeStatus::of_member(&report, self.cluster.id()),
+            NodeStatus::of_others(&report, self.cluster.id()),
+        );
+        own.and_then(|own| own.only_one_able(&others))
+            .map_or(Ok(()), |it| Err(format!("no node can {}", it.words())))
     }
 }

@@ -35,6 +35,9 @@ pub enum OperationError {
     /// The operation began but did not finish in time.
     #[error("{0}")]
     Incomplete(String),
+    /// Stored data cannot be read now. Nothing was changed.
+    #[error("{0}")]
+    Unreadable(String),
     /// The operation needs the leader. Nothing was changed.
     #[error("this node does not lead")]
     NotLeader,

@@ -53,6 +53,8 @@ pub enum Topic {
     Journals,
     /// A request for a cluster's part of the evidence, from the primary.
     Census,
+    /// A step of a connection to a host, from any cluster.
+    Tunnel,
 }
 
 /// A call or an answer.
@@ -198,10 +200,21 @@ impl Operations {
         call: &Parcel,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Parcel, Silence>> {
+        self.call_node((cluster, None), topic, call, timeout)
+    }
+
+    /// As [`Operations::call_cluster`], but at the given node if there is one.
+    pub(super) fn call_node(
+        &self,
+        (cluster, mut node): (ClusterNumber, Option<u64>),
+        topic: Topic,
+        call: &Parcel,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Parcel, Silence>> {
         let (mut unsent, id) =
             (call.encode(topic), u64::from(clock::random()) << 32 | u64::from(clock::random()));
         Box::pin(async move {
-            let (fleet, mut node, mut answer) = (self.fleet(), None, Vec::new());
+            let (fleet, mut answer) = (self.fleet(), Vec::new());
             loop {
                 let (kind, piece) =
                     if unsent.is_empty() { (FETCH, Bytes::new()) } else { next_piece(&mut unsent) };

@@ -37,16 +37,16 @@ pub fn awaiting_lease(queue: &Queue) -> usize {
     if queue.holds_shared_mail() { queue.shared_waiting() } else { 0 }
 }
 
+/// Words that count, unless it is 0.
+pub(super) fn lease_problem(queue: &Queue) -> Option<String> {
+    let held = Some(awaiting_lease(queue)).filter(|held| *held > 0)?;
+    Some(format!("it holds {}, because no other datacenter grants a lease", counted(held, "message")))
+}
+
 /// Lists the ways in which the fleet stops or endangers the mail in a leader's `queue`.
 pub fn problems(queue: &Queue) -> Vec<String> {
     let Some(fleet) = queue.fleet() else { return Vec::new() };
-    let (mut problems, roster) = (Vec::new(), &fleet.roster);
-    if let held @ 1.. = awaiting_lease(queue) {
-        problems.push(format!(
-            "it holds {}, because no other datacenter grants a lease",
-            counted(held, "message")
-        ));
-    }
+    let (mut problems, roster) = (Vec::from_iter(lease_problem(queue)), &fleet.roster);
     if fleet.is_alone {
         problems.push("its datacenter stands alone, and keeps new mail nowhere else".into());
     }

@@ -10,6 +10,7 @@ use super::context::Operations;
 impl Operations {
     /// Starts the jobs, which run for as long as the node.
     pub async fn start_jobs(self: &Arc<Self>, data_dir: PathBuf) {
+        self.tunnels.operations.get_or_init(|| Arc::downgrade(self));
         let background = &self.background;
         background.start("fleet_hosts", RunsOn::Node, self, Self::watch_other_clusters);
         background.start("service_keys", RunsOn::Primary, self, Self::watch_service_keys);

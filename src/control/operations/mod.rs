@@ -8,6 +8,8 @@
 //! | `routes`, `settings_patch` | list, set and remove routes; the merge and checks of `route set` |
 //! | `route_check`, `route_survey` | try a domain's hosts, or all routes, without sending mail |
 //! | `stranded` | find mail that waits only because of the node that leads |
+//! | `tunnel`, `tunnel_state`, `detours` | reach a server through another datacenter |
+//! | `capability` | what a node can do now |
 //! | `route_end` | end the route of a domain that a customer gives up |
 //! | `mailboxes` | read and change the lists of valid recipients |
 //! | `dkim` | the keys that sign the service's own mail |
@@ -40,10 +42,12 @@ pub mod audit_chain;
 pub mod audit_recorder;
 mod audit_spool;
 pub mod backup;
+pub mod capability;
 pub mod census;
 pub mod cluster_status;
 pub(crate) mod context;
 pub mod datacenters;
+mod detours;
 pub mod dkim;
 pub mod drain;
 pub mod drill;
@@ -80,6 +84,8 @@ pub mod steering;
 mod stranded;
 pub mod succession;
 pub mod trace;
+pub mod tunnel;
+pub mod tunnel_state;
 pub mod waiting;
 
 pub use context::{Operations, Sink};

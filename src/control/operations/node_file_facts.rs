@@ -5,15 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use holdfast_cluster::{Member, Placement};
-use holdfast_relay::config::common::CONTENTS_SUFFIX;
+use holdfast_relay::config::common::{CONTENTS_SUFFIX, is_per_cluster};
 use holdfast_relay::config::{Config, PeerSection};
 use holdfast_relay::tls::certificate::Certificate;
 
 use super::node_status::NodeStatus;
-
-/// Prefixes of the common settings in which the clusters of a fleet may differ.
-const PER_CLUSTER: [&str; 6] =
-    ["cluster.", "fleet.dns.server", "log.name", "panel.proxy_from", "panel.url", "smtp.proxy_from"];
 
 /// The occasions on which a running node reads its files again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -163,18 +159,10 @@ pub(crate) fn drift_between_clusters(clusters: &[(String, String)]) -> Vec<Strin
     let describe = |(name, values): (&str, NodesByValue<'_>)| {
         let names =
             |all: &[u64]| Vec::from_iter(all.iter().map(|at| &*clusters[*at as usize].0)).join(" and ");
-        match name.strip_suffix(CONTENTS_SUFFIX) {
-            Some(file) => {
-                let groups = Vec::from_iter(values.values().map(|all| names(all)));
-                format!("{file} differs: the file has other entries in {}", groups.join(" than in "))
-            }
-            None => {
-                let groups =
-                    Vec::from_iter(values.iter().map(|(value, all)| format!("{value} in {}", names(all))));
-                format!("{} differs: {}", name.trim_end(), groups.join(", but "))
-            }
-        }
+        let groups = Vec::from_iter(values.iter().map(|(value, all)| format!("{value} in {}", names(all))));
+        format!("{} differs: {}", name.trim_end(), groups.join(", but "))
     };
-    let is_common = |name: &str| !PER_CLUSTER.iter().any(|prefix| name.starts_with(prefix));
+    // A password file's digest is salted with its cluster's id.
+    let is_common = |name: &str| !name.ends_with(CONTENTS_SUFFIX) && !is_per_cluster(name);
     settings.into_iter().filter(|(name, values)| values.len() > 1 && is_common(name)).map(describe).collect()
 }

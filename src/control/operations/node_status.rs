@@ -13,7 +13,7 @@ use holdfast_relay::deliver::reach::Reach;
 use holdfast_relay::filter::scanners::Health;
 use holdfast_relay::output_state::OutputState;
 use holdfast_relay::receive::not_accepting::NotAccepting;
-use holdfast_relay::tls::certificate::Certificate;
+use holdfast_relay::tls::certificate::{Certificate, Expiry};
 use serde::{Deserialize, Serialize};
 
 use super::steering::note::Beacon;
@@ -106,6 +106,9 @@ pub struct NodeStatus {
 pub struct FilterStatus {
     /// The scanners that filtered domains need.
     pub scanners: BTreeMap<Scanner, Health>,
+    /// True while some domain's mail is deferred for want of one of them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub defers_mail: bool,
     /// The recipients that it has judged since its start, by class.
     pub judged: BTreeMap<String, u64>,
     /// Quarantined recipients, a fleet's included.
@@ -159,6 +162,39 @@ impl NodeStatus {
         NodeStatus::of_member(report, id).is_some_and(|status| status.drained)
     }
 
+    /// Decodes the statuses of the members other than `id` that answered.
+    pub fn of_others(report: &ClusterReport, id: u64) -> Vec<NodeStatus> {
+        report
+            .nodes
+            .keys()
+            .filter(|it| **it != id)
+            .filter_map(|it| NodeStatus::of_member(report, *it))
+            .collect()
+    }
+
+    pub(super) fn is_set(&self, name: &str) -> bool {
+        self.settings.lines().any(|line| line.strip_suffix(" = set") == Some(name))
+    }
+
+    pub(super) fn why_no_panel(&self) -> Option<String> {
+        let mut choices = ["[panel] tls_cert", "[smtp] tls_cert", "[admin] cert"].into_iter();
+        let served = choices.find_map(|name| self.certificates.iter().find(|it| it.setting == name))?;
+        (self.is_set("panel.listen") && served.expiry() == Expiry::Expired)
+            .then(|| "the certificate of its panel has expired".into())
+    }
+
+    /// Words the leader's detours, one line for each other datacenter.
+    pub(super) fn detours_in_words(&self) -> Vec<String> {
+        let mut by_exit = BTreeMap::<_, Vec<&str>>::new();
+        self.reach.detours.iter().for_each(|(domain, exit)| by_exit.entry(exit).or_default().push(domain));
+        let line = |(exit, domains): (_, Vec<&str>)| {
+            let more =
+                if domains.len() > 1 { format!(" and {} more", domains.len() - 1) } else { String::new() };
+            format!("mail for {0}{more} leaves through {exit}; see `holdfast route check {0}`", domains[0])
+        };
+        by_exit.into_iter().map(line).collect()
+    }
+
     /// Lists what an operator must mend on this node.
     pub fn problems(&self) -> Vec<String> {
         let stalled =
@@ -179,7 +215,14 @@ impl NodeStatus {
             .iter()
             .flat_map(|it| &it.scanners)
             .filter_map(|(scanner, health)| health.problem(*scanner));
-        stalled.into_iter().chain(outputs).chain(scanners).chain(others).map(plain).collect()
+        stalled
+            .into_iter()
+            .chain(outputs)
+            .chain(scanners)
+            .chain(others)
+            .chain(self.why_no_panel())
+            .map(plain)
+            .collect()
     }
 
     /// Encodes the status for the node's report.

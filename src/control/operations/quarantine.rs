@@ -81,7 +81,7 @@ impl Walk {
 }
 
 fn interrupted(why: std::io::Error) -> OperationError {
-    OperationError::Incomplete(format!("the quarantine cannot be read: {why}"))
+    OperationError::Unreadable(format!("the quarantine cannot be read: {why}"))
 }
 
 impl Operations {

@@ -1,15 +1,14 @@
 //! Tries a domain's hosts and their TLS without sending mail.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{FutureExt, ready};
+use futures_util::future::{FutureExt, join_all, ready};
 use holdfast_cluster::ClusterReport;
 use holdfast_core::queue::message::{Recipient, TlsRequest};
 use holdfast_core::queue::tables::pauses::RoutePause;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::clock;
-use holdfast_relay::deliver::client::connection::{Connection, ConnectionError, Dialer};
+use holdfast_relay::deliver::client::connection::{Connection, ConnectionError, Tunnel};
 use holdfast_relay::deliver::client::recipient_probe::{self, ProbePlan};
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::deliver::host::candidate::{Host, Hosts, RejectedHost, ResolveError};
@@ -20,6 +19,7 @@ use holdfast_relay::schedule::DestinationId;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::View;
 use holdfast_relay::tenancy::evidence::{Watch, without_addresses};
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::context::{Operations, Sink, postmaster_of};
@@ -92,7 +92,22 @@ pub enum RouteCheck {
         pause: Option<RoutePause>,
         /// `Ok` if the hosts would take mail now; otherwise the reason why it would wait or bounce.
         verdict: Result<(), ResolveError>,
+        /// The results from the fleet's other datacenters.
+        elsewhere: Vec<DatacenterCheck>,
     },
+}
+
+/// The result for a domain from another datacenter. Scripts depend on the keys.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct DatacenterCheck {
+    /// Its name.
+    pub datacenter: String,
+    /// The addresses from which it delivers, in words.
+    pub addresses: String,
+    /// True if the hosts would take its mail; `None` if it is silent, runs an older version, or may not connect there.
+    pub good: Option<bool>,
+    /// The reason why they would not.
+    pub why: Option<String>,
 }
 
 /// Tells the guard the source addresses of the members that answered in `report`.
@@ -129,14 +144,38 @@ impl Operations {
         let Some((route, target)) = found else {
             return Ok(RouteCheck::Held);
         };
-        let verdict = self.try_hosts(mailbox.domain(), &target, Some(sink)).await?;
+        let (verdict, elsewhere) = tokio::join!(
+            Box::pin(self.try_hosts(mailbox.domain(), &target, None, Some(sink))),
+            Box::pin(self.check_elsewhere(mailbox.domain()))
+        );
         Ok(RouteCheck::Tried {
             domain: mailbox.domain().into(),
             route,
             destination: target.destination,
             pause: self.pause_covering(mailbox.domain()).map(|(_, pause)| pause),
-            verdict,
+            verdict: verdict?,
+            elsewhere,
         })
+    }
+
+    /// On the leader, tries a domain through each other datacenter.
+    async fn check_elsewhere(&self, domain: &str) -> Vec<DatacenterCheck> {
+        let (exits, silent) = self.cluster.leading().map(|_| self.exits()).unwrap_or_default();
+        let tries =
+            Vec::from_iter(exits.iter().map(|it| self.try_domains(vec![domain.into()], Some(&it.tunnel))));
+        let checks = exits.iter().zip(join_all(tries).await).map(|(exit, mut tried)| {
+            let result = tried.remove(domain).unwrap_or_else(|| Err("no answer in time".into()));
+            let (datacenter, addresses) = (exit.name.clone(), exit.addresses.clone());
+            DatacenterCheck {
+                datacenter,
+                addresses,
+                good: Some(result.is_ok()).filter(|good| *good || !exit.has_failed()),
+                why: result.err(),
+            }
+        });
+        checks
+            .chain(silent.into_iter().map(|datacenter| DatacenterCheck { datacenter, ..Default::default() }))
+            .collect()
     }
 
     /// Tries all hosts for a `sink`. Without one it is less patient, and stops at the first good host.
@@ -144,6 +183,7 @@ impl Operations {
         &self,
         domain: &str,
         target: &NextHop,
+        tunnel: Option<&Tunnel>,
         sink: Option<&dyn Sink<HostCheck>>,
     ) -> Result<Result<(), ResolveError>, OperationError> {
         let time_limit = if sink.is_some() { HOST_TIMEOUT } else { QUICK_HOST_TIMEOUT };
@@ -166,7 +206,7 @@ impl Operations {
                 report(HostCheck { name, problem: Some(WOULD_LOOP.into()), probe: None }).await?;
                 continue;
             }
-            let (probe, error) = Box::pin(self.probe(host, target, &asked, time_limit)).await;
+            let (probe, error) = Box::pin(self.probe(host, target, tunnel, &asked, time_limit)).await;
             let mut problem = error.as_ref().map(|error| error.0.text.clone());
             match error {
                 None if tried.answers(&probe.host) => is_good = true,
@@ -191,7 +231,10 @@ impl Operations {
         let view = View::new(&queue, clock::wall());
         if let Some(watch) = Watch::of(&queue, domain) {
             let taken = watch.evidence(&view).and_then(|evidence| watch.taken(&view, &evidence));
-            return Asked::Taken(taken.unwrap_or_default());
+            let taken = taken.unwrap_or_default();
+            if !taken.is_empty() || queue.fleet().is_none() {
+                return Asked::Taken(taken);
+            }
         }
         // The domain under a wide route may be made up, and a stranger's MX is not ours to question.
         let route = queue.route(domain).filter(|(name, _)| *name == domain);
@@ -225,13 +268,12 @@ impl Operations {
         &self,
         host: Host,
         next_hop: &NextHop,
+        tunnel: Option<&Tunnel>,
         asked: &Asked,
         time_limit: Duration,
     ) -> (HostProbe, Option<ConnectionError>) {
         let began = clock::now();
-        // Ignore the hints, because an earlier failure may have been repaired.
-        let dialer =
-            Dialer { hints: Arc::default(), ..self.delivery.config().dialer_for(next_hop).into_owned() };
+        let dialer = self.delivery.config().checking_dialer(next_hop, tunnel.cloned());
         let opened = timeout(time_limit, dialer.open(&host, next_hop.tls_min, Duration::MAX)).await;
         let opened = opened.unwrap_or_else(|_| Err(ConnectionError::no_answer(time_limit)));
         let took = clock::now().duration_since(began);

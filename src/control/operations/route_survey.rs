@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use holdfast_core::queue::message::{Recipient, TlsRequest};
 use holdfast_core::queue::{Queue, drill_domain};
+use holdfast_relay::deliver::client::connection::Tunnel;
 use holdfast_relay::deliver::host::candidate::ResolveError;
 use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_for};
 use holdfast_relay::schedule::DestinationId;
@@ -18,7 +19,7 @@ use super::context::{Operations, postmaster_of};
 
 /// Destinations that one survey tries, and those that it tries at the same time.
 const DESTINATIONS_MAX: usize = 1000;
-const CONCURRENCY: usize = 64;
+pub(super) const CONCURRENCY: usize = 64;
 /// Time for a whole survey. It is shorter than the command line waits for a line.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(45);
 
@@ -61,7 +62,7 @@ impl Operations {
     /// Tries the routes, the busiest first. A paused route fails.
     pub async fn survey_routes(&self) -> RouteSurvey {
         let names = Vec::from_iter(self.routes_by_mail().await.into_iter().map(|(name, _)| name));
-        let mut tried = self.try_domains(names.iter().map(|name| domain_under(name)).collect()).await;
+        let mut tried = self.try_domains(names.iter().map(|name| domain_under(name)).collect(), None).await;
         let mut survey = RouteSurvey::default();
         for name in names {
             let domain = domain_under(&name);
@@ -92,7 +93,11 @@ impl Operations {
     }
 
     /// Tries the destinations of `domains`, each once. The result lacks those that were not tried.
-    pub(super) async fn try_domains(&self, domains: Vec<String>) -> BTreeMap<String, Result<(), String>> {
+    pub(super) async fn try_domains(
+        &self,
+        domains: Vec<String>,
+        tunnel: Option<&Tunnel>,
+    ) -> BTreeMap<String, Result<(), String>> {
         let (mut hops, mut covered) = (Vec::new(), BTreeMap::<DestinationId, Vec<String>>::new());
         for domain in domains {
             let Some(hop) = next_hop(&lock(&self.queue), &domain) else { continue };
@@ -103,7 +108,7 @@ impl Operations {
         }
         hops.truncate(DESTINATIONS_MAX);
         let attempts = futures_util::stream::iter(hops).map(|(domain, hop)| async move {
-            let result = Box::pin(self.try_hosts(&domain, &hop, None)).await;
+            let result = Box::pin(self.try_hosts(&domain, &hop, tunnel, None)).await;
             (hop.destination, result)
         });
         let results = attempts.buffer_unordered(CONCURRENCY).take_until(tokio::time::sleep(SURVEY_TIMEOUT));

@@ -7,6 +7,7 @@
 //! | 3 | leader | tries those that a follower reached; if it still fails, they are stranded |
 //! | 4 | leader | asks also about the busiest domains that it serves |
 //! | 5 | leader | hands over if [`best_trade`] finds a better leader |
+//! | 6 | leader | in a fleet, seeks [`Detours`] for the routed domains that stay down |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use std::time::{Duration, Instant};
 use holdfast_cluster::ClusterReport;
 use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
+use holdfast_relay::deliver::host::next_hop::is_routed;
 use holdfast_relay::deliver::reach::{Reach, Stranded, Trade, best_trade};
 use holdfast_relay::deliver::shape::{DomainShape, DomainState};
 use holdfast_relay::sync::lock;
@@ -22,11 +24,15 @@ use holdfast_relay::tenancy::View;
 use holdfast_relay::tenancy::evidence::is_refused;
 
 use super::context::Operations;
+use super::detours::Detours;
 use super::node_status::NodeStatus;
 use super::route_survey::{amount_of_mail, domain_under, next_hop};
 use super::succession::can_succeed;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Time for one round, which may try destinations three times over.
+const ROUND_MAX: Duration = Duration::from_mins(10);
+
 /// Time that a destination is down before other nodes try it.
 const DOUBT_AFTER: Duration = Duration::from_secs(10);
 /// The largest domains with waiting mail that the leader looks at.
@@ -55,6 +61,9 @@ struct Watch {
     since: Instant,
     attempts: BTreeMap<String, Attempt>,
     down_since: BTreeMap<String, Instant>,
+    /// Also the domains whose mail is deferred. Other datacenters overwrite the evidence of a refusal.
+    stuck_since: BTreeMap<String, Instant>,
+    detours: Detours,
 }
 
 impl Operations {
@@ -63,9 +72,12 @@ impl Operations {
         let (mut term, mut watch, mut next_hand_over) = (None, Watch::new(), clock::now());
         loop {
             job.rest(POLL_INTERVAL).await;
+            job.begin_round(ROUND_MAX);
+            self.tunnels.close_idle();
             let leading = job.leading();
             if std::mem::replace(&mut term, leading) != leading {
                 watch = Watch::new();
+                watch.detours.install(&self);
                 self.delivery.set_reach(Reach::default());
             }
             if leading.is_none() {
@@ -80,7 +92,7 @@ impl Operations {
                 let Stranded { domain, why, reached_by, .. } = it;
                 tracing::warn!(domain, why, ?reached_by, "only other nodes reach this destination");
             }
-            self.delivery.set_reach(reach);
+            self.delivery.set_reach(Reach { detours: watch.detours.names(), ..reach });
             let is_settled = clock::now() >= watch.since + TENURE_MIN;
             if let Some(Trade { node, helps, harms }) = trade
                 && (harms == 0 || is_settled)
@@ -95,6 +107,8 @@ impl Operations {
                 };
                 self.background.guard("stranded_mail", Box::pin(hand_over)).await;
                 next_hand_over = clock::after(HAND_OVER_PAUSE);
+            } else if lock(&self.queue).fleet().is_some() {
+                Box::pin(watch.seek_detours(&self)).await;
             }
         }
     }
@@ -102,7 +116,20 @@ impl Operations {
 
 impl Watch {
     fn new() -> Watch {
-        Watch { since: clock::now(), attempts: BTreeMap::new(), down_since: BTreeMap::new() }
+        Watch {
+            since: clock::now(),
+            attempts: BTreeMap::new(),
+            down_since: BTreeMap::new(),
+            stuck_since: BTreeMap::new(),
+            detours: Detours::default(),
+        }
+    }
+
+    async fn seek_detours(&mut self, operations: &Operations) {
+        let down = self.stuck_since.iter().filter(|(_, since)| clock::now() >= **since + DOUBT_AFTER);
+        // A stranger's server may compare our address with our name.
+        let routed = down.map(|it| it.0.clone()).filter(|it| is_routed(&lock(&operations.queue), it));
+        self.detours.renew(operations, &Vec::from_iter(routed)).await;
     }
 
     /// Tries the domains that the leader asks about.
@@ -162,10 +189,14 @@ impl Watch {
             state => state == DomainState::Down,
         };
         let mut down = operations.delivery.shape(DOMAINS_SURVEYED).domains;
-        down.retain(|it| is_down(it) && is_ordinary(it));
-        let (now, known) = (clock::now(), std::mem::take(&mut self.down_since));
-        self.down_since
-            .extend(down.iter().map(|it| (it.domain.clone(), *known.get(&it.domain).unwrap_or(&now))));
+        let now = clock::now();
+        let since = |known: &BTreeMap<String, Instant>, all: &[DomainShape]| {
+            all.iter().map(|it| (it.domain.clone(), *known.get(&it.domain).unwrap_or(&now))).collect()
+        };
+        down.retain(|it| matches!(it.state, DomainState::Down | DomainState::Deferred) && is_ordinary(it));
+        self.stuck_since = since(&self.stuck_since, &down);
+        down.retain(is_down);
+        self.down_since = since(&self.down_since, &down);
         down.retain(|it| now >= self.down_since[&it.domain] + DOUBT_AFTER);
         down.into_iter().take(ASKED_MAX).map(|it| (it.domain, it.ages.total())).collect()
     }
@@ -192,7 +223,7 @@ impl Watch {
         self.attempts.retain(|domain, _| domains.contains(domain));
         let now = clock::now();
         domains.retain(|domain| self.attempts.get(domain).is_none_or(|last| now >= last.at + last.lifetime));
-        for (domain, result) in operations.try_domains(domains).await {
+        for (domain, result) in operations.try_domains(domains, None).await {
             let lifetime = match self.attempts.get(&domain).filter(|last| last.result.is_err()) {
                 _ if result.is_ok() => SUCCESS_LIFETIME,
                 Some(failure) => FAILURE_LIFETIME_MAX.min(2 * failure.lifetime),

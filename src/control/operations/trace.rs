@@ -307,6 +307,7 @@ fn is_within(scope: &Scope, queue: &Queue, message: &Message, number: u16) -> bo
         Some(judgement) if recipient.state == RecipientState::Quarantined => {
             Some(judgement.holder.customer.clone())
         }
+        _ if queue.has_other_owner(envelope, recipient.address.domain()) => None,
         _ => {
             let owner = View::new(queue, clock::wall()).peek(&Owner::key(recipient.address.domain()));
             owner.ok().flatten().map(|it| it.customer.to_string())

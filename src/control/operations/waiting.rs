@@ -101,6 +101,9 @@ impl Operations {
             // Another customer's outgoing mail is not this domain's before it comes in by the MX.
             for message in messages.iter().filter(|message| message.envelope.outgoing().is_none()) {
                 let queue = lock(&self.queue);
+                if queue.has_other_owner(&message.envelope, domain) {
+                    continue;
+                }
                 items.extend(
                     message.pending_at(Some(domain)).map(|number| self.waiting_item(&queue, message, number)),
                 );

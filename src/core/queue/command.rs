@@ -194,7 +194,8 @@ impl Command {
             Command::Audit { .. } | Command::Revoke { .. } => feature_level::AUDIT,
             Command::Hold { .. } => feature_level::HOLDS,
             Command::Restore { .. } => feature_level::RESTORE,
-            Command::Fleet { .. } | Command::Settings { .. } => feature_level::FLEET,
+            Command::Fleet { .. } => feature_level::FLEET,
+            Command::Settings { step } => step.required_level(),
             Command::Refusals { .. } => feature_level::SENDING,
             Command::Quarantine { .. } => feature_level::FILTER,
             Command::Configure { change } => {

@@ -27,13 +27,14 @@
 //! | 17 | the filter's judgement; quarantined recipients, and their two tables |
 //! | 18 | records that older nodes would misread: suspensions, recovery codes, customers' keys |
 //! | 19 | more such records: directories and single sign-on |
+//! | 20 | the last change of each setting of a fleet, and the steps of a merge |
 //!
 //! A new field of a domain's settings or of an envelope needs a tag, and no level.
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 19;
+pub const NEWEST: u8 = 20;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -84,6 +85,9 @@ pub const ACCOUNTS: u8 = 18;
 pub const DIRECTORIES: u8 = 19;
 /// Adds log stores, retention and legal holds, which an older node would not honour.
 pub const LOG_STORES: u8 = DIRECTORIES;
+
+/// The level from which a fleet merges settings that have diverged.
+pub const MERGES: u8 = 20;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

@@ -238,6 +238,8 @@ tagged! {
         1004 outgoing: Option<Box<Outgoing>>,
         /// Set for incoming mail that the filter has judged.
         1005 judgement: Option<Box<Judgement>>,
+        /// The customer who owned each recipient's domain at acceptance, by domain.
+        1006 owners: BTreeMap<String, String>,
     }
 }
 

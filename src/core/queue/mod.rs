@@ -11,6 +11,7 @@
 //! | `quarantine` | the filter's judgement, and the recipients that it keeps back |
 //! | `content` | the bytes that leave: prefix and pieces |
 //! | `outgoing` | the mark and the limits of mail that customers send |
+//! | `owners` | the customer for whom a recipient was accepted |
 //! | `pieces` | parts of large messages before acceptance |
 //! | `settlement`, `dsn`, `retry` | delivery results; the text of DSNs; backoff and expiry |
 //! | `tables` | routes, pauses, mailbox lists, greylist, MTA-STS policies, records, traffic counts |
@@ -59,6 +60,7 @@ pub mod named_setting;
 pub mod notice;
 mod operator_commands;
 pub mod outgoing;
+mod owners;
 pub mod pieces;
 pub mod quarantine;
 pub mod quoting;

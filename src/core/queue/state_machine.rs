@@ -288,6 +288,7 @@ impl Queue {
             // Queued exactly if this entry applied a reportable outcome: never lost, never doubled.
             Some(Dsn { id, mut envelope }) if reported.is_some() && !self.has_row(id) => {
                 envelope.extensions.tagged.notice_of = reported.filter(|_| self.fleet().is_some());
+                self.note_owners(&mut envelope);
                 let (size, accepted, bodies) = (body_bytes.into(), (at.term.0, at.index), vec![at.index]);
                 self.insert(at, Message { id, envelope, size, accepted, bodies }, FleetChange::Changed);
             }
@@ -374,6 +375,7 @@ impl Queue {
     }
 
     fn write_records(&mut self, at: LogPosition, change: RecordsCommand) -> CommandResult {
+        self.announce_owners(&change.writes);
         self.row_tables.records.write(at.index, self.tables.now, change.writes);
         if let Some(RouteWrite { domain, change, .. }) = change.route {
             let result = self.change_route(at, domain, change, None);
@@ -384,7 +386,8 @@ impl Queue {
             let result = self.row_tables.mailboxes.change(at.index, domain, change, version);
             debug_assert_eq!(result, CommandResult::Done);
         }
-        if let Some((envelope, size)) = change.notice {
+        if let Some((mut envelope, size)) = change.notice {
+            self.note_owners(&mut envelope);
             let (accepted, bodies) = ((at.term.0, at.index), vec![at.index]);
             self.insert(
                 at,

@@ -35,6 +35,10 @@ const PER_NODE: [&str; 26] = [
     "smtp.tls_key",
     "storage.",
 ];
+/// Prefixes of the common settings in which the clusters of a fleet may differ.
+const PER_CLUSTER: [&str; 6] =
+    ["cluster.", "fleet.dns.server", "log.name", "panel.proxy_from", "panel.url", "smtp.proxy_from"];
+
 /// Keys that name a file or an address. Nodes differ in the name, but should agree on having one.
 const PRESENT_OR_NOT: [&str; 14] = [
     "ca",
@@ -78,13 +82,21 @@ pub fn joining_name(id: u64) -> String {
     format!("node.{id}.common")
 }
 
+/// True if all nodes of a cluster should share the setting `name`.
+pub fn is_common(name: &str) -> bool {
+    ["admin.us_persons_only", "storage.key_file"].contains(&name)
+        || !PER_NODE.iter().any(|own| name.starts_with(own))
+}
+
+/// True if the clusters of a fleet may differ in the common setting `name`.
+pub fn is_per_cluster(name: &str) -> bool {
+    PER_CLUSTER.iter().any(|prefix| name.starts_with(prefix)) || name.ends_with(".proxy_from")
+}
+
 /// Returns a line `name = value` for each of `settings` that all nodes should share.
 pub fn common_settings(mut settings: BTreeMap<String, Value>) -> String {
     let hostname = settings.get("smtp.hostname").and_then(Value::as_str).unwrap_or_default().to_owned();
-    settings.retain(|name, _| {
-        ["admin.us_persons_only", "storage.key_file"].contains(&name.as_str())
-            || !PER_NODE.iter().any(|own| name.starts_with(own))
-    });
+    settings.retain(|name, _| is_common(name));
     // The space keeps earlier versions, whose default was lower, from seeing drift.
     let total = settings.remove("delivery.max_connections");
     settings.extend(total.map(|value| ("delivery.max_connections ".into(), value)));

@@ -1,11 +1,13 @@
 //! The configuration of delivery, which a reload replaces as a whole.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use holdfast_core::queue::retry::Backoff;
 
-use super::client::connection::Dialer;
+use super::client::connection::{Dialer, Tunnel};
 use super::client::credentials::HostCredentials;
 use super::host::guard::Guard;
 use super::host::next_hop::{Lifetimes, NextHop};
@@ -14,8 +16,9 @@ use super::tls::client::ClientTls;
 use crate::clock;
 use crate::config::EightBit;
 use crate::own_hosts::Identity;
-use crate::schedule::ConnectionLimits;
+use crate::schedule::{ConnectionLimits, DestinationId};
 use crate::signing::Signing;
+use crate::sync::lock;
 
 /// The settings, with the dialer and resolver built from the node file.
 pub struct DeliveryConfig {
@@ -35,12 +38,27 @@ pub struct DeliveryConfig {
     pub tls_with_certificate: Option<ClientTls>,
     /// The signer of our own mail, if `[authentication] key_file` is set.
     pub signing: Option<Signing>,
+    /// The destinations that are reached through another datacenter.
+    pub detours: Mutex<BTreeMap<DestinationId, Tunnel>>,
 }
 
 impl DeliveryConfig {
     /// Returns the dialer for `next_hop`. A guarded one gets no login and no client certificate, and
     /// shares no hints.
     pub fn dialer_for(&self, next_hop: &NextHop) -> Cow<'_, Dialer> {
+        let mut dialer = self.direct_dialer(next_hop);
+        if let Some(tunnel) = lock(&self.detours).get(&next_hop.destination) {
+            dialer.to_mut().tunnel = Some(tunnel.clone());
+        }
+        dialer
+    }
+
+    /// Returns the dialer for a check. It ignores the hints, because an earlier failure may have been repaired.
+    pub fn checking_dialer(&self, next_hop: &NextHop, tunnel: Option<Tunnel>) -> Dialer {
+        Dialer { hints: Default::default(), tunnel, ..self.direct_dialer(next_hop).into_owned() }
+    }
+
+    fn direct_dialer(&self, next_hop: &NextHop) -> Cow<'_, Dialer> {
         if !next_hop.guarded {
             return match self.tls_with_certificate.as_ref().filter(|_| next_hop.client_certificate) {
                 Some(tls) => Cow::Owned(Dialer { tls: tls.clone(), ..self.dialer.clone() }),

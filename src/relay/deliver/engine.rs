@@ -151,6 +151,7 @@ impl DeliveryEngine {
         self.context.own_hosts.set_local(config.identity.clone());
         let markers = lock(&self.config().dialer.fleet_markers).clone();
         *lock(&config.dialer.fleet_markers) = markers;
+        lock(&config.detours).clone_from(&lock(&self.config().detours));
         self.context.config.set(config);
     }
 

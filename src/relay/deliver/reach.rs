@@ -16,6 +16,9 @@ pub struct Reach {
     pub answers: BTreeMap<String, bool>,
     /// On the leader: the domains that only other nodes reach.
     pub stranded: Vec<Stranded>,
+    /// On the leader: the domains whose mail leaves through another datacenter, with its name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub detours: BTreeMap<String, String>,
 }
 
 /// A domain whose mail waits only because of the node that leads.

@@ -4,8 +4,8 @@
 //! host behaved, record the results.
 
 mod claims;
+mod rejections;
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,13 +13,11 @@ use std::time::Duration;
 use holdfast_core::queue::Message;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::tables::routes::RouteLimits;
-use holdfast_core::smtp::address::Mailbox;
 use tracing::Instrument;
 
 use super::attempt::{AttemptResult, AttemptSource, FollowUp, RespondingHost};
 use super::client::ahead::{Ahead, NextJob};
 use super::client::connection::Connection;
-use super::client::refusal::{Rejection, Verdict};
 use super::client::throttling::Throttling;
 use super::client::transaction::{self, TransactionContext, is_host_at_fault};
 use super::client::transaction_end::{DisconnectStage, Findings, TransactionEnd};
@@ -40,7 +38,6 @@ use crate::clock;
 use crate::mail_event::MailEvent;
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, Job, Refusal, limits_of};
 use crate::sync::lock;
-use crate::tenancy::evidence::{Watch, listed};
 
 /// Command timeout for backscatter, which has few connections and hosts chosen by untrusted
 /// clients. The final dot keeps the normal timeout, or the DSN would be sent twice.
@@ -227,11 +224,9 @@ impl Worker<'_> {
         if let (TransactionEnd::Done(results) | TransactionEnd::Lost(results, _), false) =
             (&mut end, changes_family)
         {
-            if !findings.took_recipient && results.iter().any(AttemptResult::is_rejected_by_host) {
+            if results.iter().any(AttemptResult::is_rejected_by_host) {
                 let usable = (&mut *connection, is_usable);
                 Box::pin(self.examine_rejections(next_hop, usable, message, results, &mut findings)).await;
-            } else if results.iter().any(AttemptResult::is_rejected_by_host) {
-                self.repeat_early_refusals(message, results, &mut findings);
             }
             self.results.observe(&self.observer(next_hop), message, results, &findings);
         }
@@ -330,101 +325,6 @@ impl Worker<'_> {
         findings.parts.retain(|part| !part.is_empty());
         findings.parts.push(affected);
         is_all
-    }
-
-    /// Turns the rejections in watched domains into deferrals, unless the host takes other mail.
-    async fn examine_rejections(
-        &self,
-        next_hop: &NextHop,
-        (connection, is_usable): (&mut Connection, bool),
-        message: &Message,
-        results: &mut [AttemptResult],
-        findings: &mut Findings,
-    ) {
-        // A customer's outgoing mail went to an MX, not to the watched server.
-        if message.envelope.outgoing().is_some() {
-            return;
-        }
-        let address =
-            |result: &AttemptResult| &message.envelope.recipients[result.recipient as usize].address;
-        let rejected: Vec<&Mailbox> =
-            results.iter().filter(|it| it.is_rejected_by_host()).map(address).collect();
-        let domains: BTreeSet<&str> = rejected.iter().map(|to| to.domain()).collect();
-        for domain in domains {
-            let Some(mut recipients) = self.known_addresses(domain) else { continue };
-            if recipients.is_empty() && findings.took_sender {
-                continue;
-            }
-            recipients.sort_by_key(|known| rejected.contains(&known));
-            let postmaster =
-                Mailbox::parse(&format!("postmaster@{domain}")).ok().filter(|_| !recipients.is_empty());
-            let (config, postmaster) = (self.context.config.get(), postmaster.as_ref());
-            let own = Vec::from_iter(rejected.iter().copied().filter(|it| it.domain() == domain).cloned());
-            let rejection = Rejection {
-                config: &config,
-                next_hop,
-                message,
-                rejected: &own,
-                recipients: &recipients,
-                postmaster,
-            };
-            let verdict = rejection.judge(connection, is_usable && !connection.needs_new_connection).await;
-            let first = results.iter().find(|it| it.is_rejected_by_host() && address(it).domain() == domain);
-            let first = first.map_or(0, |it| it.recipient);
-            let verdict = self.context.repeated.limit(verdict, message.id, first);
-            findings.refuses_all |= verdict == Verdict::Refusing;
-            let mut deferred = Vec::new();
-            for result in results.iter_mut().filter(|it| it.is_rejected_by_host()) {
-                if verdict != Verdict::Rejected && address(result).domain() == domain {
-                    result.status = DeliveryStatus::Deferred;
-                    deferred.push(result.recipient);
-                }
-            }
-            if verdict == Verdict::Outdated {
-                findings.is_outdated = true;
-                findings.parts.push(deferred);
-            }
-        }
-    }
-
-    /// Repeats a watched host's refusals by policy that came before its first acceptance, because
-    /// it may have been repaired in between.
-    fn repeat_early_refusals(
-        &self,
-        message: &Message,
-        results: &mut [AttemptResult],
-        findings: &mut Findings,
-    ) {
-        let taken = results.iter().filter(|it| it.status == DeliveryStatus::Delivered).map(|it| it.recipient);
-        let Some(taken) = taken.min().filter(|_| message.envelope.outgoing().is_none()) else { return };
-        let is_affected = |it: &AttemptResult| {
-            let domain = message.envelope.recipients[it.recipient as usize].address.domain();
-            it.recipient < taken
-                && it.is_rejected_by_host()
-                && it.reported_status().starts_with("5.7.")
-                && Watch::of(&lock(&self.context.queue), domain).is_some()
-        };
-        let mut part = Vec::new();
-        for result in results.iter_mut().filter(|it| is_affected(it)) {
-            result.status = DeliveryStatus::Deferred;
-            part.push(result.recipient);
-        }
-        // Each round delivers to a recipient, so this ends.
-        if !part.is_empty() {
-            findings.parts.push(part);
-        }
-    }
-
-    /// Returns the addresses that a domain's server took before and, if any, one from its list.
-    /// `None` if the domain is not watched.
-    fn known_addresses(&self, domain: &str) -> Option<Vec<Mailbox>> {
-        let queue = lock(&self.context.queue);
-        let mut known =
-            self.results.evidence().taken(&queue, self.leadership.term, &Watch::of(&queue, domain)?);
-        if !known.is_empty() {
-            known.extend(listed(&queue, domain, known.len() + 1).into_iter().find(|it| !known.contains(it)));
-        }
-        Some(known)
     }
 
     /// Spares a host that refuses all mail: another host goes first, or else it is only probed.

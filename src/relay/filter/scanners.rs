@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use holdfast_core::queue::Queue;
-use holdfast_core::queue::quarantine::options::Profile;
+use holdfast_core::queue::quarantine::options::{IfAway, Profile};
 use holdfast_core::text::short_duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::{timeout, timeout_at};
@@ -44,6 +44,8 @@ pub const PROBE_TIMEOUT: Duration = SCAN_TIMEOUT;
 const PROBE_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)];
 /// Failed scans in a row from which a scanner is a problem, although it passes its probes.
 const FAILURES_SHOWN_FROM: u32 = 3;
+/// Good probes without any scan after which a scanner that failed on mail is given mail again.
+const TRIAL_AFTER_PROBES: u32 = 60;
 /// Age of the virus signatures from which they are a problem. New ones are published daily.
 pub const SIGNATURES_AGE_MAX_S: u64 = 3 * 86_400;
 
@@ -57,6 +59,8 @@ pub struct Health {
     pub failures: u32,
     /// The reason for the last of them.
     pub last_failure: Option<String>,
+    /// Good probes since then.
+    pub probes_since: u32,
     /// The time at which clamd's official signatures were published.
     pub signatures_unix_s: Option<u64>,
 }
@@ -67,6 +71,11 @@ impl Health {
         self.why_down
             .as_deref()
             .or(self.last_failure.as_deref().filter(|_| self.failures >= FAILURES_SHOWN_FROM))
+    }
+
+    /// As [`Health::fault`], but not for ever: only mail can show that failures on mail are over.
+    pub fn why_avoided(&self) -> Option<&str> {
+        self.fault().filter(|_| self.why_down.is_some() || self.probes_since < TRIAL_AFTER_PROBES)
     }
 
     /// Returns what an operator must mend.
@@ -135,6 +144,17 @@ impl Scanners {
         self.needed(profile).into_iter().flatten().any(|scanner| self.is_down(scanner))
     }
 
+    /// True if a scanner is at fault for which some domain's mail waits.
+    pub fn defers_mail(&self, queue: &Queue) -> bool {
+        let health = self.health();
+        let is_at_fault = |scanner: Scanner| health.get(&scanner).is_some_and(|it| it.fault().is_some());
+        let lacks =
+            [Profile::Local, Profile::Full].map(|it| self.needed(it).into_iter().flatten().any(is_at_fault));
+        let mut routes = queue.routes().values().filter_map(|entry| entry.route.as_ref());
+        lacks.contains(&true)
+            && routes.any(|it| it.filter && it.if_away == IfAway::Wait && lacks[it.filter_profile as usize])
+    }
+
     /// Scans a message. Returns `None` if the node is too busy, or cannot read the message.
     pub(crate) async fn scan(&self, order: Order<'_>) -> Option<Scans> {
         let (began, network) = (clock::now(), order.client.map(|client| Network::around(client).cidr()));
@@ -186,6 +206,7 @@ impl Scanners {
             result => result.as_ref().err().map(ToString::to_string),
         };
         health.failures = health.last_failure.as_ref().map_or(0, |_| health.failures.saturating_add(1));
+        health.probes_since = 0;
         Some(result.unwrap_or(Answer::Away))
     }
 
@@ -242,7 +263,10 @@ impl Scanners {
                 tracing::info!(scanner, "filter: a scanner works again");
                 *health = Health { signatures_unix_s, ..Health::default() };
             }
-            (Ok(signatures_unix_s), false) => health.signatures_unix_s = signatures_unix_s,
+            (Ok(signatures_unix_s), false) => {
+                health.signatures_unix_s = signatures_unix_s;
+                health.probes_since += u32::from(health.why_avoided().is_some());
+            }
             (Err(why), was_down) => {
                 if !was_down {
                     tracing::warn!(scanner, %why, "filter: a scanner is down");
@@ -258,5 +282,20 @@ async fn probe(scanner: Scanner, socket: &Path) -> Result<Option<u64>, ScanError
     match scanner {
         Scanner::Local | Scanner::Full => rspamd::probe(socket).await.map(|()| None),
         Scanner::Clamd => clamd::probe(socket).await.map(|signatures| signatures.published_unix_s),
+    }
+}
+
+#[test]
+fn a_scanner_that_failed_on_mail_gets_mail_again_and_stays_a_problem() {
+    let scanners = Scanners::default();
+    let failing = Health { failures: 3, last_failure: Some("is silent".into()), ..Health::default() };
+    lock(&scanners.health).insert(Scanner::Local, failing);
+    for probes in 1..=TRIAL_AFTER_PROBES {
+        scanners.note_probe(Scanner::Local, Ok(None));
+        let health = &scanners.health()[&Scanner::Local];
+        assert_eq!(
+            (health.why_avoided().is_some(), health.fault().is_some()),
+            (probes < TRIAL_AFTER_PROBES, true)
+        );
     }
 }

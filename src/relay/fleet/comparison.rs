@@ -98,6 +98,7 @@ impl Comparison<'_> {
                 break;
             }
         }
+        self.context.peer(self.keeper, |peer| peer.is_compared = true);
         self.offer_stranded_copies().await?;
         Some(count)
     }

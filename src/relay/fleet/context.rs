@@ -1,6 +1,6 @@
 //! The handles that all parts of custody share, with their ways to commit and to ask.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -56,6 +56,8 @@ pub(super) struct FleetContext {
     /// Set while this node leads.
     pub(super) tenure: Mutex<Option<Arc<Tenure>>>,
     pub(super) straggler_kib: Semaphore,
+    /// The clusters that the timer has taken over, until the audit log has them.
+    pub(super) timed_takeovers: Mutex<BTreeSet<String>>,
 }
 
 impl FleetContext {
@@ -67,8 +69,21 @@ impl FleetContext {
         background: Background,
     ) -> Self {
         let link = Link::new(queue.clone(), cluster.id(), background.clone());
-        let ((peers, notes, tenure), straggler_kib) = (Default::default(), Semaphore::new(STRAGGLER_KIB_MAX));
-        FleetContext { background, cluster, queue, log, link, settings, peers, notes, tenure, straggler_kib }
+        let ((peers, notes, tenure, timed_takeovers), straggler_kib) =
+            (Default::default(), Semaphore::new(STRAGGLER_KIB_MAX));
+        FleetContext {
+            background,
+            cluster,
+            queue,
+            log,
+            link,
+            settings,
+            peers,
+            notes,
+            tenure,
+            straggler_kib,
+            timed_takeovers,
+        }
     }
 
     /// Reads this cluster's view of its fleet; `None` outside a fleet.

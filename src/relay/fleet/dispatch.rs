@@ -45,9 +45,7 @@ pub(super) fn dispatch(context: &FleetContext, tenure: &Tenure) -> bool {
             FleetChange::Adopted(message, from) => {
                 batch.sent_by(message.envelope.outgoing());
                 batch.add(&MailEvent::Adopted { id: message.id, from: roster.name_of(from) });
-                MailEvent::describing(message.id, &message.envelope, message.size)
-                    .iter()
-                    .for_each(|it| batch.add(it));
+                batch.describe(message.id, &message.envelope, message.size);
                 batch.sent_by(None);
             }
             FleetChange::Accepted(_) | FleetChange::Changed(_) | FleetChange::Settled(..) => {}

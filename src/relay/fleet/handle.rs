@@ -1,6 +1,6 @@
 //! The [`Fleet`] handle, by which the rest of the node uses custody.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -167,6 +167,11 @@ impl Fleet {
         })
     }
 
+    /// Returns the names of the clusters that this node has taken over by the timer since the last call.
+    pub fn take_timed_takeovers(&self) -> BTreeSet<String> {
+        std::mem::take(&mut lock(&self.0.timed_takeovers))
+    }
+
     /// True on a leader that may deliver shared mail, and outside a fleet.
     pub fn has_lease(&self) -> bool {
         lock(&self.0.queue).has_lease(clock::now())
@@ -190,6 +195,9 @@ impl Fleet {
         let is_away = |keeper| clock::now() >= self.0.peer(keeper, |peer| peer.usable_at) + AWAY_AFTER;
         match fleet.standing().state {
             _ if fleet.own_member().is_removed => Some(Closed::NotInFleet),
+            ClusterState::Open if !fleet.has_keepers() => (fleet.has_had_keepers()
+                && fleet.roster.policy.alone_after_ms.is_none())
+            .then_some(Closed::NoKeeper),
             ClusterState::Open => {
                 (fleet.shares() && fleet.keepers().into_iter().all(is_away)).then_some(Closed::NoKeeper)
             }

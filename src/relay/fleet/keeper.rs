@@ -125,7 +125,7 @@ async fn store_copy(
         let mut batch = context.log.batch(0);
         batch.sent_by(row.envelope.outgoing());
         batch.add(&MailEvent::CopyKept { id, from: &from, nodes });
-        MailEvent::describing(id, &row.envelope, row.size).iter().for_each(|event| batch.add(event));
+        batch.describe(id, &row.envelope, row.size);
         batch.write();
     }
     Ok(verdict)

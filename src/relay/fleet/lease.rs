@@ -20,6 +20,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for which all delivery waits for a lease. Then shared mail is held, and other mail goes on.
 const HOLD_AFTER: Duration = Duration::from_secs(3);
 
+/// Longest wait for the first comparison. A node that leads only later relies on its predecessor's.
+const COMPARISON_WAIT: Duration = Duration::from_secs(60);
+
 /// Asks `keeper` for leases, for as long as the task runs.
 pub(super) async fn renew(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper: ClusterNumber) {
     let epoch = || context.view(|fleet| fleet.standing().epoch).unwrap_or(0);
@@ -29,7 +32,11 @@ pub(super) async fn renew(context: Arc<FleetContext>, tenure: Arc<Tenure>, keepe
         let is_fresh = granted.is_some_and(|(epoch, at)| epoch == wanted && asked_at < at + RENEW_INTERVAL);
         // A deposed leader's requests would keep its cluster from being taken over.
         let is_leading = || context.leading().is_some_and(|leading| leading.term == tenure.term);
-        if !is_fresh && is_leading() && !may_have_closed(&context, wanted) {
+        if !is_fresh
+            && is_leading()
+            && !may_have_closed(&context, wanted)
+            && !may_be_restored(&context, keeper)
+        {
             let request = Request::Lease { epoch: wanted }.encode(&[]);
             if context.ask((keeper, 0), Service::Report, request, TIMEOUT).await == Ok(Answer::Granted) {
                 granted = Some((wanted, asked_at));
@@ -40,6 +47,19 @@ pub(super) async fn renew(context: Arc<FleetContext>, tenure: Arc<Tenure>, keepe
     }
 }
 
+/// True from this node's start until it has checked the copies of `grantor` and of each keeper that
+/// answers. They show a restored log.
+fn may_be_restored(context: &FleetContext, grantor: ClusterNumber) -> bool {
+    context.keepers().into_iter().any(|keeper| {
+        context.peer(keeper, |peer| {
+            let answers = peer.failure.is_none() && peer.heard.as_ref().is_some_and(|it| it.report.is_leader);
+            (keeper == grantor || answers)
+                && !peer.is_compared
+                && peer.first_led_at.is_none_or(|at| clock::now() < at + COMPARISON_WAIT)
+        })
+    })
+}
+
 /// True while a keeper has not been asked for its report, or has reported `epoch` as closed.
 ///
 /// Two clusters that were taken over by force would otherwise grant each other leases when they return.
@@ -47,6 +67,7 @@ fn may_have_closed(context: &FleetContext, epoch: u32) -> bool {
     let Some(own) = context.view(|fleet| fleet.own) else { return true };
     context.keepers().into_iter().any(|keeper| {
         context.peer(keeper, |peer| match &peer.heard {
+            _ if peer.has_removed_us => true,
             Some(heard) => heard.report.roster.standing(own).epoch > epoch,
             None => peer.failure.is_none(),
         })

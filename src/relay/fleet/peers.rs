@@ -31,11 +31,23 @@ pub(super) struct Peer {
     pub(super) usable_at: Instant,
     /// When its leader last answered.
     pub(super) led_at: Instant,
+    /// When its leader first answered while this cluster had a leader too.
+    pub(super) first_led_at: Option<Instant>,
+    /// True once this node has checked all its copies.
+    pub(super) is_compared: bool,
 }
 
 impl Peer {
     pub(super) fn new(now: Instant) -> Peer {
-        Peer { heard: None, failure: None, has_removed_us: false, usable_at: now, led_at: now }
+        Peer {
+            heard: None,
+            failure: None,
+            has_removed_us: false,
+            usable_at: now,
+            led_at: now,
+            first_led_at: None,
+            is_compared: false,
+        }
     }
 
     pub(super) fn note(&mut self, report: Report, now: Instant) {

@@ -86,6 +86,9 @@ pub(super) async fn listen_to(context: Arc<FleetContext>, cluster: ClusterNumber
     let mut was_silent = false;
     loop {
         let is_led = ask_leader(&context, cluster).await;
+        if is_led && context.cluster.complete_as_of().is_some() {
+            context.peer(cluster, |peer| peer.first_led_at = peer.first_led_at.or(Some(clock::now())));
+        }
         let failure = context.peer(cluster, |peer| peer.failure.clone());
         let is_keeper = context.keepers().contains(&cluster);
         if !is_keeper {

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::Fence;
-use holdfast_core::queue::fleet::{Custody, Fingerprint, FleetCommand, FleetTable, Update};
+use holdfast_core::queue::fleet::{ClusterState, Custody, Fingerprint, FleetCommand, FleetTable, Update};
 use holdfast_core::queue::{Message, MessageId, Page, Queue};
 
 use super::context::FleetContext;
+use super::grants::QUIET;
 use super::tenure::{Tenure, nonce};
 use crate::clock;
 use crate::sync::lock;
@@ -23,7 +24,7 @@ type Pages = fn(&Queue, Option<MessageId>, usize) -> Page;
 enum Work {
     Share,
     Adopt,
-    /// A removed cluster erases what it kept for the others, and what its heir has adopted.
+    /// A cluster that was drained and removed erases its copies. Those of a lost one may be the last.
     Erase,
 }
 
@@ -33,7 +34,11 @@ impl Work {
         match self {
             Work::Share => fleet.shares() && holdings.unshared > 0,
             Work::Adopt => holdings.adoptable > 0,
-            Work::Erase => fleet.own_member().is_removed && queue.copy_totals().messages > 0,
+            Work::Erase => {
+                fleet.own_member().is_removed
+                    && fleet.standing().state == ClusterState::Drained
+                    && queue.copy_totals().messages > 0
+            }
         }
     }
 
@@ -73,10 +78,25 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
     ];
     loop {
         for (work, pages) in walks {
-            walk(&context, &tenure, work, pages).await;
+            if work != Work::Erase || saw_its_removal(&context) {
+                walk(&context, &tenure, work, pages).await;
+            }
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// True if each other cluster was heard a moment ago, and so still has the mail that is copied here.
+fn saw_its_removal(context: &FleetContext) -> bool {
+    let others = context
+        .view(|fleet| Vec::from_iter(fleet.roster.present().map(|it| it.0).filter(|it| *it != fleet.own)));
+    let peers = lock(&context.peers);
+    others.iter().flatten().all(|it| {
+        peers
+            .get(it)
+            .and_then(|peer| peer.heard.as_ref())
+            .is_some_and(|heard| clock::now() < heard.at + QUIET)
+    })
 }
 
 /// True while only a copy has shown a living home's new epoch. Its report may name another heir than the ring.

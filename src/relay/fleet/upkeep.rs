@@ -101,7 +101,9 @@ pub(super) async fn watch_for_silence(context: Arc<FleetContext>, tenure: Arc<Te
         for (home, standing) in homes {
             let is_silent = clock::now() >= context.peer(home, |peer| peer.led_at) + after;
             if is_silent && ask_to_close(&context, &tenure, home, standing.epoch).await == Ok(true) {
-                tracing::warn!(cluster = context.name_of(home), "fleet: taking over a silent cluster");
+                let cluster = context.name_of(home);
+                tracing::warn!(cluster, "fleet: taking over a silent cluster");
+                lock(&context.timed_takeovers).insert(cluster);
             }
         }
     }

@@ -54,6 +54,13 @@ impl Lines {
         self.owners = start..self.text.len();
     }
 
+    /// Says which customer owns each recipient of the lines that follow. Without any, the present owners count.
+    pub fn set_owners(&mut self, owners: &[&str]) {
+        let start = self.text.len();
+        Owners::write(owners, &mut self.text);
+        self.owners = start..self.text.len();
+    }
+
     /// Lists the lines in their order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Line<'_>> + Clone {
         self.entries.iter().map(|entry| Line {

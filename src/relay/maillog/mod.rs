@@ -19,6 +19,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
+use holdfast_core::queue::message::{Envelope, MessageId};
 use holdfast_core::queue::outgoing::Outgoing;
 
 use self::sink::Style;
@@ -140,6 +141,25 @@ impl Batch<'_> {
         self.lines.push(event);
     }
 
+    /// Adds the events of [`MailEvent::describing`].
+    pub(crate) fn describe(&mut self, id: MessageId, envelope: &Envelope, size_bytes: u64) {
+        let [summary, recipients] = MailEvent::describing(id, envelope, size_bytes);
+        let owners =
+            (0..envelope.recipients.len()).map(|it| envelope.owner_of(it as u16).unwrap_or_default());
+        self.add(&summary);
+        self.add_for(&Vec::from_iter(owners), &recipients);
+    }
+
+    /// Adds a line about recipients who were accepted for these `owners`. A domain's next owner never sees it.
+    pub(crate) fn add_for(&mut self, owners: &[&str], event: &MailEvent<'_>) {
+        if owners.iter().all(|it| it.is_empty()) {
+            return self.add(event);
+        }
+        self.lines.set_owners(owners);
+        self.add(event);
+        self.lines.set_owners(&[]);
+    }
+
     /// Says which customer sends the mail of the events that follow. It alone owns their records.
     pub fn sent_by(&mut self, outgoing: Option<&Outgoing>) {
         self.lines.set_sender(outgoing.map(|it| (&*it.account.customer, &*it.account.sender)));
@@ -203,8 +223,6 @@ async fn run_ready_tasks() {
 #[expect(clippy::disallowed_methods, reason = "the test replaces its own syslog socket")]
 mod tests {
     use std::os::unix::net::UnixDatagram;
-
-    use holdfast_core::queue::MessageId;
 
     use super::sink::Syslog;
     use super::*;

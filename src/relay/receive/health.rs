@@ -37,7 +37,7 @@ pub async fn run(listener: Listener, readiness: Arc<OnceLock<Readiness>>) {
         };
         let (readiness, slot) = (readiness.clone(), requests.enter());
         tokio::spawn(async move {
-            let why_not = || readiness.get().map_or(Some(NotAccepting::Starting), Readiness::why_not);
+            let why_not = || readiness.get().map_or(Some(NotAccepting::Starting), Readiness::why_not_ready);
             let listed = readiness.get().map_or(Listed::Undecided, |it| *it.listed.get());
             // A failed or slow client gets no answer.
             drop(slot.complete(timeout(REQUEST_TIMEOUT, serve(stream, listed, why_not))).await);

@@ -353,11 +353,12 @@ impl Intake {
     pub(crate) async fn accept(
         &self,
         id: MessageId,
-        envelope: Envelope,
+        mut envelope: Envelope,
         size: u64,
         body: Bytes,
         (pieces, copy): (Vec<PieceRef>, Option<FirstCopy>),
     ) -> AcceptOutcome {
+        self.queue().note_owners(&mut envelope);
         let accept = Command::Accept { id, envelope, size, pieces };
         let deadline = clock::after(self.accept_timeout);
         let reply = match self.propose(&accept, body.clone(), true, deadline).await {
@@ -374,7 +375,7 @@ impl Intake {
                 keeper.map_or(AcceptOutcome::Unknown, |keeper| AcceptOutcome::Accepted(receipt, Some(keeper)))
             }
             ProposalReply::Answer(result, receipt) => {
-                accept_outcome(result, receipt, self.queue().fleet().is_some_and(FleetTable::has_keepers))
+                accept_outcome(result, receipt, self.queue().fleet().is_some_and(FleetTable::has_had_keepers))
             }
         }
     }
@@ -425,11 +426,11 @@ enum ProposalReply {
 fn accept_outcome(
     result: Option<CommandResult>,
     receipt: Option<Receipt>,
-    has_keepers: bool,
+    expects_copies: bool,
 ) -> AcceptOutcome {
     match (result, receipt) {
         (Some(CommandResult::Accepted), Some(receipt)) => {
-            AcceptOutcome::Accepted(receipt, has_keepers.then(|| NO_COPIES.into()))
+            AcceptOutcome::Accepted(receipt, expects_copies.then(|| NO_COPIES.into()))
         }
         (Some(CommandResult::Withdrawn | CommandResult::PiecesMissing | CommandResult::LevelTooLow), _) => {
             AcceptOutcome::NotAccepted

@@ -153,6 +153,8 @@ pub struct Readiness {
     pub sessions: Arc<SessionLimits>,
     /// Whether senders are given this node's address.
     pub listed: Arc<Reloadable<Listed>>,
+    /// The reason why this node defers some mail that another member would take.
+    pub handicap: Arc<Reloadable<Option<String>>>,
 }
 
 /// A node's place in the addresses that a fleet has chosen for senders.
@@ -180,6 +182,11 @@ impl Readiness {
             .or_else(|| self.intake.why_not())
             .or_else(|| self.from_peers.get().as_ref().clone())
             .or_else(|| self.sessions.are_exhausted().then_some(NotAccepting::TooManySessions))
+    }
+
+    /// Returns the first reason why a load balancer should send no client here.
+    pub fn why_not_ready(&self) -> Option<NotAccepting> {
+        self.why_not().or_else(|| self.handicap.get().as_ref().clone().map(NotAccepting::from))
     }
 
     /// Returns the first reason why the whole cluster takes no mail, as this node sees it.

@@ -58,7 +58,7 @@ impl Customer {
         }
     }
 
-    fn index_key(&self, with_restricted: bool) -> Key<CustomerId> {
+    pub(super) fn index_key(&self, with_restricted: bool) -> Key<CustomerId> {
         Self::index(with_restricted).key(&format!("{}{}", sort_name(&self.name), self.id))
     }
 

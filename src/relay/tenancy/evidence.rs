@@ -35,6 +35,9 @@ const RETRY_TTL_MS: u64 = 60_000;
 const TAKEN_MAX: usize = 3;
 /// Rejections in a row from which a server that took mail before counts as rejecting.
 const REJECTIONS_MIN: u64 = 5;
+/// Marks a stored claim as a checksum. Every log index is lower.
+const FLEET_CLAIM: u64 = 1 << 50;
+
 /// Most characters kept of a reply.
 const REPLY_CHARS_MAX: usize = 400;
 
@@ -176,7 +179,8 @@ impl<'a> Watch<'a> {
         let is_asked = route.wait_if_refused && (route_name == domain || !route.hosts.is_empty());
         let name = if claim == LogIndex(0) { is_asked.then_some(route_name)? } else { domain };
         let owner = queue.fleet().and_then(|_| queue.records().get(Owner::key(domain).as_str()));
-        let stored_claim = owner.map_or(claim.0, |owner| 1 << 50 | u64::from(crc32fast::hash(&owner.value)));
+        let stored_claim =
+            owner.map_or(claim.0, |owner| FLEET_CLAIM | u64::from(crc32fast::hash(&owner.value)));
         Some(Watch { name, claim, stored_claim, routed_by: entry.made_by, route })
     }
 
@@ -196,7 +200,9 @@ impl<'a> Watch<'a> {
         let mut relay = secret::hash(&to_json(&(hosts, tls.word(), tls_min, pins, protocol)).to_string());
         relay.truncate(16);
         let empty = Evidence { claim: self.stored_claim, relay, ..Evidence::default() };
-        match ([empty.claim, self.claim.0].contains(&evidence.claim), evidence.relay == empty.relay) {
+        // Only the founder could check a claim from before the fleet. A change of owner would have deleted it.
+        let predates_fleet = empty.claim >= FLEET_CLAIM && (1..FLEET_CLAIM).contains(&evidence.claim);
+        match (predates_fleet || evidence.claim == empty.claim, evidence.relay == empty.relay) {
             (true, true) => Evidence { claim: empty.claim, ..evidence },
             (true, false) => Evidence { taken: evidence.taken, ..empty },
             (false, _) => empty,

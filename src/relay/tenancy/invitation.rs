@@ -127,6 +127,7 @@ pub fn invite(tx: &mut Transaction<'_>, field: &str, invitee: Invitee) -> Servic
         domains: invitee.domains,
         us_person: invitee.us_person,
         password_hash: None,
+        password_set_at: None,
         identity: None,
         totp_secret: None,
         totp_step: 0,

@@ -15,6 +15,14 @@ macro_rules! kinds {
         }
 
         impl Kind {
+            /// Returns the kind of the record `key`; `None` for one of a newer version.
+            pub fn of(key: &str) -> Option<Kind> {
+                match key.split('/').next()? {
+                    $($segment => Some(Kind::$variant),)+
+                    _ => None,
+                }
+            }
+
             /// Returns the key, or the beginning of keys, that continues with `rest`.
             pub fn key(self, rest: &str) -> String {
                 match self {
@@ -38,7 +46,9 @@ kinds! {
     Address "address" saved,
     Allowance "allowance" unsaved,
     ApiKey "key" saved,
+    Awaited "awaited" unsaved,
     Backup "backup" unsaved,
+    Conflict "conflict" unsaved,
     Contacts "contacts" saved,
     Counts "counts" saved,
     CountsSerial "counts-serial" unsaved,

@@ -65,6 +65,7 @@ pub mod lapsed_logins;
 pub mod login_link;
 pub mod mail;
 pub mod mailboxes;
+pub(crate) mod merging;
 pub mod notices;
 pub mod outbox;
 pub mod ownership;

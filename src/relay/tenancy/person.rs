@@ -80,6 +80,9 @@ pub struct Person {
     pub us_person: bool,
     /// The password's hash; `None` until the invitation is accepted with one.
     pub password_hash: Option<String>,
+    /// The last change of the password. In a merge the later one wins.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password_set_at: Option<Timestamp>,
     /// The identity for single sign-on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<Identity>,

@@ -50,6 +50,9 @@ pub struct ProbedHost {
     /// True if the problem is only that the host does not know the postmaster, the one address to try.
     #[serde(default)]
     pub is_unproven: bool,
+    /// Our addresses from which it was tried, if they are those of another datacenter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
 }
 
 impl RelayCheck {

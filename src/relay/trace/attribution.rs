@@ -37,8 +37,11 @@ pub(super) fn attribute(records: &str, ownership: &dyn Ownership, tally: &mut Ta
         for domain in domains() {
             known.entry(domain).or_insert_with(|| ownership.owner(domain).unwrap_or_default());
         }
-        let owners = Vec::from_iter(domains().map(|domain| known[domain].as_str()));
-        Owners::write(&owners, &mut out);
+        let mut owners = Vec::from_iter(record.owners.of_recipients());
+        if owners.is_empty() {
+            owners.extend(domains().map(|domain| known[domain].as_str()));
+            Owners::write(&owners, &mut out);
+        }
         let is_encrypted = encrypted.is_some() && encrypted == event.message().map(|id| (id, record.unix_ms));
         for (owner, recipient) in owners.iter().zip(event.recipients()).filter(|(owner, _)| !owner.is_empty())
         {

@@ -120,6 +120,7 @@ impl Files {
             bundle: false,
             fleet: is_in_fleet,
             region: None,
+            like: None,
         })
         .unwrap();
         let configs = (1..=NODES).map(|id| {

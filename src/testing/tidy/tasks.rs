@@ -15,6 +15,7 @@ const PLAIN_SPAWNS: &[(&str, usize)] = &[
     ("control/operations/drain.rs", 1),
     ("control/operations/journal_answers.rs", 1),
     ("control/operations/members.rs", 1),
+    ("control/operations/tunnel.rs", 1),
     ("panel/server.rs", 3),
     ("node/expired.rs", 1),
     ("node/mail_service.rs", 1),

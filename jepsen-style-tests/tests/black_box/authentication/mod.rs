@@ -2,7 +2,7 @@
 
 mod incoming;
 mod opendmarc;
-mod own_mail;
+pub(crate) mod own_mail;
 mod sending;
 
 use std::io::Write;

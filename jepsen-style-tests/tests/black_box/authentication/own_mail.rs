@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 
 use super::{Dkimpy, OURS, arrived, said, send};
 
-pub(super) fn keys(panel: &Panel, command: &str) -> Vec<Value> {
+pub(crate) fn keys(panel: &Panel, command: &str) -> Vec<Value> {
     let answer: Value = serde_json::from_str(&said(panel, &format!("dkim {command} --json"))).unwrap();
     answer["keys"].as_array().unwrap().clone()
 }
 
 /// Publishes a key's record, and waits until it has `state`. Returns the record's name and text.
-pub(super) fn publish(panel: &Panel, key: &Value, state: &str) -> (String, String) {
+pub(crate) fn publish(panel: &Panel, key: &Value, state: &str) -> (String, String) {
     let [name, value] = ["name", "value"].map(|field| key[field].as_str().unwrap().to_string());
     panel.dns.set(&name, "TXT", &[&value]);
     wait_for("the key's record to be found", PATIENCE, || said(panel, "dkim show").contains(state));

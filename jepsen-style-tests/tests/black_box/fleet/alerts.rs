@@ -27,7 +27,7 @@ fn wait_alerts(prometheus: &Prometheus, red: &str, either: &str) {
 }
 
 /// Has the fleet probe the node's SMTP port.
-fn probed(_: &str, _: u64, text: String) -> String {
+pub(crate) fn probed(_: &str, _: u64, text: String) -> String {
     let (_, listen) = text.split_once("[smtp]\nlisten = [\"").unwrap();
     let (ip, port) = listen.split_once('"').and_then(|(address, _)| address.split_once(':')).unwrap();
     text.replace("[fleet]\n", &format!("[fleet]\npublic = [\"{ip}\"]\npublic_port = {port}\nprobe = true\n"))

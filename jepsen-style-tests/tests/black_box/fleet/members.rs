@@ -1,37 +1,44 @@
 //! Clusters join a fleet and leave it, and stay known to each other while nodes and authorities change.
 
 use std::net::TcpListener;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::{Outcome, Sent};
 use jepsen_style_tests::checkers::judge;
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
+use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup, polled};
 use jepsen_style_tests::kept::{self, MESSAGES};
 use jepsen_style_tests::run::customer::Customer;
-use jepsen_style_tests::run::nodes::holdfast;
+use jepsen_style_tests::run::nodes::{binary, free_base_port, holdfast};
 use jepsen_style_tests::run::sender::{Client, message};
-use jepsen_style_tests::tools::{files_contain, signal, wait_for};
+use jepsen_style_tests::tools::{files_contain, secret, signal, wait_for};
 use serde_json::Value;
+
+use crate::tools::monitoring::Background;
 
 /// Asserts that a command exits with 1 and says `reason`.
 #[track_caller]
-fn assert_refused(fleet: &Fleet, at: &str, words: &str, reason: &str) {
+pub(crate) fn assert_refused(fleet: &Fleet, at: &str, words: &str, reason: &str) {
     let output = fleet.nodes(at).insist(&Vec::from_iter(words.split(' ')));
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.code() == Some(1) && said.contains(reason), "`{words}` at {at}: {said}");
 }
 
 /// Waits until a command, whatever its exit status, prints `text`.
-fn wait_said(fleet: &Fleet, at: &str, words: &str, text: &str) {
-    wait_for(&format!("`{words}` at {at} to say `{text}`"), PATIENCE, || {
-        std::thread::sleep(Duration::from_millis(200));
-        String::from_utf8_lossy(&fleet.ask(at, words).stdout).contains(text)
+#[track_caller]
+pub(crate) fn wait_said(fleet: &Fleet, at: &str, words: &str, text: &str) -> String {
+    let mut said = String::new();
+    let has_it = polled(PATIENCE, || {
+        said = String::from_utf8_lossy(&fleet.ask(at, words).stdout).into();
+        said.contains(text)
     });
+    assert!(has_it, "`{words}` at {at} does not say `{text}`:\n{said}");
+    said
 }
 
 /// Changes the files of a cluster's nodes, and has them reloaded.
-fn reload(fleet: &Fleet, name: &str, from: &str, to: &str) {
+pub(crate) fn reload(fleet: &Fleet, name: &str, from: &str, to: &str) {
     let nodes = fleet.nodes(name);
     for id in 1..=3 {
         let reloads = || nodes.stderr(id).matches("settings and certificates were read again").count();
@@ -101,7 +108,13 @@ fn p1_a_kept_cluster_with_mail_and_customers_becomes_a_fleet_without_a_pause() {
     fleet.nodes("old").wait_accepting();
     let kept = fleet.nodes("old").queued().unwrap();
     assert!(kept > MESSAGES as u64);
-    let history = under_load(&fleet, &["old"], || fleet.form());
+    let history = under_load(&fleet, &["old"], || {
+        // The archived cluster has settings of its own.
+        ["init old", "add new --force", "open new"]
+            .iter()
+            .for_each(|it| drop(fleet.run("old", &format!("fleet {it}"))));
+        fleet.wait_well();
+    });
     assert_all_taken(&history);
 
     let waiting = kept + history.len() as u64;
@@ -270,4 +283,50 @@ fn a_new_authority_and_a_new_node_reach_the_other_cluster_while_mail_flows() {
     });
     fleet.run("fra", made["commands"][0].as_str().unwrap().strip_prefix("holdfast ").unwrap());
     wait_said(&fleet, "ams", "doctor", "all 4 nodes of fra accept this node");
+}
+
+#[test]
+fn a_cluster_with_other_settings_gets_no_mail_and_init_takes_the_right_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let [one, other] = ["11", "22"].map(|byte| {
+        let path = dir.path().join(byte);
+        secret(&path, &byte.repeat(32));
+        path
+    });
+    let fleet = Fleet::unformed(Setup::new(&["la", "lv"]).with_edit(move |name, _, text| {
+        let text = text.replace(".holdfast.test", ".ours.example");
+        let signing = |key| format!("\n[authentication]\ndomain = \"ours.example\"\nkey_file = {key:?}\n");
+        if name == "lv" {
+            return text + &signing(&other);
+        }
+        let text = text.replace("[storage]\n", &format!("[storage]\nkey_file = {one:?}\n"));
+        text + &signing(&one) + "\n[filter]\nlocal = \"/run/rspamd.sock\"\n"
+    }));
+    fleet.run("la", "fleet init la");
+    for setting in ["storage.key_file", "authentication.key_file.id", "filter.local"] {
+        assert_refused(&fleet, "la", "fleet add lv", &format!("{setting} differs"));
+    }
+    assert_eq!(fleet.status("la", "lv"), Value::Null);
+    fleet.run("la", "fleet add lv --force");
+    assert!(fleet.run("la", "audit").contains("fleet add lv --force"));
+
+    let (new, model) = (fleet.dir().join("ny"), fleet.nodes("la").config(1));
+    let init = format!(
+        "init {} --fleet --datacenter ny --base-port {} --like {}",
+        new.display(),
+        free_base_port(),
+        model
+    );
+    let said = holdfast(&Vec::from_iter(init.split(' ')));
+    assert!(String::from_utf8_lossy(&said.stdout).contains("provide /run/rspamd.sock"), "{said:?}");
+    let _running = [1, 2, 3].map(|id| {
+        let mut node = Command::new(binary());
+        node.args(["run", "--config"]).arg(new.join(format!("node-{id}.toml")));
+        Background(node.stdout(Stdio::null()).spawn().unwrap())
+    });
+    let mut last = None;
+    assert!(
+        polled(PATIENCE, || last.insert(fleet.ask("la", "fleet add ny --dry-run")).status.success()),
+        "{last:?}"
+    );
 }

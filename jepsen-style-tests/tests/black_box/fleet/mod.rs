@@ -1,13 +1,14 @@
 //! Fleets of two or three real clusters. `jepsen_style_tests::fleet` starts and breaks them.
 
-mod alerts;
+pub(crate) mod alerts;
 mod balancer;
 mod disasters;
 mod greylist;
-mod members;
+pub(crate) mod members;
 mod rehearsals;
 mod relaying;
 mod rescue;
+mod returns;
 mod settings;
 mod steering;
 mod steering_world;

@@ -81,6 +81,20 @@ fn p1_a_drill_loses_the_primary_and_its_heir_delivers_the_customers_mail_too() {
 }
 
 #[test]
+fn p1_a_drill_runs_the_last_datacenter_alone() {
+    let fleet = start(&["ams", "fra", "mad"]);
+    assert_refused(&fleet, "run-alone mad", "add --allow-outage");
+    fleet.run("ams", "fleet set --alone-after never");
+    assert_refused(&fleet, "run-alone mad --allow-outage", "no mail for over 5 minutes");
+    fleet.run("ams", "fleet set --alone-after 5s");
+    let said = fleet.run("ams", &drill(&fleet, "run-alone mad --allow-outage --for 3s"));
+    println!("{said}");
+    assert!(said.contains("mad delivered the") && said.contains("to get mail accepted again"));
+    assert!(fleet.status("ams", "mad")["primary"] == true && !has_drill_route(&fleet));
+    fleet.wait_well();
+}
+
+#[test]
 fn a_datacenter_is_not_lost_in_an_unfit_fleet_and_returns_when_the_command_dies() {
     let mut fleet = start(&["ams", "fra", "mad"]);
     assert_refused(&fleet, "datacenter-loss lis", "choose from ams, fra, mad");

@@ -9,23 +9,23 @@ use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::tools::wait_for;
 use serde_json::json;
 
-fn load(fleet: &Fleet, at: &str, names: &[&str]) {
+pub(super) fn load(fleet: &Fleet, at: &str, names: &[&str]) {
     let file = fleet.scratch().join("mailboxes.txt");
     std::fs::write(&file, String::from_iter(names.iter().map(|name| format!("{name}@test.example\n"))))
         .unwrap();
     fleet.run(at, &format!("mailbox load test.example {} --force", file.display()));
 }
 
-fn replies(fleet: &Fleet, at: &str, name: &str) -> [Option<u16>; 3] {
+pub(super) fn replies(fleet: &Fleet, at: &str, name: &str) -> [Option<u16>; 3] {
     [1, 2, 3].map(|id| fleet.recipient_reply(at, id, &format!("{name}@test.example")))
 }
 
-fn wait_replies(fleet: &Fleet, at: &str, name: &str, code: u16) {
+pub(super) fn wait_replies(fleet: &Fleet, at: &str, name: &str, code: u16) {
     wait_for(&format!("{code} for {name} in {at}"), PATIENCE, || replies(fleet, at, name) == [Some(code); 3]);
 }
 
 /// Waits until a datacenter takes a mailbox, and fails if it ever refuses it for good.
-fn never_refuses(fleet: &Fleet, at: &str, name: &str) {
+pub(super) fn never_refuses(fleet: &Fleet, at: &str, name: &str) {
     wait_for(&format!("{at} to take {name}"), PATIENCE, || {
         let replies = replies(fleet, at, name);
         assert!(!replies.contains(&Some(550)), "{at} refused {name}: {replies:?}");
@@ -111,7 +111,7 @@ fn p5_a_primary_that_returns_old_refuses_no_known_mailbox() {
     wait_primary(&fleet, "fra");
     wait_replies(&fleet, "ams", "eve", 550);
 
-    // Both halves of a cut fleet take changes, and the later primary wins.
+    // Both halves of a cut fleet take changes, and both changes last.
     fleet.run("fra", "fleet set --alone-after 6s");
     fleet.wait_well();
     fleet.isolate("fra");
@@ -126,10 +126,8 @@ fn p5_a_primary_that_returns_old_refuses_no_known_mailbox() {
     assert_eq!(replies(&fleet, "fra", "cy"), [Some(451); 3]);
     fleet.mend();
     never_refuses(&fleet, "fra", "cy");
-    wait_for("the discarded change to be listed", PATIENCE, || {
-        fleet.run("ams", "fleet status").contains("the route of lonely.example")
-    });
-    assert!(!fleet.run("fra", "route list").contains("lonely.example"));
+    fleet.wait_well();
+    assert!(["ams", "fra"].iter().all(|at| fleet.run(at, "route list").contains("lonely.example")));
 }
 
 fn log_in(person: &Person, browser: &Browser, code: &str) -> Response {

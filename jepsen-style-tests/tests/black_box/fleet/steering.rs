@@ -104,6 +104,8 @@ fn p5_no_message_is_deferred_when_the_primary_goes_dark() {
     assert!(mail.max(panel) <= TAKE_OVER_AFTER + Duration::from_secs(20));
     assert_eq!(world.fleet.status("ny", "lv")["primary"], true);
     assert_eq!(world.wait_agreed(&["lv", "ny"]), rest);
+    let audit = String::from_utf8(world.fleet.ask("lv", "audit").stdout).unwrap();
+    assert!(audit.lines().any(|it| it.contains("(timer)") && it.contains("take-over la")), "{audit}");
     assert!(ask(RESOLVER, MX, A).unwrap().is_proven);
     let counts = ["Takes no mail", "Not listed", "Listed: "].map(|words| tiles().matches(words).count());
     assert_eq!(counts, [1, 1, 2], "{}", tiles());

@@ -29,7 +29,7 @@ pub(crate) const FILTER_GAUGES: [&str; 5] = [
 const RUNBOOKS: &str = include_str!("../../../../src/docs/alerts.md");
 
 /// A process that ends with the test.
-struct Background(Child);
+pub(crate) struct Background(pub(crate) Child);
 
 impl Drop for Background {
     fn drop(&mut self) {
@@ -150,6 +150,8 @@ const CAUSES: &[(&str, u32, &str, &str, &str)] = &[
     ("MailUncopied", 5, "fleet_uncopied_messages{datacenter='la'}", "0+0", "1+0"),
     ("KeeperBehind", 10, "fleet_keeper_behind{datacenter='la',keeper='lv'}", "0+0", "1+0"),
     ("FleetSettingsBehind", 10, "fleet_settings_current{datacenter='lv'}", "1+0", "0+0"),
+    ("SettingsConflict", 1, "fleet_settings_conflicts", "0+0", "1+0"),
+    ("MailDetoured", 15, "fleet_detours", "0+0", "1+0"),
     ("DatacenterLost", 60, "fleet_state{datacenter='ny',state='lost'}", "0+0", "1+0"),
     ("FleetUnavailable", 1, "fleet_available", "1+0", "0+0"),
     ("ProbesFailing", 5, "fleet_failing_addresses{datacenter='ny'}", "0+0", "1+0"),

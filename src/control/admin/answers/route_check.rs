@@ -4,7 +4,7 @@ use holdfast_relay::deliver::host::candidate::ResolveError;
 use serde::{Deserialize, Serialize};
 
 use super::present;
-use crate::operations::route_check::{HostCheck, RouteCheck};
+use crate::operations::route_check::{DatacenterCheck, HostCheck, RouteCheck};
 
 /// An item of the answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -62,6 +62,9 @@ pub struct CheckedDomain {
     pub verdict: Verdict,
     /// The reason for any verdict but [`Verdict::Good`].
     pub why: Option<String>,
+    /// The results from the other datacenters of a fleet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_datacenters: Vec<DatacenterCheck>,
 }
 
 /// The fate of mail for a checked domain.
@@ -100,10 +103,17 @@ impl From<HostCheck> for CheckedHost {
 impl CheckedDomain {
     /// Describes the result of checking `asked_domain`.
     pub fn new(asked_domain: &str, check: RouteCheck) -> CheckedDomain {
-        let RouteCheck::Tried { domain, route, destination, pause, verdict } = check else {
+        let RouteCheck::Tried { domain, route, destination, pause, verdict, elsewhere } = check else {
             let (domain, why) =
                 (asked_domain.into(), Some("its route was removed, and its mail is held".into()));
-            return CheckedDomain { domain, route: None, destination: None, verdict: Verdict::Held, why };
+            return CheckedDomain {
+                domain,
+                route: None,
+                destination: None,
+                verdict: Verdict::Held,
+                why,
+                other_datacenters: Vec::new(),
+            };
         };
         let (verdict, why) = match (pause, verdict) {
             (Some(pause), _) => (Verdict::Held, Some(pause.to_string())),
@@ -111,6 +121,13 @@ impl CheckedDomain {
             (None, Err(ResolveError::Failed(why))) => (Verdict::Returned, Some(why.text)),
             (None, Err(ResolveError::Temporary(why))) => (Verdict::Waits, Some(why.text)),
         };
-        CheckedDomain { domain, route: Some(route), destination: Some(destination), verdict, why }
+        CheckedDomain {
+            domain,
+            route: Some(route),
+            destination: Some(destination),
+            verdict,
+            why,
+            other_datacenters: elsewhere,
+        }
     }
 }

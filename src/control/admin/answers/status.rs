@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::pause::Pause;
 use super::shape::WaitingDomain;
+use crate::operations::capability::Inabilities;
 use crate::operations::cluster_status::{ClusterStatus, MemberStatus};
 use crate::operations::fleet_health::FleetHealth;
 use crate::operations::node_status::{AtRest, FilterStatus, NodeActivity, Scrub};
@@ -98,6 +99,9 @@ pub struct Node {
     pub accepting: bool,
     /// The reason why it takes none, if one is known.
     pub why_not: Option<String>,
+    /// The capabilities that it lacks, each with the reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unable: Inabilities,
     /// Its version and commit.
     pub version: Option<String>,
     /// The newest feature level that it knows.
@@ -248,6 +252,7 @@ impl From<&MemberStatus> for Node {
             role: report.map_or(UNREACHABLE, |report| &report.role).into(),
             healthy: node.is_healthy && status.is_none_or(|status| status.stalled_s.is_none()),
             accepting: node.is_accepting(),
+            unable: status.map(|status| status.inabilities()).unwrap_or_default(),
             why_not: node.why_not.clone().map(String::from),
             version: status.map(|status| status.version.clone()).filter(|version| !version.is_empty()),
             feature_level: status.map(|status| status.level),

@@ -228,7 +228,14 @@ fn a_route_check_keeps_its_json() {
     let held = json!({ "domain": "a.example", "verdict": "held", "why": why });
     pin_written(&call, CheckedDomain::new("a.example", RouteCheck::Held), held);
     let (domain, destination) = ("a.example".into(), "mx".into());
-    let check = RouteCheck::Tried { domain, route: None, destination, pause: None, verdict: Ok(()) };
+    let check = RouteCheck::Tried {
+        elsewhere: Vec::new(),
+        domain,
+        route: None,
+        destination,
+        pause: None,
+        verdict: Ok(()),
+    };
     let with = |verdict| json!({ "domain": "a.example", "route": null, "destination": "mx", "verdict": verdict, "why": null });
     pin_written(&call, CheckedDomain::new("A.example", check), with("good"));
     pin(&call, &[with("waits"), with("returned")]);

@@ -93,6 +93,21 @@ pub(in crate::admin) fn text(operations: &Operations) -> String {
         Datacenter { line, is_by_leader, has_lease, adopted }
     };
     let mut out = gauges(&Vec::from_iter(status.clusters.iter().cloned().map(datacenter)));
+    out.one(
+        "fleet_settings_conflicts",
+        "Values that lost in a merge of settings, and wait for an operator.",
+        status.conflicts,
+    );
+    out.one(
+        "fleet_awaited_datacenters",
+        "Datacenters whose changes of settings may be missing.",
+        status.awaited.len() as u64,
+    );
+    out.one(
+        "fleet_detours",
+        "Domains whose mail this leader sends through another datacenter.",
+        operations.delivery.reach().detours.len() as u64,
+    );
     let held = fleet_health::awaiting_lease(&lock(&operations.queue));
     out.one(
         "fleet_unleased_messages",

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_core::queue::feature_level;
 use holdfast_relay::clock;
+use holdfast_relay::fleet::settings::awaited;
 use holdfast_relay::tenancy::counts::DAY_S;
 use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::retention::{CLEAR_DAYS, Retention};
@@ -74,6 +75,10 @@ impl Service {
                 view.all(&Customer::index(true))?.iter().map(|id| (id.to_string(), Retention::default())),
             );
             customers.extend(view.names(&Retention::all()).into_iter().zip(view.all(&Retention::all())?));
+            // Another datacenter may know of a legal hold.
+            if !awaited::clusters(view.queue()).is_empty() {
+                customers.values_mut().for_each(|it| it.held_since = it.held_since.or(Some(view.now())));
+            }
             Ok(Policy { now: clock::wall().into(), customers, head })
         })
     }

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_core::queue::tagged::Tags;
+use holdfast_relay::receive::not_accepting::NotAccepting;
 use serde::{Deserialize, Serialize};
 
+use crate::operations::capability::{Capability, lost_by_all};
 use crate::operations::node_status::NodeStatus;
 
 /// The name of the note that carries [`ClusterFacts`] in a leader's report.
@@ -41,6 +43,12 @@ pub struct ClusterFacts {
     /// The problems of background jobs, each with its node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bad_jobs: Vec<(u64, String)>,
+    /// The other problems of the nodes, each with the nodes that have it.
+    pub problems: BTreeMap<String, Vec<u64>>,
+    /// The capabilities that all nodes have lost.
+    pub unable: Vec<Capability>,
+    /// The leader's detours, in words.
+    pub detours: Vec<String>,
 }
 
 impl ClusterFacts {
@@ -52,6 +60,7 @@ impl ClusterFacts {
             tags: all().map(|status| status.tags).reduce(|a, b| &a & &b).unwrap_or_default(),
             ..ClusterFacts::default()
         };
+        facts.add_health(&members);
         for (id, status) in members {
             let Some(NodeStatus { version, egress, link, jobs, .. }) = status else {
                 facts.unreachable.push(id);
@@ -69,13 +78,56 @@ impl ClusterFacts {
         facts
     }
 
+    fn add_health(&mut self, members: &[(u64, Option<NodeStatus>)]) {
+        let mut answering = Vec::new();
+        for (id, status) in members {
+            let Some(mut status) = status.clone() else {
+                self.problems.entry("it does not answer".into()).or_default().push(*id);
+                continue;
+            };
+            // The fleet's status has its own words for these, and a closed datacenter is closed on purpose.
+            status.fleet_problems.clear();
+            status.why_not.take_if(|why| matches!(why, NotAccepting::NotOpen | NotAccepting::NotInFleet));
+            let refusal = status.why_not.as_ref().map(|why| format!("it accepts no mail: {}", why.text()));
+            let stranded =
+                status.reach.stranded.first().map(|it| format!("mail for {} is stranded", it.domain));
+            for problem in status.problems().into_iter().chain(refusal).chain(stranded) {
+                self.problems.entry(problem).or_default().push(*id);
+            }
+            self.detours.extend(status.detours_in_words());
+            answering.push(status);
+        }
+        self.unable = lost_by_all(&Vec::from_iter(&answering));
+    }
+
+    /// Words the problems of the cluster `name`, whose report has these `notes`.
+    pub(super) fn all_problems(&self, name: &str, notes: &BTreeMap<String, Vec<u8>>) -> Vec<String> {
+        let lost = self.unable.iter().map(|it| format!("{name} cannot {}", it.words()));
+        let of_nodes = self.problems.iter().map(|(problem, ids)| {
+            let noun = if ids.len() > 1 { "each of the nodes" } else { "node" };
+            format!(
+                "{noun} {} of {name}: {problem}",
+                Vec::from_iter(ids.iter().map(u64::to_string)).join(", ")
+            )
+        });
+        lost.chain(of_nodes).chain(self.job_problems(name, notes)).collect()
+    }
+
+    /// Lists the addresses from which the nodes deliver.
+    pub(crate) fn egress_in_words(&self) -> String {
+        match self.egress.is_empty() {
+            true => "unknown addresses".into(),
+            false => Vec::from_iter(self.egress.iter().map(IpAddr::to_string)).join(", "),
+        }
+    }
+
     /// Reads the facts in a report's notes. Only a leader's report has them.
     pub fn in_notes(notes: &BTreeMap<String, Vec<u8>>) -> Option<ClusterFacts> {
         serde_json::from_slice(notes.get(NOTE)?).ok()
     }
 
     /// Words the problems of background jobs in the cluster `name`, whose report has these `notes`.
-    pub(super) fn job_problems(&self, name: &str, notes: &BTreeMap<String, Vec<u8>>) -> Vec<String> {
+    fn job_problems(&self, name: &str, notes: &BTreeMap<String, Vec<u8>>) -> Vec<String> {
         let mut all = self.bad_jobs.clone();
         let own = notes.get(JOBS_NOTE).and_then(|it| serde_json::from_slice::<(u64, Vec<String>)>(it).ok());
         if let Some((id, problems)) = own {

@@ -6,7 +6,7 @@
 //! | [`Operations::invite`] | the primary | an invited cluster, on which nothing depends |
 //! | [`Operations::join_fleet`] | the new cluster | a keeper, which catches up by itself |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use data_encoding::BASE64;
@@ -31,6 +31,8 @@ use super::facts::ClusterFacts;
 use super::upkeep::unknown;
 use crate::operations::context::{Operations, restoring};
 use crate::operations::error::OperationError::{self, Incomplete, Invalid, LevelTooLow, Refused};
+use crate::operations::node_file_facts::drift_between_clusters;
+use crate::operations::node_status::NodeStatus;
 
 /// Silence after which a cluster of a new fleet is taken over without an operator.
 const TAKE_OVER_AFTER_MS: u64 = 120_000;
@@ -54,6 +56,9 @@ pub struct Candidate {
     /// Its authorities, in Base64.
     authorities: Vec<String>,
     facts: ClusterFacts,
+    /// The common settings of its nodes, each text once.
+    #[serde(default)]
+    settings: BTreeSet<String>,
 }
 
 /// A cluster's place in a fleet.
@@ -116,6 +121,9 @@ impl Operations {
     pub async fn candidacy(&self) -> Result<Candidate, OperationError> {
         self.require_leader()?;
         let facts = self.cluster_facts().await;
+        let others = NodeStatus::of_others(&self.cluster.report().await, self.cluster.id());
+        let settings =
+            others.into_iter().map(|it| it.settings).chain([self.facts.get().settings.clone()]).collect();
         let authorities = self.fleet().link().authorities().iter().map(|der| BASE64.encode(der)).collect();
         let queue = lock(&self.queue);
         if queue.level() < FLEET {
@@ -131,6 +139,7 @@ impl Operations {
             allows: (queue.level(), queue.tags().clone()),
             authorities,
             facts,
+            settings,
         })
     }
 
@@ -143,6 +152,7 @@ impl Operations {
         name: &str,
         candidate: &Candidate,
         dry_run: bool,
+        force: bool,
     ) -> Result<Place, OperationError> {
         parse_name(name).map_err(Invalid)?;
         self.require_leader()?;
@@ -152,6 +162,7 @@ impl Operations {
             return Ok(Place::of(&table.roster, number, true));
         }
         self.check_candidate(&table, name, candidate)?;
+        self.check_drift(&table.own_member().name, name, candidate, force)?;
         let authorities = candidate.authorities.iter().map(|text| BASE64.decode(text.as_bytes()));
         let authorities =
             authorities.collect::<Result<_, _>>().map_err(|_| Invalid("no authority".into()))?;
@@ -193,6 +204,31 @@ impl Operations {
         Ok(Place { invitation: Some(BASE64.encode(&join.encode())), ..place })
     }
 
+    /// Compares each node of the candidate with this one, before any mail is copied to it.
+    fn check_drift(
+        &self,
+        own: &str,
+        name: &str,
+        candidate: &Candidate,
+        force: bool,
+    ) -> Result<(), OperationError> {
+        let ours = (own.to_owned(), self.facts.get().settings.clone());
+        let drift = |theirs: &String| drift_between_clusters(&[ours.clone(), (name.into(), theirs.clone())]);
+        let differences = Vec::from_iter(BTreeSet::from_iter(candidate.settings.iter().flat_map(drift)));
+        match (differences.is_empty(), force) {
+            (true, _) => {}
+            (false, true) => tracing::warn!("{name} is added by force, although {}", differences.join("; ")),
+            (false, false) => {
+                return Err(Refused(format!(
+                    "{name} was not added and got no mail, because its settings differ from the fleet's:\n  {}\n\
+                     Correct its files and restart its nodes, or say --force",
+                    differences.join("\n  ")
+                )));
+            }
+        }
+        Ok(())
+    }
+
     fn check_candidate(
         &self,
         table: &FleetTable,
@@ -215,9 +251,9 @@ impl Operations {
                 "{name} and {own} differ in their features; run the same version on both"
             )));
         }
-        match self.fleet_status()?.others(name).find(|other| !other.is_working()) {
+        match self.fleet_status()?.others(name).find(|other| other.state != "lost" && !other.is_working()) {
             Some(away) => Err(Refused(format!(
-                "{}. A cluster is added only while all others answer; bring {1} back, or take it over and remove it",
+                "{}. A cluster is added only while all others answer; bring {1} back, or take it over",
                 away.absence(),
                 away.name
             ))),
@@ -244,7 +280,9 @@ impl Operations {
             return Err(not_empty(name));
         }
         check_nodes(&candidate.facts, name, &roster.region)?;
-        for (_, other) in roster.present().filter(|(_, other)| other.is_keeper()) {
+        for (_, other) in
+            roster.present().filter(|(_, it)| it.is_keeper() && it.standing.state != ClusterState::Lost)
+        {
             // One node may be down for a repair.
             let results = reach(&other.contact.nodes).await;
             if 2 * results.len() >= other.contact.nodes.len() {
@@ -266,7 +304,9 @@ fn earlier_place(
     if let Some((fleet, number, own_name)) = &candidate.joined {
         return match roster.members.get(number).filter(|_| *fleet == roster.id) {
             None => Err(format!("{name} belongs to another fleet")),
-            Some(member) if member.is_removed => Err(format!("{name} was removed from this fleet. {anew}")),
+            Some(member) if member.is_removed => Err(format!(
+                "{name} was removed from this fleet. First save any mail that its `fleet status` names. {anew}"
+            )),
             Some(_) if own_name != name => {
                 Err(format!("this cluster is in the fleet already, as {own_name}"))
             }

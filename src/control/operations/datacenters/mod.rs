@@ -7,8 +7,10 @@
 //! | `facts`, `upkeep` | what a cluster tells of its nodes; keeping that and its contact current |
 //! | `joining` | `fleet init` and `fleet add` |
 //! | `states` | `fleet open`, `drain`, `take-over`, `remove` and `set` |
+//! | `conflicts` | `fleet conflicts` |
 //! | `status`, `survey` | the state of all clusters, and its problems; collecting it |
 
+pub mod conflicts;
 pub mod facts;
 pub mod joining;
 pub mod states;

@@ -14,6 +14,7 @@ use super::survey::{POLL_INTERVAL, timers_of};
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError::{self, Incomplete, Invalid, NotFound, Refused};
 use crate::operations::node_status::NodeStatus;
+use crate::operations::route_survey::{CONCURRENCY, domain_under};
 
 /// Shortest `take_over_after`: the time after which a witness agrees.
 const TAKE_OVER_AFTER_MS_MIN: u64 = 15_000;
@@ -26,6 +27,9 @@ const SESSIONS_TIMEOUT: Duration = Duration::from_secs(5);
 const DELIVERIES_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time for the reports to catch up with the state that a command requires.
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Most routes that a refusal to open names.
+const ROUTES_NAMED_MAX: usize = 20;
 
 /// A new value of a timer.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
@@ -80,25 +84,61 @@ impl Operations {
     /// Lets this cluster, which must be `name`, take mail.
     ///
     /// # Errors
-    /// If it is new, and lacks the settings or a keeper.
-    pub async fn open_cluster(&self, name: &str) -> Result<Changed, OperationError> {
+    /// If it is new, and lacks the settings or a keeper. Without `force`, also if servers refuse only it.
+    pub async fn open_cluster(&self, name: &str, force: bool) -> Result<Changed, OperationError> {
         let table = self.table_as(name)?;
         let (own, state) = (table.own, table.standing().state);
         if state == ClusterState::Joined {
             self.wait_for_reports(&|| {
                 let status = self.fleet_status()?;
                 let is_ready = status.cluster(name).is_some_and(ClusterLine::has_settings)
-                    && status.others(name).any(ClusterLine::is_working);
+                    && (force || status.others(name).any(ClusterLine::is_working));
                 let text = "lacks the settings or its link to the others; see `holdfast fleet status`";
                 if is_ready { Ok(()) } else { Err(Refused(format!("{name} {text}"))) }
             })
             .await?;
+        }
+        if state == ClusterState::Joined && !force {
+            Box::pin(self.check_opening(name)).await?;
         }
         if state != ClusterState::Open {
             self.change_roster(&|roster| roster.set_state(own, ClusterState::Open)).await?;
         }
         let unaware = self.spread_standing(own).await?;
         Ok(Changed { unchanged: state == ClusterState::Open, unaware, ..Changed::new(name, "open") })
+    }
+
+    /// Fails if this cluster lacks a capability, or a route works only from another datacenter.
+    async fn check_opening(&self, name: &str) -> Result<(), OperationError> {
+        let facts = self.cluster_facts().await;
+        if let Some(lost) = facts.unable.first() {
+            return Err(Refused(format!(
+                "{name} cannot {}; see `holdfast fleet status`, or say --force",
+                lost.words()
+            )));
+        }
+        let domains = self.routes_by_mail().await.into_iter().map(|(route, _)| domain_under(&route));
+        let mut failed = Vec::new();
+        for some in Vec::from_iter(domains).chunks(CONCURRENCY) {
+            let refused = self.unreached_directly(some.into()).await;
+            let reached = self.reached_elsewhere(&Vec::from_iter(refused.keys().cloned())).await;
+            failed.extend(refused.into_iter().filter(|(domain, _)| reached.contains_key(domain)));
+            if failed.len() >= ROUTES_NAMED_MAX {
+                break;
+            }
+        }
+        if failed.is_empty() {
+            return Ok(());
+        }
+        let lines = String::from_iter(
+            failed.iter().take(ROUTES_NAMED_MAX).map(|(domain, why)| format!("\n  {domain}: {why}")),
+        );
+        Err(Refused(format!(
+            "{name} was not opened, because only other datacenters reach the servers of at least {}:{lines}\n\
+             Have them admit {}. With --force, their mail leaves through another datacenter until then",
+            counted(failed.len(), "domain"),
+            facts.egress_in_words()
+        )))
     }
 
     /// Makes this cluster, which must be `name`, refuse mail, and hands its mail to its heir.
@@ -160,7 +200,18 @@ impl Operations {
         {
             return Err(Refused(format!("{other} takes no copies: {why}")));
         }
-        match status.others(name).any(|other| other.state == "open") {
+        let open = || status.others(name).filter(|other| other.state == "open");
+        let mut lost =
+            open().flat_map(|it| &it.unable).filter(|lost| open().all(|it| it.unable.contains(lost)));
+        if let Some(lost) =
+            lost.find(|lost| status.cluster(name).is_some_and(|own| !own.unable.contains(lost)))
+        {
+            return Err(Refused(format!(
+                "no cluster but {name} can {}; see `holdfast fleet status`",
+                lost.words()
+            )));
+        }
+        match open().next().is_some() {
             true => Ok(()),
             false => Err(Refused(format!("no cluster but {name} takes mail; open another one first"))),
         }

@@ -7,6 +7,7 @@ use holdfast_core::queue::fleet::ClusterState;
 use holdfast_core::text::{counted, exact_duration, short_duration};
 use serde::{Deserialize, Serialize};
 
+use crate::operations::capability::Capability;
 use crate::operations::steering::outlook::SteeringLine;
 
 /// Time without a report after which a cluster is silent.
@@ -29,6 +30,10 @@ pub struct FleetStatus {
     pub timers: Timers,
     /// The asked cluster's messages that are not yet marked for copying.
     pub unshared: u64,
+    /// The values that lost in a merge of settings, and wait for an operator.
+    pub conflicts: u64,
+    /// The clusters whose changes of settings may be missing.
+    pub awaited: Vec<String>,
     /// The clusters, in the order in which they were added.
     pub clusters: Vec<ClusterLine>,
     /// The reasons why `--check` fails.
@@ -96,6 +101,10 @@ pub struct ClusterLine {
     pub versions: BTreeSet<String>,
     /// Its nodes that do not answer its leader.
     pub unreachable_nodes: Vec<u64>,
+    /// The capabilities that all its nodes have lost.
+    pub unable: Vec<Capability>,
+    /// The problems of its nodes. They are among those of the fleet.
+    pub problems: Vec<String>,
     /// The addresses from which it delivers.
     pub egress: BTreeSet<IpAddr>,
     /// The addresses at which senders reach it.
@@ -202,17 +211,92 @@ impl FleetStatus {
     /// Adds the problems and next steps that follow from the clusters' lines.
     pub(super) fn judge(&mut self) {
         if self.is_removed() {
-            let text = "was removed from the fleet, and takes no mail; stop its nodes and wipe their disks";
-            return self.problems.push(format!("{} {text}", self.asked));
+            self.problems = self.problems_after_removal();
+            return;
         }
         let problems = Vec::from_iter(self.clusters.iter().flat_map(|line| self.problems_of(line)));
         let notes = Vec::from_iter(self.clusters.iter().filter_map(|line| self.next_step(line)));
         self.problems.splice(..0, problems);
         self.notes.splice(..0, notes);
+        if self.conflicts > 0 {
+            self.problems.push(format!(
+                "a merge of settings has left {}: see `holdfast fleet conflicts`",
+                counted(self.conflicts, "conflict")
+            ));
+        }
+        if !self.awaited.is_empty() {
+            self.problems.push(format!(
+"changes of settings in {} may be missing: until each returns or is removed, unknown recipients \
+                 get 451 and no archive is deleted", self.awaited.join(" and ")));
+        }
+        self.notes.extend(self.step_of_last_cluster());
         for line in &self.clusters {
             self.problems.extend(line.steering.problems(&line.name));
             self.notes.extend(line.steering.notes(&line.name, line.state == "open" && line.is_working()));
         }
+    }
+
+    /// Names the mail that a removed cluster still has. Only one without any is told to wipe its disks.
+    fn problems_after_removal(&self) -> Vec<String> {
+        let (name, own) = (&self.asked, self.cluster(&self.asked).cloned().unwrap_or_default());
+        let [waiting, quarantined, copies] =
+            [own.waiting, own.quarantined, own.copies].map(Option::unwrap_or_default);
+        let removed = format!("{name} was removed from the fleet, and takes no mail");
+        if waiting + quarantined + copies == 0 {
+            return vec![format!("{removed}; stop its nodes and wipe their disks")];
+        }
+        let kinds = [
+            (
+                self.unshared,
+                "that no other datacenter ever had; it delivers those that are not held or paused",
+            ),
+            (
+                (waiting + quarantined).saturating_sub(self.unshared),
+                "that it had shared; it leaves them to its heir, which lacks any that came while the heir was away",
+            ),
+            (quarantined, "in quarantine, among those above; nobody can recover them from here"),
+            (copies, "of other datacenters, as copies"),
+        ];
+        let kinds = kinds
+            .into_iter()
+            .filter(|it| it.0 > 0)
+            .map(|(count, text)| format!("{name} has {} {text}", counted(count, "message")));
+        let advice = format!(
+            "{removed}; keep its disks until you have seen its mail with `holdfast queue list` and `holdfast store export`"
+        );
+        [advice].into_iter().chain(kinds).collect()
+    }
+
+    /// Lists the clusters that a cluster which hears no other would be advised to take over.
+    pub fn unheard_by_minority(&self) -> Vec<String> {
+        let is_minority = !self.is_removed() && !self.others(&self.asked).any(ClusterLine::is_working);
+        self.others(&self.asked)
+            .filter(|it| is_minority && it.state != "lost")
+            .map(|it| it.name.clone())
+            .collect()
+    }
+
+    fn step_of_last_cluster(&self) -> Option<String> {
+        let name = &self.asked;
+        let is_last = self.unheard_by_minority().len() > 1 && self.cluster(name)?.is_working();
+        is_last
+            .then(|| format!("if both are down, one command does all that: holdfast fleet run-alone {name}"))
+    }
+
+    /// Withdraws the advice to take clusters over, because these `names` answer the operator.
+    pub fn note_answering(&mut self, names: &[String]) {
+        let unheard = self.others(&self.asked).filter(|it| it.state != "lost");
+        let advice =
+            Vec::from_iter(unheard.filter_map(|it| self.next_step(it)).chain(self.step_of_last_cluster()));
+        self.notes.retain(|note| !advice.contains(note));
+        self.notes.insert(
+            0,
+            format!(
+                "{} is cut off from {}, which you can reach: mend the link, and force no takeover",
+                self.asked,
+                names.join(" and ")
+            ),
+        );
     }
 
     fn problems_of(&self, line: &ClusterLine) -> Vec<String> {

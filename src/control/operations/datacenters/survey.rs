@@ -6,6 +6,8 @@ use futures_util::future::join_all;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable, Roster};
 use holdfast_relay::clock;
 use holdfast_relay::fleet::Report;
+use holdfast_relay::fleet::settings::awaited;
+use holdfast_relay::fleet::settings::conflict::Conflict;
 use holdfast_relay::fleet::settings::word::SettingsReport;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tls::x509::X509;
@@ -42,6 +44,10 @@ impl Operations {
             unshared: lock(&self.queue).holdings().unshared as u64,
             ..FleetStatus::default()
         };
+        status.conflicts = Conflict::count(&lock(&self.queue)) as u64;
+        status
+            .awaited
+            .extend(awaited::clusters(&lock(&self.queue)).into_iter().map(|it| roster.name_of(it).into()));
         for (&number, member) in roster.members.iter().filter(|(number, it)| *number == own || !it.is_removed)
         {
             let mut line =
@@ -60,7 +66,10 @@ impl Operations {
                 let facts = ClusterFacts::in_notes(&report.notes).unwrap_or_default();
                 status.problems.extend(facts.faults(&line.name, &roster.region));
                 if age_ms < SILENT_MS {
-                    status.problems.extend(facts.job_problems(&line.name, &report.notes));
+                    (line.problems, line.unable) =
+                        (facts.all_problems(&line.name, &report.notes), facts.unable.clone());
+                    status.problems.extend(line.problems.clone());
+                    status.notes.extend(facts.detours.iter().map(|it| format!("{}: {it}", line.name)));
                 }
                 status.notes.extend(facts.refusals.iter().map(|refusal| format!("{}: {refusal}", line.name)));
                 let settings = SettingsReport::of(number, report);
@@ -73,6 +82,9 @@ impl Operations {
                 }
                 add_report(&mut line, roster, report, facts);
                 line.heard_ms = Some(age_ms);
+            }
+            if number == *own {
+                line.quarantined = lock(&self.queue).ledger().map(|ledger| ledger.quarantined);
             }
             if !line.is_heard() {
                 (line.why_silent, line.settings) = (self.fleet().why_silent(number), "unknown".into());

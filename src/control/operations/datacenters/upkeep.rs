@@ -7,10 +7,13 @@ use holdfast_core::queue::fleet::{ClusterNumber, Contact, FleetMember, FleetTabl
 use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::reloadable::Reloadable;
 use holdfast_relay::sync::lock;
+use holdfast_relay::tls::operator::{Operator, Role};
 
 use super::facts::{ClusterFacts, JOBS_NOTE, NOTE};
+use crate::operations::audit_recorder::Scope;
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
+use crate::operations::fleet_health;
 use crate::operations::node_status::NodeStatus;
 
 /// Pause between two looks at the members.
@@ -27,6 +30,7 @@ impl Operations {
         self.fleet().add_note(JOBS_NOTE, Box::new(own));
         loop {
             job.rest(POLL_INTERVAL).await;
+            self.record_timed_takeovers().await;
             if !job.leads() || lock(&self.queue).fleet().is_none() {
                 note.set(Vec::new());
                 continue;
@@ -38,6 +42,17 @@ impl Operations {
                     "the fleet does not know this cluster's new addresses or authorities yet: {why}"
                 );
                 job.note(&why.into());
+            }
+        }
+    }
+
+    async fn record_timed_takeovers(&self) {
+        for name in self.fleet().take_timed_takeovers() {
+            // No certificate can have this name.
+            let timer =
+                Operator { name: "(timer)".into(), role: Role::Admin, issued_unix_ms: 0, us_person: false };
+            if let Ok(act) = self.audit.begin(&timer, &format!("fleet take-over {name}"), Scope::Node).await {
+                act.finish(None).await;
             }
         }
     }
@@ -64,8 +79,10 @@ impl Operations {
     pub(super) async fn cluster_facts(&self) -> ClusterFacts {
         let report = self.cluster.report().await;
         let members = report.nodes.keys().map(|id| (*id, NodeStatus::of_member(&report, *id))).collect();
-        let quarantined = lock(&self.queue).ledger().map_or(0, |ledger| ledger.quarantined);
-        ClusterFacts { quarantined, ..ClusterFacts::of(members) }
+        let (mut facts, queue) = (ClusterFacts::of(members), lock(&self.queue));
+        facts.quarantined = queue.ledger().map_or(0, |ledger| ledger.quarantined);
+        facts.problems.extend(fleet_health::lease_problem(&queue).map(|it| (it, vec![self.cluster.id()])));
+        facts
     }
 
     /// Returns a copy of this cluster's view of its fleet.

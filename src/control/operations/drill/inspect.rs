@@ -143,7 +143,10 @@ impl Operations {
                 _ if member.status.as_ref().and_then(|s| s.scrub.as_ref()).is_some_and(|s| s.to_mend > 0) => {
                     "has damaged data to repair".into()
                 }
-                _ => continue,
+                _ => match member.status.as_ref().and_then(|it| it.inabilities().pop_first()) {
+                    Some((lost, why)) => format!("cannot {} ({why})", lost.words()),
+                    None => continue,
+                },
             };
             return Err(OperationError::Refused(format!(
                 "node {} {why}; a drill needs every node: see `holdfast status`",

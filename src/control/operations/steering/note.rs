@@ -19,6 +19,10 @@ pub(super) struct NodeFacts {
     pub(super) identity: Identity,
     /// The reason why `/ready` fails.
     pub(super) why_not: Option<String>,
+    /// True if it lacks a capability that some incoming mail needs.
+    pub(super) is_impaired: bool,
+    /// True if it defers some mail for that reason.
+    pub(super) defers_mail: bool,
     pub(super) load_percent: u8,
     /// Its clock.
     pub(super) unix_s: u64,

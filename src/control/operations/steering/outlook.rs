@@ -136,13 +136,32 @@ impl Outlook {
         }
     }
 
-    /// Returns the facts of each cluster. One that only another hears is judged by its probes.
+    fn nodes(&self) -> impl Iterator<Item = (ClusterNumber, &NodeFacts)> {
+        self.notes().flat_map(|(number, note)| note.nodes.values().flatten().map(move |it| (number, it)))
+    }
+
+    /// True if each node at `address` defers some mail, which a probe does not show.
+    pub(super) fn defers_mail(&self, address: SocketAddr) -> bool {
+        let nodes = self.nodes().filter(|(_, it)| it.identity.addresses.contains(&address));
+        nodes.map(|(_, it)| it.defers_mail).reduce(|a, b| a && b).unwrap_or(false)
+    }
+
+    /// Returns the facts of each cluster. One that only another hears is judged by its probes, and so
+    /// are all if the reader hears none.
     pub(super) fn views(&self, roster: &Roster, listing: &Listing) -> BTreeMap<ClusterNumber, ClusterView> {
+        let is_whole = |(number, it): (ClusterNumber, &NodeFacts)| {
+            !it.is_impaired
+                && it.why_not.is_none()
+                && self.health_by_probes(number, &it.identity.addresses) == Health::Well
+        };
+        // If no node is whole, the impaired ones still take the other mail.
+        let has_whole_node = self.nodes().any(is_whole);
         let view = |number: ClusterNumber, state: ClusterState| {
             let silent = |health| NodeView { health, load_percent: 0, identity: None };
             let reported = |facts: &NodeFacts| NodeView {
                 health: match facts.why_not {
                     Some(_) => Health::Unready,
+                    None if facts.is_impaired && has_whole_node => Health::Unready,
                     None => self.health_by_probes(number, &facts.identity.addresses),
                 },
                 load_percent: facts.load_percent,
@@ -157,7 +176,7 @@ impl Outlook {
                         |facts: &Option<NodeFacts>| facts.as_ref().map_or(silent(Health::Unready), reported);
                     note.nodes.iter().map(|(id, facts)| (*id, node(facts))).collect()
                 }
-                None if is_relayed => known
+                None if is_relayed || self.0.len() == 1 && state == ClusterState::Open => known
                     .map(|(id, it)| (*id, silent(self.health_by_probes(number, &it.identity.addresses))))
                     .collect(),
                 None => known.map(|(id, _)| (*id, silent(Health::Down))).collect(),
@@ -273,6 +292,27 @@ mod tests {
         assert_eq!((outlook.decider(), health_of_first(&outlook)), (Some(0), Health::Well));
         note(&mut outlook, 2).hears.remove(&0);
         assert_eq!((outlook.decider(), health_of_first(&outlook)), (Some(1), Health::Down));
+    }
+
+    #[test]
+    fn a_cluster_that_hears_nobody_keeps_listing_what_passes_its_probes() {
+        let mut outlook = well();
+        outlook.0.retain(|number, _| *number == 2);
+        note(&mut outlook, 2).hears.clear();
+        assert_eq!(health_of_first(&outlook), Health::Well);
+        note(&mut outlook, 2).probes.insert(address(0), Probed { failures: 2, why: String::new() });
+        assert_eq!(health_of_first(&outlook), Health::Down);
+    }
+
+    #[test]
+    fn a_node_without_scanners_is_unlisted_while_another_has_them() {
+        let mut outlook = well();
+        for (number, health) in [(0, Health::Unready), (1, Health::Unready), (2, Health::Well)] {
+            assert!(!outlook.defers_mail(address(number)));
+            let facts = note(&mut outlook, number).nodes.get_mut(&1).unwrap().as_mut().unwrap();
+            (facts.is_impaired, facts.defers_mail) = (true, true);
+            assert_eq!((health_of_first(&outlook), outlook.defers_mail(address(number))), (health, true));
+        }
     }
 
     #[test]

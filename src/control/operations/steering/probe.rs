@@ -60,7 +60,10 @@ impl Operations {
             let result = tokio::time::timeout(TIMEOUT, probe(address, helo)).await;
             let failure = result.unwrap_or_else(|_| Err("no answer in time".into())).err();
             let mut state = self.steering.state();
-            if failure.is_none() && state.kept.listing.addresses().contains(&address.ip()) {
+            if failure.is_none()
+                && !state.outlook.defers_mail(address)
+                && state.kept.listing.addresses().contains(&address.ip())
+            {
                 state.kept.record.mark(unix_s);
             }
             let probed = state.probes.entry(address).or_default();

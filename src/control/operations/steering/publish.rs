@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_core::queue::fleet::{ClusterNumber, FleetTable};
+use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable};
 use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::config::fleet::DnsUpdateSection;
@@ -110,8 +110,15 @@ impl Operations {
         let is_heard = |number: ClusterNumber| state.outlook.0.contains_key(&number);
         let is_mine =
             |number| table.roster.heir_of(number).is_none_or(|heir| heir == table.own || !is_heard(heir));
-        let silent =
-            state.kept.listing.clusters.iter().filter(|(number, _)| !is_heard(**number) && is_mine(**number));
+        // A minority changes nothing outside itself, until an operator has declared the other side lost.
+        let may_write =
+            |number| state.outlook.0.len() > 1 || table.roster.standing(number).state == ClusterState::Lost;
+        let silent = state
+            .kept
+            .listing
+            .clusters
+            .iter()
+            .filter(|(number, _)| !is_heard(**number) && is_mine(**number) && may_write(**number));
         silent.filter_map(|(_, cluster)| cluster.server).collect()
     }
 }

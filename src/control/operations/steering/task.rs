@@ -86,7 +86,7 @@ impl Operations {
         report: &ClusterReport,
         elapsed: Option<Duration>,
     ) {
-        let mut facts = self.own_facts(settings).await;
+        let mut facts = self.own_facts(settings, report).await;
         let (own_id, is_leader) = (self.cluster.id(), self.cluster.leading().is_some() && !report.stale);
         let beacon = |id: u64| NodeStatus::of_member(report, id)?.steering.map(|it| *it);
         let mut notes = self.notes_of_others();
@@ -125,12 +125,15 @@ impl Operations {
         notes.collect()
     }
 
-    async fn own_facts(&self, settings: &FleetSection) -> NodeFacts {
+    async fn own_facts(&self, settings: &FleetSection, report: &ClusterReport) -> NodeFacts {
+        let status = NodeStatus::of_member(report, self.cluster.id()).unwrap_or_default();
         let addresses =
             settings.public.iter().map(|ip| SocketAddr::new(*ip, settings.public_port.get())).collect();
         NodeFacts {
             identity: Identity { addresses, ..Identity::default() },
             load_percent: self.load_percent().await,
+            is_impaired: status.inabilities().keys().any(|it| it.is_for_incoming_mail()),
+            defers_mail: status.filter.is_some_and(|it| it.defers_mail),
             why_not: self.readiness.why_not().map(String::from),
             unix_s: clock::unix_s(),
         }

@@ -139,7 +139,9 @@ impl Queue {
     pub fn has_lease(&self, now: Instant) -> bool {
         let (Some(fleet), notes) = (self.fleet(), &self.fleet_notes) else { return true };
         let is_granted = notes.lease.is_some_and(|(epoch, end)| epoch == fleet.standing().epoch && now < end);
-        is_granted || !fleet.has_keepers() || notes.is_isolated && fleet.waives_lease()
+        // A removed cluster has no keepers either, but its heir has its shared mail.
+        !fleet.own_member().is_removed
+            && (is_granted || !fleet.has_keepers() || notes.is_isolated && fleet.waives_lease())
     }
 
     /// True while the lease is missing and shared mail is not held yet. All delivery waits meanwhile.

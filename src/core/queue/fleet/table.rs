@@ -50,6 +50,14 @@ impl FleetTable {
         self.keeper_members().next().is_some()
     }
 
+    /// True if another cluster has ever joined, so that mail without a copy is an exception.
+    pub fn has_had_keepers(&self) -> bool {
+        self.roster
+            .members
+            .iter()
+            .any(|(number, it)| *number != self.own && it.standing.state != ClusterState::Invited)
+    }
+
     fn keeper_members(&self) -> impl Iterator<Item = (ClusterNumber, &FleetMember)> {
         let is_member = !self.own_member().is_removed;
         self.roster.present().filter(move |(number, it)| is_member && *number != self.own && it.is_keeper())

@@ -9,12 +9,16 @@
 //! | a list's new names | its enforcement | a partial list must refuse nobody |
 //! | lists, records and new pauses | routes | a new route takes and delivers mail at once |
 //! | new routes | removed routes, ended pauses | waiting mail must not take a wider route |
+//! | former aliases | other routes | an alias must not follow its main domain to a new owner |
+//!
+//! A domain's new owner and its new route are in one change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_storage::codec;
 
 use super::change::{SettingsChange, is_local_record};
+use crate::queue::owners::OWNERS;
 use crate::queue::record_change::RecordWrite;
 use crate::queue::service_state::{StateItem, StateItems};
 use crate::queue::settings::DomainSettings;
@@ -41,19 +45,26 @@ impl Queue {
     }
 }
 
-#[derive(Default, PartialEq, Eq, Debug)]
-struct List {
-    names: BTreeSet<String>,
-    is_enforced: bool,
+/// A list of mailboxes.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct List {
+    /// The names.
+    pub names: BTreeSet<String>,
+    /// True if it rejects other names.
+    pub is_enforced: bool,
 }
 
 /// The settings of one cluster.
-#[derive(Default, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct SettingsCopy {
-    routes: BTreeMap<String, Option<DomainSettings>>,
-    pauses: BTreeMap<String, RoutePause>,
-    lists: BTreeMap<String, List>,
-    records: BTreeMap<String, RecordWrite>,
+    /// The routes by name; `None` for one that is held.
+    pub routes: BTreeMap<String, Option<DomainSettings>>,
+    /// The pauses by name.
+    pub pauses: BTreeMap<String, RoutePause>,
+    /// The lists by domain.
+    pub lists: BTreeMap<String, List>,
+    /// The records by key.
+    pub records: BTreeMap<String, RecordWrite>,
 }
 
 /// Changes of bounded size, in order.
@@ -94,9 +105,11 @@ impl Changes {
         }
     }
 
-    fn route(&mut self, name: &str, change: RouteChange) {
+    fn route(&mut self, name: &str, change: RouteChange, owner: Option<RecordWrite>) {
         let item = (name.to_string(), change);
-        self.with_room(codec::encode(&item).len()).routes.push(item);
+        let change = self.with_room(codec::encode(&(&item, &owner)).len());
+        change.routes.push(item);
+        change.records.extend(owner);
     }
 
     fn pause(&mut self, name: &str, pause: Option<RoutePause>) {
@@ -115,6 +128,13 @@ fn is_as_good(own: &RecordWrite, wanted: &RecordWrite) -> bool {
 }
 
 impl SettingsCopy {
+    /// Collects the items of [`Queue::shared_settings`].
+    pub fn of(items: StateItems) -> SettingsCopy {
+        let mut copy = SettingsCopy::default();
+        items.for_each(|item| copy.add(item));
+        copy
+    }
+
     /// Adds an item of [`Queue::shared_settings`].
     pub fn add(&mut self, item: StateItem) {
         match item {
@@ -144,15 +164,22 @@ impl SettingsCopy {
             }
         }
         self.change_lists(own.lists, &mut changes);
+        let mut routes =
+            Vec::from_iter(self.routes.iter().filter(|(name, route)| own.routes.get(*name) != Some(route)));
+        routes.sort_by_key(
+            |(name, _)| !matches!(own.routes.get(*name), Some(Some(it)) if it.alias_of.is_some()),
+        );
+        let owners =
+            Vec::from_iter(routes.iter().map(|(name, _)| self.records.remove(&[OWNERS, name].concat())));
         self.records.into_values().for_each(|write| changes.record(write));
         for (name, pause) in self.pauses.iter().filter(|(name, pause)| own.pauses.get(*name) != Some(pause)) {
             changes.pause(name, Some(pause.clone()));
         }
-        for (name, route) in self.routes.iter().filter(|(name, route)| own.routes.get(*name) != Some(route)) {
-            changes.route(name, route.clone().map_or(RouteChange::Hold, RouteChange::Set));
+        for ((name, route), owner) in routes.into_iter().zip(owners) {
+            changes.route(name, route.clone().map_or(RouteChange::Hold, RouteChange::Set), owner);
         }
         for name in own.routes.keys().filter(|name| !self.routes.contains_key(*name)) {
-            changes.route(name, RouteChange::Remove);
+            changes.route(name, RouteChange::Remove, None);
         }
         for name in own.pauses.keys().filter(|name| !self.pauses.contains_key(*name)) {
             changes.pause(name, None);

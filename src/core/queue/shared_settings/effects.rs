@@ -4,13 +4,16 @@ use holdfast_cluster::{LogIndex, LogPosition};
 use holdfast_storage::codec;
 
 use super::change::{CHANGE_BYTES_MAX, SettingsChange};
+use super::position::Position;
 use super::step::{FollowedChange, SettingsStep};
 use crate::queue::answer::CommandResult;
 use crate::queue::changes::Change;
 use crate::queue::command::Command;
+use crate::queue::feature_level;
 use crate::queue::fleet::Primacy;
 use crate::queue::message::ClusterTime;
 use crate::queue::state::Queue;
+use crate::queue::tables::last_changes::SettingId;
 use crate::queue::tables::mailboxes::{ListChange, ListEdit};
 use crate::queue::tables::restore_state::RestoreState;
 use crate::queue::tables::settings_journal::SettingsJournal;
@@ -63,6 +66,11 @@ impl Queue {
         &self.row_tables.settings_journal
     }
 
+    /// Returns the position of each setting's last change, as far as it is known.
+    pub fn last_changes(&self) -> Vec<(SettingId, Position)> {
+        self.row_tables.last_changes.all()
+    }
+
     /// Returns the term of office under which this cluster changes the fleet's settings, if it does.
     pub fn own_primacy(&self) -> Option<Primacy> {
         self.fleet().filter(|fleet| fleet.is_primary()).map(|fleet| fleet.roster.primary)
@@ -106,7 +114,7 @@ impl Queue {
         }
         let took_effect = *answer == CommandResult::Done || *answer == CommandResult::Recorded(at);
         match journalled.filter(|_| took_effect) {
-            Some(Journalled::Change(change)) => journal.append(primacy, now, change),
+            Some(Journalled::Change(change)) => self.append_change(primacy, change),
             Some(Journalled::Restore) => {
                 journal.append(primacy, now, SettingsChange::default());
                 journal.forget_all();
@@ -115,9 +123,58 @@ impl Queue {
         }
     }
 
+    fn append_change(&mut self, primacy: Primacy, change: SettingsChange) {
+        self.row_tables.settings_journal.append(primacy, self.tables.now, change.clone());
+        self.note_last_change(&change);
+    }
+
+    /// Notes the settings that the journal's newest change has touched.
+    fn note_last_change(&mut self, change: &SettingsChange) {
+        if let Some(head) = self.settings_journal().head().filter(|_| self.level() >= feature_level::MERGES) {
+            self.row_tables.last_changes.note(head, change);
+        }
+    }
+
+    /// Applies a step of the primary.
+    fn merge_step(&mut self, at: LogPosition, step: SettingsStep) -> CommandResult {
+        let head = self
+            .settings_journal()
+            .head()
+            .filter(|it| Some(it.primacy) == self.own_primacy() && !self.is_restoring());
+        match step {
+            SettingsStep::Merge { after, change } if head == Some(after) => {
+                if !self.has_room_for_lists(&change) {
+                    return CommandResult::NoRoom;
+                }
+                self.append_change(after.primacy, change.clone());
+                self.apply_settings(at, change, 0);
+            }
+            SettingsStep::LastChanges { copy, positions } if head.is_some_and(|it| it.hash == copy) => {
+                positions.into_iter().for_each(|(id, at)| self.row_tables.last_changes.insert(id, at));
+            }
+            SettingsStep::FinishMerge { after, ends } if head == Some(after) => {
+                self.append_change(after.primacy, SettingsChange::default());
+                self.row_tables.settings_journal.finish_merge(ends);
+            }
+            _ => return CommandResult::Conflict,
+        }
+        CommandResult::Done
+    }
+
+    /// True if each list of `change` would have room for the new names of all.
+    fn has_room_for_lists(&self, change: &SettingsChange) -> bool {
+        let mut added = Vec::new();
+        for change in change.lists.iter().flat_map(|(_, changes)| changes) {
+            if let ListChange::Add(names) = change {
+                added.extend_from_slice(names);
+            }
+        }
+        change.lists.iter().all(|(domain, _)| self.row_tables.mailboxes.has_room(domain, &added))
+    }
+
     pub(crate) fn settings_step(&mut self, at: LogPosition, step: SettingsStep) -> CommandResult {
         if !self.is_replica() {
-            return CommandResult::Conflict;
+            return self.merge_step(at, step);
         }
         let (is_restoring, now) = (self.is_restoring(), self.tables.now);
         let journal = &mut self.row_tables.settings_journal;
@@ -126,9 +183,16 @@ impl Queue {
                 if journal.head() == Some(after) && position.serial == after.serial + 1 && !is_restoring =>
             {
                 journal.push(position, ClusterTime(now.0.saturating_sub(age_ms)), change.clone());
+                self.note_last_change(&change);
                 self.apply_settings(at, SettingsChange::clone(&change), age_ms);
             }
-            SettingsStep::BeginCopy { copy, discarded } => journal.begin_copy(copy, discarded, now),
+            SettingsStep::BeginCopy { copy, discarded } => {
+                journal.begin_copy(copy, discarded, now);
+                self.row_tables.last_changes.truncate(0);
+            }
+            SettingsStep::LastChanges { copy, positions } if journal.is_copying(copy) => {
+                positions.into_iter().for_each(|(id, at)| self.row_tables.last_changes.insert(id, at));
+            }
             SettingsStep::Mend { copy, change } if journal.is_copying(copy) => {
                 self.apply_settings(at, change, 0)
             }
@@ -151,6 +215,7 @@ impl Queue {
         for write in &mut records {
             write.ttl_ms = write.ttl_ms.map(|ttl_ms| ttl_ms.saturating_sub(age_ms));
         }
+        self.announce_owners(&records);
         self.row_tables.records.write(at.index, now, records);
         let mut ordinal = 0_u16;
         for (domain, changes) in lists {

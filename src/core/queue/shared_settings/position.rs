@@ -24,7 +24,7 @@ pub struct Position {
 
 impl Position {
     /// Returns the position of the encoded `change`, which follows `previous`.
-    pub(crate) fn after(previous: Option<Position>, primacy: Primacy, change: &[u8]) -> Position {
+    pub fn after(previous: Option<Position>, primacy: Primacy, change: &[u8]) -> Position {
         let (serial, hash) = previous.map_or((0, 0), |previous| (previous.serial, previous.hash));
         let mut digest = Context::new(&SHA256);
         digest.update(&hash.to_be_bytes());
@@ -50,7 +50,7 @@ pub enum Place {
 pub struct History {
     /// The position before the journal's oldest change, then that of each change. Serials rise by 1.
     pub(crate) positions: VecDeque<Position>,
-    /// The last position of each former primary, oldest first.
+    /// The last position of each former primary and of each merged branch, oldest first.
     pub(crate) ends: Vec<Position>,
 }
 
@@ -72,6 +72,9 @@ impl History {
         match position.serial.checked_sub(base.serial) {
             Some(offset) if self.positions.get(offset as usize) == Some(&position) => Place::Kept,
             None if covers(base) || self.ends.iter().any(covers) => Place::Forgotten,
+            // The serials of a merged branch may lie ahead.
+            Some(_) if self.ends.contains(&position) => Place::Forgotten,
+            Some(_) if position.primacy < base.primacy && self.ends.iter().any(covers) => Place::Forgotten,
             _ => Place::Absent,
         }
     }
@@ -81,9 +84,13 @@ impl History {
         self.place(position) != Place::Absent
     }
 
-    pub(crate) fn push(&mut self, position: Position) {
-        self.ends.extend(self.head().filter(|head| head.primacy != position.primacy));
+    pub(crate) fn add_ends(&mut self, ends: impl IntoIterator<Item = Position>) {
+        self.ends.extend(ends);
         self.ends.drain(..self.ends.len().saturating_sub(ENDS_MAX));
+    }
+
+    pub(crate) fn push(&mut self, position: Position) {
+        self.add_ends(self.head().filter(|head| head.primacy != position.primacy));
         self.positions.push_back(position);
     }
 }

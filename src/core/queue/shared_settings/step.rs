@@ -1,5 +1,5 @@
-//! Pure. The commands by which a replica takes the primary's settings. Repeating one changes
-//! nothing.
+//! Pure. The commands by which a replica takes the primary's settings, and the primary merges
+//! another cluster's. Repeating one changes nothing.
 
 use std::sync::Arc;
 
@@ -7,6 +7,8 @@ use bincode::{Decode, Encode};
 
 use super::change::SettingsChange;
 use super::position::Position;
+use crate::queue::feature_level;
+use crate::queue::tables::last_changes::SettingId;
 use crate::queue::tagged::Tags;
 
 /// A journal entry on its way to a replica. The order of fields is part of the log format.
@@ -50,15 +52,48 @@ pub enum SettingsStep {
         /// The last position of each former primary.
         ends: Vec<Position>,
     },
+    /// Stores some last changes of the copied or merged settings.
+    LastChanges {
+        /// See [`SettingsStep::BeginCopy`]. In a merge, the hash of the primary's position.
+        copy: u64,
+        /// The settings, each with the position of its last change.
+        positions: Vec<(SettingId, Position)>,
+    },
+    /// Has the primary make a change that was planned from all its settings.
+    Merge {
+        /// The position at which the primary must be.
+        after: Position,
+        /// The change.
+        change: SettingsChange,
+    },
+    /// Has the primary count another cluster's changes as its own.
+    FinishMerge {
+        /// The position at which the primary must be.
+        after: Position,
+        /// The last position of each primary that made them.
+        ends: Vec<Position>,
+    },
 }
 
 impl SettingsStep {
+    pub(crate) fn required_level(&self) -> u8 {
+        match self {
+            Self::Follow(_) | Self::BeginCopy { .. } | Self::Mend { .. } | Self::FinishCopy { .. } => {
+                feature_level::FLEET
+            }
+            Self::LastChanges { .. } | Self::Merge { .. } | Self::FinishMerge { .. } => feature_level::MERGES,
+        }
+    }
+
     /// Returns the tags that all members must know.
     pub(crate) fn required_tags(&self) -> Tags {
         match self {
             SettingsStep::Follow(followed) => followed.change.required_tags(),
-            SettingsStep::Mend { change, .. } => change.required_tags(),
-            SettingsStep::BeginCopy { .. } | SettingsStep::FinishCopy { .. } => Tags::new(),
+            SettingsStep::Mend { change, .. } | SettingsStep::Merge { change, .. } => change.required_tags(),
+            SettingsStep::BeginCopy { .. }
+            | SettingsStep::FinishCopy { .. }
+            | SettingsStep::LastChanges { .. }
+            | SettingsStep::FinishMerge { .. } => Tags::new(),
         }
     }
 }

@@ -77,6 +77,7 @@ impl Site {
         restarted.attach(Arc::new(self.rows.clone()));
         restore(&mut restarted, &delta.tables);
         assert_eq!(restarted.settings_journal(), self.world.queue.settings_journal());
+        assert_eq!(restarted.last_changes(), self.world.queue.last_changes());
         assert_eq!(read(restarted.snapshot().chunks).0.len(), self.rows.0.lock().unwrap().len());
         self.world.queue = restarted;
         assert_eq!(self.settings(), before);
@@ -230,7 +231,7 @@ fn a_full_copy_never_refuses_a_known_mailbox_and_keeps_unchanged_routes() {
 }
 
 #[test]
-fn a_former_primary_loses_exactly_what_nobody_confirmed() {
+fn a_former_primary_knows_which_changes_its_heir_lacks() {
     let [mut la, mut lv] = [0, 1].map(Site::new);
     la.apply(route("confirmed.example", to(25)));
     lv.catch_up(&la, &|_| ());
@@ -306,7 +307,13 @@ fn golden_steps_and_rows() {
     assert!(Command::Settings { step: steps[0].clone() }.encode().starts_with(&[15, 18, 1, 7]));
     steps.into_iter().for_each(|step| assert_eq!(lv.step(step), CommandResult::Done));
     all.extend(
-        lv.world.queue.delta().rows.into_iter().filter(|(key, _)| key >> 120 == 222).map(|(_, row)| row),
+        lv.world
+            .queue
+            .delta()
+            .rows
+            .into_iter()
+            .filter(|(key, _)| key >> 100 == 222 << 20)
+            .map(|(_, row)| row),
     );
     let hex = Vec::from_iter(all.iter().map(|bytes| data_encoding::HEXLOWER.encode(bytes)));
     assert_eq!(
@@ -321,4 +328,29 @@ fn golden_steps_and_rows() {
         ]
     );
     assert_eq!(Position::after(Some(at(4)), at(4).primacy, b"x").hash, 0xfaf2_0c3f_6376_1867);
+}
+
+#[test]
+fn golden_merge() {
+    let mut la = Site::new(0);
+    let (after, names) = (la.head().unwrap(), ListChange::Add(vec!["m".into()]));
+    let change = SettingsChange {
+        records: vec![write("k", Some(1), None)],
+        lists: vec![("d".into(), vec![names, ListChange::Drop])],
+        routes: vec![("d".into(), RouteChange::Remove)],
+        pauses: vec![("d".into(), None)],
+    };
+    let merge = SettingsStep::Merge { after, change };
+    assert_eq!([0; 2].map(|_| la.step(merge.clone())), [CommandResult::Done, CommandResult::Conflict]);
+    let positions = la.world.queue.last_changes();
+    let steps = [
+        merge,
+        SettingsStep::LastChanges { copy: 7, positions },
+        SettingsStep::FinishMerge { after, ends: vec![after] },
+    ];
+    let mut bytes = steps.map(|step| Command::Settings { step }.encode()).concat();
+    for (key, row) in la.world.queue.delta().rows.into_iter().filter(|(key, _)| key >> 120 == 222) {
+        bytes.extend([&key.to_be_bytes()[..], &row].concat());
+    }
+    crate::queue::golden::assert_golden("merge-20", &bytes);
 }

@@ -9,6 +9,7 @@
 //! | `records`, `change_results`, `traffic` | such tables that the state machine changes itself |
 //! | `sending` | customers' outgoing recipients, reached limits and refusals |
 //! | `settings_journal` | the recent changes of a fleet's settings |
+//! | `last_changes` | the last change of each of those settings |
 //! | `restore_state` | whether a restore is awaited or under way |
 //! | `saved` | `trait SavedTable`, for tables that are backed up |
 //! | `checkpointed_map` | a map of expiring rows, to build tables from |
@@ -21,6 +22,7 @@ pub mod audit;
 mod change_results;
 pub(super) mod checkpointed_map;
 pub mod greylist;
+pub mod last_changes;
 pub mod mailboxes;
 pub mod pauses;
 pub mod records;
@@ -148,6 +150,7 @@ row_tables! {
     unsaved marks: marks::Marks,
     unsaved sending: sending::Sending => Command::Refusals { by_customer },
     unsaved settings_journal: settings_journal::SettingsJournal,
+    unsaved last_changes: last_changes::LastChanges,
     unsaved restore: restore_state::RestoreTable,
     saved policies: sts_policies::SharedStsPolicies => Command::Policy { fetched },
 }

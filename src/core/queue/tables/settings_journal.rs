@@ -157,6 +157,13 @@ impl SettingsJournal {
         }
     }
 
+    /// Enters the `ends` of a merged branch. Every replica gets them with a full copy.
+    pub(crate) fn finish_merge(&mut self, ends: Vec<Position>) {
+        self.forget_all();
+        self.history.add_ends(ends);
+        self.dirty.insert(0);
+    }
+
     pub(crate) fn is_copying(&self, copy: u64) -> bool {
         self.copy == Some(copy)
     }

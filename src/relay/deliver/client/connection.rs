@@ -4,19 +4,20 @@
 //! With required TLS the mail waits. Everything received before the handshake is discarded
 //! (RFC 3207 §4.2).
 
-use std::net::IpAddr;
+mod handshake;
+
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use futures_util::future::BoxFuture;
 use holdfast_cluster::net;
 use holdfast_core::queue::tables::routes::{Protocol, TlsMin};
 use holdfast_core::smtp::auth::Credentials;
 use holdfast_core::smtp::reply::{REPLY_LINE_BYTES_MAX, ReceivedReply};
-use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
 use super::credentials::HostCredentials;
 use super::envelope::Capabilities;
@@ -33,7 +34,6 @@ use crate::deliver::tls::requirement::{TlsRequirement, trust_word};
 use crate::mail_event::{HostTls, MailEvent, Relay};
 use crate::maillog::MailLog;
 use crate::tenancy::relay_advice::session_refusal;
-use crate::tls::certificate;
 
 /// The settings and shared state for opening connections.
 #[derive(Clone)]
@@ -58,7 +58,12 @@ pub struct Dialer {
     pub credentials: HostCredentials,
     /// Remembered behaviour of hosts.
     pub hints: Arc<HostHints>,
+    /// Set if connections leave through another datacenter.
+    pub tunnel: Option<Tunnel>,
 }
+
+/// Has another datacenter connect to an address, and returns this end of the connection.
+pub type Tunnel = Arc<dyn Fn(SocketAddr) -> BoxFuture<'static, std::io::Result<DuplexStream>> + Send + Sync>;
 
 trait HostStream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> HostStream for T {}
@@ -179,7 +184,7 @@ impl Dialer {
         // is one to them.
         let far = [("0.0.0.0:0", "192.0.2.1:25"), ("[::]:0", "[2001:db8::1]:25")];
         let each = far.into_iter().filter_map(|(any, far)| {
-            let far: std::net::SocketAddr = far.parse().ok()?;
+            let far: SocketAddr = far.parse().ok()?;
             self.source(far.ip()).or_else(|| {
                 let socket = std::net::UdpSocket::bind(any).ok()?;
                 socket.connect(far).ok()?;
@@ -299,22 +304,42 @@ impl Dialer {
         }
     }
 
+    /// Opens a TCP connection from this node's source address.
+    ///
+    /// # Errors
+    /// Those of the system.
+    pub async fn connect_directly(&self, address: SocketAddr) -> std::io::Result<net::Stream> {
+        let stream = net::connect_from(self.source(address.ip()), address).await?;
+        stream.set_nodelay().map(|()| stream)
+    }
+
+    /// Returns our address, if it is known, and the stream.
+    async fn open_stream(
+        &self,
+        address: SocketAddr,
+    ) -> std::io::Result<(Option<IpAddr>, Box<dyn HostStream>)> {
+        if let Some(tunnel) = &self.tunnel {
+            return Ok((None, Box::new(tunnel(address).await?)));
+        }
+        let stream = self.connect_directly(address).await?;
+        Ok((stream.local_ip(), Box::new(stream)))
+    }
+
     async fn connect(&self, host: &Host) -> Result<Connection, ConnectionError> {
         let lost = |e: std::io::Error| {
             broken(EnhancedStatus::NO_ANSWER, format!("connect to {}: {}", host.address, explained(&e)))
         };
-        let connect = net::connect_from(self.source(host.address.ip()), host.address);
-        let stream = timeout(self.connect_timeout, connect)
+        let (from, stream) = timeout(self.connect_timeout, self.open_stream(host.address))
             .await
             .map_err(|_| {
                 self.hints.note_silence(host.address, true, clock::now());
                 broken(EnhancedStatus::NO_ANSWER, format!("connect to {}: timed out", host.address))
             })?
             .map_err(lost)?;
-        stream.set_nodelay().map_err(lost)?;
+
         Ok(Connection {
-            from: stream.local_ip(),
-            stream: Box::new(stream),
+            from,
+            stream,
             buffer: BytesMut::new(),
             host: host.clone(),
             offered: Capabilities::default(),
@@ -336,48 +361,6 @@ impl Dialer {
             hints: self.hints.clone(),
             tls: None,
         })
-    }
-}
-
-/// True if the handshake failed because of the host's certificate.
-fn is_of_certificate(e: &std::io::Error) -> bool {
-    let e = e.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
-    // `General` carries the errors of this relay's own verifier.
-    matches!(e, Some(rustls::Error::InvalidCertificate(_) | rustls::Error::General(_)))
-}
-
-/// Returns the result to report for a session: under MTA-STS `testing`, the result of enforcement.
-fn testing_mode_result(
-    session: &rustls::ClientConnection,
-    host: &Host,
-    dialer: &Dialer,
-) -> Result<(), TlsFailure> {
-    let Some(is_listed) = host.applied.as_ref().and_then(|applied| applied.tested) else { return Ok(()) };
-    if !is_listed {
-        return Err(TlsFailure::ValidationFailure);
-    }
-    let name = ServerName::try_from(host.name.clone()).map_err(|_| TlsFailure::CertificateHostMismatch)?;
-    let judged = dialer.tls.judge(session.peer_certificates().unwrap_or_default(), &name);
-    judged.map_err(|e| TlsFailure::of(Some(&e)))
-}
-
-/// Returns the name that the host's certificate must match.
-fn server_name(
-    check: &CertificateCheck,
-    (host, address): (&str, IpAddr),
-) -> Result<ServerName<'static>, ConnectionError> {
-    let name = match check {
-        CertificateCheck::Anchors(anchors) => anchors.name(),
-        CertificateCheck::WebPki(name) => name,
-        CertificateCheck::Any => host,
-    };
-    match (ServerName::try_from(name.to_owned()), check) {
-        (Ok(name), _) => Ok(name),
-        // Do not fall back to the address, because a forged DNS answer could choose it.
-        (Err(_), CertificateCheck::WebPki(_)) => {
-            Err(broken(EnhancedStatus::TLS_FAILED, format!("no certificate can be for {name}")))
-        }
-        (Err(_), CertificateCheck::Anchors(_) | CertificateCheck::Any) => Ok(ServerName::from(address)),
     }
 }
 
@@ -537,72 +520,6 @@ impl Connection {
         (self.needs_new_connection, self.retry_with_tls) = (true, self.skipped_tls());
     }
 
-    async fn encrypt(
-        mut self,
-        check: &CertificateCheck,
-        tls_min: TlsMin,
-        dialer: &Dialer,
-    ) -> Result<Connection, ConnectionError> {
-        self.send(b"STARTTLS\r\n").await?;
-        // Opportunistic TLS waits only briefly, to leave time for a plaintext connection.
-        let is_needed = matches!(self.host.tls_requirement, TlsRequirement::Always(_));
-        let time_limit = if is_needed { dialer.reply_timeout / 2 } else { dialer.connect_timeout };
-        let reply = self.reply(time_limit).await.inspect_err(|_| {
-            dialer.reports.note(&self.host, self.from, Err(TlsFailure::StarttlsNotSupported));
-        })?;
-        if reply.code != 220 {
-            dialer.reports.note(&self.host, self.from, Err(TlsFailure::StarttlsNotSupported));
-            let why = broken(
-                EnhancedStatus::TLS_NOT_OFFERED,
-                format!("STARTTLS was answered with {}", reply.one_line()),
-            );
-            return Err(self.quit_and_fail(why).await);
-        }
-        self.handshake(check, tls_min, dialer).await
-    }
-
-    /// Begins TLS.
-    async fn handshake(
-        self,
-        check: &CertificateCheck,
-        tls_min: TlsMin,
-        dialer: &Dialer,
-    ) -> Result<Connection, ConnectionError> {
-        let config = dialer
-            .tls
-            .config(check, tls_min)
-            .map_err(|e| broken(EnhancedStatus::TLS_FAILED, format!("TLS: {}", explained(&e))))?;
-        let name = server_name(check, (&self.host.name, self.host.address.ip()))?;
-        let handshake = TlsConnector::from(config).connect(name, self.stream);
-        let stream = timeout(dialer.connect_timeout, handshake)
-            .await
-            .map_err(|_| {
-                dialer.reports.note(&self.host, self.from, Err(TlsFailure::ValidationFailure));
-                broken(EnhancedStatus::TLS_FAILED, "TLS handshake timed out")
-            })?
-            .map_err(|e| {
-                let error = e.get_ref().and_then(|e| e.downcast_ref());
-                dialer.reports.note(&self.host, self.from, Err(TlsFailure::of(error)));
-                let status = match self.host.must_require_tls && is_of_certificate(&e) {
-                    true => EnhancedStatus::REQUIRETLS_UNMET,
-                    false => EnhancedStatus::TLS_FAILED,
-                };
-                broken(status, format!("TLS handshake: {}", explained(&e)))
-            })?;
-        dialer.reports.note(
-            &self.host,
-            self.from,
-            testing_mode_result(stream.get_ref().1, &self.host, dialer),
-        );
-        let tls = Some(certificate::session_text(stream.get_ref().1));
-        // Plaintext received after the 220 is discarded with the buffer. In TLS 1.3 the host may
-        // still reject the handshake until it sends data (RFC 8446 §2).
-        let is_tls_confirmed =
-            stream.get_ref().1.protocol_version() != Some(rustls::ProtocolVersion::TLSv1_3);
-        let (stream, buffer) = (Box::new(stream), BytesMut::new());
-        Ok(Connection { stream, buffer, tls, is_tls_confirmed, ..self })
-    }
-
     /// Sends `bytes`, giving up after three minutes (RFC 5321 §4.5.3.2.5).
     pub async fn send(&mut self, bytes: &[u8]) -> Result<(), ConnectionError> {
         self.awaits_command = false;
@@ -715,30 +632,5 @@ impl Connection {
         }
         // TLS needs its own closure alert (RFC 8446 §6.1).
         drop(timeout(time_limit, self.stream.shutdown()).await);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::deliver::diagnostic::DiagnosticCode;
-
-    /// Forged DNS could give a name that matches a policy's wildcard but no certificate, and an
-    /// address that has one.
-    #[test]
-    fn an_address_stands_for_no_name_that_has_to_be_proven() {
-        let address = IpAddr::from([192, 0, 2, 1]);
-        let verified = |name: &str| server_name(&CertificateCheck::WebPki(name.into()), (name, address));
-        assert!(verified("mx.example.com").is_ok() && verified("192.0.2.1").is_ok());
-        for name in ["a-.example.com", "*.example.com", "a b.example.com", ""] {
-            assert!(
-                verified(name).unwrap_err().0.code == DiagnosticCode::Local(EnhancedStatus::TLS_FAILED),
-                "{name:?}"
-            );
-            assert!(
-                server_name(&CertificateCheck::Any, (name, address)).is_ok(),
-                "{name:?}: any certificate will do"
-            );
-        }
     }
 }

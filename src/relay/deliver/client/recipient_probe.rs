@@ -105,11 +105,8 @@ impl Probe<'_> {
         match reply.code {
             200..=299 => return true,
             500..=599 => {
-                // Postfix words an unknown mailbox as "unknown in relay recipient table".
-                let denies_relay = mentions(&reply, &[" relay"]) && !mentions(&reply, &["recipient table"]);
-                let is_by_policy = denies_relay || EnhancedStatus::of_reply(&reply).1 == 7;
-                self.result.denies_client |=
-                    denies_relay || mentions(&reply, &["client host", "attribution"]);
+                let is_by_policy = denies_relay(&reply) || EnhancedStatus::of_reply(&reply).1 == 7;
+                self.result.denies_client |= denies_client(&reply.one_line());
                 self.round.refusals += 1;
                 self.round.refusals_by_policy += usize::from(is_by_policy);
                 self.result.is_by_policy |= is_by_policy;
@@ -141,4 +138,15 @@ impl Probe<'_> {
         }
         replied.ok().map(ReceivedReply::shortened)
     }
+}
+
+fn denies_relay(reply: &ReceivedReply) -> bool {
+    // Postfix words an unknown mailbox as "unknown in relay recipient table".
+    mentions(reply, &[" relay"]) && !mentions(reply, &["recipient table"])
+}
+
+/// True if the text of a refusal says that this client may not send to the domain.
+pub(crate) fn denies_client(text: &str) -> bool {
+    let reply = ReceivedReply { code: 550, lines: vec![text.into()] };
+    denies_relay(&reply) || mentions(&reply, &["client host", "attribution"])
 }

@@ -12,6 +12,7 @@
 //!
 //! A host may be repaired between the rejection and the probe. So before a bounce it is asked for
 //! the rejected addresses too. Unless it refuses them all again, the mail is sent once more.
+//! [`Repeated`] bounds that.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -23,7 +24,9 @@ use holdfast_core::smtp::address::Mailbox;
 use super::connection::Connection;
 use super::recipient_probe::{ProbePlan, ProbeResult, probe};
 use crate::clock;
+use crate::deliver::attempt::AttemptResult;
 use crate::deliver::config::DeliveryConfig;
+use crate::deliver::diagnostic::DiagnosticCode;
 use crate::deliver::host::next_hop::NextHop;
 use crate::sync::lock;
 
@@ -33,6 +36,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 const ASKED_AGAIN_MAX: usize = 3;
 /// Entries of [`Repeated`]. The oldest gives way.
 const REPEATED_MAX: usize = 10_000;
+
+/// Unconfirmed rejections of a recipient from which it bounces.
+const UNCONFIRMED_MAX: u8 = 5;
 
 /// The meaning of a rejection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,29 +53,39 @@ pub(crate) enum Verdict {
     Outdated,
 }
 
-/// The messages and recipients that were sent once more. Their next rejection stands, because a
-/// probe lacks what may have caused it, such as the size.
+/// Counts each recipient's rejections that no probe has confirmed.
+///
+/// A probe lacks what may have caused a rejection, such as the size, so the rejection must stand in
+/// the end. But a host may also refuse us on and off, so the later tries wait for the usual pauses.
 #[derive(Default)]
-pub(crate) struct Repeated(Mutex<VecDeque<(MessageId, u16)>>);
+pub(crate) struct Repeated(Mutex<VecDeque<((MessageId, u16), u8)>>);
 
 impl Repeated {
-    /// Lets [`Verdict::Outdated`] pass once.
-    pub(crate) fn limit(&self, verdict: Verdict, message: MessageId, recipient: u16) -> Verdict {
-        let (mut all, key) = (lock(&self.0), (message, recipient));
-        match verdict {
-            Verdict::Outdated if all.contains(&key) => return Verdict::Rejected,
-            Verdict::Outdated => {
-                if all.len() >= REPEATED_MAX {
-                    all.pop_front();
-                }
-                all.push_back(key);
-            }
-            // A new outage may end in the same way.
-            Verdict::Refusing => all.retain(|other| *other != key),
-            Verdict::Rejected | Verdict::Unknown => {}
+    /// Lets [`Verdict::Outdated`] pass once, and decides what it means after that.
+    pub(crate) fn limit(&self, verdict: Verdict, message: MessageId, rejection: &AttemptResult) -> Verdict {
+        if matches!(verdict, Verdict::Rejected | Verdict::Unknown) {
+            return verdict;
         }
-        verdict
+        let (mut all, key) = (lock(&self.0), (message, rejection.recipient));
+        let at = all.iter().position(|it| it.0 == key);
+        let count = at.and_then(|at| all.remove(at)).map_or(0, |it| it.1) + 1;
+        if verdict == Verdict::Refusing {
+            return verdict;
+        } else if count >= UNCONFIRMED_MAX || count > 1 && blames_the_mail(rejection) {
+            return Verdict::Rejected;
+        } else if all.len() >= REPEATED_MAX {
+            all.pop_front();
+        }
+        all.push_back((key, count));
+        if count == 1 { Verdict::Outdated } else { Verdict::Unknown }
     }
+}
+
+/// True if a rejection names an address, a mailbox, the size, a parameter or the content (RFC 3463 §3).
+fn blames_the_mail(rejection: &AttemptResult) -> bool {
+    let status = rejection.reported_status();
+    matches!(rejection.diagnostic.code, DiagnosticCode::Reply(501 | 552 | 555))
+        || ["5.1.", "5.2.", "5.3.4", "5.6."].iter().any(|it| status.starts_with(it))
 }
 
 /// A rejection to examine.
@@ -138,5 +154,24 @@ impl Rejection<'_> {
         let again = probe(connection, &plan, clock::after(PROBE_TIMEOUT)).await;
         connection.needs_new_connection |= again.is_cut;
         !again.is_refused || (again.is_cut && self.rejected.len() > 1)
+    }
+}
+
+#[test]
+fn a_host_that_refuses_on_and_off_gets_further_tries_after_pauses() {
+    use Verdict::{Outdated, Refusing, Rejected, Unknown};
+    use holdfast_core::queue::settlement::DeliveryStatus::Failed;
+    let limited = |reply: &str, verdicts: &[Verdict]| {
+        let diagnostic = crate::deliver::diagnostic::Diagnostic::parse(reply.into());
+        let (repeated, result) =
+            (Repeated::default(), AttemptResult { recipient: 0, status: Failed, diagnostic });
+        Vec::from_iter(verdicts.iter().map(|it| repeated.limit(*it, MessageId(1), &result)))
+    };
+    for reply in ["554 5.7.1 Access denied", "550 relay not permitted"] {
+        assert_eq!(limited(reply, &[Outdated; 5]), [Outdated, Unknown, Unknown, Unknown, Rejected]);
+        assert_eq!(limited(reply, &[Outdated, Refusing, Outdated]), [Outdated, Refusing, Outdated]);
+    }
+    for reply in ["552 too large", "550 5.1.1 unknown"] {
+        assert_eq!(limited(reply, &[Outdated; 2]), [Outdated, Rejected]);
     }
 }

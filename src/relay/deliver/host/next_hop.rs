@@ -10,7 +10,8 @@
 //! recipient's domain, so such mail goes to the MX, even if that is this service.
 //!
 //! Whatever its route, mail is also held by `queue hold` and by `route pause`. In a fleet it
-//! is held while it is stranded, or its home has no lease.
+//! is held while it is stranded, or its home has no lease. Mail for a domain that has gone to
+//! another customer has no next hop either, but it expires, so that its sender is told.
 
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::message::{ClusterTime, Envelope, Recipient, TlsRequest};
@@ -209,6 +210,9 @@ pub fn next_hop_of(queue: &Queue, message: &Message, number: u16) -> Option<Next
     let envelope = &message.envelope;
     let is_free = || !is_held_by_operator(queue, envelope, number) && !is_held_by_custody(queue, message);
     let recipient = envelope.recipients.get(number as usize).filter(|_| is_free())?;
+    if queue.has_other_owner(envelope, recipient.address.domain()) {
+        return None;
+    }
     let mut target = routed_hop(queue, envelope, recipient)?;
     let has_null_sender = envelope.sender.0.is_none();
     if (has_null_sender || envelope.extensions.guarded)

@@ -86,13 +86,10 @@ impl Actor {
         lines.sent_by(message.envelope.outgoing());
         for number in numbers {
             let recipient = (&message.envelope.recipients[usize::from(*number)].address).into();
-            lines.add(&MailEvent::OperatorAct {
-                id: message.id,
-                recipient,
-                age_s,
-                act,
-                operator: &self.name,
-            });
+            lines.add_for(
+                message.envelope.owner_of(*number).as_slice(),
+                &MailEvent::OperatorAct { id: message.id, recipient, age_s, act, operator: &self.name },
+            );
         }
     }
 }

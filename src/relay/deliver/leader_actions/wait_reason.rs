@@ -15,6 +15,9 @@ pub(crate) const ON_HOLD: &str = "on hold until `queue release`";
 /// The reason of shared mail while no keeper grants a lease.
 pub(crate) const NO_LEASE: &str = "no other datacenter grants a lease, and one of them may take it over";
 
+/// The reason of a recipient whose domain has changed hands.
+const OTHER_OWNER: &str = "it was accepted for the domain's former owner; `queue bounce` returns it now";
+
 /// Names what keeps a fleet's message from being delivered here, unless nothing does.
 pub(crate) fn custody_text(queue: &Queue, message: &Message) -> Option<String> {
     let (roster, home) = (&queue.fleet()?.roster, message.custody()?.home);
@@ -56,7 +59,8 @@ fn hold_text(queue: &Queue, message: &Message, number: u16) -> Option<String> {
         RecipientState::Pending if message.envelope.is_on_hold(number) => Some(ON_HOLD.into()),
         RecipientState::Pending => {
             let pause = queue.pause_covering(recipient.address.domain()).map(|(_, pause)| pause.to_string());
-            pause.or_else(|| custody_text(queue, message))
+            let has_moved = queue.has_other_owner(&message.envelope, recipient.address.domain());
+            has_moved.then(|| OTHER_OWNER.into()).or(pause).or_else(|| custody_text(queue, message))
         }
         RecipientState::Delivered
         | RecipientState::Failed

@@ -99,6 +99,17 @@ impl Notes {
         Some(note)
     }
 
+    /// Drops a note whose record another cluster's leader may have written since.
+    fn drop_if_outdated(&mut self, queue: &Queue, watch: &Watch<'_>) {
+        let is_outdated = |note: &Note| note.version != watch.evidence_version(queue);
+        if queue.fleet().is_some()
+            && !self.unwritten.contains_key(watch.name)
+            && self.by_name.get(watch.name).is_some_and(is_outdated)
+        {
+            self.by_name.remove(watch.name);
+        }
+    }
+
     /// Returns true if the caller must start the task that writes.
     fn needs_writer(&mut self) -> bool {
         !self.unwritten.is_empty() && !std::mem::replace(&mut self.is_writing, true)
@@ -125,6 +136,7 @@ impl EvidenceKeeper {
     /// Returns the addresses that the server of `watch` took before.
     pub(crate) fn taken(&self, queue: &Queue, term: Term, watch: &Watch<'_>) -> Vec<Mailbox> {
         let mut notes = lock(&self.0);
+        notes.drop_if_outdated(queue, watch);
         let Some(note) = notes.of(queue, term, watch) else { return Vec::new() };
         watch.taken(&View::new(queue, clock::wall()), &note.evidence).unwrap_or_default()
     }
@@ -185,15 +197,8 @@ impl EvidenceKeeper {
         is_test: bool,
     ) -> bool {
         let (mut notes, now) = (lock(&self.0), Timestamp::from(clock::wall()));
-        // News is measured against the record, which another cluster's leader may have written since.
         let is_shared = queue.fleet().is_some();
-        let is_outdated = |note: &Note| note.version != watch.evidence_version(queue);
-        if is_shared
-            && !notes.unwritten.contains_key(watch.name)
-            && notes.by_name.get(watch.name).is_some_and(is_outdated)
-        {
-            notes.by_name.remove(watch.name);
-        }
+        notes.drop_if_outdated(queue, watch);
         let Some(note) = notes.of(queue, by.term, watch) else { return false };
         let gist =
             |it: &Evidence| (it.outcome, it.rejections, it.taken.len(), (!is_shared).then_some(it.node));

@@ -42,17 +42,20 @@ pub(crate) fn log_results(
             DeliveryStatus::Failed | DeliveryStatus::Removed => (Status::Bounced, Decider::Delivery),
             DeliveryStatus::Expired => (Status::Bounced, Decider::Lifetime),
         };
-        batch.add(&MailEvent::Attempt {
-            id,
-            protocol: host.map_or(Protocol::Smtp, |host| host.protocol),
-            recipient: (&envelope.recipients[result.recipient as usize].address).into(),
-            relay: host.map(|host| Relay { name: &host.name, address: host.address }),
-            delays,
-            dsn: &result.reported_status(),
-            status,
-            decider: operator.map_or(decider, Decider::Operator),
-            reply: &result.diagnostic.text,
-        });
+        batch.add_for(
+            envelope.owner_of(result.recipient).filter(|_| host.is_none()).as_slice(),
+            &MailEvent::Attempt {
+                id,
+                protocol: host.map_or(Protocol::Smtp, |host| host.protocol),
+                recipient: (&envelope.recipients[result.recipient as usize].address).into(),
+                relay: host.map(|host| Relay { name: &host.name, address: host.address }),
+                delays,
+                dsn: &result.reported_status(),
+                status,
+                decider: operator.map_or(decider, Decider::Operator),
+                reply: &result.diagnostic.text,
+            },
+        );
     }
     batch.write();
 }

@@ -118,7 +118,7 @@ impl SharedSettings {
         match roles::ruling(fleet) {
             None => Err(NotPrimary::Moving),
             Some(primacy) if primacy.cluster != fleet.own => Err(NotPrimary::Replica(name(primacy.cluster))),
-            Some(_) if word::is_complete(&queue, word) || roles::confirms_alone(fleet) => Ok(()),
+            Some(_) if word::has_word(&queue, word) || roles::confirms_alone(fleet) => Ok(()),
             Some(_) => Err(NotPrimary::NoLease(
                 Vec::from_iter(roles::partners(fleet).into_iter().map(name)).join(" or "),
             )),
@@ -200,7 +200,8 @@ impl SharedSettings {
     pub(crate) async fn forward_writes(&self, writes: ForwardedWrites, deadline: Instant) -> Option<bool> {
         let primacy = lock(&self.queue).fleet().and_then(roles::ruling)?;
         // No delivery waits for a primary that is away.
-        if !self.is_current() {
+        let word = self.word();
+        if !word::has_word(&lock(&self.queue), word) {
             return None;
         }
         let (call, left) = (self.ask(primacy.cluster, None, &writes.0), deadline - clock::now());

@@ -11,14 +11,16 @@ use std::time::Duration;
 use holdfast_cluster::{Bytes, Fence, Term};
 use holdfast_core::queue::Command;
 use holdfast_core::queue::answer::CommandResult;
+use holdfast_core::queue::feature_level;
 use holdfast_core::queue::fleet::ClusterNumber;
 use holdfast_core::queue::shared_settings::change::SettingsChange;
 use holdfast_core::queue::shared_settings::copy::SettingsCopy;
-use holdfast_core::queue::shared_settings::position::Position;
+use holdfast_core::queue::shared_settings::position::{History, Position};
 use holdfast_core::queue::shared_settings::step::SettingsStep;
 use holdfast_core::queue::tables::settings_journal::DISCARDED_MAX;
 
-use super::messages::{Answer, Ask};
+use super::merge::Branch;
+use super::messages::{Answer, Ask, LAST_CHANGES_PER_STEP};
 use super::state::SharedSettings;
 use crate::clock;
 use crate::sync::lock;
@@ -36,6 +38,13 @@ pub(super) enum Progress {
     Advanced,
     /// The source's journal does not lead on from here. It is at this position.
     Apart(Option<Position>),
+}
+
+/// A full copy that waits on a node of another cluster.
+pub(super) struct OfferedCopy {
+    copy: u64,
+    node: u64,
+    history: History,
 }
 
 /// Words what `changes` touched, up to [`DISCARDED_MAX`] lines. Records appear by kind, because a key
@@ -59,7 +68,7 @@ fn describe(changes: &[Arc<SettingsChange>]) -> Vec<String> {
 }
 
 impl SharedSettings {
-    async fn commit_step(&self, term: Term, step: SettingsStep) -> Result<(), String> {
+    pub(super) async fn commit_step(&self, term: Term, step: SettingsStep) -> Result<(), String> {
         let command = Command::Settings { step };
         if !lock(&self.queue).allows(&command) {
             return Err("it has settings that a node of this cluster does not know: upgrade it".into());
@@ -95,16 +104,29 @@ impl SharedSettings {
         }
     }
 
-    /// Takes a full copy of the settings of `source`, unless that would lose a confirmed change.
-    pub(super) async fn take_copy(&self, term: Term, source: ClusterNumber) -> Result<(), String> {
-        let Answer::Copy { copy, node, history } = self.ask(source, None, &Ask::Copy).await? else {
-            return Err(UNEXPECTED.into());
-        };
-        let head = history.head().ok_or(UNEXPECTED)?;
-        let own = lock(&self.queue).settings_journal().head();
-        // Only a later primary overrules this cluster. A restored one must hand over instead.
-        if own.is_some_and(|own| own.primacy >= head.primacy && !history.includes(own)) {
-            return Err("it lacks changes that this cluster has".into());
+    pub(super) async fn ask_for_copy(&self, source: ClusterNumber) -> Result<OfferedCopy, String> {
+        match self.ask(source, None, &Ask::Copy).await? {
+            Answer::Copy { copy, node, history } => Ok(OfferedCopy { copy, node, history }),
+            _ => Err(UNEXPECTED.into()),
+        }
+    }
+
+    fn can_merge(&self) -> bool {
+        lock(&self.queue).level() >= feature_level::MERGES
+    }
+
+    pub(super) async fn fetch_branch(
+        &self,
+        source: ClusterNumber,
+        offer: OfferedCopy,
+    ) -> Result<Branch, String> {
+        let (OfferedCopy { copy, node, history }, mut last_changes) = (offer, Vec::new());
+        while self.can_merge() {
+            match self.ask(source, Some(node), &Ask::LastChanges { copy }).await? {
+                Answer::LastChanges(more) if more.is_empty() => break,
+                Answer::LastChanges(more) => last_changes.extend(more),
+                _ => return Err(UNEXPECTED.into()),
+            }
         }
         let mut settings = SettingsCopy::default();
         for number in 0.. {
@@ -116,6 +138,23 @@ impl SharedSettings {
                 _ => return Err(UNEXPECTED.into()),
             }
         }
+        Ok(Branch { settings, history, last_changes })
+    }
+
+    /// Takes a full copy of the settings of `source`. Returns false if that would undo changes which await their merge.
+    pub(super) async fn take_copy(&self, term: Term, source: ClusterNumber) -> Result<bool, String> {
+        let offer = self.ask_for_copy(source).await?;
+        let (copy, head) = (offer.copy, offer.history.head().ok_or(UNEXPECTED)?);
+        let own = lock(&self.queue).settings_journal().head();
+        match own.filter(|own| !offer.history.includes(*own)) {
+            // A restored primary must hand over.
+            Some(own) if own.primacy >= head.primacy => {
+                return Err("it lacks changes that this cluster has".into());
+            }
+            Some(_) if self.can_merge() => return Ok(false),
+            _ => {}
+        }
+        let Branch { settings, history, last_changes } = self.fetch_branch(source, offer).await?;
         let missing = lock(&self.queue).settings_journal().missing_from(&history);
         let discarded = describe(&missing);
         if !discarded.is_empty() {
@@ -128,9 +167,12 @@ impl SharedSettings {
         for change in changes {
             self.commit_step(term, SettingsStep::Mend { copy, change }).await?;
         }
+        for positions in last_changes.chunks(LAST_CHANGES_PER_STEP) {
+            self.commit_step(term, SettingsStep::LastChanges { copy, positions: positions.into() }).await?;
+        }
         self.commit_step(term, SettingsStep::FinishCopy { copy, head, ends: history.ends().to_vec() })
             .await?;
         tracing::info!(serial = head.serial, entries, "took a full copy of the fleet's settings");
-        Ok(())
+        Ok(true)
     }
 }

@@ -7,9 +7,13 @@ use holdfast_core::queue::record_change::RecordWrite;
 use holdfast_core::queue::service_state::StatePart;
 use holdfast_core::queue::shared_settings::position::{History, Position};
 use holdfast_core::queue::shared_settings::step::FollowedChange;
+use holdfast_core::queue::tables::last_changes::SettingId;
 
 /// The name of the [`Note`] in a cluster's report.
 pub(super) const NOTE: &str = "settings";
+
+/// Most last changes in one answer, and in one log entry.
+pub(super) const LAST_CHANGES_PER_STEP: usize = 10_000;
 
 /// A call.
 #[derive(Debug, Encode, Decode)]
@@ -28,6 +32,8 @@ pub(super) enum Ask {
     FinalHead(Primacy),
     /// Asks the primary to write records. `seen` has the digest of each value that must be unchanged.
     Write { seen: Vec<(String, Option<Vec<u8>>)>, writes: Vec<RecordWrite> },
+    /// Asks for the next last changes of a full copy, before its parts.
+    LastChanges { copy: u64 },
 }
 
 /// An answer.
@@ -49,6 +55,8 @@ pub(super) enum Answer {
     Conflict,
     /// The call was not served, for this reason.
     Refused(String),
+    /// The next last changes; none at the end.
+    LastChanges(Vec<(SettingId, Position)>),
 }
 
 /// A node's settings, as its report tells them.

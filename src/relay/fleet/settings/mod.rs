@@ -14,16 +14,24 @@
 //! | `follower` | follows a journal, or takes a full copy |
 //! | `succession` | makes the heir the primary; notices a restored primary |
 //! | `confirm` | waits for a second datacenter; passes a replica's records to the primary |
+//! | `awaited` | the clusters whose changes this one may lack |
+//! | `merge`, `reunion` | what settings that have diverged become; carrying that out |
+//! | `conflict`, `wording` | a value that lost, for an operator |
 //! | `task` | the loops of one node |
 
+pub mod awaited;
 pub mod confirm;
+pub mod conflict;
 mod follower;
+mod merge;
 mod messages;
+mod reunion;
 pub mod roles;
 mod source;
 mod state;
 mod succession;
 mod task;
 pub mod word;
+mod wording;
 
 pub use state::SharedSettings;

@@ -12,7 +12,7 @@ use holdfast_core::queue::shared_settings::position::Position;
 use holdfast_core::queue::{Command, MessageId, Queue};
 
 use super::confirm::{HOLD_MAX, value_digest};
-use super::messages::{Answer, Ask};
+use super::messages::{Answer, Ask, LAST_CHANGES_PER_STEP};
 use super::roles;
 use super::state::OpenCopy;
 use super::state::SharedSettings;
@@ -50,6 +50,7 @@ impl SharedSettings {
             Ask::Changes { after, waits } => self.changes_after(after, waits).await,
             Ask::Head => Ok(Answer::Head(lock(&self.queue).settings_journal().head())),
             Ask::Copy => self.open_copy(cluster),
+            Ask::LastChanges { copy } => self.next_last_changes(cluster, copy),
             Ask::Parts { copy, number } => self.next_parts(cluster, copy, number),
             Ask::Confirm(position) => {
                 let has_it = self.wait_for_queue(clock::after(HOLD_MAX), &|it| is_safe(it, position)).await;
@@ -83,17 +84,27 @@ impl SharedSettings {
     }
 
     fn open_copy(&self, cluster: ClusterNumber) -> Result<Answer, String> {
-        let (history, items) = {
+        let (history, items, last_changes) = {
             let queue = lock(&self.queue);
             if queue.is_restoring() {
                 return Err(RESTORING.into());
             }
-            (queue.settings_journal().history().clone(), queue.shared_settings())
+            (queue.settings_journal().history().clone(), queue.shared_settings(), queue.last_changes())
         };
         history.head().ok_or("it is taking a full copy itself")?;
         let id = u64::from(clock::random()) << 32 | u64::from(clock::random());
-        lock(&self.copies).insert(cluster, OpenCopy { id, number: 0, items, asked_at: clock::now() });
+        lock(&self.copies)
+            .insert(cluster, OpenCopy { id, number: 0, items, last_changes, asked_at: clock::now() });
         Ok(Answer::Copy { copy: id, node: self.cluster.id(), history })
+    }
+
+    fn next_last_changes(&self, cluster: ClusterNumber, id: u64) -> Result<Answer, String> {
+        let mut copies = lock(&self.copies);
+        let copy =
+            copies.get_mut(&cluster).filter(|it| it.id == id).ok_or("it no longer holds the full copy")?;
+        copy.asked_at = clock::now();
+        let rest = copy.last_changes.len().saturating_sub(LAST_CHANGES_PER_STEP);
+        Ok(Answer::LastChanges(copy.last_changes.split_off(rest)))
     }
 
     fn next_parts(&self, cluster: ClusterNumber, id: u64, number: u64) -> Result<Answer, String> {

@@ -8,6 +8,8 @@ use holdfast_cluster::Cluster;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::fleet::ClusterNumber;
 use holdfast_core::queue::service_state::StateItems;
+use holdfast_core::queue::shared_settings::position::Position;
+use holdfast_core::queue::tables::last_changes::SettingId;
 
 use crate::fleet::Fleet;
 
@@ -17,6 +19,7 @@ pub(super) struct OpenCopy {
     /// The number of the next call for its parts.
     pub(super) number: u64,
     pub(super) items: StateItems,
+    pub(super) last_changes: Vec<(SettingId, Position)>,
     pub(super) asked_at: Instant,
 }
 

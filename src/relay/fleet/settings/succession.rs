@@ -28,7 +28,7 @@ impl SharedSettings {
         let (former, partners) = (fleet.roster.primary, roles::partners(fleet));
         for witness in partners.iter().copied().filter(|it| *it != former.cluster) {
             let fetched = self.fetch_final(term, witness, former, true).await;
-            // A forced takeover needs no witness, and risks the changes that only the witness has.
+            // A forced takeover needs no witness, whose changes are merged when it returns.
             if !fleet.is_forced {
                 let name = fleet.roster.name_of(witness);
                 fetched.map_err(|why| format!("{name} must give its last changes, but: {why}"))?;
@@ -84,7 +84,8 @@ impl SharedSettings {
             match progress {
                 Progress::Advanced => {}
                 Progress::Current => return Err("a node that lags has answered".into()),
-                Progress::Apart(_) if may_copy => self.take_copy(term, source).await?,
+                Progress::Apart(_) if may_copy && self.take_copy(term, source).await? => {}
+                // The new primary merges the rest.
                 Progress::Apart(_) => return Ok(()),
             }
         }

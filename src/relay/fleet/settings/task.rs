@@ -92,7 +92,10 @@ impl SharedSettings {
     async fn lead_once(&self, term: Term, fleet: &FleetTable) -> Result<Duration, String> {
         match roles::ruling(fleet) {
             _ if fleet.own_member().is_removed => {}
-            Some(primacy) if primacy.cluster == fleet.own => self.step_down_if_restored(primacy).await?,
+            Some(primacy) if primacy.cluster == fleet.own => {
+                self.step_down_if_restored(primacy).await?;
+                self.reunite(term, fleet, primacy).await?;
+            }
             Some(primacy) => return self.follow(term, fleet, primacy).await.map(|()| Duration::ZERO),
             None if fleet.roster.heir_of(fleet.roster.primary.cluster) == Some(fleet.own) => {
                 Box::pin(self.succeed(term, fleet)).await?
@@ -130,7 +133,10 @@ impl SharedSettings {
         // A full copy is never given up halfway, because that leaves no position.
         let followed = match progress {
             Ok(Progress::Apart(theirs)) if head.is_none() || theirs > head => {
-                self.take_copy(term, source).await
+                let unmerged = "it has yet to merge the changes of this cluster";
+                self.take_copy(term, source)
+                    .await
+                    .and_then(|is_taken| is_taken.then_some(()).ok_or(unmerged.into()))
             }
             Ok(Progress::Apart(_)) => Err("it lacks changes that this cluster has".into()),
             progress => progress.map(drop),

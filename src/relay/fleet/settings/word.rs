@@ -11,14 +11,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use holdfast_core::queue::Queue;
 use holdfast_core::queue::fleet::{ClusterNumber, Primacy};
 use holdfast_core::queue::shared_settings::position::History;
+use holdfast_core::queue::{Queue, feature_level};
 use holdfast_storage::codec;
 
 use super::messages::{NOTE, Note};
-use super::roles;
 use super::state::SharedSettings;
+use super::{awaited, roles};
 use crate::clock;
 use crate::fleet::Report;
 use crate::sync::lock;
@@ -78,18 +78,30 @@ fn note_in(report: &Report) -> Option<Note> {
     codec::decode("note", report.notes.get(NOTE)?).ok()
 }
 
-fn is_recent(time: Option<Instant>) -> bool {
+pub(super) fn is_recent(time: Option<Instant>) -> bool {
     time.is_some_and(|at| clock::now().saturating_duration_since(at) < WORD_MAX)
 }
 
 /// True if the settings in `queue` are complete, given the `word` from before they were read.
 pub(crate) fn is_complete(queue: &Queue, word: Option<Instant>) -> bool {
+    has_word(queue, word) && awaited::clusters(queue).is_empty()
+}
+
+/// True if `queue` has every change of the clusters that were not taken over.
+pub(super) fn has_word(queue: &Queue, word: Option<Instant>) -> bool {
     is_recent(word) || queue.fleet().is_none_or(|fleet| fleet.is_primary() && !fleet.has_keepers())
 }
 
 /// True if `note` has a change of this primary, or a later one, that `history` lacks.
 pub(super) fn knows_more(note: &Note, primacy: Primacy, history: &History) -> bool {
     note.head.is_some_and(|head| head.primacy >= primacy && !history.includes(head))
+}
+
+/// True if `note` has changes of an earlier primary, which this one has to merge.
+pub(super) fn has_diverged(note: &Note, primacy: Primacy, queue: &Queue) -> bool {
+    let history = queue.settings_journal().history();
+    queue.level() >= feature_level::MERGES
+        && note.head.is_some_and(|head| head.primacy < primacy && !history.includes(head))
 }
 
 /// Returns the time of the latest word in `notes`. With `needs_all`, each partner must have reported.
@@ -107,8 +119,14 @@ fn word_in(queue: &Queue, notes: &Notes, needs_all: bool) -> Option<Instant> {
         return (!needs_all || !fleet.has_keepers()).then(clock::now);
     }
     let heard = Vec::from_iter(partners.iter().filter_map(|partner| notes.get(partner)));
+    // Changes would keep interrupting a merge. A cluster without a quorum is only awaited.
+    let stops_changes = |it: &Note| {
+        has_diverged(it, primacy, queue) && (it.primacy.is_some() || awaited::clusters(queue).is_empty())
+    };
     if needs_all && heard.len() < partners.len()
-        || heard.iter().any(|(_, it)| knows_more(it, primacy, history))
+        || heard
+            .iter()
+            .any(|(at, it)| knows_more(it, primacy, history) || is_recent(Some(*at)) && stops_changes(it))
     {
         return None;
     }
@@ -152,7 +170,7 @@ impl SharedSettings {
             is_complete: is_fresh
                 && journal.head().is_some()
                 && !queue.is_restoring()
-                && is_complete(&queue, word),
+                && has_word(&queue, word),
             trouble,
             discarded: journal.discarded().to_vec(),
         })

@@ -23,8 +23,6 @@ use crate::testing::sim::{clients, sites};
 const SECOND: Duration = Duration::from_secs(1);
 /// Time after its last request for which a cut-off home delivers: its lease, and its clock's drift.
 const LEASE: Duration = Duration::from_millis(10_500);
-/// Time from its start until a restored cluster has compared with a keeper, and stops delivering.
-const UNCOMPARED: Duration = Duration::from_secs(3);
 /// Time that suffices for an election, but not to give up on all three nodes of a silent cluster.
 const SURVIVOR_UNHEARD: Duration = Duration::from_millis(2500);
 
@@ -48,6 +46,10 @@ pub(super) enum Episode {
     BothGone,
     /// As `BothGone`, but the two reach each other before they reach the survivor.
     BothReturnFirst,
+    /// The survivor was off while the two others confirmed a change. Both sides' changes must last.
+    StaleSurvivor,
+    /// A cluster gets power again after its removal.
+    RemovedReturns,
 }
 
 impl Episode {
@@ -191,20 +193,20 @@ fn place_of(
         .ok_or_else(|| "no such name".into())
 }
 
-/// Adds a route at the primary. All clusters must have it in the end.
-fn change_a_setting(world: &mut World) -> Result<(), String> {
+/// Adds a route at the primary of the cluster `at`, and returns it once all running nodes have it.
+fn change_a_setting(world: &mut World, at: u64) -> Result<String, String> {
     let domain = format!("at-{}.test", world.now().as_millis());
     let change = RouteChange::Set(DomainSettings::default());
     let command = Command::Route { domain: domain.clone(), change, only_if: None };
     for _ in 0..30 {
-        let primary = place_of(world, 0, |roster| Some(roster.primary.cluster))?;
+        let primary = place_of(world, at, |roster| Some(roster.primary.cluster))?;
         // A primary that has just been succeeded refuses it, and the next turn finds the new one.
-        if operator::view(world, primary)?.is_primary() {
+        if operator::leader(world, primary).is_some() && operator::view(world, primary)?.is_primary() {
             operator::commit(world, primary, &command)?;
         }
         world.go_on(SECOND)?;
         if world.running().values().all(|node| lock(&node.queue).routes().contains_key(&domain)) {
-            return Ok(());
+            return Ok(domain);
         }
     }
     Err(format!("the route of {domain} does not reach all clusters"))
@@ -231,6 +233,44 @@ fn burn(world: &mut World, place: u64, other: u64, is_behind: bool) -> Result<()
     operator::add(world, heir, place)
 }
 
+/// Has the two others change a setting while `place` is off, and then `place` while they are.
+fn force_stale_survivor(world: &mut World, place: u64, other: u64) -> Result<(), String> {
+    let (began, others) = (world.now().saturating_sub(SECOND), [other, 3 - place - other]);
+    // Neither side hears what the other delivers.
+    (0..3).for_each(|place| excuse(world, place, began..Duration::MAX));
+    power_off(world, place);
+    operator::take_over(world, other, place, false)?;
+    let theirs = change_a_setting(world, other)?;
+    others.iter().for_each(|place| power_off(world, *place));
+    nodes_of(place).for_each(|id| world.boot(id));
+    others.iter().try_for_each(|lost| operator::take_over(world, place, *lost, true))?;
+    let ours = change_a_setting(world, place)?;
+    world.boot_all();
+    world.wait_until(90 * SECOND, "the changes of both sides everywhere", |world| {
+        let nodes = world.running();
+        nodes.len() == 9
+            && nodes
+                .values()
+                .all(|node| [&theirs, &ours].iter().all(|it| lock(&node.queue).routes().contains_key(*it)))
+    })
+}
+
+/// Starts the cluster at `place` after its heir has adopted its mail, and then replaces it.
+fn start_removed(world: &mut World, place: u64, other: u64) -> Result<(), String> {
+    power_off(world, place);
+    operator::take_over(world, other, place, false)?;
+    operator::remove(world, other, place)?;
+    evidence(world, |it| it.is_deferring = false);
+    world.go_on(3 * SECOND)?;
+    world.boot_all();
+    world.go_on(20 * SECOND)?;
+    nodes_of(place).for_each(|id| world.kill(id, false));
+    let disks = nodes_of(place).map(|_| world.new_disk()).collect();
+    world.replace_disks(place, disks);
+    world.boot_all();
+    operator::add(world, other, place)
+}
+
 /// Sends long messages to a follower with slow links. Each is settled before a keeper has its row.
 fn overtake_copies(world: &mut World, place: u64) -> Result<(), String> {
     let leader = operator::leader(world, place).map(|(id, _)| id);
@@ -255,7 +295,7 @@ fn overtake_copies(world: &mut World, place: u64) -> Result<(), String> {
 pub(super) fn play(world: &mut World, episode: Episode, place: u64) -> Result<(), String> {
     *world.faults.entry(format!("{episode:?}")).or_default() += 1;
     let other = (place + 1 + world.chance.below(2)) % 3;
-    change_a_setting(world)?;
+    change_a_setting(world, 0)?;
     evidence(world, |it| it.is_deferring = true);
     wait(world, 1000, 4000)?;
     let (began, alone_until) = (world.now(), evidence(world, |it| it.alone_until));
@@ -288,6 +328,8 @@ pub(super) fn play(world: &mut World, episode: Episode, place: u64) -> Result<()
                 wait(world, 0, 3000)?;
             }
         }
+        Episode::StaleSurvivor => force_stale_survivor(world, place, other)?,
+        Episode::RemovedReturns => start_removed(world, place, other)?,
         Episode::SlowNode => overtake_copies(world, place)?,
         Episode::Drain => {
             operator::drain(world, place)?;
@@ -311,8 +353,6 @@ pub(super) fn play(world: &mut World, episode: Episode, place: u64) -> Result<()
                 operator::take_over(world, other, place, false)?;
                 evidence(world, |it| it.is_deferring = false);
                 wait(world, 0, 10_000)?;
-            } else {
-                excuse(world, place, world.now()..world.now() + UNCOMPARED);
             }
         }
         Episode::Burn | Episode::BurnWhileBehind => burn(world, place, other, episode != Episode::Burn)?,
@@ -349,8 +389,14 @@ pub(super) fn play(world: &mut World, episode: Episode, place: u64) -> Result<()
     world.boot_all();
     evidence(world, |it| it.is_deferring = false);
     operator::wait_until_well(world)?;
-    let may_be_alone =
-        matches!(episode, Episode::Alone | Episode::Isolate | Episode::BothGone | Episode::BothReturnFirst);
+    let may_be_alone = matches!(
+        episode,
+        Episode::Alone
+            | Episode::Isolate
+            | Episode::BothGone
+            | Episode::StaleSurvivor
+            | Episode::BothReturnFirst
+    );
     match may_be_alone || evidence(world, |it| it.alone_until) == alone_until {
         true => Ok(()),
         false => Err("a cluster stood alone although it had a keeper".into()),

@@ -149,6 +149,22 @@ fn p4_clusters_that_return_together_deliver_nothing_twice() {
     seeded(110, || run(110, |_| vec![(Episode::BothReturnFirst, 2)])).unwrap();
 }
 
+#[test]
+fn a_forced_survivor_undoes_nothing_that_the_others_have_confirmed() {
+    seeded(4, || run(4, |_| vec![(Episode::StaleSurvivor, 2)])).unwrap();
+}
+
+/// Both sides then have a primary, and each has closed the other's epoch.
+#[test]
+fn a_forced_former_primary_and_its_heir_keep_each_others_changes() {
+    seeded(5, || run(5, |_| vec![(Episode::StaleSurvivor, 0)])).unwrap();
+}
+
+#[test]
+fn p4_a_removed_cluster_that_returns_delivers_nothing_twice() {
+    seeded(6, || run(6, |_| vec![(Episode::RemovedReturns, 1)])).unwrap();
+}
+
 /// A drop erases the pieces at both keepers before the row arrives. The client must get its 250.
 #[test]
 fn p5_a_message_that_is_settled_before_its_copy_gets_its_250() {

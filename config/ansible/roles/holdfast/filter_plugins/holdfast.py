@@ -27,6 +27,7 @@ RELOADABLE = (
     "delivery.",
     "dns.",
     "drill.",
+    "filter.",
     "fleet.",
     "log.",
     "node.placement",

@@ -1,5 +1,6 @@
 //! The ways in which mail stops, and what each light says then, beside what a sink has received.
 
+mod datacenters;
 mod relay_denied;
 mod site;
 mod world;

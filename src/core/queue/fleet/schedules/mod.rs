@@ -51,6 +51,8 @@ struct Fleet {
     /// The heir of each adoption, by message and count.
     heirs: BTreeMap<(MessageId, u32), ClusterNumber>,
     was_restored: bool,
+    /// The cluster that counts as burnt. It gets power again after its removal.
+    lost: Option<Site>,
 }
 
 impl Fleet {
@@ -65,7 +67,7 @@ impl Fleet {
         #[rustfmt::skip]
         let mut fleet = Fleet {
             random: seed, sites, under_way, sending, now, began: now, accepted_at, acknowledged, refused,
-            served, handed_off, excused, notices, heirs, was_restored: false,
+            served, handed_off, excused, notices, heirs, was_restored: false, lost: None,
         };
         ["lv", "ny"].into_iter().for_each(|name| fleet.add(0, name));
         fleet
@@ -177,7 +179,7 @@ impl Fleet {
             return None;
         }
         self.excuse();
-        self.sites.remove(&victim);
+        self.lost = self.sites.remove(&victim);
         Some(victim)
     }
 
@@ -215,6 +217,18 @@ impl Fleet {
         }
         self.pass(Duration::from_millis(3 * ORPHAN_MS));
     }
+
+    /// Starts the lost cluster, which hears only that it was removed, and lets it deliver what it may.
+    fn start_removed(&mut self) {
+        let Some(mut site) = self.lost.take() else { return };
+        let (own, mut roster) = (site.fleet().own, site.fleet().roster.clone());
+        site.checkpoint(true);
+        roster.members.get_mut(&own).unwrap().is_removed = true;
+        site.change(FleetCommand::Merge(roster));
+        self.sites.insert(own, site);
+        self.deliver_all(own);
+        self.sites.remove(&own);
+    }
 }
 
 fn run(seed: u64) -> Fleet {
@@ -224,6 +238,7 @@ fn run(seed: u64) -> Fleet {
     let burnt = fleet.strike(disaster);
     (0..fleet.below(150)).for_each(|_| fleet.step(disaster));
     fleet.heal(burnt);
+    fleet.start_removed();
     for (number, site) in &fleet.sites {
         assert_eq!(site.rows(), [], "cluster {number} keeps these for ever: {:?}", site.fleet());
         assert_eq!(site.world.bodies, BTreeSet::new(), "cluster {number} keeps bodies");

@@ -50,6 +50,7 @@ async fn receive(listener: TcpListener) -> Vec<Vec<u8>> {
 
 fn connect(listener: &TcpListener) -> impl Future<Output = Connection> + use<> {
     let dialer = Dialer {
+        tunnel: None,
         bind: Vec::new(),
         helo: "relay.test".into(),
         cluster_marker: "\n".into(),

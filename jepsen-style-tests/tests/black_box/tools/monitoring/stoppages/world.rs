@@ -322,7 +322,7 @@ impl World {
     }
 }
 
-fn is_ready(health: &str) -> io::Result<bool> {
+pub(super) fn is_ready(health: &str) -> io::Result<bool> {
     let (mut stream, mut answer) = (TcpStream::connect(health)?, String::new());
     stream.set_read_timeout(Some(Duration::from_secs(2)))?;
     stream.write_all(b"GET /ready HTTP/1.0\r\n\r\n")?;

@@ -1,0 +1,138 @@
+//! A datacenter comes back after it was forced, removed or cut off.
+
+use jepsen_style_tests::checkers::history::Outcome;
+use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup, polled};
+use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::tools::wait_for;
+use serde_json::{Value, json};
+
+use super::members::{assert_refused, wait_said};
+use super::settings::{load, never_refuses, replies, wait_replies};
+
+#[test]
+fn p5_a_forced_survivor_undoes_nothing_that_two_datacenters_confirmed() {
+    let mut fleet = Fleet::start_with(Setup::new(&["la", "lv", "ny"]).with_panel());
+    let (panel, ny) = (fleet.panel(), fleet.number("ny", 1));
+    let (acme, api) = (panel.customer("Acme", "acme.example"), panel.api().on(ny));
+    let keys = format!("{}/keys", acme.path);
+    let key = api.post(&keys, json!({ "name": "script", "permissions": ["domain_view"] })).assert_ok();
+    let by_key = panel.api_with(&key.string("/secret")).on(ny);
+    fleet.route("test.example", panel.server.address());
+    load(&fleet, "la", &["ann"]);
+    wait_replies(&fleet, "ny", "eve", 550);
+
+    fleet.isolate("ny");
+    assert!(!wait_said(&fleet, "ny", "fleet status", "ny is cut off from la and lv").contains("--force"));
+    assert_refused(&fleet, "ny", "fleet run-alone ny", "WARNING: lv is running");
+    fleet.kill("ny");
+    fleet.mend();
+    fleet.take_over("la", "ny");
+    let bolt = fleet.panel().customer("Bolt", "bolt.example");
+    fleet.panel().api().delete(&format!("{keys}/{}", key.string("/id"))).assert_ok();
+    load(&fleet, "la", &["ann", "bob"]);
+    fleet.run("la", "logs retention acme.example --hold");
+    fleet.run("la", "route set both.example --to 127.0.0.1:1");
+    ["la", "lv"].iter().for_each(|name| fleet.kill(name));
+
+    fleet.restart("ny");
+    fleet.run("ny", "fleet set --alone-after 5s");
+    assert!(fleet.run("ny", "fleet run-alone ny --yes").contains("ny runs alone"));
+    wait_replies(&fleet, "ny", "ann", 250);
+    assert_eq!(replies(&fleet, "ny", "bob"), [Some(451); 3]);
+    assert_refused(&fleet, "ny", "fleet status --check", "settings in la and lv may be missing");
+    by_key.get(&acme.domain_path).assert_ok();
+    load(&fleet, "ny", &["ann", "cy"]);
+    fleet.run("ny", "logs retention acme.example --days 40");
+    fleet.run("ny", "route set both.example --to 127.0.0.1:2");
+
+    ["la", "lv"].iter().for_each(|name| fleet.restart(name));
+    for at in ["ny", "la", "lv"] {
+        ["bob", "cy"].iter().for_each(|name| never_refuses(&fleet, at, name));
+        wait_replies(&fleet, at, "eve", 550);
+    }
+    by_key.get(&acme.domain_path).assert_status(401);
+    api.get(&bolt.domain_path).assert_ok();
+    assert!(fleet.run("lv", "logs retention acme.example").contains("legal hold"));
+    assert_refused(&fleet, "la", "fleet status --check", "2 conflicts");
+    api.get("/cluster").assert_text("has settings in conflict");
+    println!("{}", fleet.run("la", "fleet conflicts"));
+    let open: Value = serde_json::from_str(&fleet.run("la", "fleet conflicts --json")).unwrap();
+    for conflict in open["conflicts"].as_array().unwrap() {
+        let verb = if conflict["setting"] == "the route of both.example" { "apply" } else { "dismiss" };
+        fleet.run("la", &format!("fleet conflicts --{verb} {}", conflict["id"].as_str().unwrap()));
+    }
+    assert!(fleet.run("la", "export").contains("127.0.0.1:1\""));
+    fleet.wait_well();
+}
+
+fn send_alone(fleet: &Fleet, at: &str, name: &str, to: &str) {
+    fleet.isolate(at);
+    fleet.wait_status(at, at, |own| own["alone"] == true);
+    fleet.wait_takes(at, to);
+    assert_eq!(fleet.send(at, name, &[to], 500).outcome, Outcome::Ok);
+}
+
+#[test]
+fn p4_a_removed_datacenter_delivers_only_what_it_alone_has() {
+    let (server, mut fleet) = (Customer::start(), Fleet::start(&["la", "lv"]));
+    server.set_down(true);
+    fleet.route("test.example", server.address());
+    fleet.run("la", "fleet set --alone-after 5s");
+    (0..3).for_each(|n| {
+        assert_eq!(fleet.send("lv", &format!("shared{n}"), &["ann"], 500).outcome, Outcome::Ok)
+    });
+    send_alone(&fleet, "lv", "alone", "bob@test.example");
+    fleet.kill("lv");
+    fleet.mend();
+    fleet.take_over("la", "lv");
+    let advice = fleet.run("la", "fleet remove lv");
+    server.set_down(false);
+    fleet.wait_drained();
+
+    fleet.restart("lv");
+    wait_for("its own message", PATIENCE, || server.count() > 3);
+    fleet.wait_status("lv", "lv", |own| own["state"] == "removed" && own["waiting"].as_u64() < Some(4));
+    assert_eq!(
+        Vec::from_iter(server.taken().into_iter().map(|it| it.recipient)),
+        ["ann", "ann", "ann", "bob"]
+    );
+    assert!(!wait_said(&fleet, "lv", "fleet status", "3 messages that it had shared").contains("wipe"));
+    assert!(fleet.run("lv", "queue list").contains("shared0@"));
+    assert!(advice.contains("Before you wipe"), "{advice}");
+
+    // The last cluster says that its mail has no copy, and obeys `never`.
+    assert_eq!(fleet.send("la", "last", &["ann"], 500).outcome, Outcome::Ok);
+    fleet.wait_log("la", "copies=none");
+    fleet.run("la", "fleet set --alone-after never");
+    wait_replies(&fleet, "la", "ann", 451);
+}
+
+#[test]
+fn a_domains_next_owner_gets_no_mail_that_a_lone_datacenter_took() {
+    let mut fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_panel());
+    let former = fleet.panel().customer("Former", "acme.example");
+    fleet.route("acme.example", "127.0.0.1:9");
+    fleet.run("la", "fleet set --alone-after 5s");
+    send_alone(&fleet, "lv", "secret", "ann@acme.example");
+    fleet.kill("lv");
+    fleet.mend();
+    fleet.take_over("la", "lv");
+    fleet.panel().api().delete(&format!("{}?force=true", former.domain_path)).assert_ok();
+    let next = fleet.panel().relayed_customer("Next", "acme.example", &["ann", "bob"]);
+
+    fleet.restart("lv");
+    fleet.wait_well();
+    let panel = fleet.panel();
+    assert_eq!(fleet.send("lv", "new", &["bob@acme.example"], 500).outcome, Outcome::Ok);
+    panel.wait_mail("bob@", 0);
+    assert!(polled(PATIENCE, || !panel.mails("ann@").is_empty()
+        || fleet.run("lv", "queue list").contains("former owner")));
+    assert!(panel.mails("ann@").is_empty(), "the next owner has got it");
+    assert!(!panel.api().get(&format!("{}/queue", next.domain_path)).assert_ok().body.contains("secret@"));
+
+    fleet.run("lv", "queue bounce --all --yes");
+    assert_eq!(fleet.send("lv", "last", &["bob@acme.example"], 500).outcome, Outcome::Ok);
+    let log = || panel.api().get(&format!("{}/logs", next.path)).assert_ok().body;
+    wait_for("the next owner's log", PATIENCE, || log().contains("last@"));
+    assert!(!log().contains("ann@"), "{}", log());
+}

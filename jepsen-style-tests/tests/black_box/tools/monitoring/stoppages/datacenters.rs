@@ -1,0 +1,179 @@
+//! The ways in which one datacenter of a fleet fails some mail, and what each light says then.
+
+use jepsen_style_tests::checkers::history::{Outcome, digest};
+use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
+use jepsen_style_tests::panel::PEOPLE;
+use jepsen_style_tests::panel::filter::section;
+use jepsen_style_tests::panel::smarthost::{self, KEY_FILE, OURS, WRAPPING_KEY};
+use jepsen_style_tests::peers::scanners::Rspamd;
+use jepsen_style_tests::run::sender::message;
+use jepsen_style_tests::tools::{free_port, secret, signal, wait_for};
+use serde_json::{Value, json};
+
+use super::site::{Site, bind_to_source};
+use super::world::is_ready;
+use crate::authentication::own_mail::{keys, publish};
+use crate::fleet::alerts::probed;
+use crate::fleet::members::{assert_refused, wait_said};
+
+fn number(name: &str, id: u64) -> u64 {
+    if name == "la" { id } else { 3 + id }
+}
+
+#[test]
+fn p1_mail_leaves_a_firewalled_datacenter_through_another() {
+    let site = Site::start();
+    let ports = format!("extra_ports = [{}, ", site.port);
+    let edit = move |name: &str, id, text: String| {
+        bind_to_source(number(name, id), &text).replace("extra_ports = [", &ports)
+    };
+    let fleet = Fleet::unformed(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
+    fleet.panel().nodes.route(PEOPLE, fleet.panel().server.address());
+    let (clinic, api) = (fleet.panel().customer("Clinic", "clinic.example"), fleet.panel().api());
+    let route = format!("{}/route", clinic.domain_path);
+    // No check has seen an address accepted, so only the evidence from before the fleet has one.
+    fleet.run("la", &format!("route set clinic.example --to 127.0.0.1:{}", site.port));
+    fleet.wait_takes("la", "ann@clinic.example");
+
+    let send = |at, name, bytes| {
+        assert_eq!(fleet.send(at, name, &["ann@clinic.example"], bytes).outcome, Outcome::Ok)
+    };
+    send("la", "first", 500);
+    wait_for("the evidence", PATIENCE, || api.get(&clinic.domain_path).string("/status/state") == "ok");
+    site.turn_away(&[4, 5, 6]);
+    fleet.run("la", "fleet init la");
+    fleet.run("la", "fleet add lv");
+    fleet.wait_well();
+    let refused = "127.0.0.14, 127.0.0.15, 127.0.0.16";
+    assert_refused(&fleet, "la", "fleet open lv", &format!("Have them admit {refused}"));
+    assert_refused(&fleet, "la", "route check clinic.example", &format!("from lv ({refused}"));
+    fleet.run("la", "fleet open lv --force");
+    fleet.wait_takes("lv", "ann@clinic.example");
+
+    send("lv", "small", 500);
+    send("lv", "large", 900_000);
+    wait_for("the mail", PATIENCE, || site.server.count() == 3);
+    assert!(site.server.taken().iter().any(|it| it.digest == Some(digest(&message("large", 900_000)))));
+    wait_said(&fleet, "la", "fleet status", "lv: mail for clinic.example leaves through la");
+    assert_eq!(
+        api.post(&format!("{route}/check"), Value::Null).assert_text(refused).json()["good"],
+        json!(false)
+    );
+
+    site.block(&[]);
+    wait_for("the direct way", PATIENCE, || !fleet.run("lv", "status").contains("leaves through"));
+    fleet.run("la", "route check clinic.example");
+    assert!(site.server.count() == 3 && !fleet.maillog("lv").contains("status=bounced"));
+}
+
+#[test]
+fn no_light_of_a_fleet_stays_green_without_scanners() {
+    let dirs = [0; 2].map(|_| tempfile::tempdir().unwrap());
+    let [Some(mut most), Some(mut last)] = dirs.each_ref().map(|it| Rspamd::start(it.path())) else { return };
+    let (sockets, health) = ([&most, &last].map(|it| it.socket().to_owned()), [0; 6].map(|_| free_port()));
+    let edit = move |name: &str, id, text| {
+        let at = number(name, id) as usize - 1;
+        let text = probed(name, id, text)
+            .replace("\nhostname = ", &format!("\nhealth = \"127.0.0.1:{}\"\nhostname = ", health[at]));
+        format!(
+            "{text}\n[authentication]\ndomain = \"{OURS}\"\n{}",
+            section(&sockets[usize::from(at == 0)], "".as_ref())
+        )
+    };
+    let fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
+    let panel = fleet.panel();
+    panel.turn_filter_on(&panel.relayed_customer("Acme", "acme.example", &["ann"]));
+    ["la", "lv"].iter().for_each(|at| drop(wait_said(&fleet, at, "status", "3 of 3 scanners")));
+    wait_said(&fleet, "la", "fleet availability --since 5s", "100 %");
+    let wait_ready = |expected: [bool; 3]| {
+        wait_for("/ready", PATIENCE, || {
+            [0, 1, 2].map(|at| is_ready(&format!("127.0.0.1:{}", health[at])).unwrap_or(false)) == expected
+        });
+    };
+
+    // Only node 1 of la can still filter.
+    most.kill();
+    wait_said(&fleet, "la", "fleet status", "PROBLEM: lv cannot filter mail");
+    wait_ready([true, false, false]);
+    fleet.wait_status("la", "lv", |line| line["listed"] == json!([]));
+    assert_refused(&fleet, "la", "node drain 1", "no node can filter mail");
+    assert_refused(&fleet, "la", "fleet drain la", "no cluster but la can filter mail");
+    assert_refused(&fleet, "la", "upgrade plan", "cannot filter mail");
+    assert_refused(
+        &fleet,
+        "la",
+        &format!("drill handover --out {}", fleet.scratch().display()),
+        "cannot filter mail",
+    );
+    panel.api().get("/cluster").assert_text("The datacenter lv cannot filter mail");
+
+    // Other domains' mail must still find a node.
+    last.kill();
+    wait_said(&fleet, "lv", "fleet availability", "and not over");
+    wait_ready([true; 3]);
+    assert_eq!(fleet.recipient_reply("la", 1, "ann@acme.example"), Some(451));
+    assert_refused(&fleet, "lv", "fleet status --check", "la cannot filter mail");
+    panel.api().get("/cluster").assert_text("No node can filter mail");
+
+    [&mut most, &mut last].into_iter().for_each(|it| it.restart());
+    fleet.wait_takes("lv", "ann@acme.example");
+    wait_said(&fleet, "la", "fleet availability --since 5s", "100 %");
+}
+
+#[test]
+fn p1_an_operators_route_gets_a_detour_before_its_denial_bounces_mail() {
+    let site = Site::start();
+    let edit = |name: &str, id, text: String| {
+        let lines = text.lines().filter(|it| !it.starts_with("retry_m"));
+        bind_to_source(number(name, id), &(Vec::from_iter(lines).join("\n") + "\n"))
+    };
+    let fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
+    fleet.route("test.example", &format!("127.0.0.1:{}", site.port));
+    site.turn_away(&[4, 5, 6]);
+    assert_eq!(fleet.send("lv", "one", &["ann"], 500).outcome, Outcome::Ok);
+    wait_for("its fate", PATIENCE, || {
+        site.server.count() > 0 || fleet.maillog("lv").contains("status=bounced")
+    });
+    assert_eq!(site.server.count(), 1);
+}
+
+#[test]
+fn a_fleet_shows_a_wrong_wrapping_key_and_a_dead_job_of_another_datacenter() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = [1, 2, 3, 4, 5, 6].map(|number| dir.path().join(number.to_string()));
+    files.iter().for_each(|file| secret(file, WRAPPING_KEY));
+    let paths = files.clone();
+    let edit = move |name: &str, id, text: String| {
+        smarthost::node_file(&text).replace(KEY_FILE, paths[number(name, id) as usize - 1].to_str().unwrap())
+    };
+    let fleet = Fleet::unformed(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
+    publish(fleet.panel(), &keys(fleet.panel(), "new")[0], "active");
+
+    fleet.form();
+    let set_key = |id: u64, key: &str| {
+        secret(&files[id as usize + 2], key);
+        assert!(signal("HUP", fleet.nodes("lv").pid(id).unwrap()));
+    };
+    let uptime = fleet.nodes("lv").data(2).join("uptime");
+    wait_for("a directory in the file's place", PATIENCE, || {
+        std::fs::remove_file(&uptime).and_then(|()| std::fs::create_dir(&uptime)).is_ok()
+    });
+
+    [2, 3].into_iter().for_each(|id| set_key(id, &"77".repeat(32)));
+    wait_for("both faults", PATIENCE, || fleet.run("lv", "status").matches("cannot sign").count() == 2);
+    assert_refused(&fleet, "lv", "node drain 1", "no node can sign mail");
+    set_key(1, &"77".repeat(32));
+    wait_said(&fleet, "la", "fleet status", "PROBLEM: lv cannot sign mail");
+    assert_refused(&fleet, "la", "upgrade plan", "lv cannot sign mail");
+    fleet.panel().api().get("/cluster").assert_text("lv cannot sign mail");
+    (1..=3).for_each(|id| set_key(id, WRAPPING_KEY));
+
+    wait_for("the job to be the only fault", PATIENCE, || {
+        let status = fleet.run("la", "fleet status");
+        status.contains("uptime keeps failing") && !status.contains("sign")
+    });
+    assert_refused(&fleet, "la", "fleet status --check", "uptime keeps failing");
+    fleet.panel().api().get("/cluster").assert_text("lv has a problem");
+    std::fs::remove_dir(&uptime).unwrap();
+    fleet.wait_well();
+}

@@ -1,0 +1,128 @@
+//! Sends a domain's mail through another datacenter while its server refuses this one.
+//!
+//! The leader tries a server that has been down through each tunnel, and then directly. Checks
+//! repeat, so a detour ends when the server admits us, and moves when its datacenter fails.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use holdfast_core::queue::message::TlsRequest;
+use holdfast_relay::clock;
+use holdfast_relay::deliver::host::next_hop::next_hop_under;
+use holdfast_relay::limit_share::LimitShare;
+use holdfast_relay::sync::lock;
+
+use super::context::Operations;
+use super::tunnel::Exit;
+
+/// First and longest pause between two checks of a domain.
+const PAUSES: (Duration, Duration) = (Duration::from_secs(15), Duration::from_mins(5));
+
+/// Most domains in one round of checks.
+const CHECKED_MAX: usize = 64;
+
+/// The last check of a domain.
+struct Checked {
+    at: Instant,
+    pause: Duration,
+    /// The way that its mail takes; `None` for the direct one.
+    exit: Option<Exit>,
+}
+
+/// The detours of one term.
+#[derive(Default)]
+pub(super) struct Detours(BTreeMap<String, Checked>);
+
+impl Operations {
+    /// Returns those of `domains` that this node does not reach, each with the reason.
+    pub(super) async fn unreached_directly(&self, domains: Vec<String>) -> BTreeMap<String, String> {
+        let mut tried = self.try_domains(domains.clone(), None).await;
+        let failure = |domain| {
+            tried
+                .remove(&domain)
+                .map_or(Some("no answer in time".into()), Result::err)
+                .map(|why| (domain, why))
+        };
+        domains.into_iter().filter_map(failure).collect()
+    }
+
+    /// Returns those of `domains` that another datacenter reaches, each with the first that does.
+    pub(super) async fn reached_elsewhere(&self, domains: &[String]) -> BTreeMap<String, Exit> {
+        let (exits, mut reached) = (self.exits().0, BTreeMap::new());
+        let tries = Vec::from_iter(exits.iter().map(|it| self.try_domains(domains.into(), Some(&it.tunnel))));
+        for (exit, results) in exits.iter().zip(join_all(tries).await) {
+            for (domain, _) in results.into_iter().filter(|(_, result)| result.is_ok()) {
+                reached.entry(domain).or_insert_with(|| exit.clone());
+            }
+        }
+        reached
+    }
+}
+
+impl Detours {
+    /// Returns each domain that has one, with the datacenter's name.
+    pub(super) fn names(&self) -> BTreeMap<String, String> {
+        self.0
+            .iter()
+            .filter_map(|(domain, it)| Some((domain.clone(), it.exit.as_ref()?.name.clone())))
+            .collect()
+    }
+
+    /// Checks those domains that are due, of the ones with a detour and the ones that are `down`.
+    pub(super) async fn renew(&mut self, operations: &Operations, down: &[String]) {
+        self.0.retain(|domain, it| it.exit.is_some() || down.contains(domain));
+        let is_due = |domain: &&String| {
+            let pause = |it: &Checked| {
+                if it.exit.is_some() && down.contains(domain) { it.pause.min(4 * PAUSES.0) } else { it.pause }
+            };
+            self.0.get(*domain).is_none_or(|it| clock::now() >= it.at + pause(it))
+        };
+        let all = down.iter().chain(self.0.keys().filter(|it| !down.contains(it)));
+        let mut due = Vec::from_iter(all.filter(is_due).cloned());
+        due.sort_by_key(|domain| self.0.get(domain).map(|it| it.at));
+        due.truncate(CHECKED_MAX);
+        let mut reached = operations.reached_elsewhere(&due).await;
+        // The direct try comes last, or a server that has just come back would mislead.
+        let (direct, mut begun) =
+            (operations.unreached_directly(reached.keys().cloned().collect()).await, Vec::new());
+        for domain in due {
+            let (why, last) = (direct.get(&domain), self.0.get(&domain));
+            let exit = why.and(reached.remove(&domain));
+            let last =
+                last.filter(|it| it.exit.as_ref().map(|it| &it.name) == exit.as_ref().map(|it| &it.name));
+            if let Some(exit) = exit.as_ref().filter(|_| last.is_none()) {
+                tracing::warn!(
+                    domain,
+                    why,
+                    through = exit.name,
+                    "only another datacenter reaches this destination"
+                );
+                begun.push(domain.clone());
+            }
+            let pause = last.map_or(PAUSES.0, |it| PAUSES.1.min(2 * it.pause));
+            self.0.insert(domain, Checked { at: clock::now(), pause, exit });
+        }
+        self.install(operations);
+        for domain in begun {
+            let route = lock(&operations.queue).route(&domain).map(|it| it.0.to_owned()).unwrap_or_default();
+            operations.delivery.retry_now(operations.waiting_under_route(&route).await);
+        }
+    }
+
+    /// Tells delivery the destinations that have a detour.
+    pub(super) fn install(&self, operations: &Operations) {
+        let mut tunnels = BTreeMap::new();
+        for (domain, exit) in self.0.iter().filter_map(|(domain, it)| Some((domain, it.exit.as_ref()?))) {
+            let queue = lock(&operations.queue);
+            let route = queue.route(domain).and_then(|(_, entry)| entry.route.as_ref());
+            for tls in [TlsRequest::None, TlsRequest::Required, TlsRequest::Waived, TlsRequest::Encrypted] {
+                tunnels.insert(
+                    next_hop_under(route, domain, tls, LimitShare::of(&queue)).destination,
+                    exit.tunnel.clone(),
+                );
+            }
+        }
+        *lock(&operations.delivery.config().detours) = tunnels;
+    }
+}

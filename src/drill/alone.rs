@@ -1,0 +1,55 @@
+//! The last datacenter's part in the drill `run-alone`.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use futures_util::future::try_join_all;
+use holdfast_control::admin::calls;
+use holdfast_control::operations::drill::fleet::Adoption;
+use holdfast_relay::clock;
+
+use super::faults::{EFFECT_TIMEOUT, Step};
+use super::link::Link;
+use super::session::wait_until;
+
+/// Longest outage that the drill causes on purpose.
+const OUTAGE_MAX: Duration = Duration::from_mins(5);
+
+/// Returns the time for which the last datacenter would defer mail. Fails if the fleet cannot be drilled.
+pub(super) async fn check(link: &Link) -> anyhow::Result<Duration> {
+    let status = link.call_leader(&calls::fleet_status()).await?;
+    ensure!(status.clusters.len() > 1, "{} is the only cluster of its fleet", status.asked);
+    ensure!(status.conflicts == 0, "the last merge has left conflicts; see `holdfast fleet conflicts`");
+    let outage = status.timers.alone_after_ms.map(Duration::from_millis).filter(|it| *it <= OUTAGE_MAX);
+    outage.context("the fleet would take no mail for over 5 minutes; see `holdfast fleet set --alone-after`")
+}
+
+/// Takes the `others` over by force. Fails unless that has also made this cluster the primary.
+pub(super) async fn take_over(link: &Link, others: &[&str]) -> anyhow::Result<Adoption> {
+    let orders = Vec::from_iter(others.iter().map(|it| calls::fleet_take_over((*it).into(), true, false)));
+    let done = try_join_all(orders.iter().map(|order| link.call_leader(order))).await?;
+    let status = link.call_leader(&calls::fleet_status()).await?.typed;
+    let heir = status.asked.clone();
+    ensure!(
+        status.cluster(&heir).is_some_and(|own| own.primary),
+        "{heir} has not got the panel and the quarantine"
+    );
+    // Each answer counts all adoptions up to its end.
+    Ok(Adoption { heir, adopted: done.iter().filter_map(|it| it.adopted).max().unwrap_or(0) })
+}
+
+/// Waits until every living node takes mail again, and then for the fault's time while they relay it.
+pub(super) async fn hold(step: &Step<'_>) {
+    let (session, since) = (step.session, step.session.journal.now_ms());
+    let outage = check(&session.link).await.unwrap_or_default();
+    let takes_mail = |node| {
+        let history = session.journal.history();
+        history.sent.iter().rev().any(|it| it.node == node && it.begun_ms >= since && it.is_accepted())
+    };
+    let all_take_mail = || session.link.members.iter().all(|it| takes_mail(session.number(it.id)));
+    if wait_until(outage + 2 * EFFECT_TIMEOUT, &all_take_mail).await {
+        step.note(&|fault, now| fault.alone_ms = Some(now));
+        session.journal.event("each node of the last datacenter has taken mail again");
+    }
+    step.hold(clock::after(step.duration)).await;
+}

@@ -1,0 +1,120 @@
+//! Has the primary's leader merge the changes of a cluster that returns.
+//!
+//! That cluster keeps its settings until the primary's history includes them. An interrupted merge
+//! therefore begins anew, and loses nothing.
+
+use holdfast_cluster::Term;
+use holdfast_core::queue::feature_level;
+use holdfast_core::queue::fleet::{ClusterNumber, FleetTable, Primacy};
+use holdfast_core::queue::shared_settings::change::SettingsChange;
+use holdfast_core::queue::shared_settings::copy::SettingsCopy;
+use holdfast_core::queue::shared_settings::position::Position;
+use holdfast_core::queue::shared_settings::step::SettingsStep;
+use holdfast_storage::codec;
+
+use super::merge::{Branch, merge};
+use super::messages::LAST_CHANGES_PER_STEP;
+use super::state::SharedSettings;
+use super::word::{has_diverged, is_recent};
+use super::{awaited, roles};
+use crate::sync::lock;
+
+/// Most conflicts in one log entry. Each may be as large as a record.
+const CONFLICTS_PER_ENTRY: usize = 8;
+
+const NO_HEAD: &str = "this cluster has no position";
+
+impl SharedSettings {
+    /// Merges each partner whose settings have diverged, and keeps the list of awaited clusters.
+    pub(super) async fn reunite(
+        &self,
+        term: Term,
+        fleet: &FleetTable,
+        primacy: Primacy,
+    ) -> Result<(), String> {
+        let (mut notes, partners) = (self.notes(), roles::partners(fleet));
+        notes.retain(|it, (at, _)| partners.contains(it) && is_recent(Some(*at)));
+        let diverged = notes.iter().filter(|(_, it)| has_diverged(&it.1, primacy, &lock(&self.queue)));
+        let diverged = Vec::from_iter(diverged.map(|it| *it.0));
+        // A cluster that knows this primary changes nothing by itself any more.
+        notes.retain(|_, (_, note)| note.primacy == Some(primacy));
+        let records = {
+            let queue = lock(&self.queue);
+            if queue.level() < feature_level::MERGES || queue.is_restoring() {
+                return Ok(());
+            }
+            let history = queue.settings_journal().history();
+            let followers = notes.iter().filter(|(_, it)| it.1.head.is_some_and(|it| history.includes(it)));
+            awaited::writes_due(&queue, &Vec::from_iter(followers.map(|it| *it.0)), &diverged)
+        };
+        if awaited::lacks_witness(fleet) && records.iter().any(|it| it.value.is_some()) {
+            // This may be an old copy of the primary. A new term keeps its serials apart from the lost ones.
+            self.fleet
+                .change_roster(move |it| {
+                    if it.primary == primacy {
+                        it.primary.term += 1
+                    }
+                })
+                .await?;
+        }
+        if !records.is_empty() {
+            let head = lock(&self.queue).settings_journal().head().ok_or(NO_HEAD)?;
+            self.change_after(term, head, SettingsChange { records, ..SettingsChange::default() }).await?;
+        }
+        let Some(source) = diverged.into_iter().find(|it| notes.contains_key(it)) else { return Ok(()) };
+        let cluster = fleet.roster.name_of(source);
+        let merged = Box::pin(self.merge_from(term, source)).await;
+        let conflicts =
+            merged.map_err(|why| format!("the changes of {cluster} are not merged yet: {why}"))?;
+        tracing::info!(cluster, conflicts, "merged the settings of a cluster that has returned");
+        Ok(())
+    }
+
+    /// Returns the number of conflicts.
+    async fn merge_from(&self, term: Term, source: ClusterNumber) -> Result<usize, String> {
+        let theirs = self.fetch_branch(source, self.ask_for_copy(source).await?).await?;
+        let (history, last_changes, [items, same_items]) = {
+            let queue = lock(&self.queue);
+            (
+                queue.settings_journal().history().clone(),
+                queue.last_changes(),
+                [0; 2].map(|_| queue.shared_settings()),
+            )
+        };
+        let (mut after, ends) = (history.head().ok_or(NO_HEAD)?, theirs.ends_beyond(&history));
+        let plan = move || {
+            let ours = Branch { settings: SettingsCopy::of(items), history, last_changes };
+            let (merged, conflicts) = merge(&ours, &theirs);
+            (merged.changes_from(same_items), conflicts, ours, theirs)
+        };
+        let (changes, conflicts, ours, theirs) =
+            holdfast_cluster::blocking(plan).await.map_err(|why| why.to_string())?;
+        // A value that loses is saved before it is overwritten.
+        let saving = conflicts
+            .chunks(CONFLICTS_PER_ENTRY)
+            .map(|it| SettingsChange { records: it.into(), ..SettingsChange::default() });
+        for change in Vec::from_iter(saving.chain(changes).chain([SettingsChange::default()])) {
+            after = self.change_after(term, after, change).await?;
+        }
+        for some in theirs.last_changes_for(&ours, after).chunks(LAST_CHANGES_PER_STEP) {
+            self.commit_step(term, SettingsStep::LastChanges { copy: after.hash, positions: some.into() })
+                .await?;
+        }
+        self.commit_step(term, SettingsStep::FinishMerge { after, ends }).await?;
+        Ok(conflicts.len())
+    }
+
+    /// On the primary's leader, makes `change` if the settings are still at `after`. Returns its position.
+    ///
+    /// # Errors
+    /// If they are not, or the change cannot be committed.
+    pub async fn change_after(
+        &self,
+        term: Term,
+        after: Position,
+        change: SettingsChange,
+    ) -> Result<Position, String> {
+        let position = Position::after(Some(after), after.primacy, &codec::encode(&change));
+        self.commit_step(term, SettingsStep::Merge { after, change }).await.map(|()| position)
+    }
+}

@@ -1,0 +1,171 @@
+//! Pure. Decides what becomes of a record that both sides of a divided fleet have changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_core::queue::record_change::RecordWrite;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::customer::Customer;
+use super::dkim_keys::{DkimKeys, KeyState};
+use super::kind::Kind;
+use super::permission::Role;
+use super::person::Person;
+use super::record::{decode, encode};
+use super::retention::Retention;
+
+/// The meaning of a record in a conflict.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rule {
+    /// It lets somebody in. Its deletion wins, and so does its absence if no side knows why.
+    Access,
+    /// It keeps mail or logs, or stops somebody. It wins over its deletion.
+    Hold,
+    /// Its deletion wins.
+    Setting,
+    /// The service wrote it by itself. Its deletion wins, and nobody is told.
+    Bookkeeping,
+}
+
+impl Rule {
+    /// Returns the rule for the record `key`.
+    pub(crate) fn of(key: &str) -> Rule {
+        use Kind::*;
+        let Some(kind) = Kind::of(key) else { return Rule::Setting };
+        match kind {
+            ApiKey | KeyRealm | Credential | CredentialIndex | Invitation | Person | Address | SsoLogin => {
+                Rule::Access
+            }
+            Retention | Suspended | Suspension | Pause | Owner | Sso => Rule::Hold,
+            Contacts | Customer | Directory | Dkim | Domain | Feed | Filter | FilterRemoval | LogStore
+            | Mailbox | Secret | Sender | Sending | SendingLimits | Statements => Rule::Setting,
+            Activity | Allowance | Awaited | Backup | Conflict | Counts | CountsSerial | CustomerIndex
+            | Decision | DecisionBell | Delivery | DeliveryAlarm | DeliveryRetry | Digest | DirectoryRuns
+            | Drill | Egress | FeedResult | Guard | InvitationBounce | KeyUse | ListChange | LoginLink
+            | Outage | Outbox | PasswordLink | PlansTold | RelayAllowance | RelayCheck | Request
+            | SendingCheck | SendingRemoval | SentForms | Session | SsoAttempt | TestMail | TestMailWay
+            | Webhook | WebhookResult => Rule::Bookkeeping,
+        }
+    }
+}
+
+/// True if the record `key` can get its other value without a change of further records.
+pub(crate) fn stands_by_itself(key: &str) -> bool {
+    use Kind::*;
+    matches!(
+        Kind::of(key),
+        Some(
+            Retention
+                | Suspended
+                | Suspension
+                | Contacts
+                | Filter
+                | Mailbox
+                | Sender
+                | SendingLimits
+                | Statements
+        )
+    )
+}
+
+/// Joins two values of the record `key`. Returns the one that counts, and one that it overrules.
+pub(crate) fn join(key: &str, ours: &[u8], theirs: &[u8]) -> (Vec<u8>, Option<Vec<u8>>) {
+    let joined = match Kind::of(key) {
+        Some(Kind::Retention) => join_as(ours, theirs, longer_retention),
+        Some(Kind::Person) => join_as(ours, theirs, fewer_rights),
+        Some(Kind::Dkim) => join_as(ours, theirs, without_revoked_keys),
+        _ => None,
+    };
+    joined.unwrap_or_else(|| (ours.into(), Some(theirs.into())))
+}
+
+/// `join` may even out the fields whose difference is no conflict.
+fn join_as<T: Serialize + DeserializeOwned + PartialEq>(
+    ours: &[u8],
+    theirs: &[u8],
+    join: fn(&mut T, &mut T) -> T,
+) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
+    let (mut a, mut b) = (decode(ours).ok()?, decode(theirs).ok()?);
+    let kept = join(&mut a, &mut b);
+    let other = [(b, theirs), (a, ours)].into_iter().find(|(value, _)| *value != kept);
+    Some((encode(&kept, Some(ours)).ok()?, other.map(|(_, bytes)| bytes.into())))
+}
+
+fn longer_retention(a: &mut Retention, b: &mut Retention) -> Retention {
+    Retention {
+        days: a.days.max(b.days),
+        former: a
+            .former
+            .into_iter()
+            .chain(b.former)
+            .filter(|it| it.days > a.days.max(b.days))
+            .max_by_key(|it| (it.days, it.until)),
+        held_since: a.held_since.into_iter().chain(b.held_since).min(),
+        left_at: a.left_at.or(b.left_at),
+        exported_at: a.exported_at.max(b.exported_at),
+        destroyed_at: a.destroyed_at.and(b.destroyed_at),
+    }
+}
+
+fn fewer_rights(a: &mut Person, b: &mut Person) -> Person {
+    // A login on each side is no conflict.
+    let step = a.totp_step.max(b.totp_step);
+    (a.totp_step, b.totp_step) = (step, step);
+    let rank = |it: &Person| Role::ALL.iter().position(|role| *role == it.role);
+    let (lower, higher) = if rank(b) < rank(a) { (&*b, &*a) } else { (&*a, &*b) };
+    let mut kept = if (b.key_epoch, b.password_set_at) > (a.key_epoch, a.password_set_at) {
+        b.clone()
+    } else {
+        a.clone()
+    };
+    (kept.role, kept.us_person) = (lower.role, a.us_person && b.us_person);
+    kept.domains = if higher.domains.is_empty() { lower.domains.clone() } else { &a.domains & &b.domains };
+    if a.key_epoch == b.key_epoch {
+        kept.recovery_codes.retain(|code| b.recovery_codes.contains(code));
+    }
+    kept
+}
+
+fn without_revoked_keys(a: &mut DkimKeys, b: &mut DkimKeys) -> DkimKeys {
+    let mut kept = a.clone();
+    for revoked in b.keys.iter().filter(|it| it.state == KeyState::Revoked) {
+        kept.keys
+            .iter_mut()
+            .filter(|it| it.selector == revoked.selector)
+            .for_each(|it| *it = revoked.clone());
+    }
+    kept
+}
+
+/// Builds the indexes of customers anew, because each side may have entered another name.
+pub(crate) fn rebuild_indexes(records: &mut BTreeMap<String, RecordWrite>) {
+    let mut wanted = BTreeMap::new();
+    for write in records.values().filter(|it| Kind::of(&it.key) == Some(Kind::Customer)) {
+        // The entries of a record that cannot be read are unknown.
+        let Some(Ok(customer)) = write.value.as_deref().map(decode::<Customer>) else { return };
+        for with_restricted in BTreeSet::from([true, customer.restricted]) {
+            let key = customer.index_key(with_restricted).as_str().to_owned();
+            let value = Some(super::record::encode_new(&customer.id));
+            wanted.insert(key.clone(), RecordWrite { key, value, ttl_ms: None });
+        }
+    }
+    records.retain(|key, _| Kind::of(key) != Some(Kind::CustomerIndex));
+    records.extend(wanted);
+}
+
+/// Logs out each person whose password or second factor differs between the `sides`.
+pub(crate) fn end_outdated_sessions(
+    sides: [&BTreeMap<String, RecordWrite>; 2],
+    merged: &mut BTreeMap<String, RecordWrite>,
+) {
+    let mut prefixes = BTreeSet::new();
+    for key in sides[0].keys().filter(|key| Kind::of(key) == Some(Kind::Person)) {
+        if let [Some(a), Some(b)] = sides.map(|it| decode::<Person>(it.get(key)?.value.as_deref()?).ok())
+            && (&a.password_hash, &a.totp_secret, a.key_epoch)
+                != (&b.password_hash, &b.totp_secret, b.key_epoch)
+        {
+            prefixes.insert(Kind::Session.key(a.id.as_str()));
+        }
+    }
+    merged.retain(|key, _| key.rsplit_once('/').is_none_or(|(prefix, _)| !prefixes.contains(prefix)));
+}
