@@ -162,7 +162,9 @@ pub(crate) fn drift_between_clusters(clusters: &[(String, String)]) -> Vec<Strin
         let groups = Vec::from_iter(values.iter().map(|(value, all)| format!("{value} in {}", names(all))));
         format!("{} differs: {}", name.trim_end(), groups.join(", but "))
     };
-    // A password file's digest is salted with its cluster's id.
-    let is_common = |name: &str| !name.ends_with(CONTENTS_SUFFIX) && !is_per_cluster(name);
+    // A password file's digest is salted with its cluster's id. Regions have a check of their own.
+    let is_common = |name: &str| {
+        !name.ends_with(CONTENTS_SUFFIX) && !is_per_cluster(name) && name.trim_end() != "fleet.region"
+    };
     settings.into_iter().filter(|(name, values)| values.len() > 1 && is_common(name)).map(describe).collect()
 }

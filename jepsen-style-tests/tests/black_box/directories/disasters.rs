@@ -71,6 +71,8 @@ fn p1_sync_and_login_go_on_after_the_primary_datacenter_burns() {
     fleet.burn("la");
     fleet.take_over("lv", "la");
     let replies = || ["p20@alias.example", "p21@alias.example"].map(|to| fleet.recipient_reply("lv", 2, to));
+    assert_ne!(replies()[1], Some(550), "la may know that mailbox");
+    fleet.run("lv", "fleet remove la");
     wait_for("the heir's run", 2 * PATIENCE, || replies() == [Some(250), Some(550)]);
     println!("{}", fleet.run("lv", "directory list acme.example"));
     log_in(&fleet);
