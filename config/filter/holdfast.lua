@@ -1,7 +1,7 @@
 -- Holdfast's rules for rspamd. scores.conf has their scores.
 -- luacheck: read globals rspamd_config
 
--- Symbols for the request header `Holdfast-Auth: spf=pass dkim=fail dmarc=fail policy=reject`.
+-- Symbols for the request header `Holdfast-Auth: spf=pass dkim=fail dmarc=fail policy=reject author=none`.
 local AUTH_SYMBOLS = {
   spf = {
     pass = 'R_SPF_ALLOW',
@@ -27,6 +27,7 @@ local AUTH_SYMBOLS = {
     temperror = 'DMARC_DNSFAIL',
     permerror = 'DMARC_BAD_POLICY',
   },
+  author = { pass = 'HOLDFAST_AUTHOR_PROVEN' },
   policy = {
     none = 'DMARC_POLICY_SOFTFAIL',
     quarantine = 'DMARC_POLICY_QUARANTINE',
@@ -86,6 +87,48 @@ local function has_banned_attachment(task)
 end
 
 rspamd_config:register_symbol { name = 'HOLDFAST_BANNED_ATTACHMENT', callback = has_banned_attachment }
+
+-- Registers a rule for archives, known by their first bytes or, within another archive, by their names.
+local function register_archives(rule, patterns_by_extension)
+  local function is_in(part)
+    local content = part:get_content()
+    local start = content and #content > 16 and tostring(content:span(1, 16)) or ''
+    for _, pattern in pairs(patterns_by_extension) do
+      if start:find(pattern) then
+        return true
+      end
+    end
+    for _, name in ipairs(part:is_archive() and part:get_archive():get_files() or {}) do
+      if patterns_by_extension[name:lower():match('%.(%w+)[. ]*$')] then
+        return true
+      end
+    end
+    return false
+  end
+
+  local function callback(task)
+    for _, part in ipairs(task:get_parts() or {}) do
+      if is_in(part) then
+        return true
+      end
+    end
+    return false
+  end
+
+  rspamd_config:register_symbol { name = rule, callback = callback }
+end
+
+-- These add no points. Holdfast marks the mail UNCHECKED, because clamd answers OK without looking inside.
+register_archives('HOLDFAST_RAR', { rar = '^Rar!\26\7' })
+register_archives('HOLDFAST_RARE_ARCHIVE', {
+  ace = '^.......%*%*ACE%*%*',
+  lz = '^LZIP\1',
+  lz4 = '^\4"M\24',
+  wim = '^MSWIM%z',
+  z = '^\31\157',
+  zpaq = '^7kSt\160',
+  zst = '^%(\181/\253',
+})
 
 local function has_test_text(task)
   for _, part in ipairs(task:get_text_parts() or {}) do

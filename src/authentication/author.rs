@@ -7,9 +7,10 @@
 //! | --- | --- |
 //! | `"a@bank.example" <b@x.example>` | `x.example`, since every parser sees a display name |
 //! | `Doe, John <j@x.example>`, `j@x.example <j@x.example>` | `x.example` |
+//! | `Lee @ St. Mary <j@x.example>`, `Deals :) <j@x.example>` | `x.example`, the only address |
 //! | `j@x.example.` | `x.example`, so that the dot evades no policy |
 //! | `a@bank.example <b@x.example>`, two angle addresses | Several |
-//! | An open quote or comment, NUL, a bare CR, a domain in several words | Several |
+//! | NUL, a bare CR, a domain in several words | Several |
 //! | An `@` that is quoted, commented or encoded, in place of an address | Several |
 
 use data_encoding::BASE64_NOPAD;
@@ -47,11 +48,61 @@ pub fn find<'a>(mut from_values: impl Iterator<Item = &'a [u8]>) -> Author {
         (None, _) => Author::None,
         (Some(value), None) if value.len() <= FIELD_BYTES_MAX => match author_of(value) {
             Ok(author) => author,
-            Err(Ambiguous) if has_at_sign(value) => Author::Several,
+            Err(Ambiguous) if has_at_sign(value) => {
+                behind_sloppy_name(value).map_or(Author::Several, |it| it.1)
+            }
             Err(Ambiguous) => Author::None,
         },
         _ => Author::Several,
     }
+}
+
+/// Returns the display name of a field that has an author only if that name is passed over.
+pub fn sloppy_name(value: &[u8]) -> Option<Vec<u8>> {
+    (value.len() <= FIELD_BYTES_MAX && author_of(value).is_err())
+        .then(|| behind_sloppy_name(value))?
+        .map(|it| it.0)
+}
+
+/// Splits a malformed field into a name without any address, and the address that follows it.
+fn behind_sloppy_name(value: &[u8]) -> Option<(Vec<u8>, Author)> {
+    let unfolded = unfold(value).ok()?;
+    let text = unfolded.trim_ascii();
+    let start = memchr::memrchr(b'<', text).or(text.iter().rposition(u8::is_ascii_whitespace))?;
+    let (name, rest) = (&text[..start], &text[start + 1..]);
+    let (inside, after) = rest.split_at(memchr::memchr(b'>', rest).unwrap_or(rest.len()));
+    let Ok(Author::One { address, domain, is_alone: true }) = author_of(inside) else { return None };
+    let hides_address = name.split(|byte| *byte == b'@').any(has_at_sign) || has_at_sign(after);
+    (!hides_address && addresses(name).all(|other| other.eq_ignore_ascii_case(&address)))
+        .then(|| (name.trim_ascii().to_vec(), Author::One { address, domain, is_alone: true }))
+}
+
+/// Lists all that a reader could take for an address, however malformed `value` is.
+pub fn addresses(value: &[u8]) -> impl Iterator<Item = String> {
+    let parts = || value.split(|byte| *byte == b'@');
+    parts().zip(parts().skip(1)).filter_map(|(before, after)| {
+        let before = before.strip_suffix(b"\"").unwrap_or(before);
+        let local = before.rsplit(|it| *it <= b' ' || b"\"(),:;<>[\\]".contains(it)).next()?;
+        let domain =
+            after.split(|it| it.is_ascii() && !it.is_ascii_alphanumeric() && !b"-._".contains(it)).next()?;
+        let domain = ascii_domain(String::from_utf8_lossy(domain).trim_end_matches('.'))?;
+        let local = String::from_utf8_lossy(local.strip_prefix(b"'").unwrap_or(local));
+        (!local.is_empty() && domain.contains('.')).then(|| format!("{local}@{domain}"))
+    })
+}
+
+/// Guesses the registered domain that `domain` lies in, without DNS. All address literals share one.
+pub fn organizational_domain(domain: &str) -> &str {
+    if domain.starts_with('[') {
+        return "[";
+    }
+    let mut labels = domain.rsplit('.');
+    let (top, second) = (labels.next().unwrap_or_default(), labels.next().unwrap_or_default());
+    // Many country registries assign domains below these labels.
+    let is_registry =
+        top.len() == 2 && ["ac", "co", "com", "edu", "go", "gov", "ne", "net", "or", "org"].contains(&second);
+    let from = domain.rmatch_indices('.').nth(if is_registry { 2 } else { 1 });
+    &domain[from.map_or(0, |(at, _)| at + 1)..]
 }
 
 /// Returns a host name in lower-case A-labels without a final dot, or `None` if `text` is none.
@@ -335,7 +386,10 @@ mod tests {
             b"J\xf6rg <j@x.example>", "Jörg <j@x.example>".as_bytes(), b"=?utf-8?q?a=40b?= <j@x.example>",
             b"Doe, John <j@x.example>", b"j@x.example <j@x.example>", b"'j@x.example' <j@x.example>",
             b"J. Doe [Sales] <j@x.example>", b"Team @ Shop <j@x.example>", b"Re: News <j@x.example>",
-            b"John j@x.example", b"<j@x.example> John",
+            b"John j@x.example", b"<j@x.example> John", b"<j@x.example", b"\\<j@x.example>",
+            b"Prof. Oz @ Mt. Sinai <j@x.example>", b"Sale ;-) <j@x.example>", b"1) News j@x.example",
+            b"Sad :( <j@x.example>", b"27\" Screens <j@x.example>", b"We <3 you <j@x.example>",
+            b"A -> B <j@x.example>", b"Us @ home @ work <j@x.example>", b"j@x.example :) <j@x.example>",
         ]);
         check(&one("j@x.example", false), &[b"j@x.example, k@X.example", b"k@x.example <j@x.example>"]);
         check(&one("j@xn--bcher-kva.example", true), &["j@Bücher.example".as_bytes()]);
@@ -360,15 +414,21 @@ mod tests {
         #[rustfmt::skip]
         check(&Author::Several, &[
             b"a@bank.example, j@x.example", b"a@bank.example <j@x.example>", b"a@bank.example: j@x.example;",
-            b"<a@bank.example> <j@x.example>", b"<j@x.example> a@bank.example", b"<j@x.example",
-            b"\"a@bank.example <j@x.example>", b"(a@bank.example <j@x.example>", b"a) <j@x.example>",
+            b"<a@bank.example> <j@x.example>", b"<j@x.example> a@bank.example",
+            b"\"a@bank.example <j@x.example>", b"(a@bank.example <j@x.example>",
             b"a@bank.example\0.x.example", b"a@bank.example\r<j@x.example>", b"a@bank.example@x.example",
             b"a@bank.example(c).x.example", b"a@bank.example..", b"a@bank.example\\", b"a@b\xe4nk.example",
             b"\"a@bank.example\"", b"\"a@bank.example\" <>", b"(a@bank.example)", b"a@bank.example <>",
-            b"\"a@bank.example\", j@x.example", b"<a>, j@x.example", b"\\<j@x.example>", b"@bank.example",
+            b"\"a@bank.example\", j@x.example", b"<a>, j@x.example", b"@bank.example",
             b"<a@bank.example:j@x.example>", b"=?utf-8?b?YUBiYW5rLmV4YW1wbGU=?=", b"j@[a@bank.example]",
             b"=?utf-8?q?a=40bank.example=00?=@x.example",
         ]);
+    }
+
+    #[test]
+    fn every_address_of_a_field_is_listed() {
+        let field = b"'a@one.example' (b@Two.example.) Us @ St. Mary <\"c\"@three.example>, d@home";
+        assert_eq!(Vec::from_iter(addresses(field)), ["a@one.example", "b@two.example", "c@three.example"]);
     }
 
     proptest! {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use futures_util::future::BoxFuture;
 
-/// A lookup had no usable answer: a timeout, a server's failure, or a set that was cut.
+/// A lookup had no usable answer: a timeout, or a server's failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LookupFailed;
 

@@ -45,6 +45,8 @@ pub(super) async fn check(
     // Customers include this record in theirs.
     let included =
         config.smtp.is_smarthost().then(|| format!("postmaster@{}", config.authentication.spf_include()));
+    let of_forwards = config.smtp.is_smarthost().then(|| format!("postmaster@{}", config.srs_host()));
+    let of_forwards = of_forwards.filter(|_| config.srs_host() != helo);
     let addresses = egress.unwrap_or(configured);
     if addresses.is_empty() {
         findings
@@ -52,7 +54,9 @@ pub(super) async fn check(
     }
     for &client in addresses {
         // A notice has the null sender, so receivers check the HELO name.
-        for sender in [""].into_iter().chain(panel_sender).chain(included.as_deref()) {
+        for sender in
+            [""].into_iter().chain(panel_sender).chain(included.as_deref()).chain(of_forwards.as_deref())
+        {
             let spf::Outcome { verdict, domain, .. } =
                 spf::check(&records.begin(), spf::Query { client, helo, sender }).await;
             let term = format!("{}:{client}", if client.is_ipv4() { "ip4" } else { "ip6" });

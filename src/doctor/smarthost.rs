@@ -1,16 +1,20 @@
 //! Checks that customers can find and verify the host to which the panel tells them to send.
 
 use holdfast_authentication::resolver::Resolver;
-use holdfast_relay::config::Config;
+use holdfast_relay::config::{Cloud, Config};
 use holdfast_relay::dns::sender_records::SenderRecords;
 use holdfast_relay::receive::tls::is_for;
 use holdfast_relay::tls::certificate;
 
 use super::finding::Findings;
 
-pub(super) async fn check(Config { smtp, panel, dns, .. }: &Config, findings: &mut Findings) {
+pub(super) async fn check(config: &Config, findings: &mut Findings) {
+    let Config { smtp, panel, dns, .. } = config;
     if !smtp.is_smarthost() {
         return;
+    }
+    if config.authentication.clouds.contains(&Cloud::Microsoft) {
+        check_microsoft(config, findings).await;
     }
     let Some(name) = [&panel.smarthost].into_iter().chain(&panel.mx).find(|name| !name.is_empty()) else {
         return findings.warn("all customers send to one node; set [panel] smarthost to a name of all nodes");
@@ -23,6 +27,7 @@ pub(super) async fn check(Config { smtp, panel, dns, .. }: &Config, findings: &m
         let mut leaves =
             files.iter().filter_map(|file| certificate::chain("tls_cert", file).ok()?.into_iter().next());
         let address = listener.address;
+        let name = config.microsoft_smarthost().filter(|_| address.port() == 25).unwrap_or(name);
         match leaves.any(|leaf| is_for(&leaf, name)) {
             true => findings.ok(format!("{address} has a certificate for {name}")),
             false => findings.warn(format!(
@@ -36,5 +41,25 @@ pub(super) async fn check(Config { smtp, panel, dns, .. }: &Config, findings: &m
     match [v4, v6].into_iter().flatten().flatten().next() {
         Some(_) => findings.ok(format!("{name} has an address")),
         None => findings.warn(format!("DNS gives no address for {name}; publish those of the nodes")),
+    }
+}
+
+/// Checks that Microsoft's connector does not lead to the port for incoming mail.
+async fn check_microsoft(config: &Config, findings: &mut Findings) {
+    let remedy = "give a listener for customers port 25 of a second address, and name it in [panel] microsoft_smarthost";
+    let Some(name) = config.microsoft_smarthost() else {
+        return findings.warn(format!("Microsoft 365 has no host to send to; {remedy}"));
+    };
+    let Ok(records) = SenderRecords::new(&config.dns) else { return };
+    let lookups = records.begin();
+    let own = lookups.addresses(name, false).await.unwrap_or_default();
+    for mx in config.panel.mx.iter().chain([&config.smtp.hostname]) {
+        if lookups.addresses(mx, false).await.is_ok_and(|all| all.iter().any(|it| own.contains(it))) {
+            return findings.warn(format!("port 25 of {name} takes the incoming mail of {mx}; {remedy}"));
+        }
+    }
+    match own.is_empty() {
+        true => findings.warn(format!("DNS gives no address for {name}; {remedy}")),
+        false => findings.ok(format!("{name} has addresses of its own, for Microsoft 365")),
     }
 }

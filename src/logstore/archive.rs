@@ -10,6 +10,8 @@ use super::programs::{self, Failed};
 
 /// Makes rclone give up soon, because the store repeats each step itself.
 const BOUNDS: [&str; 4] = ["--retries=1", "--low-level-retries=2", "--contimeout=10s", "--timeout=60s"];
+/// Without it rclone tries to create the bucket, which a key for one bucket may not.
+const NO_BUCKET_CHECK: &str = "--s3-no-check-bucket";
 /// rclone's status for a directory that does not exist.
 const NO_DIRECTORY: i32 = 3;
 
@@ -45,6 +47,27 @@ impl Archive {
         rclone(&["version"], &[]).map(|_| Archive::Remote(format!("{setting}{slash}")))
     }
 
+    /// Writes a small file and removes it, so that a missing right shows before the first day is over.
+    pub(super) fn probe(&self, store: &str) -> anyhow::Result<()> {
+        let file = format!("probe-{store}");
+        match self {
+            Archive::Directory(dir) => disk::write(&dir.join(&file), b"probe")?,
+            Archive::Remote(remote) => {
+                let write = |flags: &[&str]| {
+                    programs::run(
+                        programs::command("rclone", &["rcat", &format!("{remote}{file}")])
+                            .args(BOUNDS)
+                            .args(flags),
+                        &b"probe"[..],
+                    )
+                };
+                // The second try creates a missing bucket, if the key may do that.
+                write(&[NO_BUCKET_CHECK]).or_else(|why| write(&[]).or(Err(why)))?;
+            }
+        }
+        self.delete(&[file])
+    }
+
     /// Copies a tree into the archive, and compares what has arrived.
     pub(super) fn put(&self, tree: &Path) -> anyhow::Result<()> {
         let from = &*tree.to_string_lossy();
@@ -60,7 +83,10 @@ impl Archive {
             }
             Archive::Remote(remote) => {
                 ["--exclude=/manifests/**", "--include=/manifests/**"].iter().try_for_each(|part| {
-                    rclone(&["copy", "--ignore-times", "--no-traverse", part, from, remote], &[])?;
+                    rclone(
+                        &["copy", "--ignore-times", NO_BUCKET_CHECK, "--no-traverse", part, from, remote],
+                        &[],
+                    )?;
                     rclone(&["check", "--one-way", "--download", part, from, remote], &[]).map(drop)
                 })
             }

@@ -69,6 +69,7 @@ fn put(text: &str, out: &mut Vec<u8>) {
 /// Appends all that a search can match in `event`.
 fn add_words(event: &MailEvent<'_>, words: &mut String) -> std::fmt::Result {
     event.recipients().iter().chain(&event.sender()).try_for_each(|address| write!(words, "{address} "))?;
+    event.author().into_iter().try_for_each(|address| write!(words, "{address} "))?;
     words.extend(event.message_id());
     match event {
         MailEvent::Attempt { status, .. } => write!(words, "({})", status.word()),
@@ -262,19 +263,16 @@ impl ClickHouse {
         before: &(u64, String),
         deadline: Instant,
     ) -> anyhow::Result<Vec<(u64, String)>> {
-        let asked = match Query::parse_leniently(&wanted.query) {
-            Some(Query::Id(id)) => vec![id.to_string()],
-            Some(Query::Names(names)) => names,
-            Some(Query::Domain(word) | Query::Part(word)) => vec![word],
-            None => Vec::new(),
-        };
-        let outcome = wanted.outcome.and_then(|it| match it {
-            Outcome::Delivered => Some("(sent)"),
-            Outcome::Bounced => Some("(bounced)"),
-            Outcome::Refused => Some("(refused)"),
-            Outcome::Removed | Outcome::Discarded => Some("(act)"),
-            _ => None,
-        });
+        let asked = Query::parse_leniently(&wanted.query).map(|it| it.words()).unwrap_or_default();
+        // The author and the result stand in different rows.
+        let outcome =
+            wanted.outcome.filter(|it| asked.is_empty() || *it == Outcome::Refused).and_then(|it| match it {
+                Outcome::Delivered => Some("(sent)"),
+                Outcome::Bounced => Some("(bounced)"),
+                Outcome::Refused => Some("(refused)"),
+                Outcome::Removed | Outcome::Discarded => Some("(act)"),
+                _ => None,
+            });
         let (ms, id) = (before.0, literal(&before.1));
         let mut sql = format!(
             "SELECT ms, id FROM $.names WHERE {} AND ms <= {ms} AND (ms < {ms} OR id < {id})",
@@ -337,7 +335,15 @@ impl ClickHouse {
             for day in
                 self.change(&format!("SELECT DISTINCT day FROM $.{table} WHERE day < {first_day}"))?.lines()
             {
-                self.change(&format!("ALTER TABLE $.{table} DROP PARTITION {}", day.parse::<u32>()?))?;
+                let drop_day = format!("ALTER TABLE $.{table} DROP PARTITION {}", day.parse::<u32>()?);
+                // ClickHouse refuses that above 50 GB. From 23.12 on, a query can lift the limit.
+                if self
+                    .change(&drop_day)
+                    .or_else(|_| self.change(&format!("{drop_day} SETTINGS max_partition_size_to_drop = 0")))
+                    .is_err()
+                {
+                    self.delete(table, &format!("day = {day}"))?;
+                }
             }
         }
         Ok(())
@@ -345,18 +351,20 @@ impl ClickHouse {
 
     /// Deletes a customer's rows, and waits until they are gone.
     pub(super) fn forget(&self, customer: &str) -> anyhow::Result<()> {
-        let (deadline, condition) = (clock::after(WRITE_TIMEOUT), self.within(customer, Time(0)));
-        for (table, ..) in TABLES {
-            let has_rows = || {
-                self.send(&format!("SELECT day FROM $.{table} WHERE {condition} LIMIT 1"), &[], deadline)
-                    .map(|it| !it.is_empty())
-            };
-            if has_rows()? {
-                self.change(&format!("ALTER TABLE $.{table} DELETE WHERE {condition}"))?;
-            }
-            while has_rows()? {
-                std::thread::sleep(Duration::from_millis(200));
-            }
+        TABLES.iter().try_for_each(|(table, ..)| self.delete(table, &self.within(customer, Time(0))))
+    }
+
+    fn delete(&self, table: &str, condition: &str) -> anyhow::Result<()> {
+        let deadline = clock::after(WRITE_TIMEOUT);
+        let has_rows = || {
+            self.send(&format!("SELECT day FROM $.{table} WHERE {condition} LIMIT 1"), &[], deadline)
+                .map(|it| !it.is_empty())
+        };
+        if has_rows()? {
+            self.change(&format!("ALTER TABLE $.{table} DELETE WHERE {condition}"))?;
+        }
+        while has_rows()? {
+            std::thread::sleep(Duration::from_millis(200));
         }
         Ok(())
     }

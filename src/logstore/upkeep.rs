@@ -33,6 +33,7 @@ impl Store {
     pub(super) fn keep_up(&self) {
         self.note_verification();
         let (mut due, mut archived, mut expired) = (clock::after(UPKEEP_INTERVAL / 5), None, None);
+        let mut probed = None;
         let job = self.background.register("upkeep", RunsOn::Node);
         loop {
             std::thread::sleep(POLL_INTERVAL);
@@ -50,6 +51,12 @@ impl Store {
             }
             let (policy, hour) =
                 (self.note("policy", self.policy(None)), (now().0 / 3_600_000, self.open_day()));
+            if probed != Some(hour) {
+                probed = self
+                    .note("writing to the archive", self.archive.probe(&self.layout.store))
+                    .ok()
+                    .map(|()| hour);
+            }
             if archived != Some(hour) {
                 archived = self.note("archiving", self.archive_days(None)).ok().map(|()| hour);
             }

@@ -37,7 +37,7 @@ use super::signals::{SignalAction, Signals};
 use super::tls;
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 52] = [
+const RELOADABLE: [&str; 53] = [
     "admin.ca",
     "admin.cert",
     "admin.key",
@@ -61,6 +61,7 @@ const RELOADABLE: [&str; 52] = [
     "panel.proxy_from",
     "panel.sender",
     "panel.smarthost",
+    "panel.microsoft_smarthost",
     "panel.support",
     "panel.tls_",
     "panel.url",

@@ -28,8 +28,8 @@ pub(super) fn respond(cx: &Context, reply: Reply) -> Response {
             response
         }
     };
-    if let Some(text) = notice {
-        cookies::set_notice(&mut response, Tone::Good, &text);
+    if let Some((tone, text)) = notice {
+        cookies::set_notice(&mut response, tone, &text);
     }
     if let Some(token) = session {
         cookies::set(&mut response, cookies::SESSION, &token);
@@ -75,9 +75,9 @@ fn redirect(path: &str) -> Response {
     response
 }
 
-fn show(cx: &Context, mut screen: Screen, own_notice: Option<String>) -> Response {
+fn show(cx: &Context, mut screen: Screen, own_notice: Option<(Tone, String)>) -> Response {
     let (forms, left_notice) = (&cx.0.forms, cookies::notice(&cx.0.headers));
-    let own_notice = own_notice.map(|text| (Tone::Good, text));
+
     // A refresh would discard the answer to a form.
     screen.refresh_s = screen.refresh_s.filter(|_| forms.posted_to.is_none());
     screen.body = html! {

@@ -1,8 +1,10 @@
 //! The results of page handlers: a screen, a redirect or a file.
 
+use holdfast_relay::tenancy::pasted_list::Pasted;
 use maud::Markup;
 
 use super::failure::Failure;
+use super::ui::Tone;
 
 /// The result of a page handler.
 pub type PageResult = Result<Reply, Failure>;
@@ -77,7 +79,7 @@ pub(super) enum Content {
 /// An answer to a browser.
 pub struct Reply {
     pub(super) content: Content,
-    pub(super) notice: Option<String>,
+    pub(super) notice: Option<(Tone, String)>,
     /// The new session cookie. An empty one logs out.
     pub(super) session: Option<String>,
 }
@@ -95,7 +97,20 @@ impl Reply {
 
     /// Shows a confirmation once, on the next screen.
     pub fn notice(self, text: impl Into<String>) -> Reply {
-        Reply { notice: Some(text.into()), ..self }
+        Reply { notice: Some((Tone::Good, text.into())), ..self }
+    }
+
+    /// Shows a warning likewise.
+    pub fn warning(self, text: String) -> Reply {
+        Reply { notice: Some((Tone::Warn, text)), ..self }
+    }
+
+    /// Shows a confirmation, which names what was left out of a pasted list.
+    pub fn notice_of(self, text: &str, pasted: &Pasted) -> Reply {
+        match pasted.warning() {
+            Some(warning) => self.warning(format!("{text} {warning}")),
+            None => self.notice(text),
+        }
     }
 
     /// Sets the session cookie.

@@ -79,7 +79,11 @@ impl OwnHosts {
     pub fn has_domain(&self, domain: &str) -> bool {
         let literal = domain.trim_matches(['[', ']']).to_ascii_lowercase();
         match literal.trim_start_matches("ipv6:").parse::<IpAddr>() {
-            Ok(address) => self.all().addresses.contains(&address) || is_local(SocketAddr::new(address, 25)),
+            Ok(address) => {
+                self.all().addresses.contains(&address)
+                    || is_local(SocketAddr::new(address, 25))
+                    || can_listen(address)
+            }
             Err(_) => self.all().has_name(domain),
         }
     }
@@ -103,4 +107,13 @@ pub(crate) fn source_for(to: SocketAddr) -> Option<IpAddr> {
 /// True if `to` is an address of this machine.
 pub(crate) fn is_local(to: SocketAddr) -> bool {
     source_for(to) == Some(to.ip().to_canonical())
+}
+
+/// True if a listener can have `address`. Unlike [`is_local`], that includes an interface's further addresses.
+fn can_listen(address: IpAddr) -> bool {
+    let binds = |address: IpAddr| UdpSocket::bind((address, 0)).is_ok();
+    // With `ip_nonlocal_bind`, even an address that nobody has can be bound.
+    let nobodys: IpAddr =
+        if address.is_ipv4() { [240, 0, 0, 1].into() } else { [0x100, 0, 0, 0, 0, 0, 0, 1].into() };
+    !address.is_unspecified() && !address.is_multicast() && binds(address) && !binds(nobodys)
 }

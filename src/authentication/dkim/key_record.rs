@@ -44,7 +44,7 @@ impl KeyRecord {
             return Err(Flaw::MalformedKey);
         }
         let tags = Tags::parse(record);
-        let has_bad_version = tags.get("v").is_some_and(|it| it != b"DKIM1" || !tags.begins_with("v"));
+        let has_bad_version = tags.get("v").is_some_and(|it| it != b"DKIM1");
         if !tags.is_well_formed || has_bad_version {
             return Err(Flaw::MalformedKey);
         }

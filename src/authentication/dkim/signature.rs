@@ -36,6 +36,8 @@ pub(super) struct Signature {
     pub(super) value: Vec<u8>,
     /// True if `h=` names `Date`.
     pub(super) covers_date: bool,
+    /// True if it has `l=`.
+    pub(super) has_length: bool,
 }
 
 impl Signature {
@@ -66,16 +68,13 @@ impl Signature {
         let names = signed_names(required("h")?)?;
         let is_for_subdomain = tags.get("i").map_or(Ok(false), |identity| is_below(identity, &domain))?;
         check_times(tags, now_unix_s)?;
-        // A length lets anybody append to the body (RFC 6376 §8.2).
-        if tags.get("l").is_some() {
-            return Err(Flaw::BodyLength);
-        }
         let gap = tags.span("b").ok_or(Flaw::Malformed)?;
         let unsigned = [&field.value[..gap.start], &field.value[gap.end..]].concat();
         let header_hash = header_hash(header, &names, RawField { value: &unsigned, ..field }, header_form);
         let covers_date = names.iter().any(|name| name.eq_ignore_ascii_case(b"date"));
         Ok(Signature {
             covers_date,
+            has_length: tags.get("l").is_some(),
             algorithm,
             key_name,
             is_for_subdomain,

@@ -26,6 +26,9 @@ const _: () = assert!(
         <= SIGNATURE_BYTES_MAX
 );
 
+/// Longest field that is signed. Postfix cuts one at 100 KiB, and others do so earlier.
+const FIELD_BYTES_MAX: usize = 32_000;
+
 const LABEL: &str = "DKIM-Signature";
 
 /// Fields that we sign, each once more than it occurs, so that none can be added (RFC 6376 §8.15).
@@ -108,7 +111,8 @@ fn names_to_sign(header: &Header<'_>) -> Vec<&'static str> {
     let mut wanted = [1_usize; SIGNED.len()];
     for field in header.fields() {
         if let Some(index) = SIGNED.iter().position(|name| field.is(name)) {
-            wanted[index] += 1;
+            let is_long = field.value.len() > FIELD_BYTES_MAX && !field.is("from");
+            wanted[index] = if is_long || wanted[index] == 0 { 0 } else { wanted[index] + 1 };
         }
     }
     let mut names = Vec::new();

@@ -50,11 +50,6 @@ impl<'a> Tags<'a> {
         self.find(name.as_bytes())
     }
 
-    /// True if `name` is the first tag.
-    pub(super) fn begins_with(&self, name: &str) -> bool {
-        self.tags.first().is_some_and(|(first, _)| *first == name.as_bytes())
-    }
-
     /// Tells whether a list with colons holds `item`, in any case. Returns `None` without the tag.
     pub(super) fn lists(&self, name: &str, item: &str) -> Option<bool> {
         self.get(name).map(|list| items(list).any(|it| it.eq_ignore_ascii_case(item.as_bytes())))

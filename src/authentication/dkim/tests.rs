@@ -64,7 +64,7 @@ fn changes_to_a_signed_message_have_their_verdicts() {
         ("From:", "From: eve@example.com\r\nFrom:", Fail, "signature differs", 1),
         ("From:", "Cc: eve@example.com\r\nFrom:", Fail, "signature differs", 1),
         ("rsa-sha256", "rsa-sha1", Policy, "SHA-1 is not accepted", 0),
-        ("v=1;", "v=1; l=3;", Policy, "body length limit is not accepted", 0),
+        ("v=1;", "v=1; l=3;", Fail, "signature differs", 1),
         ("v=1;", "v=1; x=1700000005;", PermError, "signature expired", 0),
         ("v=1;", "v=1; x=1600000000;", PermError, "malformed signature", 0),
         ("v=1;", "v=1; x=99999999999999999999999;", Fail, "signature differs", 1),
@@ -82,6 +82,13 @@ fn changes_to_a_signed_message_have_their_verdicts() {
         let found = judgement(&message.replace(old, new), &zone);
         assert_eq!((found, zone.lookups()), ((verdict, reason), lookups), "{new:?}");
     }
+}
+
+#[test]
+fn a_field_that_the_next_hop_may_cut_is_not_signed() {
+    let many = "\r\n <earlier@example.com>".repeat(5000);
+    let message = String::from_utf8(signed(format!("References:{many}\r\n{MESSAGE}").as_bytes())).unwrap();
+    assert_eq!(judgement(&message.replace(&many, " <earlier@example.com>"), &zone()), (Pass, ""));
 }
 
 /// Returns an `RSAPublicKey` in base64 whose modulus has `bytes` bytes, 128 or more, less one bit.
@@ -114,7 +121,8 @@ fn key_records_have_their_verdicts() {
         (format!("k=dsa; p={key}"), PermError, unfit),
         (format!("k=ed25519; p={}", BASE64.encode(&[1; 32])), PermError, unfit),
         (format!("k=ed25519; p={key}"), PermError, "malformed key"),
-        (format!("p={key}; v=DKIM1"), PermError, "malformed key"),
+        (format!("p={key}; v=DKIM1"), Pass, ""),
+        (format!("p={key}; v=DKIM2"), PermError, "malformed key"),
         (format!("p={}", &key[..200]), PermError, "malformed key"),
         ("v=spf1 -all".into(), PermError, "malformed key"),
         ("v=DKIM1; p=".into(), PermError, "key revoked"),

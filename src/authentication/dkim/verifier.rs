@@ -101,7 +101,10 @@ impl Candidate {
         let covers_date = signature.as_ref().is_ok_and(|it| it.covers_date);
         let checked = match signature {
             Err(flaw) => Err(flaw),
-            Ok(it) if !hashes.contains(&(it.body_form, it.body_hash)) => Err(Flaw::BodyChanged),
+            // We hash the whole body despite `l=`, or anybody could append to it (RFC 6376 §8.2).
+            Ok(it) if !hashes.contains(&(it.body_form, it.body_hash)) => {
+                Err(if it.has_length { Flaw::BodyLength } else { Flaw::BodyChanged })
+            }
             Ok(it) => match resolver.texts(&it.key_name).await {
                 Ok(records) => verify(&it, &records),
                 Err(_) => Err(Flaw::LookupFailed),

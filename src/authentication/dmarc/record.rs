@@ -1,6 +1,6 @@
 //! Pure. Parses a DMARC record (RFC 9989 §4.7, §4.8).
 //!
-//! Unknown tags, `pct` among them, and repeated tags are ignored. A bad value means
+//! Unknown and repeated tags are ignored. `pct=0` of RFC 7489 counts as `t=y`. A bad value means
 //! the tag's default, except in `p`, `sp` and `np`.
 
 /// The treatment that a domain asks for if its mail fails, mildest first.
@@ -80,7 +80,8 @@ pub(super) fn parse(text: &[u8]) -> Option<Record> {
     // A record with bad policies counts as `p=none` if it asks for reports (RFC 9989 §4.10.1).
     let wants_reports = tag("rua").is_some_and(|list| list.split(|&byte| byte == b',').any(is_uri));
     let policies = stated().or(wants_reports.then_some([Policy::None; 3])).map(|all| {
-        let [own, subdomain, absent_subdomain] = if says("t", b"y") { all.map(Policy::milder) } else { all };
+        let [own, subdomain, absent_subdomain] =
+            if says("t", b"y") || says("pct", b"0") { all.map(Policy::milder) } else { all };
         Policies { own, subdomain, absent_subdomain }
     });
     let role = match (says("psd", b"y"), says("psd", b"n")) {

@@ -56,7 +56,8 @@ fn tags_select_the_policy() {
     // The policies are those of the domain, of a subdomain, and of a subdomain that does not exist.
     for (tags, policies) in [
         ("p=reject", [REJECT; 3]),
-        ("P = Reject ; pct=0; junk; t=x; p=none;", [REJECT; 3]),
+        ("p=reject; sp=quarantine; PCT = 0", [QUARANTINE, MONITOR, MONITOR]),
+        ("P = Reject ; pct=50; junk; t=x; p=none;", [REJECT; 3]),
         ("p=reject; sp=none", [REJECT, MONITOR, MONITOR]),
         ("p=none; np=reject", [MONITOR, MONITOR, REJECT]),
         ("p=none; sp=quarantine; np=reject", [MONITOR, QUARANTINE, REJECT]),

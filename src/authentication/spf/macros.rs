@@ -88,6 +88,12 @@ impl<'a> Template<'a> {
         is_top_label.then_some(template)
     }
 
+    /// Returns the name, if no macro changes it.
+    pub(super) fn fixed_name(&self) -> Option<String> {
+        let [Piece::Literal(name)] = self.0[..] else { return None };
+        Some(name.trim_end_matches('.').to_ascii_lowercase())
+    }
+
     /// True if the template has `%{p}`, whose value costs lookups.
     pub(super) fn needs_client_name(&self) -> bool {
         self.0.iter().any(|piece| matches!(piece, Piece::Macro(it) if it.source == Source::ClientName))

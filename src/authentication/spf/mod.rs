@@ -7,10 +7,12 @@ mod macros;
 mod record;
 #[cfg(test)]
 mod tests;
+mod whole;
 
 use std::net::IpAddr;
 
 pub use evaluation::LOOKUPS_MAX;
+pub use whole::count_lookups;
 
 use crate::author::ascii_domain;
 use crate::resolver::Resolver;

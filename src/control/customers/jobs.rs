@@ -15,6 +15,7 @@ impl Service {
             background.start("member_addresses", RunsOn::Node, self, Self::watch_addresses);
         }
         background.start("sending_limits", RunsOn::Primary, self, Self::watch_limits);
+        background.start("refusal_notices", RunsOn::Primary, self, Self::watch_refusals);
         background.start("sending_records", RunsOn::Primary, self, Self::watch_sending);
         background.start("outbox", RunsOn::Primary, self, Self::empty_outbox);
         background.start("digests", RunsOn::Primary, self, Self::watch_quarantine);

@@ -18,6 +18,7 @@ pub struct SubmissionPort {
 pub struct SendingOffer {
     /// The value of `[panel] smarthost`.
     pub(super) host: String,
+    pub(super) microsoft_host: Option<String>,
     /// At least one port, the usual one first.
     pub(super) ports: Vec<SubmissionPort>,
     pub(super) spf_include: String,
@@ -37,6 +38,7 @@ impl SendingOffer {
         ports.dedup();
         (!ports.is_empty()).then(|| SendingOffer {
             host: config.panel.smarthost.clone(),
+            microsoft_host: config.microsoft_smarthost().map(String::from),
             ports,
             spf_include: config.authentication.spf_include(),
             clouds: config.authentication.clouds.clone(),

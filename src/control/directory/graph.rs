@@ -1,4 +1,4 @@
-//! Reads the users and groups of a tenant from Microsoft Graph.
+//! Reads the users, groups and mail contacts of a tenant from Microsoft Graph.
 
 use std::time::{Duration, Instant};
 
@@ -49,13 +49,26 @@ pub(super) async fn read(order: &Order, application: &Graph, time_max: Duration)
     let (mut token, used_old_key) = client.token().await?;
     let mut reading = Reading { used_old_key, ..Reading::default() };
     let origin = format!("https://{}", application.cloud.hosts()[1]);
-    for collection in ["users", "groups"] {
+    for collection in ["users", "groups", "contacts"] {
         let mut next = Some(format!("{origin}/v1.0/{collection}?$select=mail,proxyAddresses&$top=999"));
         while let Some(link) = next {
             let path = link.strip_prefix(&origin).filter(|path| path.starts_with('/'));
             let page = client
                 .page(path.ok_or("Microsoft's link to the next page leads to another host.")?, &mut token)
                 .await?;
+            let page = match (page, collection) {
+                (Ok(page), _) => page,
+                (Err(_), "contacts") if !application.reads_contacts => {
+                    reading.counts.lacks_contacts = true;
+                    break;
+                }
+                (Err(why), _) => {
+                    return Err(format!(
+                        "The application may not read {collection}. Give it the application permissions User.Read.All, \
+                         GroupMember.Read.All and OrgContact.Read.All, and grant admin consent. {why}"
+                    ));
+                }
+            };
             for Object { mail, proxies } in page.value {
                 reading.add(&order.targets, mail.into_iter().chain(proxies.into_iter().flatten()))?;
             }
@@ -79,7 +92,7 @@ fn explanation(answer: &Response<Bytes>) -> String {
 impl Client<'_> {
     /// Gets an access token with the newest key that works. Also returns whether that is an old one.
     async fn token(&self) -> Result<(String, bool), String> {
-        let Graph { cloud, tenant, client_id, keys } = self.application;
+        let Graph { cloud, tenant, client_id, keys, .. } = self.application;
         let ([login, graph], path) = (cloud.hosts(), format!("/{tenant}/oauth2/v2.0/token"));
         let mut refusal = String::new();
         for (age, key) in keys.iter().enumerate() {
@@ -110,8 +123,8 @@ impl Client<'_> {
         ))
     }
 
-    /// Gets one page. A token that has expired is replaced once.
-    async fn page(&self, path: &str, token: &mut String) -> Result<Page, String> {
+    /// Gets one page. A token that has expired is replaced once. The inner error is a missing permission.
+    async fn page(&self, path: &str, token: &mut String) -> Result<Result<Page, String>, String> {
         let get = async |token: &str| {
             let request = || {
                 Ok(Request::get(path)
@@ -127,12 +140,9 @@ impl Client<'_> {
         }
         match answer.status().as_u16() {
             200 => serde_json::from_slice(answer.body())
+                .map(Ok)
                 .or(Err("Microsoft sent a page that we cannot read.".into())),
-            401 | 403 => Err(format!(
-                "The application may not read users and groups. Give it the application permissions User.Read.All and \
-                 GroupMember.Read.All, and grant admin consent. {}",
-                explanation(&answer)
-            )),
+            401 | 403 => Ok(Err(explanation(&answer))),
             _ => Err(format!("Microsoft refuses the request. {}", explanation(&answer))),
         }
     }

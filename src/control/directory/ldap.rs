@@ -7,6 +7,7 @@ use holdfast_core::queue::tables::routes::TlsMin;
 use holdfast_core::text::{hex, thousands};
 use holdfast_relay::deliver::tls::client::CertificateCheck;
 use holdfast_relay::deliver::tls::dane::DaneAnchors;
+use holdfast_relay::import::attributes::takes_bare_names;
 use holdfast_relay::tenancy::directory::reading::Reading;
 use holdfast_relay::tenancy::directory::settings::Ldap;
 use holdfast_relay::tls::certificate::{key_digest, parse_key_digest};
@@ -31,15 +32,16 @@ pub(super) async fn read(order: &Order, server: &Ldap) -> Result<Reading, String
             .map_err(broken)?,
         0,
     )?;
+    let attributes = server.attributes_to_read();
     // Disabled accounts count, because shared mailboxes are such.
-    let any = format!("(|{})", String::from_iter(server.attributes.iter().map(|name| format!("({name}=*)"))));
+    let any = format!("(|{})", String::from_iter(attributes.iter().map(|name| format!("({name}=*)"))));
     let filter = if server.filter.is_empty() { &any } else { &server.filter };
     let (mut reading, mut cookie) = (Reading::default(), Vec::new());
     loop {
         let is_first = cookie.is_empty();
         session.with_controls(PagedResults { size: PAGE_ENTRIES, cookie }).with_timeout(SILENCE_MAX);
         let mut page = session
-            .streaming_search(&server.base_dn, Scope::Subtree, filter, &server.attributes)
+            .streaming_search(&server.base_dn, Scope::Subtree, filter, &attributes)
             .await
             .map_err(broken)?;
         while let Some(entry) = page.next().await.map_err(broken)? {
@@ -77,7 +79,18 @@ fn values(entry: SearchEntry) -> Result<impl Iterator<Item = String>, String> {
     }
     // One value that is no UTF-8 makes all values of its attribute binary.
     let binary = entry.bin_attrs.into_values().flatten().map(|bytes| String::from_utf8_lossy(&bytes).into());
-    Ok(entry.attrs.into_values().flatten().chain(binary))
+    // An alias without a domain lies in that of the entry's own address.
+    let own =
+        entry.attrs.iter().filter(|(name, _)| name.eq_ignore_ascii_case("mail")).flat_map(|it| it.1).next();
+    let ending = own.and_then(|it| Some(it[it.rfind('@')?..].to_owned())).unwrap_or_default();
+    let texts = entry.attrs.into_iter().flat_map(move |(name, mut values)| {
+        values
+            .iter_mut()
+            .filter(|it| !it.contains(['@', ':']) && takes_bare_names(&name))
+            .for_each(|it| *it += &ending);
+        values
+    });
+    Ok(texts.chain(binary))
 }
 
 /// Connects with the certificate check that the customer chose. No password is sent before it passes.
@@ -96,8 +109,8 @@ async fn connect(order: &Order, server: &Ldap) -> Result<ldap3::Ldap, String> {
     };
     Err(match certificate.and_then(|it| key_digest(&it.into())) {
         Some(key) => format!(
-            "We do not trust the server's certificate: {why}. Enter your certificate authority, or pin the key if it is \
-             your server's: `{}`",
+            "We do not trust the server's certificate: {why}. Enter your certificate authority and the name in the \
+             certificate, or pin the key if it is your server's: `{}`",
             hex(&key)
         ),
         None => format!(
@@ -121,10 +134,15 @@ async fn open(
         .set_config(order.tls()?.config(check, TlsMin::Tls12).map_err(quoted)?)
         .set_starttls(server.starts_tls)
         .set_conn_timeout(LOGIN_TIMEOUT);
-    Ok(LdapConnAsync::with_settings(settings, &server.url()).await.map(|(connection, session)| {
-        tokio::spawn(connection.drive());
-        session
-    }))
+    // The stream is open, so the URL's host only names the certificate.
+    let host =
+        if server.certificate_name.is_empty() { &server.host } else { &server.certificate_name }.clone();
+    Ok(LdapConnAsync::with_settings(settings, &Ldap { host, ..server.clone() }.url()).await.map(
+        |(connection, session)| {
+            tokio::spawn(connection.drive());
+            session
+        },
+    ))
 }
 
 fn broken(error: LdapError) -> String {

@@ -50,6 +50,8 @@ pub(super) enum MailCall {
     Bounce { domain: String, operator: String },
     /// Asks for the reached limits of sending that no record tells of.
     Excesses,
+    /// Asks for the recent refusals of outgoing mail that administrators should hear of.
+    Refusals,
     /// Asks for a customer's counts and refusals of outgoing mail.
     Usage { customer: String, credentials: Vec<String> },
     /// Asks for the count of some of a customer's outgoing mail.

@@ -35,6 +35,7 @@ impl Operations {
                 | MailCall::ListOfDomain { .. }
                 | MailCall::Traffic(_)
                 | MailCall::Excesses
+                | MailCall::Refusals
                 | MailCall::Usage { .. }
         ) {
             let head = codec::decode("position", &parcel.body).map_err(|why| why.to_string())?;
@@ -60,6 +61,7 @@ impl Operations {
                 return Ok(Parcel::new(&part, Bytes::new()));
             }
             MailCall::Excesses => return Ok(Parcel::new(&self.untold_excesses_here(), Bytes::new())),
+            MailCall::Refusals => return Ok(Parcel::new(&self.recent_refusals_here(), Bytes::new())),
             MailCall::Usage { customer, credentials } => {
                 return Ok(Parcel::new(&self.usage_here(&customer, &credentials), Bytes::new()));
             }

@@ -1,6 +1,7 @@
 //! Customers' outgoing mail in all clusters: its counts, its reached limits, and its removal.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
 use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::sending::refusal_mail;
 use holdfast_relay::tenancy::sending::suspension::{Removal, Selection, Suspension};
 use holdfast_relay::tenancy::{ServiceError, View};
 use serde::{Deserialize, Serialize};
@@ -22,6 +24,9 @@ use super::queue::QueuePages;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Most reached limits in one answer. The others follow once these have their records.
 const EXCESSES_MAX: usize = 100;
+/// Most refusals in one answer, newest first, and their greatest age.
+const REFUSALS_MAX: usize = 300;
+const RECENT_S: u64 = 12 * 3600;
 
 /// A customer's outgoing mail in the running periods.
 #[derive(Default, Serialize, Deserialize)]
@@ -102,6 +107,24 @@ impl Operations {
             tracing::debug!("{name} gave no answer, so its reached limits wait for the next round");
         }
         [self.untold_excesses_here(), others.concat()].concat()
+    }
+
+    pub(super) fn recent_refusals_here(&self) -> Vec<Refusal> {
+        let queue = lock(&self.queue);
+        let recent = queue.sending().refusals_after(clock::unix_s().saturating_sub(RECENT_S));
+        let mut all = Vec::from_iter(recent.filter(|it| refusal_mail::is_told(it)));
+        all.sort_by_key(|it| Reverse(it.unix_s));
+        let mut credentials = BTreeSet::new();
+        all.into_iter().filter(|it| credentials.insert(&it.credential)).take(REFUSALS_MAX).cloned().collect()
+    }
+
+    /// Lists each credential's newest refusal in each cluster, of those that administrators should hear of.
+    pub(crate) async fn recent_refusals(&self) -> Vec<Refusal> {
+        let (others, silent) = self.figures::<Vec<Refusal>>(MailCall::Refusals).await;
+        for name in silent {
+            tracing::debug!("{name} gave no answer, so its refusals wait for the next round");
+        }
+        [self.recent_refusals_here(), others.concat()].concat()
     }
 
     /// Scans this cluster's queue for the selected mail that arrived until `until_unix_s`.

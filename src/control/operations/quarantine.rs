@@ -6,7 +6,8 @@ use holdfast_core::queue::quarantine::{Entry, Holder, ItemId, Judged, Judgement,
 use holdfast_core::queue::{DomainSettings, Message, MessageId, Queue};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::clock;
-use holdfast_relay::filter::reading::Heading;
+use holdfast_relay::filter::excerpt::Excerpt;
+use holdfast_relay::filter::reading::{Heading, Reading};
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::filter::decision::Decision;
 use holdfast_relay::tenancy::{Timestamp, View, ownership};
@@ -32,7 +33,7 @@ impl Item {
     }
 
     fn of(queue: &Queue, id: ItemId, row: Arc<Message>) -> Option<Item> {
-        let holder = &row.envelope.judged(id.recipient).and(row.envelope.judgement())?.holder;
+        let holder = row.envelope.judged(id.recipient).and(row.envelope.holder(id.recipient))?;
         let kept_ms = queue.quarantine_days(holder).ms();
         let is_there = row.envelope.is_quarantined(id.recipient)
             && queue.now().0 < row.born().0 + kept_ms
@@ -50,7 +51,7 @@ impl Item {
     }
 
     pub(crate) fn holder(&self) -> &Holder {
-        &self.judgement().holder
+        self.row.envelope.holder(self.id.recipient).expect("an item is made only of a judged recipient")
     }
 
     pub(crate) fn to(&self) -> &Mailbox {
@@ -82,6 +83,10 @@ impl Walk {
 
 fn interrupted(why: std::io::Error) -> OperationError {
     OperationError::Unreadable(format!("the quarantine cannot be read: {why}"))
+}
+
+fn unreadable() -> OperationError {
+    OperationError::Refused("this message cannot be read now; it may just have left the quarantine".into())
 }
 
 impl Operations {
@@ -138,12 +143,20 @@ impl Operations {
             }
             Some(bytes)
         };
-        let bytes = holdfast_cluster::blocking(read).await.map_err(interrupted)?;
-        bytes.ok_or_else(|| {
-            OperationError::Refused(
-                "this message cannot be read now; it may just have left the quarantine".into(),
-            )
-        })
+
+        holdfast_cluster::blocking(read).await.map_err(interrupted)?.ok_or_else(unreadable)
+    }
+
+    /// Reads an item as text, one piece at a time.
+    pub(crate) async fn reading_of(&self, item: &Item) -> Result<Reading, OperationError> {
+        let (cluster, row, mut excerpt) = (self.cluster.clone(), item.row.clone(), Excerpt::default());
+        let read = move || {
+            for index in &row.bodies {
+                excerpt.update(&cluster.body(*index).ok()?);
+            }
+            Some(Reading::of_excerpt(excerpt))
+        };
+        holdfast_cluster::blocking(read).await.map_err(interrupted)?.ok_or_else(unreadable)
     }
 
     /// Lists all holders, or those that can have mail for `domain`.

@@ -196,6 +196,8 @@ impl Operations {
     ) -> Result<Answer, OperationError> {
         for (account, queued) in messages.iter_mut().zip(queued) {
             account.custody = queued.custody;
+            // An older command line would drop the field, and then take the signature for false.
+            account.author.take_if(|_| sign);
             if let Account { sender: sender @ Some(_), size, recipients, waiting, quarantined, .. } = queued {
                 (account.sender, account.size) = (sender, size);
                 (account.waiting, account.quarantined) = (waiting, quarantined);
@@ -303,10 +305,8 @@ fn is_within(scope: &Scope, queue: &Queue, message: &Message, number: u16) -> bo
         return sight.covers(&outgoing.account.customer, (*outgoing.account.sender).into());
     }
     let recipient = &envelope.recipients[usize::from(number)];
-    let owner = match &envelope.extensions.tagged.judgement {
-        Some(judgement) if recipient.state == RecipientState::Quarantined => {
-            Some(judgement.holder.customer.clone())
-        }
+    let owner = match envelope.holder(number) {
+        Some(holder) if recipient.state == RecipientState::Quarantined => Some(holder.customer.clone()),
         _ if queue.has_other_owner(envelope, recipient.address.domain()) => None,
         _ => {
             let owner = View::new(queue, clock::wall()).peek(&Owner::key(recipient.address.domain()));

@@ -29,9 +29,9 @@ use holdfast_cluster::LogIndex;
 use super::feature_level;
 use super::fleet::Custody;
 use super::outgoing::Outgoing;
-use super::quarantine::judgement::{Judged, Judgement};
+use super::quarantine::judgement::{Holder, Judged, Judgement};
 use super::tables::row_codec::{decode_row, encode_row, row_level};
-use super::tagged::tagged;
+use super::tagged::{Tag, tagged};
 use crate::smtp::address::{Mailbox, ReversePath};
 use crate::smtp::dsn_options;
 
@@ -240,8 +240,13 @@ tagged! {
         1005 judgement: Option<Box<Judgement>>,
         /// The customer who owned each recipient's domain at acceptance, by domain.
         1006 owners: BTreeMap<String, String>,
+        /// The holder of each recipient's domain, where that is not the judgement's.
+        1007 holders: BTreeMap<String, Holder>,
     }
 }
+
+/// The tag of an envelope's `holders`. Members that know it also take bounces at SRS addresses.
+pub const HOLDERS_TAG: Tag = Tag(1007);
 
 /// Bits of the first byte of encoded [`Extensions`].
 const UTF8_HEADER_FLAG: u8 = 1;
@@ -371,6 +376,12 @@ impl Envelope {
     /// Returns the filter's judgement for one recipient.
     pub fn judged(&self, recipient: u16) -> Option<&Judged> {
         self.judgement()?.recipients.get(usize::from(recipient))
+    }
+
+    /// Returns the party whose settings have judged a recipient, and whose quarantine has it.
+    pub fn holder(&self, recipient: u16) -> Option<&Holder> {
+        let domain = self.recipients.get(usize::from(recipient))?.address.domain();
+        Some(self.extensions.tagged.holders.get(domain).unwrap_or(&self.judgement()?.holder))
     }
 
     /// True if there is such a recipient, and it is quarantined.

@@ -51,7 +51,8 @@ pub struct Account {
     pub customer: String,
     /// The credential's id.
     pub credential: String,
-    /// The envelope sender in lower case; the author if that is null.
+    /// The envelope sender in lower case; the author if that is null. One outside the proven
+    /// domains is written `via=LOCAL=DOMAIN@PROVEN`.
     pub sender: String,
     /// Rises when the sender is resumed, so that its counts begin anew.
     pub round: u64,

@@ -49,7 +49,7 @@ settings! {
         /// mandatory TLS.
         13 client_certificate: bool => None,
         /// The checks of SPF, DKIM and DMARC for incoming mail, whose results go into the field
-        /// Authentication-Results. Google's servers rely on their gateway to refuse.
+        /// Authentication-Results. Google's servers rely on their gateway to keep forged mail back.
         14 dmarc: DmarcAction => Some("Forged senders"),
         /// Refuses senders that do not encrypt. Their mail is returned to them, and you never see
         /// it. Some printers, scanners and old laboratory systems cannot encrypt.
@@ -124,9 +124,9 @@ pub enum DmarcAction {
     Off,
     /// Record the results, and pass all mail on
     Record,
-    /// Refuse or quarantine forged mail, as its author's domain asks
+    /// Refuse or quarantine forged mail, as its author's domain asks; this also refuses some mailing lists
     Follow,
-    /// Quarantine forged mail, and never refuse it; needs the filter
+    /// Quarantine forged mail, and never refuse it; recommended, and needs the filter
     Quarantine,
 }
 

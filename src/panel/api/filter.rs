@@ -10,13 +10,14 @@ use super::domains::tagged;
 use crate::prelude::*;
 use crate::realm::place;
 use holdfast_control::customers::filter::reports::Label;
+use holdfast_control::customers::filter::senders::NewSenders;
 use holdfast_control::customers::filter::settings::{Filter, FilterUpdate};
 
 /// A sender to allow or to block.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct NewSender {
-    /// An address, or a domain with its subdomains.
+    /// An address, in which `*` stands for any text before the @; a domain with its subdomains; or a network.
     sender: String,
     /// What the entry does.
     action: SenderAction,
@@ -69,9 +70,9 @@ pub(super) fn routes(routes: &mut Routes) {
         ),
     ] {
         routes.get(&at(&format!("{base}/senders")), list, senders);
-        routes
-            .post(&at(&format!("{base}/senders")), add, add_sender)
-            .describe("Replaces any entry for that sender.");
+        routes.post(&at(&format!("{base}/senders")), add, add_sender).describe(
+            "Replaces any entry for that sender. An allowance with a `network` keeps the earlier networks.",
+        );
         routes.delete(&at(&format!("{base}/senders/{{sender}}")), remove, remove_sender);
     }
 }
@@ -116,8 +117,10 @@ async fn senders(cx: Context, request: PageRequest, (): ()) -> ApiResult<Json<Pa
 }
 
 async fn add_sender(cx: Context, (): (), Json(new): Json<NewSender>) -> ApiResult<Created<SenderEntry>> {
-    let mut added =
-        cx.caller()?.add_senders(place(&cx), &[&new.sender], new.action, new.network.as_deref()).await?;
+    let network = new.network.as_deref();
+    let new =
+        NewSenders { typed: &[&new.sender], action: new.action, network, drops_networks: network.is_none() };
+    let mut added = cx.caller()?.add_senders(place(&cx), new).await?;
     Ok(Created(added.pop().ok_or(ServiceError::NotFound)?))
 }
 

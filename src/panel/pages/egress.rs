@@ -128,6 +128,13 @@ fn rules(all: &BTreeSet<IpAddr>) -> Markup {
                 }
             }))
         }
+        (ui::card("Google Workspace", html! {
+            p {
+                "In Gmail's " strong { "Inbound gateway" } " setting, list our addresses, and tick "
+                strong { "Reject all mail not from gateway IPs" } ". Until then anybody can send to Google directly, past us."
+            }
+        }))
+        (ui::card("Exim", ui::copy("First in the ACL that acl_smtp_rcpt names", &allow_rules::exim(all))))
         (ui::card("Postfix", html! {
             (text("Merge this with any client restrictions that you have, then run `postfix reload`."))
             (ui::copy("/etc/postfix/holdfast.cidr", &allow_rules::postfix_table(all)))

@@ -1,7 +1,9 @@
 //! The log: a search for messages and refusals, and the way of one message.
 
+use holdfast_relay::config::network::Network;
 use holdfast_relay::tenancy::Permission;
 use holdfast_relay::tenancy::counts::Measure;
+use holdfast_relay::tenancy::filter::senders::{self, Remedy, list_address};
 use holdfast_relay::trace::page;
 use holdfast_relay::trace::story::Outcome;
 
@@ -62,7 +64,9 @@ async fn list(cx: Context) -> PageResult {
             @else if page.next.is_some() { (ui::empty("Nothing found so far", html! { "The next page searches older mail." })) }
             @else if is_narrowed {
                 (ui::empty("No mail matches", html! {
-                    p { @if page.gaps.is_empty() { "In the time that the log covers, nobody has offered us such a message. " } "Mailing services often send from another address than the one that you see, so try the recipient." }
+                    p { "Try the recipient, or a shorter part of the address. Mail that we refused before its content "
+                        "has only its envelope sender, which may differ from the one that you know."
+                    }
                     a href=(cx.path()) { "Show all mail" }
                 }))
             } @else { (ui::empty("No mail yet", html! { "Each message shows here within seconds, also one that we refuse." })) }
@@ -115,37 +119,64 @@ fn row(cx: &Context, item: &LogItem) -> Markup {
         div {
             p {
                 @if let Some(id) = &item.id { a href=(realm::path(cx, &format!("logs/{id}"))) { (to) } } @else { (to) }
-                span.muted { " from " } (sender(&item.from))
+                span.muted { " from " } (sender(item.author.as_ref().unwrap_or(&item.from)))
+                    @if !item.from.is_empty() && item.author.as_ref().is_some_and(|it| !it.eq_ignore_ascii_case(&item.from)) {
+                        " " span.small.muted { "via " bdi { (item.from) } }
+                    }
             }
             @if let Some(reason) = &item.reason {
                 p.small {
                     (Measure::of_refusal(reason).label()) ". " @if item.put_off { "The sender was told to try again. " }
-                    (remedy(cx, item, reason))
+                    @if reason == "unknown_mailbox" && may(cx, Permission::MailboxesChange) {
+                            a href={ (domain_path(cx, item)) "/mailboxes" } { "Add the mailbox" }
+                        }
                 }
             }
             @if let Some(detail) = item.detail.as_ref().filter(|_| item.outcome != Outcome::Delivered) {
                 p.small.muted { bdi { (detail) } @if let Some(client) = &item.client { " · " (client) } }
             }
+                @if let Some(button) = allow_button(cx, item) { (button) }
         }
         span.small.muted.when { (ui::time(item.time.0)) }
     } }
 }
 
-/// Links to the page on which the cause of a refusal can be removed.
-fn remedy(cx: &Context, item: &LogItem, reason: &str) -> Markup {
-    let domain =
-        realm::path(cx, &format!("domains/{}", encode(item.to.rsplit('@').next().unwrap_or_default())));
-    let senders = match cx.caller().ok().map(|it| it.principal()).filter(|me| me.mailbox.is_some()) {
-        Some(me) => mailbox_page(cx.param("customer"), &me.actor.name, "senders"),
-        None => format!("{domain}/senders"),
+fn domain_path(cx: &Context, item: &LogItem) -> String {
+    realm::path(cx, &format!("domains/{}", encode(item.to.rsplit('@').next().unwrap_or_default())))
+}
+
+/// Renders the button after which the filter takes the same message, if the caller has one.
+fn allow_button(cx: &Context, item: &LogItem) -> Option<Markup> {
+    let (me, remedy) =
+        (cx.caller().ok()?.principal(), item.remedy.filter(|_| may(cx, Permission::SendersChange))?);
+    let path = match (&me.mailbox, remedy) {
+        (_, Remedy::None) | (Some(_), Remedy::Forged) => return None,
+        (Some(_), _) => mailbox_page(cx.param("customer"), &me.actor.name, "senders"),
+        (None, _) => domain_path(cx, item) + "/senders",
     };
-    html! {
-        @if reason == "filter" && !item.from.is_empty() && may(cx, Permission::SendersChange) {
-            a href={ (senders) "?sender=" (encode(&item.from)) } { "Allow this sender" }
-        } @else if reason == "unknown_mailbox" && may(cx, Permission::MailboxesChange) {
-            a href={ (domain) "/mailboxes" } { "Add the mailbox" }
-        }
-    }
+    let client = item.client.as_ref()?.rsplit('[').next()?.trim_end_matches(']');
+    let (sender, label) = match remedy {
+        Remedy::List => (list_address(&item.from)?, "Allow this mailing list"),
+        _ => (item.author.clone().unwrap_or(item.from.clone()), "Allow this sender"),
+    };
+    let network = client
+        .parse()
+        .ok()
+        .filter(|_| matches!(remedy, Remedy::Network | Remedy::Forged))
+        .map(|it| Network::around(it).cidr());
+    let fields = [
+        ("sender", &*senders::exactly(&sender)?),
+        ("network", network.as_deref().unwrap_or_default()),
+        ("to", &item.to),
+        ("from", &item.from),
+        ("author", item.author.as_deref().unwrap_or_default()),
+        ("client", client),
+    ];
+    Some(cx.form(&path).post(html! {
+        @for (name, value) in fields { (ui::hidden(name, value)) }
+        @if remedy == Remedy::Forged { p.small { "The sender's domain says that this is not its mail. Allow it only if you know better." } }
+        (ui::submit_as("action", "allow", label))
+    }))
 }
 
 fn step(step: &LogStep, names_node: bool) -> Markup {
@@ -177,8 +208,15 @@ fn summary(cx: &Context, story: &LogStory) -> Markup {
             " " a.small href={ (realm::path(cx, "quarantine")) "?to=" (encode(&it.to)) } { "Open the quarantine" }
         }
     } } } };
-    let mut facts =
-        vec![("To", recipients), ("From", story.from.as_deref().map_or(html! { "Not on record" }, sender))];
+    let mut facts = vec![
+        ("To", recipients),
+        ("From", story.author.as_deref().or(story.from.as_deref()).map_or(html! { "Not on record" }, sender)),
+    ];
+    let other = story
+        .from
+        .as_deref()
+        .filter(|from| story.author.as_ref().is_some_and(|it| !it.eq_ignore_ascii_case(from)));
+    facts.extend(other.map(|from| ("Envelope sender", sender(from))));
     facts.extend(story.message_id.as_ref().map(|id| ("Message-ID", ui::value(id))));
     facts.push(("Queue id", ui::value(&story.id)));
     facts.extend(story.size.map(|bytes| ("Size", html! { (ui::number(bytes.div_ceil(1024))) " KiB" })));

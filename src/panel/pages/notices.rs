@@ -7,6 +7,7 @@ use super::domains::may;
 use crate::prelude::*;
 use crate::realm;
 use holdfast_control::customers::notices::contacts::{Notices, NoticesUpdate};
+use holdfast_relay::tenancy::pasted_list::Pasted;
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/customers/{customer}/notices", show);
@@ -73,10 +74,9 @@ fn facts(notices: &Notices) -> Markup {
 }
 
 async fn save(cx: Context) -> PageResult {
+    let pasted = Pasted::of(cx.field("addresses"));
     let update = NoticesUpdate {
-        addresses: Some(
-            super::filter::entries(cx.field("addresses")).into_iter().map(String::from).collect(),
-        ),
+        addresses: Some(pasted.entries.clone()),
         webhook: Some(cx.field("webhook").into()),
         after_minutes: Some(cx.field("after_minutes").parse().unwrap_or(0)),
         new_secret: cx.checked("new_secret"),
@@ -86,12 +86,13 @@ async fn save(cx: Context) -> PageResult {
         Ok(Versioned { value: Notices { webhook_secret: Some(secret), .. }, .. }) => {
             let body = html! {
                 p { "Your contacts are saved. Your program checks each call's signature with this secret. We show it only now." }
+                @if let Some(warning) = pasted.warning() { (ui::callout(Tone::Warn, html! { (warning) })) }
                 figure.copy { figcaption { "Secret" } pre { code #webhook-secret { (secret) } } }
                 (ui::actions(ui::primary_link(&path, "I have copied the secret")))
             };
             return Screen::new("Your webhook's secret", ui::card("", body)).ok();
         }
-        Ok(_) => return Reply::redirect(path).notice("Your contacts are saved.").ok(),
+        Ok(_) => return Reply::redirect(path).notice_of("Your contacts are saved.", &pasted).ok(),
         Err(error) => cx.reject(error)?,
     }
     show(cx).await

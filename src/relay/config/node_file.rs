@@ -196,6 +196,24 @@ impl Config {
         if self.panel.sender.is_empty() { &self.smtp.postmaster } else { &self.panel.sender }
     }
 
+    /// Returns the domain of forwarded mail's envelope sender: a name that leads to our port 25.
+    pub fn srs_host(&self) -> &str {
+        self.panel.mx.first().unwrap_or(&self.smtp.hostname)
+    }
+
+    /// Returns the name whose port 25 takes customers' outgoing mail, if there is one.
+    pub fn microsoft_smarthost(&self) -> Option<&str> {
+        let (panel, has_port) =
+            (&self.panel, self.smtp.listener.iter().any(|it| it.customers && it.address.port() == 25));
+        let usual = Some(&panel.smarthost)
+            .filter(|name| has_port && !panel.mx.contains(name) && **name != self.smtp.hostname);
+        [&panel.microsoft_smarthost]
+            .into_iter()
+            .chain(usual)
+            .map(String::as_str)
+            .find(|name| !name.is_empty())
+    }
+
     /// Returns the mail log's destination.
     pub fn log_output(&self) -> LogOutput {
         match self.log.output.as_str() {

@@ -30,6 +30,8 @@ pub struct PanelSection {
     pub mx: Vec<String>,
     /// The host name at which customers hand in outgoing mail. Empty: the first MX name.
     pub smarthost: String,
+    /// The same for Microsoft 365, which connects only to port 25. Empty: `smarthost`.
+    pub microsoft_smarthost: String,
     /// Non-public networks in which customers' relays may be.
     pub private_networks: Vec<String>,
     /// Further ports that relays within `private_networks` may use.
@@ -55,6 +57,7 @@ impl Default for PanelSection {
             sender: String::new(),
             mx: Vec::new(),
             smarthost: String::new(),
+            microsoft_smarthost: String::new(),
             private_networks: Vec::new(),
             extra_ports: Vec::new(),
             proxy_from: Vec::new(),
@@ -68,11 +71,12 @@ impl PanelSection {
     /// Returns the key of an invalid setting, and the remedy.
     pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
         let invalid = |key, remedy: &str| Err((key, remedy.to_string()));
-        if !self.smarthost.is_empty() && !is_domain(&self.smarthost) {
-            return invalid(
-                "panel.smarthost",
-                "must be a host name without a port, such as send.relay.example.org",
-            );
+        for (key, name) in
+            [("panel.smarthost", &self.smarthost), ("panel.microsoft_smarthost", &self.microsoft_smarthost)]
+        {
+            if !name.is_empty() && !is_domain(name) {
+                return invalid(key, "must be a host name without a port, such as send.relay.example.org");
+            }
         }
         if !self.url.is_empty() && !is_origin(&self.url) {
             return invalid("panel.url", "must be https://HOST or https://HOST:PORT, without a path");

@@ -69,7 +69,13 @@ pub(crate) fn text(name: &Name) -> String {
 /// Finds the records of `name` in an answer, following its aliases. Records of other names are
 /// ignored even if signed, because any zone's owner can sign.
 pub fn follow(answers: &[Record], name: &str, kind: RecordType) -> Option<Records> {
-    let answers = &answers[..answers.len().min(RECORDS_MAX)];
+    // Large organizations have hundreds of proofs of ownership at one name.
+    let most = if kind == RecordType::TXT { usize::MAX } else { RECORDS_MAX };
+    follow_all(&answers[..answers.len().min(most)], name, kind)
+}
+
+/// As [`follow`], for sets in which any one record may decide. A DNS message's size bounds them.
+pub(super) fn follow_all(answers: &[Record], name: &str, kind: RecordType) -> Option<Records> {
     let mut owner = name.trim_end_matches('.').to_ascii_lowercase();
     let mut steps = Vec::new();
     for _ in 0..ALIASES_MAX {

@@ -56,7 +56,11 @@ impl<H: DnsHandle> CachingResolver<H> {
     pub(super) async fn look_up(&self, name: &str, kind: RecordType) -> Result<Lookup, NetError> {
         // The name is parsed as ASCII, because the usual parser refuses some underscores (RFC 2181
         // §11).
-        let query = Query::query(Name::from_ascii(fully_qualified(name))?, kind);
+        self.ask(Query::query(Name::from_ascii(fully_qualified(name))?, kind)).await
+    }
+
+    /// As [`CachingResolver::look_up`], for a name with any characters.
+    pub(super) async fn ask(&self, query: Query) -> Result<Lookup, NetError> {
         let found = self.client.lookup(query.clone(), self.options).await;
         let records = match &found {
             Ok(found) => found.answers().len() + found.authorities().len() + found.additionals().len(),

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use hickory_resolver::net::{DnsError, NetError};
+use hickory_resolver::proto::op::Query;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use holdfast_authentication::resolver::{Lookup, LookupFailed, Resolver};
 use tokio::time::{Instant, timeout_at};
 
-use super::answer::{LookupFailure, RECORDS_MAX, address, denied, follow, text};
-use super::resolvers::{CachingResolver, NameServers, PlainResolver, fully_qualified};
+use super::answer::{LookupFailure, address, denied, follow_all, text};
+use super::resolvers::{CachingResolver, NameServers, PlainResolver};
 use crate::config::DnsSection;
 
 /// Time for the lookups of SPF and DKIM (RFC 7208 §4.6.4), and again for those of DMARC.
@@ -47,16 +48,15 @@ pub struct Lookups<'a> {
 impl Lookups<'_> {
     /// Returns the records at `name`; `None` if the name does not exist.
     async fn find(&self, name: &str, kind: RecordType) -> Result<Option<Vec<RData>>, LookupFailed> {
-        if name.contains('\\') || Name::from_ascii(fully_qualified(name)).is_err() {
+        // SPF's macros put local parts into labels, which may hold any byte.
+        let Ok(name) = Name::from_labels(name.trim_end_matches('.').split('.').map(str::as_bytes)) else {
             return Ok(None);
-        }
-        let lookup = self.resolver.ok_or(LookupFailed)?.look_up(name, kind);
+        };
+        let lookup = self.resolver.ok_or(LookupFailed)?.ask(Query::query(name.clone(), kind));
         match timeout_at(self.deadline, lookup).await.map_err(|_| LookupFailed)? {
-            // The record that counts may lie beyond the bound.
-            Ok(found) if found.answers().len() > RECORDS_MAX => Err(LookupFailed),
-            Ok(found) => {
-                Ok(Some(follow(found.answers(), name, kind).map(|it| it.records).unwrap_or_default()))
-            }
+            Ok(found) => Ok(Some(
+                follow_all(found.answers(), &text(&name), kind).map(|it| it.records).unwrap_or_default(),
+            )),
             Err(NetError::Dns(DnsError::NoRecordsFound(none))) => match denied(&none) {
                 LookupFailure::NoName => Ok(None),
                 LookupFailure::NoRecords => Ok(Some(Vec::new())),

@@ -7,6 +7,8 @@
 //! | a first line that begins a PGP message, plain or in base64 | always |
 //!
 //! The result only chooses a mark. Encrypted mail is scored too, so feigning it gains nothing.
+//!
+//! The same pass finds attached RAR archives, for a node whose rspamd does not report them.
 
 /// Bytes of a line, and of a `Content-Type` field, that are looked at.
 const LOOKED_AT_MAX: usize = 1000;
@@ -32,12 +34,13 @@ pub struct Detector {
     content_type: String,
     has_parts: bool,
     is_found: bool,
+    has_rar: bool,
 }
 
 impl Detector {
     /// Takes the next bytes of the message.
     pub fn update(&mut self, mut bytes: &[u8]) {
-        while !bytes.is_empty() && !self.is_found && (self.has_parts || self.place != Place::Body) {
+        while !bytes.is_empty() && (self.has_parts || self.place != Place::Body) {
             let end = memchr::memchr(b'\n', bytes);
             let (line, rest) = bytes.split_at(end.map_or(bytes.len(), |end| end + 1));
             self.line.extend_from_slice(&line[..line.len().min(LOOKED_AT_MAX - self.line.len())]);
@@ -46,6 +49,11 @@ impl Detector {
             }
             bytes = rest;
         }
+    }
+
+    /// True if a part so far is a RAR archive in base64.
+    pub fn has_rar(&self) -> bool {
+        self.has_rar
     }
 
     /// Returns true if a part is encrypted.
@@ -67,6 +75,7 @@ impl Detector {
             (place, _) => {
                 self.is_found |=
                     place == Place::BodyStart && PGP_STARTS.iter().any(|it| line.starts_with(it));
+                self.has_rar |= place == Place::BodyStart && line.starts_with(b"UmFyIRoH");
                 if self.has_parts && line.starts_with(b"--") { Place::Header } else { Place::Body }
             }
         };

@@ -95,6 +95,8 @@ pub struct Scans {
     pub virus: Answer<Finding>,
     /// True for S/MIME and PGP.
     pub is_encrypted: bool,
+    /// True for an archive that clamd passes over without a word.
+    pub has_closed_archive: bool,
 }
 
 impl Scans {
@@ -124,8 +126,10 @@ impl Scans {
         self.spam == Answer::Away || self.virus == Answer::Away
     }
 
-    fn is_unscannable(&self) -> bool {
-        self.spam == Answer::Unscannable || self.virus == Answer::Unscannable
+    /// True if a working scanner fails on the message.
+    pub fn is_unscannable(&self) -> bool {
+        self.spam == Answer::Unscannable
+            || matches!(self.virus, Answer::Unscannable | Answer::Result(Finding::Unparsable))
     }
 
     fn is_beyond_limits(&self) -> bool {
@@ -138,7 +142,10 @@ impl Scans {
             || self.matched().iter().any(|rule| rule.name == ENCRYPTED_RULE);
         let reasons = [
             (self.is_away(), Unchecked::FilterAway),
-            (self.is_unscannable() || self.is_beyond_limits(), Unchecked::Unscannable),
+            (
+                self.is_unscannable() || self.is_beyond_limits() || self.has_closed_archive,
+                Unchecked::Unscannable,
+            ),
             (self.is_encrypted || has_password, Unchecked::Encrypted),
         ];
         reasons.into_iter().find_map(|(holds, reason)| holds.then_some(reason))

@@ -8,12 +8,16 @@
 //! | `policy` | those settings, and the room in the quarantine, as the queue has them |
 //! | `scanners`, `slots` | this node's scanners, their health and time limits; the bound on scans at once |
 //! | `rspamd`, `clamd`, `source` | the two protocols; the bytes that they send |
-//! | `encrypted` | recognises S/MIME and PGP |
-//! | `reading` | a stranger's message as plain text |
+//! | `encrypted` | recognises S/MIME and PGP, and RAR archives |
+//! | `reading`, `excerpt` | a stranger's message as plain text; the parts of a large one that are read |
+//! | `html`, `charset` | the words of HTML; from bytes to text |
 //! | `upkeep` | the leader carries out decisions, and erases what is too old |
 
+mod charset;
 pub mod clamd;
 pub mod encrypted;
+pub mod excerpt;
+mod html;
 pub mod judge;
 pub mod policy;
 pub mod reading;

@@ -1,14 +1,13 @@
 //! Pure. Reads what a domain and its mailboxes want of the filter, and the room in its quarantine.
 
-use std::net::IpAddr;
-
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::quarantine::options::Profile;
+use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::queue::{DomainSettings, Queue};
 use holdfast_core::smtp::address::Mailbox;
 
 use super::judge::Wishes;
-use crate::tenancy::filter::senders::{self, SenderEntry};
+use crate::tenancy::filter::senders::{self, Origin};
 use crate::tenancy::filter::settings::Exceptions;
 use crate::tenancy::{ServiceResult, View, ownership};
 
@@ -49,16 +48,6 @@ impl Room {
     }
 }
 
-/// The sender of a message, as sender lists see it.
-#[derive(Default)]
-pub(crate) struct Origin<'a> {
-    pub(crate) sender: Option<&'a Mailbox>,
-    /// The address in From.
-    pub(crate) author: Option<&'a Mailbox>,
-    pub(crate) is_authenticated: bool,
-    pub(crate) client: Option<IpAddr>,
-}
-
 /// A filtered domain.
 pub(crate) struct DomainPolicy {
     pub(crate) holder: Holder,
@@ -81,6 +70,15 @@ impl DomainPolicy {
         Ok(Some(DomainPolicy { holder, settings }))
     }
 
+    /// True if one scan and one reply can serve both domains. Lists and thresholds are each recipient's own.
+    pub(crate) fn is_like(&self, other: &DomainPolicy) -> bool {
+        let shared = |it: &DomainSettings| {
+            let dmarc = if it.dmarc == DmarcAction::Auto { DmarcAction::Record } else { it.dmarc };
+            (it.filter_profile, it.quarantine, it.viruses, it.if_away, it.unchecked_header, dmarc)
+        };
+        shared(&self.settings) == shared(&other.settings)
+    }
+
     /// Reads the settings of `recipient` for a message of `origin`.
     pub(crate) fn wishes(
         &self,
@@ -89,14 +87,11 @@ impl DomainPolicy {
         origin: &Origin<'_>,
     ) -> ServiceResult<Wishes> {
         let mailbox = view.queue().mailbox_name(recipient);
-        let naming = |address: Option<&Mailbox>| {
-            address.map_or(Ok(Vec::new()), |address| senders::naming(view, &self.holder, &mailbox, address))
-        };
-        let (of_sender, of_author) = (naming(origin.sender)?, naming(origin.author)?);
+        let matches = senders::matches(view, &self.holder, &mailbox, origin)?;
         let own = Exceptions::load(view, &self.holder, &mailbox)?;
         Ok(Wishes {
-            is_blocked: of_sender.iter().chain(&of_author).any(SenderEntry::blocks),
-            is_allowed: of_author.iter().any(|entry| entry.allows(origin.is_authenticated, origin.client)),
+            is_blocked: matches.iter().any(|it| it.entry.blocks()),
+            is_allowed: matches.iter().any(|it| !it.entry.blocks()),
             quarantine_at: own.quarantine_at.unwrap_or(self.settings.quarantine_at).0,
             refuse_at: own.refuse_at.unwrap_or(self.settings.refuse_at).0,
             mailbox,

@@ -3,19 +3,28 @@
 //! `mail-parser` decodes fields and single parts. The walk over the parts is ours, so that its
 //! depth and its work have bounds.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use holdfast_authentication::author::{self, Author};
 use holdfast_authentication::header::{self, Header};
 use holdfast_core::smtp::address::Mailbox;
-use mail_parser::decoders::html::html_to_text;
-use mail_parser::{MessageParser, MimeHeaders, PartType};
+
+use mail_parser::{MessageParser, MimeHeaders};
 use memchr::memmem;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::charset;
+use super::excerpt::{CUT, Excerpt};
+use super::html::{self, Words};
+use crate::tenancy::filter::senders::Origin;
 use crate::tenancy::input::is_unprintable;
 
-/// Bytes of a message that are read.
-pub const READ_BYTES_MAX: usize = 1 << 20;
+/// Bytes of text and HTML that are decoded.
+const TEXT_BYTES_MAX: usize = 2 << 20;
+/// Most addresses in From that are compared with the sender lists, beside the author.
+const NAMED_MAX: usize = 20;
 /// Bytes of a header field that are decoded.
 const FIELD_BYTES_MAX: usize = 4000;
 /// Most characters of a subject, a name or a link.
@@ -59,16 +68,48 @@ fn only(header: &Header<'_>, names: &[&str]) -> Vec<u8> {
     let field = |name: &&str| {
         let value =
             header.values(name).next()?.iter().take(FIELD_BYTES_MAX).filter(|it| !b"\r\n".contains(it));
-        Some([name.as_bytes(), b":", &Vec::from_iter(value.copied()), b"\r\n"].concat())
+        Some(
+            [name.as_bytes(), b":", charset::field(&Vec::from_iter(value.copied())).as_bytes(), b"\r\n"]
+                .concat(),
+        )
     };
     names.iter().filter_map(field).flatten().chain(*b"MIME-Version: 1.0\r\n\r\n").collect()
 }
 
-/// Returns the address in From, if all mail programs agree on it. `start` is the message's first piece.
-pub fn author(start: &[u8]) -> Option<Mailbox> {
-    match author::find(Header::parse(split(start).0).values("From")) {
-        Author::One { address, .. } => Mailbox::parse_international(&address).ok(),
-        Author::None | Author::Several => None,
+/// The names in a header by which the sender lists know a message.
+#[derive(Clone, Debug, Default)]
+pub struct Names {
+    /// The address in From, if all mail programs agree on it.
+    pub author: Option<Mailbox>,
+    named: Vec<Mailbox>,
+    is_list: bool,
+}
+
+impl Names {
+    /// Reads them from a message's first piece.
+    pub fn of(start: &[u8]) -> Names {
+        let (header, parse) =
+            (Header::parse(split(start).0), |it: String| Mailbox::parse_international(&it).ok());
+        let author = match author::find(header.values("From")) {
+            Author::One { address, .. } => parse(address),
+            Author::None | Author::Several => None,
+        };
+        let (all, mut seen) = (header.values("From").flat_map(author::addresses), BTreeSet::new());
+        let named =
+            all.filter(|it| seen.insert(it.to_lowercase())).filter_map(parse).take(NAMED_MAX).collect();
+        Names { author, named, is_list: header.has("List-Id") || header.has("List-Post") }
+    }
+
+    /// Joins them with the envelope sender and the client. Nothing counts as proven yet.
+    pub fn origin<'a>(&'a self, sender: Option<&'a Mailbox>, client: Option<IpAddr>) -> Origin<'a> {
+        Origin {
+            sender,
+            author: self.author.as_ref(),
+            named: &self.named,
+            is_list: self.is_list,
+            client,
+            ..Origin::default()
+        }
     }
 }
 
@@ -83,9 +124,9 @@ pub fn is_mail(file: &[u8]) -> bool {
 /// What lists and digests show of a message.
 #[derive(Clone, Debug, Default)]
 pub struct Heading {
-    /// The address in From.
-    pub author: Option<Mailbox>,
-    /// The name before it.
+    /// The addresses.
+    pub names: Names,
+    /// The name before the address in From.
     pub name: String,
     /// The subject.
     pub subject: String,
@@ -99,7 +140,7 @@ impl Heading {
         let name = parsed.as_ref().and_then(|it| it.from()?.first()?.name());
         let [name, subject] = [name, parsed.as_ref().and_then(|it| it.subject())]
             .map(|it| one_line(it.unwrap_or_default(), LINE_CHARS_MAX));
-        Heading { author: author(start), name, subject }
+        Heading { names: Names::of(start), name, subject }
     }
 }
 
@@ -117,13 +158,23 @@ pub struct Reading {
     pub is_cut: bool,
     #[serde(skip)]
     parts: usize,
+    #[serde(skip)]
+    text_bytes: usize,
 }
 
 impl Reading {
-    /// Reads the first [`READ_BYTES_MAX`] of a message.
+    /// Reads a whole message.
     pub fn of(message: &[u8]) -> Reading {
-        let mut reading = Reading { is_cut: message.len() > READ_BYTES_MAX, ..Reading::default() };
-        let all = reading.walk(&message[..message.len().min(READ_BYTES_MAX)], 0);
+        let mut excerpt = Excerpt::default();
+        excerpt.update(message);
+        Reading::of_excerpt(excerpt)
+    }
+
+    /// Reads what was kept of one.
+    pub fn of_excerpt(excerpt: Excerpt) -> Reading {
+        let (message, is_cut) = excerpt.finish();
+        let mut reading = Reading { is_cut, ..Reading::default() };
+        let all = reading.walk(&message, 0);
         let chars = visible(all.trim()).filter(|c| *c != '\r');
         let mut chars = chars.map(|c| if c != '\n' && c.is_whitespace() { ' ' } else { c });
         for line in String::from_iter(chars.by_ref().take(TEXT_CHARS_MAX)).lines().map(str::trim_end) {
@@ -157,7 +208,10 @@ impl Reading {
                 // Mail programs show the last alternative, which need not say what the first does.
                 if sub == "alternative" { texts.pop().unwrap_or_default() } else { texts.join("\n\n") }
             }
-            ("text", _, None) => self.decode(&[&fields, body].concat()),
+            ("text", _, None) if depth == 0 || sub != "calendar" => {
+                let encoding = parsed.content_transfer_encoding().unwrap_or_default();
+                self.decode(body, encoding, kind.and_then(|it| it.attribute("charset")), sub == "html")
+            }
             _ => {
                 self.attachments.push(one_line(name.unwrap_or(&format!("({main}/{sub})")), LINE_CHARS_MAX));
                 String::new()
@@ -165,31 +219,31 @@ impl Reading {
         }
     }
 
-    fn decode(&mut self, part: &[u8]) -> String {
-        match MessageParser::new()
-            .parse(part)
-            .and_then(|parsed| parsed.parts.into_iter().next())
-            .map(|it| it.body)
-        {
-            Some(PartType::Text(text)) => text.into(),
-            Some(PartType::Html(html)) => {
-                self.add_links(&html);
-                html_to_text(&html)
-            }
-            _ => String::new(),
+    fn decode(&mut self, body: &[u8], encoding: &str, label: Option<&str>, is_html: bool) -> String {
+        let length = memmem::find(body, CUT).unwrap_or(body.len()).min(TEXT_BYTES_MAX - self.text_bytes);
+        self.text_bytes += length;
+        self.is_cut |= length < body.len();
+        // As a file, the part keeps its bytes.
+        let fields = format!(
+            "Content-Type: application/octet-stream\r\nContent-Transfer-Encoding: {}\r\n\r\n",
+            one_line(encoding, LINE_CHARS_MAX)
+        );
+        let part = [fields.as_bytes(), &body[..length]].concat();
+        let parsed = MessageParser::new().parse(&part);
+        let bytes = parsed.as_ref().and_then(|it| it.parts.first()).map_or(&[][..], |it| it.contents());
+        if !is_html {
+            return charset::decode(bytes, [label, None]);
         }
-    }
-
-    fn add_links(&mut self, html: &str) {
-        for (at, name) in html.to_ascii_lowercase().match_indices("href").take(10 * ITEMS_MAX) {
-            let Some(value) = html[at + name.len()..].trim_start().strip_prefix('=') else { continue };
-            let target = value.trim_start_matches([' ', '"', '\'']).chars().take(LINE_CHARS_MAX + 1);
-            let target = String::from_iter(target.take_while(|c| !c.is_whitespace() && !"\"'>".contains(*c)));
-            let target = one_line(&target.replace("&amp;", "&"), LINE_CHARS_MAX);
+        // A tag that reads as ASCII cannot be in UTF-16.
+        let declared =
+            html::declared_charset(bytes).filter(|it| !it.starts_with("utf-16") && it != "unicode");
+        let Words { text, links, .. } = Words::of(&charset::decode(bytes, [label, declared.as_deref()]));
+        for target in links.iter().map(|it| one_line(it, LINE_CHARS_MAX)) {
             if !target.is_empty() && self.links.len() < ITEMS_MAX && !self.links.contains(&target) {
                 self.links.push(target);
             }
         }
+        text
     }
 }
 
@@ -235,7 +289,42 @@ mod tests {
             [text, links.concat(), attachments.concat()],
             ["Pay now\n", "https://x.example/?a&b", "billfdp.exe"]
         );
-        assert_eq!([heading.name, heading.author.unwrap().to_string()], ["Lab Öst", "Desk@lab.example"]);
+        assert_eq!(
+            [heading.name, heading.names.author.unwrap().to_string()],
+            ["Lab Öst", "Desk@lab.example"]
+        );
+    }
+
+    #[test]
+    fn careless_character_sets_are_read_as_they_were_meant() {
+        let heading = Heading::of(
+            b"From: Ren\xe9e <r@a.example>\r\nSubject: 5 =?UTF-8?B?wg==?=\r\n =?utf-8?q?=B5g_a?= day\r\n\r\n",
+        );
+        assert_eq!([heading.name, heading.subject], ["Renée", "5 µg a day"]);
+        for (part, text) in [
+            (&b"plain\r\n\r\n37 \xb0C"[..], "37 °C\n"),
+            (b"plain; charset=us-ascii\r\n\r\n37 \xc2\xb0C", "37 °C\n"),
+            (b"html\r\n\r\n<meta charset=koi8-r>\xc4\xc1", "да\n"),
+            (b"html\r\n\r\n<META content='text/html; Charset=windows-1251'>\xe4\xe0", "да\n"),
+            (b"html; charset=utf-8\r\n\r\n<meta charset=koi8-r>\xc2\xb5", "µ\n"),
+        ] {
+            assert_eq!(Reading::of(&[b"Content-Type: text/", part].concat()).text, text);
+        }
+    }
+
+    #[test]
+    fn a_large_file_or_an_invitation_hides_nothing() {
+        let large = ("A".repeat(76) + "\n").repeat(40_000);
+        let message = format!(
+            "Content-Type: multipart/mixed; boundary=a\n\n--a\nContent-Type: image/png; name=x.png\n\n{large}\
+             --a\nContent-Type: multipart/alternative; boundary=b\n\n--b\n\nCome at 9\n--b\nContent-Type: text/calendar\n\nBEGIN\n--b--\n\
+             --a\nContent-Type: text/plain; name=run.js\n\n1\n--a--\n"
+        );
+        let Reading { text, attachments, is_cut, .. } = Reading::of(message.as_bytes());
+        assert_eq!(
+            (&*text, &*attachments.join(" "), is_cut),
+            ("Come at 9\n", "x.png (text/calendar) run.js", false)
+        );
     }
 
     #[test]

@@ -23,6 +23,7 @@ use holdfast_core::text::short_duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::{timeout, timeout_at};
 
+use super::clamd::Signatures;
 use super::judge::{Answer, Scans};
 use super::slots::Slots;
 use super::source::{ScanError, Source};
@@ -46,6 +47,9 @@ const PROBE_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs
 const FAILURES_SHOWN_FROM: u32 = 3;
 /// Good probes without any scan after which a scanner that failed on mail is given mail again.
 const TRIAL_AFTER_PROBES: u32 = 60;
+/// The rules of `holdfast.lua` for RAR, and for the archives that no clamd opens.
+const RAR_RULE: &str = "HOLDFAST_RAR";
+const RARE_ARCHIVE_RULE: &str = "HOLDFAST_RARE_ARCHIVE";
 /// Age of the virus signatures from which they are a problem. New ones are published daily.
 pub const SIGNATURES_AGE_MAX_S: u64 = 3 * 86_400;
 
@@ -63,6 +67,8 @@ pub struct Health {
     pub probes_since: u32,
     /// The time at which clamd's official signatures were published.
     pub signatures_unix_s: Option<u64>,
+    /// True if clamd looks into RAR archives.
+    pub opens_rar: bool,
 }
 
 impl Health {
@@ -171,7 +177,12 @@ impl Scanners {
             self.ask(scorer, sockets, limit, |socket| Box::pin(rspamd::scan(socket, facts, source))),
             self.ask(antivirus, sockets, limit, |socket| Box::pin(clamd::scan(socket, source))),
         );
-        Some(Scans { spam: spam?, virus: virus?, is_encrypted: detector.finish() })
+        let (spam, virus) = (spam?, virus?);
+        let has = |name: &str| matches!(&spam, Answer::Result(scored) if scored.rules.iter().any(|it| it.name == name));
+        let opens_rar = lock(&self.health).get(&Scanner::Clamd).is_some_and(|it| it.opens_rar);
+        let has_closed_archive = antivirus.is_some()
+            && (has(RARE_ARCHIVE_RULE) || !opens_rar && (detector.has_rar() || has(RAR_RULE)));
+        Some(Scans { spam, virus, is_encrypted: detector.finish(), has_closed_archive })
     }
 
     async fn ask<'a, T>(
@@ -255,16 +266,16 @@ impl Scanners {
         }
     }
 
-    fn note_probe(&self, scanner: Scanner, result: Result<Option<u64>, ScanError>) {
+    fn note_probe(&self, scanner: Scanner, result: Result<Signatures, ScanError>) {
         let mut all = lock(&self.health);
         let (health, scanner) = (all.entry(scanner).or_default(), scanner.word());
         match (result, health.why_down.is_some()) {
-            (Ok(signatures_unix_s), true) => {
+            (Ok(Signatures { published_unix_s: signatures_unix_s, opens_rar, .. }), true) => {
                 tracing::info!(scanner, "filter: a scanner works again");
-                *health = Health { signatures_unix_s, ..Health::default() };
+                *health = Health { signatures_unix_s, opens_rar, ..Health::default() };
             }
-            (Ok(signatures_unix_s), false) => {
-                health.signatures_unix_s = signatures_unix_s;
+            (Ok(Signatures { published_unix_s: signatures_unix_s, opens_rar, .. }), false) => {
+                (health.signatures_unix_s, health.opens_rar) = (signatures_unix_s, opens_rar);
                 health.probes_since += u32::from(health.why_avoided().is_some());
             }
             (Err(why), was_down) => {
@@ -277,11 +288,11 @@ impl Scanners {
     }
 }
 
-/// Probes a scanner. Returns the time of clamd's signatures.
-async fn probe(scanner: Scanner, socket: &Path) -> Result<Option<u64>, ScanError> {
+/// Probes a scanner. Only clamd has signatures.
+async fn probe(scanner: Scanner, socket: &Path) -> Result<Signatures, ScanError> {
     match scanner {
-        Scanner::Local | Scanner::Full => rspamd::probe(socket).await.map(|()| None),
-        Scanner::Clamd => clamd::probe(socket).await.map(|signatures| signatures.published_unix_s),
+        Scanner::Local | Scanner::Full => rspamd::probe(socket).await.map(|()| Signatures::default()),
+        Scanner::Clamd => clamd::probe(socket).await,
     }
 }
 
@@ -291,7 +302,7 @@ fn a_scanner_that_failed_on_mail_gets_mail_again_and_stays_a_problem() {
     let failing = Health { failures: 3, last_failure: Some("is silent".into()), ..Health::default() };
     lock(&scanners.health).insert(Scanner::Local, failing);
     for probes in 1..=TRIAL_AFTER_PROBES {
-        scanners.note_probe(Scanner::Local, Ok(None));
+        scanners.note_probe(Scanner::Local, Ok(Signatures::default()));
         let health = &scanners.health()[&Scanner::Local];
         assert_eq!(
             (health.why_avoided().is_some(), health.fault().is_some()),

@@ -11,15 +11,26 @@ use super::columns::is_alias_heading;
 use super::reading::{Reading, Role};
 use super::table::{heading_key, is_address_heading};
 
-/// Attributes with further addresses, besides those that are named like a column of aliases.
-const ALIAS_ATTRIBUTES: [&str; 6] = [
-    "mailacceptinggeneralid",
-    "mailalternativeaddress",
-    "maillocaladdress",
-    "mailprimaryaddress",
-    "zimbramailcatchalladdress",
-    "zimbramaildeliveryaddress",
+/// The attributes in which directories keep an entry's addresses, for imports and for syncs.
+pub const ADDRESS_ATTRIBUTES: [&str; 15] = [
+    "mail",
+    "proxyAddresses",
+    "alias",
+    "gosaMailAlternateAddress",
+    "kopanoAliases",
+    "mailAcceptingGeneralId",
+    "mailAlias",
+    "mailAlternateAddress",
+    "mailAlternativeAddress",
+    "mailLocalAddress",
+    "mailPrimaryAddress",
+    "shadowAddress",
+    "zarafaAliases",
+    "zimbraMailAlias",
+    "zimbraMailDeliveryAddress",
 ];
+/// Only an import reads this one, because a catch-all is a person's decision.
+const CATCH_ALL_ATTRIBUTE: &str = "zimbraMailCatchAllAddress";
 /// The starts of the line with which Zimbra opens an account or a group.
 const ZIMBRA_HEADS: [&str; 2] = ["# name ", "# distributionList "];
 
@@ -49,11 +60,16 @@ fn zimbra_head(line: &str) -> Option<&str> {
 }
 
 fn holds_aliases(name: &str) -> bool {
-    is_alias_heading(name) || ALIAS_ATTRIBUTES.contains(&heading_key(name).as_str())
+    let key = heading_key(name);
+    is_alias_heading(name)
+        || ADDRESS_ATTRIBUTES[1..]
+            .iter()
+            .chain([&CATCH_ALL_ATTRIBUTE])
+            .any(|it| it.eq_ignore_ascii_case(&key))
 }
 
 /// True for an attribute of aliases whose value is a mailbox even without an `@`.
-fn takes_bare_names(name: &str) -> bool {
+pub fn takes_bare_names(name: &str) -> bool {
     ["mailalias", "address", "aliases"].iter().any(|end| heading_key(name).ends_with(end))
 }
 

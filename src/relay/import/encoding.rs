@@ -32,7 +32,7 @@ pub fn decode(bytes: &[u8]) -> anyhow::Result<String> {
 }
 
 /// Falls back for the invalid bytes alone, so that one pasted name does not garble UTF-8 addresses.
-fn utf8_or_windows_1252(bytes: &[u8]) -> String {
+pub(crate) fn utf8_or_windows_1252(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         text += chunk.valid();

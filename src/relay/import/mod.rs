@@ -17,7 +17,7 @@
 //! | `export` | from a list to CSV |
 
 pub mod address;
-mod attributes;
+pub mod attributes;
 mod cell;
 mod columns;
 pub mod difference;

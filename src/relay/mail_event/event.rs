@@ -42,6 +42,10 @@ pub enum MailEvent<'a> {
         sender: Address<'a>,
         recipient: Address<'a>,
         message_id: Option<&'a str>,
+        /// The address in From.
+        author: Option<&'a str>,
+        /// The kind of allowance with which the filter would have taken the message.
+        remedy: Option<&'a str>,
         reason: &'a str,
         code: u16,
         text: &'a str,
@@ -228,6 +232,15 @@ impl<'a> MailEvent<'a> {
             | Self::Summary { sender, .. }
             | Self::RefusedRecipient { sender, .. }
             | Self::Judged { result: FilterResult { sender, .. }, .. } => Some(sender),
+            _ => None,
+        }
+    }
+
+    /// Returns the address in From that the event names.
+    pub fn author(&self) -> Option<&'a str> {
+        match *self {
+            Self::Envelope { greeting, .. } => greeting?.author,
+            Self::RefusedRecipient { author, .. } => author,
             _ => None,
         }
     }

@@ -84,7 +84,7 @@ pub(super) enum Key {
     Proto,
     /// All that the final parentheses hold.
     Text,
-    /// The domain in From.
+    /// The address in From, or its domain.
     Author = b'A',
     Action = b'N',
     /// The one who took a recipient out of the quarantine.
@@ -125,6 +125,7 @@ pub(super) enum Key {
     Power = b'p',
     RecipientCount = b'n',
     Relay = b'r',
+    Remedy = b'Y',
     /// A reply's text, or another reason.
     Reply = b'x',
     Size = b's',
@@ -186,6 +187,7 @@ impl Key {
             | Key::Notice
             | Key::NoticeKind
             | Key::Operator
+            | Key::Remedy
             | Key::Reply
             | Key::Tls => return None,
         })

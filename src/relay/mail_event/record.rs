@@ -130,6 +130,8 @@ fn refused_recipient<'a>(fields: &Fields<'a>) -> Option<MailEvent<'a>> {
         client: Peer::parse(fields.get(Key::Client)?)?,
         sender: fields.get(Key::From)?.into(),
         recipient: fields.get(Key::To)?.into(),
+        author: fields.get(Key::Author),
+        remedy: fields.get(Key::Remedy),
         message_id: fields.get(Key::MessageIdHeader),
         reason: fields.get(Key::Class)?,
         code: number(fields, Key::Code)?,
@@ -200,7 +202,11 @@ fn event<'a>(id: MessageId, kind: Kind, fields: &Fields<'a>) -> Option<MailEvent
         }
         Kind::Envelope => MailEvent::Envelope {
             id,
-            greeting: fields.get(Key::Helo).map(|helo| Greeting { helo, tls: unless_none(Key::Tls) }),
+            greeting: fields.get(Key::Helo).map(|helo| Greeting {
+                helo,
+                tls: unless_none(Key::Tls),
+                author: fields.get(Key::Author),
+            }),
             recipients: fields.all(Key::To).map(Address::from).collect(),
         },
         Kind::Connection => MailEvent::Connection { id, tls: unless_none(Key::Tls) },

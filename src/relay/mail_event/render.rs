@@ -56,9 +56,8 @@ impl<'a> Writer<'a> {
                 self.field("", Key::Id, "NOQUEUE").show(": reject: ", OneLine(stage)).show(" from ", client);
                 (self.refusal(reason, envelope, command), None)
             }
-            MailEvent::RefusedRecipient { client, sender, recipient, message_id, reason, code, text } => {
-                self.refused_recipient(client, [sender, recipient], message_id, (reason, code));
-                (self.field(" ", Key::Reply, printable(text)), Some(Kind::RefusedRecipient))
+            MailEvent::RefusedRecipient { .. } => {
+                (self.refused_recipient(event), Some(Kind::RefusedRecipient))
             }
             MailEvent::Received { client, user, original_client, .. } => {
                 let original = original_client.map(|address| Peer::new(None, address));
@@ -157,17 +156,32 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn refused_recipient(
-        &mut self,
-        client: Peer<'_>,
-        [from, to]: [Address<'_>; 2],
-        message_id: Option<&str>,
-        (reason, code): (&str, u16),
-    ) {
+    fn refused_recipient(&mut self, event: &MailEvent<'_>) -> &mut Self {
+        let MailEvent::RefusedRecipient {
+            client,
+            sender: from,
+            recipient: to,
+            message_id,
+            author,
+            remedy,
+            reason,
+            code,
+            text,
+        } = *event
+        else {
+            return self;
+        };
         self.field("NOQUEUE: refused, client=", Key::Client, client);
         self.field(", from=<", Key::From, from).field(">, to=<", Key::To, to).put(">");
         self.optional(", message-id=", Key::MessageIdHeader, message_id.map(printable));
+        self.author(author).optional(", remedy=", Key::Remedy, remedy.map(Word));
         self.field(", reason=", Key::Class, Word(reason)).field(", reply=", Key::Code, code);
+        self.field(" ", Key::Reply, printable(text))
+    }
+
+    fn author(&mut self, author: Option<&str>) -> &mut Self {
+        let Some(author) = author else { return self };
+        self.field(", author=<", Key::Author, Address::from(author)).put(">")
     }
 
     fn operator_act(&mut self, recipient: Address<'_>, age_s: u64, act: Act, operator: &str) -> &mut Self {
@@ -195,7 +209,10 @@ impl<'a> Writer<'a> {
 
     fn greeting(&mut self, greeting: Option<Greeting<'_>>) -> &mut Self {
         let Some(greeting) = greeting else { return self };
-        self.field(", helo=<", Key::Helo, Word(greeting.helo)).put(">").tls(greeting.tls)
+        self.field(", helo=<", Key::Helo, Word(greeting.helo))
+            .put(">")
+            .tls(greeting.tls)
+            .author(greeting.author)
     }
 
     fn refusal(

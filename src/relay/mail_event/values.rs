@@ -213,13 +213,15 @@ pub struct RefusedEnvelope<'a> {
     pub helo: &'a str,
 }
 
-/// The session in which a message arrived.
+/// The session in which a message arrived, and what only that session knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Greeting<'a> {
     /// The name in EHLO or HELO.
     pub helo: &'a str,
     /// Protocol and cipher; `None` without TLS.
     pub tls: Option<&'a str>,
+    /// The address in From.
+    pub author: Option<&'a str>,
 }
 
 /// The encryption of a connection to a host.

@@ -37,7 +37,7 @@ pub(super) fn add_acknowledgement(
     batch: &mut Batch<'_>,
     client: &Client,
     transaction: &Transaction,
-    id: MessageId,
+    (id, author): (MessageId, Option<&str>),
     (receipt, copies): (&Receipt, Option<&str>),
     reply: &Reply,
 ) {
@@ -45,7 +45,7 @@ pub(super) fn add_acknowledgement(
     batch.add(&MailEvent::Acknowledged { id, code: reply.code(), text: reply.text() });
     batch.add(&MailEvent::Envelope {
         id,
-        greeting: Some(Greeting { helo: &transaction.helo.0, tls: client.tls.as_deref() }),
+        greeting: Some(Greeting { helo: &transaction.helo.0, tls: client.tls.as_deref(), author }),
         recipients: transaction.recipients.iter().map(|recipient| (&recipient.mailbox).into()).collect(),
     });
 }

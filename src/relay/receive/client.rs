@@ -19,8 +19,8 @@ use crate::cause::plain;
 use crate::clock;
 use crate::config::Cloud;
 use crate::mail_event::{Address, MailEvent, RefusalReason, RefusedEnvelope};
+use crate::tenancy::sending::applicant::Applicant;
 use crate::tenancy::sending::denial::Denial;
-use crate::tenancy::sending::grant::Applicant;
 use crate::tls::certificate;
 use crate::tls::raw_key::has_short_rsa_key;
 

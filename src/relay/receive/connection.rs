@@ -502,7 +502,13 @@ impl<'a> SessionLoop<'a> {
             self.client.refused_envelope(from.map(Into::into), to.map(Into::into), self.session.helo());
         self.client.log_refusal(self.context, stage, Some(reply), Some(envelope), text.as_deref()).await;
         if stage == "RCPT" && self.session.is_within_message() {
-            let refused = RefusedMail { sender: &sender, user: self.session.user(), message_id: None };
+            let refused = RefusedMail {
+                sender: &sender,
+                user: self.session.user(),
+                message_id: None,
+                author: None,
+                remedy: None,
+            };
             refused.journal(self.context, &self.client, Mailbox::parse_international(&address).iter(), reply);
         }
     }

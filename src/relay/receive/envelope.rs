@@ -32,7 +32,7 @@ pub(super) fn envelope(
     let extensions = Extensions {
         tls,
         delay_reported: Default::default(),
-        guarded: false,
+        guarded: transaction.is_return(),
         hold: None,
         tagged: Default::default(),
         submitter: context.keeps_submitter().then(|| Submitter {
@@ -44,7 +44,7 @@ pub(super) fn envelope(
         recipients: with_dsn.map(|(n, accepted)| (n as u16, accepted.dsn.clone())).collect(),
     };
     let recipient = |accepted: &AcceptedRecipient| {
-        Recipient::new(accepted.mailbox.clone(), accepted.right == RelayRight::Anywhere)
+        Recipient::new(accepted.mailbox.clone(), accepted.right != RelayRight::Route)
     };
     Envelope {
         sender: transaction.sender.clone(),

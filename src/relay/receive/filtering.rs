@@ -3,12 +3,16 @@
 //! Settings are read at the message's end, so no scanner gets mail of a domain that is a
 //! pass-through by then. Clients that may relay are not filtered.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use holdfast_authentication::dmarc::Policy;
+use holdfast_authentication::verdict::Verdict;
 use holdfast_core::queue::MessageId;
-use holdfast_core::queue::message::{Envelope, RecipientState};
+use holdfast_core::queue::message::{Envelope, HOLDERS_TAG, RecipientState};
 use holdfast_core::queue::quarantine::options::IfAway;
-use holdfast_core::queue::quarantine::{Class, Judged, Judgement, Unchecked, charge};
+use holdfast_core::queue::quarantine::{Class, Holder, Judged, Judgement, Unchecked, charge};
+use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
 use holdfast_core::smtp::reply::Reply;
 
@@ -16,17 +20,19 @@ use super::client::Client;
 use super::context::ListenerContext;
 use super::examination::Examined;
 use super::findings::Findings;
+use super::inspection::action_of;
 use super::policy::recipient_policy::RejectReason;
 use super::reject_replies::filter_away;
 use super::transaction::Transaction;
 use crate::clock;
 use crate::filter::judge::{Action, Case, Scans, Wishes};
-use crate::filter::policy::{self, DomainPolicy, Origin};
+use crate::filter::policy::{self, DomainPolicy};
 use crate::filter::scanners::Order;
 use crate::filter::source::Source;
 use crate::filter::{reading, rspamd};
 use crate::mail_event::{FilterResult, MailEvent};
 use crate::maillog::Batch;
+use crate::tenancy::filter::senders::{Origin, Remedy};
 use crate::tenancy::sending::grant::domain_of;
 use crate::tenancy::{ServiceResult, View};
 
@@ -56,17 +62,47 @@ pub(super) fn check_recipient(
     if waits || context.inspector.is_none() { Err(RejectReason::FilterAway) } else { Ok(()) }
 }
 
+/// True if the reply to a message cannot depend on which of the two `domains` it is for.
+pub(super) fn answer_alike(context: &ListenerContext, domains: [&str; 2]) -> bool {
+    let room = context.intake.quarantine_room(context.quarantine_bytes_max);
+    let alike = read(context, |view| {
+        let queue = view.queue();
+        Ok(match (DomainPolicy::of(view, domains[0])?, DomainPolicy::of(view, domains[1])?) {
+            (None, None) => {
+                let [first, second] = domains.map(|it| action_of(queue, it) == DmarcAction::Follow);
+                first == second
+            }
+            (Some(first), Some(second)) => {
+                // One domain's full quarantine must not decide about another's mail.
+                let has_room =
+                    |it: &DomainPolicy| room.takes(queue, &it.holder, context.settings.message_bytes_max);
+                first.is_like(&second)
+                    && queue.tags().contains(&HOLDERS_TAG)
+                    && has_room(&first)
+                    && has_room(&second)
+            }
+            _ => false,
+        })
+    });
+    alike == Some(true)
+}
+
 /// A whole message that awaits its judgement.
 pub(super) struct Filtering<'a> {
     context: &'a ListenerContext,
     transaction: &'a Transaction,
     examined: Option<&'a Examined>,
+    /// That of the first recipient, or of the sender of outgoing mail.
     policy: DomainPolicy,
+    /// Those of the other recipients' domains, which are like it.
+    others: BTreeMap<&'a str, DomainPolicy>,
     client: Option<IpAddr>,
 }
 
 /// A judged message.
 pub(super) struct Filtered {
+    holders: BTreeMap<String, Holder>,
+    pub(super) remedy: Remedy,
     judgement: Judgement,
     actions: Vec<Action>,
     is_outgoing: bool,
@@ -87,24 +123,31 @@ impl<'a> Filtering<'a> {
         examined: Option<&'a Examined>,
     ) -> Result<Option<Box<Filtering<'a>>>, Reply> {
         let domains = || transaction.recipients.iter().map(|to| to.mailbox.domain());
-        let domain = match examined {
-            Some(Examined::Outgoing(submitted)) => domain_of(&submitted.outgoing.account.sender),
+        let policy_of = |domain| read(context, |view| DomainPolicy::of(view, domain)).ok_or_else(filter_away);
+        let (first, further) = match examined {
+            Some(Examined::Outgoing(submitted)) => {
+                (domain_of(&submitted.outgoing.account.sender), BTreeSet::new())
+            }
             _ if client.may_relay(context) || transaction.user.is_some() => return Ok(None),
             _ => {
                 let queue = context.intake.queue();
-                let Some(domain) = domains().find(|it| policy::filtered(&queue, it).is_some()) else {
+                let Some(first) = domains().find(|it| policy::filtered(&queue, it).is_some()) else {
                     return Ok(None);
                 };
-                // The filter was turned on after RCPT.
-                if domains().any(|other| other != domain) || context.inspector.is_none() {
-                    return Err(filter_away());
-                }
-                domain
+                context.inspector.as_ref().ok_or_else(filter_away)?;
+                (first, domains().filter(|other| *other != first).collect())
             }
         };
-        let policy = read(context, |view| DomainPolicy::of(view, domain)).ok_or_else(filter_away)?;
+        let (policy, mut others) = (policy_of(first)?, BTreeMap::new());
+        for domain in further {
+            // The settings may have changed since RCPT.
+            let other =
+                policy_of(domain)?.filter(|other| policy.as_ref().is_some_and(|it| it.is_like(other)));
+            others.insert(domain, other.ok_or_else(filter_away)?);
+        }
         let client = transaction.forwarded_for.or(client.applicant(None).address).map(|it| it.to_canonical());
-        Ok(policy.map(|policy| Box::new(Filtering { context, transaction, examined, policy, client })))
+        Ok(policy
+            .map(|policy| Box::new(Filtering { context, transaction, examined, policy, others, client })))
     }
 
     fn findings(&self) -> Option<&'a Findings> {
@@ -155,12 +198,16 @@ impl<'a> Filtering<'a> {
             return Err(filter_away());
         }
         let is_outgoing = matches!(self.examined, Some(Examined::Outgoing(_)));
-        let wishes = self.wishes(source).ok_or_else(filter_away)?;
+        let (wishes, remedy) = self.wishes(source).ok_or_else(filter_away)?;
+        let holders = BTreeMap::from_iter(
+            self.others.iter().map(|(domain, it)| (domain.to_string(), it.holder.clone())),
+        );
         let (room, bytes) = (
             context.intake.quarantine_room(context.quarantine_bytes_max),
             charge(source.size(), wishes.len()),
         );
-        let has_room = room.takes(&context.intake.queue(), holder, bytes);
+        let has_room =
+            holders.values().chain([holder]).all(|it| room.takes(&context.intake.queue(), it, bytes));
         let case = Case {
             scans: &scans,
             settings,
@@ -190,6 +237,12 @@ impl<'a> Filtering<'a> {
         };
         let refusal = refusal.map(|(class, _)| self.refusal(id, *class, &scans, is_full));
         Ok(Filtered {
+            holders,
+            remedy: if is_outgoing || scans.virus().is_some() || scans.is_unscannable() {
+                Remedy::None
+            } else {
+                remedy
+            },
             judgement,
             actions: judged.iter().map(|(_, action)| *action).collect(),
             is_outgoing,
@@ -198,19 +251,30 @@ impl<'a> Filtering<'a> {
         })
     }
 
-    fn wishes(&self, source: &Source) -> Option<Vec<Wishes>> {
-        let author = reading::author(&source.parts().next()?.ok()?);
+    /// Reads each recipient's settings. Also returns the allowance that would cover the message.
+    fn wishes(&self, source: &Source) -> Option<(Vec<Wishes>, Remedy)> {
+        let (names, findings) = (reading::Names::of(&source.parts().next()?.ok()?), self.findings());
+        let sender = self.transaction.sender.0.as_ref();
         let origin = Origin {
-            sender: self.transaction.sender.0.as_ref(),
-            author: author.as_ref(),
-            is_authenticated: self.findings().is_some_and(Findings::is_authenticated),
-            client: self.client,
+            passes_spf: sender.is_some() && findings.is_some_and(|it| it.verdicts()[0] == Verdict::Pass),
+            is_authenticated: findings.is_some_and(Findings::is_authenticated),
+            ..names.origin(sender, self.client)
         };
         // One lock for each recipient, because Raft waits for the queue.
-        let recipients = self.transaction.recipients.iter();
-        recipients
-            .map(|to| read(self.context, |view| self.policy.wishes(view, &to.mailbox, &origin)))
-            .collect()
+        let wishes = self.transaction.recipients.iter().map(|to| {
+            let policy = self.others.get(to.mailbox.domain()).unwrap_or(&self.policy);
+            read(self.context, |view| policy.wishes(view, &to.mailbox, &origin))
+        });
+        let wishes: Vec<Wishes> = wishes.collect::<Option<_>>()?;
+        let remedy = match origin {
+            // The journal keeps only one of the addresses, so no button could find the block.
+            Origin { named: [_, _, ..], .. } if wishes.iter().any(|it| it.is_blocked) => Remedy::None,
+            Origin { is_authenticated: true, .. } => Remedy::Author,
+            Origin { is_list: true, passes_spf: true, .. } => Remedy::List,
+            _ if findings.and_then(Findings::failed_policy) > Some(Policy::None) => Remedy::Forged,
+            _ => Remedy::Network,
+        };
+        Some((wishes, remedy))
     }
 
     fn refusal(&self, id: MessageId, class: Class, scans: &Scans, is_full: bool) -> Reply {
@@ -237,6 +301,7 @@ impl Filtered {
                 recipient.state = RecipientState::Quarantined;
             }
         }
+        envelope.extensions.tagged.holders.clone_from(&self.holders);
         envelope.extensions.tagged.judgement = Some(Box::new(self.judgement.clone()));
     }
 

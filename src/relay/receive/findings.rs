@@ -46,7 +46,7 @@ impl Findings {
         self.dmarc.policy.filter(|_| self.dmarc.verdict == Verdict::Fail)
     }
 
-    /// True if DMARC passes, or without a policy SPF or DKIM does for the author's domain or one below it.
+    /// True if DMARC passes, or without a usable policy SPF or DKIM does for the author's domain or one below it.
     pub(super) fn is_authenticated(&self) -> bool {
         let by_spf = self.spf.iter().map(|it| (&it.domain, it.verdict));
         let mut results = by_spf.chain(self.dkim.iter().map(|it| (&it.domain, it.verdict)));
@@ -54,7 +54,7 @@ impl Findings {
             format!(".{domain}").to_ascii_lowercase().ends_with(&format!(".{}", self.author()))
         };
         match self.dmarc.verdict {
-            Verdict::None => {
+            Verdict::None | Verdict::PermError | Verdict::TempError => {
                 self.dmarc.domain.is_some()
                     && results.any(|(domain, verdict)| verdict == Verdict::Pass && is_aligned(domain))
             }
@@ -66,8 +66,9 @@ impl Findings {
     pub(super) fn for_scanner(&self) -> String {
         let [spf, dkim, dmarc] = self.verdicts().map(Verdict::as_str);
         format!(
-            "spf={spf} dkim={dkim} dmarc={dmarc} policy={}",
-            self.dmarc.policy.map_or("none", Policy::as_str)
+            "spf={spf} dkim={dkim} dmarc={dmarc} policy={} author={}",
+            self.dmarc.policy.map_or("none", Policy::as_str),
+            if self.is_authenticated() { "pass" } else { "none" }
         )
     }
 

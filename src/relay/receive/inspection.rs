@@ -53,6 +53,11 @@ impl Inspector {
         Ok(Some(Inspector { identifier, records: SenderRecords::new(&config.dns)?, running }))
     }
 
+    /// Returns the value of `[authentication] domain`.
+    pub(super) fn domain(&self) -> &str {
+        &self.identifier
+    }
+
     /// Renames forged fields in `start`, the first bytes that the client sent, and finds their end.
     ///
     /// # Errors

@@ -10,7 +10,9 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
+use holdfast_authentication::header::Header;
 use holdfast_core::queue::message::MessageId;
+use holdfast_core::queue::outgoing::Outgoing;
 use holdfast_core::queue::pieces::PieceRef;
 use holdfast_core::smtp::line_ends::Normalizer;
 use holdfast_core::smtp::reply::Reply;
@@ -32,12 +34,14 @@ use super::limits::partial_quota::PartialShare;
 use super::limits::receive_memory::STEP_BYTES;
 use super::refused_mail::RefusedMail;
 use super::reject_replies::filter_away;
-use super::smarthost::submission::missing_fields;
+use super::smarthost::provenance::poses_as;
+use super::smarthost::repair::{Defaults, repair};
 use super::trace::{self, MessageHeader, Trace};
 use super::transaction::Transaction;
 use crate::clock;
 use crate::filter::source::Source;
 use crate::fleet::FirstCopy;
+use crate::tenancy::filter::senders::Remedy;
 
 /// Most message bytes in one log entry. A longer message is cut into pieces.
 const PIECE_BYTES: usize = holdfast_cluster::BODY_BYTES_MAX;
@@ -154,6 +158,8 @@ pub(crate) struct IncomingMessage {
     /// Bytes of the message so far, including `trace_bytes`.
     size: u64,
     trace_bytes: u64,
+    /// Growth of the header by its repair, which does not count against the client's limit.
+    repair_bytes: i64,
     /// True if the client sent a non-ASCII byte.
     eight_bit: bool,
     /// Pieces proposed so far; reset to 0 once they need no withdrawal.
@@ -162,6 +168,8 @@ pub(crate) struct IncomingMessage {
     /// Set from the first piece on, if the pieces also go to the keepers of a fleet.
     copy: Option<FirstCopy>,
     refused: Option<Reply>,
+    /// Set if the filter has refused the message.
+    remedy: Option<Remedy>,
     held: HeldMemory,
     is_untrusted: bool,
     quota: PartialShare,
@@ -235,11 +243,13 @@ impl IncomingMessage {
             buffer: Vec::with_capacity(if declared > 0 { declared + TRACE_BYTES } else { 0 }),
             size: 0,
             trace_bytes: 0,
+            repair_bytes: 0,
             eight_bit: false,
             seq: 0,
             pieces: Vec::new(),
             copy: None,
             refused: None,
+            remedy: None,
             held: HeldMemory::default(),
             is_untrusted: counted.is_some(),
             quota: context.intake.partial_quota().begin(counted),
@@ -255,7 +265,7 @@ impl IncomingMessage {
         }
         let id = context.intake.new_id();
         let mut header = (self.trace_header)(id, self.client_host.as_deref());
-        if trace::begins_with_body(&self.buffer) {
+        if context.smarthost.is_none() && trace::begins_with_body(&self.buffer) {
             header.push_str("\r\n"); // An indented first line would otherwise continue our field.
         }
         self.add_fields(&header);
@@ -273,26 +283,38 @@ impl IncomingMessage {
         self.size += added as u64;
     }
 
+    /// Repairs the header of a customer's outgoing message.
+    fn repair_header(&mut self, message_id: &str) {
+        let (start, date) = (self.trace_bytes as usize, &clock::rfc5322(clock::unix_s()));
+        let defaults = Defaults { sender: self.transaction.sender.0.as_ref(), date, message_id };
+        let (length, fields) = repair(&self.buffer[start..], &defaults);
+        self.repair_bytes = fields.len() as i64 - length as i64;
+        self.size = self.size.saturating_add_signed(self.repair_bytes);
+        self.eight_bit |= !fields.is_ascii();
+        self.header = Some(MessageHeader::of(&fields));
+        self.buffer.splice(start..start + length, fields);
+    }
+
     /// Screens and completes the header before any of it leaves memory, and begins the examination.
     fn begin_examination(&mut self, context: &ListenerContext, client: &Client, id: MessageId) {
         let Some(inspector) = context.inspector.as_ref().filter(|_| self.refused.is_none()) else { return };
+        if context.smarthost.is_some() {
+            self.repair_header(&format!("<{id}@{}>", context.settings.hostname));
+        }
         let start = self.trace_bytes as usize;
         let end = match inspector.screen(&mut self.buffer[start..]) {
             Ok(end) => end,
             Err(refusal) => return self.refused = Some(refusal),
         };
-        if context.smarthost.is_some() {
-            let message_id = format!("<{id}@{}>", context.settings.hostname);
-            let missing = missing_fields(&self.buffer[start..][..end.fields_bytes], &message_id);
-            if let Some(header) = self.header.as_mut().filter(|_| missing.contains(&message_id)) {
-                header.message_id = message_id;
-            }
-            self.add_fields(&missing);
+        let fields = &self.buffer[start..][..end.fields_bytes];
+        if self.transaction.is_return()
+            && context.smarthost.is_none()
+            && poses_as(&Header::parse(fields), &[inspector.domain()])
+        {
+            return self.refuse(550, "5.7.1", "Error: the address in From is ours");
         }
-        let own = self.trace_bytes as usize;
-        let fields = &self.buffer[start..own + end.fields_bytes];
         self.examination =
-            Examination::begin(context, client, &self.transaction, fields, own + end.body_offset);
+            Examination::begin(context, client, &self.transaction, fields, start + end.body_offset);
     }
 
     /// Ends the examination, if there is one. It may refuse the message.
@@ -326,6 +348,18 @@ impl IncomingMessage {
         };
         let filtered = Box::pin(filtering.finish(id, self.client_host.as_deref(), &source)).await?;
         let Some(refusal) = filtered.refusal.clone() else { return Ok(Some(filtered.into())) };
+        self.remedy = Some(filtered.remedy);
+        if let Some((smarthost, Outgoing { account, .. })) =
+            context.smarthost.as_ref().zip(examined.and_then(Examined::outgoing))
+        {
+            let reply = "550 5.7.1 Refused by the content filter; the log has the reason".into();
+            smarthost.show(
+                [&account.customer, &account.credential],
+                client.applicant(None),
+                &account.sender,
+                reply,
+            );
+        }
         let (message_id, mut batch) = (self.parse_header().message_id, context.log.batch(client.number));
         batch.sent_by(examined.and_then(Examined::outgoing));
         filtered.log(context, &mut batch, &self.transaction, (id, &message_id, self.size));
@@ -498,7 +532,7 @@ impl IncomingMessage {
                 &mut batch,
                 client,
                 &self.transaction,
-                id,
+                (id, header.author.as_deref()),
                 (receipt, copies.as_deref()),
                 reply,
             );
@@ -579,7 +613,9 @@ impl IncomingMessage {
         context: &ListenerContext,
         in_flight: &mut FuturesOrdered<PieceInFlight>,
     ) {
-        if self.size - self.trace_bytes > context.settings.message_bytes_max {
+        if (self.size - self.trace_bytes).saturating_add_signed(-self.repair_bytes)
+            > context.settings.message_bytes_max
+        {
             self.refuse(552, "5.3.4", "Error: message too big");
         }
         loop {
@@ -640,7 +676,8 @@ impl IncomingMessage {
         let Transaction { sender, recipients, user, .. } = &self.transaction;
         let (sender, user, message_id) =
             (&sender.to_string(), user.as_deref(), self.header.as_ref().map(|it| &*it.message_id));
-        let refused = RefusedMail { sender, user, message_id };
+        let author = self.header.as_ref().and_then(|it| it.author.as_deref());
+        let refused = RefusedMail { sender, user, message_id, author, remedy: self.remedy };
         reply.inspect(|reply| {
             refused.journal(context, client, recipients.iter().map(|to| &to.mailbox), reply)
         });

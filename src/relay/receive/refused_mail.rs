@@ -7,6 +7,7 @@ use super::client::Client;
 use super::context::ListenerContext;
 use crate::counters::{refusal_reason, refusal_reason_of_customer};
 use crate::mail_event::MailEvent;
+use crate::tenancy::filter::senders::Remedy;
 
 /// The transaction in which recipients were refused.
 pub(super) struct RefusedMail<'a> {
@@ -15,6 +16,9 @@ pub(super) struct RefusedMail<'a> {
     pub(super) user: Option<&'a str>,
     /// The `Message-ID` header, if the content was sent.
     pub(super) message_id: Option<&'a str>,
+    /// The address in From, likewise.
+    pub(super) author: Option<&'a str>,
+    pub(super) remedy: Option<Remedy>,
 }
 
 impl RefusedMail<'_> {
@@ -25,7 +29,8 @@ impl RefusedMail<'_> {
         recipients: impl Iterator<Item = &'r Mailbox>,
         reply: &Reply,
     ) {
-        let (&RefusedMail { sender, user, message_id }, mut batch) = (self, context.log.batch(client.number));
+        let (&RefusedMail { sender, user, message_id, author, remedy }, mut batch) =
+            (self, context.log.batch(client.number));
         let mut reason = refusal_reason(reply);
         if let Some(smarthost) = &context.smarthost {
             batch
@@ -39,6 +44,8 @@ impl RefusedMail<'_> {
                 sender,
                 recipient,
                 message_id,
+                author,
+                remedy: remedy.map(Remedy::word),
                 reason,
                 code,
                 text,

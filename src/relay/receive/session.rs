@@ -628,8 +628,11 @@ impl Session {
             ForwardPath::Postmaster => None,
             ForwardPath::Mailbox(mailbox) => match policy.recipient(sender, &mailbox, may_relay) {
                 // A route for the name itself goes first.
-                Err(RejectReason::Relaying) if is_ours(&mailbox) => None,
+                Err(RejectReason::Relaying | RejectReason::NoDomain) if is_ours(&mailbox) => None,
                 Ok(RelayRight::Anywhere) if is_ours(&mailbox) && reaches_postmaster() => None,
+                Ok(right @ RelayRight::Return) => {
+                    Some((policy.original_sender(&mailbox).unwrap_or(mailbox), right))
+                }
                 Ok(right) => Some((mailbox, right)),
                 Err(why @ RejectReason::NotAsked) => {
                     return (to_recipient(why, &mailbox), SessionAction::Ask(mailbox));

@@ -26,6 +26,10 @@ pub trait SessionPolicy {
         mailbox: &Mailbox,
         may_relay: bool,
     ) -> Result<RelayRight, RejectReason>;
+    /// Returns the sender for whom we have made the SRS address `mailbox`.
+    fn original_sender(&self, _mailbox: &Mailbox) -> Option<Mailbox> {
+        None
+    }
     /// False if recipients at these different domains need a transaction each.
     fn may_share_transaction(&self, _domains: [&str; 2]) -> bool {
         true

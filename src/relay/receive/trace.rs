@@ -4,7 +4,10 @@
 use std::fmt::Write as _;
 use std::net::IpAddr;
 
+use holdfast_authentication::author::{self, Author};
+use holdfast_authentication::header::{self, Header};
 use holdfast_core::queue::MessageId;
+use holdfast_core::smtp::address::PATH_BYTES_MAX;
 
 /// What the trace header says.
 #[derive(Clone, Debug)]
@@ -82,6 +85,8 @@ pub struct MessageHeader {
     pub hops: usize,
     /// Its `Message-ID`, for the log.
     pub message_id: String,
+    /// The address in From, for the journal.
+    pub author: Option<String>,
     /// Whether it is beyond ASCII.
     pub is_international: bool,
     /// Whether it says `TLS-Required: No` (RFC 8689 §3).
@@ -91,10 +96,19 @@ pub struct MessageHeader {
 impl MessageHeader {
     /// Reads the first octets of a message, up to the first empty line.
     pub fn of(message: &[u8]) -> MessageHeader {
-        let mut header =
-            MessageHeader { hops: 0, message_id: "<>".into(), is_international: false, waives_tls: false };
+        let mut header = MessageHeader {
+            hops: 0,
+            message_id: "<>".into(),
+            author: None,
+            is_international: false,
+            waives_tls: false,
+        };
         if begins_with_body(message) {
             return header;
+        }
+        let fields = header::end(message).map_or(message, |end| &message[..end.fields_bytes]);
+        if let Author::One { address, .. } = author::find(Header::parse(fields).values("From")) {
+            header.author = Some(address).filter(|it| it.len() <= PATH_BYTES_MAX);
         }
         let mut is_named = false;
         let mut lines = message.split(|b| *b == b'\n').peekable();

@@ -35,3 +35,10 @@ pub struct Transaction {
     /// The original client's address, from XFORWARD.
     pub forwarded_for: Option<IpAddr>,
 }
+
+impl Transaction {
+    /// True if it brings a bounce to one of our SRS addresses.
+    pub(super) fn is_return(&self) -> bool {
+        self.recipients.iter().any(|to| to.right == RelayRight::Return)
+    }
+}

@@ -54,6 +54,12 @@ pub fn postfix_table(addresses: &BTreeSet<IpAddr>) -> String {
     addresses.iter().map(|address| format!("{address} OK")).collect::<Vec<_>>().join("\n")
 }
 
+/// Returns a statement for Exim's ACL. The empty host stands for mail from the machine itself.
+pub fn exim(addresses: &BTreeSet<IpAddr>) -> String {
+    let hosts = String::from_iter(addresses.iter().map(|address| format!(" ; {address}")));
+    format!("defer\n  !authenticated = *\n  !hosts = <; ; +relay_from_hosts{hosts}")
+}
+
 /// The ports to which we deliver, without 465 and 587, through which the customer's users send.
 pub const CLOSED_PORTS: &str = "24, 25, 2525";
 

@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | `error`, `ids`, `input`, `paging`, `timestamp`, `version` | types that all areas share |
 //! | `pasted`, `unicode` | addresses and hosts as people paste them; domains as people read them |
+//! | `pasted_list` | lists of addresses as people paste them |
 //! | `kind` | the kinds of records, and which are backed up |
 //! | `record`, `secret`, `view`, `transaction` | typed access to the table of records |
 //! | `permission`, `principal` | the matrix of roles; the rights of one caller |
@@ -73,6 +74,7 @@ pub mod paging;
 pub mod password;
 pub mod password_link;
 pub mod pasted;
+pub mod pasted_list;
 pub mod pause;
 mod permission;
 pub mod person;

@@ -13,6 +13,7 @@ use super::directory::feed::Feed;
 use super::domain::{Domain, Owner};
 use super::error::{ServiceError, ServiceResult};
 use super::filter::place;
+use super::ids::CustomerId;
 use super::transaction::Transaction;
 use super::view::View;
 use super::{evidence, mailboxes, pause, relay, sending};
@@ -39,6 +40,20 @@ pub fn owner(view: &View<'_>, name: &str) -> ServiceResult<Option<Customer>> {
         Some(owner) => Customer::load(view, &owner.customer),
         None => Ok(None),
     }
+}
+
+/// Finds `domain` or its nearest parent among the proven domains, and returns that with its owner.
+///
+/// A subdomain that the operators route by its own name is theirs.
+pub fn nearest_proven<'d>(view: &View<'_>, domain: &'d str) -> ServiceResult<Option<(&'d str, CustomerId)>> {
+    for name in std::iter::successors(Some(domain), |name| Some(name.split_once('.')?.1)) {
+        match view.peek(&Owner::key(name))? {
+            Some(owner) => return Ok(Some((name, owner.customer))),
+            None if view.queue().routes().contains_key(name) => break,
+            None => {}
+        }
+    }
+    Ok(None)
 }
 
 /// Makes the claimant the owner. A previous owner is left with an unproven claim.

@@ -37,6 +37,7 @@ pub fn account<'a>(id: MessageId, events: impl IntoIterator<Item = (Time, MailEv
                 (account.sender, account.size) = (Some(sender.to_string()), Some(size_bytes));
             }
             MailEvent::Envelope { greeting, recipients, .. } => {
+                account.author = greeting.and_then(|it| it.author).map(String::from).or(account.author);
                 account.recipients = recipients.iter().map(Address::to_string).collect();
                 for event in account.events.iter_mut().filter(|_| greeting.is_some()) {
                     if let Step::Received { helo, tls, .. } = &mut event.step {

@@ -125,11 +125,19 @@ impl<'a> Search<'a> {
         let events = Vec::from_iter(run.iter().filter(may_name).filter_map(|it| Some((it, it.event()?))));
         let query =
             self.query.as_ref().filter(|query| !events.iter().any(|(_, it)| query.matches_message_of(it)));
+        // A result names neither author nor Message-ID, so the arrival must stand for every outcome.
+        let senders = || events.iter().filter_map(|(_, it)| it.sender());
+        let is_by_header = query.is_none()
+            && self.query.as_ref().is_some_and(|query| {
+                !matches!(query, Query::Id(_)) && !senders().any(|it| query.matches_address(&it.to_string()))
+            });
         for (record, event) in &events {
             let own = self.sight.recipients(event, record.owners);
             let is_match =
                 own.iter().any(|to| query.is_none_or(|query| query.matches_address(&to.to_string())));
-            let Some(place) = is_match.then(|| self.place_of(record, event)).flatten() else { continue };
+            let Some(place) = is_match.then(|| self.place_of(record, event, is_by_header)).flatten() else {
+                continue;
+            };
             if place.time >= self.wanted.since && place < self.wanted.before {
                 self.places.insert(place, Refusal::of(record, event));
             }
@@ -140,12 +148,13 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the place that `event` gives its message, unless it says nothing of the wanted outcome.
-    fn place_of(&self, record: &Record<'_>, event: &MailEvent<'_>) -> Option<Place> {
+    fn place_of(&self, record: &Record<'_>, event: &MailEvent<'_>, is_by_header: bool) -> Option<Place> {
         let age_s = match (event, self.wanted.outcome) {
             (MailEvent::RefusedRecipient { .. }, None | Some(Outcome::Refused)) => {
                 let name = format!("~{:08x}", crc32fast::hash(record.line.as_bytes()));
                 return Some(Place { time: Time(record.unix_ms), name });
             }
+            (MailEvent::Envelope { .. }, Some(outcome)) if is_by_header && outcome != Outcome::Refused => 0,
             (MailEvent::Envelope { .. }, None)
             | (MailEvent::LeftQuarantine { act: "discarded", .. }, Some(Outcome::Discarded)) => 0,
             (MailEvent::Envelope { id, .. }, Some(Outcome::Waiting | Outcome::Quarantined))

@@ -5,7 +5,10 @@ use holdfast_core::queue::quarantine::ItemId;
 use holdfast_core::smtp::address::Mailbox;
 use memchr::memmem;
 
+use crate::import::address::trim;
 use crate::mail_event::{MailEvent, unbracket};
+use crate::tenancy::pasted;
+use crate::tenancy::sending::srs;
 
 /// Longest query.
 const QUERY_BYTES_MAX: usize = 1000;
@@ -19,8 +22,9 @@ pub enum Query {
     Names(Vec<String>),
     /// A domain with its subdomains. A local part such as `ann.lee` looks the same, and matches too.
     Domain(String),
-    /// Any part of an address.
-    Part(String),
+    /// The spellings of a Message-ID, or of a part of an address. One with a dot or an `@` must
+    /// begin where a word does, so that `ann@` does not find `joann@`.
+    Parts(Vec<String>),
 }
 
 impl Query {
@@ -54,24 +58,48 @@ impl Query {
         Ok(Query::Names(names))
     }
 
-    /// As [`Query::parse`], but also takes `Ann Lee <ann@example.org>`, and a part of an address.
+    /// As [`Query::parse`], for customers: also takes what people paste, and parts of addresses.
     pub fn parse_leniently(text: &str) -> Option<Query> {
-        let text = text.trim();
-        let bracketed = text.rfind('<').map(|at| &text[at..]).filter(|it| it.ends_with('>'));
-        let is_part = (1..=QUERY_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_whitespace);
-        let parsed = Query::parse(text).ok().or(bracketed.and_then(|it| Query::parse(it).ok()));
-        parsed.or(is_part.then(|| Query::Part(spelling(text))))
+        let text = trim(text).trim_end_matches([',', ';']);
+        let text = text.rfind('<').map(|at| &text[at..]).filter(|it| it.ends_with('>')).unwrap_or(text);
+        let name = pasted::name(text);
+        let name = if name.contains("\"@") {
+            &name
+        } else {
+            name.trim_matches(['"', '\'', '“', '”', '‘', '’', '*'])
+        };
+        let is_part = (1..=QUERY_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_whitespace);
+        Some(match Query::parse(name) {
+            Ok(Query::Id(id)) => Query::Id(id),
+            Ok(Query::Names(names)) => Query::Parts(names),
+            Ok(Query::Domain(domain)) => Query::Parts(vec![domain]),
+            _ => is_part.then(|| Query::Parts(vec![spelling(name)]))?,
+        })
+    }
+
+    /// Lists words in lower case, of which each match contains one.
+    pub fn words(&self) -> Vec<String> {
+        match self {
+            Query::Id(id) => vec![id.to_string().to_ascii_lowercase()],
+            Query::Names(names) => names.clone(),
+            Query::Domain(name) => vec![name.clone()],
+            Query::Parts(parts) => {
+                let locals =
+                    parts.iter().filter_map(|part| part.rsplit_once('@')).filter(|it| !it.0.is_empty());
+                let within =
+                    locals.flat_map(|(local, domain)| [format!("{local}+"), format!("{domain}={local}")]);
+                parts.iter().cloned().chain(within).collect()
+            }
+        }
     }
 
     /// False if no record of `batch` can match.
     pub fn may_match(&self, batch: &str) -> bool {
-        let words = match self {
-            Query::Id(id) => return contains(batch, &id.to_string()),
-            Query::Names(names) => names,
-            Query::Domain(word) | Query::Part(word) => std::slice::from_ref(word),
-        };
+        if let Query::Id(id) = self {
+            return contains(batch, &id.to_string());
+        }
         let batch = batch.to_ascii_lowercase();
-        words.iter().any(|word| contains(&batch, word))
+        self.words().iter().any(|word| contains(&batch, word))
     }
 
     /// True if a sender or recipient, as the journal spells it, matches.
@@ -79,7 +107,14 @@ impl Query {
         match self {
             Query::Id(_) => false,
             Query::Names(names) => names.iter().any(|name| name.eq_ignore_ascii_case(address)),
-            Query::Part(part) => address.to_ascii_lowercase().contains(part),
+            Query::Parts(parts) => {
+                let address = address.to_ascii_lowercase();
+                let base = address
+                    .rsplit_once('@')
+                    .and_then(|(local, domain)| Some(format!("{}@{domain}", local.split_once('+')?.0)));
+                let forms = [base, srs::split(&address).map(|it| it.2), Some(address)];
+                forms.iter().flatten().any(|form| parts.iter().any(|part| has_part(form, part)))
+            }
             Query::Domain(name) => {
                 let address = address.to_ascii_lowercase();
                 let above = address.strip_suffix(name).is_some_and(|rest| rest.ends_with(['@', '.']));
@@ -92,7 +127,11 @@ impl Query {
     pub fn matches_message(&self, id: Option<MessageId>, sender: Option<&str>, header: Option<&str>) -> bool {
         match self {
             Query::Id(wanted) => id == Some(*wanted),
-            Query::Names(_) if header.is_some_and(|it| self.matches_address(unbracket(it))) => true,
+            Query::Names(names) | Query::Parts(names)
+                if header.is_some_and(|it| names.contains(&unbracket(it).to_ascii_lowercase())) =>
+            {
+                true
+            }
             _ => sender.is_some_and(|sender| self.matches_address(sender)),
         }
     }
@@ -105,6 +144,7 @@ impl Query {
             _ => {
                 let sender = event.sender().map(|sender| sender.to_string());
                 self.matches_message(event.message(), sender.as_deref(), event.message_id())
+                    || event.author().is_some_and(|it| self.matches_address(it))
             }
         }
     }
@@ -114,6 +154,11 @@ impl Query {
         self.matches_message_of(event)
             || event.recipients().iter().any(|to| self.matches_address(&to.to_string()))
     }
+}
+
+fn has_part(address: &str, part: &str) -> bool {
+    let needs_start = part.contains(['@', '.']) && part.starts_with(char::is_alphanumeric);
+    address.match_indices(part).any(|(at, _)| !needs_start || !address[..at].ends_with(char::is_alphanumeric))
 }
 
 /// Returns `name` in lower case, with the characters replaced that the mail log replaces.
@@ -140,11 +185,20 @@ mod tests {
             ("ann.lee", true),
             ("lee", true),
             ("ar.example", false),
-            ("lee@mail.far.example", false),
+            ("ee@mail.far.example", false),
+            ("lee@", true),
+            ("ann.l", true),
+            ("mail.far", true),
+            ("ann.lee@mail", true),
+            ("“lee”", true),
+            ("'ann.lee@mail.far.example';", true),
+            ("MAILTO:ann.lee@mail.far.example?subject=Hi", true),
         ] {
             let query = Query::parse_leniently(typed).unwrap();
-            assert_eq!(query.matches_address("Ann.Lee@mail.far.example"), matches, "{typed}");
-            assert!(!matches || query.may_match("to=<Ann.Lee@mail.far.example>"), "{typed}");
+            for address in ["Ann.Lee@mail.far.example", "ann.lee+xray@mail.far.example"] {
+                assert_eq!(query.matches_address(address), matches, "{typed}");
+                assert!(!matches || query.may_match(&format!("to=<{address}>")), "{typed}");
+            }
         }
         assert_eq!(Query::parse("bücher.example"), Ok(Query::Domain("xn--bcher-kva.example".into())));
         assert!(Query::parse("lee").is_err() && Query::parse_leniently("two words").is_none());

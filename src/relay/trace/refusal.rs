@@ -18,6 +18,12 @@ pub struct Refusal {
     pub recipient: String,
     /// The `Message-ID` header, if the content was sent.
     pub message_id: Option<String>,
+    /// The address in From, likewise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
+    /// The kind of allowance with which the filter would have taken the message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<String>,
     /// The label of the reason, as in the metrics.
     pub reason: String,
     /// The whole reply.
@@ -26,8 +32,17 @@ pub struct Refusal {
 
 impl Refusal {
     pub(super) fn of(record: &Record<'_>, event: &MailEvent<'_>) -> Option<Refusal> {
-        let MailEvent::RefusedRecipient { client, sender, recipient, message_id, reason, code, text } =
-            *event
+        let MailEvent::RefusedRecipient {
+            client,
+            sender,
+            recipient,
+            message_id,
+            author,
+            remedy,
+            reason,
+            code,
+            text,
+        } = *event
         else {
             return None;
         };
@@ -37,6 +52,8 @@ impl Refusal {
             sender: sender.to_string(),
             recipient: recipient.to_string(),
             message_id: message_id.map(String::from),
+            author: author.map(String::from),
+            remedy: remedy.map(String::from),
             reason: reason.into(),
             reply: format!("{code} {text}"),
         })

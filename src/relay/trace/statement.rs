@@ -150,6 +150,9 @@ pub struct Account {
     pub message_id: Option<String>,
     /// The envelope sender; empty for the null sender.
     pub sender: Option<String>,
+    /// The address in From. A signed statement leaves it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
     /// The size in bytes.
     pub size: Option<u64>,
     /// The envelope recipients, if this node received the message or still queues it.

@@ -20,6 +20,9 @@ pub struct Story {
     pub message_id: Option<String>,
     /// The envelope sender; empty for the null sender.
     pub sender: Option<String>,
+    /// The address in From.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
     /// The size in bytes.
     pub size: Option<u64>,
     /// The outcome for each recipient.
@@ -190,6 +193,7 @@ impl Story {
             id: id.into(),
             message_id: accounts.iter().find_map(|(_, account)| account.message_id.clone()),
             sender: accounts.iter().find_map(|(_, account)| account.sender.clone()),
+            author: accounts.iter().find_map(|(_, account)| account.author.clone()),
             size: accounts.iter().find_map(|(_, account)| account.size),
             recipients: recipients(accounts, &events),
             events,

@@ -32,17 +32,18 @@ const MIXES: [&[&str]; 6] = [
     &["wanted", "forgotten"],
 ];
 
-fn holder() -> Holder {
-    Holder { customer: String::new(), domain: DOMAINS[1].into() }
+/// `junk` is of another domain, so that a message has two holders.
+fn holder(name: &str) -> Holder {
+    Holder { customer: String::new(), domain: if name == "junk" { "alias.test" } else { DOMAINS[1] }.into() }
 }
 
 fn address(name: &str) -> String {
-    format!("{name}@{}", DOMAINS[1])
+    format!("{name}@{}", holder(name).domain)
 }
 
 fn envelope(number: u64, names: &[&str]) -> Envelope {
     let (mut judgement, mut recipients) =
-        (Judgement { holder: holder(), ..Judgement::default() }, Vec::new());
+        (Judgement { holder: holder(names[0]), ..Judgement::default() }, Vec::new());
     for name in names {
         let (class, state) = if *name == "clean" {
             (Class::Clean, RecipientState::Pending)
@@ -54,6 +55,8 @@ fn envelope(number: u64, names: &[&str]) -> Envelope {
             .push(Recipient { state, ..Recipient::new(Mailbox::parse(&address(name)).unwrap(), false) });
     }
     let mut extensions = Extensions::default();
+    let others = names.iter().map(|name| holder(name)).filter(|it| *it != judgement.holder);
+    extensions.tagged.holders = others.map(|it| (it.domain.clone(), it)).collect();
     extensions.tagged.judgement = Some(judgement.into());
     let sender = ReversePath(Mailbox::parse(&format!("s{number}@senders.test")).ok());
     Envelope {
@@ -86,7 +89,7 @@ fn some_decisions(queue: &Queue, ledger: &Mutex<Ledger>, chance: &mut Chance, od
     let mut change = RecordChange::default();
     for (mailbox, act) in [("wanted", QuarantineAct::Recover), ("junk", QuarantineAct::Discard)] {
         let items = queue
-            .newest_quarantined(&[holder()], Some(mailbox), Position::NEWEST, 1000)
+            .newest_quarantined(&[holder(mailbox)], Some(mailbox), Position::NEWEST, 1000)
             .into_iter()
             .map(|it| it.position.item);
         for item in items.filter(|it| chance.below(odds) == 0 && !Decision::exists(queue, "", *it)).take(20) {
@@ -97,7 +100,7 @@ fn some_decisions(queue: &Queue, ledger: &Mutex<Ledger>, chance: &mut Chance, od
                 act,
                 by: "a user".into(),
                 at: Timestamp(0),
-                domain: holder().domain,
+                domain: holder(mailbox).domain,
                 mailbox: mailbox.into(),
             };
             let key = Decision::key("", item).as_str().to_string();

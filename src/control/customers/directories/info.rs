@@ -63,6 +63,9 @@ pub struct LdapInfo {
     pub attributes: Vec<String>,
     /// Your certificate authority, or empty.
     pub authority: String,
+    /// The name in the server's certificate, or empty.
+    #[serde(default)]
+    pub certificate_name: String,
     /// The pinned key, or empty.
     pub pin: String,
 }
@@ -105,13 +108,15 @@ impl DirectoryInfo {
         let (mut ldap, mut microsoft_365, mut lists) = (None, None, Vec::new());
         match directory.source.clone() {
             Source::Ldap(it) => {
+                let attributes = it.attributes_to_read();
                 let (server, bind_dn, base_dn, filter) = (it.url(), it.bind_dn, it.base_dn, it.filter);
                 ldap = Some(LdapInfo {
                     server,
                     bind_dn,
                     base_dn,
                     filter,
-                    attributes: it.attributes,
+                    attributes,
+                    certificate_name: it.certificate_name,
                     authority: it.authority,
                     pin: it.pin,
                 });

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_core::smtp::address::is_host_name;
 use holdfast_core::text::hex;
 use holdfast_relay::import::address::{ListEntry, shown};
+use holdfast_relay::import::attributes::ADDRESS_ATTRIBUTES;
 use holdfast_relay::tenancy::directory::feed::Feed;
 use holdfast_relay::tenancy::directory::settings::{
     Directory, DirectoryKind, Graph, GraphCloud, Ldap, Source,
 };
 use holdfast_relay::tenancy::domain::{DOMAINS_MAX, Domain};
+use holdfast_relay::tenancy::pasted_list::Pasted;
 use holdfast_relay::tenancy::{FieldError, ServiceError, ServiceResult, View, input, relay_host, sentence};
 use holdfast_relay::tls::certificate::parse_key_digest;
 use schemars::JsonSchema;
@@ -47,10 +50,12 @@ pub struct DirectorySettings {
     pub base_dn: Option<String>,
     /// LDAP: the filter. If empty, all entries with one of the attributes are read.
     pub filter: Option<String>,
-    /// LDAP: the attributes that hold addresses. If empty, the usual ones of the kind.
+    /// LDAP: the attributes that hold addresses. If empty, the usual ones.
     pub attributes: Option<Vec<String>>,
     /// LDAP: your own certificate authority in PEM, or empty.
     pub authority: Option<String>,
+    /// LDAP: the name in the server's certificate, such as `dc1.corp.local`; empty if it is that of `server`.
+    pub certificate_name: Option<String>,
     /// LDAP: the SHA-256 of the server's public key, which then replaces the check of its certificate; or empty.
     pub pin: Option<String>,
     /// Microsoft 365: the cloud; by default `global`.
@@ -130,6 +135,7 @@ impl DirectorySettings {
             &self.filter,
             &self.authority,
             &self.pin,
+            &self.certificate_name,
         ];
         let has_foreign = match &mut directory.source {
             Source::Ldap(ldap) => {
@@ -173,6 +179,14 @@ impl DirectorySettings {
                 "Enter 64 hexadecimal digits, or nothing.",
             );
         }
+        if let Some(typed) = &self.certificate_name {
+            ldap.certificate_name = typed.trim().trim_end_matches('.').to_ascii_lowercase();
+            faults.unless(
+                ldap.certificate_name.is_empty() || is_host_name(&ldap.certificate_name),
+                "certificate_name",
+                "Enter a host name such as dc1.corp.local, or nothing.",
+            );
+        }
         if let Some(typed) = &self.authority {
             ldap.authority = typed.trim_start_matches('\u{feff}').trim().replace("\r\n", "\n");
             let fits = typed.len() <= AUTHORITY_BYTES_MAX && !typed.contains("PRIVATE KEY");
@@ -199,13 +213,8 @@ impl DirectorySettings {
         let remedy = "Write a filter of up to 50 parts, such as (objectClass=inetOrgPerson), or nothing.";
         faults.unless(ldap.filter.is_empty() || is_filter(&ldap.filter), "filter", remedy);
         ldap.attributes = self.attributes.clone().unwrap_or(std::mem::take(&mut ldap.attributes));
-        if ldap.attributes.is_empty() {
-            let usual = if ldap.is_active_directory {
-                "mail proxyAddresses"
-            } else {
-                "mail mailLocalAddress mailAlternateAddress"
-            };
-            ldap.attributes = usual.split(' ').map(String::from).collect();
+        if ldap.attributes.is_empty() || ldap.attributes == ADDRESS_ATTRIBUTES {
+            ldap.attributes = ldap.usual_attributes().iter().map(ToString::to_string).collect();
         }
         let is_name = |name: &String| {
             name.len() <= 64
@@ -218,6 +227,7 @@ impl DirectorySettings {
 
     fn change_graph(&self, graph: &mut Graph, faults: &mut Faults) {
         let id = |typed: &String| typed.trim().trim_matches(['{', '}']).to_ascii_lowercase();
+        graph.reads_contacts &= self.client_id.as_ref().is_none_or(|typed| id(typed) == graph.client_id);
         graph.cloud = self.cloud.unwrap_or(graph.cloud);
         if let Some(typed) = self.tenant.as_ref().map(id) {
             graph.tenant =
@@ -264,7 +274,10 @@ impl DirectorySettings {
             ));
         }
         let invalid = |text: String| ServiceError::invalid("always_accepted", sentence(&text));
-        for typed in self.always_accepted.iter().flatten() {
+        let entries = |item: &String| {
+            if item.matches('@').count() > 1 { Pasted::of(item).entries } else { vec![item.clone()] }
+        };
+        for typed in &Vec::from_iter(self.always_accepted.iter().flatten().flat_map(entries)) {
             let ListEntry { domain, name } =
                 ListEntry::parse(typed).map_err(|why| invalid(why.to_string()))?;
             let feed = feeds

@@ -134,11 +134,13 @@ impl Job {
                 tx.put(&key, &result)?;
             }
         }
-        if let Source::Graph(graph) = &mut directory.source
-            && graph.keys.len() > 1
-            && !finished.used_old_key
-        {
-            graph.keys.truncate(1);
+        if let Source::Graph(graph) = &mut directory.source {
+            graph.reads_contacts = !finished.counts.lacks_contacts;
+            if !finished.used_old_key {
+                graph.keys.truncate(1);
+            }
+        }
+        if directory != self.directory {
             tx.put(&directory.key(), &directory)?;
         }
         Ok((state, news))

@@ -1,23 +1,39 @@
 //! Lists, adds and removes allowed and blocked senders.
 
 use holdfast_core::queue::named_setting::quoted;
-use holdfast_relay::config::network::Network;
-use holdfast_relay::tenancy::filter::senders::{self, LIST_MAX, SenderAction, SenderEntry};
+use holdfast_core::smtp::address::Mailbox;
+use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::filter::senders::{self, LIST_MAX, Match, Origin, SenderAction, SenderEntry};
 use holdfast_relay::tenancy::{Page, PageRequest, Permission, ServiceError, ServiceResult};
 
 use super::mailbox::Place;
 use super::settings::require_level;
 use crate::customers::caller::Caller;
 
-/// The shortest prefixes of an entry's network, in IPv4 and in IPv6.
-const PREFIX_BITS_MIN: (u32, u32) = (16, 32);
+/// Senders to add to a list.
+pub struct NewSenders<'a> {
+    /// The senders, as they were typed.
+    pub typed: &'a [&'a str],
+    /// What their entries do.
+    pub action: SenderAction,
+    /// A further network of each.
+    pub network: Option<&'a str>,
+    /// True to drop the networks that they have.
+    pub drops_networks: bool,
+}
+
+/// A refused message whose sender is being allowed.
+pub struct RefusedMessage<'a> {
+    /// Its recipient.
+    pub to: &'a str,
+    /// Its envelope sender and its author. Either may be empty.
+    pub senders: [&'a str; 2],
+    /// Its client's address.
+    pub client: &'a str,
+}
 
 fn check_network(typed: &str, action: SenderAction) -> ServiceResult<String> {
-    let is_narrow = |network: &Network| match network.prefix() {
-        (first, bits) if first.is_ipv4() => bits >= PREFIX_BITS_MIN.0,
-        (_, bits) => bits >= PREFIX_BITS_MIN.1,
-    };
-    let fault = match Network::parse(typed.trim()).filter(is_narrow) {
+    let fault = match senders::narrow_network(typed) {
         _ if action == SenderAction::Block => "A block counts from every network. Leave this empty.",
         Some(network) => return Ok(network.cidr()),
         None => "Enter an IP address or a network such as 192.0.2.0/24, no wider than /16, or /32 in IPv6.",
@@ -46,9 +62,7 @@ impl Caller {
     pub async fn add_senders(
         &self,
         place: Place<'_>,
-        typed: &[&str],
-        action: SenderAction,
-        network: Option<&str>,
+        NewSenders { typed, action, network, drops_networks }: NewSenders<'_>,
     ) -> ServiceResult<Vec<SenderEntry>> {
         self.read(|view| self.scope(view, place, Permission::SendersChange))?;
         if !(1..=LIST_MAX).contains(&typed.len()) {
@@ -60,29 +74,88 @@ impl Caller {
         let read = |typed: &&str| {
             let fault = || {
                 format!(
-                    "{} is no address or domain. Write `news@example.org` or `example.org`.",
+                    "{} is no address or domain. Write `news@example.org`, `news*@example.org`, `example.org`, \
+                     or a network of at most /16, such as `192.0.2.0/24`.",
                     quoted(typed)
                 )
             };
             senders::parse(typed).ok_or_else(|| ServiceError::invalid("sender", fault()))
         };
         let names = typed.iter().map(read).collect::<ServiceResult<Vec<String>>>()?;
+        if action == SenderAction::Allow
+            && self.principal.mailbox.is_some()
+            && names.iter().any(|it| senders::narrow_network(it).is_some())
+        {
+            return Err(ServiceError::invalid(
+                "sender",
+                "Only an administrator can allow all mail from an IP address.",
+            ));
+        }
         let network = network.map(|typed| check_network(typed, action)).transpose()?;
         self.change(|tx| {
             let scope = self.scope(tx, place, Permission::SendersChange)?;
             scope.access.require_owner().and(require_level(tx))?;
-            let entry = |sender: &String| SenderEntry {
-                sender: sender.clone(),
-                action,
-                network: network.clone(),
-                changed_at: tx.now(),
+            let list = senders::list(&scope.holder, scope.mailbox.as_deref());
+            let entry = |sender: &String| {
+                let earlier = tx.peek(&list.key(sender))?.filter(|_| !drops_networks);
+                SenderEntry::new(sender, action, network.as_deref(), earlier, tx.now())
             };
-            let entries = Vec::from_iter(names.iter().map(entry));
+            let entries = names.iter().map(entry).collect::<ServiceResult<Vec<_>>>()?;
             senders::put(tx, &scope.holder, scope.mailbox.as_deref(), &entries)?;
             let named = if names.len() <= 5 { names.join(", ") } else { format!("{} senders", names.len()) };
             Ok((entries, scope.event(&format!("{} {named} for", verb(action)))))
         })
         .await
+    }
+
+    /// Removes the blocks of a message's own addresses from all lists that the caller may change.
+    ///
+    /// Returns a sentence for each block that stays, because it is wider or in another list.
+    pub async fn lift_blocks(
+        &self,
+        place: Place<'_>,
+        message: &RefusedMessage<'_>,
+    ) -> ServiceResult<Vec<String>> {
+        let addresses = message.senders.map(|it| Mailbox::parse_international(it).ok());
+        let [sender, author] = addresses.each_ref().map(Option::as_ref);
+        let origin = Origin {
+            sender,
+            author,
+            is_list: true,
+            client: message.client.parse().ok(),
+            ..Origin::default()
+        };
+        let to = Mailbox::parse_international(message.to).ok();
+        let lifted = self.commit(|tx| {
+            let (here, mut staying) = (self.scope(tx, place, Permission::SendersChange)?, Vec::new());
+            let to = to.as_ref().filter(|it| it.domain() == here.holder.domain);
+            let mailbox = here.mailbox.or(to.map(|it| tx.queue().mailbox_name(it))).unwrap_or_default();
+            for Match { domain, is_of_mailbox, entry } in
+                senders::matches(tx, &here.holder, &mailbox, &origin)?
+            {
+                let there = Place { domain: &domain, mailbox: is_of_mailbox.then_some(&*mailbox), ..place };
+                let name = &entry.sender;
+                match self.scope(tx, there, Permission::SendersChange) {
+                    _ if !entry.blocks() => {}
+                    Ok(scope) if addresses.iter().flatten().any(|it| senders::spelling(it) == *name) => {
+                        tx.delete(&senders::list(&scope.holder, there.mailbox).key(name));
+                        self.record(
+                            tx,
+                            ActivityKind::Change,
+                            scope.event(&format!("Removed {name} from the senders of")),
+                        );
+                    }
+                    Ok(_) if is_of_mailbox => {
+                        staying.push(format!("Remove {name} from the senders of {mailbox}@{domain}."))
+                    }
+                    Ok(_) => staying.push(format!("Remove {name} from the senders of {domain}.")),
+                    Err(_) => staying.push("Ask an administrator to remove their block.".into()),
+                }
+            }
+            staying.dedup();
+            Ok(staying)
+        });
+        Ok(lifted.await?.0)
     }
 
     /// Removes a sender from a list.

@@ -12,6 +12,7 @@ use holdfast_core::queue::MessageId;
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::counts::DAY_S;
 use holdfast_relay::tenancy::domain::Owner;
+use holdfast_relay::tenancy::filter::senders::Remedy;
 use holdfast_relay::tenancy::zone::Zone;
 use holdfast_relay::tenancy::{Permission, ServiceError, ServiceResult, Timestamp, View};
 use holdfast_relay::trace::listing::{Listed, Place, Wanted};
@@ -47,7 +48,7 @@ const END_OF_TIME: Time = Time(1 << 47);
 /// A search of the log. All parts that are given must match.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 pub struct LogQuery {
-    /// A recipient, a sender, a domain, a part of an address, a Message-ID or a queue id.
+    /// A recipient, a sender, the address in From, a domain, a part of an address, a Message-ID or a queue id.
     pub q: Option<String>,
     /// One of the customer's domains.
     pub domain: Option<String>,
@@ -73,6 +74,8 @@ pub struct LogItem {
     pub time: Timestamp,
     /// The envelope sender; empty for the null sender.
     pub from: String,
+    /// The address in From; null if it is not on record.
+    pub author: Option<String>,
     /// The recipient.
     pub to: String,
     /// What became of it.
@@ -87,6 +90,9 @@ pub struct LogItem {
     pub put_off: bool,
     /// For a refusal, the client's name and address.
     pub client: Option<String>,
+    /// For a refusal by the filter, the allowance that would prevent it.
+    #[serde(skip)]
+    pub remedy: Option<Remedy>,
 }
 
 /// A page of the log.
@@ -193,10 +199,14 @@ fn timestamp(time: Time) -> Timestamp {
 impl From<Refusal> for LogItem {
     fn from(refusal: Refusal) -> LogItem {
         let put_off = refusal.is_temporary();
-        let Refusal { time, client, sender, recipient, message_id, reason, reply } = refusal;
+        let Refusal { time, client, sender, recipient, message_id, author, remedy, reason, reply } = refusal;
+        // A block at RCPT precedes the header.
+        let at_rcpt = (reason == "filter" && message_id.is_none()).then_some(Remedy::Author);
         LogItem {
             id: None,
             time: timestamp(time),
+            author,
+            remedy: remedy.as_deref().and_then(Remedy::parse).or(at_rcpt),
             from: sender,
             to: recipient,
             outcome: Outcome::Refused,
@@ -223,6 +233,7 @@ fn items_of(story: Story, time: Time, wanted: &Wanted) -> Vec<LogItem> {
         (MessageId::parse(&story.id), story.sender.as_deref(), story.message_id.as_deref());
     let query =
         Query::parse_leniently(&wanted.query).filter(|query| !query.matches_message(id, sender, header));
+    let query = query.filter(|query| !story.author.as_ref().is_some_and(|it| query.matches_address(it)));
     let recipients =
         story.recipients.iter().filter(|to| wanted.outcome.is_none_or(|outcome| outcome == to.state));
     let recipients =
@@ -232,6 +243,8 @@ fn items_of(story: Story, time: Time, wanted: &Wanted) -> Vec<LogItem> {
         time: timestamp(arrival(&story).unwrap_or(time)),
         from: sender.unwrap_or_default().into(),
         to: to.address.clone(),
+        author: story.author.clone(),
+        remedy: None,
         outcome: to.state,
         detail: to.detail.clone(),
         message_id: story.message_id.clone(),

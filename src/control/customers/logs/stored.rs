@@ -175,6 +175,7 @@ fn merge(own: &mut Account, stored: Account) {
     own.events.splice(..0, stored.events.into_iter().filter(|it| first.is_none_or(|first| it.time < first)));
     own.recipients.retain(|it| !stored.recipients.contains(it));
     own.recipients.splice(..0, stored.recipients);
+    own.author = own.author.take().or(stored.author);
     own.message_id = own.message_id.take().or(stored.message_id);
     (own.sender, own.size) = (own.sender.take().or(stored.sender), own.size.or(stored.size));
 }

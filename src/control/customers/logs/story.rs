@@ -27,6 +27,8 @@ pub struct LogStory {
     pub message_id: Option<String>,
     /// The envelope sender; empty for the null sender.
     pub from: Option<String>,
+    /// The address in From; null if it is not on record.
+    pub author: Option<String>,
     /// The size in bytes.
     pub size: Option<u64>,
     /// The recipients that the caller may see.
@@ -93,6 +95,7 @@ impl From<&Story> for LogStory {
             id: story.id.clone(),
             message_id: story.message_id.clone(),
             from: story.sender.clone(),
+            author: story.author.clone(),
             size: story.size,
             recipients: recipients
                 .map(|it| LogRecipient {

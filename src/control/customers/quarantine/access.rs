@@ -12,8 +12,8 @@ use holdfast_relay::filter::reading::{Heading, one_line};
 use holdfast_relay::tenancy::activity::Topic;
 use holdfast_relay::tenancy::domain::Owner;
 use holdfast_relay::tenancy::filter::decision::{Decision, Request};
-use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::filter::settings::RecoverRight;
+use holdfast_relay::tenancy::filter::{place, senders};
 use holdfast_relay::tenancy::{CustomerId, Event, Permission, ServiceResult, Timestamp, View};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -103,7 +103,7 @@ pub(super) fn for_user(decision: Decision) -> Decision {
 
 /// Returns the address in From, or else the envelope sender.
 pub(super) fn from_of(item: &Item, heading: &Heading) -> String {
-    let address = heading.author.as_ref().or(item.row.envelope.sender.0.as_ref());
+    let address = heading.names.author.as_ref().or(item.row.envelope.sender.0.as_ref());
     one_line(&address.map(ToString::to_string).unwrap_or_default(), ADDRESS_CHARS_MAX)
 }
 
@@ -175,9 +175,15 @@ impl Caller {
         let (judgement, class) = (item.judgement(), item.judged().class);
         let (recover, delete) =
             (self.right_to_recover(class), self.principal.has(Permission::QuarantineRecover));
-        let lists = delete && self.principal.has(Permission::SendersChange) && heading.author.is_some();
-        let owner =
-            heading.author.as_ref().map(|author| view.peek(&Owner::key(author.domain()))).transpose()?;
+        let lists = delete
+            && self.principal.has(Permission::SendersChange)
+            && heading.names.author.as_ref().is_some_and(|it| senders::exactly(&it.to_string()).is_some());
+        let owner = heading
+            .names
+            .author
+            .as_ref()
+            .map(|author| view.peek(&Owner::key(author.domain())))
+            .transpose()?;
         let is_colleague = owner.flatten().is_some_and(|it| it.customer.as_str() == item.holder().customer);
         let choices = Choices {
             delete,

@@ -221,7 +221,7 @@ impl Caller {
             (self.describe_item(tx, item, heading)?.choices, item.holder(), &item.judged().mailbox);
         let (action, is_offered) =
             if allows { (SenderAction::Allow, choices.allow) } else { (SenderAction::Block, choices.block) };
-        let Some(author) = heading.author.as_ref().filter(|_| is_offered) else {
+        let Some(author) = heading.names.author.as_ref().filter(|_| is_offered) else {
             return Ok(" Its sender may be forged, so no list was changed.".into());
         };
         let client = item
@@ -235,8 +235,9 @@ impl Caller {
             (senders::spelling(author), client.map(|client| Network::around(client.address).cidr()));
         let place =
             network.as_ref().map(|it| format!(", for mail from the network {it}")).unwrap_or_default();
-        let entry = SenderEntry { sender: sender.clone(), action, network, changed_at: tx.now() };
-        match senders::put(tx, holder, Some(mailbox), &[entry]) {
+        let earlier = tx.get(&senders::list(holder, Some(mailbox)).key(&sender))?;
+        let entry = SenderEntry::new(&sender, action, network.as_deref(), earlier, tx.now());
+        match entry.and_then(|entry| senders::put(tx, holder, Some(mailbox), &[entry])) {
             // A full list must not keep anybody from their mail.
             Err(ServiceError::Refused(why)) => return Ok(format!(" Its sender was not added. {why}")),
             other => other?,
@@ -246,8 +247,12 @@ impl Caller {
             ActivityKind::Change,
             event(customer, item, &format!("{} {sender} because of", verb(action))),
         );
+        let envelope = &item.row.envelope;
+        let origin = heading
+            .names
+            .origin(envelope.sender.0.as_ref(), envelope.extensions.submitter.as_ref().map(|it| it.address));
         let is_overruled =
-            allows && senders::naming(tx, holder, mailbox, author)?.iter().any(SenderEntry::blocks);
+            allows && senders::matches(tx, holder, mailbox, &origin)?.iter().any(|it| it.entry.blocks());
         Ok(match (allows, is_overruled) {
             (true, true) => " Its sender stays blocked by another entry.".into(),
             (true, false) => format!(" Its sender is allowed from now on{place}."),

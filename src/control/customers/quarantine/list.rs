@@ -9,7 +9,7 @@ use holdfast_cluster::BODY_BYTES_MAX;
 use holdfast_core::queue::quarantine::{Class, Entry, Holder, ITEMS_MAX, ItemId, Position};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::filter::policy::filtered;
-use holdfast_relay::filter::reading::{READ_BYTES_MAX, Reading};
+use holdfast_relay::filter::reading::Reading;
 use holdfast_relay::tenancy::activity::Topic;
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::filter::decision::Request;
@@ -261,9 +261,7 @@ impl Caller {
         self.required_look(event(&customer, &item, verb)).await?;
         let mut reading = None;
         if reads {
-            let content = self.service.operations.content_of(&item, READ_BYTES_MAX).await?;
-            reading =
-                Some(holdfast_cluster::blocking(move || Reading::of(&content)).await.unwrap_or_default());
+            reading = Some(self.service.operations.reading_of(&item).await?);
         }
         Ok(self
             .describe_all(vec![item])

@@ -55,7 +55,7 @@ pub struct CredentialInfo {
     pub networks: Vec<String>,
     /// The id of its Microsoft tenant.
     pub tenant: Option<String>,
-    /// True if it may forward mail with a foreign From, which we do not sign.
+    /// True if it may forward other people's mail, which we do not sign.
     pub forwarding: bool,
     /// The time of creation.
     pub created_at: Timestamp,
@@ -80,7 +80,7 @@ pub struct NewCredential {
     pub networks: Vec<String>,
     /// The tenant's id, for the kind `microsoft`.
     pub tenant: Option<String>,
-    /// Allows a foreign From under an envelope sender of your own.
+    /// Allows other people's mail, as aliases, groups and redirects send it. A mail server needs this.
     #[serde(default)]
     pub forwarding: bool,
     /// The end; none by default.

@@ -22,6 +22,8 @@ use crate::operations::dkim::KeyReport;
 pub struct Smarthost {
     /// The host name.
     pub host: String,
+    /// The host for Microsoft 365, which connects only to port 25; null if there is none.
+    pub microsoft_host: Option<String>,
     /// The ports, the usual one first.
     pub ports: Vec<SubmissionPort>,
 }
@@ -111,7 +113,7 @@ impl Caller {
             self.principal.domain(view, customer, domain, permission).and_then(|_| self.service.offer(view))
         })?;
         let host = if offer.host.is_empty() { self.service.mx_hosts()?.swap_remove(0) } else { offer.host };
-        Ok(Smarthost { host, ports: offer.ports })
+        Ok(Smarthost { host, microsoft_host: offer.microsoft_host, ports: offer.ports })
     }
 
     /// Checks a domain's records now, and returns all about its outgoing mail.

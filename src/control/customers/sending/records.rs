@@ -19,6 +19,9 @@ use serde::Serialize;
 use crate::customers::domain_dns::NO_ANSWER;
 use crate::operations::dkim::KeyReport;
 
+const NO_ROOM_FOR_INCLUDE: &str = " It names our addresses, because our include would exceed the ten lookups \
+    that SPF allows. We write to you when it lacks a new address.";
+
 /// The state of one kind of record.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct RecordCheck {
@@ -115,53 +118,83 @@ impl<'a> Published<'a> {
         .await
     }
 
-    /// Judges SPF for each of our `addresses`. Our record `include` is advised only if it covers them.
+    /// Judges the whole SPF record, and its result for each of our `addresses`.
     pub(super) async fn judge_spf(&self, addresses: &BTreeSet<IpAddr>, include: &str) -> RecordCheck {
-        let outcomes = self.spf_of(self.domain, addresses).await;
-        let has = |verdict| outcomes.iter().any(|it| it.verdict == verdict);
-        let Some(lookups) = outcomes.iter().map(|it| it.lookups).max() else {
+        if addresses.is_empty() {
             return RecordCheck::new(
                 StepState::Blocked,
                 "Our addresses are not known yet. Try again shortly.",
             );
-        };
+        }
+        let (outcomes, most) = (self.spf_of(self.domain, addresses).await, spf::LOOKUPS_MAX);
         let missing = addresses.iter().zip(&outcomes).filter(|(_, it)| it.verdict != Verdict::Pass);
         let missing = Vec::from_iter(missing.map(|(address, _)| address));
-        if missing.is_empty() {
+        let lookups = spf::count_lookups(self, self.domain).await;
+        if lookups == Err(Verdict::TempError) || outcomes.iter().any(|it| it.verdict == Verdict::TempError) {
+            return RecordCheck::unanswered();
+        }
+        if let (Ok(lookups), []) = (lookups, &missing[..]) {
             let text = format!(
-                "It covers all our addresses, with {lookups} of the {} lookups that SPF allows.",
-                spf::LOOKUPS_MAX
+                "It covers all our addresses, and needs {lookups} of the {most} lookups that SPF allows."
             );
             return RecordCheck::new(Done, text);
         }
-        if has(Verdict::TempError) {
-            return RecordCheck::unanswered();
-        }
-        let term = |address: &&IpAddr| format!("{}:{address}", if address.is_ipv4() { "ip4" } else { "ip6" });
-        let terms = match self.spf_of(include, addresses).await.iter().all(|it| it.verdict == Verdict::Pass) {
-            true => format!("include:{include}"),
-            false => Vec::from_iter(missing.iter().map(term)).join(" "),
-        };
+        let term = |address: &IpAddr| format!("{}:{address}", if address.is_ipv4() { "ip4" } else { "ip6" });
+        let (by_name, by_address) =
+            (vec![format!("include:{include}")], Vec::from_iter(addresses.iter().map(term)));
+        let is_complete = self.spf_of(include, addresses).await.iter().all(|it| it.verdict == Verdict::Pass);
+        let choices = &[&by_name, &by_address][usize::from(!is_complete)..];
         let texts = self.texts[0].1.iter().flatten();
         let present =
             Vec::from_iter(texts.filter_map(|text| {
                 text.split_at_checked(6).filter(|it| it.0.eq_ignore_ascii_case("v=spf1"))
             }));
-        match present[..] {
-            [] => RecordCheck::new(Open, "The domain has no SPF record. Publish this one, and add any other service that sends for you.")
-                .wanting(self.domain, &format!("v=spf1 {terms} ~all")),
-            [_] if has(Verdict::PermError) => RecordCheck::new(Problem, format!(
-                "Your SPF record is malformed, includes a name without a record, or needs more than {} lookups. Mend it, with `{terms}` in it.", spf::LOOKUPS_MAX)),
-            [(_, rest)] => {
-                let (state, which) = match missing.len() == addresses.len() {
-                    true => (Open, "our addresses".into()),
-                    false => (Problem, Vec::from_iter(missing.iter().map(ToString::to_string)).join(", ")),
-                };
-                RecordCheck::new(state, format!("Your SPF record does not cover {which}. Replace it with this one."))
-                    .wanting(self.domain, &format!("v=spf1 {terms}{rest}"))
+        let rest = match (&present[..], choices[0].join(" ")) {
+            ([(_, rest)], _) => rest,
+            ([], terms) => {
+                let text = "The domain has no SPF record. Publish this one, and add any other service that sends for you.";
+                return RecordCheck::new(Open, text).wanting(self.domain, &format!("v=spf1 {terms} ~all"));
             }
-            _ => RecordCheck::new(Problem, format!("The domain has several SPF records, so none counts. Merge them into one, with `{terms}` in it.")),
+            (_, terms) => {
+                let text = format!(
+                    "The domain has several SPF records, so none counts. Merge them into one, with `{terms}` in it."
+                );
+                return RecordCheck::new(Problem, text);
+            }
+        };
+        let is_ours = |term: &str| {
+            by_name.iter().chain(&by_address).any(|it| it.eq_ignore_ascii_case(term.trim_matches(['+', '.'])))
+        };
+        let others =
+            String::from_iter(rest.split_whitespace().filter(|it| !is_ours(it)).flat_map(|it| [" ", it]));
+        let (state, fault) = match missing.len() {
+            _ if lookups.is_err() => (Problem, "fails for some of your senders".into()),
+            count if count == addresses.len() => (Open, "does not cover our addresses".into()),
+            _ => (
+                Problem,
+                format!(
+                    "does not cover {}",
+                    Vec::from_iter(missing.iter().map(ToString::to_string)).join(", ")
+                ),
+            ),
+        };
+        for (terms, note) in choices.iter().zip(["", NO_ROOM_FOR_INCLUDE]) {
+            let record = format!("v=spf1 {}{others}", terms.join(" "));
+            let texts = [(self.domain.into(), Ok(vec![record.clone()])), self.texts[1].clone()];
+            match spf::count_lookups(&Published { texts, ..*self }, self.domain).await {
+                Ok(_) => {
+                    let text = format!("Your SPF record {fault}. Replace it with this one.{note}");
+                    return RecordCheck::new(state, text).wanting(self.domain, &record);
+                }
+                Err(Verdict::TempError) => return RecordCheck::unanswered(),
+                Err(_) => {}
+            }
         }
+        let text = format!(
+            "Your SPF record is malformed, includes a name without a record, or needs more than {most} lookups. \
+             It therefore fails for some of your senders. Mend it, and check again."
+        );
+        RecordCheck::new(Problem, text)
     }
 
     /// Judges DMARC for mail that the domain's key has signed.

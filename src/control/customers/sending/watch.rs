@@ -1,4 +1,4 @@
-//! The rounds of the primary's leader: reached limits and DNS records.
+//! The rounds of the primary's leader: reached limits, refusals and DNS records.
 //!
 //! | a domain's keys | its records are checked |
 //! | --- | --- |
@@ -11,18 +11,21 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, stream};
 use holdfast_cluster::LogIndex;
+use holdfast_core::queue::tables::sending::Refusal;
 use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::dkim_keys::{DkimKeys, KeyState};
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::kind::Kind;
+use holdfast_relay::tenancy::sending::refusal_mail;
 use holdfast_relay::tenancy::sending::suspension::Suspension;
 use holdfast_relay::tenancy::{CustomerId, ServiceError, ServiceResult};
 
 use crate::customers::context::Service;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const REFUSALS_PAUSE: Duration = Duration::from_secs(4);
 const DAY: Duration = Duration::from_secs(86_400);
 /// Pause after a check that failed, or that DNS did not answer.
 const RETRY_PAUSE: Duration = Duration::from_secs(600);
@@ -44,6 +47,38 @@ impl Service {
                 job.note(&why);
             }
         }
+    }
+
+    /// Tells administrators of refusals likewise.
+    pub(crate) async fn watch_refusals(self: Arc<Self>, job: BackgroundJob) {
+        let mut known = Vec::new();
+        loop {
+            job.rest(REFUSALS_PAUSE).await;
+            if self.next_round(&job).await {
+                let recent = Box::pin(self.operations.recent_refusals()).await;
+                let new =
+                    recent.iter().filter(|it| !known.contains(*it)).map(|it| (&*it.credential, it)).collect();
+                match Box::pin(self.tell_refusals(new)).await {
+                    Ok(()) => known = recent,
+                    Err(why) => job.note(&why),
+                }
+            }
+        }
+    }
+
+    async fn tell_refusals(&self, by_credential: BTreeMap<&str, &Refusal>) -> ServiceResult<()> {
+        let (prefix, mut due) = (Kind::Credential.key(""), Vec::new());
+        // A refusal does not name its customer, but the key of its credential does.
+        if !by_credential.is_empty() {
+            due.extend(lock(&self.operations.queue).records().range(&prefix, None).filter_map(|(key, _)| {
+                let (customer, id) = key[prefix.len()..].split_once('/')?;
+                Some((*by_credential.get(id)?, CustomerId::parse(customer)?))
+            }));
+        }
+        for (refusal, customer) in due {
+            self.commit(|tx| refusal_mail::tell(tx, &customer, refusal, &self.settings().site.url)).await?;
+        }
+        Ok(())
     }
 
     /// Checks DNS records likewise. It is a job apart, so that silent name servers delay no suspension.

@@ -145,7 +145,7 @@ impl Service {
         let attempt = Attempt::begin(view, login, browser, purpose, clock::random())?;
         let query = issuer::form(&[
             ("response_type", "code"),
-            ("scope", "openid"),
+            ("scope", scope_at(&attempt.sso.endpoints.authorization)),
             ("client_id", &attempt.sso.client_id),
             ("redirect_uri", &self.redirect_uri(login)),
             ("state", &attempt.state),
@@ -288,4 +288,15 @@ impl Caller {
         })
         .await
     }
+}
+
+/// Returns the least scope that a provider takes. We read no address, but Google wants more than `openid`.
+fn scope_at(endpoint: &str) -> &'static str {
+    if endpoint.starts_with("https://accounts.google.com/") { "openid email" } else { "openid" }
+}
+
+#[test]
+fn only_google_is_asked_for_the_address() {
+    let endpoints = ["https://accounts.google.com/o/oauth2/v2/auth", "https://login.example.org/authorize"];
+    assert_eq!(endpoints.map(scope_at), ["openid email", "openid"]);
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::act::ItemId;
 use super::judgement::{Class, Holder};
-use crate::queue::message::{Message, MessageId, RecipientState};
+use crate::queue::message::{Message, MessageId};
 
 /// Least bytes that a message counts, so that a bound on bytes also bounds memory.
 const CHARGE_BYTES_MIN: u64 = 16 << 10;
@@ -101,19 +101,31 @@ impl QuarantineIndex {
     }
 
     fn update(&mut self, message: &Message, only: Option<usize>, is_added: bool) {
-        let Some(judgement) = message.envelope.judgement().filter(|_| message.has_quarantined()) else {
+        if !message.has_quarantined() {
             return;
-        };
-        let (number, usage) = self.holders.entry(judgement.holder.clone()).or_insert_with(|| {
+        }
+        let mut by_holder = BTreeMap::<_, Vec<u16>>::new();
+        for (holder, n) in message.quarantined().filter_map(|n| Some((message.envelope.holder(n)?, n))) {
+            by_holder
+                .entry(holder)
+                .or_default()
+                .extend(only.is_none_or(|only| only == usize::from(n)).then_some(n));
+        }
+        by_holder
+            .iter()
+            .for_each(|(holder, recipients)| self.update_holder(message, holder, recipients, is_added));
+    }
+
+    /// A message counts in full for each of its holders.
+    fn update_holder(&mut self, message: &Message, holder: &Holder, recipients: &[u16], is_added: bool) {
+        let (number, usage) = self.holders.entry(holder.clone()).or_insert_with(|| {
             self.last_number += 1;
             (self.last_number, Usage::default())
         });
-        let (recipients, mut items) = (&message.envelope.recipients, 0);
-        for (n, (recipient, judged)) in recipients.iter().zip(&judgement.recipients).enumerate() {
-            if recipient.state != RecipientState::Quarantined || only.is_some_and(|only| only != n) {
-                continue;
-            }
-            let item = ItemId { message: message.id, recipient: n as u16 };
+        let mut items = 0;
+        for &recipient in recipients {
+            let Some(judged) = message.envelope.judged(recipient) else { continue };
+            let item = ItemId { message: message.id, recipient };
             let position = Position { born_ms: message.born().0, item };
             let mailbox = crc32fast::hash(judged.mailbox.as_bytes());
             for (lists, hash) in [(&mut self.by_holder, 0), (&mut self.by_mailbox, mailbox)] {
@@ -125,7 +137,7 @@ impl QuarantineIndex {
             }
             items += 1;
         }
-        let bytes = charge(message.size, recipients.len());
+        let bytes = charge(message.size, message.envelope.recipients.len());
         for sum in [&mut *usage, &mut self.total] {
             *sum = match is_added {
                 true => *sum + Usage { items, bytes },
@@ -133,7 +145,7 @@ impl QuarantineIndex {
             };
         }
         if *usage == Usage::default() {
-            self.holders.remove(&judgement.holder);
+            self.holders.remove(holder);
         }
     }
 

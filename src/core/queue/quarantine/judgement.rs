@@ -136,7 +136,7 @@ pub struct Judged {
 /// The judgement of a message.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct Judgement {
-    /// The party whose settings decided.
+    /// The holder of the first recipient. `Envelope::holder` knows that of each.
     pub holder: Holder,
     /// The score; `None` if rspamd gave none.
     pub score: Option<Score>,

@@ -17,6 +17,7 @@ use crate::queue::message::{ClusterTime, RecipientState};
 use crate::queue::settlement::DeliveryStatus;
 use crate::queue::state::Queue;
 use crate::queue::{feature_level, known_tags};
+use crate::smtp::address::Mailbox;
 
 fn holder(n: u16) -> Holder {
     Holder { customer: "c".into(), domain: format!("d{}.example", n % 2) }
@@ -36,6 +37,10 @@ fn accept(world: &mut World, n: u16, states: &[RecipientState]) -> CommandResult
     let recipients = (0..states.len()).map(judged).collect();
     envelope.extensions.tagged.judgement =
         Some(Judgement { holder: holder(n), recipients, ..Judgement::default() }.into());
+    if n > 3 {
+        envelope.recipients[1].address = Mailbox::parse("r1@other.example").unwrap();
+        envelope.extensions.tagged.holders.insert("other.example".into(), holder(n + 1));
+    }
     world.apply(Command::Accept { id: id(n), envelope, size: 9, pieces: Vec::new() }, 9)
 }
 

@@ -167,6 +167,14 @@ impl Sending {
         self.refusals.entries().get(&key_of(customer)).map_or(&[], |row| &row.value)
     }
 
+    /// Lists the refusals of all customers that were given after `unix_s`.
+    pub fn refusals_after(&self, unix_s: u64) -> impl Iterator<Item = &Refusal> {
+        self.refusals
+            .entries()
+            .values()
+            .flat_map(move |row| row.value.iter().take_while(move |it| it.unix_s > unix_s))
+    }
+
     /// Counts a message's recipients. Returns false, and counts nothing, if they pass a limit.
     pub(crate) fn count_accepted(&mut self, now: ClusterTime, outgoing: &Outgoing, recipients: u32) -> bool {
         let Outgoing { account, quota, .. } = outgoing;

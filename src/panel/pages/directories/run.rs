@@ -171,6 +171,14 @@ fn run_facts(run: &Run) -> Vec<(&'static str, Markup)> {
             "Addresses found",
             html! { (number(read.addresses)) " in " (counted(number(read.entries), "object")) },
         ));
+        facts.extend(read.lacks_contacts.then(|| {
+            (
+                "Not read",
+                ui::prose(
+                    "Mail contacts. If any has an address of your domains, grant `OrgContact.Read.All`.",
+                ),
+            )
+        }));
         facts.push(("Skipped", html! {
             (number(read.foreign)) " of other domains, " (number(read.repeated)) " repeated, " (number(read.malformed)) " malformed"
             @if read.malformed > 0 { ": " (ui::prose(&read.malformed_examples.join(", "))) }

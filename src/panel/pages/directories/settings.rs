@@ -2,12 +2,13 @@
 
 use holdfast_core::queue::named_setting::text_of;
 use holdfast_relay::tenancy::directory::settings::DirectoryKind;
+use holdfast_relay::tenancy::pasted_list::Pasted;
 use holdfast_relay::tenancy::unicode::readable;
 use holdfast_relay::tenancy::{Permission, Versioned};
 use serde_json::json;
 
 use super::run::{DIRECTORY, WAIT_S, below, place};
-use crate::pages::filter::entries;
+
 use crate::prelude::*;
 use crate::realm;
 use holdfast_control::customers::directories::info::DirectoryInfo;
@@ -69,6 +70,7 @@ async fn form(cx: Context) -> PageResult {
         ("attributes", ldap.attributes.join(", ")),
         ("authority", ldap.authority),
         ("pin", ldap.pin),
+        ("certificate_name", ldap.certificate_name),
         ("cloud", text_of(&json!(graph.cloud))),
         ("tenant", graph.tenant),
         ("client_id", graph.client_id),
@@ -117,6 +119,7 @@ fn ldap_fields(cx: &Context, form: &Form, kind: DirectoryKind) -> Result<Markup,
         (ui::grid(html! {
             (ui::card("A private certificate", html! {
                 (form.textarea("authority", "Your certificate authority").optional().mono().rows(2).hint("Its certificate in PEM (Base-64)."))
+                (form.input("certificate_name", "Name in the certificate").optional().hint("If that is an inner one, such as `dc1.corp.local`."))
                 (form.input("pin", "Or pin the server's key").optional().mono().hint("Its SHA-256. A failed run shows it."))
             }))
             (ui::card("Search", html! {
@@ -133,7 +136,7 @@ fn graph_fields(cx: &Context, form: &Form) -> Result<Markup, Failure> {
         html! {
             ol {
                 li { "In Microsoft Entra, make a new app registration." }
-                li { "Give it the application permissions " code { "User.Read.All" } " and " code { "GroupMember.Read.All" } " of Microsoft Graph, and grant admin consent." }
+                li { "Give it the application permissions " code { "User.Read.All" } ", " code { "GroupMember.Read.All" } " and " code { "OrgContact.Read.All" } " of Microsoft Graph, and grant admin consent." }
                 li { "Enter its two ids here. You then get a certificate to upload, so we need no secret of yours." }
             }
             (form.radios("cloud", "Cloud", &CLOUDS))
@@ -150,7 +153,7 @@ fn posted(cx: &Context) -> DirectorySettings {
         kind: Some(kind_of(cx)),
         name: given("name"),
         domains: Some(cx.fields("domains")),
-        always_accepted: Some(entries(cx.field("always_accepted")).into_iter().map(String::from).collect()),
+        always_accepted: Some(Pasted::of(cx.field("always_accepted")).entries),
         runs_per_day: given("runs_per_day").map(|typed| typed.trim().parse().unwrap_or(0)),
         server: given("server"),
         bind_dn: given("bind_dn"),
@@ -160,6 +163,7 @@ fn posted(cx: &Context) -> DirectorySettings {
         attributes: given("attributes").map(|_| cx.words("attributes")),
         authority: given("authority"),
         pin: given("pin"),
+        certificate_name: given("certificate_name"),
         cloud: serde_json::from_value(cx.field("cloud").into()).ok(),
         tenant: given("tenant"),
         client_id: given("client_id"),
@@ -174,7 +178,7 @@ async fn saved(cx: &Context, directory: DirectoryInfo) -> PageResult {
         drop(cx.caller()?.sync_directory((cx.param("customer"), directory.id.as_str()), &terms).await);
     }
     Reply::redirect(realm::path(cx, &format!("directories/{}", directory.id)))
-        .notice("The settings are saved.")
+        .notice_of("The settings are saved.", &Pasted::of(cx.field("always_accepted")))
         .ok()
 }
 

@@ -5,8 +5,6 @@ mod fields;
 mod mailbox;
 mod senders;
 
-pub(super) use senders::entries;
-
 use crate::routes::Routes;
 
 pub(super) fn routes(routes: &mut Routes) {

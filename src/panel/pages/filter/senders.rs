@@ -2,11 +2,13 @@
 
 use holdfast_core::text::counted;
 use holdfast_relay::tenancy::filter::senders::{SenderAction, SenderEntry};
+use holdfast_relay::tenancy::pasted_list::Pasted;
 use holdfast_relay::tenancy::{Permission, Role};
 
 use crate::pages::domains::{DOMAIN, may};
 use crate::prelude::*;
 use crate::realm::{self, place};
+use holdfast_control::customers::filter::senders::{NewSenders, RefusedMessage};
 
 pub(super) fn routes(routes: &mut Routes) {
     for base in [DOMAIN, &format!("{DOMAIN}/mailboxes/{{mailbox}}")] {
@@ -32,7 +34,7 @@ async fn show(cx: Context) -> PageResult {
             span {
                 @if entry.blocks() { (ui::badge(Tone::Bad, "Blocked")) } @else { (ui::badge(Tone::Good, "Allowed")) }
                 " " bdi { (entry.sender) }
-                @if let Some(network) = &entry.network { " " span.small.muted { "from " (network) } }
+                @if entry.network.is_some() { " " span.small.muted { "also without proof from " (Vec::from_iter(entry.networks().cloned()).join(", ")) } }
             }
             @if may_change { button type="submit" name="sender" value=(entry.sender) aria-label={ "Remove " (entry.sender) } { "Remove" } }
         } }
@@ -55,7 +57,7 @@ async fn show(cx: Context) -> PageResult {
         }))
         @if may_change {
             (ui::card("Add senders", form.post(html! {
-                (form.textarea("sender", "Addresses or domains").hint("One on each line. A domain includes its subdomains.").rows(3))
+                (form.textarea("sender", "Addresses or domains").hint("One on each line. A domain includes its subdomains. You can also write `news*@example.org`, or an IP address.").rows(3))
                 @if me.mailbox.is_none() {
                     (form.input("network", "Network").optional().hint("Leave it empty, unless you allow a device that has neither SPF nor DKIM. Then name its network: `192.0.2.0/24`."))
                 }
@@ -72,15 +74,6 @@ async fn show(cx: Context) -> PageResult {
     Screen::new("Senders", body).lead(format!("Allowed and blocked for {whose}.")).ok()
 }
 
-/// Cuts pasted text into senders. Within a name, as in `Lee, Ann <ann@example.org>`, a comma separates nothing.
-pub(in crate::pages) fn entries(text: &str) -> Vec<&str> {
-    let lines = text.split(['\n', '\r', ';']).flat_map(|line| match line.contains('<') {
-        true => Vec::from_iter(line.split('<').skip(1).filter_map(|rest| rest.split('>').next())),
-        false => Vec::from_iter(line.split([',', ' ', '\t'])),
-    });
-    lines.map(str::trim).filter(|entry| !entry.is_empty()).collect()
-}
-
 async fn add(cx: Context) -> PageResult {
     let (action, verb) = if cx.field("action") == "allow" {
         (SenderAction::Allow, "Allowed")
@@ -88,10 +81,30 @@ async fn add(cx: Context) -> PageResult {
         (SenderAction::Block, "Blocked")
     };
     let network = Some(cx.field("network")).filter(|typed| !typed.is_empty());
-    match cx.caller()?.add_senders(place(&cx), &entries(cx.field("sender")), action, network).await {
+    let pasted = Pasted::of(cx.field("sender"));
+    let typed = &Vec::from_iter(pasted.entries.iter().map(String::as_str));
+    match cx
+        .caller()?
+        .add_senders(place(&cx), NewSenders { typed, action, network, drops_networks: false })
+        .await
+    {
+        Ok(added) if action == SenderAction::Allow && !cx.field("to").is_empty() => {
+            let senders = [cx.field("from"), cx.field("author")];
+            let message = RefusedMessage { to: cx.field("to"), senders, client: cx.field("client") };
+            let (staying, reply) =
+                (cx.caller()?.lift_blocks(place(&cx), &message).await?, Reply::redirect(path(&cx)));
+            return match staying.is_empty() {
+                true => {
+                    reply.notice(format!("Allowed {}. Ask them to send the message again.", added[0].sender))
+                }
+                false => reply
+                    .warning(format!("This sender stays blocked by another entry. {}", staying.join(" "))),
+            }
+            .ok();
+        }
         Ok(added) => {
             return Reply::redirect(path(&cx))
-                .notice(format!("{verb} {}.", counted(added.len(), "sender")))
+                .notice_of(&format!("{verb} {}.", counted(added.len(), "sender")), &pasted)
                 .ok();
         }
         Err(error) => cx.reject(error)?,

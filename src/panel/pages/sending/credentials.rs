@@ -45,7 +45,7 @@ fn enter(cx: &Context, permission: Permission) -> Result<Smarthost, Failure> {
 async fn form(cx: Context) -> PageResult {
     enter(&cx, Permission::SendingChange)?;
     let kinds = cx.caller()?.credential_kinds();
-    let form = cx.form(cx.path()).once().with("kind", "login");
+    let form = cx.form(cx.path()).once().with("kind", "login").with_flag("forwarding", true);
     let fields = html! {
         (form.input("name", "Name").autocomplete("off").hint("The server or device that will use it."))
         (form.radios("kind", "Kind", &Vec::from_iter(kinds.iter().map(|kind| kind.names())))
@@ -59,7 +59,7 @@ async fn form(cx: Context) -> PageResult {
             (form.checkbox("all_domains", "Also for our other domains, including future ones"))
         }
         (form.checkbox("forwarding", "Allow forwarded mail")
-            .hint("Its From may be foreign, and we do not sign it. Its envelope sender must still be yours."))
+            .hint("A mail server needs this for aliases, groups, redirects and forwarded meetings. A printer or a program does not."))
         (form.input("days", "Days until it ends").optional().numeric())
         (ui::actions(html! { (ui::submit("Create credential")) (ui::link_button(&below(&cx, "/sending"), "Cancel")) }))
     };

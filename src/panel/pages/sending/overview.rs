@@ -134,7 +134,7 @@ fn server(cx: &Context, sending: &Sending) -> Markup {
     html! {
         p {
             "Your server sends to " (ui::value(&sending.smarthost.host)) ", port " (server_lines::ports(&sending.smarthost))
-            ". Each credential's page has lines to copy for Exchange, Postfix and Google."
+            ". Each credential's page has lines to copy for Exchange, Postfix, Exim and Google."
         }
         @if !sending.credentials.is_empty() { (ui::table("Credentials", &headings, sending.credentials.iter().map(row).collect())) }
         @if may(cx, Permission::SendingChange) { (ui::actions(button(&credentials::path(cx, "new"), "Create a credential"))) }

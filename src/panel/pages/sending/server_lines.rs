@@ -22,10 +22,16 @@ pub(super) fn render(smarthost: &Smarthost, credential: &CredentialInfo, passwor
         .then(|| (credential.id.as_str(), password.unwrap_or("PASSWORD")));
     match credential.kind {
         CredentialKind::Microsoft => html! {
-            p { "Turn on DKIM for your domain in Microsoft Defender first. Microsoft connects to port 25 only." }
-            (ui::copy("Exchange Online PowerShell", &format!(
-                "New-OutboundConnector -Name Holdfast -ConnectorType Partner -RecipientDomains * `\n  \
-                 -UseMXRecord $false -SmartHosts {host} -TlsSettings DomainValidation -TlsDomain {host}")))
+            @if let Some(host) = &smarthost.microsoft_host {
+                p { "Turn on DKIM for your domain in Microsoft Defender first." }
+                (ui::copy("Exchange Online PowerShell", &format!(
+                    "New-OutboundConnector -Name Holdfast -ConnectorType Partner -RecipientDomains * `\n  \
+                     -UseMXRecord $false -SmartHosts {host} -TlsSettings DomainValidation -TlsDomain {host}")))
+            } @else {
+                (ui::callout(Tone::Warn, html! {
+                    "Microsoft connects to port 25 only, where we take no outgoing mail yet. Ask support before you create a connector."
+                }))
+            }
         },
         CredentialKind::Google => html! { ol {
             li { "In the Admin console, open Apps, Google Workspace, Gmail. Turn on DKIM under " strong { "Authenticate email" } "." }
@@ -36,6 +42,10 @@ pub(super) fn render(smarthost: &Smarthost, credential: &CredentialInfo, passwor
             (ui::details("Postfix", html! {
                 @if login.is_some() { p { "On Debian and Ubuntu, a login needs the package " code { "libsasl2-modules" } "." } }
                 (ui::copy("As root", &postfix(smarthost, login)))
+            }))
+            (ui::details("Exim", html! {
+                p { "Put each part into its section. The router goes before the one that looks up MX records." }
+                (ui::copy("Exim's configuration", &exim(smarthost, login)))
             }))
             @if !first.implicit_tls {
                 (ui::details("Exchange Server", html! {
@@ -56,7 +66,7 @@ pub(super) fn render(smarthost: &Smarthost, credential: &CredentialInfo, passwor
     }
 }
 
-fn postfix(Smarthost { host, ports }: &Smarthost, login: Option<(&str, &str)>) -> String {
+fn postfix(Smarthost { host, ports, .. }: &Smarthost, login: Option<(&str, &str)>) -> String {
     let place = format!("[{host}]:{}", ports[0].port);
     let mut lines = vec![
         format!("postconf 'relayhost = {place}'"),
@@ -72,6 +82,23 @@ fn postfix(Smarthost { host, ports }: &Smarthost, login: Option<(&str, &str)>) -
         ]);
     }
     lines.join("\n") + "\npostfix reload"
+}
+
+fn exim(Smarthost { host, ports, .. }: &Smarthost, login: Option<(&str, &str)>) -> String {
+    let mut text = format!(
+        "begin routers\nsmarthost_relay:\n  driver = manualroute\n  domains = ! +local_domains\n  route_list = * {host} byname\n  \
+         transport = smarthost_relay\n\nbegin transports\nsmarthost_relay:\n  driver = smtp\n  port = {}\n  \
+         hosts_require_tls = *\n  tls_verify_hosts = *\n  tls_verify_certificates = system",
+        ports[0].port
+    );
+    text.extend(ports[0].implicit_tls.then_some("\n  protocol = smtps"));
+    text.extend(login.map(|(user, password)| {
+        format!(
+            "\n  hosts_require_auth = *\n\nbegin authenticators\nsmarthost_login:\n  driver = plaintext\n  \
+             public_name = PLAIN\n  hide client_send = ^{user}^{password}"
+        )
+    }));
+    text
 }
 
 fn exchange(host: &str, port: u16, login: Option<(&str, &str)>) -> String {

@@ -15,6 +15,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use holdfast_authentication::author::organizational_domain;
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::message::ClusterTime;
 use holdfast_core::queue::retry::is_expired;
@@ -27,21 +28,6 @@ pub(crate) const DEFERRALS_MAX: u32 = 2;
 pub(crate) struct Backscatter {
     all: BTreeMap<MessageId, String>,
     by_site: BTreeMap<String, usize>,
-}
-
-/// Returns the site under which DSNs are counted, because a domain can have endless subdomains. All
-/// address literals are one site.
-fn organizational_domain(domain: &str) -> &str {
-    if domain.starts_with('[') {
-        return "[";
-    }
-    let mut labels = domain.rsplit('.');
-    let (top, second) = (labels.next().unwrap_or_default(), labels.next().unwrap_or_default());
-    // Many country registries assign domains below these labels.
-    let is_registry =
-        top.len() == 2 && ["ac", "co", "com", "edu", "go", "gov", "ne", "net", "or", "org"].contains(&second);
-    let from = domain.rmatch_indices('.').nth(if is_registry { 2 } else { 1 });
-    &domain[from.map_or(0, |(at, _)| at + 1)..]
 }
 
 impl Backscatter {

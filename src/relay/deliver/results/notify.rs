@@ -18,6 +18,8 @@ use crate::deliver::context::DeliveryContext;
 use crate::deliver::host::next_hop::{is_routed, lifetime_ms, needs_guarded_dsn, route_may_require_tls};
 use crate::mail_event::{MailEvent, NoticeKind};
 use crate::sync::lock;
+use crate::tenancy::View;
+use crate::tenancy::sending::srs::{self, Srs};
 
 /// Returns a fresh message id. May lock the queue.
 pub(crate) type IdSource = Box<dyn Fn() -> MessageId + Send + Sync>;
@@ -56,6 +58,9 @@ impl Notifier {
             }
             return None;
         };
+        let read_key = || Srs::of(&View::new(&lock(&self.context.queue), clock::wall()));
+        let original = srs::has_form(sender).then(read_key).flatten().and_then(|it| it.original(sender));
+        let sender = original.as_ref().unwrap_or(sender);
         let recipients: Vec<DsnRecipient> = results
             .iter()
             .filter(|result| action != DsnAction::Failed || envelope.dsn(result.recipient).wants_failure())

@@ -40,6 +40,7 @@ fn judge(points: f64, facts: &[&str], recipients: &[&str]) -> Vec<(Class, Action
         spam: spam.unwrap_or(Answer::Result(Scored { points, rules })),
         virus: Answer::Result(first(facts, found).unwrap_or(Finding::Clean)),
         is_encrypted: has("encrypted"),
+        has_closed_archive: has("rar"),
     };
     let mut settings = DomainSettings {
         dmarc: first(facts, [("follow", DmarcAction::Follow), ("dmarc-quarantine", DmarcAction::Quarantine)])

@@ -8,9 +8,10 @@
 //!
 //! Other clients reach routed domains only, and must pass `check_untrusted`.
 //!
+//! The null sender also reaches whoever stands behind one of our SRS addresses.
+//!
 //! At a listener for customers nobody may relay. A sender that passes there reaches any domain.
 
-use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::queue::tables::mailboxes::MailboxLookup;
 use holdfast_core::queue::{drill_domain, feature_level};
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
@@ -19,17 +20,17 @@ use holdfast_core::smtp::reply::Reply;
 use super::callout::{Answer, Callout};
 use super::recipient_policy::{self, DomainFacts, RejectReason, RelayRight};
 use super::return_tags;
+use crate::clock;
 use crate::config::OutboundTls;
-use crate::filter::policy::filtered;
 use crate::fleet::settings::word;
 use crate::receive::client::Client;
 use crate::receive::context::ListenerContext;
 use crate::receive::filtering;
-use crate::receive::inspection::action_of;
 use crate::receive::intake::Intake;
 use crate::receive::session::SessionPolicy;
 use crate::tenancy::sending::denial::Denial;
-use crate::tenancy::suspension;
+use crate::tenancy::sending::srs::{self, Srs};
+use crate::tenancy::{View, suspension};
 
 /// Answers a session's policy questions from the listener's settings and the queue's tables.
 pub(crate) struct ClientPolicy<'a> {
@@ -125,6 +126,9 @@ impl SessionPolicy for ClientPolicy<'_> {
         if drill_domain::is_forbidden(mailbox) {
             return Err(RejectReason::Relaying);
         }
+        if let Some(original) = self.original_sender(mailbox).filter(|_| sender.0.is_none()) {
+            return self.check_outgoing(&original).map(|()| RelayRight::Return);
+        }
         if self.is_for_customers() {
             return self.check_outgoing(mailbox).map(|()| RelayRight::Anywhere);
         }
@@ -174,18 +178,16 @@ impl SessionPolicy for ClientPolicy<'_> {
         Ok(right)
     }
 
+    fn original_sender(&self, mailbox: &Mailbox) -> Option<Mailbox> {
+        // A customer's server may use SRS too, but lacks our key.
+        let read = || Srs::of(&View::new(&self.context.intake.queue(), clock::wall()));
+        srs::has_form(mailbox).then(read)??.recent_original(mailbox)
+    }
+
     fn may_share_transaction(&self, domains: [&str; 2]) -> bool {
-        let queue = self
-            .context
-            .inspector
-            .as_ref()
-            .filter(|_| !self.is_for_customers())
-            .map(|_| self.context.intake.queue());
-        queue.is_none_or(|queue| {
-            domains.iter().all(|domain| {
-                action_of(&queue, domain) != DmarcAction::Follow && filtered(&queue, domain).is_none()
-            })
-        })
+        self.context.inspector.is_none()
+            || self.is_for_customers()
+            || filtering::answer_alike(self.context, domains)
     }
 
     fn not_accepting(&self) -> Option<Reply> {

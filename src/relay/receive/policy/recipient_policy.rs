@@ -11,6 +11,8 @@ pub enum RelayRight {
     Route,
     /// Its domain needs no route: the client may relay, or the recipient is our postmaster.
     Anywhere,
+    /// It is the sender of mail that we have forwarded, and gets a bounce.
+    Return,
 }
 
 /// The reason for rejecting a recipient.

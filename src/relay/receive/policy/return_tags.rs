@@ -8,6 +8,7 @@
 //! | `prvs=TAG=ann`, `prvs=ann/TAG`, `prvs=ann=TAG`, `msprvs1=TAG=ann` | BATV | if `ann` is |
 //! | `btv1==TAG==ann` | Barracuda | if `ann` is |
 //! | `SRS0=...`, `SRS1=...`, also with `+` or `-` | SRS | from the null sender |
+//! | `bounces+SRS=...` | Microsoft's SRS | from the null sender |
 
 use holdfast_core::queue::tables::mailboxes::{MailboxLookup, address, name};
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
@@ -53,7 +54,7 @@ fn without_tag(name: &str) -> Option<&str> {
 /// True for the sender of a forwarded mail. It names a mailbox of another domain, not one of the list.
 fn is_srs(name: &str) -> bool {
     let rest = name.strip_prefix("srs0").or(name.strip_prefix("srs1"));
-    rest.is_some_and(|rest| rest.starts_with(['=', '+', '-']) && rest.contains('='))
+    rest.is_some_and(|rest| rest.starts_with(['=', '+', '-']) && rest.contains('=')) || name.contains("+srs=")
 }
 
 #[cfg(test)]
@@ -85,6 +86,7 @@ mod tests {
             ("srs0+Hh4x=TT=e.example=eve", true, false),
             ("SRS1=Kk2p=f.example==Hh4x=TT=e.example=eve", true, false),
             ("prvs=0123a4b5c6=SRS0=Hh4x=TT=e.example=eve", true, false),
+            ("bounces+SRS=Hh4x=TT", true, false),
             ("prvs=0123a4b5c6=eve", false, false),
             ("prvs=0123a4b5c6=", false, false),
             ("prvs=ann", false, false),

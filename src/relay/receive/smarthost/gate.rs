@@ -19,9 +19,10 @@ use crate::fleet::settings::word;
 use crate::receive::intake::Intake;
 use crate::signing::Signing;
 use crate::tenancy::domain::Owner;
+use crate::tenancy::sending::applicant::Applicant;
 use crate::tenancy::sending::credential::SendingCredential;
 use crate::tenancy::sending::denial::Denial;
-use crate::tenancy::sending::grant::{Applicant, Rights, domain_of};
+use crate::tenancy::sending::grant::{Claim, Rights, domain_of};
 use crate::tenancy::{View, secret};
 
 /// The means that all listeners for customers share.
@@ -29,6 +30,8 @@ pub struct Smarthost {
     pub(super) signing: Signing,
     pub(super) records: SenderRecords,
     pub(super) intake: Arc<Intake>,
+    /// The domain of rewritten senders.
+    pub(super) srs_host: String,
     clouds: Vec<Cloud>,
     counters: Arc<Counters>,
     refusals: Arc<Refusals>,
@@ -47,7 +50,15 @@ impl Smarthost {
         refusals: Arc<Refusals>,
     ) -> anyhow::Result<Smarthost> {
         let (records, clouds) = (SenderRecords::new(&config.dns)?, config.authentication.clouds.clone());
-        Ok(Smarthost { signing, records, intake, clouds, counters, refusals })
+        Ok(Smarthost {
+            signing,
+            records,
+            intake,
+            srs_host: config.srs_host().to_ascii_lowercase(),
+            clouds,
+            counters,
+            refusals,
+        })
     }
 
     /// Finds the enabled cloud that lists `client`.
@@ -76,9 +87,9 @@ impl Smarthost {
         let is_right = |rights: &Rights<'_>| {
             rights.credential.secret_hash.as_ref().is_some_and(|it| secret::equal(it, &hash))
         };
-        match self
-            .decide(applicant, None, |rights| is_right(rights).then_some(()).ok_or(Denial::WrongPassword))
-        {
+        match self.decide(applicant, Claim::default(), |rights| {
+            is_right(rights).then_some(()).ok_or(Denial::WrongPassword)
+        }) {
             Err(Denial::Unsure) => None,
             verified => Some(verified.is_ok()),
         }
@@ -90,15 +101,25 @@ impl Smarthost {
         applicant: Applicant<'_>,
         sender: Option<&str>,
     ) -> Result<usize, Denial> {
-        let room =
-            |rights: &Rights<'_>| sender.map_or(Ok(usize::MAX), |sender| Ok(rights.sender(sender, 1)?.1));
-        self.decide(applicant, sender, room)
+        let domains = &Vec::from_iter(sender.map(domain_of));
+        let claim = Claim { sender, domains, recipients: 1, ..Claim::default() };
+        if applicant.user.is_none() {
+            // Only the header may tell whose report or forward this is.
+            match applicant.credential(&View::new(&self.intake.queue(), clock::wall()), domains) {
+                Err(Denial::SharedAddress) => return Ok(usize::MAX),
+                Err(Denial::Unknown | Denial::Unapproved) if applicant.cloud.is_some() => {
+                    return Ok(usize::MAX);
+                }
+                _ => {}
+            }
+        }
+        self.decide(applicant, claim, |rights| sender.map_or(Ok(usize::MAX), |_| Ok(rights.sender(claim)?.1)))
     }
 
     /// Returns the customer whose credential the applicant has for `sender`, or the empty string.
     pub(crate) fn customer_of(&self, applicant: Applicant<'_>, sender: &str) -> String {
         let queue = self.intake.queue();
-        let found = applicant.credential(&View::new(&queue, clock::wall()), Some(domain_of(sender)));
+        let found = applicant.credential(&View::new(&queue, clock::wall()), &[domain_of(sender)]);
         found.map(|credential| credential.customer.to_string()).unwrap_or_default()
     }
 
@@ -106,7 +127,7 @@ impl Smarthost {
     pub(super) fn decide<T>(
         &self,
         applicant: Applicant<'_>,
-        sender: Option<&str>,
+        claim: Claim<'_>,
         rule: impl FnOnce(&Rights<'_>) -> Result<T, Denial>,
     ) -> Result<T, Denial> {
         // Read before the records and checked after them, because the process may pause in between.
@@ -115,7 +136,7 @@ impl Smarthost {
         let view = &View::new(&queue, clock::wall());
         let credential = match is_current && queue.level() >= feature_level::SENDING && !queue.is_restoring()
         {
-            true => applicant.credential(view, sender.map(domain_of)),
+            true => applicant.credential(view, claim.domains),
             false => Err(Denial::Unsure),
         };
         let result = credential.as_ref().map_err(|denial| *denial).and_then(|credential| {
@@ -130,7 +151,7 @@ impl Smarthost {
             let rests_on_absence =
                 matches!(denial, Denial::Unknown | Denial::ForeignSender | Denial::ForeignAuthor);
             let denial = if rests_on_absence && !is_complete { Denial::Unsure } else { denial };
-            self.note(denial, credential.as_ref().ok(), applicant, sender);
+            self.note(denial, credential.as_ref().ok(), applicant, claim.sender.or(claim.author));
             denial
         })
     }
@@ -144,15 +165,32 @@ impl Smarthost {
         sender: Option<&str>,
     ) {
         self.counters.count_denial(denial);
-        let (Some(credential), reply) = (credential, denial.reply()) else { return };
+        if let Some(SendingCredential { customer, id, .. }) = credential {
+            self.show(
+                [customer.as_str(), id.as_str()],
+                applicant,
+                sender.unwrap_or_default(),
+                denial.words(),
+            );
+        }
+    }
+
+    /// Shows a refusal to the customer of a credential.
+    pub(crate) fn show(
+        &self,
+        [customer, credential]: [&str; 2],
+        applicant: Applicant<'_>,
+        sender: &str,
+        reply: String,
+    ) {
         let refusal = Refusal {
-            credential: credential.id.to_string(),
-            sender: sender.unwrap_or_default().into(),
-            reply: format!("{} {}", reply.code(), reply.text()),
+            credential: credential.into(),
+            sender: sender.into(),
+            reply,
             client: applicant.address.map_or("unknown".into(), |address| address.to_canonical().to_string()),
             unix_s: clock::unix_s(),
             times: 1,
         };
-        self.refusals.add(credential.customer.as_str(), refusal);
+        self.refusals.add(customer, refusal);
     }
 }

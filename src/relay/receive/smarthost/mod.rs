@@ -3,9 +3,13 @@
 //! | file | content |
 //! | --- | --- |
 //! | `gate` | the decisions at AUTH and MAIL |
-//! | `submission` | one message: its missing fields, its last check and its signature |
+//! | `repair` | the changes to a header before it is signed |
+//! | `provenance` | what a header tells of its customer, and of its way so far |
+//! | `submission` | one message: its last check and its signature |
 //! | `refusals` | the way of refusals to their customer's page |
 
 pub mod gate;
+pub(super) mod provenance;
 pub mod refusals;
+pub mod repair;
 pub(super) mod submission;

@@ -1,4 +1,4 @@
-//! One outgoing message of a customer: its missing fields, its last check, and its signature.
+//! One outgoing message of a customer: its last check, its sender, and its signature.
 //!
 //! The body is hashed piece by piece. The signature goes into the envelope's prefix.
 
@@ -11,13 +11,17 @@ use holdfast_authentication::header::Header;
 use holdfast_authentication::verdict::Verdict;
 use holdfast_core::queue::message::{Envelope, TlsRequest};
 use holdfast_core::queue::outgoing::Outgoing;
+use holdfast_core::smtp::address::Mailbox;
 
 use super::gate::Smarthost;
+use super::provenance;
 use crate::clock;
 use crate::receive::transaction::Transaction;
 use crate::tenancy::dkim_keys::DkimKeys;
+use crate::tenancy::sending::applicant::Applicant;
 use crate::tenancy::sending::denial::Denial;
-use crate::tenancy::sending::grant::{Applicant, Grant, Rights, domain_of};
+use crate::tenancy::sending::grant::{Claim, Grant, Rights, domain_of};
+use crate::tenancy::sending::srs::Srs;
 
 /// The field in which Microsoft names the sending tenant.
 const TENANT_FIELD: &str = "X-MS-Exchange-CrossTenant-Id";
@@ -25,14 +29,6 @@ const TENANT_FIELD: &str = "X-MS-Exchange-CrossTenant-Id";
 const CLOUD_AGE_MAX_S: u64 = 3 * 86_400;
 /// Longest address of an author (RFC 5321 §4.5.3.1).
 const AUTHOR_BYTES_MAX: usize = 320;
-
-/// Returns the `Date` and `Message-ID` fields that `fields` lack (RFC 6409 §8.2, §8.3).
-pub(crate) fn missing_fields(fields: &[u8], message_id: &str) -> String {
-    let header = Header::parse(fields);
-    let date = (!header.has("Date")).then(|| format!("Date: {}\r\n", clock::rfc5322(clock::unix_s())));
-    let id = (!header.has("Message-ID")).then(|| format!("Message-ID: {message_id}\r\n"));
-    date.into_iter().chain(id).collect()
-}
 
 /// Returns the value of a field that occurs exactly once.
 fn only_value(header: &Header<'_>, name: &str) -> Option<String> {
@@ -48,7 +44,9 @@ pub(crate) struct Submission {
     fields: Vec<u8>,
     author: Option<String>,
     body: BodyHasher,
-    /// Set for a client in a cloud.
+    /// True if From lies in the service's own organization.
+    poses_as_service: bool,
+    /// Set then, and for a client in a cloud.
     verifier: Option<Verifier>,
 }
 
@@ -58,6 +56,8 @@ pub(crate) struct Submitted {
     /// Our `DKIM-Signature`; empty if the message is not ours to sign.
     field: Vec<u8>,
     requires_tls: bool,
+    /// The SRS address that replaces the envelope sender.
+    rewritten: Option<Mailbox>,
 }
 
 impl Submission {
@@ -67,9 +67,18 @@ impl Submission {
             Author::One { address, is_alone: true, .. } if address.len() <= AUTHOR_BYTES_MAX => Some(address),
             _ => None,
         };
-        let verifier =
-            is_from_cloud.then(|| Verifier::new(&header, author.as_deref().map(domain_of), clock::unix_s()));
-        Submission { smarthost, fields: fields.into(), author, body: BodyHasher::new(), verifier }
+        let poses_as_service =
+            provenance::poses_as(&header, &[&smarthost.signing.domain, &smarthost.srs_host]);
+        let verifier = (is_from_cloud || poses_as_service)
+            .then(|| Verifier::new(&header, author.as_deref().map(domain_of), clock::unix_s()));
+        Submission {
+            smarthost,
+            fields: fields.into(),
+            author,
+            body: BodyHasher::new(),
+            poses_as_service,
+            verifier,
+        }
     }
 
     /// Takes the next bytes of the body.
@@ -84,7 +93,7 @@ impl Submission {
         applicant: Applicant<'_>,
         transaction: &Transaction,
     ) -> Result<Submitted, Denial> {
-        let Submission { smarthost, fields, author, body, verifier } = self;
+        let Submission { smarthost, fields, author, body, poses_as_service, verifier } = self;
         let signatures = match verifier {
             Some(verifier) => verifier.finish(&smarthost.records.begin()).await,
             None => Vec::new(),
@@ -94,31 +103,55 @@ impl Submission {
             [TENANT_FIELD, "Date"].map(|name| applicant.cloud.and_then(|_| only_value(&header, name)));
         let applicant = Applicant { tenant: tenant.as_deref(), ..applicant };
         let sender = transaction.sender.0.as_ref().map(ToString::to_string);
-        let named = sender.as_deref().or(author.as_deref());
-        // Without a login or a domain no customer is known, so none is told.
-        if named.is_none() && applicant.user.is_none() {
-            return Err(Denial::NoAuthor);
-        }
-        let (credential, Grant { outgoing, key, requires_tls }) =
-            smarthost.decide(applicant, named, |rights| {
-                if rights.credential.kind.cloud().is_some() {
-                    check_tenant(rights, applicant, date.as_deref(), &signatures)?;
+        let (sender, author, ours) = (sender.as_deref(), author.as_deref(), &smarthost.signing.domain);
+        let signers = || signatures.iter().filter(|it| it.verdict == Verdict::Pass).map(|it| &*it.domain);
+        let (telling, helo) = (provenance::telling_domains(&header), transaction.helo.0.to_ascii_lowercase());
+        let named = sender.or(author);
+        let domains = named.map(domain_of).into_iter().chain(telling.iter().map(String::as_str));
+        let domains = &Vec::from_iter(domains.chain(signers()).chain([&*helo]));
+        let claim =
+            Claim { sender, author, is_unproven: false, domains, recipients: transaction.recipients.len() };
+        let (credential, grant, rewritten) = smarthost.decide(applicant, claim, |rights| {
+            let is_own = author.map_or(Ok(None), |it| rights.proven(domain_of(it)))?.is_some();
+            let mut is_unproven =
+                is_own && author.is_some_and(|it| provenance::came_in_unproven(&header, ours, domain_of(it)));
+            if rights.credential.kind.cloud().is_some() {
+                // Microsoft's reports and forwards lack the domain's signature, and get none from us.
+                let is_named =
+                    rights.credential.tenant.is_some() && applicant.is_tenant_of(rights.credential);
+                match check_tenant(rights, applicant, date.as_deref(), &signatures) {
+                    Err(Denial::NotOfTenant) if is_named && (sender.is_none() || !is_own) => {
+                        is_unproven = true
+                    }
+                    checked => checked?,
                 }
-                let author = author.as_deref().ok_or(Denial::NoAuthor)?;
-                Ok((
-                    rights.credential.clone(),
-                    rights.message(sender.as_deref(), author, transaction.recipients.len())?,
-                ))
-            })?;
-        let Some((key, author)) = key.zip(author.clone()) else {
-            return Ok(Submitted { outgoing, field: Vec::new(), requires_tls });
-        };
-        let (keeper, owner) =
-            (smarthost.clone(), DkimKeys::of_customer(&credential.customer, domain_of(&author)));
+            }
+            let grant = rights.message(Claim { is_unproven, ..claim })?;
+            // Our own notices get forwarded too.
+            if poses_as_service && grant.key.is_none() && (author.is_none() || signers().all(|it| it != ours))
+            {
+                let is_unsure =
+                    signatures.iter().any(|it| it.domain == *ours && it.verdict == Verdict::TempError);
+                return Err(if is_unsure { Denial::Unsure } else { Denial::ServiceAuthor });
+            }
+            let rewrite = |it| {
+                Srs::of(rights.view)
+                    .ok_or(Denial::Unsure)?
+                    .rewrite(it, &smarthost.srs_host)
+                    .ok_or(Denial::UnfitSender)
+            };
+            let rewritten =
+                transaction.sender.0.as_ref().filter(|_| grant.rewrites).map(rewrite).transpose()?;
+            Ok((rights.credential.clone(), grant, rewritten))
+        })?;
+        let Grant { outgoing, key, requires_tls, .. } = grant;
+        let unsigned = Submitted { outgoing, field: Vec::new(), requires_tls, rewritten };
+        let Some((domain, key)) = key else { return Ok(unsigned) };
+        let (keeper, owner) = (smarthost.clone(), DkimKeys::of_customer(&credential.customer, &domain));
         let sign = move || {
             let signer = Signer {
                 key: &*keeper.signing.open(&owner, &key)?,
-                domain: domain_of(&author),
+                domain: &domain,
                 selector: &key.selector,
             };
             signer
@@ -126,7 +159,7 @@ impl Submission {
                 .map_err(|why| why.to_string())
         };
         match holdfast_cluster::blocking(sign).await.map_err(|_| Denial::Unsure)? {
-            Ok(field) => Ok(Submitted { outgoing, field, requires_tls }),
+            Ok(field) => Ok(Submitted { field, ..unsigned }),
             Err(why) => {
                 smarthost.intake.note_signing_failure(why);
                 smarthost.note(Denial::CannotSign, Some(&credential), applicant, named);
@@ -150,8 +183,8 @@ fn check_tenant(
     if is_recent && applicant.is_tenant_of(rights.credential) {
         for signature in signatures.iter().filter(|it| it.covers_date) {
             match signature.verdict {
-                Verdict::Pass if rights.owns(&signature.domain)? => return Ok(()),
-                Verdict::TempError if rights.owns(&signature.domain)? => denial = Denial::Unsure,
+                Verdict::Pass if rights.proven(&signature.domain)?.is_some() => return Ok(()),
+                Verdict::TempError if rights.proven(&signature.domain)?.is_some() => denial = Denial::Unsure,
                 _ => {}
             }
         }
@@ -162,6 +195,7 @@ fn check_tenant(
 impl Submitted {
     /// Marks `envelope` as outgoing, and gives it the signature.
     pub(crate) fn mark(&self, envelope: &mut Envelope) {
+        envelope.sender.0 = self.rewritten.clone().or(envelope.sender.0.take());
         let extensions = &mut envelope.extensions;
         // The customer chose the recipients, and so their MX hosts.
         extensions.guarded = true;

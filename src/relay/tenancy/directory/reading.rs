@@ -30,6 +30,9 @@ pub struct ReadingCounts {
     pub malformed_examples: Vec<String>,
     /// Addresses that an earlier object had too.
     pub repeated: usize,
+    /// True if Microsoft 365 did not let us read the mail contacts, for lack of `OrgContact.Read.All`.
+    #[serde(default)]
+    pub lacks_contacts: bool,
 }
 
 /// The result of one whole reading.

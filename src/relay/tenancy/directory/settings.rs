@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::import::attributes::ADDRESS_ATTRIBUTES;
 use crate::tenancy::kind::Kind;
 use crate::tenancy::{CustomerId, DirectoryId, Key, Prefix, Timestamp, Transaction};
 
@@ -77,6 +78,9 @@ pub struct Ldap {
     pub pin: String,
     /// The customer's own authorities in PEM, or nothing.
     pub authority: String,
+    /// The name in the server's certificate; empty if that is `host`.
+    #[serde(default)]
+    pub certificate_name: String,
     /// The account.
     pub bind_dn: String,
     /// Its password, never empty.
@@ -90,6 +94,24 @@ pub struct Ldap {
 }
 
 impl Ldap {
+    /// Returns the stored list that stands for the usual attributes. Older versions read just these.
+    pub fn usual_attributes(&self) -> &'static [&'static str] {
+        if self.is_active_directory {
+            &["mail", "proxyAddresses"]
+        } else {
+            &["mail", "mailLocalAddress", "mailAlternateAddress"]
+        }
+    }
+
+    /// Returns the attributes to read.
+    pub fn attributes_to_read(&self) -> Vec<String> {
+        if self.attributes == self.usual_attributes() {
+            ADDRESS_ATTRIBUTES.map(String::from).into()
+        } else {
+            self.attributes.clone()
+        }
+    }
+
     /// Returns the server's URL.
     pub fn url(&self) -> String {
         let host = if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
@@ -108,6 +130,9 @@ pub struct Graph {
     pub client_id: String,
     /// Our key; during a renewal, the new one and then the old one.
     pub keys: Vec<GraphKey>,
+    /// True once contacts were read under these settings. A run without them would then remove them.
+    #[serde(default)]
+    pub reads_contacts: bool,
 }
 
 /// A key with which we prove to be the application.

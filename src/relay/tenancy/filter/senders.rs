@@ -1,18 +1,23 @@
 //! Pure. Allowed and blocked senders, of a domain or of one mailbox.
 //!
-//! Each entry is a record, so a message costs a few lookups, however long the lists are.
+//! Each entry is a record whose key names the sender, so only matching entries are decoded.
 //!
-//! | an entry that | counts for | if |
+//! | an entry that names | blocks | allows, unless another blocks |
 //! | --- | --- | --- |
-//! | blocks | the envelope sender and From | always, and before any allowance |
-//! | allows | From | SPF or DKIM passes for its domain, or the client is in the entry's network |
+//! | the author | always | if SPF or DKIM passes for its domain, or from the entry's networks |
+//! | another address in From | always | never |
+//! | the envelope sender's address | always | if SPF passes, or from the entry's networks |
+//! | the envelope sender's domain | always | the same, for a mailing list only |
+//! | a mailing list's address | always | the same |
+//! | the client's network | always | always |
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use holdfast_authentication::author::is_within;
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::tables::mailboxes;
-use holdfast_core::smtp::address::Mailbox;
+use holdfast_core::smtp::address::{Mailbox, is_host_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +35,9 @@ use crate::tenancy::view::View;
 pub const LIST_MAX: usize = 500;
 /// Most entries of all lists of one customer.
 const CUSTOMER_MAX: usize = 20_000;
-/// Most labels of a listed domain, which bounds the lookups for a sender.
+/// Most networks of one entry.
+const NETWORKS_MAX: usize = 20;
+/// Most labels of a listed domain.
 const LABELS_MAX: usize = 8;
 
 /// What an entry does.
@@ -48,12 +55,15 @@ pub enum SenderAction {
 /// An allowed or blocked sender.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SenderEntry {
-    /// An address, or a domain with its subdomains.
+    /// An address, in which `*` stands for any text before the @; a domain with its subdomains; or a network.
     pub sender: String,
     /// What it does.
     pub action: SenderAction,
     /// The network from which an allowed sender needs neither SPF nor DKIM.
     pub network: Option<String>,
+    /// The networks that were named before `network`, and count like it.
+    #[serde(default)]
+    pub further_networks: Vec<String>,
     /// The time of its last change.
     pub changed_at: Timestamp,
 }
@@ -68,13 +78,35 @@ pub fn spelling(address: &Mailbox) -> String {
     mailboxes::address(&mailboxes::name(address.local()), address.domain())
 }
 
-/// Reads an address or a domain as people paste it, also as `@example.org` or `*@example.org`.
+/// Returns the entry for just this address; `None` if it would be a pattern.
+pub fn exactly(address: &str) -> Option<String> {
+    Mailbox::parse_international(address).ok().map(|it| spelling(&it)).filter(|it| !it.contains('*'))
+}
+
+/// Returns the address of the mailing list whose posts have the envelope sender `sender`.
+pub fn list_address(sender: &str) -> Option<String> {
+    let (local, domain) = sender.rsplit_once('@')?;
+    let end = ["-bounce", "-owner", "-request", "-return", "+"].iter().filter_map(|it| local.find(it)).min();
+    Some(format!("{}@{domain}", local[..end.unwrap_or(local.len())].trim_start_matches("owner-")))
+}
+
+/// Reads a network that is no wider than /16, or /32 in IPv6.
+pub fn narrow_network(typed: &str) -> Option<Network> {
+    let network = Network::parse(typed.trim().trim_matches(['[', ']']))?;
+    let (first, bits) = network.prefix();
+    (bits >= if first.is_ipv4() { 16 } else { 32 }).then_some(network)
+}
+
+/// Reads a sender as people paste it, also as `@example.org` or `*@example.org`.
 pub fn parse(typed: &str) -> Option<String> {
+    if let Some(network) = narrow_network(typed) {
+        return Some(if typed.contains('/') { network.cidr() } else { network.prefix().0.to_string() });
+    }
     let pasted = pasted::address(typed);
     let text = pasted.trim_start_matches(['*', '@', '.']);
     let is_address = text.contains('@');
     let address = if is_address { pasted.to_string() } else { format!("x@{}", pasted::name(text)) };
-    let mailbox = Mailbox::parse_international(&address).ok().filter(|it| !it.domain().starts_with('['))?;
+    let mailbox = Mailbox::parse_international(&address).ok().filter(|it| is_host_name(it.domain()))?;
     let fits = (2..=LABELS_MAX).contains(&mailbox.domain().split('.').count());
     fits.then(|| if is_address { spelling(&mailbox) } else { mailbox.domain().into() })
 }
@@ -98,41 +130,167 @@ pub fn put(
     entries.into_iter().try_for_each(|(sender, entry)| tx.put(&list.key(sender), entry))
 }
 
-/// Returns the entries of a mailbox and of its domain that name `address`. An alias adds those of its main domain.
-pub fn naming(
+/// The sender of a message, as the lists see it.
+#[derive(Default)]
+pub struct Origin<'a> {
+    /// The envelope sender.
+    pub sender: Option<&'a Mailbox>,
+    /// True if SPF passes for it.
+    pub passes_spf: bool,
+    /// True if the header names a mailing list.
+    pub is_list: bool,
+    /// The address in From.
+    pub author: Option<&'a Mailbox>,
+    /// True if SPF or DKIM passes for its domain.
+    pub is_authenticated: bool,
+    /// All addresses in From.
+    pub named: &'a [Mailbox],
+    /// The client's address.
+    pub client: Option<IpAddr>,
+}
+
+/// An entry that blocks or allows a message, and its list.
+pub struct Match {
+    /// The list's domain.
+    pub domain: String,
+    /// True if it is the list of the mailbox, and not that of the whole domain.
+    pub is_of_mailbox: bool,
+    /// The entry.
+    pub entry: SenderEntry,
+}
+
+/// True if the entry `name` covers an address in its [`spelling`].
+fn covers(name: &str, address: &str) -> bool {
+    let Some((start, rest)) = name.split_once('*') else {
+        return name == address
+            || address.rsplit_once('@').is_some_and(|(_, domain)| is_within(domain, name));
+    };
+    let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let within = address.strip_prefix(start).and_then(|it| it.strip_suffix(end));
+    within
+        .and_then(|it| middle.split('*').try_fold(it, |left, part| Some(left.split_once(part)?.1)))
+        .is_some()
+}
+
+/// Applies the lists of a mailbox and of its domain. An alias adds those of its main domain.
+pub fn matches(
     view: &View<'_>,
     holder: &Holder,
     mailbox: &str,
-    address: &Mailbox,
-) -> ServiceResult<Vec<SenderEntry>> {
-    let (whole, domain, mut found) = (spelling(address), address.domain(), Vec::new());
-    let main = Some(place::followed(view, holder)).filter(|main| main != holder);
-    for list in main.iter().chain([holder]).flat_map(|it| [list(it, None), list(it, Some(mailbox))]) {
-        let parents = domain.rmatch_indices('.').take(LABELS_MAX).skip(1).map(|(at, _)| &domain[at + 1..]);
-        for name in [&whole, domain].into_iter().chain(parents) {
-            found.extend(view.get(&list.key(name))?);
+    origin: &Origin<'_>,
+) -> ServiceResult<Vec<Match>> {
+    let [sender, author] = [origin.sender, origin.author].map(|it| it.map(spelling));
+    let of_list = sender.as_deref().filter(|_| origin.is_list).and_then(list_address);
+    let named = Vec::from_iter(origin.named.iter().map(spelling));
+    let has_client = |network: &str| {
+        Network::parse(network).zip(origin.client).is_some_and(|(it, client)| it.contains(client))
+    };
+    let (main, mut found) = (Some(place::followed(view, holder)).filter(|main| main != holder), Vec::new());
+    for (holder, is_of_mailbox) in main.iter().chain([holder]).flat_map(|it| [(it, false), (it, true)]) {
+        let list = list(holder, is_of_mailbox.then_some(mailbox));
+        for name in view.names(&list) {
+            let is_covered = |address: &String| covers(&name, address);
+            let (is_author, is_sender) =
+                (author.iter().any(is_covered), sender.iter().chain(&of_list).any(is_covered));
+            if !(is_author || is_sender || named.iter().any(is_covered) || has_client(&name)) {
+                continue;
+            }
+            let Some(entry) = view.get(&list.key(&name))? else { continue };
+            let is_near = entry.networks().any(|network| has_client(network));
+            let allows = has_client(&name)
+                || is_author && (origin.is_authenticated || is_near)
+                || is_sender && (origin.is_list || name.contains('@')) && (origin.passes_spf || is_near);
+            if entry.blocks() || allows {
+                found.push(Match { domain: holder.domain.clone(), is_of_mailbox, entry });
+            }
         }
     }
     Ok(found)
 }
 
 impl SenderEntry {
+    /// Makes an entry. An allowance keeps the networks of the `earlier` one.
+    pub fn new(
+        sender: &str,
+        action: SenderAction,
+        network: Option<&str>,
+        earlier: Option<SenderEntry>,
+        changed_at: Timestamp,
+    ) -> ServiceResult<SenderEntry> {
+        let kept = earlier.iter().filter(|_| action == SenderAction::Allow).flat_map(SenderEntry::networks);
+        let mut all = Vec::from_iter(
+            kept.map(String::as_str).filter(|it| Some(*it) != network).chain(network).map(String::from),
+        );
+        if all.len() > NETWORKS_MAX {
+            return Err(ServiceError::Refused(format!(
+                "A sender can have {NETWORKS_MAX} networks. Remove {sender}, and allow it again."
+            )));
+        }
+        Ok(SenderEntry {
+            sender: sender.into(),
+            action,
+            network: all.pop(),
+            further_networks: all,
+            changed_at,
+        })
+    }
+
     /// True if it blocks.
     pub fn blocks(&self) -> bool {
         self.action == SenderAction::Block
     }
 
-    /// True if it allows a message whose From it names.
-    pub fn allows(&self, is_authenticated: bool, client: Option<IpAddr>) -> bool {
-        let network = self.network.as_deref().and_then(Network::parse);
-        !self.blocks()
-            && (is_authenticated || network.zip(client).is_some_and(|(it, client)| it.contains(client)))
+    /// Lists its networks, oldest first. An older version ends them all by clearing `network`.
+    pub fn networks(&self) -> impl Iterator<Item = &String> {
+        self.network.iter().flat_map(|last| self.further_networks.iter().chain([last]))
+    }
+}
+
+/// The allowance with which the filter would take a message that it has refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remedy {
+    /// That of its author.
+    Author,
+    /// That of its mailing list.
+    List,
+    /// That of its author, with the client's network.
+    Network,
+    /// The same, against the DMARC policy of the author's domain.
+    Forged,
+    /// None would do.
+    None,
+}
+
+impl Remedy {
+    /// Returns its word in the journal.
+    pub fn word(self) -> &'static str {
+        ["author", "list", "network", "forged", "none"][self as usize]
+    }
+
+    /// Reads that word.
+    pub fn parse(word: &str) -> Option<Remedy> {
+        [Self::Author, Self::List, Self::Network, Self::Forged, Self::None]
+            .into_iter()
+            .find(|it| it.word() == word)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_star_stands_for_any_text_before_the_at_sign() {
+        for (name, expected) in [
+            ("no*@a.example", true),
+            ("*-re*ly*@a.example", true),
+            ("*x*@a.example", false),
+            ("no*@example", false),
+            ("no-reply*y@a.example", false),
+        ] {
+            assert_eq!(covers(name, "no-reply@a.example"), expected, "{name}");
+        }
+    }
 
     #[test]
     fn senders_are_read_as_people_write_them() {
@@ -146,7 +304,18 @@ mod tests {
         {
             assert_eq!(parse(typed).as_deref(), Some("ann@lab.example"), "{typed}");
         }
-        for typed in ["", "*", "com", "ann@", "ann@[192.0.2.1]", "two words"] {
+        for typed in [
+            "",
+            "*",
+            "com",
+            "ann@",
+            "ann@[192.0.2.1]",
+            "two words",
+            "192.0.2",
+            "192.0.2.*",
+            "10.0.0.0/8",
+            "a@*.example",
+        ] {
             assert_eq!(parse(typed), None, "{typed}");
         }
     }

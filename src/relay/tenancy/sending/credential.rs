@@ -126,7 +126,7 @@ pub struct SendingCredential {
     pub networks: Vec<String>,
     /// The domains as which it sends, while the customer owns them; empty for all.
     pub domains: BTreeSet<String>,
-    /// True if its mail may have a foreign author.
+    /// True if its mail may have a foreign author or envelope sender.
     pub forwarding: bool,
     /// True while a network waits for staff.
     pub awaits_approval: bool,

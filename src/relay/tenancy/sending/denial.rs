@@ -20,7 +20,13 @@ pub enum Denial {
     WrongNetwork,
     /// Staff have not approved the network.
     Unapproved,
-    /// The envelope sender is not in the credential's proven domains.
+    /// Several customers have the client's address, and the message names none of them.
+    SharedAddress,
+    /// The envelope sender is too long, or too odd, to be rewritten.
+    UnfitSender,
+    /// The author is in the service's domain, which has not signed the message.
+    ServiceAuthor,
+    /// The envelope sender is not in the credential's proven domains, and it may not forward.
     ForeignSender,
     /// The author is not in them, and the mail is no permitted forwarding.
     ForeignAuthor,
@@ -57,15 +63,29 @@ impl Denial {
     /// Returns the label under which it is counted.
     pub fn label(self) -> &'static str {
         match self {
-            Self::Unknown | Self::WrongPassword | Self::Expired | Self::WrongNetwork | Self::Unapproved => {
-                "credential"
-            }
-            Self::ForeignSender | Self::ForeignAuthor | Self::NoAuthor | Self::NotOfTenant => "identity",
+            Self::Unknown
+            | Self::WrongPassword
+            | Self::Expired
+            | Self::WrongNetwork
+            | Self::Unapproved
+            | Self::SharedAddress => "credential",
+            Self::ForeignSender
+            | Self::ForeignAuthor
+            | Self::NoAuthor
+            | Self::NotOfTenant
+            | Self::UnfitSender
+            | Self::ServiceAuthor => "identity",
             Self::NoKey | Self::KeyUnpublished => "dkim_key",
             Self::Suspended | Self::Stopped | Self::OverLimit(_) => "limit",
             Self::CannotSign => "cannot_sign",
             Self::Unsure => "unsure",
         }
+    }
+
+    /// Returns the refusal as its customer's page shows it.
+    pub fn words(self) -> String {
+        let reply = self.reply();
+        format!("{} {}", reply.code(), reply.text())
     }
 
     /// Returns the reply.
@@ -77,7 +97,12 @@ impl Denial {
                 "Authentication required: log in, or send as your own domain from an approved address",
             ),
             Self::WrongPassword => (535, "5.7.8", "The password is wrong"),
-            Self::Expired => (530, "5.7.0", "This credential has expired"),
+            Self::SharedAddress => (450, "4.7.1", "Several accounts send from this address; use a login"),
+            Self::UnfitSender => {
+                (550, "5.1.7", "The sender's address is too long or too odd to be forwarded")
+            }
+            Self::ServiceAuthor => (550, "5.7.1", "The address in From is ours, and we have not signed this"),
+            Self::Expired => (450, "4.7.1", "This credential has expired"),
             Self::WrongNetwork => (530, "5.7.0", "This login may not be used from this address"),
             Self::Unapproved => (450, "4.7.1", "Support has not approved this address yet"),
             Self::ForeignSender => (550, "5.7.1", "The sender is not in a proven domain of this credential"),

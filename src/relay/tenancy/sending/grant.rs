@@ -2,98 +2,58 @@
 //!
 //! | envelope sender | author | result |
 //! | --- | --- | --- |
-//! | own or null | own | signed with the key of the author's domain |
-//! | own | foreign | unsigned if the credential allows forwarding; otherwise refused |
-//! | null | foreign | refused |
-//! | foreign | any | refused |
-//! | any | in the service's domain | refused |
+//! | own or null | own | signed with the key of the author's proven domain |
+//! | null | foreign or unclear | unsigned: a report of the customer's server |
+//! | own | foreign or unclear | unsigned; needs `forwarding` |
+//! | foreign | any | unsigned, with a rewritten sender; needs `forwarding` |
+//! | own or null | own, but unproven | unsigned, with any sender rewritten |
 //!
-//! *Own* is a domain that the credential covers and its customer owns at this moment.
-
-use std::net::IpAddr;
+//! *Own* is a domain that the credential covers and its customer owns now, or a subdomain of one.
 
 use holdfast_authentication::author::is_within;
+use holdfast_core::queue::message::HOLDERS_TAG;
 use holdfast_core::queue::outgoing::{Account, Limit, Outgoing};
 
-use super::credential::{Bucket, SendingCredential};
+use super::credential::SendingCredential;
 use super::denial::Denial;
 use super::settings::{DomainSending, SendingLimits};
 use super::suspension::Suspension;
-use crate::config::Cloud;
+
 use crate::limit_share::LimitShare;
 use crate::tenancy::dkim_keys::{DkimKey, DkimKeys, KeyState};
-use crate::tenancy::domain::Owner;
+use crate::tenancy::domain::Domain;
+use crate::tenancy::ownership::nearest_proven;
 use crate::tenancy::suspension::Suspended;
 use crate::tenancy::view::View;
-
-/// Most credentials that are read to find a client's, because the queue is locked meanwhile.
-const CANDIDATES_MAX: usize = 1000;
-
-/// The facts by which a client is known.
-#[derive(Clone, Copy)]
-pub struct Applicant<'a> {
-    /// The user name, if it has logged in.
-    pub user: Option<&'a str>,
-    /// Its address; `None` if a proxy did not name it.
-    pub address: Option<IpAddr>,
-    /// The cloud that lists that address.
-    pub cloud: Option<Cloud>,
-    /// The tenant that its message names.
-    pub tenant: Option<&'a str>,
-}
 
 /// Returns the domain of an address.
 pub fn domain_of(address: &str) -> &str {
     address.rsplit('@').next().unwrap_or_default()
 }
 
-impl Applicant<'_> {
-    /// Finds the credential that fits best. Without a login, the owner of `domain` has it; while
-    /// that is unknown, any customer.
-    pub fn credential(&self, view: &View<'_>, domain: Option<&str>) -> Result<SendingCredential, Denial> {
-        if let Some(user) = self.user {
-            return SendingCredential::of_user(view, user)?.ok_or(Denial::Unknown);
-        }
-        let owner = domain.map(|name| view.peek(&Owner::key(name))?.ok_or(Denial::Unknown)).transpose()?;
-        let buckets = self.address.map(Bucket::Near).into_iter().chain(self.cloud.map(Bucket::Cloud));
-        let candidates = buckets.flat_map(|bucket| bucket.read(view, owner.as_ref().map(|it| &it.customer)));
-        let mut nearest = None;
-        for candidate in candidates.take(CANDIDATES_MAX) {
-            let candidate = candidate?;
-            if candidate.admits(self.address) && domain.is_none_or(|name| candidate.covers(name)) {
-                if self.check(view, &candidate).is_ok()
-                    && (self.tenant.is_none() || self.is_tenant_of(&candidate))
-                {
-                    return Ok(candidate);
-                }
-                nearest = Some(candidate);
-            }
-        }
-        nearest.filter(|_| domain.is_some()).ok_or(Denial::Unknown)
-    }
-
-    /// True if the message names the credential's tenant, or that has none.
-    pub fn is_tenant_of(&self, credential: &SendingCredential) -> bool {
-        credential.tenant.as_deref().is_none_or(|tenant| Some(tenant) == self.tenant)
-    }
-
-    /// Checks that `credential` works now, and for this client.
-    pub fn check(&self, view: &View<'_>, credential: &SendingCredential) -> Result<(), Denial> {
-        match credential {
-            it if it.has_expired(view.now()) => Err(Denial::Expired),
-            it if it.awaits_approval => Err(Denial::Unapproved),
-            it if !it.admits(self.address) => Err(Denial::WrongNetwork),
-            _ => Ok(()),
-        }
-    }
+/// The names in one message.
+#[derive(Clone, Copy, Default)]
+pub struct Claim<'a> {
+    /// The envelope sender; `None` if it is null.
+    pub sender: Option<&'a str>,
+    /// The address in From, if there is exactly one.
+    pub author: Option<&'a str>,
+    /// True if somebody else may have written that address, so that we must not vouch for it.
+    pub is_unproven: bool,
+    /// All domains that may be the customer's, the most telling first.
+    pub domains: &'a [&'a str],
+    /// The number of recipients.
+    pub recipients: usize,
 }
 
 /// The permission for one message.
 pub struct Grant {
     /// The mark of its envelope.
     pub outgoing: Outgoing,
-    /// The key that signs it, which is of the author's domain.
-    pub key: Option<DkimKey>,
+    /// The domain and the key that sign it.
+    pub key: Option<(String, DkimKey)>,
+    /// True if its envelope sender is replaced by SRS.
+    pub rewrites: bool,
     /// True if it may leave only within TLS.
     pub requires_tls: bool,
 }
@@ -109,18 +69,57 @@ pub struct Rights<'a> {
 }
 
 impl Rights<'_> {
-    /// True if the credential may send as `domain`.
-    pub fn owns(&self, domain: &str) -> Result<bool, Denial> {
-        let is_owner =
-            self.view.peek(&Owner::key(domain))?.is_some_and(|it| it.customer == self.credential.customer);
-        Ok(is_owner && self.credential.covers(domain) && !is_within(domain, self.service_domain))
+    /// Returns the proven domain by which the credential may send as `domain`.
+    pub fn proven<'d>(&self, domain: &'d str) -> Result<Option<&'d str>, Denial> {
+        let found = nearest_proven(self.view, domain)?.filter(|(name, owner)| {
+            *owner == self.credential.customer
+                && self.credential.covers(name)
+                && !is_within(domain, self.service_domain)
+        });
+        Ok(found.map(|(name, _)| name))
     }
 
-    /// Checks a sender for at least `recipients`. Returns its mark, and the recipients that have room.
-    pub fn sender(&self, sender: &str, recipients: usize) -> Result<(Outgoing, usize), Denial> {
-        if !self.owns(domain_of(sender))? {
+    /// Returns the domain whose log, filter and demand for TLS a message falls under.
+    ///
+    /// That is the first of `domains` that is own, or else the credential's strictest.
+    fn home(&self, domains: &[&str]) -> Result<String, Denial> {
+        if let Some(name) = domains.iter().find_map(|domain| self.proven(domain).transpose()) {
+            return name.map(String::from);
+        }
+        let is_filtered = |name: &str| {
+            self.view.queue().route(name).and_then(|it| it.1.route.as_ref()).is_some_and(|it| it.filter)
+        };
+        let names = self.view.names(&Domain::prefix(&self.credential.customer)).into_iter();
+        let own = names.filter(|name| self.proven(name) == Ok(Some(name)));
+        own.rev()
+            .max_by_key(|name| (self.requires_tls(name) != Ok(false), is_filtered(name)))
+            .ok_or(Denial::ForeignSender)
+    }
+
+    fn requires_tls(&self, domain: &str) -> Result<bool, Denial> {
+        Ok(self
+            .view
+            .peek(&DomainSending::key(&self.credential.customer, domain))?
+            .unwrap_or_default()
+            .require_tls)
+    }
+
+    /// Checks the sender and its limits. Returns the envelope's mark, and the recipients that have room.
+    pub fn sender(
+        &self,
+        Claim { sender, author, domains, recipients, .. }: Claim<'_>,
+    ) -> Result<(Outgoing, usize), Denial> {
+        if let Some(sender) = sender
+            && !self.credential.forwarding
+            && self.proven(domain_of(sender))?.is_none()
+        {
             return Err(Denial::ForeignSender);
         }
+        let sender = match (sender.or(author), self.home(domains)?) {
+            (Some(own), home) if domain_of(own) == home => own.into(),
+            // The prefix keeps it from being a subaddress of somebody's mailbox.
+            (other, home) => format!("via={}@{home}", other.unwrap_or("mailer-daemon").replace('@', "=")),
+        };
         let (SendingCredential { customer, id, .. }, queue) = (self.credential, self.view.queue());
         if self.view.peek(&Suspended::key(customer))?.is_some() {
             return Err(Denial::Stopped);
@@ -147,27 +146,34 @@ impl Rights<'_> {
         }
     }
 
-    /// Checks a whole message. `sender` is `None` if it is null.
-    pub fn message(&self, sender: Option<&str>, author: &str, recipients: usize) -> Result<Grant, Denial> {
-        let (customer, author_domain) = (&self.credential.customer, domain_of(author));
-        let is_own = self.owns(author_domain)?;
-        let is_forwarded =
-            self.credential.forwarding && sender.is_some() && !is_within(author_domain, self.service_domain);
-        if !is_own && !is_forwarded {
-            return Err(Denial::ForeignAuthor);
+    /// Checks a whole message.
+    pub fn message(&self, claim: Claim<'_>) -> Result<Grant, Denial> {
+        let [of_sender, of_author] =
+            [claim.sender, claim.author].map(|it| it.map_or(Ok(None), |it| self.proven(domain_of(it))));
+        let (of_sender, of_author) = (of_sender?, of_author?);
+        if of_sender.is_some() && of_author.is_none() && !self.credential.forwarding {
+            return Err(claim.author.map_or(Denial::NoAuthor, |_| Denial::ForeignAuthor));
         }
-        let sender = sender.unwrap_or(author);
-        let (mut outgoing, _) = self.sender(sender, recipients)?;
-        let key = match self.active_key(if is_own { author_domain } else { domain_of(sender) }) {
-            // The cloud has signed.
-            Err(Denial::NoKey | Denial::KeyUnpublished) if self.credential.kind.cloud().is_some() => None,
-            key => Some(key?).filter(|_| is_own),
+        let (mut outgoing, _) = self.sender(claim)?;
+        let rewrites =
+            claim.sender.is_some() && (of_sender.is_none() || claim.is_unproven || claim.author.is_none());
+        if rewrites && !self.view.queue().tags().contains(&HOLDERS_TAG) {
+            return Err(Denial::Unsure);
+        }
+        let signer = of_author.filter(|_| !rewrites && !claim.is_unproven);
+        let key = match signer.or(of_sender).map(|domain| self.active_key(domain)).transpose() {
+            // The cloud has signed. A report must not expire in the customer's queue, where nobody hears of it.
+            Err(Denial::NoKey | Denial::KeyUnpublished)
+                if self.credential.kind.cloud().is_some() || claim.sender.is_none() =>
+            {
+                None
+            }
+            key => signer.map(String::from).zip(key?),
         };
-        outgoing.key_name = key.as_ref().map(|key| key.record_name(author_domain));
-        let requires = |domain| {
-            self.view.peek(&DomainSending::key(customer, domain)).map(|it| it.unwrap_or_default().require_tls)
-        };
-        Ok(Grant { outgoing, key, requires_tls: requires(domain_of(sender))? || requires(author_domain)? })
+        outgoing.key_name = key.as_ref().map(|(domain, key)| key.record_name(domain));
+        let home = domain_of(&outgoing.account.sender);
+        let requires_tls = self.requires_tls(home)? || self.requires_tls(of_author.unwrap_or(home))?;
+        Ok(Grant { outgoing, key, rewrites, requires_tls })
     }
 
     fn active_key(&self, domain: &str) -> Result<DkimKey, Denial> {

@@ -46,7 +46,7 @@ fn frames(text: &str) -> Vec<Frame> {
     let recipients = ["ann@a.example", "eve@far.example", "bob@b.example"].map(Into::into).into();
     let envelope = MailEvent::Envelope {
         id: ID,
-        greeting: Some(Greeting { helo: text, tls: Some("TLSv1.3") }),
+        greeting: Some(Greeting { helo: text, tls: Some("TLSv1.3"), author: None }),
         recipients,
     };
     let erased = || (MailEvent::Erased { id: ID, lag_s: 0.1 }, "");

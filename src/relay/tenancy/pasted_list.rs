@@ -1,0 +1,150 @@
+//! Pure. Cuts a pasted list into addresses, domains and networks, and names all that is none of these.
+
+use crate::import::address::trim;
+
+/// Most left-out texts that a warning names.
+const NAMED_MAX: usize = 5;
+
+/// A pasted list.
+#[derive(Debug, Default)]
+pub struct Pasted {
+    /// The entries, for the caller to parse. Text without any is one entry, so that its error names it.
+    pub entries: Vec<String>,
+    /// Headings, comments and other words.
+    left_out: Vec<String>,
+}
+
+/// Splits at `separators`, except within quotes or parentheses that are closed again.
+fn split<'t>(text: &'t str, separators: &[char]) -> Vec<&'t str> {
+    let (mut parts, mut start, mut closer) = (Vec::new(), 0, None);
+    let (last_quote, last_parenthesis) = (text.rfind('"'), text.rfind(')'));
+    for (at, c) in text.char_indices() {
+        match (closer, c) {
+            (Some(end), _) => closer = closer.filter(|_| c != end),
+            (None, '"') if Some(at) < last_quote => closer = Some('"'),
+            (None, '(') if Some(at) < last_parenthesis => closer = Some(')'),
+            _ if separators.contains(&c) => {
+                parts.push(&text[start..at + usize::from(c == '>')]);
+                start = at + c.len_utf8();
+            }
+            _ => {}
+        }
+    }
+    parts.into_iter().chain([&text[start..]]).map(trim).filter(|part| !part.is_empty()).collect()
+}
+
+/// True for a word that looks like a domain or an IP address, and not like a date or an abbreviation.
+fn is_host(word: &str) -> bool {
+    let word = word.trim_end_matches('.');
+    let has_top_label =
+        word.rsplit_once('.').is_some_and(|(_, top)| top.chars().filter(|c| c.is_alphabetic()).count() > 1);
+    !word.starts_with('(')
+        && (has_top_label
+            || word.matches('.').count() == 3
+            || word.contains("::")
+            || word.matches(':').count() == 7)
+}
+
+impl Pasted {
+    /// Reads `text`.
+    pub fn of(text: &str) -> Pasted {
+        let mut pasted = Pasted::default();
+        for line in text.split(['\n', '\r']).map(trim) {
+            let is_remark = line.starts_with("//")
+                || line.starts_with('#')
+                || line.ends_with(':') && !line.ends_with("::");
+            let comment = [" # ", "\t#", " //"].iter().filter_map(|it| line.find(it)).min();
+            let (list, remark) = line.split_at(if is_remark { 0 } else { comment.unwrap_or(line.len()) });
+            split(list, &[',', ';', '\t', '>']).into_iter().for_each(|item| pasted.add(item));
+            pasted.leave_out(remark);
+        }
+        if pasted.entries.is_empty() {
+            pasted.entries = std::mem::take(&mut pasted.left_out);
+        }
+        pasted
+    }
+
+    fn leave_out(&mut self, text: &str) {
+        self.left_out.extend(text.contains(char::is_alphanumeric).then(|| trim(text).into()));
+    }
+
+    /// Reads the text between two separators.
+    fn add(&mut self, item: &str) {
+        // A spreadsheet puts quotes around a cell that has separators.
+        if let Some(cell) =
+            item.strip_prefix('"').and_then(|it| it.strip_suffix('"')).filter(|it| !it.contains('"'))
+        {
+            return split(cell, &[',', ';', '\t', '>']).into_iter().for_each(|item| self.add(item));
+        }
+        let (text, in_angle) = match item.strip_suffix('>').and_then(|it| it.rsplit_once('<')) {
+            Some((name, address)) => (name, Some(trim(address))),
+            None => (item, None),
+        };
+        let mut others = Vec::new();
+        for word in split(text, &[' ', '\u{a0}']).into_iter().filter(|it| it.contains(char::is_alphanumeric))
+        {
+            let is_name = in_angle
+                .is_some_and(|it| word.ends_with('"') || word.trim_matches('\'').eq_ignore_ascii_case(it));
+            // A domain in a sentence or in a name is not meant, and blocking it would refuse much mail.
+            let is_first =
+                others.iter().all(|it: &&str| !it.contains(char::is_alphabetic)) && in_angle.is_none();
+            match word.trim_start_matches('@').contains('@') && !word.starts_with('(')
+                || is_first && is_host(word)
+            {
+                _ if is_name => {}
+                true => self.entries.push(word.into()),
+                false => others.push(word),
+            }
+        }
+        if in_angle.is_none() || others.iter().any(|word| is_host(word) || word.contains('@')) {
+            self.leave_out(&others.join(" "));
+        }
+        self.entries.extend(in_angle.map(String::from));
+    }
+
+    /// Names what was left out, if anything was.
+    pub fn warning(&self) -> Option<String> {
+        let mut named =
+            Vec::from_iter(self.left_out.iter().take(NAMED_MAX).map(|text| format!("\"{text:.60}\"")));
+        named.extend(
+            (self.left_out.len() > NAMED_MAX)
+                .then(|| format!("and {} more", self.left_out.len() - NAMED_MAX)),
+        );
+        (!named.is_empty()).then(|| format!("We left out this text: {}.", named.join(", ")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_address_is_taken_or_named() {
+        for (text, entries, left_out) in [
+            ("a@x.org, Night Ward <b@x.org>; c@x.org", "a@x.org|b@x.org|c@x.org", ""),
+            ("a@x.org B <b@x.org> c@x.org y.org", "a@x.org|b@x.org|c@x.org|y.org", ""),
+            (
+                "\"Lee, Ann\" <a@x.org>, b@x.org <b@x.org>, Kim, Bo <c@x.org>",
+                "a@x.org|b@x.org|c@x.org",
+                "Kim",
+            ),
+            ("\u{feff}Email\tNote\r\na@x.org\tfax\r\n", "a@x.org", "Email|Note|fax"),
+            (
+                "Pests of x.org\n# b@x.org\n- y.org # since 1.2.2024",
+                "y.org",
+                "Pests of x.org|# b@x.org|# since 1.2.2024",
+            ),
+            (
+                "Shop.com <a@x.org>, b@x.org (was: c@x.org, d@x.org)",
+                "a@x.org|b@x.org",
+                "Shop.com|(was: c@x.org, d@x.org)",
+            ),
+            ("\"a@x.org, b@x.org\",\"c, d\"@x.org", "a@x.org|b@x.org|\"c, d\"@x.org", ""),
+            ("@x.org *.y.org 192.0.2.0/24 2001:db8::1", "@x.org|*.y.org|192.0.2.0/24|2001:db8::1", ""),
+            ("two words", "two words", ""),
+        ] {
+            let pasted = Pasted::of(text);
+            assert_eq!([pasted.entries.join("|"), pasted.left_out.join("|")], [entries, left_out], "{text}");
+        }
+    }
+}
