@@ -51,6 +51,8 @@ pub struct Tenant {
     pub users: Vec<Value>,
     /// The groups; `None` without consent to read them.
     pub groups: Option<Vec<Value>>,
+    /// The mail contacts; `None` without consent to read them.
+    pub contacts: Option<Vec<Value>>,
     /// The incidents of the next requests.
     pub incidents: VecDeque<Incident>,
     /// Requests that came before a `Retry-After` was over.
@@ -137,10 +139,11 @@ impl Tenant {
         };
         let (from, top, selected) =
             (number("$skiptoken").unwrap_or(0), number("$top").unwrap_or(100), &asked.fields["$select"]);
-        let all = match (&*asked.path, &self.groups) {
+        let all = match (&*asked.path, &self.groups, &self.contacts) {
             _ if top > 999 => return error(400, "Request_UnsupportedQuery"),
-            ("/v1.0/users", _) => &self.users,
-            ("/v1.0/groups", Some(groups)) => groups,
+            ("/v1.0/users", ..) => &self.users,
+            ("/v1.0/groups", Some(groups), _) => groups,
+            ("/v1.0/contacts", _, Some(contacts)) => contacts,
             _ => return error(403, "Authorization_RequestDenied"),
         };
         let select =

@@ -14,6 +14,10 @@ use crate::tools::{needed, programs, signal, wait_for};
 /// The base DN of both.
 pub const BASE: &str = "dc=acme,dc=example";
 
+/// Attributes for aliases that mail suites add to OpenLDAP. An `extensibleObject` may have them.
+pub const ALIAS_ATTRIBUTES: [&str; 5] =
+    ["mailAlias", "mailAlternativeAddress", "shadowAddress", "zimbraMailAlias", "kopanoAliases"];
+
 /// A running server; it ends with this value.
 pub struct LdapServer {
     dir: tempfile::TempDir,
@@ -62,8 +66,12 @@ impl LdapServer {
         let schemas = ["core", "cosine", "inetorgperson", "misc"]
             .map(|it| format!("include /etc/ldap/schema/{it}.schema\n"))
             .concat();
+        let aliases =
+            String::from_iter(ALIAS_ATTRIBUTES.iter().enumerate().map(|(n, name)| {
+                format!("attributetype ( 1.3.6.1.4.1.32473.{n} NAME '{name}' SUP name )\n")
+            }));
         server.write("slapd.conf", &format!(
-            "{schemas}TLSCertificateFile {cert:?}\nTLSCertificateKeyFile {key:?}\nmodulepath /usr/lib/ldap\nmoduleload back_mdb\n\
+            "{schemas}{aliases}TLSCertificateFile {cert:?}\nTLSCertificateKeyFile {key:?}\nmodulepath /usr/lib/ldap\nmoduleload back_mdb\n\
              database mdb\nsuffix {BASE}\ndirectory .\nmaxsize 1000000000\nrootdn {admin}\nrootpw {PASSWORD}\n\
              limits dn.exact=\"{reader}\" size=unlimited\nlimits users size=2500\n"
         ));

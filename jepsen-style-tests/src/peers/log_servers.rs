@@ -9,9 +9,12 @@ use tempfile::TempDir;
 use crate::tools::{program, unpacked, wait_for};
 
 const CLICKHOUSE: &str = "<yandex><logger><level>error</level></logger><http_port>8123</http_port><listen_host>127.0.0.1</listen_host><path>./</path>
+    <max_partition_size_to_drop>1</max_partition_size_to_drop>
     <mark_cache_size>268435456</mark_cache_size><timezone>UTC</timezone><profiles><default/></profiles><quotas><default/></quotas>
     <users><default><password>secret</password><networks><ip>127.0.0.1</ip></networks><profile>default</profile><quota>default</quota></default></users></yandex>";
-const IDENTITY: &str = r#"{"identities":[{"name":"store","credentials":[{"accessKey":"store","secretKey":"secret"}],"actions":["Admin","Read","Write","List"]}]}"#;
+const IDENTITIES: &str = r#"{"identities":[{"name":"store","credentials":[{"accessKey":"store","secretKey":"secret"}],"actions":["Admin","Read","Write","List"]},
+    {"name":"writer","credentials":[{"accessKey":"writer","secretKey":"secret"}],"actions":["Read:logs","Write:logs","List:logs"]},
+    {"name":"reader","credentials":[{"accessKey":"reader","secretKey":"secret"}],"actions":["Read:logs","List:logs"]}]}"#;
 
 /// A server that can be stopped and started.
 pub struct LogServer {
@@ -31,7 +34,7 @@ impl LogServer {
         server
     }
 
-    /// Starts ClickHouse on port 8123, with the password `secret`.
+    /// Starts ClickHouse on port 8123, with the password `secret`. Every partition is too large to drop.
     pub fn clickhouse() -> Option<LogServer> {
         let root = unpacked("clickhouse-server", "HOLDFAST_CLICKHOUSE", "clickhouse")?;
         let mut command = Command::new(root.join("usr/sbin/clickhouse-server"));
@@ -60,6 +63,7 @@ impl LogServer {
     }
 
     /// Starts S3. Also returns the environment that makes it rclone's remote `s3`.
+    /// Its key may do everything. The keys `writer` and `reader` are limited to the bucket `logs`.
     pub fn s3() -> Option<(LogServer, Vec<(String, String)>)> {
         let mut command = Command::new(
             program("rclone").and(unpacked("seaweedfs", "HOLDFAST_SEAWEEDFS", "seaweedfs"))?.join("bin/weed"),
@@ -76,7 +80,7 @@ impl LogServer {
             .iter()
             .map(|(name, value)| (format!("RCLONE_CONFIG_S3_{name}"), value.to_string()))
             .chain([("AWS_CA_BUNDLE".into(), String::new())]);
-        Some((LogServer::new(command, ("s3.json", IDENTITY), 8333), env.collect()))
+        Some((LogServer::new(command, ("s3.json", IDENTITIES), 8333), env.collect()))
     }
 
     /// Starts it, and waits for its port.

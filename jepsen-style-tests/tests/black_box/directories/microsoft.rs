@@ -1,4 +1,4 @@
-//! Microsoft 365: read by Graph from a mock, or pushed by the script in a real PowerShell.
+//! Microsoft 365: read by Graph from a mock, or pushed by the script in a real PowerShell; and its connector.
 
 use std::process::Command;
 
@@ -10,6 +10,7 @@ use jepsen_style_tests::tools::unpacked;
 use serde_json::{Value, json};
 
 use super::{acme, fails, list, reply, sync};
+use crate::authentication::said;
 use crate::filter::assert_has;
 
 #[test]
@@ -39,7 +40,24 @@ fn graph_is_read_in_each_cloud_through_throttling_expired_tokens_and_a_new_certi
     assert!(!sync(&panel, &path, "", "ok").to_string().contains("PRIVATE"));
     assert_eq!((list(&panel, &acme).0, graph.tenant().early_requests), (4201, 0));
     assert_eq!(["a2099", "ward", "eve"].map(|to| reply(&panel, to)), [250, 250, 550]);
-    panel.superuser().browser.open(&path).assert_text("dynamic distribution groups");
+    panel
+        .superuser()
+        .browser
+        .open(&path)
+        .assert_text("dynamic distribution groups")
+        .assert_text("Mail contacts. If");
+
+    let contacts = vec![
+        json!({ "mail": "locum@far.example", "proxyAddresses": ["SMTP:locum@far.example", "smtp:on.call@acme.example"] }),
+    ];
+    graph.tenant().contacts = Some(contacts.clone());
+    assert_eq!(sync(&panel, &path, "", "ok")["last_run"]["read"]["lacks_contacts"], false);
+    assert_eq!(["on.call", "locum"].map(|to| reply(&panel, to)), [250, 550]);
+    // A withdrawn permission must not read as "no contacts".
+    graph.tenant().contacts = None;
+    fails(&panel, &acme, &path, "may not read contacts");
+    graph.tenant().contacts = Some(contacts);
+
     let elsewhere =
         json!({ "value": [], "@odata.nextLink": "https://graph.microsoft.com.far.example/v1.0/users" });
     for (incident, words) in [
@@ -60,6 +78,23 @@ fn graph_is_read_in_each_cloud_through_throttling_expired_tokens_and_a_new_certi
     assert_eq!(sync(&panel, &path, "", "ok")["microsoft_365"]["renewing"], true);
     upload();
     assert_eq!(sync(&panel, &path, "", "ok")["microsoft_365"]["renewing"], false);
+}
+
+#[test]
+fn the_connector_names_only_a_host_whose_port_25_takes_outgoing_mail() {
+    let panel = Panel::start_smarthost_with(&|id, text| {
+        let host = if id == 1 { "m365.holdfast.test" } else { "" };
+        text.replace("\n[panel]\n", &format!("\n[panel]\nmicrosoft_smarthost = \"{host}\"\n"))
+            + "clouds = [\"microsoft\"]\n"
+    });
+    let acme = panel.customer("Acme", "acme.example");
+    let id = panel.credential(&acme, json!({ "kind": "microsoft", "tenant": TENANT })).user;
+    let page = |node| {
+        panel.superuser().browser.on(node).open(&format!("{}/sending/credentials/{id}", acme.domain_path))
+    };
+    page(1).assert_text("-SmartHosts m365.holdfast.test ");
+    assert!(!page(2).assert_text("we take no outgoing mail yet").body.contains("New-OutboundConnector"));
+    assert_has(&said(&panel, "doctor"), &["DNS gives no address for m365.holdfast.test"]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use jepsen_style_tests::machines::network;
-use jepsen_style_tests::peers::ldap_servers::{BASE, LdapServer};
+use jepsen_style_tests::peers::ldap_servers::{ALIAS_ATTRIBUTES, BASE, LdapServer};
 use jepsen_style_tests::peers::odd_directory::PASSWORD;
 use serde_json::json;
 
@@ -38,6 +38,39 @@ fn samba_feeds_people_aliases_groups_and_shared_mailboxes() {
     }
     panel.api().patch(&path, json!({ "password": "wrong" })).assert_ok();
     fails(&panel, &acme, &path, "refuses the account");
+}
+
+#[test]
+fn slapd_feeds_the_aliases_of_mail_suites_under_an_inner_certificate_name() {
+    let person = |name: &str, addresses: String| {
+        format!(
+            "dn: cn={name},{BASE}\nobjectClass: person\nobjectClass: extensibleObject\nsn: p\n{addresses}\n\n"
+        )
+    };
+    let ldif = ALIAS_ATTRIBUTES.map(|it| person(it, format!("{it}: {it}@acme.example"))).concat()
+        + &person(
+            "eva",
+            "mail: eva@acme.example\nmailAlias: pharmacy\ndescription: note@acme.example".into(),
+        );
+    let Some(server) = network::is_own().then(|| LdapServer::slapd(&ldif)).flatten() else { return };
+    let (panel, acme) = start(&[]);
+    let path = panel.synced_directory(&acme, server.settings("ldap"));
+    assert_eq!(ALIAS_ATTRIBUTES.map(|to| reply(&panel, to)), [250; 5]);
+    assert_eq!(["eva", "pharmacy", "note"].map(|to| reply(&panel, to)), [250, 250, 550]);
+
+    panel.dns.set("outer.example", "A", &["127.0.0.1"]);
+    let change = |change| panel.api().patch(&path, change);
+    change(json!({ "certificate_name": "relay.example:636/" })).assert_status(422);
+    for url in ["ldaps://outer.example", "ldap://outer.example"] {
+        for wrong in ["", "dc7.acme.internal"] {
+            change(json!({ "server": url, "certificate_name": wrong, "password": PASSWORD })).assert_ok();
+            fails(&panel, &acme, &path, "the name in the certificate");
+        }
+        change(json!({ "certificate_name": " Relay.Example. ", "password": PASSWORD })).assert_ok();
+        assert_eq!(sync(&panel, &path, "", "ok")["ldap"]["certificate_name"], "relay.example");
+    }
+    change(json!({ "authority": "" })).assert_ok();
+    fails(&panel, &acme, &path, "do not trust");
 }
 
 #[test]

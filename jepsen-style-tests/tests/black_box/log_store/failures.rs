@@ -85,6 +85,13 @@ fn the_search_outlives_the_journals_and_names_gaps_and_a_silent_store() {
 fn verify_names_each_damaged_file_and_a_new_disk_goes_on_from_the_archive() {
     let (panel, acme, _) = start(&|_, text| text);
     let Some(mut store) = LogStore::beside(&panel.nodes, "archive = \"archive\"") else { return };
+    store.kill();
+    store.shell("rm -rf archive; touch archive");
+    store.start();
+    store.wait_status(&panel.nodes, "writing to the archive");
+    store.shell("rm archive; mkdir -p archive");
+    store.wait_working(&panel.nodes);
+    assert!(store.path("archive").is_dir(), "the probe leaves an empty archive in place");
     for _ in 0..2 {
         relay(&panel, &["ann@acme.example"]);
         store.export(&panel.nodes, &acme.id);

@@ -52,6 +52,18 @@ fn time_searches(panel: &Panel, index: &LogServer, tenant: &Tenant, count: usize
     }
 }
 
+/// A key that cannot write shows before anything is due. The store then goes on with one that can.
+fn start_with_keys_for_one_bucket(panel: &Panel, store: &mut LogStore) {
+    let key = |name: &str| ("RCLONE_CONFIG_S3_ACCESS_KEY_ID".to_string(), name.to_string());
+    store.env.push(key("reader"));
+    store.start();
+    store.wait_status(&panel.nodes, "writing to the archive");
+    assert_has(&said(panel, "logs status"), &["vault: FAILING", "AccessDenied"]);
+    store.env.push(key("writer"));
+    store.start();
+    store.wait_working(&panel.nodes);
+}
+
 #[test]
 fn clickhouse_and_s3_give_the_same_search_and_archives_and_may_be_away() {
     if !network::is_own() {
@@ -94,8 +106,7 @@ fn clickhouse_and_s3_give_the_same_search_and_archives_and_may_be_away() {
     let of_journals = results(&panel);
     assert_eq!(of_journals.each_ref().map(Vec::len), [903, 1, 11, 1, 2, 1, 1, 0]);
 
-    store.start();
-    store.wait_working(&panel.nodes);
+    start_with_keys_for_one_bucket(&panel, &mut store);
     let rows = store.export(&panel.nodes, &acme.id);
     assert_eq!(deliveries(&rows).len(), 901);
     let of_mail = rows.iter().filter(|it| it["layout"].is_string()).count().to_string();

@@ -125,7 +125,7 @@ fn postfix_and_nftables_admit_our_addresses_alone() {
     }
     let panel = start();
     wait_for_addresses(&panel, "127.0.1.1 127.0.1.2 192.0.2.3 2001:db8::3");
-    let page = panel.browser().open("/addresses");
+    let page = panel.browser().open("/addresses").assert_text("Reject all mail not from gateway IPs");
     let lines = |start: &str| {
         html::elements(&page.body).map(|it| it.inner()).find(|text| text.starts_with(start)).unwrap()
     };
