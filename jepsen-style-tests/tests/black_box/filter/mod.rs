@@ -5,8 +5,10 @@ mod disasters;
 mod journey;
 mod judging;
 mod outages;
+mod quoting;
 mod rights;
 mod rules;
+mod senders;
 
 use jepsen_style_tests::panel::filter::{FEATURE_LEVEL, STRANGER, letter_of, section};
 use jepsen_style_tests::panel::{Panel, Response, Tenant};

@@ -4,6 +4,7 @@ use jepsen_style_tests::fleet::{Fleet, Setup};
 use jepsen_style_tests::panel::filter::{STRANGER, letter, without_rate_limit};
 use jepsen_style_tests::panel::smarthost::Submitter;
 use jepsen_style_tests::panel::{Api, PATIENCE, Panel, Tenant};
+use jepsen_style_tests::peers::odd_scanner::GTUBE;
 use jepsen_style_tests::run::nodes::holdfast;
 use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::wait_for;
@@ -116,6 +117,45 @@ fn a_customer_finds_messages_and_refusals_and_nothing_of_another() {
     let refused = panel.nodes.ask(&["trace", "typo@acme.example", "--json"]);
     assert!(refused.status.success(), "{refused:?}");
     assert_eq!(serde_json::from_slice::<Value>(&refused.stdout).unwrap()["refusals"][0]["sender"], STRANGER);
+}
+
+#[test]
+fn mail_is_found_by_its_author_by_parts_of_addresses_and_by_what_people_paste() {
+    let panel = Panel::start_with_every_feature(&|_, text| text);
+    let other = panel.customer("Other", "other.example");
+    let acme = panel.relayed_customer("Acme", "acme.example", &["cy", "cy+xray", "lucy"]);
+    panel.turn_filter_on(&acme);
+    let send = |author: &str, to: &str, text: &str| {
+        let message = letter(to, "Images", text).replace(STRANGER, author);
+        panel.stranger(1).send("7f3a-01@mailer.example", to, &message)
+    };
+    let id = send("Front.Office@imaging.example", "cy+xray@acme.example", "They are ready.").unwrap();
+    send("offers@imaging.example", "lucy@acme.example", GTUBE).unwrap_err();
+    let both @ [cy, lucy] = ["cy+xray@acme.example delivered", "lucy@acme.example refused"];
+    for (query, expected) in [
+        ("mailer.example", &both[..]),
+        ("imaging.example", &both),
+        ("front.office@imaging.example", &[cy]),
+        ("front.office@imaging.example&outcome=delivered", &[cy]),
+        ("front.office@imaging.example&outcome=bounced", &[]),
+        ("offers@imaging.example", &[lucy]),
+        ("cy@acme.example", &[cy]),
+        ("cy@", &[cy]),
+        ("cy%2Bxray@acme", &[cy]),
+        ("office@imag", &[cy]),
+        ("%22offers@imaging.example%22", &[lucy]),
+        ("%E2%80%9Coffers%E2%80%9D", &[lucy]),
+        ("lucy@acme.example%3B", &[lucy]),
+        ("mailto:cy%2Bxray@acme.example", &[cy]),
+    ] {
+        wait_lines(panel.api(), &acme, &format!("q={query}"), expected);
+    }
+    wait_lines(panel.api(), &other, "q=imaging.example", &[]);
+    let browser = panel.administrator(&acme).browser;
+    for path in [format!("{}/logs", acme.path), format!("{}/logs/{id}", acme.path)] {
+        assert_has(&browser.open(&path).text(), &["Front.Office@imaging.example", "7f3a-01@mailer.example"]);
+    }
+    browser.open(&format!("{}/logs?q=unheard", acme.path)).assert_text("has only its envelope sender");
 }
 
 #[test]
