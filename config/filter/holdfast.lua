@@ -59,6 +59,9 @@ for _, symbols in pairs(AUTH_SYMBOLS) do
   end
 end
 
+-- Cancels SPOOF_REPLYTO for a web form, which writes as the domain and has replies go to the visitor.
+rspamd_config:add_composite('HOLDFAST_OWN_FORM', 'SPOOF_REPLYTO & -HOLDFAST_AUTHOR_PROVEN')
+
 -- Extensions that Windows runs or mounts on a double click. `com` is absent because files get named after domains.
 local BANNED = {}
 for extension in ([[

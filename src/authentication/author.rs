@@ -13,6 +13,8 @@
 //! | NUL, a bare CR, a domain in several words | Several |
 //! | An `@` that is quoted, commented or encoded, in place of an address | Several |
 
+use std::collections::BTreeSet;
+
 use data_encoding::BASE64_NOPAD;
 use memchr::memmem;
 
@@ -72,13 +74,38 @@ fn behind_sloppy_name(value: &[u8]) -> Option<(Vec<u8>, Author)> {
     let (name, rest) = (&text[..start], &text[start + 1..]);
     let (inside, after) = rest.split_at(memchr::memchr(b'>', rest).unwrap_or(rest.len()));
     let Ok(Author::One { address, domain, is_alone: true }) = author_of(inside) else { return None };
-    let hides_address = name.split(|byte| *byte == b'@').any(has_at_sign) || has_at_sign(after);
+    // Behind an `@`, one of these would end a first address for some programs.
+    let is_list = name.iter().skip_while(|byte| **byte != b'@').any(|byte| b"<>,;".contains(byte));
+    let hides_address = is_list || name.split(|byte| *byte == b'@').any(has_at_sign) || has_at_sign(after);
     (!hides_address && addresses(name).all(|other| other.eq_ignore_ascii_case(&address)))
         .then(|| (name.trim_ascii().to_vec(), Author::One { address, domain, is_alone: true }))
 }
 
 /// Lists all that a reader could take for an address, however malformed `value` is.
 pub fn addresses(value: &[u8]) -> impl Iterator<Item = String> {
+    let (hidden, mut seen) = (Vec::from_iter(plain_addresses(&tightened(value))), BTreeSet::new());
+    plain_addresses(value).chain(hidden).filter(move |it| seen.insert(it.clone()))
+}
+
+/// Removes comments, and the white space that may stand within an address (RFC 5322 §4.4).
+fn tightened(value: &[u8]) -> Vec<u8> {
+    let (mut tight, mut depth) = (Vec::new(), 0_usize);
+    for &byte in value.iter().take(FIELD_BYTES_MAX) {
+        match byte {
+            b'(' => depth += 1,
+            b')' if depth > 0 => depth -= 1,
+            _ if depth > 0 || byte.is_ascii_whitespace() && tight.ends_with(b"@") => {}
+            b'@' | b'.' => {
+                tight.truncate(tight.trim_ascii_end().len());
+                tight.push(byte);
+            }
+            _ => tight.push(byte),
+        }
+    }
+    tight
+}
+
+fn plain_addresses(value: &[u8]) -> impl Iterator<Item = String> {
     let parts = || value.split(|byte| *byte == b'@');
     parts().zip(parts().skip(1)).filter_map(|(before, after)| {
         let before = before.strip_suffix(b"\"").unwrap_or(before);
@@ -421,7 +448,8 @@ mod tests {
             b"\"a@bank.example\"", b"\"a@bank.example\" <>", b"(a@bank.example)", b"a@bank.example <>",
             b"\"a@bank.example\", j@x.example", b"<a>, j@x.example", b"@bank.example",
             b"<a@bank.example:j@x.example>", b"=?utf-8?b?YUBiYW5rLmV4YW1wbGU=?=", b"j@[a@bank.example]",
-            b"=?utf-8?q?a=40bank.example=00?=@x.example",
+            b"=?utf-8?q?a=40bank.example=00?=@x.example", b"<a @bank.example> <j@x.example>", b"a()@bank.example, j@x.example",
+            b"a @ bank(c).example <j@x.example>", b"a@bank. example, j@x.example", b"a@bank .example <j@x.example>",
         ]);
     }
 

@@ -17,9 +17,10 @@ use super::steps::say;
 pub(super) const INSTALL: &str = "sudo systemctl mask rspamd clamav-daemon clamav-daemon.socket\n  \
     sudo apt install --no-install-recommends rspamd clamav-daemon";
 const START_TIMEOUT: Duration = Duration::from_secs(150);
-const RSPAMD_FILES: [(&str, &str); 3] = [
+const RSPAMD_FILES: [(&str, &str); 4] = [
     ("rspamd.conf", include_str!("../../config/filter/rspamd.conf")),
     ("holdfast.lua", include_str!("../../config/filter/holdfast.lua")),
+    ("publicsuffix.conf", include_str!("../../config/filter/publicsuffix.conf")),
     ("scores.conf", include_str!("../../config/filter/scores.conf")),
 ];
 /// clamd's only signature: the words in EICAR's harmless test file.

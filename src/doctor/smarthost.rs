@@ -60,6 +60,10 @@ async fn check_microsoft(config: &Config, findings: &mut Findings) {
     }
     match own.is_empty() {
         true => findings.warn(format!("DNS gives no address for {name}; {remedy}")),
+        false if !config.smtp.listener.iter().any(|it| it.customers && it.address.port() == 25) => findings
+            .warn(format!(
+                "no listener for customers has port 25; unless a balancer leads {name} to one, {remedy}"
+            )),
         false => findings.ok(format!("{name} has addresses of its own, for Microsoft 365")),
     }
 }

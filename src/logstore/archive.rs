@@ -51,7 +51,9 @@ impl Archive {
     pub(super) fn probe(&self, store: &str) -> anyhow::Result<()> {
         let file = format!("probe-{store}");
         match self {
-            Archive::Directory(dir) => disk::write(&dir.join(&file), b"probe")?,
+            Archive::Directory(dir) => {
+                return disk::write(&dir.join(&file), b"probe").and_then(|()| disk::remove(&dir.join(&file)));
+            }
             Archive::Remote(remote) => {
                 let write = |flags: &[&str]| {
                     programs::run(

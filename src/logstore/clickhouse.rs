@@ -360,7 +360,11 @@ impl ClickHouse {
             self.send(&format!("SELECT day FROM $.{table} WHERE {condition} LIMIT 1"), &[], deadline)
                 .map(|it| !it.is_empty())
         };
-        if has_rows()? {
+        // A deletion that outlasted an earlier try goes on.
+        let running = format!(
+            "SELECT 1 FROM system.mutations WHERE database = '$' AND table = '{table}' AND NOT is_done"
+        );
+        if has_rows()? && self.change(&running).unwrap_or_default().is_empty() {
             self.change(&format!("ALTER TABLE $.{table} DELETE WHERE {condition}"))?;
         }
         while has_rows()? {

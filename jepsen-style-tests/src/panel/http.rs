@@ -195,6 +195,15 @@ impl Response {
         if self.is_html() { html::text(&self.body) } else { self.body.clone() }
     }
 
+    /// The lines to copy that contain `part`, as they stand on the page.
+    pub fn lines_with(&self, part: &str) -> String {
+        let blocks = self.body.split("<pre><code>").skip(1).filter_map(|it| it.split("</code>").next());
+        blocks
+            .map(html::unescape)
+            .find(|it| it.contains(part))
+            .unwrap_or_else(|| panic!("no {part} in {self}"))
+    }
+
     /// The text of the element with this id.
     pub fn text_of(&self, id: &str) -> String {
         let found = elements(&self.body).find(|element| element.attribute("id").as_deref() == Some(id));

@@ -73,8 +73,9 @@ impl Exim {
         })
     }
 
-    /// Starts the daemon with further main `settings` and `words`. `routes` gets its directory.
-    fn start_with(
+    /// Starts the daemon with further main `settings` and `words`. `routes` gets its directory, and
+    /// continues the ACL `all`, which ends with `accept`.
+    pub fn start_with(
         port: u16,
         settings: &str,
         words: &[&str],

@@ -47,6 +47,12 @@ impl Rspamd {
         Rspamd::run(without_network("rspamd")?, directory, extra_configuration)
     }
 
+    /// As [`Rspamd::start`], for the release of Debian 13. It has no cache.
+    pub fn start_newer(directory: &Path) -> Option<Rspamd> {
+        let program = unpacked("Debian 13's rspamd", "HOLDFAST_NEWER_RSPAMD", "rspamd-13/bin/rspamd")?;
+        Rspamd::run(without_network(&program.to_string_lossy())?, directory, "")
+    }
+
     /// As [`Rspamd::start`], with a milter at `port` of loopback. It shares the caller's network,
     /// so the test needs one of its own.
     pub fn start_with_milter(directory: &Path, port: u16) -> Option<Rspamd> {
@@ -63,6 +69,7 @@ impl Rspamd {
         for (name, text) in [
             ("rspamd.conf", include_str!("../../../config/filter/rspamd.conf")),
             ("holdfast.lua", include_str!("../../../config/filter/holdfast.lua")),
+            ("publicsuffix.conf", include_str!("../../../config/filter/publicsuffix.conf")),
             ("scores.conf", include_str!("../../../config/filter/scores.conf")),
             ("site.conf", site),
         ] {
@@ -196,6 +203,7 @@ fn packages() -> Option<PathBuf> {
     unpacked("rspamd and clamd", "HOLDFAST_SCANNERS", "scanners")
 }
 
+/// Prepares the scanner of this name or absolute path.
 fn without_network(name: &str) -> Option<Command> {
     let scanner = program_folder()?.join(name);
     programs(&["unshare"])?;

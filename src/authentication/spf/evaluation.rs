@@ -21,7 +21,7 @@ use crate::verdict::Verdict;
 
 /// Most terms that query DNS in one check (RFC 7208 §4.6.4).
 pub const LOOKUPS_MAX: usize = 10;
-const VOID_LOOKUPS_MAX: usize = 2;
+pub(super) const VOID_LOOKUPS_MAX: usize = 2;
 const MAIL_HOSTS_MAX: usize = 10;
 const CLIENT_NAMES_MAX: usize = 10;
 

@@ -1,6 +1,7 @@
 //! Judges a whole record. A check ends at its first match, and so misses the faults behind it.
 
-use super::evaluation::LOOKUPS_MAX;
+use super::evaluation::{LOOKUPS_MAX, VOID_LOOKUPS_MAX};
+use super::macros::Template;
 use super::record::{self, Mechanism};
 use crate::resolver::Resolver;
 use crate::verdict::Verdict;
@@ -8,26 +9,39 @@ use crate::verdict::Verdict;
 /// Counts the lookups for a client that no term matches. Names with macros are not followed.
 ///
 /// # Errors
-/// `PermError` beyond [`LOOKUPS_MAX`], or if a record is missing or malformed. Else `TempError`.
+/// `PermError` beyond [`LOOKUPS_MAX`], if a record is missing or malformed, or if too many names
+/// lead nowhere. Else `TempError`.
 pub async fn count_lookups(resolver: &dyn Resolver, domain: &str) -> Result<usize, Verdict> {
-    let (mut unread, mut lookups) = (vec![domain.to_owned()], 0);
+    let (mut unread, mut lookups, mut void) = (vec![domain.to_owned()], 0, 0);
     while let Some(name) = unread.pop() {
         let mut texts = resolver.texts(&name).await.or(Err(Verdict::TempError))?;
         texts.retain(|text| record::is_spf(text));
         let [text] = &texts[..] else { return Err(Verdict::PermError) };
         let record = record::parse(text).ok_or(Verdict::PermError)?;
         let terms = record.directives.into_iter().map(|(_, mechanism)| mechanism);
+        let fixed = |target: Option<Template<'_>>| target.map_or(Some(name.clone()), |it| it.fixed_name());
         for term in terms.chain(record.redirect.map(Mechanism::Include)) {
-            match term {
+            let (host, is_mx) = match term {
                 Mechanism::All => break,
                 Mechanism::Network(..) => continue,
-                Mechanism::Include(target) => unread.extend(target.fixed_name()),
-                Mechanism::A(..) | Mechanism::Mx(..) | Mechanism::Ptr(_) | Mechanism::Exists(_) => {}
+                Mechanism::Include(target) => {
+                    unread.extend(target.fixed_name());
+                    (None, false)
+                }
+                Mechanism::A(target, _) => (fixed(target), false),
+                Mechanism::Mx(target, _) => (fixed(target), true),
+                Mechanism::Exists(target) => (target.fixed_name(), false),
+                Mechanism::Ptr(_) => (None, false),
+            };
+            let is_void = match host {
+                Some(host) if is_mx => resolver.mail_hosts(&host).await.map(|it| it.is_empty()),
+                Some(host) => resolver.addresses(&host, false).await.map(|it| it.is_empty()),
+                None => Ok(false),
+            };
+            (lookups, void) = (lookups + 1, void + usize::from(is_void.or(Err(Verdict::TempError))?));
+            if lookups > LOOKUPS_MAX || void > VOID_LOOKUPS_MAX {
+                return Err(Verdict::PermError);
             }
-            lookups += 1;
-        }
-        if lookups > LOOKUPS_MAX {
-            return Err(Verdict::PermError);
         }
     }
     Ok(lookups)
@@ -46,11 +60,12 @@ mod tests {
             ("include:b.example include:b.example a mx", Ok(10)),
             ("include:b.example include:b.example a mx ptr", Err(Verdict::PermError)),
             ("include:a.example", Err(Verdict::PermError)),
+            ("a:gone.example mx exists:gone.example", Err(Verdict::PermError)),
             ("ip4:0.0.0.0/0 include:gone.example", Err(Verdict::PermError)),
         ] {
             let zone = Zone::default()
                 .with_text("a.example", &format!("v=spf1 {terms}"))
-                .with_text("b.example", "v=spf1 a mx exists:%{i}.b.example ~all");
+                .with_text("b.example", "v=spf1 ptr ptr exists:%{i}.b.example ~all");
             assert_eq!(finish(count_lookups(&zone, "a.example")), expected, "{terms}");
         }
     }

@@ -95,6 +95,10 @@ fn preparation(egress: &Egress, all: &BTreeSet<IpAddr>) -> Markup {
             (ui::copy("Create the connector", &connector.create))
         }
         p {
+            strong { "Google Workspace " } "needs our addresses under Gmail's " strong { "Inbound gateway" }
+            ", with " strong { "Automatically detect external IP" } "."
+        }
+        p {
             strong { "Other servers " } "must exempt our addresses from SPF, DMARC, greylisting and rate limits. "
             "On MDaemon, add them to the exempt lists of SPF and DMARC Verification, and to the Dynamic Allow "
             "List, which the SMTP Screen obeys."
@@ -130,7 +134,7 @@ fn rules(all: &BTreeSet<IpAddr>) -> Markup {
         }
         (ui::card("Google Workspace", html! {
             p {
-                "In Gmail's " strong { "Inbound gateway" } " setting, list our addresses, and tick "
+                "In Gmail's " strong { "Inbound gateway" } " setting, tick "
                 strong { "Reject all mail not from gateway IPs" } ". Until then anybody can send to Google directly, past us."
             }
         }))

@@ -120,8 +120,8 @@ fn row(cx: &Context, item: &LogItem) -> Markup {
             p {
                 @if let Some(id) = &item.id { a href=(realm::path(cx, &format!("logs/{id}"))) { (to) } } @else { (to) }
                 span.muted { " from " } (sender(item.author.as_ref().unwrap_or(&item.from)))
-                    @if !item.from.is_empty() && item.author.as_ref().is_some_and(|it| !it.eq_ignore_ascii_case(&item.from)) {
-                        " " span.small.muted { "via " bdi { (item.from) } }
+                    @if item.author.as_ref().is_some_and(|it| !it.eq_ignore_ascii_case(&item.from)) {
+                        " " span.small.muted { "via " (sender(&item.from)) }
                     }
             }
             @if let Some(reason) = &item.reason {
@@ -171,11 +171,13 @@ fn allow_button(cx: &Context, item: &LogItem) -> Option<Markup> {
         ("from", &item.from),
         ("author", item.author.as_deref().unwrap_or_default()),
         ("client", client),
+        ("list", if remedy == Remedy::List { "yes" } else { "" }),
     ];
     Some(cx.form(&path).post(html! {
         @for (name, value) in fields { (ui::hidden(name, value)) }
         @if remedy == Remedy::Forged { p.small { "The sender's domain says that this is not its mail. Allow it only if you know better." } }
         (ui::submit_as("action", "allow", label))
+        @if let Some(network) = &network { " " span.small.muted { "also without proof from " (network) } }
     }))
 }
 

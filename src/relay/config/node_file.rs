@@ -205,8 +205,9 @@ impl Config {
     pub fn microsoft_smarthost(&self) -> Option<&str> {
         let (panel, has_port) =
             (&self.panel, self.smtp.listener.iter().any(|it| it.customers && it.address.port() == 25));
-        let usual = Some(&panel.smarthost)
-            .filter(|name| has_port && !panel.mx.contains(name) && **name != self.smtp.hostname);
+        let usual = Some(&panel.smarthost).filter(|name| {
+            has_port && !panel.mx.iter().chain([&self.smtp.hostname]).any(|it| it.eq_ignore_ascii_case(name))
+        });
         [&panel.microsoft_smarthost]
             .into_iter()
             .chain(usual)

@@ -23,7 +23,8 @@ pub(super) fn decode(bytes: &[u8], labels: [Option<&str>; 2]) -> String {
 fn encoded_word(text: &str) -> Option<(&str, Vec<u8>, &str)> {
     let (label, rest) = text.strip_prefix("=?")?.split_once('?')?;
     let (kind, rest) = rest.split_once('?')?;
-    let (payload, rest) = rest.split_once("?=")?;
+    let (payload, rest) = rest.split_once('?')?;
+    let rest = rest.strip_prefix('=')?;
     let bytes = match kind {
         "b" | "B" => base64_decode(payload.as_bytes())?,
         "q" | "Q" => quoted_printable_decode(payload.replace('_', "=20").as_bytes())?,

@@ -10,6 +10,9 @@ const LINES: &str = "address article aside caption center dd details div dl dt f
 /// Elements with an empty line around them.
 const PARAGRAPHS: &str = "blockquote h1 h2 h3 h4 h5 h6 p pre";
 
+/// Most columns of one cell.
+const SPAN_MAX: usize = 20;
+
 /// The space between two words. The widest one between them counts.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Gap {
@@ -27,8 +30,11 @@ pub(super) struct Words {
     pub(super) text: String,
     pub(super) links: Vec<String>,
     gap: Gap,
-    /// Cells that have begun since the last word of this row; `None` before the row's first word.
-    cells: Option<usize>,
+    /// Columns that have ended since the last word of this row, or since its start.
+    columns: usize,
+    /// Columns of the open cell.
+    span: usize,
+    row_has_words: bool,
     is_preformatted: bool,
 }
 
@@ -47,6 +53,13 @@ impl Words {
                         tag.attributes.iter().filter(|(name, _)| matches!(&name[..], b"href" | b"action"));
                     words.links.extend(targets.map(|(_, target)| String::from_utf8_lossy(target).into()));
                     words.add_tag(&tag.name, true);
+                    if matches!(&tag.name[..], b"td" | b"th") {
+                        let span = tag.attributes.iter().find(|(name, _)| name[..] == *b"colspan");
+                        let span =
+                            span.and_then(|(_, value)| String::from_utf8_lossy(value).trim().parse().ok());
+                        words.columns +=
+                            std::mem::replace(&mut words.span, span.unwrap_or(1).clamp(1, SPAN_MAX));
+                    }
                 }
                 Token::EndTag(tag) => {
                     is_hidden = false;
@@ -63,8 +76,7 @@ impl Words {
         let is_in = |list: &str| list.split(' ').any(|it| it.as_bytes() == name);
         match (name, opens) {
             (b"pre", _) => self.is_preformatted = opens,
-            (b"tr" | b"table", _) => self.cells = None,
-            (b"td" | b"th", true) => self.cells = self.cells.map(|count| count + 1),
+            (b"tr" | b"table", _) => (self.columns, self.span, self.row_has_words) = (0, 0, false),
             // Without marks, 10³ would read 103, and a struck dose would join its correction.
             (b"sup", true) => self.add_text("^"),
             (b"del" | b"s" | b"strike", _) => self.add_text(if opens { " [struck out: " } else { "] " }),
@@ -87,11 +99,12 @@ impl Words {
                 self.gap = self.gap.max(Gap::Space);
                 continue;
             }
-            match (self.cells.replace(0), std::mem::take(&mut self.gap)) {
-                // A row stays on one line, although Outlook puts a paragraph into each cell.
-                (Some(cells @ 1..), _) => self.text.extend([&" |".repeat(cells), " "]),
-                (_, gap) => self.text += ["", " ", " ", "\n", "\n\n"][gap as usize],
-            }
+            let (columns, gap) = (std::mem::take(&mut self.columns), std::mem::take(&mut self.gap));
+            // A row stays on one line, although Outlook puts a paragraph into each cell.
+            let gap =
+                if std::mem::replace(&mut self.row_has_words, true) && columns > 0 { Gap::Cell } else { gap };
+            self.text += ["", " ", " ", "\n", "\n\n"][gap as usize];
+            self.text.extend(std::iter::repeat_n("| ", columns));
             self.text.push(c);
         }
     }
@@ -120,6 +133,7 @@ mod tests {
                 "<table><tr><th>Drug<th>Units<tr><td><p>Insulin</p><td><td><p>4</table>0 more",
                 "Drug | Units\n\nInsulin | | 4\n0 more",
             ),
+            ("<table><tr><td><td>Noon<td>Night<tr><td colspan=2>Iron<td>8", "| Noon | Night\nIron | | 8"),
             ("<ul><li>2<li>5 ml</ul><div>1</div>2<br>3", "2\n5 ml\n1\n2\n3"),
             ("<!-- a -- b --->one<!-->two<!--[if mso]><p>x</p><![endif]-->", "onetwo"),
             ("<html><head><title>T<style>p > a { content: '<b>' }</style><body>Text", "Text"),

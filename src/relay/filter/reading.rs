@@ -18,7 +18,7 @@ use serde::Serialize;
 use super::charset;
 use super::excerpt::{CUT, Excerpt};
 use super::html::{self, Words};
-use crate::tenancy::filter::senders::Origin;
+use crate::tenancy::filter::senders::{Origin, list_address, spelling};
 use crate::tenancy::input::is_unprintable;
 
 /// Bytes of text and HTML that are decoded.
@@ -82,7 +82,8 @@ pub struct Names {
     /// The address in From, if all mail programs agree on it.
     pub author: Option<Mailbox>,
     named: Vec<Mailbox>,
-    is_list: bool,
+    /// `List-Id` and `List-Post`, in lower case.
+    list: String,
 }
 
 impl Names {
@@ -97,7 +98,19 @@ impl Names {
         let (all, mut seen) = (header.values("From").flat_map(author::addresses), BTreeSet::new());
         let named =
             all.filter(|it| seen.insert(it.to_lowercase())).filter_map(parse).take(NAMED_MAX).collect();
-        Names { author, named, is_list: header.has("List-Id") || header.has("List-Post") }
+        let list = ["List-Id", "List-Post"].into_iter().filter_map(|name| header.values(name).next());
+        let list = list
+            .map(|it| String::from_utf8_lossy(&it[..it.len().min(FIELD_BYTES_MAX)]).to_lowercase())
+            .collect();
+        Names { author, named, list }
+    }
+
+    /// True if the envelope `sender` is the named list's own, and not that of a service for many lists.
+    pub fn has_list_of(&self, sender: &Mailbox) -> bool {
+        let address = list_address(&spelling(sender)).unwrap_or_default();
+        [format!("<{}.", address.split('@').next().unwrap_or_default()), format!(":{address}")]
+            .iter()
+            .any(|it| self.list.contains(it))
     }
 
     /// Joins them with the envelope sender and the client. Nothing counts as proven yet.
@@ -106,7 +119,7 @@ impl Names {
             sender,
             author: self.author.as_ref(),
             named: &self.named,
-            is_list: self.is_list,
+            is_list: !self.list.is_empty(),
             client,
             ..Origin::default()
         }

@@ -12,8 +12,10 @@ use super::reading::{Reading, Role};
 use super::table::{heading_key, is_address_heading};
 
 /// The attributes in which directories keep an entry's addresses, for imports and for syncs.
-pub const ADDRESS_ATTRIBUTES: [&str; 15] = [
+/// All but the first two hold aliases.
+pub const ADDRESS_ATTRIBUTES: [&str; 17] = [
     "mail",
+    "email",
     "proxyAddresses",
     "alias",
     "gosaMailAlternateAddress",
@@ -27,10 +29,9 @@ pub const ADDRESS_ATTRIBUTES: [&str; 15] = [
     "shadowAddress",
     "zarafaAliases",
     "zimbraMailAlias",
+    "zimbraMailCatchAllAddress",
     "zimbraMailDeliveryAddress",
 ];
-/// Only an import reads this one, because a catch-all is a person's decision.
-const CATCH_ALL_ATTRIBUTE: &str = "zimbraMailCatchAllAddress";
 /// The starts of the line with which Zimbra opens an account or a group.
 const ZIMBRA_HEADS: [&str; 2] = ["# name ", "# distributionList "];
 
@@ -61,11 +62,7 @@ fn zimbra_head(line: &str) -> Option<&str> {
 
 fn holds_aliases(name: &str) -> bool {
     let key = heading_key(name);
-    is_alias_heading(name)
-        || ADDRESS_ATTRIBUTES[1..]
-            .iter()
-            .chain([&CATCH_ALL_ATTRIBUTE])
-            .any(|it| it.eq_ignore_ascii_case(&key))
+    is_alias_heading(name) || ADDRESS_ATTRIBUTES[2..].iter().any(|it| it.eq_ignore_ascii_case(&key))
 }
 
 /// True for an attribute of aliases whose value is a mailbox even without an `@`.

@@ -32,6 +32,7 @@ use crate::filter::source::Source;
 use crate::filter::{reading, rspamd};
 use crate::mail_event::{FilterResult, MailEvent};
 use crate::maillog::Batch;
+use crate::tenancy::filter::place;
 use crate::tenancy::filter::senders::{Origin, Remedy};
 use crate::tenancy::sending::grant::domain_of;
 use crate::tenancy::{ServiceResult, View};
@@ -76,7 +77,10 @@ pub(super) fn answer_alike(context: &ListenerContext, domains: [&str; 2]) -> boo
                 // One domain's full quarantine must not decide about another's mail.
                 let has_room =
                     |it: &DomainPolicy| room.takes(queue, &it.holder, context.settings.message_bytes_max);
+                // Without a quarantine, a message that one domain takes would pass the other's block.
+                let is_one = place::followed(view, &first.holder) == place::followed(view, &second.holder);
                 first.is_like(&second)
+                    && (first.settings.quarantine.0 || is_one)
                     && queue.tags().contains(&HOLDERS_TAG)
                     && has_room(&first)
                     && has_room(&second)
@@ -268,9 +272,17 @@ impl<'a> Filtering<'a> {
         let wishes: Vec<Wishes> = wishes.collect::<Option<_>>()?;
         let remedy = match origin {
             // The journal keeps only one of the addresses, so no button could find the block.
-            Origin { named: [_, _, ..], .. } if wishes.iter().any(|it| it.is_blocked) => Remedy::None,
+            Origin { named, author, .. }
+                if named.iter().any(|it| Some(it) != author) && wishes.iter().any(|it| it.is_blocked) =>
+            {
+                Remedy::None
+            }
             Origin { is_authenticated: true, .. } => Remedy::Author,
-            Origin { is_list: true, passes_spf: true, .. } => Remedy::List,
+            Origin { sender: Some(sender), passes_spf: true, .. } if names.has_list_of(sender) => {
+                Remedy::List
+            }
+            // The journal has the proxy's address.
+            _ if self.transaction.forwarded_for.is_some() => Remedy::None,
             _ if findings.and_then(Findings::failed_policy) > Some(Policy::None) => Remedy::Forged,
             _ => Remedy::Network,
         };

@@ -23,6 +23,7 @@ use holdfast_core::smtp::address::{BadAddress, Mailbox, ReversePath};
 use holdfast_core::smtp::auth::{AuthStep, Credentials, Exchange};
 use holdfast_core::smtp::command::{self, BadCommand, ForwardPath, MailParameters, SmtpCommand, is_http};
 use holdfast_core::smtp::dsn_options;
+use holdfast_core::smtp::dsn_options::DsnRecipientOptions;
 use holdfast_core::smtp::lenient::has_verb;
 use holdfast_core::smtp::reply::Reply;
 use holdfast_core::smtp::xclient::{self, XclientAttributes};
@@ -661,7 +662,9 @@ impl Session {
         if recipients.iter().all(|known| known.mailbox != mailbox) {
             let orcpt = dsn.orcpt.as_ref().map_or(0, String::len);
             *recipient_bytes += mailbox.local().len() + mailbox.domain().len() + orcpt;
-            recipients.push(AcceptedRecipient { mailbox, right, dsn });
+            // NOTIFY=NEVER puts a bounce under the bounds of our own notices.
+            let notify = if right == RelayRight::Return { Some(Default::default()) } else { dsn.notify };
+            recipients.push(AcceptedRecipient { mailbox, right, dsn: DsnRecipientOptions { notify, ..dsn } });
         }
         simple(250, "2.1.5", "Ok")
     }

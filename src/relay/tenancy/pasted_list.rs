@@ -8,7 +8,7 @@ const NAMED_MAX: usize = 5;
 /// A pasted list.
 #[derive(Debug, Default)]
 pub struct Pasted {
-    /// The entries, for the caller to parse. Text without any is one entry, so that its error names it.
+    /// The entries, for the caller to parse. Mere words count as entries, so that the error names them.
     pub entries: Vec<String>,
     /// Headings, comments and other words.
     left_out: Vec<String>,
@@ -51,14 +51,14 @@ impl Pasted {
         let mut pasted = Pasted::default();
         for line in text.split(['\n', '\r']).map(trim) {
             let is_remark = line.starts_with("//")
-                || line.starts_with('#')
+                || line.starts_with('#') && (line.contains(' ') || !line.contains('@'))
                 || line.ends_with(':') && !line.ends_with("::");
             let comment = [" # ", "\t#", " //"].iter().filter_map(|it| line.find(it)).min();
             let (list, remark) = line.split_at(if is_remark { 0 } else { comment.unwrap_or(line.len()) });
-            split(list, &[',', ';', '\t', '>']).into_iter().for_each(|item| pasted.add(item));
+            pasted.add_all(list);
             pasted.leave_out(remark);
         }
-        if pasted.entries.is_empty() {
+        if pasted.entries.is_empty() && !pasted.left_out.iter().any(|it| it.contains(['@', '.'])) {
             pasted.entries = std::mem::take(&mut pasted.left_out);
         }
         pasted
@@ -68,26 +68,41 @@ impl Pasted {
         self.left_out.extend(text.contains(char::is_alphanumeric).then(|| trim(text).into()));
     }
 
-    /// Reads the text between two separators.
-    fn add(&mut self, item: &str) {
+    fn add_all(&mut self, list: &str) {
+        let items = split(list, &[',', ';', '\t', '>']);
+        for (at, item) in items.iter().enumerate() {
+            self.add(
+                item,
+                items.get(at + 1).is_some_and(|next| next.ends_with('>') && !next.starts_with(['<', '"'])),
+            );
+        }
+    }
+
+    /// Reads the text between two separators. It `may_be_name` as in `Shop.com, Inc. <a@shop.com>`.
+    fn add(&mut self, item: &str, may_be_name: bool) {
         // A spreadsheet puts quotes around a cell that has separators.
         if let Some(cell) =
             item.strip_prefix('"').and_then(|it| it.strip_suffix('"')).filter(|it| !it.contains('"'))
         {
-            return split(cell, &[',', ';', '\t', '>']).into_iter().for_each(|item| self.add(item));
+            return self.add_all(cell);
         }
         let (text, in_angle) = match item.strip_suffix('>').and_then(|it| it.rsplit_once('<')) {
             Some((name, address)) => (name, Some(trim(address))),
             None => (item, None),
         };
-        let mut others = Vec::new();
+        let (mut others, earlier) = (Vec::new(), self.entries.len());
+        let is_sentence = text
+            .split_whitespace()
+            .any(|it| it.contains(char::is_alphabetic) && !it.contains('@') && !is_host(it));
         for word in split(text, &[' ', '\u{a0}']).into_iter().filter(|it| it.contains(char::is_alphanumeric))
         {
             let is_name = in_angle
                 .is_some_and(|it| word.ends_with('"') || word.trim_matches('\'').eq_ignore_ascii_case(it));
             // A domain in a sentence or in a name is not meant, and blocking it would refuse much mail.
-            let is_first =
-                others.iter().all(|it: &&str| !it.contains(char::is_alphabetic)) && in_angle.is_none();
+            let is_first = others.iter().all(|it: &&str| !it.contains(char::is_alphabetic))
+                && in_angle.is_none()
+                && !may_be_name
+                && !(is_sentence && self.entries.len() > earlier);
             match word.trim_start_matches('@').contains('@') && !word.starts_with('(')
                 || is_first && is_host(word)
             {
@@ -142,6 +157,12 @@ mod tests {
             ("\"a@x.org, b@x.org\",\"c, d\"@x.org", "a@x.org|b@x.org|\"c, d\"@x.org", ""),
             ("@x.org *.y.org 192.0.2.0/24 2001:db8::1", "@x.org|*.y.org|192.0.2.0/24|2001:db8::1", ""),
             ("two words", "two words", ""),
+            (
+                "Shop.com, Inc. <a@x.org>\nb@y.org - y.org user\n#c@x.org",
+                "a@x.org|b@y.org|#c@x.org",
+                "Shop.com|y.org user",
+            ),
+            ("# Bo <b@x.org>", "", "# Bo <b@x.org>"),
         ] {
             let pasted = Pasted::of(text);
             assert_eq!([pasted.entries.join("|"), pasted.left_out.join("|")], [entries, left_out], "{text}");

@@ -95,6 +95,7 @@ readers!(
     backups,
     link_frames,
     sender_checks,
+    sloppy_senders,
     directory_values,
     id_tokens,
     filtered_mail,

@@ -44,7 +44,7 @@ use rustls::pki_types::CertificateDer;
 pub(super) use super::directories::{directory_values, id_tokens};
 pub(super) use super::filter::{filtered_mail, scanner_answers};
 pub(super) use super::link::link_frames;
-pub(super) use super::senders::sender_checks;
+pub(super) use super::senders::{sender_checks, sloppy_senders};
 
 /// What came of an input, in a number.
 fn kind(what: impl Hash) -> u64 {

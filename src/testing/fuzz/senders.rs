@@ -1,4 +1,4 @@
-//! The fuzz target for SPF, DKIM and DMARC, whose messages and records a stranger writes.
+//! The fuzz targets for senders: SPF, DKIM and DMARC, sloppy headers, and pasted lists.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -9,6 +9,10 @@ use holdfast_authentication::results::{Field, rename_forged};
 use holdfast_authentication::verdict::Verdict;
 use holdfast_authentication::zone::{Zone, finish};
 use holdfast_authentication::{author, spf};
+use holdfast_core::smtp::address::Mailbox;
+use holdfast_relay::receive::smarthost::repair::{Defaults, repair};
+use holdfast_relay::tenancy::pasted_list::Pasted;
+use holdfast_relay::tenancy::sending::srs;
 
 /// Most lookups of one message: SPF's ten terms with ten names each, ten keys, and DMARC's walks.
 const LOOKUPS_MAX: usize = 150;
@@ -56,4 +60,25 @@ pub(super) fn sender_checks(input: &[u8]) -> u64 {
         (DefaultHasher::new(), Vec::from_iter(dkim.iter().take(2).map(|it| it.reason)));
     (spf.verdict.as_str(), dmarc.verdict.as_str(), reasons, renamed.min(2)).hash(&mut hasher);
     hasher.finish()
+}
+
+/// A repaired header has no overlong line, and a pasted list yields no text that it lacks.
+pub(super) fn sloppy_senders(input: &[u8]) -> u64 {
+    let sender = Mailbox::parse("ups@a.example").ok();
+    // A tilde stands for a long word.
+    let message = Vec::from_iter(input.split(|byte| *byte == b'~').take(4)).join(&[b'x'; 700][..]);
+    let (length, fields) =
+        repair(&message, &Defaults { sender: sender.as_ref(), date: "D", message_id: "M" });
+    assert!(length <= message.len() && fields.split(|byte| *byte == b'\n').all(|line| line.len() <= 999));
+    let text = String::from_utf8_lossy(input);
+    let pasted = Pasted::of(&text);
+    assert!(pasted.entries.iter().flat_map(|it| it.split(' ')).all(|word| text.contains(word)));
+    let sizes = [
+        fields.len() / 500,
+        pasted.entries.len(),
+        pasted.warning().iter().len(),
+        author::addresses(input).count(),
+        srs::split(&text).iter().len(),
+    ];
+    sizes.iter().fold(0, |all, size| all * 4 + (*size).min(3) as u64)
 }

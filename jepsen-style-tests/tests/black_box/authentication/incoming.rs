@@ -225,3 +225,33 @@ fn silent_dns_delays_only_its_own_mail_and_hides_no_policy() {
     let asked = std::collections::BTreeSet::from_iter(panel.dns.questions());
     assert!(asked.iter().filter(|name| name.ends_with("._domainkey.many.example")).count() <= 10);
 }
+
+#[test]
+fn odd_local_parts_and_many_records_pass_spf() {
+    let proofs = String::from_iter((0..150).map(|n| format!("big TXT \"p={n}\"\n")));
+    let zone = proofs
+        + "big TXT \"v=spf1 ip4:127.0.0.1 -all\"\nby TXT \"v=spf1 exists:%{l}.ok.test -all\"\no\\039hara\\043a\\061b.ok A 127.0.0.2\n";
+    let Some(knot) = jepsen_style_tests::peers::knot::Knot::start_stripped(&zone) else { return };
+    let panel = Panel::start_with(&|_, text| {
+        let line = |it: &str| {
+            if it.starts_with("servers = ") {
+                format!("servers = [\"{}\"]\n", knot.address())
+            } else {
+                format!("{it}\n")
+            }
+        };
+        String::from_iter(text.lines().map(line)) + &format!("\n[authentication]\ndomain = \"{OURS}\"\n")
+    });
+    panel.nodes.set_route("plain.example", &["--to", panel.server.address(), "--dmarc", "record"]);
+    for (to, sender, verdict) in [
+        ("a", "<ann@big.test>", "spf=pass"),
+        ("b", "<o'hara+a=b@by.test>", "spf=pass"),
+        ("c", "<o'hara+c@by.test>", "spf=fail"),
+    ] {
+        assert_eq!(
+            send(&panel, sender, &format!("{to}@plain.example"), mail("by.test").as_bytes(), false),
+            250
+        );
+        assert!(results(&arrived(&panel, to)).contains(verdict), "{}", arrived(&panel, to));
+    }
+}

@@ -8,7 +8,9 @@ mod outages;
 mod quoting;
 mod rights;
 mod rules;
+mod scanners;
 mod senders;
+mod sharing;
 
 use jepsen_style_tests::panel::filter::{FEATURE_LEVEL, STRANGER, letter_of, section};
 use jepsen_style_tests::panel::{Panel, Response, Tenant};
@@ -41,8 +43,12 @@ impl Site {
 
     /// Starts it with `more` at the end of each node file, and leaves the filter off.
     fn unfiltered(more: &str) -> Option<Site> {
+        Site::with_rspamd(Rspamd::start, more)
+    }
+
+    fn with_rspamd(start: fn(&std::path::Path) -> Option<Rspamd>, more: &str) -> Option<Site> {
         let dir = tempfile::tempdir().unwrap();
-        let (rspamd, clamd) = (Rspamd::start(dir.path())?, Clamd::start(dir.path())?);
+        let (rspamd, clamd) = (start(dir.path())?, Clamd::start(dir.path())?);
         let (real, tapped) = ([rspamd.socket(), clamd.socket()], ["a", "b"].map(|it| dir.path().join(it)));
         let taps = [0, 1].map(|n| OddScanner::start(&tapped[n], Some(real[n])));
         let sections = [section(&tapped[0], &tapped[1]), section(real[0], real[1])];

@@ -40,6 +40,7 @@ fn a_backup_mx_knows_itself_by_name_and_address() {
     for to in ["PostMaster@Relay-2.plain.test", "postmaster@[127.0.3.13]", "postmaster@[127.0.0.1]"] {
         send_to(&nodes, to);
     }
+    assert_eq!(code(1, "postmaster@[127.9.8.7]"), 250, "a further address of an interface");
     for to in ["abuse@relay-1.plain.test", "postmaster@stranger.plain.test", "postmaster@[192.0.2.9]"] {
         assert_eq!(code(1, to), 550, "{to}");
     }

@@ -213,6 +213,10 @@ impl DirectorySettings {
         let remedy = "Write a filter of up to 50 parts, such as (objectClass=inetOrgPerson), or nothing.";
         faults.unless(ldap.filter.is_empty() || is_filter(&ldap.filter), "filter", remedy);
         ldap.attributes = self.attributes.clone().unwrap_or(std::mem::take(&mut ldap.attributes));
+        // In this order, the stored list would stand for all usual attributes.
+        if self.attributes.is_some() && ldap.attributes == ldap.usual_attributes() {
+            ldap.attributes.reverse();
+        }
         if ldap.attributes.is_empty() || ldap.attributes == ADDRESS_ATTRIBUTES {
             ldap.attributes = ldap.usual_attributes().iter().map(ToString::to_string).collect();
         }
@@ -227,7 +231,7 @@ impl DirectorySettings {
 
     fn change_graph(&self, graph: &mut Graph, faults: &mut Faults) {
         let id = |typed: &String| typed.trim().trim_matches(['{', '}']).to_ascii_lowercase();
-        graph.reads_contacts &= self.client_id.as_ref().is_none_or(|typed| id(typed) == graph.client_id);
+
         graph.cloud = self.cloud.unwrap_or(graph.cloud);
         if let Some(typed) = self.tenant.as_ref().map(id) {
             graph.tenant =
@@ -274,10 +278,17 @@ impl DirectorySettings {
             ));
         }
         let invalid = |text: String| ServiceError::invalid("always_accepted", sentence(&text));
-        let entries = |item: &String| {
-            if item.matches('@').count() > 1 { Pasted::of(item).entries } else { vec![item.clone()] }
+        let entries = |item: &String| match (item.matches('@').count() > 1).then(|| Pasted::of(item)) {
+            Some(pasted) if pasted.warning().is_some_and(|it| it.contains('@')) => Err(invalid(format!(
+                "{} has an address in a comment; list each address by itself",
+                shown(item)
+            ))),
+            Some(pasted) => Ok(pasted.entries),
+            None => Ok(vec![item.clone()]),
         };
-        for typed in &Vec::from_iter(self.always_accepted.iter().flatten().flat_map(entries)) {
+        for typed in
+            &self.always_accepted.iter().flatten().map(entries).collect::<ServiceResult<Vec<_>>>()?.concat()
+        {
             let ListEntry { domain, name } =
                 ListEntry::parse(typed).map_err(|why| invalid(why.to_string()))?;
             let feed = feeds

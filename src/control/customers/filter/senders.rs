@@ -30,6 +30,8 @@ pub struct RefusedMessage<'a> {
     pub senders: [&'a str; 2],
     /// Its client's address.
     pub client: &'a str,
+    /// True if a mailing list sent it.
+    pub is_list: bool,
 }
 
 fn check_network(typed: &str, action: SenderAction) -> ServiceResult<String> {
@@ -121,7 +123,7 @@ impl Caller {
         let origin = Origin {
             sender,
             author,
-            is_list: true,
+            is_list: message.is_list,
             client: message.client.parse().ok(),
             ..Origin::default()
         };

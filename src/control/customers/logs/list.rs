@@ -201,7 +201,7 @@ impl From<Refusal> for LogItem {
         let put_off = refusal.is_temporary();
         let Refusal { time, client, sender, recipient, message_id, author, remedy, reason, reply } = refusal;
         // A block at RCPT precedes the header.
-        let at_rcpt = (reason == "filter" && message_id.is_none()).then_some(Remedy::Author);
+        let at_rcpt = (reason == "filter" && message_id.is_none()).then_some(Remedy::Network);
         LogItem {
             id: None,
             time: timestamp(time),

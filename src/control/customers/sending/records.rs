@@ -191,7 +191,7 @@ impl<'a> Published<'a> {
             }
         }
         let text = format!(
-            "Your SPF record is malformed, includes a name without a record, or needs more than {most} lookups. \
+            "Your SPF record is malformed, has names that lead nowhere, or needs more than {most} lookups. \
              It therefore fails for some of your senders. Mend it, and check again."
         );
         RecordCheck::new(Problem, text)

@@ -56,8 +56,11 @@ impl Service {
             job.rest(REFUSALS_PAUSE).await;
             if self.next_round(&job).await {
                 let recent = Box::pin(self.operations.recent_refusals()).await;
-                let new =
-                    recent.iter().filter(|it| !known.contains(*it)).map(|it| (&*it.credential, it)).collect();
+                let new = recent
+                    .iter()
+                    .filter(|it| !known.contains(*it))
+                    .map(|it| (refusal_mail::cause(it), it))
+                    .collect();
                 match Box::pin(self.tell_refusals(new)).await {
                     Ok(()) => known = recent,
                     Err(why) => job.note(&why),
@@ -66,14 +69,15 @@ impl Service {
         }
     }
 
-    async fn tell_refusals(&self, by_credential: BTreeMap<&str, &Refusal>) -> ServiceResult<()> {
+    async fn tell_refusals(&self, by_cause: BTreeMap<String, &Refusal>) -> ServiceResult<()> {
         let (prefix, mut due) = (Kind::Credential.key(""), Vec::new());
         // A refusal does not name its customer, but the key of its credential does.
-        if !by_credential.is_empty() {
-            due.extend(lock(&self.operations.queue).records().range(&prefix, None).filter_map(|(key, _)| {
-                let (customer, id) = key[prefix.len()..].split_once('/')?;
-                Some((*by_credential.get(id)?, CustomerId::parse(customer)?))
-            }));
+        if !by_cause.is_empty() {
+            for (key, _) in lock(&self.operations.queue).records().range(&prefix, None) {
+                let Some((customer, id)) = key[prefix.len()..].split_once('/') else { continue };
+                let own = by_cause.range(id.to_string()..).take_while(|it| it.1.credential == id);
+                due.extend(own.filter_map(|(_, refusal)| Some((*refusal, CustomerId::parse(customer)?))));
+            }
         }
         for (refusal, customer) in due {
             self.commit(|tx| refusal_mail::tell(tx, &customer, refusal, &self.settings().site.url)).await?;

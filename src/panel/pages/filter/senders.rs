@@ -57,7 +57,7 @@ async fn show(cx: Context) -> PageResult {
         }))
         @if may_change {
             (ui::card("Add senders", form.post(html! {
-                (form.textarea("sender", "Addresses or domains").hint("One on each line. A domain includes its subdomains. You can also write `news*@example.org`, or an IP address.").rows(3))
+                (form.textarea("sender", "Addresses or domains").hint("One on each line. A domain includes its subdomains. You can also write `news*@example.org`, a mailing list's address, or an IP address.").rows(3))
                 @if me.mailbox.is_none() {
                     (form.input("network", "Network").optional().hint("Leave it empty, unless you allow a device that has neither SPF nor DKIM. Then name its network: `192.0.2.0/24`."))
                 }
@@ -90,7 +90,12 @@ async fn add(cx: Context) -> PageResult {
     {
         Ok(added) if action == SenderAction::Allow && !cx.field("to").is_empty() => {
             let senders = [cx.field("from"), cx.field("author")];
-            let message = RefusedMessage { to: cx.field("to"), senders, client: cx.field("client") };
+            let message = RefusedMessage {
+                to: cx.field("to"),
+                senders,
+                client: cx.field("client"),
+                is_list: !cx.field("list").is_empty(),
+            };
             let (staying, reply) =
                 (cx.caller()?.lift_blocks(place(&cx), &message).await?, Reply::redirect(path(&cx)));
             return match staying.is_empty() {

@@ -37,6 +37,10 @@ pub(super) fn render(smarthost: &Smarthost, credential: &CredentialInfo, passwor
             li { "In the Admin console, open Apps, Google Workspace, Gmail. Turn on DKIM under " strong { "Authenticate email" } "." }
             li { "Under " strong { "Hosts" } ", add " code { (host) } " with port " code { (first.port) } ", and require TLS." }
             li { "Under " strong { "Routing" } ", add a rule for outbound messages that changes the route to that host." }
+            li {
+                "In that rule, tick " strong { "Only affect specific envelope senders" } ", and match your domains. "
+                "Google must send bounces and forwarded mail itself, because we cannot tell whose they are."
+            }
         } },
         CredentialKind::Login | CredentialKind::Network => html! {
             (ui::details("Postfix", html! {

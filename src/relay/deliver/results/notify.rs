@@ -124,9 +124,12 @@ impl Notifier {
         source: &AttemptSource,
     ) -> bool {
         let postmaster = &self.context.config.get().settings.postmaster;
+        let is_forwarded =
+            envelope.outgoing().is_some() && envelope.sender.0.as_ref().is_some_and(srs::has_form);
         // The postmaster is the only recipient without a route that untrusted clients can reach.
-        let is_public =
-            |to: &Recipient| !to.relay_allowed || to.address.to_string().eq_ignore_ascii_case(postmaster);
+        let is_public = |to: &Recipient| {
+            is_forwarded || !to.relay_allowed || to.address.to_string().eq_ignore_ascii_case(postmaster)
+        };
         // Expiry and an operator's bounce are exempt, because their DSN replaces the message.
         (source.session != NO_SESSION || action == DsnAction::Delayed)
             && results.iter().all(|result| is_public(&envelope.recipients[result.recipient as usize]))

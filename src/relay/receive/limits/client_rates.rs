@@ -1,13 +1,19 @@
 //! Rate limits on connections, commands and refusals, shared by all listeners of a node.
 //! [`super::rate_limiter`] does the arithmetic.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
+use holdfast_core::smtp::address::Mailbox;
+
 use super::rate_limiter::{PAUSE_MAX, RateLimiter, Throttle};
 use crate::clock;
 use crate::sync::lock;
+
+/// Bounces at SRS addresses that a node takes in an hour for one outside sender.
+const RETURNS_PER_HOUR: u8 = 50;
 
 /// How often clients of one network may do each thing in a minute without a pause; 0 for as often as they like.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,14 +33,23 @@ pub struct ClientRates {
     connections: Arc<Mutex<RateLimiter>>,
     commands: Arc<Mutex<RateLimiter>>,
     refusals: Arc<Mutex<RateLimiter>>,
+    /// The hour, and its bounces by a short hash of their recipient, which bounds the table.
+    returns: Arc<Mutex<(u64, BTreeMap<u16, u8>)>>,
     free: PerMinute,
 }
 
 impl Default for ClientRates {
     fn default() -> ClientRates {
-        let (connections, commands) = Default::default();
+        let (connections, commands, returns) = Default::default();
         let refusals = Arc::new(Mutex::new(RateLimiter::with_burst_penalty()));
-        ClientRates { began: clock::now(), connections, commands, refusals, free: PerMinute::default() }
+        ClientRates {
+            began: clock::now(),
+            connections,
+            commands,
+            refusals,
+            returns,
+            free: PerMinute::default(),
+        }
     }
 }
 
@@ -69,6 +84,21 @@ impl ClientRates {
     /// A client was refused something for good, if it counts.
     pub(crate) fn on_refusal(&self, client: Option<IpAddr>) -> Throttle {
         self.charge(&self.refusals, client, self.free.refusals)
+    }
+
+    /// Counts a bounce for `sender`. False if this hour has had too many.
+    pub(crate) fn takes_return(&self, sender: &Mailbox) -> bool {
+        let (hour, mut returns) =
+            (clock::now().saturating_duration_since(self.began).as_secs() / 3600, lock(&self.returns));
+        if returns.0 != hour {
+            *returns = (hour, BTreeMap::new());
+        }
+        let count = returns
+            .1
+            .entry(crc32fast::hash(sender.to_string().to_lowercase().as_bytes()) as u16)
+            .or_default();
+        *count = count.saturating_add(1);
+        *count <= RETURNS_PER_HOUR
     }
 
     fn charge(&self, rates: &Mutex<RateLimiter>, client: Option<IpAddr>, per_minute: u32) -> Throttle {

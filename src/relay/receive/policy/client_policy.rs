@@ -53,6 +53,24 @@ impl ClientPolicy<'_> {
         self.check_room()
     }
 
+    /// Checks the sender behind an SRS address. Whoever has seen that address can write to it.
+    fn check_return(&self, original: &Mailbox) -> Result<(), RejectReason> {
+        self.check_outgoing(original)?;
+        let null = &ReversePath(None);
+        if self.is_for_customers() {
+            return Ok(());
+        }
+        if self.context.intake.queue().route(original.domain()).is_some_and(|(name, _)| name != "*") {
+            // Its server judges an unlisted address at delivery, and a bounce causes no further one.
+            return match self.recipient(null, original, false) {
+                Ok(_) | Err(RejectReason::NotAsked) => Ok(()),
+                Err(why) => Err(why),
+            };
+        }
+        self.check_untrusted(null, original, (false, false))?;
+        self.context.rates.takes_return(original).then_some(()).ok_or(RejectReason::Greylisted)
+    }
+
     /// Keeps the last part of the queue for clients that may relay.
     fn check_room(&self) -> Result<(), RejectReason> {
         let has_room = self.context.intake.queue().totals().messages < self.context.untrusted_messages_max;
@@ -127,7 +145,7 @@ impl SessionPolicy for ClientPolicy<'_> {
             return Err(RejectReason::Relaying);
         }
         if let Some(original) = self.original_sender(mailbox).filter(|_| sender.0.is_none()) {
-            return self.check_outgoing(&original).map(|()| RelayRight::Return);
+            return self.check_return(&original).map(|()| RelayRight::Return);
         }
         if self.is_for_customers() {
             return self.check_outgoing(mailbox).map(|()| RelayRight::Anywhere);

@@ -151,7 +151,17 @@ impl Smarthost {
             let rests_on_absence =
                 matches!(denial, Denial::Unknown | Denial::ForeignSender | Denial::ForeignAuthor);
             let denial = if rests_on_absence && !is_complete { Denial::Unsure } else { denial };
-            self.note(denial, credential.as_ref().ok(), applicant, claim.sender.or(claim.author));
+            let is_shared = denial == Denial::SharedAddress;
+            self.note(
+                denial,
+                credential.as_ref().ok().filter(|_| !is_shared),
+                applicant,
+                claim.sender.or(claim.author),
+            );
+            // The mail may be anybody's, so nobody learns its sender.
+            for it in is_shared.then(|| applicant.rivals(view)).and_then(Result::ok).unwrap_or_default() {
+                self.show([it.customer.as_str(), it.id.as_str()], applicant, "", denial.words());
+            }
             denial
         })
     }

@@ -2,6 +2,7 @@
 
 use holdfast_authentication::author::{self, Author, organizational_domain};
 use holdfast_authentication::header::Header;
+use memchr::memmem;
 
 use crate::tenancy::sending::grant::domain_of;
 
@@ -33,15 +34,30 @@ pub(crate) fn poses_as(header: &Header<'_>, names: &[&str]) -> bool {
     }
 }
 
-/// True if the message has come in through us with this author's `domain` or with none, and did not
-/// pass DMARC. The customer's server then only forwards what a stranger wrote.
-pub(super) fn came_in_unproven(header: &Header<'_>, service_domain: &str, domain: &str) -> bool {
+/// True if the message has come in through us, and neither passed DMARC nor had another author than one of
+/// `domain`. The customer's server may then only forward what a stranger wrote.
+pub(super) fn came_in_unproven(fields: &[u8], service_domain: &str, domain: &str) -> bool {
+    let is_ours = |at: &usize| {
+        let host = fields[..*at].rsplit(u8::is_ascii_whitespace).next().unwrap_or_default();
+        organizational_domain(&String::from_utf8_lossy(host).to_lowercase())
+            == organizational_domain(service_domain)
+    };
+    // The stranger wrote all that stands below our `Received`.
+    let received = memmem::find_iter(fields, " (Holdfast)").find(is_ours);
+    let above = Header::parse(&fields[..received.unwrap_or(fields.len())]);
     // Our own `Authentication-Results` has this name once it comes back.
-    header.values("X-Untrusted-Auth-Field").any(|value| {
+    let verdict = above.values("X-Untrusted-Auth-Field").find_map(|value| {
         let value = String::from_utf8_lossy(value);
         let words = || value.split(|c: char| c.is_whitespace() || c == ';').filter(|word| !word.is_empty());
-        words().next() == Some(service_domain)
-            && words().all(|word| word != "dmarc=pass")
-            && words().find_map(|word| word.strip_prefix("header.from=")).is_none_or(|it| it == domain)
-    })
+        (words().next() == Some(service_domain)).then(|| {
+            words().all(|word| word != "dmarc=pass")
+                && words().find_map(|word| word.strip_prefix("header.from=")).is_none_or(|it| it == domain)
+        })
+    });
+    verdict.unwrap_or(received.is_some())
+}
+
+/// True if no server has taken the message by SMTP, as with a web form's or a cron job's.
+pub(super) fn is_first_hand(header: &Header<'_>) -> bool {
+    header.values("Received").all(|value| memmem::find(&value.to_ascii_lowercase(), b"smtp").is_none())
 }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use chrono::DateTime;
-use holdfast_authentication::author::{self, Author};
+use holdfast_authentication::author::{self, Author, organizational_domain};
 use holdfast_authentication::dkim::{self, BodyHasher, Signer, Verifier};
 use holdfast_authentication::header::Header;
 use holdfast_authentication::verdict::Verdict;
@@ -114,24 +114,37 @@ impl Submission {
         let (credential, grant, rewritten) = smarthost.decide(applicant, claim, |rights| {
             let is_own = author.map_or(Ok(None), |it| rights.proven(domain_of(it)))?.is_some();
             let mut is_unproven =
-                is_own && author.is_some_and(|it| provenance::came_in_unproven(&header, ours, domain_of(it)));
+                is_own && author.is_some_and(|it| provenance::came_in_unproven(&fields, ours, domain_of(it)));
+            if let Some(sender) = sender.filter(|_| is_own && !provenance::is_first_hand(&header)) {
+                is_unproven |= rights.proven(domain_of(sender))?.is_none();
+            }
             if rights.credential.kind.cloud().is_some() {
                 // Microsoft's reports and forwards lack the domain's signature, and get none from us.
                 let is_named =
                     rights.credential.tenant.is_some() && applicant.is_tenant_of(rights.credential);
                 match check_tenant(rights, applicant, date.as_deref(), &signatures) {
                     Err(Denial::NotOfTenant) if is_named && (sender.is_none() || !is_own) => {
+                        // Anybody can enter a tenant's id, so it must be one customer's alone.
+                        if applicant
+                            .rivals(rights.view)?
+                            .iter()
+                            .any(|it| it.customer != rights.credential.customer)
+                        {
+                            return Err(Denial::SharedAddress);
+                        }
                         is_unproven = true
                     }
                     checked => checked?,
                 }
             }
             let grant = rights.message(Claim { is_unproven, ..claim })?;
+            let is_aligned = |signer: &str| {
+                author.is_some_and(|it| organizational_domain(domain_of(it)) == organizational_domain(signer))
+            };
             // Our own notices get forwarded too.
-            if poses_as_service && grant.key.is_none() && (author.is_none() || signers().all(|it| it != ours))
-            {
+            if poses_as_service && grant.key.is_none() && !signers().any(is_aligned) {
                 let is_unsure =
-                    signatures.iter().any(|it| it.domain == *ours && it.verdict == Verdict::TempError);
+                    signatures.iter().any(|it| is_aligned(&it.domain) && it.verdict == Verdict::TempError);
                 return Err(if is_unsure { Denial::Unsure } else { Denial::ServiceAuthor });
             }
             let rewrite = |it| {

@@ -130,7 +130,7 @@ pub struct Graph {
     pub client_id: String,
     /// Our key; during a renewal, the new one and then the old one.
     pub keys: Vec<GraphKey>,
-    /// True once contacts were read under these settings. A run without them would then remove them.
+    /// True once contacts were read. A run without them would then remove them.
     #[serde(default)]
     pub reads_contacts: bool,
 }

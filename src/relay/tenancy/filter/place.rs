@@ -26,7 +26,7 @@ pub fn holder_of(claim: &Domain) -> Holder {
 }
 
 /// Returns the holder whose settings count: for an alias, that of its main domain.
-pub(super) fn followed(view: &View<'_>, holder: &Holder) -> Holder {
+pub(crate) fn followed(view: &View<'_>, holder: &Holder) -> Holder {
     let main = view.queue().alias_of(&holder.domain).filter(|_| is_owned(view, holder) == Ok(true));
     Holder { customer: holder.customer.clone(), domain: main.unwrap_or(&holder.domain).into() }
 }

@@ -86,8 +86,10 @@ pub fn exactly(address: &str) -> Option<String> {
 /// Returns the address of the mailing list whose posts have the envelope sender `sender`.
 pub fn list_address(sender: &str) -> Option<String> {
     let (local, domain) = sender.rsplit_once('@')?;
-    let end = ["-bounce", "-owner", "-request", "-return", "+"].iter().filter_map(|it| local.find(it)).min();
-    Some(format!("{}@{domain}", local[..end.unwrap_or(local.len())].trim_start_matches("owner-")))
+    let local = local.split('+').next()?;
+    let name = ["-bounces", "-bounce", "-owner", "-request"].iter().find_map(|it| local.strip_suffix(it));
+    let name = name.or(local.strip_prefix("owner-")).or(local.split("-return-").next())?;
+    Some(format!("{name}@{domain}"))
 }
 
 /// Reads a network that is no wider than /16, or /32 in IPv6.

@@ -42,16 +42,14 @@ impl Applicant<'_> {
         let mut nearest = None;
         for domain in domains {
             let Some((name, customer)) = nearest_proven(view, domain)? else { continue };
-            let covering =
-                self.candidates(view, Some(&customer), self.cloud)?.into_iter().filter(|it| it.covers(name));
+            let covering = self.candidates(view, &customer)?.into_iter().filter(|it| it.covers(name));
             match covering.rev().max_by_key(rank) {
                 Some(best) if works(&best) => return Ok(best),
                 best => nearest = nearest.or(best),
             }
         }
         // Anybody can claim a network, so only an approved one selects a customer.
-        let mut all = self.candidates(view, None, self.cloud.filter(|_| self.tenant.is_some()))?;
-        all.retain(|it| it.kind.cloud().is_none() || it.tenant.is_some() && self.is_tenant_of(it));
+        let all = self.of_all_customers(view)?;
         let (unapproved, approved): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| it.awaits_approval);
         match (approved.iter().max_by_key(|it| rank(it)), nearest) {
             (Some(best), _) if approved.iter().any(|it| it.customer != best.customer && works(it)) => {
@@ -64,16 +62,28 @@ impl Applicant<'_> {
         }
     }
 
-    /// Reads the credentials for this address and for `cloud`: those of `customer`, or of all.
-    fn candidates(
-        &self,
-        view: &View<'_>,
-        customer: Option<&CustomerId>,
-        cloud: Option<Cloud>,
-    ) -> ServiceResult<Vec<SendingCredential>> {
-        let buckets = self.address.map(Bucket::Near).into_iter().chain(cloud.map(Bucket::Cloud));
-        let all = buckets.flat_map(|bucket| bucket.read(view, customer)).take(CANDIDATES_MAX);
+    /// Reads the credentials of `customer` for this address and its cloud.
+    fn candidates(&self, view: &View<'_>, customer: &CustomerId) -> ServiceResult<Vec<SendingCredential>> {
+        let buckets = self.address.map(Bucket::Near).into_iter().chain(self.cloud.map(Bucket::Cloud));
+        let all = buckets.flat_map(|bucket| bucket.read(view, Some(customer)));
         all.filter(|it| it.as_ref().map_or(true, |it| it.admits(self.address))).collect()
+    }
+
+    /// Reads all credentials for this address or this tenant.
+    fn of_all_customers(&self, view: &View<'_>) -> Result<Vec<SendingCredential>, Denial> {
+        let near = self.address.into_iter().flat_map(|it| Bucket::Near(it).read(view, None));
+        let tenant = self.tenant.filter(|_| self.cloud == Some(Cloud::Microsoft));
+        let all = near.chain(tenant.into_iter().flat_map(|it| SendingCredential::of_tenant(view, it)));
+        let all = all.take(CANDIDATES_MAX + 1).collect::<ServiceResult<Vec<_>>>()?;
+        match all.len() > CANDIDATES_MAX {
+            true => Err(Denial::SharedAddress),
+            false => Ok(all.into_iter().filter(|it| it.admits(self.address)).collect()),
+        }
+    }
+
+    /// Lists the working credentials that fit this client, whoever has them.
+    pub fn rivals(&self, view: &View<'_>) -> Result<Vec<SendingCredential>, Denial> {
+        Ok(self.of_all_customers(view)?.into_iter().filter(|it| self.check(view, it).is_ok()).collect())
     }
 
     /// True if the message names the credential's tenant, or that has none.

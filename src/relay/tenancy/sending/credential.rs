@@ -149,6 +149,19 @@ impl SendingCredential {
         CredentialId::parse(user).and_then(|id| Bucket::Login(&id).read(view, None).next()).transpose()
     }
 
+    /// Reads the credentials of a Microsoft tenant. No others are decoded.
+    pub fn of_tenant<'v>(
+        view: &'v View<'v>,
+        tenant: &str,
+    ) -> impl Iterator<Item = ServiceResult<SendingCredential>> + use<'v> {
+        let (prefix, field) = (Kind::Credential.key(""), format!("\"tenant\":{tenant:?}"));
+        let all = view.queue().records().range(&prefix, None);
+        all.filter(move |(_, record)| memchr::memmem::find(&record.value, field.as_bytes()).is_some())
+            .filter_map(move |(key, _)| {
+                view.peek(&Key::new(Kind::Credential, &key[prefix.len()..])).transpose()
+            })
+    }
+
     /// True if it is not limited to other domains than `domain`.
     pub fn covers(&self, domain: &str) -> bool {
         self.domains.is_empty() || self.domains.contains(domain)

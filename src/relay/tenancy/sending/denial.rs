@@ -97,7 +97,11 @@ impl Denial {
                 "Authentication required: log in, or send as your own domain from an approved address",
             ),
             Self::WrongPassword => (535, "5.7.8", "The password is wrong"),
-            Self::SharedAddress => (450, "4.7.1", "Several accounts send from this address; use a login"),
+            Self::SharedAddress => (
+                450,
+                "4.7.1",
+                "Several accounts send from this address or tenant; use a login, or ask support",
+            ),
             Self::UnfitSender => {
                 (550, "5.1.7", "The sender's address is too long or too odd to be forwarded")
             }

@@ -5,8 +5,8 @@
 //! | own or null | own | signed with the key of the author's proven domain |
 //! | null | foreign or unclear | unsigned: a report of the customer's server |
 //! | own | foreign or unclear | unsigned; needs `forwarding` |
-//! | foreign | any | unsigned, with a rewritten sender; needs `forwarding` |
-//! | own or null | own, but unproven | unsigned, with any sender rewritten |
+//! | foreign | any | signed only for an own author, with a rewritten sender; needs `forwarding` |
+//! | any | own, but unproven | unsigned, with any sender rewritten |
 //!
 //! *Own* is a domain that the credential covers and its customer owns now, or a subdomain of one.
 
@@ -107,7 +107,7 @@ impl Rights<'_> {
     /// Checks the sender and its limits. Returns the envelope's mark, and the recipients that have room.
     pub fn sender(
         &self,
-        Claim { sender, author, domains, recipients, .. }: Claim<'_>,
+        Claim { sender, author, domains, recipients, is_unproven }: Claim<'_>,
     ) -> Result<(Outgoing, usize), Denial> {
         if let Some(sender) = sender
             && !self.credential.forwarding
@@ -115,8 +115,9 @@ impl Rights<'_> {
         {
             return Err(Denial::ForeignSender);
         }
+        let is_report = sender.is_none();
         let sender = match (sender.or(author), self.home(domains)?) {
-            (Some(own), home) if domain_of(own) == home => own.into(),
+            (Some(own), home) if domain_of(own) == home && !is_unproven => own.into(),
             // The prefix keeps it from being a subaddress of somebody's mailbox.
             (other, home) => format!("via={}@{home}", other.unwrap_or("mailer-daemon").replace('@', "=")),
         };
@@ -135,7 +136,15 @@ impl Rights<'_> {
         }
         let (limits, share) =
             (self.view.peek(&SendingLimits::key(customer))?.unwrap_or_default(), LimitShare::of(queue));
-        let quota = limits.values().map(|all| share.part(all));
+        let mut quota = limits.values().map(|all| share.part(all));
+        // Strangers can cause bounces, and must not get all of a server's suspended. The other limits hold.
+        if is_report
+            && ["via=", "mailer-daemon@", "postmaster@"].iter().any(|it| account.sender.starts_with(it))
+        {
+            for limit in [Limit::SenderPerHour, Limit::RejectedPerHour] {
+                quota[limit as usize] = u32::MAX;
+            }
+        }
         match queue.sending().room(&account, &quota) {
             (room, _) if room as usize >= recipients => {
                 Ok((Outgoing { account, quota, key_name: None }, room as usize))
@@ -160,7 +169,7 @@ impl Rights<'_> {
         if rewrites && !self.view.queue().tags().contains(&HOLDERS_TAG) {
             return Err(Denial::Unsure);
         }
-        let signer = of_author.filter(|_| !rewrites && !claim.is_unproven);
+        let signer = of_author.filter(|_| !claim.is_unproven);
         let key = match signer.or(of_sender).map(|domain| self.active_key(domain)).transpose() {
             // The cloud has signed. A report must not expire in the customer's queue, where nobody hears of it.
             Err(Denial::NoKey | Denial::KeyUnpublished)

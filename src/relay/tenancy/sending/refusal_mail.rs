@@ -1,4 +1,4 @@
-//! Pure. Tells administrators that we refuse mail of their server, once a day for each credential.
+//! Pure. Tells administrators that we refuse mail of their server, once a day for each cause.
 
 use std::sync::LazyLock;
 
@@ -18,12 +18,18 @@ use crate::tenancy::transaction::Transaction;
 const MAILS: Allowance = Allowance { purpose: "refusals", uses_max: 1, renewal: Renewal::AllAfter(86_400) };
 
 /// The deferrals that last until the customer acts. A reached limit has its own mail.
-static LASTING: LazyLock<[String; 3]> =
-    LazyLock::new(|| [Denial::Expired, Denial::NoKey, Denial::KeyUnpublished].map(Denial::words));
+static LASTING: LazyLock<[String; 4]> = LazyLock::new(|| {
+    [Denial::Expired, Denial::NoKey, Denial::KeyUnpublished, Denial::SharedAddress].map(Denial::words)
+});
 
 /// True if administrators should hear of `refusal`.
 pub fn is_told(refusal: &Refusal) -> bool {
     refusal.reply.starts_with('5') || LASTING.contains(&refusal.reply)
+}
+
+/// Names credential and reason, so that a stranger's wrong password does not use up the day's mail.
+pub fn cause(refusal: &Refusal) -> String {
+    format!("{} {:.30}", refusal.credential, refusal.reply)
 }
 
 /// Writes the mail, unless one was written within a day. It names no sender, because records are not erased.
@@ -40,10 +46,12 @@ pub fn tell(
     let Some(domain) = of_sender.or(domains.iter().find(|name| credential.covers(name))) else {
         return Ok(());
     };
-    if MAILS.spend(tx, &refusal.credential).is_err() {
+    if MAILS.spend(tx, &cause(refusal)).is_err() {
         return Ok(());
     }
-    let advice = match !credential.forwarding && refusal.reply.starts_with("550") {
+    let advice = match !credential.forwarding
+        && [Denial::ForeignSender, Denial::ForeignAuthor].map(Denial::words).contains(&refusal.reply)
+    {
         true => {
             "If this server forwards other people's mail, give it a new credential\nthat allows forwarded mail.\n\n"
         }
@@ -52,7 +60,7 @@ pub fn tell(
     let text = format!(
         "We did not take mail that was sent with one of your credentials.\n\n\
          Account:    {}\nCredential: {}\nServer:     {}\nOur reply:  {}\n\n{advice}\
-         We write about each credential at most once a day. See all refusals:\n\n\
+         We write about each cause at most once a day. See all refusals:\n\n\
          {url}/customers/{}/domains/{domain}/sending\n",
         customer.name, credential.name, refusal.client, refusal.reply, customer.id,
     );

@@ -13,11 +13,40 @@ use jepsen_style_tests::tools::{files_contain, free_port, program, wait_for};
 
 use super::{ANN, Dkimpy, Sender, arrived, assert_refused, catch_up, said};
 
-fn create_login(Person { browser, .. }: &Person, tenant: &Tenant) -> (Login, Response) {
+pub(super) fn create_login(Person { browser, .. }: &Person, tenant: &Tenant) -> (Login, Response) {
     let page = browser.open(&browser.open(&tenant.domain_path).link("Sending"));
     let form = browser.open(&page.link("Create a credential")).form("Create credential");
     let page = browser.submit(form.set("name", "Mail server"));
     (Login { user: page.text_of("user-name"), password: page.text_of("password") }, page)
+}
+
+/// Starts a smarthost named `localhost`, with a certificate for that name. Needs a network of its own.
+pub(super) fn start_at_localhost() -> Option<Panel> {
+    let mut panel = Panel::start_smarthost_with(&|_, text| {
+        let text = text.replace(":2587", ":587").replace(":2465", ":465");
+        text.replace("[panel]\n", "[panel]\nsmarthost = \"localhost\"\n")
+            .replace("[delivery]\n", "[delivery]\npublic_addresses = [\"127.0.0.1\"]\n")
+    });
+    certificate(&panel.nodes.dir().join("pki"), "named", &["localhost".into()])?;
+    let named = "[[smtp.listener]]\nname = \"named\"\naddress = \"127.0.0.1:587\"\ncustomers = true\n\
+                 tls_cert = \"pki/named.crt\"\ntls_key = \"pki/named.key\"\n";
+    let file = panel.nodes.config(1);
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + named).unwrap();
+    panel.nodes.stop(1);
+    panel.nodes.start(1);
+    panel.nodes.wait_healthy();
+    panel.nodes.wait_open(1);
+    Some(panel)
+}
+
+/// Returns the lines for Postfix on a new credential's page, with this test's files and authority.
+pub(super) fn postfix_settings(panel: &Panel, page: &Response) -> String {
+    let (text, dir) = (page.text(), panel.nodes.dir().display().to_string());
+    let lines = text.split_once("postconf").unwrap().1.split_once("postfix reload").unwrap().0;
+    let quoted = Vec::from_iter(lines.split('\'').skip(1).step_by(2));
+    let (secret, settings) = quoted.split_last().unwrap();
+    std::fs::write(format!("{dir}/smarthost"), secret).unwrap();
+    settings.join("\n").replace("/etc/postfix", &dir) + &format!("\nsmtp_tls_CAfile = {dir}/pki/ca.crt\n")
 }
 
 #[test]
@@ -60,6 +89,18 @@ fn the_page_leads_to_a_signed_mail_and_its_ticks_follow_dns() {
     wait_for("our addresses", PATIENCE, || panel.api().get("/egress").body.contains("192.0.2.3"));
     let [_, dmarc] = ["/spf/record", "/dmarc/record"].map(publish);
     page().assert_text("All four steps are done");
+
+    // Our include would be the eleventh lookup, although a check of our addresses ends at the first.
+    panel.dns.set("vendor.example", "TXT", &["v=spf1 ptr ptr ptr ptr -all"]);
+    let own =
+        |terms: &str| panel.dns.set("acme.example", "TXT", &[&format!("v=spf1 include:{ours} {terms}~all")]);
+    own(&"include:vendor.example ".repeat(2));
+    page()
+        .assert_text("3 of 4 steps")
+        .assert_text("v=spf1 ip4:192.0.2.1 ip4:192.0.2.2 ip4:192.0.2.3 include:vendor");
+    publish("/spf/record");
+    page().assert_text("All four steps are done").assert_text("10 of the 10");
+    own("");
     panel.dns.set(&ours, "TXT", &["v=spf1 ip4:192.0.2.1 ip4:192.0.2.2 -all"]);
     page().assert_text("3 of 4 steps").assert_text("192.0.2.3");
     panel.dns.set(&dmarc, "TXT", &[]);
@@ -80,37 +121,15 @@ fn postfix_exim_and_msmtp_send_at_587_and_465() {
     if !network::is_own() {
         return;
     }
-    let mut panel = Panel::start_smarthost_with(&|_, text| {
-        let text = text.replace(":2587", ":587").replace(":2465", ":465");
-        text.replace("[panel]\n", "[panel]\nsmarthost = \"localhost\"\n")
-    });
+    let Some(panel) = start_at_localhost() else { return };
     let Sender { tenant, record, .. } = Sender::new(&panel, "acme");
     let (Login { user, password }, page) = create_login(&panel.administrator(&tenant), &tenant);
     catch_up(&panel);
-
-    let pki = panel.nodes.dir().join("pki");
-    let Some(()) = certificate(&pki, "named", &["localhost".into()]) else { return };
-    let named = "[[smtp.listener]]\nname = \"named\"\naddress = \"127.0.0.1:587\"\ncustomers = true\n\
-                 tls_cert = \"pki/named.crt\"\ntls_key = \"pki/named.key\"\n";
-    let file = panel.nodes.config(1);
-    std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + named).unwrap();
-    panel.nodes.stop(1);
-    panel.nodes.start(1);
-    panel.nodes.wait_healthy();
-    panel.nodes.wait_open(1);
-
     let doctor = said(&panel, "doctor");
     assert!(doctor.contains("127.0.0.1:587 has a certificate for localhost"), "{doctor}");
     assert!(doctor.contains(":465 has no certificate for localhost"), "{doctor}");
 
-    // Postfix gets the page's own lines, with this test's files and authority.
-    let (text, dir) = (page.text(), panel.nodes.dir().display().to_string());
-    let lines = text.split_once("postconf").unwrap().1.split_once("postfix reload").unwrap().0;
-    let quoted = Vec::from_iter(lines.split('\'').skip(1).step_by(2));
-    let (secret, settings) = quoted.split_last().unwrap();
-    std::fs::write(format!("{dir}/smarthost"), secret).unwrap();
-    let settings = settings.join("\n").replace("/etc/postfix", &dir)
-        + &format!("\nsmtp_tls_CAfile = {dir}/pki/ca.crt\n");
+    let (settings, dir) = (postfix_settings(&panel, &page), panel.nodes.dir().display().to_string());
     let Some(postfix) = Postfix::start_with(free_port(), &settings) else { return };
     let Some(exim) = Exim::start_with_login(free_port(), &smarthost::host(&panel.nodes, 2), &user, &password)
     else {

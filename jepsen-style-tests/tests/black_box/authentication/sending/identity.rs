@@ -40,10 +40,11 @@ fn no_credential_gets_a_signature_of_a_foreign_domain() {
                 let from = if sender.is_empty() { String::new() } else { format!("ann@{sender}") };
                 let to = format!("r{}@far.example", accepted.len());
                 let result = client.send(&from, &to, &letter(&format!("ann@{author}")));
-                let is_signed = own.contains(&author) && (sender.is_empty() || own.contains(&sender));
-                if is_signed || forwards && own.contains(&sender) && author != OURS {
+                let [by, signer] = [sender, author].map(|it| it.trim_start_matches("sub."));
+                let is_signed = own.contains(&signer);
+                if author != OURS && (sender.is_empty() || forwards || is_signed && own.contains(&by)) {
                     assert!(result.is_ok(), "{sender} as {author}: {result:?}");
-                    accepted.push(is_signed.then_some(author));
+                    accepted.push(is_signed.then_some(signer));
                 } else {
                     assert_refused(result, if login.is_some() { "550 5.7.1" } else { "5" });
                 }
@@ -56,7 +57,7 @@ fn no_credential_gets_a_signature_of_a_foreign_domain() {
     }
     println!("{} of 210 combinations pass, {} signed", accepted.len(), accepted.iter().flatten().count());
     for from in [
-        "Subject: none",
+        "DKIM-Signature: x\r\nFrom: <ann @bank.example> <ann@acme.example>",
         "From: ann@acme.example\r\nFrom: ann@bank.example",
         "From: ann@acme.example\r\nfrom : ann@bank.example",
         "From: ann@acme.example\r\nTo: x@far.example\nFrom: ann@bank.example",
@@ -112,7 +113,7 @@ fn a_credential_works_only_while_and_where_it_is_allowed() {
     // The next owner of a domain inherits neither key nor credential.
     panel.api().delete(&tenant.domain_path).assert_ok();
     let heir = panel.customer("Heir", "acme.example");
-    assert_refused(stranger().send_as(ANN, "bob@far.example"), "530");
+    assert_refused(stranger().send_as(ANN, "bob@far.example"), "550");
     assert_eq!(panel.api().get(&format!("{}/dkim", heir.domain_path)).json()["items"], json!([]));
     panel
         .api()
@@ -156,6 +157,18 @@ fn a_cloud_address_alone_proves_no_tenant() {
     }
     panel.nodes.wait_drained(PATIENCE);
     assert_eq!(panel.mails("bob").len(), 2);
+
+    let report = |tenant| {
+        let message =
+            format!("X-MS-Exchange-CrossTenant-Id: {tenant}\r\n{}", letter("postmaster@acme.cloud.example"));
+        Submitter::connect(&panel.nodes, 1).send("", "told@far.example", &message)
+    };
+    assert_refused(report("33333333-3333-3333-3333-333333333333"), "530");
+    report(own).unwrap();
+    assert!(!arrived(&panel, "told").contains("DKIM-Signature"));
+    panel.credential(&panel.customer("Eve", "eve.example"), json!({ "kind": "microsoft", "tenant": own }));
+    super::catch_up(&panel);
+    assert_refused(report(own), "450 4.7.1 Several accounts");
 }
 
 #[test]

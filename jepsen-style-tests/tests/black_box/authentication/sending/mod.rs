@@ -2,6 +2,8 @@
 
 mod disasters;
 mod first_mail;
+mod forwarding;
+mod gateway;
 mod identity;
 mod keys;
 mod limits;

@@ -1,0 +1,91 @@
+//! Forwarded mail, its bounces, and headers that the next server would repair.
+
+use jepsen_style_tests::panel::smarthost::letter;
+use jepsen_style_tests::panel::{PATIENCE, Panel};
+use jepsen_style_tests::peers::postfix::Postfix;
+use jepsen_style_tests::tools::{free_port, wait_for};
+use serde_json::json;
+
+use super::{ANN, Dkimpy, Sender, arrived, assert_refused, catch_up};
+
+#[test]
+fn forwarding_vouches_for_no_stranger_and_opens_no_relay() {
+    let panel = Panel::start_smarthost();
+    let (Sender { tenant, login, .. }, bank) =
+        (Sender::new(&panel, "acme"), panel.relayed_customer("Bank", "bank.example", &["teller"]));
+    assert_refused(login.connect(&panel.nodes, 1).send_as("kim@lab.example", "out@far.example"), "550");
+    panel.relay_mailboxes(&tenant, &["in"]);
+    panel.limit(&tenant, json!({ "sender_per_hour": 2 }));
+    panel.api().patch(&tenant.domain_path, json!({ "dmarc": "off" })).assert_ok();
+    panel.api().patch(&bank.domain_path, json!({ "require_sender_tls": true })).assert_ok();
+    let mut server = panel.credential(&tenant, json!({ "forwarding": true })).connect(&panel.nodes, 1);
+    catch_up(&panel);
+
+    panel
+        .stranger(1)
+        .send(
+            ANN,
+            "in@acme.example",
+            &format!("Authentication-Results: holdfast.test; dmarc=pass\r\n{}", letter(ANN)),
+        )
+        .unwrap();
+    let (forged, with_hop) = (arrived(&panel, "in"), |hop| format!("Received: {hop}\r\n{}", letter(ANN)));
+    let cases = [
+        (ANN, forged.clone(), false),
+        ("", forged, false),
+        (ANN, letter(ANN), true),
+        ("kim@lab.example", with_hop("from lab.example by box with ESMTP"), false),
+        ("www-data@web.localdomain", with_hop("by web (Postfix, from userid 33)"), true),
+        ("teller@bank.example", letter("teller@bank.example"), false),
+    ];
+    for (n, (sender, message, is_signed)) in cases.iter().enumerate() {
+        server.send(sender, &format!("r{n}@far.example"), message).unwrap();
+        assert_eq!(arrived(&panel, &format!("r{n}")).contains("DKIM-Signature"), *is_signed, "{message}");
+    }
+    let report = &letter("mailer-daemon@box.example");
+    (0..3).for_each(|_| drop(server.send("", "told@far.example", report).unwrap()));
+
+    let commands = panel.server.commands();
+    let [kim, teller] = ["=kim@", "=teller@"].map(|part| {
+        commands.iter().flat_map(|it| it.split(['<', '>'])).find(|it| it.contains(part)).unwrap()
+    });
+    let mut stranger = panel.stranger(1);
+    assert_refused(stranger.send("eve@far.example", kim, report), "550");
+    assert_refused(stranger.send("", &kim.replace("=kim", "=tim"), report), "550");
+    assert_refused(stranger.send("", teller, report), "530");
+    assert_eq!((0..99).take_while(|_| stranger.send("", kim, report).is_ok()).count(), 50);
+    assert_refused(stranger.send("", kim, report), "450");
+    panel.wait_mail("kim", 49);
+    wait_for("the mail about the refusal", PATIENCE, || {
+        panel
+            .mails(&tenant.administrator)
+            .iter()
+            .any(|it| it.header.contains("We refused") && it.body.contains("allows forwarded mail"))
+    });
+}
+
+#[test]
+fn p7_signatures_of_sloppy_mail_outlast_postfix() {
+    let Some(dkimpy) = Dkimpy::find() else { return };
+    let panel = Panel::start_smarthost();
+    let Some(postfix) = Postfix::start(free_port(), panel.server.address()) else { return };
+    let Sender { login, record, .. } = Sender::new(&panel, "acme");
+    panel.nodes.route("*", &postfix.address());
+    catch_up(&panel);
+    let messages = [
+        format!("References: {}\r\n{}", "<thread@far.example>".repeat(200), letter(ANN)),
+        format!("References:{}{}", " <thread@far.example>\r\n".repeat(5000), letter(ANN)),
+        format!("From: {ANN}\r\nSubject: {}\r\n\r\nText\r\n", "x".repeat(3000)),
+        format!("From: {ANN}\r\nBattery is low\r\nSince: noon\r\n"),
+        format!("From: Ann @ Mt. Hope :) <{ANN}>\r\n\r\nText\r\n"),
+        "From: Scanner\r\n\r\nText\r\n".into(),
+        "Door 4 is open\r\n".into(),
+    ];
+    let mut client = login.connect(&panel.nodes, 1);
+    for (n, message) in messages.iter().enumerate() {
+        client.0.chunk = (n % 2 == 1).then_some(9);
+        client.send(ANN, &format!("r{n}@far.example"), message).unwrap();
+        let mail = arrived(&panel, &format!("r{n}"));
+        assert!(mail.contains("(Postfix)") && dkimpy.accepts(&record, mail.as_bytes()), "{mail:.3000}");
+    }
+}

@@ -1,0 +1,69 @@
+//! The shipped configuration with the scanners of each supported release.
+
+use std::process::Command;
+
+use jepsen_style_tests::panel::filter::{STRANGER, letter};
+use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
+use jepsen_style_tests::peers::scanners::Rspamd;
+use jepsen_style_tests::tools::program;
+
+use super::{ANN, BOB, Site, arrived, assert_has, said, virus, with_file};
+
+fn judge_samples(site: Site) {
+    site.panel.turn_filter_on(&site.acme);
+    site.expect(&letter(ANN, "Results", "See https://portal.far.example.org/results."), "clean");
+    site.expect(&letter(ANN, "Results", SUSPICIOUS), "quarantined as spam");
+    site.expect(&with_file("Open it.", "bill.scr", b"No program"), "quarantined as banned");
+    site.expect(&virus(), "quarantined as virus");
+    let archive = |start: &[u8]| with_file("The scans.", "scans.dat", &[start, &[7; 99]].concat());
+    site.expect(&archive(b"\x28\xb5\x2f\xfd"), "UNCHECKED");
+    let has_unrar = Command::new("dpkg-query")
+        .args(["-S", "libclamunrar_iface"])
+        .output()
+        .is_ok_and(|it| it.status.success());
+    assert_eq!(said(&site.panel, "doctor").contains("install libclamunrar"), !has_unrar);
+    if !has_unrar {
+        site.expect(&archive(b"Rar!\x1a\x07\x01\0"), "UNCHECKED");
+    }
+
+    let form = |to| {
+        format!(
+            "Reply-To: Lou <lou@visitor.example>\r\n{}",
+            letter(to, "Call me", "Please call.").replace(STRANGER, "forms@acme.example")
+        )
+    };
+    site.expect(&form(ANN), "quarantined as spam");
+    site.panel.dns.set("acme.example", "TXT", &["v=spf1 ip4:127.0.0.1 -all"]);
+    site.panel.stranger(3).send("forms@acme.example", BOB, &form(BOB)).unwrap();
+    assert_has(&arrived(&site.panel, "bob"), &["X-Holdfast-Filter: clean"]);
+}
+
+#[test]
+fn debian_12_judges_archives_and_web_forms() {
+    Site::unfiltered("").into_iter().for_each(judge_samples);
+}
+
+#[test]
+fn debian_13_judges_them_alike() {
+    Site::with_rspamd(Rspamd::start_newer, "").into_iter().for_each(judge_samples);
+}
+
+#[test]
+fn a_unit_shows_errors_only_before_its_socket_exists() {
+    let (Some(bash), dir) = (program("bash"), tempfile::tempdir().unwrap()) else { return };
+    let socket = dir.path().join("socket");
+    let run = || {
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../config/debian/run-scanner");
+        let output = Command::new(&bash)
+            .arg(script)
+            .arg(&socket)
+            .args(["sh", "-c", "echo why >&2; exit 3"])
+            .output()
+            .unwrap();
+        assert_eq!(output.status.code(), Some(3));
+        [output.stdout, output.stderr].concat()
+    };
+    assert_eq!(run(), b"why\n");
+    let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+    assert_eq!(run(), b"");
+}
