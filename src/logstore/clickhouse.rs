@@ -362,9 +362,12 @@ impl ClickHouse {
         };
         // A deletion that outlasted an earlier try goes on.
         let running = format!(
-            "SELECT 1 FROM system.mutations WHERE database = '$' AND table = '{table}' AND NOT is_done"
+            "SELECT 1 FROM system.mutations WHERE database = '$' AND table = '{table}' AND parts_to_do > 0"
         );
-        if has_rows()? && self.change(&running).unwrap_or_default().is_empty() {
+        while has_rows()? && self.send(&running, &[], deadline).is_ok_and(|it| !it.is_empty()) {
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        if has_rows()? {
             self.change(&format!("ALTER TABLE $.{table} DELETE WHERE {condition}"))?;
         }
         while has_rows()? {

@@ -114,11 +114,15 @@ impl Operations {
         let recent = queue.sending().refusals_after(clock::unix_s().saturating_sub(RECENT_S));
         let mut all = Vec::from_iter(recent.filter(|it| refusal_mail::is_told(it)));
         all.sort_by_key(|it| Reverse(it.unix_s));
-        let mut credentials = BTreeSet::new();
-        all.into_iter().filter(|it| credentials.insert(&it.credential)).take(REFUSALS_MAX).cloned().collect()
+        let mut causes = BTreeSet::new();
+        all.into_iter()
+            .filter(|it| causes.insert(refusal_mail::cause(it)))
+            .take(REFUSALS_MAX)
+            .cloned()
+            .collect()
     }
 
-    /// Lists each credential's newest refusal in each cluster, of those that administrators should hear of.
+    /// Lists each cause's newest refusal in each cluster, of those that administrators should hear of.
     pub(crate) async fn recent_refusals(&self) -> Vec<Refusal> {
         let (others, silent) = self.figures::<Vec<Refusal>>(MailCall::Refusals).await;
         for name in silent {

@@ -1,4 +1,4 @@
-//! Pure. Keeps the beginning of each part of a large message, so that no file hides those behind it.
+//! Pure. Keeps the start of each part of a large message, so that no file hides those behind it.
 
 /// Stands where lines were left out. Accepted mail has no NUL.
 pub(super) const CUT: &[u8] = b"\0\r\n";

@@ -1,4 +1,4 @@
-//! Pure. Cuts a pasted list into addresses, domains and networks, and names all that is none of these.
+//! Pure. Cuts a pasted list into addresses, domains and networks, and names the rest.
 
 use crate::import::address::trim;
 

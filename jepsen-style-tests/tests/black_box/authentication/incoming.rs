@@ -230,7 +230,7 @@ fn silent_dns_delays_only_its_own_mail_and_hides_no_policy() {
 fn odd_local_parts_and_many_records_pass_spf() {
     let proofs = String::from_iter((0..150).map(|n| format!("big TXT \"p={n}\"\n")));
     let zone = proofs
-        + "big TXT \"v=spf1 ip4:127.0.0.1 -all\"\nby TXT \"v=spf1 exists:%{l}.ok.test -all\"\no\\039hara\\043a\\061b.ok A 127.0.0.2\n";
+        + "big TXT \"v=spf1 ip4:127.0.0.1 -all\"\nby TXT \"v=spf1 exists:%{l}.ok.plain.test -all\"\no\\039hara\\043a\\061b.ok A 127.0.0.2\n";
     let Some(knot) = jepsen_style_tests::peers::knot::Knot::start_stripped(&zone) else { return };
     let panel = Panel::start_with(&|_, text| {
         let line = |it: &str| {
@@ -244,12 +244,12 @@ fn odd_local_parts_and_many_records_pass_spf() {
     });
     panel.nodes.set_route("plain.example", &["--to", panel.server.address(), "--dmarc", "record"]);
     for (to, sender, verdict) in [
-        ("a", "<ann@big.test>", "spf=pass"),
-        ("b", "<o'hara+a=b@by.test>", "spf=pass"),
-        ("c", "<o'hara+c@by.test>", "spf=fail"),
+        ("a", "<ann@big.plain.test>", "spf=pass"),
+        ("b", "<o'hara+a=b@by.plain.test>", "spf=pass"),
+        ("c", "<o'hara+c@by.plain.test>", "spf=fail"),
     ] {
         assert_eq!(
-            send(&panel, sender, &format!("{to}@plain.example"), mail("by.test").as_bytes(), false),
+            send(&panel, sender, &format!("{to}@plain.example"), mail("by.plain.test").as_bytes(), false),
             250
         );
         assert!(results(&arrived(&panel, to)).contains(verdict), "{}", arrived(&panel, to));

@@ -10,6 +10,7 @@ use jepsen_style_tests::tools::program;
 use super::{ANN, BOB, Site, arrived, assert_has, said, virus, with_file};
 
 fn judge_samples(site: Site) {
+    let Some(dpkg) = program("dpkg-query") else { return };
     site.panel.turn_filter_on(&site.acme);
     site.expect(&letter(ANN, "Results", "See https://portal.far.example.org/results."), "clean");
     site.expect(&letter(ANN, "Results", SUSPICIOUS), "quarantined as spam");
@@ -17,10 +18,8 @@ fn judge_samples(site: Site) {
     site.expect(&virus(), "quarantined as virus");
     let archive = |start: &[u8]| with_file("The scans.", "scans.dat", &[start, &[7; 99]].concat());
     site.expect(&archive(b"\x28\xb5\x2f\xfd"), "UNCHECKED");
-    let has_unrar = Command::new("dpkg-query")
-        .args(["-S", "libclamunrar_iface"])
-        .output()
-        .is_ok_and(|it| it.status.success());
+    let has_unrar =
+        Command::new(dpkg).args(["-S", "libclamunrar_iface"]).output().is_ok_and(|it| it.status.success());
     assert_eq!(said(&site.panel, "doctor").contains("install libclamunrar"), !has_unrar);
     if !has_unrar {
         site.expect(&archive(b"Rar!\x1a\x07\x01\0"), "UNCHECKED");

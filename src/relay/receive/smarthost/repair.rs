@@ -1,4 +1,4 @@
-//! Pure. Repairs a header before it is signed, because a repair by the next hop breaks the signature.
+//! Pure. Repairs a header before it is signed, because a later repair breaks the signature.
 //!
 //! | fault | repair |
 //! | --- | --- |

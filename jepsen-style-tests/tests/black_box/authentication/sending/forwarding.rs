@@ -13,6 +13,7 @@ fn forwarding_vouches_for_no_stranger_and_opens_no_relay() {
     let panel = Panel::start_smarthost();
     let (Sender { tenant, login, .. }, bank) =
         (Sender::new(&panel, "acme"), panel.relayed_customer("Bank", "bank.example", &["teller"]));
+    panel.administrator(&tenant);
     assert_refused(login.connect(&panel.nodes, 1).send_as("kim@lab.example", "out@far.example"), "550");
     panel.relay_mailboxes(&tenant, &["in"]);
     panel.limit(&tenant, json!({ "sender_per_hour": 2 }));
