@@ -75,12 +75,28 @@ local function is_banned(name)
   return name and BANNED[name:lower():match('%.(%w+)[. ]*$')]
 end
 
+local function first_bytes(part)
+  local content = part:get_content()
+  return content and #content > 16 and tostring(content:span(1, 16)) or ''
+end
+
+-- Lists the files in an archive, or in Outlook's winmail.dat.
+local function inner_names(part)
+  local names = part:is_archive() and part:get_archive():get_files() or {}
+  if first_bytes(part):find('^x\159>"') then
+    for name in tostring(part:get_content()):gmatch('\2\16\128\1%z.%z%z%z(%Z+)') do
+      names[#names + 1] = name:sub(1, 255)
+    end
+  end
+  return names
+end
+
 local function has_banned_attachment(task)
   for _, part in ipairs(task:get_parts() or {}) do
     if is_banned(part:get_filename()) then
       return true
     end
-    for _, name in ipairs(part:is_archive() and part:get_archive():get_files() or {}) do
+    for _, name in ipairs(inner_names(part)) do
       if is_banned(name) then
         return true
       end
@@ -92,16 +108,15 @@ end
 rspamd_config:register_symbol { name = 'HOLDFAST_BANNED_ATTACHMENT', callback = has_banned_attachment }
 
 -- Registers a rule for archives, known by their first bytes or, within another archive, by their names.
-local function register_archives(rule, patterns_by_extension)
+local function register_archives(rule, patterns_by_extension, is_further)
   local function is_in(part)
-    local content = part:get_content()
-    local start = content and #content > 16 and tostring(content:span(1, 16)) or ''
+    local start = first_bytes(part)
     for _, pattern in pairs(patterns_by_extension) do
       if start:find(pattern) then
         return true
       end
     end
-    for _, name in ipairs(part:is_archive() and part:get_archive():get_files() or {}) do
+    for _, name in ipairs(inner_names(part)) do
       if patterns_by_extension[name:lower():match('%.(%w+)[. ]*$')] then
         return true
       end
@@ -111,7 +126,7 @@ local function register_archives(rule, patterns_by_extension)
 
   local function callback(task)
     for _, part in ipairs(task:get_parts() or {}) do
-      if is_in(part) then
+      if is_in(part) or is_further and is_further(part) then
         return true
       end
     end
@@ -121,17 +136,23 @@ local function register_archives(rule, patterns_by_extension)
   rspamd_config:register_symbol { name = rule, callback = callback }
 end
 
+-- True for a ZIP with a file that is shrunk, reduced, or packed by LZMA, zstd, xz, PPMd or the like.
+local function is_rare_zip(part)
+  return first_bytes(part):find('^PK') and tostring(part:get_content()):find('PK\3\4.%z..[\1-\5\10\14-\98]%z')
+end
+
 -- These add no points. Holdfast marks the mail UNCHECKED, because clamd answers OK without looking inside.
 register_archives('HOLDFAST_RAR', { rar = '^Rar!\26\7' })
 register_archives('HOLDFAST_RARE_ARCHIVE', {
   ace = '^.......%*%*ACE%*%*',
   lz = '^LZIP\1',
   lz4 = '^\4"M\24',
+  lzma = '^%]%z%z',
   wim = '^MSWIM%z',
   z = '^\31\157',
   zpaq = '^7kSt\160',
   zst = '^%(\181/\253',
-})
+}, is_rare_zip)
 
 local function has_test_text(task)
   for _, part in ipairs(task:get_text_parts() or {}) do

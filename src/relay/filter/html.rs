@@ -36,6 +36,10 @@ pub(super) struct Words {
     span: usize,
     row_has_words: bool,
     is_preformatted: bool,
+    /// The element whose style we have marked, and how many of its name are open.
+    marked: Option<(Vec<u8>, usize)>,
+    /// The next number of each open list, if it has numbers.
+    lists: Vec<Option<u32>>,
 }
 
 impl Words {
@@ -53,13 +57,12 @@ impl Words {
                         tag.attributes.iter().filter(|(name, _)| matches!(&name[..], b"href" | b"action"));
                     words.links.extend(targets.map(|(_, target)| String::from_utf8_lossy(target).into()));
                     words.add_tag(&tag.name, true);
-                    if matches!(&tag.name[..], b"td" | b"th") {
-                        let span = tag.attributes.iter().find(|(name, _)| name[..] == *b"colspan");
-                        let span =
-                            span.and_then(|(_, value)| String::from_utf8_lossy(value).trim().parse().ok());
-                        words.columns +=
-                            std::mem::replace(&mut words.span, span.unwrap_or(1).clamp(1, SPAN_MAX));
-                    }
+                    words.add_attributes(&tag.name, &|wanted| {
+                        let found = tag.attributes.iter().find(|(name, _)| name[..] == *wanted.as_bytes());
+                        found
+                            .map(|(_, value)| String::from_utf8_lossy(value).to_lowercase().replace(' ', ""))
+                            .unwrap_or_default()
+                    });
                 }
                 Token::EndTag(tag) => {
                     is_hidden = false;
@@ -72,13 +75,46 @@ impl Words {
         words
     }
 
+    fn add_attributes(&mut self, name: &[u8], value: &dyn Fn(&str) -> String) {
+        match name {
+            b"td" | b"th" => {
+                self.columns += std::mem::replace(
+                    &mut self.span,
+                    value("colspan").parse().unwrap_or(1).clamp(1, SPAN_MAX),
+                )
+            }
+            b"ol" | b"ul" => self.lists.push((name == b"ol").then(|| value("start").parse().unwrap_or(1))),
+            b"li" => {
+                if let Some(Some(next)) = self.lists.last_mut() {
+                    let number = std::mem::replace(next, next.saturating_add(1));
+                    self.add_text(&format!("({number}) "));
+                }
+            }
+            b"br" | b"hr" | b"img" | b"input" => return,
+            _ => {}
+        }
+        let style = value("style");
+        let marks = [("line-through", " [struck out: "), ("display:none", " [hidden: ")];
+        if let Some((_, mark)) = marks.iter().find(|it| self.marked.is_none() && style.contains(it.0)) {
+            self.add_text(mark);
+            self.marked = Some((name.into(), 1));
+        }
+    }
+
     fn add_tag(&mut self, name: &[u8], opens: bool) {
+        if let Some((_, open)) = self.marked.as_mut().filter(|it| it.0 == name) {
+            *open = if opens { *open + 1 } else { *open - 1 };
+            if self.marked.take_if(|it| it.1 == 0).is_some() {
+                self.add_text("] ");
+            }
+        }
         let is_in = |list: &str| list.split(' ').any(|it| it.as_bytes() == name);
         match (name, opens) {
+            (b"ol" | b"ul", false) => _ = self.lists.pop(),
             (b"pre", _) => self.is_preformatted = opens,
             (b"tr" | b"table", _) => (self.columns, self.span, self.row_has_words) = (0, 0, false),
             // Without marks, 10³ would read 103, and a struck dose would join its correction.
-            (b"sup", true) => self.add_text("^"),
+            (b"sup", _) => self.add_text(if opens { "^" } else { " " }),
             (b"del" | b"s" | b"strike", _) => self.add_text(if opens { " [struck out: " } else { "] " }),
             _ => {}
         }
@@ -139,6 +175,11 @@ mod tests {
             ("<html><head><title>T<style>p > a { content: '<b>' }</style><body>Text", "Text"),
             ("pH <7 &amp; K > 5&micro;g, <b>bo</b>ld", "pH <7 & K > 5µg, bold"),
             ("10<sup>9</sup> <s>1</s>2", "10^9 [struck out: 1] 2"),
+            ("<ol start=3><li>a<ul><li>b</ul><li>2<sup>3</sup>5</ol>", "(3) a\nb\n(4) 2^3 5"),
+            (
+                "1<i style='Display: none'><i>0</i>0</i><b style=text-decoration:line-through>7</b>g",
+                "1 [hidden: 00] [struck out: 7] g",
+            ),
             ("<pre>a  1\nb  2</pre>", "a  1\nb  2"),
         ] {
             assert_eq!(Words::of(html).text.trim(), text);

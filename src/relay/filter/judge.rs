@@ -252,10 +252,12 @@ impl Case<'_> {
     }
 
     /// Judges mail that the domain sends. It has no quarantine, and no header tells the result.
-    pub fn judge_outgoing(&self) -> (Class, Action) {
+    ///
+    /// A bounce quotes the mail that we may just have refused, so only a virus stops it.
+    pub fn judge_outgoing(&self, is_bounce: bool) -> (Class, Action) {
         match self.scans {
             scans if scans.virus().is_some() => (Class::Virus, Action::Refuse),
-            scans if scans.score() >= Some(self.settings.refuse_at.0) => {
+            scans if !is_bounce && scans.score() >= Some(self.settings.refuse_at.0) => {
                 (scans.class_of_score(), Action::Refuse)
             }
             scans => (scans.or_unchecked(Class::Clean), Action::Deliver),

@@ -218,8 +218,12 @@ impl<'a> Filtering<'a> {
             failed_policy: self.findings().and_then(Findings::failed_policy),
             has_room,
         };
-        let judged =
-            if is_outgoing { vec![case.judge_outgoing(); wishes.len()] } else { case.judge(&wishes) };
+        let is_bounce = self.transaction.sender.0.is_none() && wishes.len() == 1;
+        let judged = if is_outgoing {
+            vec![case.judge_outgoing(is_bounce); wishes.len()]
+        } else {
+            case.judge(&wishes)
+        };
         let is_full = !is_outgoing && judged != Case { has_room: true, ..case }.judge(&wishes);
         if is_full {
             context.counters.quarantine_full.inc();

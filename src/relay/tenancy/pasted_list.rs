@@ -101,7 +101,7 @@ impl Pasted {
             // A domain in a sentence or in a name is not meant, and blocking it would refuse much mail.
             let is_first = others.iter().all(|it: &&str| !it.contains(char::is_alphabetic))
                 && in_angle.is_none()
-                && !may_be_name
+                && !(may_be_name && word.starts_with(char::is_uppercase))
                 && !(is_sentence && self.entries.len() > earlier);
             match word.trim_start_matches('@').contains('@') && !word.starts_with('(')
                 || is_first && is_host(word)
@@ -119,8 +119,12 @@ impl Pasted {
 
     /// Names what was left out, if anything was.
     pub fn warning(&self) -> Option<String> {
-        let mut named =
-            Vec::from_iter(self.left_out.iter().take(NAMED_MAX).map(|text| format!("\"{text:.60}\"")));
+        let mut texts = Vec::from_iter(&self.left_out);
+        // Possible addresses must be among the named ones.
+        if texts.len() > NAMED_MAX {
+            texts.sort_by_key(|text| (!text.contains('@'), !text.contains('.')));
+        }
+        let mut named = Vec::from_iter(texts.iter().take(NAMED_MAX).map(|text| format!("\"{text:.60}\"")));
         named.extend(
             (self.left_out.len() > NAMED_MAX)
                 .then(|| format!("and {} more", self.left_out.len() - NAMED_MAX)),
@@ -157,6 +161,7 @@ mod tests {
             ("\"a@x.org, b@x.org\",\"c, d\"@x.org", "a@x.org|b@x.org|\"c, d\"@x.org", ""),
             ("@x.org *.y.org 192.0.2.0/24 2001:db8::1", "@x.org|*.y.org|192.0.2.0/24|2001:db8::1", ""),
             ("two words", "two words", ""),
+            ("y.org, Bo <b@x.org>", "y.org|b@x.org", ""),
             (
                 "Shop.com, Inc. <a@x.org>\nb@y.org - y.org user\n#c@x.org",
                 "a@x.org|b@y.org|#c@x.org",

@@ -62,6 +62,8 @@ fn p7_each_kind_of_mail_meets_its_fate_unchanged() {
     assert!([&spam, &virus()].iter().all(|it| send(it).unwrap_err().starts_with(REFUSED)));
     send(&suspicious).unwrap();
     assert!(!arrived(&site.panel, "out").contains("X-Holdfast-Filter"));
+    let mut server = site.panel.credential(&site.acme, json!({})).connect(&site.panel.nodes, 1);
+    assert_eq!([&spam, &virus()].map(|bounce| server.send("", STRANGER, bounce).is_ok()), [true, false]);
     site.set(json!({ "on": false, "dmarc": "record" }));
     send(&virus()).unwrap();
     site.expect(&virus(), "unmarked");

@@ -17,7 +17,13 @@ fn judge_samples(site: Site) {
     site.expect(&with_file("Open it.", "bill.scr", b"No program"), "quarantined as banned");
     site.expect(&virus(), "quarantined as virus");
     let archive = |start: &[u8]| with_file("The scans.", "scans.dat", &[start, &[7; 99]].concat());
-    site.expect(&archive(b"\x28\xb5\x2f\xfd"), "UNCHECKED");
+    for start in [&b"\x28\xb5\x2f\xfd"[..], b"\x5d\0\0\x80\0", b"PK\x03\x04\x3f\0\x02\0\x0e\0"] {
+        site.expect(&archive(start), "UNCHECKED");
+    }
+    site.expect(
+        &archive(b"\x78\x9f\x3e\x22\x01\0\x02\x10\x80\x01\0\x08\0\0\0RUN.VBS\0"),
+        "quarantined as banned",
+    );
     let has_unrar =
         Command::new(dpkg).args(["-S", "libclamunrar_iface"]).output().is_ok_and(|it| it.status.success());
     assert_eq!(said(&site.panel, "doctor").contains("install libclamunrar"), !has_unrar);

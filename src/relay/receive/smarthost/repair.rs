@@ -3,6 +3,7 @@
 //! | fault | repair |
 //! | --- | --- |
 //! | text right below the fields | an empty line before it |
+//! | a byte order mark, or the `From ` line of an mbox | removal; the name `X-Mailbox-Line` |
 //! | a line of over 998 bytes | folding |
 //! | no address in From | the envelope sender's |
 //! | a malformed display name | quotes, unless somebody has signed the message |
@@ -29,16 +30,24 @@ pub struct Defaults<'a> {
 
 /// Returns the length of the fields with which `message` begins, and the bytes that replace them.
 pub fn repair(message: &[u8], defaults: &Defaults<'_>) -> (usize, Vec<u8>) {
-    let (mut fields, mut length) = (Vec::<Vec<u8>>::new(), 0);
-    for line in message.split_inclusive(|byte| *byte == b'\n') {
+    let start = if message.starts_with("\u{feff}".as_bytes()) { 3 } else { 0 };
+    let (mut fields, mut length) = (Vec::<Vec<u8>>::new(), start);
+    for line in message[start..].split_inclusive(|byte| *byte == b'\n') {
         match fields.last_mut() {
             Some(field) if matches!(line[0], b' ' | b'\t') => field.extend(line),
+            None if line.starts_with(b"From ")
+                && begins_with_body(line)
+                && begins_with_field(&message[length + line.len()..]) =>
+            {
+                fields.push([b"X-Mailbox-Line: ", line].concat())
+            }
             _ if line == b"\r\n" || begins_with_body(line) => break,
             _ => fields.push(line.into()),
         }
         length += line.len();
     }
-    let header = Header::parse(&message[..length]);
+    let original = fields.concat();
+    let header = Header::parse(&original);
     if let Some(from) = better_from(&header, defaults.sender) {
         fields.retain(|field| !Header::parse(field).has("From"));
         fields.push(from);
@@ -55,6 +64,10 @@ pub fn repair(message: &[u8], defaults: &Defaults<'_>) -> (usize, Vec<u8>) {
         repaired.extend(b"\r\n");
     }
     (length, repaired)
+}
+
+fn begins_with_field(text: &[u8]) -> bool {
+    text.first().is_some_and(u8::is_ascii_graphic) && !begins_with_body(text)
 }
 
 fn better_from(header: &Header<'_>, sender: Option<&Mailbox>) -> Option<Vec<u8>> {
@@ -120,6 +133,9 @@ mod tests {
             ("From: A\n <a@a.example>\n\nText\n", "From: A\n <a@a.example>\n\nText\n"),
             ("From: a@a.example\nFan 2 stopped\nTo: b\n", "From: a@a.example\n\nFan 2 stopped\nTo: b\n"),
             (" Low toner\n", "From: <ups@a.example>\n\n Low toner\n"),
+            ("\u{feff}From: a@a.example\n", "From: a@a.example\n"),
+            ("From a Mon\nFrom: a@a.example\n", "X-Mailbox-Line: From a Mon\nFrom: a@a.example\n"),
+            ("From the lab\n", "From: <ups@a.example>\n\nFrom the lab\n"),
             ("To: b", "To: b\nFrom: <ups@a.example>\n"),
             ("from: root (Cron)\n\n", "From: \"root (Cron)\" <ups@a.example>\n\n"),
             ("From: =?utf-8?q?J=C3=B6?= <>\n", "From: =?utf-8?q?J=C3=B6?= <ups@a.example>\n"),

@@ -103,9 +103,11 @@ impl Denial {
                 "Several accounts send from this address or tenant; use a login, or ask support",
             ),
             Self::UnfitSender => {
-                (550, "5.1.7", "The sender's address is too long or too odd to be forwarded")
+                (553, "5.1.7", "The sender's address is too long or too odd to be forwarded")
             }
-            Self::ServiceAuthor => (550, "5.7.1", "The address in From is ours, and we have not signed this"),
+            Self::ServiceAuthor => {
+                (550, "5.7.1", "From has no domain, or has ours; write an address of your own domain")
+            }
             Self::Expired => (450, "4.7.1", "This credential has expired"),
             Self::WrongNetwork => (530, "5.7.0", "This login may not be used from this address"),
             Self::Unapproved => (450, "4.7.1", "Support has not approved this address yet"),
