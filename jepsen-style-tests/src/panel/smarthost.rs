@@ -70,6 +70,18 @@ impl Panel {
         surroundings.around(nodes)
     }
 
+    /// Makes and publishes the service's own DKIM key, without which a fleet is not well.
+    pub fn sign_own_mail(&self) {
+        let keys = |word| {
+            serde_json::from_slice::<Value>(&self.nodes.insist(&["dkim", word, "--json"]).stdout)
+                .expect("JSON")
+        };
+        let new = keys("new");
+        let [name, value] = ["name", "value"].map(|field| new["keys"][0][field].as_str().expect("a record"));
+        self.dns.set(name, "TXT", &[value]);
+        wait_for("an active key", PATIENCE, || keys("show")["keys"][0]["state"] == "active");
+    }
+
     /// Makes and publishes a DKIM key. Returns its record's name and text.
     pub fn dkim_key(&self, domain_path: &str) -> (String, String) {
         let keys = format!("{domain_path}/dkim");

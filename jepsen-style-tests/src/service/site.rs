@@ -27,12 +27,15 @@ impl Site {
     pub(crate) fn fleet(&self, setup: Setup, port: u16, edit: fn(u64, String) -> String) -> Fleet {
         let (filter, key) =
             (section(self.rspamd.socket(), self.clamd.socket()), self.dir.path().join(KEY_FILE));
-        let fleet = Fleet::start_with(setup.with_panel().with_edit(move |_, id, text| {
+        let fleet = Fleet::unformed(setup.with_panel().with_edit(move |_, id, text| {
             let text = smarthost::node_file(&with_port(&without_rate_limit(&edit(id, text)), port));
             text.replace(KEY_FILE, &key.to_string_lossy()) + &filter
         }));
         let panel = fleet.panel();
         panel.nodes.wait_level(DIRECTORIES_LEVEL);
+        panel.sign_own_mail();
+        fleet.form();
+        fleet.route(crate::panel::PEOPLE, panel.server.address());
         panel.dns.set("far.example", "TXT", &["v=spf1 ip4:127.0.0.0/8 -all"]);
         panel.dns.set("_dmarc.far.example", "TXT", &["v=DMARC1; p=reject"]);
         fleet

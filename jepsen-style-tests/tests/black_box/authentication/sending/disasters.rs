@@ -2,8 +2,8 @@
 
 use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
 use jepsen_style_tests::kept;
-use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::smarthost::{self, KEY_FILE, Login, WRAPPING_KEY};
+use jepsen_style_tests::panel::{PEOPLE, Panel};
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::tools::{secret, wait_for};
 use serde_json::{Value, json};
@@ -21,9 +21,11 @@ fn p1_signed_mail_and_a_suspension_outlive_their_datacenter() {
     let edit = move |_: &str, _, text: String| {
         smarthost::node_file(&text).replace(KEY_FILE, key_file.to_str().unwrap())
     };
-    let mut fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
+    let mut fleet = Fleet::unformed(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
+    fleet.panel().sign_own_mail();
+    fleet.form();
     let panel = fleet.panel();
-    panel.nodes.route("*", panel.server.address());
+    [PEOPLE, "*"].iter().for_each(|domain| fleet.route(domain, panel.server.address()));
     panel.server.set_refusal("RCPT TO:<waits", Some("450 4.2.0 later"));
     let Sender { tenant, login, record } = Sender::new(panel, "acme");
     panel.administrator(&tenant);
