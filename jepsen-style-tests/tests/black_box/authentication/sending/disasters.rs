@@ -25,7 +25,7 @@ fn p1_signed_mail_and_a_suspension_outlive_their_datacenter() {
     fleet.panel().sign_own_mail();
     fleet.form();
     let panel = fleet.panel();
-    [PEOPLE, "*"].iter().for_each(|domain| fleet.route(domain, panel.server.address()));
+    [PEOPLE, "*"].iter().for_each(|domain| panel.nodes.route(domain, panel.server.address()));
     panel.server.set_refusal("RCPT TO:<waits", Some("450 4.2.0 later"));
     let Sender { tenant, login, record } = Sender::new(panel, "acme");
     panel.administrator(&tenant);
