@@ -118,8 +118,13 @@ async fn senders(cx: Context, request: PageRequest, (): ()) -> ApiResult<Json<Pa
 
 async fn add_sender(cx: Context, (): (), Json(new): Json<NewSender>) -> ApiResult<Created<SenderEntry>> {
     let network = new.network.as_deref();
-    let new =
-        NewSenders { typed: &[&new.sender], action: new.action, network, drops_networks: network.is_none() };
+    let new = NewSenders {
+        typed: &[&new.sender],
+        are_exact: false,
+        action: new.action,
+        network,
+        drops_networks: network.is_none(),
+    };
     let mut added = cx.caller()?.add_senders(place(&cx), new).await?;
     Ok(Created(added.pop().ok_or(ServiceError::NotFound)?))
 }

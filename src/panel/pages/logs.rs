@@ -120,22 +120,22 @@ fn row(cx: &Context, item: &LogItem) -> Markup {
             p {
                 @if let Some(id) = &item.id { a href=(realm::path(cx, &format!("logs/{id}"))) { (to) } } @else { (to) }
                 span.muted { " from " } (sender(item.author.as_ref().unwrap_or(&item.from)))
-                    @if item.author.as_ref().is_some_and(|it| !it.eq_ignore_ascii_case(&item.from)) {
-                        " " span.small.muted { "via " (sender(&item.from)) }
-                    }
+                @if item.author.as_ref().is_some_and(|it| !it.eq_ignore_ascii_case(&item.from)) {
+                    " " span.small.muted { "via " (sender(&item.from)) }
+                }
             }
             @if let Some(reason) = &item.reason {
                 p.small {
                     (Measure::of_refusal(reason).label()) ". " @if item.put_off { "The sender was told to try again. " }
                     @if reason == "unknown_mailbox" && may(cx, Permission::MailboxesChange) {
-                            a href={ (domain_path(cx, item)) "/mailboxes" } { "Add the mailbox" }
-                        }
+                        a href={ (domain_path(cx, item)) "/mailboxes" } { "Add the mailbox" }
+                    }
                 }
             }
             @if let Some(detail) = item.detail.as_ref().filter(|_| item.outcome != Outcome::Delivered) {
                 p.small.muted { bdi { (detail) } @if let Some(client) = &item.client { " · " (client) } }
             }
-                @if let Some(button) = allow_button(cx, item) { (button) }
+            @if let Some(button) = allow_button(cx, item) { (button) }
         }
         span.small.muted.when { (ui::time(item.time.0)) }
     } }
@@ -155,17 +155,16 @@ fn allow_button(cx: &Context, item: &LogItem) -> Option<Markup> {
         (None, _) => domain_path(cx, item) + "/senders",
     };
     let client = item.client.as_ref()?.rsplit('[').next()?.trim_end_matches(']');
-    let (sender, label) = match remedy {
-        Remedy::List => (list_address(&item.from)?, "Allow this mailing list"),
-        _ => (item.author.clone().unwrap_or(item.from.clone()), "Allow this sender"),
+    // The journal writes `?` for characters that it cannot keep.
+    let entry = |address: &str| senders::exactly(address).filter(|it| !it.contains('?'));
+    let (sender, label, needs_network) = match (remedy, item.author.as_deref().and_then(entry)) {
+        (Remedy::List, _) => (entry(&list_address(&item.from)?)?, "Allow this mailing list", false),
+        (_, Some(author)) => (author, "Allow this sender", remedy != Remedy::Author),
+        (_, None) => (entry(&item.from)?, "Allow this sender", true),
     };
-    let network = client
-        .parse()
-        .ok()
-        .filter(|_| matches!(remedy, Remedy::Network | Remedy::Forged))
-        .map(|it| Network::around(it).cidr());
+    let network = client.parse().ok().filter(|_| needs_network).map(|it| Network::around(it).cidr());
     let fields = [
-        ("sender", &*senders::exactly(&sender)?),
+        ("sender", &*sender),
         ("network", network.as_deref().unwrap_or_default()),
         ("to", &item.to),
         ("from", &item.from),

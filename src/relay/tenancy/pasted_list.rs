@@ -1,9 +1,15 @@
 //! Pure. Cuts a pasted list into addresses, domains and networks, and names the rest.
 
+use std::collections::BTreeSet;
+
 use crate::import::address::trim;
 
 /// Most left-out texts that a warning names.
 const NAMED_MAX: usize = 5;
+/// Characters that end an item of a list.
+const SEPARATORS: [char; 8] = [',', ';', '\t', '>', '|', '，', '、', '；'];
+/// Bullets and brackets that are no part of an address.
+const AROUND: [char; 10] = ['•', '·', '◦', '▪', '–', '<', '[', ']', '«', '»'];
 
 /// A pasted list.
 #[derive(Debug, Default)]
@@ -12,16 +18,21 @@ pub struct Pasted {
     pub entries: Vec<String>,
     /// Headings, comments and other words.
     left_out: Vec<String>,
+    /// The places of the entries that stand beside words or cells, and so may only describe an address.
+    doubtful: BTreeSet<usize>,
 }
 
 /// Splits at `separators`, except within quotes or parentheses that are closed again.
 fn split<'t>(text: &'t str, separators: &[char]) -> Vec<&'t str> {
     let (mut parts, mut start, mut closer) = (Vec::new(), 0, None);
-    let (last_quote, last_parenthesis) = (text.rfind('"'), text.rfind(')'));
+    let last_parenthesis = text.rfind(')');
+    // A quote right before a word opens the next name, and closes nothing.
+    let is_closed =
+        |rest: &str| rest.split_once('"').is_some_and(|(_, after)| !after.starts_with(char::is_alphanumeric));
     for (at, c) in text.char_indices() {
         match (closer, c) {
             (Some(end), _) => closer = closer.filter(|_| c != end),
-            (None, '"') if Some(at) < last_quote => closer = Some('"'),
+            (None, '"') if is_closed(&text[at + 1..]) => closer = Some('"'),
             (None, '(') if Some(at) < last_parenthesis => closer = Some(')'),
             _ if separators.contains(&c) => {
                 parts.push(&text[start..at + usize::from(c == '>')]);
@@ -45,6 +56,28 @@ fn is_host(word: &str) -> bool {
             || word.matches(':').count() == 7)
 }
 
+/// Removes bullets, brackets and a final colon.
+fn unwrap(word: &str) -> &str {
+    // An address literal keeps its brackets, for the error to name.
+    if !word.contains('@') || word.contains("@[") {
+        return word.trim_start_matches(&AROUND[..5]);
+    }
+    word.trim_end_matches(':').trim_matches(AROUND)
+}
+
+/// Splits off a heading that begins a line, as in `Suppliers: a.example, b.example`.
+fn split_heading(line: &str) -> (&str, &str) {
+    let is_heading = |(heading, rest): &(&str, &str)| {
+        let is_prefix = ["mailto", "smtp", "sip"].iter().any(|it| heading.to_ascii_lowercase().ends_with(it));
+        let first = rest.split(SEPARATORS).next().unwrap_or(rest);
+        heading.chars().all(|c| c.is_alphabetic() || c == ' ')
+            && !is_prefix
+            && !first.starts_with("//")
+            && if rest.starts_with(' ') { first.split_whitespace().all(is_host) } else { first.contains('@') }
+    };
+    line.split_once(':').filter(is_heading).unwrap_or(("", line))
+}
+
 impl Pasted {
     /// Reads `text`.
     pub fn of(text: &str) -> Pasted {
@@ -55,9 +88,15 @@ impl Pasted {
                 || line.ends_with(':') && !line.ends_with("::");
             let comment = [" # ", "\t#", " //"].iter().filter_map(|it| line.find(it)).min();
             let (list, remark) = line.split_at(if is_remark { 0 } else { comment.unwrap_or(line.len()) });
+            let ((heading, list), earlier) = (split_heading(list), pasted.entries.len());
+            pasted.leave_out(heading);
             pasted.add_all(list);
             pasted.leave_out(remark);
+            if list.contains('\t') {
+                pasted.doubtful.extend(earlier..pasted.entries.len());
+            }
         }
+        pasted.leave_out_descriptions();
         if pasted.entries.is_empty() && !pasted.left_out.iter().any(|it| it.contains(['@', '.'])) {
             pasted.entries = std::mem::take(&mut pasted.left_out);
         }
@@ -68,8 +107,19 @@ impl Pasted {
         self.left_out.extend(text.contains(char::is_alphanumeric).then(|| trim(text).into()));
     }
 
+    /// Leaves out a domain that only describes listed addresses, as in the heading `x.example users`.
+    fn leave_out_descriptions(&mut self) {
+        let entries = std::mem::take(&mut self.entries);
+        let addresses = entries.iter().filter_map(|it| it.rsplit_once('@')).filter(|it| !it.0.is_empty());
+        let domains = BTreeSet::from_iter(addresses.map(|(_, domain)| domain.to_lowercase()));
+        for (at, entry) in entries.into_iter().enumerate() {
+            let describes = self.doubtful.contains(&at) && domains.contains(&entry.to_lowercase());
+            if describes { &mut self.left_out } else { &mut self.entries }.push(entry);
+        }
+    }
+
     fn add_all(&mut self, list: &str) {
-        let items = split(list, &[',', ';', '\t', '>']);
+        let items = split(list, &SEPARATORS);
         for (at, item) in items.iter().enumerate() {
             self.add(
                 item,
@@ -90,26 +140,34 @@ impl Pasted {
             Some((name, address)) => (name, Some(trim(address))),
             None => (item, None),
         };
-        let (mut others, earlier) = (Vec::new(), self.entries.len());
+        let (mut others, mut follows_word, earlier) = (Vec::new(), false, self.entries.len());
         let is_sentence = text
             .split_whitespace()
             .any(|it| it.contains(char::is_alphabetic) && !it.contains('@') && !is_host(it));
         for word in split(text, &[' ', '\u{a0}']).into_iter().filter(|it| it.contains(char::is_alphanumeric))
         {
-            let is_name = in_angle
-                .is_some_and(|it| word.ends_with('"') || word.trim_matches('\'').eq_ignore_ascii_case(it));
+            let word = unwrap(word);
+            let is_repeated =
+                in_angle.is_some_and(|it| word.trim_matches(['\'', '"']).eq_ignore_ascii_case(it));
+            let is_name = in_angle.is_some() && word.ends_with('"');
             // A domain in a sentence or in a name is not meant, and blocking it would refuse much mail.
-            let is_first = others.iter().all(|it: &&str| !it.contains(char::is_alphabetic))
+            let is_first = !follows_word
                 && in_angle.is_none()
-                && !(may_be_name && word.starts_with(char::is_uppercase))
+                && !((may_be_name || is_sentence) && word.starts_with(char::is_uppercase))
                 && !(is_sentence && self.entries.len() > earlier);
             match word.trim_start_matches('@').contains('@') && !word.starts_with('(')
                 || is_first && is_host(word)
             {
-                _ if is_name => {}
-                true => self.entries.push(word.into()),
-                false => others.push(word),
+                _ if is_repeated || is_name && !word.contains('@') => {}
+                true if !is_name => self.entries.push(word.into()),
+                _ => {
+                    follows_word |= word.contains(char::is_alphabetic);
+                    others.push(word);
+                }
             }
+        }
+        if is_sentence {
+            self.doubtful.extend(earlier..self.entries.len());
         }
         if in_angle.is_none() || others.iter().any(|word| is_host(word) || word.contains('@')) {
             self.leave_out(&others.join(" "));
@@ -168,9 +226,24 @@ mod tests {
                 "Shop.com|y.org user",
             ),
             ("# Bo <b@x.org>", "", "# Bo <b@x.org>"),
+            ("\"Bo <b@x.org>, c@x.org, \"Di\" <d@x.org>", "b@x.org|c@x.org|d@x.org", ""),
+            ("\"a@x.org\" <a@x.org>, \"b@x.org\" <c@x.org>", "a@x.org|c@x.org", "\"b@x.org\""),
+            ("Labs: x.org, y.org\nWard:a@z.org;", "x.org|y.org|a@z.org", "Labs|Ward"),
+            ("Note: x.org is fine\nmailto:a@y.org\nfd::1", "mailto:a@y.org|fd::1", "Note: x.org is fine"),
+            ("•a@x.org|b@x.org: fax\nJo [mailto:c@x.org]", "a@x.org|b@x.org|mailto:c@x.org", "fax|Jo"),
+            ("Jo <a@x.org<mailto:a@x.org>>", "a@x.org|mailto:a@x.org", ""),
+            ("Mail.com senders\ny.org REJECT", "y.org", "Mail.com senders|REJECT"),
+            ("x.org users\na@x.org\nb@y.org\ty.org", "a@x.org|b@y.org", "users|x.org|y.org"),
+            ("a@x.org, x.org", "a@x.org|x.org", ""),
         ] {
             let pasted = Pasted::of(text);
             assert_eq!([pasted.entries.join("|"), pasted.left_out.join("|")], [entries, left_out], "{text}");
         }
+    }
+
+    #[test]
+    fn the_work_grows_with_the_length_alone() {
+        // With quadratic work this takes hours.
+        assert_eq!(Pasted::of(&("1 ".repeat(500_000) + "a@x.org")).entries, ["a@x.org"]);
     }
 }

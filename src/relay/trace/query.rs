@@ -8,10 +8,13 @@ use memchr::memmem;
 use crate::import::address::trim;
 use crate::mail_event::{MailEvent, unbracket};
 use crate::tenancy::pasted;
+use crate::tenancy::pasted_list::Pasted;
 use crate::tenancy::sending::srs;
 
 /// Longest query.
 const QUERY_BYTES_MAX: usize = 1000;
+/// Characters that people put around a query.
+const AROUND: &str = "\"'`“”„‘’‚«»‹›()*";
 
 /// The subject of a search. Its text is in lower case, and spelt as the journal spells it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,17 +66,20 @@ impl Query {
         let text = trim(text).trim_end_matches([',', ';']);
         let text = text.rfind('<').map(|at| &text[at..]).filter(|it| it.ends_with('>')).unwrap_or(text);
         let name = pasted::name(text);
-        let name = if name.contains("\"@") {
-            &name
-        } else {
-            name.trim_matches(['"', '\'', '“', '”', '‘', '’', '*'])
-        };
+        let name = if name.contains("\"@") { &name } else { name.trim_matches(|c| AROUND.contains(c)) };
         let is_part = (1..=QUERY_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_whitespace);
         Some(match Query::parse(name) {
             Ok(Query::Id(id)) => Query::Id(id),
             Ok(Query::Names(names)) => Query::Parts(names),
             Ok(Query::Domain(domain)) => Query::Parts(vec![domain]),
-            _ => is_part.then(|| Query::Parts(vec![spelling(name)]))?,
+            _ if is_part => Query::Parts(vec![spelling(name)]),
+            // One address among words, as in a line that a mail program quotes.
+            _ => match &Pasted::of(text).entries[..] {
+                [one] if one.contains('@') && one.len() < text.len() && text.len() <= QUERY_BYTES_MAX => {
+                    Query::parse_leniently(one)?
+                }
+                _ => return None,
+            },
         })
     }
 
@@ -191,6 +197,10 @@ mod tests {
             ("mail.far", true),
             ("ann.lee@mail", true),
             ("“lee”", true),
+            ("„lee@mail.far.example“", true),
+            ("«ann.lee@»", true),
+            ("(ann.lee@mail.far.example)", true),
+            ("From: Ann Lee [mailto:ann.lee@mail.far.example]", true),
             ("'ann.lee@mail.far.example';", true),
             ("MAILTO:ann.lee@mail.far.example?subject=Hi", true),
         ] {

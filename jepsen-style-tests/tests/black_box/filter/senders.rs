@@ -82,6 +82,9 @@ fn after_each_button_the_same_mail_meets_the_promised_fate() {
         (["b3@mailer.example", "alerts@bank.example", HARMLESS], "Allow this sender"),
         (["early@shop.example", "early@shop.example", GTUBE], "Allow this sender"),
         (["b4@shop.example", "Late@Shop.example", GTUBE], "Allow this sender"),
+        (["b7@mailer.example", "root@nas", GTUBE], "Allow this sender"),
+        (["b8@mailer.example", "\"night desk\"@shop.example", GTUBE], "Allow this sender"),
+        (["b9@mailer.example", "bank.example|x@bare.example", GTUBE], "Allow this sender"),
         (["ward-bounces+1@groups.example", "kim@bank.example", HARMLESS], "Allow this mailing list"),
     ] {
         desk.allow_in_log(message, button).assert_text("send the message again");

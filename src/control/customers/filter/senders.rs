@@ -14,6 +14,8 @@ use crate::customers::caller::Caller;
 pub struct NewSenders<'a> {
     /// The senders, as they were typed.
     pub typed: &'a [&'a str],
+    /// True for the addresses of a message, such as `root@nas`, which are taken as they are.
+    pub are_exact: bool,
     /// What their entries do.
     pub action: SenderAction,
     /// A further network of each.
@@ -64,7 +66,7 @@ impl Caller {
     pub async fn add_senders(
         &self,
         place: Place<'_>,
-        NewSenders { typed, action, network, drops_networks }: NewSenders<'_>,
+        NewSenders { typed, are_exact, action, network, drops_networks }: NewSenders<'_>,
     ) -> ServiceResult<Vec<SenderEntry>> {
         self.read(|view| self.scope(view, place, Permission::SendersChange))?;
         if !(1..=LIST_MAX).contains(&typed.len()) {
@@ -81,7 +83,8 @@ impl Caller {
                     quoted(typed)
                 )
             };
-            senders::parse(typed).ok_or_else(|| ServiceError::invalid("sender", fault()))
+            let parse = if are_exact { senders::exactly } else { senders::parse };
+            parse(typed).ok_or_else(|| ServiceError::invalid("sender", fault()))
         };
         let names = typed.iter().map(read).collect::<ServiceResult<Vec<String>>>()?;
         if action == SenderAction::Allow

@@ -82,13 +82,18 @@ async fn add(cx: Context) -> PageResult {
     };
     let network = Some(cx.field("network")).filter(|typed| !typed.is_empty());
     let pasted = Pasted::of(cx.field("sender"));
-    let typed = &Vec::from_iter(pasted.entries.iter().map(String::as_str));
+    // The log's button names one address. A stranger chose it, so it must not be read as a list.
+    let are_exact = !cx.field("to").is_empty();
+    let typed = &match are_exact {
+        true => vec![cx.field("sender")],
+        false => Vec::from_iter(pasted.entries.iter().map(String::as_str)),
+    };
     match cx
         .caller()?
-        .add_senders(place(&cx), NewSenders { typed, action, network, drops_networks: false })
+        .add_senders(place(&cx), NewSenders { typed, are_exact, action, network, drops_networks: false })
         .await
     {
-        Ok(added) if action == SenderAction::Allow && !cx.field("to").is_empty() => {
+        Ok(added) if action == SenderAction::Allow && are_exact => {
             let senders = [cx.field("from"), cx.field("author")];
             let message = RefusedMessage {
                 to: cx.field("to"),

@@ -78,7 +78,7 @@ pub fn spelling(address: &Mailbox) -> String {
     mailboxes::address(&mailboxes::name(address.local()), address.domain())
 }
 
-/// Returns the entry for just this address; `None` if it would be a pattern.
+/// Returns the entry for just this address, whatever its domain; `None` if it would be a pattern.
 pub fn exactly(address: &str) -> Option<String> {
     Mailbox::parse_international(address).ok().map(|it| spelling(&it)).filter(|it| !it.contains('*'))
 }
@@ -109,7 +109,10 @@ pub fn parse(typed: &str) -> Option<String> {
     let is_address = text.contains('@');
     let address = if is_address { pasted.to_string() } else { format!("x@{}", pasted::name(text)) };
     let mailbox = Mailbox::parse_international(&address).ok().filter(|it| is_host_name(it.domain()))?;
-    let fits = (2..=LABELS_MAX).contains(&mailbox.domain().split('.').count());
+    // The wildcards of other programs would match nothing here.
+    let local = mailbox.local();
+    let is_other_pattern = local.contains('?') || local.starts_with('^') || local.ends_with('%');
+    let fits = (2..=LABELS_MAX).contains(&mailbox.domain().split('.').count()) && !is_other_pattern;
     fits.then(|| if is_address { spelling(&mailbox) } else { mailbox.domain().into() })
 }
 
@@ -317,6 +320,9 @@ mod tests {
             "192.0.2.*",
             "10.0.0.0/8",
             "a@*.example",
+            "news?@lab.example",
+            "^news.*@lab.example",
+            "%@lab.example",
         ] {
             assert_eq!(parse(typed), None, "{typed}");
         }
