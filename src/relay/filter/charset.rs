@@ -8,10 +8,11 @@ use mail_parser::decoders::quoted_printable::quoted_printable_decode;
 
 use crate::import::encoding::utf8_or_windows_1252;
 
-/// Decodes `bytes` by the first of `labels` that says more than ASCII.
+/// Decodes `bytes` by the first of `labels` that we know, and that says more than ASCII.
 pub(super) fn decode(bytes: &[u8], labels: [Option<&str>; 2]) -> String {
-    let label = labels.into_iter().flatten().find(|it| !it.to_ascii_lowercase().ends_with("ascii"));
-    let label = label.unwrap_or("utf-8").as_bytes();
+    let is_known = |it: &&[u8]| Encoding::for_label(it).is_some() || charset_decoder(it).is_some();
+    let labels = labels.into_iter().flatten().filter(|it| !it.to_ascii_lowercase().ends_with("ascii"));
+    let label = labels.map(str::as_bytes).find(is_known).unwrap_or(b"utf-8");
     match (Encoding::for_label_no_replacement(label), charset_decoder(label)) {
         (Some(encoding), _) if encoding != UTF_8 => encoding.decode(bytes).0.into(),
         (None, Some(decoder)) => decoder(bytes),

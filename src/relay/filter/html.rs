@@ -10,8 +10,42 @@ const LINES: &str = "address article aside caption center dd details div dl dt f
 /// Elements with an empty line around them.
 const PARAGRAPHS: &str = "blockquote h1 h2 h3 h4 h5 h6 p pre";
 
-/// Most columns of one cell.
+/// Elements without content.
+const VOID: &str = "area base br col embed hr img input link meta source wbr";
+
+/// Most columns of one cell, and most columns in which cells may span rows.
 const SPAN_MAX: usize = 20;
+/// Most open elements whose style counts.
+const STYLED_MAX: usize = 32;
+
+fn is_in(list: &str, name: &[u8]) -> bool {
+    list.split(' ').any(|it| it.as_bytes() == name)
+}
+
+/// Returns the marks before and after an element whose `style` changes what its text says.
+fn marks(name: &[u8], style: &str) -> Option<[&'static str; 2]> {
+    let is_inline = !is_in(LINES, name) && !is_in(PARAGRAPHS, name) && !is_in("td th", name);
+    let is_zero = |value: &str| value.trim_end_matches(char::is_alphabetic).parse() == Ok(0.0);
+    let declared = style.split(';').filter_map(|it| it.trim_end_matches("!important").split_once(':'));
+    let found = declared.filter_map(|(property, value)| match (property, value) {
+        ("display", "none") | ("visibility", "hidden") => Some(0),
+        // Layouts give a block the size 0, and set it again within.
+        ("opacity" | "font-size", _) if is_zero(value) && (is_inline || property == "opacity") => Some(0),
+        _ if value.contains("line-through") => Some(1),
+        ("vertical-align", "super") if name != b"sup" => Some(2),
+        ("display" | "float", _) if is_inline && !["inline", "none"].contains(&value) => Some(3),
+        _ => None,
+    });
+    found.min().map(|at| [[" [hidden: ", "] "], [" [struck out: ", "] "], ["^", " "], [" ", " "]][at])
+}
+
+/// An open element whose style we have marked.
+struct Styled {
+    name: Vec<u8>,
+    /// Open elements of its name, itself included.
+    open: usize,
+    end_mark: &'static str,
+}
 
 /// The space between two words. The widest one between them counts.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,12 +68,15 @@ pub(super) struct Words {
     columns: usize,
     /// Columns of the open cell.
     span: usize,
+    /// The column of the next cell.
+    column: usize,
+    /// For each column, the rows that a cell still spans, this one included.
+    rows_spanned: [usize; SPAN_MAX],
     row_has_words: bool,
     is_preformatted: bool,
-    /// The element whose style we have marked, and how many of its name are open.
-    marked: Option<(Vec<u8>, usize)>,
+    styled: Vec<Styled>,
     /// The next number of each open list, if it has numbers.
-    lists: Vec<Option<u32>>,
+    lists: Vec<Option<usize>>,
 }
 
 impl Words {
@@ -59,9 +96,9 @@ impl Words {
                     words.add_tag(&tag.name, true);
                     words.add_attributes(&tag.name, &|wanted| {
                         let found = tag.attributes.iter().find(|(name, _)| name[..] == *wanted.as_bytes());
-                        found
-                            .map(|(_, value)| String::from_utf8_lossy(value).to_lowercase().replace(' ', ""))
-                            .unwrap_or_default()
+                        found.map(|(_, value)| {
+                            String::from_utf8_lossy(value).to_lowercase().replace(char::is_whitespace, "")
+                        })
                     });
                 }
                 Token::EndTag(tag) => {
@@ -75,44 +112,52 @@ impl Words {
         words
     }
 
-    fn add_attributes(&mut self, name: &[u8], value: &dyn Fn(&str) -> String) {
+    fn add_attributes(&mut self, name: &[u8], value: &dyn Fn(&str) -> Option<String>) {
+        let number = |attribute| value(attribute).and_then(|it| it.parse::<usize>().ok());
         match name {
-            b"td" | b"th" => {
-                self.columns += std::mem::replace(
-                    &mut self.span,
-                    value("colspan").parse().unwrap_or(1).clamp(1, SPAN_MAX),
-                )
-            }
-            b"ol" | b"ul" => self.lists.push((name == b"ol").then(|| value("start").parse().unwrap_or(1))),
+            b"td" | b"th" => self.add_cell(number("colspan").unwrap_or(1), number("rowspan").unwrap_or(1)),
+            b"ol" | b"ul" => self.lists.push((name == b"ol").then(|| number("start").unwrap_or(1))),
             b"li" => {
                 if let Some(Some(next)) = self.lists.last_mut() {
-                    let number = std::mem::replace(next, next.saturating_add(1));
-                    self.add_text(&format!("({number}) "));
+                    let own = number("value").unwrap_or(*next);
+                    *next = own.saturating_add(1);
+                    self.add_text(&format!("({own}) "));
                 }
             }
-            b"br" | b"hr" | b"img" | b"input" => return,
+            _ if is_in(VOID, name) => return,
             _ => {}
         }
-        let style = value("style");
-        let marks = [("line-through", " [struck out: "), ("display:none", " [hidden: ")];
-        if let Some((_, mark)) = marks.iter().find(|it| self.marked.is_none() && style.contains(it.0)) {
+        let style = value("hidden").map(|_| "display:none".into()).or(value("style")).unwrap_or_default();
+        if let Some([mark, end_mark]) = marks(name, &style).filter(|_| self.styled.len() < STYLED_MAX) {
             self.add_text(mark);
-            self.marked = Some((name.into(), 1));
+            self.styled.push(Styled { name: name.into(), open: 1, end_mark });
         }
     }
 
+    /// Opens a cell, behind those that reach down from the rows above.
+    fn add_cell(&mut self, columns: usize, rows: usize) {
+        let covered = self.rows_spanned.iter().skip(self.column).take_while(|rows| **rows > 0).count();
+        self.columns += covered + std::mem::replace(&mut self.span, columns.clamp(1, SPAN_MAX));
+        self.rows_spanned.iter_mut().skip(self.column + covered).take(self.span).for_each(|it| *it = rows);
+        self.column += covered + self.span;
+    }
+
     fn add_tag(&mut self, name: &[u8], opens: bool) {
-        if let Some((_, open)) = self.marked.as_mut().filter(|it| it.0 == name) {
-            *open = if opens { *open + 1 } else { *open - 1 };
-            if self.marked.take_if(|it| it.1 == 0).is_some() {
-                self.add_text("] ");
-            }
+        for styled in self.styled.iter_mut().filter(|it| it.name == name) {
+            styled.open = if opens { styled.open + 1 } else { styled.open - 1 };
         }
-        let is_in = |list: &str| list.split(' ').any(|it| it.as_bytes() == name);
+        while let Some(at) = self.styled.iter().position(|it| it.open == 0) {
+            let end_mark = self.styled.remove(at).end_mark;
+            self.add_text(end_mark);
+        }
         match (name, opens) {
             (b"ol" | b"ul", false) => _ = self.lists.pop(),
             (b"pre", _) => self.is_preformatted = opens,
-            (b"tr" | b"table", _) => (self.columns, self.span, self.row_has_words) = (0, 0, false),
+            (b"tr" | b"table", _) => {
+                let passed = if name == b"table" { usize::MAX } else { opens.into() };
+                self.rows_spanned = self.rows_spanned.map(|rows| rows.saturating_sub(passed));
+                (self.columns, self.column, self.span, self.row_has_words) = (0, 0, 0, false);
+            }
             // Without marks, 10³ would read 103, and a struck dose would join its correction.
             (b"sup", _) => self.add_text(if opens { "^" } else { " " }),
             (b"del" | b"s" | b"strike", _) => self.add_text(if opens { " [struck out: " } else { "] " }),
@@ -123,8 +168,8 @@ impl Words {
             b"br" => Gap::Line,
             b"td" | b"th" => Gap::Cell,
             b"img" | b"input" | b"button" => Gap::Space,
-            _ if is_in(LINES) => Gap::Line,
-            _ if is_in(PARAGRAPHS) => Gap::Paragraph,
+            _ if is_in(LINES, name) => Gap::Line,
+            _ if is_in(PARAGRAPHS, name) => Gap::Paragraph,
             _ => Gap::None,
         });
     }
@@ -151,9 +196,9 @@ pub(super) fn declared_charset(html: &[u8]) -> Option<String> {
     Tokenizer::new(&html[..html.len().min(4096)]).flatten().find_map(|token| {
         let Token::StartTag(tag) = token else { return None };
         tag.attributes.iter().filter(|_| tag.name[..] == *b"meta").find_map(|(name, value)| {
-            let value = String::from_utf8_lossy(value).to_ascii_lowercase();
+            let value = String::from_utf8_lossy(value).to_ascii_lowercase().replace(' ', "");
             let label = if name[..] == *b"charset" { &value } else { value.split_once("charset=")?.1 };
-            Some(label.trim_matches([' ', ';', '"', '\'', '/']).into())
+            Some(label.trim_matches([';', '"', '\'', '/']).into())
         })
     })
 }
@@ -180,6 +225,18 @@ mod tests {
                 "1<i style='Display: none'><i>0</i>0</i><b style=text-decoration:line-through>7</b>g",
                 "1 [hidden: 00] [struck out: 7] g",
             ),
+            (
+                "<b style=display:block>1</b>2<i style='float: left'>5</i><i style=display:inline>0</i>",
+                "1 2 5 0",
+            ),
+            ("10<span style='color:red;vertical-align:super'>6</span>/l", "10^6 /l"),
+            (
+                "1<b hidden>2</b><b style='visibility:\thidden!important'>3</b><b style=font-size:0px>4</b>",
+                "1 [hidden: 2] [hidden: 3] [hidden: 4]",
+            ),
+            ("<div style=font-size:0><b style='opacity:0.9;font-size:0.8em'>1</b>2</div>", "12"),
+            ("<table><tr><td rowspan=2>Iron<td>8<tr><td>9<tr><td>Zinc<td>1", "Iron | 8\n| 9\nZinc | 1"),
+            ("<ol><li value=7>a<li>b</ol>", "(7) a\n(8) b"),
             ("<pre>a  1\nb  2</pre>", "a  1\nb  2"),
         ] {
             assert_eq!(Words::of(html).text.trim(), text);

@@ -319,6 +319,7 @@ mod tests {
             (b"plain; charset=us-ascii\r\n\r\n37 \xc2\xb0C", "37 °C\n"),
             (b"html\r\n\r\n<meta charset=koi8-r>\xc4\xc1", "да\n"),
             (b"html\r\n\r\n<META content='text/html; Charset=windows-1251'>\xe4\xe0", "да\n"),
+            (b"html; charset=unknown-8bit\r\n\r\n<meta content='a; charset = koi8-r'>\xc4\xc1", "да\n"),
             (b"html; charset=utf-8\r\n\r\n<meta charset=koi8-r>\xc2\xb5", "µ\n"),
         ] {
             assert_eq!(Reading::of(&[b"Content-Type: text/", part].concat()).text, text);
