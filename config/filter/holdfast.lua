@@ -141,8 +141,14 @@ local function is_rare_zip(part)
   return first_bytes(part):find('^PK') and tostring(part:get_content()):find('PK\3\4.%z..[\1-\5\10\14-\98]%z')
 end
 
+-- True for a RAR archive further on, as in a tar file. Programs that unpack RAR skip what precedes it.
+local function contains_rar(part)
+  local content = part:get_content()
+  return content and tostring(content):find('Rar!\26\7', 1, true)
+end
+
 -- These add no points. Holdfast marks the mail UNCHECKED, because clamd answers OK without looking inside.
-register_archives('HOLDFAST_RAR', { rar = '^Rar!\26\7' })
+register_archives('HOLDFAST_RAR', { rar = '^Rar!\26\7' }, contains_rar)
 register_archives('HOLDFAST_RARE_ARCHIVE', {
   ace = '^.......%*%*ACE%*%*',
   lz = '^LZIP\1',

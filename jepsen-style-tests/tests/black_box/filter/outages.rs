@@ -96,6 +96,10 @@ fn a_lying_scanner_lets_nothing_pass_unmarked() {
         site.taps[scanner].lie(&format!("Poison {scanner}"), answer);
         site.fate_at(2, &letter(ANN, "Results", &format!("Poison {scanner}")))
     };
+    // A file that clamd cannot parse is no outage, however often it comes.
+    for _ in 0..4 {
+        assert_eq!(fate(1, "stream: Can't parse data ERROR\0"), "quarantined as unscannable");
+    }
     for (if_away, expected) in [("pass", AWAY), ("wait", "451 4.7.1")] {
         site.set(json!({ "if_away": if_away }));
         lies.iter()

@@ -28,7 +28,9 @@ fn judge_samples(site: Site) {
         Command::new(dpkg).args(["-S", "libclamunrar_iface"]).output().is_ok_and(|it| it.status.success());
     assert_eq!(said(&site.panel, "doctor").contains("install libclamunrar"), !has_unrar);
     if !has_unrar {
-        site.expect(&archive(b"Rar!\x1a\x07\x01\0"), "UNCHECKED");
+        for offset in [0, 512] {
+            site.expect(&archive(&[&vec![b'-'; offset][..], b"Rar!\x1a\x07\x01\0"].concat()), "UNCHECKED");
+        }
     }
 
     let form = |to| {
