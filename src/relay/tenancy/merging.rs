@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::customer::Customer;
 use super::dkim_keys::{DkimKeys, KeyState};
+use super::domain::Owner;
 use super::kind::Kind;
 use super::permission::Role;
 use super::person::Person;
@@ -66,6 +67,37 @@ pub(crate) fn stands_by_itself(key: &str) -> bool {
                 | Statements
         )
     )
+}
+
+/// Returns the keys that the customer `id` has while it is restricted, and otherwise.
+pub(crate) fn customer_keys(id: &str) -> [String; 2] {
+    ["restricted", "open"].map(|part| Kind::Customer.key(&format!("{part}/{id}")))
+}
+
+/// Lists the parts of `key` that may name a customer with whom the record ends.
+pub(crate) fn customers_in(key: &str) -> impl Iterator<Item = &str> {
+    key.split('/').skip(1).filter(move |_| Kind::of(key) != Some(Kind::Retention))
+}
+
+/// Returns the customer in `value`, if `key` names a domain's owner.
+pub(crate) fn owner_in(key: &str, value: &[u8]) -> Option<String> {
+    (Kind::of(key)? == Kind::Owner).then(|| Some(decode::<Owner>(value).ok()?.customer.to_string()))?
+}
+
+/// Returns the domain with whose ownership the record `key` ends.
+pub(crate) fn domain_of(key: &str) -> Option<&str> {
+    use Kind::*;
+    let parts = Vec::from_iter(key.split('/').skip(1).take(2));
+    match (Kind::of(key)?, &*parts) {
+        (Dkim, ["service", _]) => None,
+        (Delivery | DeliveryAlarm | TestMail, [domain, ..]) => Some(domain),
+        (
+            Dkim | Domain | Feed | FeedResult | Filter | ListChange | Mailbox | RelayCheck | Sender | Sending
+            | SendingCheck,
+            [_, domain],
+        ) => Some(domain),
+        _ => None,
+    }
 }
 
 /// Joins two values of the record `key`. Returns the one that counts, and one that it overrules.

@@ -1,17 +1,30 @@
 //! Pure. The clusters that may have confirmed changes which this one lacks.
 //!
 //! A primary without a witness cannot know what the others did while it heard nothing. It names
-//! each in a record, so that later members and primaries know too.
+//! each in a record, so that later members and primaries know too. A successor likewise names a
+//! former primary of whose term it has nothing, because that one may have been forced.
 
-use holdfast_core::queue::Queue;
-use holdfast_core::queue::fleet::{ClusterNumber, FleetTable};
+use holdfast_core::queue::fleet::{ClusterNumber, FleetTable, Primacy};
 use holdfast_core::queue::record_change::RecordWrite;
+use holdfast_core::queue::{Queue, feature_level};
 
 use super::roles;
 use crate::tenancy::kind::Kind;
 
 fn key(cluster: ClusterNumber) -> String {
     Kind::Awaited.key(&cluster.to_string())
+}
+
+fn write(cluster: ClusterNumber, is_awaited: bool) -> RecordWrite {
+    RecordWrite { key: key(cluster), value: is_awaited.then(|| b"{}".into()), ttl_ms: None }
+}
+
+/// Returns the first write of the successor of `former`. `queue` is that from before it takes office.
+pub(super) fn write_of_successor(queue: &Queue, former: Primacy) -> Option<RecordWrite> {
+    let has_followed = queue.settings_journal().head().is_some_and(|head| head.primacy == former);
+    let is_keeper = queue.fleet()?.keepers().contains(&former.cluster);
+    (queue.level() >= feature_level::MERGES && is_keeper && !has_followed)
+        .then(|| write(former.cluster, true))
 }
 
 pub(super) fn lacks_witness(fleet: &FleetTable) -> bool {
@@ -34,16 +47,9 @@ pub(super) fn writes_due(
 ) -> Vec<RecordWrite> {
     let (awaited, members) =
         (clusters(queue), queue.fleet().into_iter().flat_map(|it| it.roster.members.keys()));
-    let write = |cluster: &ClusterNumber| {
-        let (key, is_due) = (
-            key(*cluster),
-            diverged.contains(cluster) || awaited.contains(cluster) && !followers.contains(cluster),
-        );
-        (queue.records().get(&key).is_some() != is_due).then(|| RecordWrite {
-            key,
-            value: is_due.then(|| b"{}".into()),
-            ttl_ms: None,
-        })
+    let due = |cluster: &ClusterNumber| {
+        let is_due = diverged.contains(cluster) || awaited.contains(cluster) && !followers.contains(cluster);
+        (queue.records().get(&key(*cluster)).is_some() != is_due).then(|| write(*cluster, is_due))
     };
-    members.filter_map(write).collect()
+    members.filter_map(due).collect()
 }

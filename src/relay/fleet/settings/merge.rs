@@ -9,7 +9,8 @@
 //! | mailbox | it exists |
 //! | pause | it runs |
 //! | record | see `tenancy/merging.rs` |
-//! | route, list and claims of a domain that has changed hands | those of the side whose owner counts |
+//! | route, list and records of a domain that has changed hands | those of the side whose owner counts |
+//! | record or domain of a customer that one side has removed | that side's |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -89,6 +90,8 @@ struct Merge<'a> {
     sides: [Side<'a>; 2],
     /// The domains that have changed hands, each with the side whose owner counts.
     moved: BTreeMap<&'a str, usize>,
+    /// The customers that the merge removes, each with the side that lacks it already.
+    removed: BTreeMap<&'a str, usize>,
     conflicts: Vec<Conflict>,
 }
 
@@ -98,9 +101,12 @@ pub(super) fn merge(ours: &Branch, theirs: &Branch) -> (SettingsCopy, Vec<Record
         settings: &own.settings,
         changed: own.changes_beyond(other).into_keys().collect(),
     });
-    let mut merge = Merge { sides, moved: BTreeMap::new(), conflicts: Vec::new() };
+    let mut merge = Merge { sides, moved: BTreeMap::new(), removed: BTreeMap::new(), conflicts: Vec::new() };
     let (a, b, mut merged) = (&ours.settings, &theirs.settings, SettingsCopy::default());
-    let mut keys = Vec::from_iter(names(&a.records, &b.records));
+    let (customers, mut keys): (Vec<_>, Vec<_>) =
+        names(&a.records, &b.records).partition(|key| Kind::of(key) == Some(Kind::Customer));
+    merged.records.extend(customers.iter().filter_map(|key| Some((key.to_string(), merge.record(key)?))));
+    merge.note_removals(&customers, &mut merged);
     keys.sort_by_cached_key(|key| Kind::of(key) != Some(Kind::Owner));
     merged.records.extend(keys.into_iter().filter_map(|key| Some((key.into(), merge.record(key)?))));
     merging::rebuild_indexes(&mut merged.records);
@@ -143,7 +149,7 @@ impl<'a> Merge<'a> {
         }
         let (kind, domain) = (Kind::of(key), key.rsplit('/').next().unwrap_or_default());
         let author = self.only_author(&[Setting::Record(key)]);
-        let by_owner = self.moved.get(domain).copied().filter(|_| kind == Some(Kind::Domain));
+        let by_owner = self.overruling_side(key, values);
         let (kept, other) = match (by_owner.or(author), values) {
             (Some(side), _) => (both[side].cloned(), (author != Some(side)).then(|| both[1 - side].cloned())),
             (None, [Some(ours), Some(theirs)]) => {
@@ -168,6 +174,32 @@ impl<'a> Merge<'a> {
             self.conflicts.push(Conflict::new(format!("the record {key}"), texts, change));
         }
         kept
+    }
+
+    /// Notes those of the `customers` that are not among the `merged` records.
+    fn note_removals(&mut self, customers: &[&'a str], merged: &mut SettingsCopy) {
+        for id in customers.iter().filter_map(|key| key.rsplit('/').next()) {
+            let keys = merging::customer_keys(id);
+            if keys.iter().any(|key| merged.records.contains_key(key)) {
+                continue;
+            }
+            match self.both(|side| keys.iter().find_map(|key| side.records.get(key))) {
+                // Each side has deleted the other's key, by a change of the restriction.
+                [Some(ours), Some(theirs)] => {
+                    let restricted = if ours.key == keys[0] { ours } else { theirs };
+                    merged.records.insert(restricted.key.clone(), restricted.clone());
+                }
+                [ours, _] => drop(self.removed.insert(id, usize::from(ours.is_some()))),
+            }
+        }
+    }
+
+    /// Returns the side whose value counts whoever has changed it, because its customer or domain is gone.
+    fn overruling_side(&self, key: &str, values: [Option<&[u8]>; 2]) -> Option<usize> {
+        let owners = values.into_iter().filter_map(|value| merging::owner_in(key, value?));
+        let mut customers = merging::customers_in(key).map(String::from).chain(owners);
+        let by_domain = merging::domain_of(key).and_then(|domain| self.moved.get(domain));
+        customers.find_map(|id| self.removed.get(&*id)).or(by_domain).copied()
     }
 
     /// Decides on a record that only `holder` has. Returns the side that wins, and true for a conflict.

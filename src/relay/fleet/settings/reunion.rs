@@ -4,18 +4,19 @@
 //! therefore begins anew, and loses nothing.
 
 use holdfast_cluster::Term;
-use holdfast_core::queue::feature_level;
 use holdfast_core::queue::fleet::{ClusterNumber, FleetTable, Primacy};
+use holdfast_core::queue::record_change::RecordWrite;
 use holdfast_core::queue::shared_settings::change::SettingsChange;
 use holdfast_core::queue::shared_settings::copy::SettingsCopy;
 use holdfast_core::queue::shared_settings::position::Position;
 use holdfast_core::queue::shared_settings::step::SettingsStep;
+use holdfast_core::queue::{Queue, feature_level};
 use holdfast_storage::codec;
 
 use super::merge::{Branch, merge};
 use super::messages::LAST_CHANGES_PER_STEP;
 use super::state::SharedSettings;
-use super::word::{has_diverged, is_recent};
+use super::word::{Notes, has_diverged, is_recent};
 use super::{awaited, roles};
 use crate::sync::lock;
 
@@ -23,6 +24,34 @@ use crate::sync::lock;
 const CONFLICTS_PER_ENTRY: usize = 8;
 
 const NO_HEAD: &str = "this cluster has no position";
+
+/// The primary's next steps, in their order.
+pub(super) struct Due {
+    /// This may be an old copy of the primary. A new term keeps its serials apart from the lost ones.
+    pub(super) needs_new_term: bool,
+    /// The changes of the list of awaited clusters.
+    pub(super) records: Vec<RecordWrite>,
+    /// The cluster whose changes are merged.
+    pub(super) source: Option<ClusterNumber>,
+}
+
+/// Decides from the other clusters' `notes` what the primary has to do.
+pub(super) fn due(queue: &Queue, mut notes: Notes, primacy: Primacy) -> Option<Due> {
+    let fleet = queue.fleet().filter(|_| queue.level() >= feature_level::MERGES && !queue.is_restoring())?;
+    let (partners, history) = (roles::partners(fleet), queue.settings_journal().history());
+    notes.retain(|it, (at, _)| partners.contains(it) && is_recent(Some(*at)));
+    let diverged =
+        Vec::from_iter(notes.iter().filter(|(_, it)| has_diverged(&it.1, primacy, queue)).map(|it| *it.0));
+    // A cluster that knows this primary changes nothing by itself any more.
+    notes.retain(|_, (_, note)| note.primacy == Some(primacy));
+    let followers = notes.iter().filter(|(_, it)| it.1.head.is_some_and(|it| history.includes(it)));
+    let records = awaited::writes_due(queue, &Vec::from_iter(followers.map(|it| *it.0)), &diverged);
+    Some(Due {
+        needs_new_term: awaited::lacks_witness(fleet) && records.iter().any(|it| it.value.is_some()),
+        records,
+        source: diverged.into_iter().find(|it| notes.contains_key(it)),
+    })
+}
 
 impl SharedSettings {
     /// Merges each partner whose settings have diverged, and keeps the list of awaited clusters.
@@ -32,23 +61,11 @@ impl SharedSettings {
         fleet: &FleetTable,
         primacy: Primacy,
     ) -> Result<(), String> {
-        let (mut notes, partners) = (self.notes(), roles::partners(fleet));
-        notes.retain(|it, (at, _)| partners.contains(it) && is_recent(Some(*at)));
-        let diverged = notes.iter().filter(|(_, it)| has_diverged(&it.1, primacy, &lock(&self.queue)));
-        let diverged = Vec::from_iter(diverged.map(|it| *it.0));
-        // A cluster that knows this primary changes nothing by itself any more.
-        notes.retain(|_, (_, note)| note.primacy == Some(primacy));
-        let records = {
-            let queue = lock(&self.queue);
-            if queue.level() < feature_level::MERGES || queue.is_restoring() {
-                return Ok(());
-            }
-            let history = queue.settings_journal().history();
-            let followers = notes.iter().filter(|(_, it)| it.1.head.is_some_and(|it| history.includes(it)));
-            awaited::writes_due(&queue, &Vec::from_iter(followers.map(|it| *it.0)), &diverged)
+        let notes = self.notes();
+        let Some(Due { records, needs_new_term, source }) = due(&lock(&self.queue), notes, primacy) else {
+            return Ok(());
         };
-        if awaited::lacks_witness(fleet) && records.iter().any(|it| it.value.is_some()) {
-            // This may be an old copy of the primary. A new term keeps its serials apart from the lost ones.
+        if needs_new_term {
             self.fleet
                 .change_roster(move |it| {
                     if it.primary == primacy {
@@ -61,7 +78,7 @@ impl SharedSettings {
             let head = lock(&self.queue).settings_journal().head().ok_or(NO_HEAD)?;
             self.change_after(term, head, SettingsChange { records, ..SettingsChange::default() }).await?;
         }
-        let Some(source) = diverged.into_iter().find(|it| notes.contains_key(it)) else { return Ok(()) };
+        let Some(source) = source else { return Ok(()) };
         let cluster = fleet.roster.name_of(source);
         let merged = Box::pin(self.merge_from(term, source)).await;
         let conflicts =

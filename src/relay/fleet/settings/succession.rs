@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use holdfast_cluster::Term;
 use holdfast_core::queue::fleet::{ClusterNumber, FleetTable, Primacy};
+use holdfast_core::queue::shared_settings::change::SettingsChange;
 
 use super::follower::Progress;
 use super::messages::{Answer, Ask};
-use super::roles;
 use super::state::SharedSettings;
 use super::word::{WORD_MAX, knows_more};
+use super::{awaited, roles};
 use crate::sync::lock;
 
 /// Time after which a primary that knows of no closing has lost its word, with a margin.
@@ -50,7 +51,7 @@ impl SharedSettings {
         {
             tokio::time::sleep(WORD_OUTLASTED).await;
         }
-        let own = fleet.own;
+        let (own, awaiting) = (fleet.own, awaited::write_of_successor(&lock(&self.queue), former));
         self.fleet
             .change_roster(move |roster| {
                 if let Some(member) = roster.members.get(&own).filter(|_| roster.primary == former) {
@@ -60,6 +61,15 @@ impl SharedSettings {
             })
             .await?;
         tracing::info!("this cluster is now the fleet's primary");
+        let head = lock(&self.queue).settings_journal().head();
+        if let Some((write, head)) = awaiting.zip(head) {
+            self.change_after(
+                term,
+                head,
+                SettingsChange { records: vec![write], ..SettingsChange::default() },
+            )
+            .await?;
+        }
         Ok(())
     }
 

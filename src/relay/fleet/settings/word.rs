@@ -105,7 +105,7 @@ pub(super) fn has_diverged(note: &Note, primacy: Primacy, queue: &Queue) -> bool
 }
 
 /// Returns the time of the latest word in `notes`. With `needs_all`, each partner must have reported.
-fn word_in(queue: &Queue, notes: &Notes, needs_all: bool) -> Option<Instant> {
+pub(super) fn word_in(queue: &Queue, notes: &Notes, needs_all: bool) -> Option<Instant> {
     let (fleet, history) = (queue.fleet()?, queue.settings_journal().history());
     let primacy = roles::ruling(fleet)?;
     if primacy.cluster != fleet.own {

@@ -11,6 +11,8 @@ use serde_json::json;
 
 use super::*;
 
+mod schedules;
+
 /// A setting of the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Item {
@@ -39,10 +41,14 @@ fn list(changes: Vec<ListChange>) -> SettingsChange {
 
 impl Site {
     fn new(own: u8) -> Site {
-        let mut site = Site { queue: Queue::default(), index: u64::from(own) * 1000 };
-        site.apply(Command::Allow { level: feature_level::NEWEST, tags: known_tags::all() });
         let mut roster = Roster::example(&["la", "lv", "ny"]);
         roster.set_state(own, ClusterState::Invited);
+        Site::joining(own, roster)
+    }
+
+    fn joining(own: u8, roster: Roster) -> Site {
+        let mut site = Site { queue: Queue::default(), index: u64::from(own) * 1000 };
+        site.apply(Command::Allow { level: feature_level::NEWEST, tags: known_tags::all() });
         site.apply(Command::Fleet { change: FleetCommand::Join { own, roster, not_before: ClusterTime(0) } });
         site
     }
@@ -178,15 +184,19 @@ fn fleet() -> [Site; 3] {
     [la, lv, ny]
 }
 
-/// Checks one item after a merge. `news` tells which sides have a change that the other lacks.
-fn check(item: Item, before: [u16; 2], news: [bool; 2], after: u16, conflicts: &[Conflict]) {
+fn is_listed(item: Item, conflicts: &[Conflict]) -> bool {
     let name = match item {
-        Item::Route => "route".into(),
+        Item::Route => format!("route of {DOMAIN}"),
         Item::Mailbox(n) => format!("m{n}"),
         Item::Key => "key/".into(),
         Item::LegalHold => "retention/".into(),
     };
-    let is_listed = conflicts.iter().any(|it| it.setting.contains(&name) || it.kept.contains(&name));
+    conflicts.iter().any(|it| it.setting.contains(&name) || it.kept.contains(&name))
+}
+
+/// Checks one item after a merge. `news` tells which sides have a change that the other lacks.
+fn check(item: Item, before: [u16; 2], news: [bool; 2], after: u16, conflicts: &[Conflict]) {
+    let is_listed = is_listed(item, conflicts);
     assert!(before.contains(&after), "{item:?} has a value of neither side");
     assert!(
         is_listed || (0..2).all(|side| !news[side] || before[side] == after),
@@ -304,6 +314,56 @@ fn a_restriction_wins_over_a_new_name() {
     assert_eq!(lv.meet(&mut la).len(), 1);
     let keys = Vec::from_iter(lv.queue.records().range("customer", None).map(|it| it.0));
     assert_eq!(keys, ["customer-index/all/old  c", "customer/restricted/c"]);
+}
+
+fn customer(part: &str, exists: bool) -> SettingsChange {
+    let at = crate::tenancy::Timestamp(1);
+    let value = json!({ "id": "c", "name": "C", "restricted": part == "restricted", "created_at": at });
+    record(&format!("customer/{part}/c"), exists.then_some(value))
+}
+
+#[test]
+fn a_removed_customer_keeps_nothing_that_it_got_on_the_other_side_but_a_legal_hold() {
+    for removed_at in [0, 1] {
+        let [mut la, mut lv, _] = fleet();
+        la.change(customer("open", true));
+        la.meet(&mut lv);
+        lv.force();
+        let sides = [&mut la, &mut lv];
+        sides[removed_at].change(customer("open", false));
+        sides[1 - removed_at].change(record("owner/a.example", Some(json!({ "customer": "c" }))));
+        sides[1 - removed_at].change(record("domain/c/a.example", Some(json!({}))));
+        [Item::Route, Item::Key, Item::LegalHold].into_iter().for_each(|it| sides[1 - removed_at].set(it, 1));
+        let conflicts = lv.meet(&mut la);
+        assert_eq!(
+            Vec::from_iter(
+                lv.queue
+                    .records()
+                    .range("d", None)
+                    .chain(lv.queue.records().range("key", None))
+                    .map(|it| it.0)
+            ),
+            [""; 0]
+        );
+        assert_eq!([Item::Route, Item::LegalHold].map(|it| lv.get(it)), [0, 1]);
+        assert!(is_listed(Item::Route, &conflicts) && is_listed(Item::Key, &conflicts));
+        assert!(lv.queue.records().get("owner/a.example").is_none());
+    }
+}
+
+#[test]
+fn a_customer_whose_restriction_both_sides_have_changed_stays_and_is_restricted() {
+    let [mut la, mut lv, _] = fleet();
+    la.change(customer("open", true));
+    la.meet(&mut lv);
+    lv.force();
+    for site in [&mut la, &mut lv] {
+        [customer("open", false), customer("restricted", true)].into_iter().for_each(|it| site.change(it));
+    }
+    [customer("restricted", false), customer("open", true)].into_iter().for_each(|it| lv.change(it));
+    assert!(!lv.meet(&mut la).is_empty());
+    let keys = Vec::from_iter(lv.queue.records().range("customer/", None).map(|it| it.0));
+    assert_eq!(keys, ["customer/restricted/c"]);
 }
 
 #[test]
