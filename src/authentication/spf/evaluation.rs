@@ -22,7 +22,7 @@ use crate::verdict::Verdict;
 /// Most terms that query DNS in one check (RFC 7208 §4.6.4).
 pub const LOOKUPS_MAX: usize = 10;
 pub(super) const VOID_LOOKUPS_MAX: usize = 2;
-const MAIL_HOSTS_MAX: usize = 10;
+pub(super) const MAIL_HOSTS_MAX: usize = 10;
 const CLIENT_NAMES_MAX: usize = 10;
 
 /// An error that ends the whole check, however deep the includes are.

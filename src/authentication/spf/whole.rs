@@ -1,6 +1,6 @@
 //! Judges a whole record. A check ends at its first match, and so misses the faults behind it.
 
-use super::evaluation::{LOOKUPS_MAX, VOID_LOOKUPS_MAX};
+use super::evaluation::{LOOKUPS_MAX, MAIL_HOSTS_MAX, VOID_LOOKUPS_MAX};
 use super::macros::Template;
 use super::record::{self, Mechanism};
 use crate::resolver::Resolver;
@@ -10,7 +10,7 @@ use crate::verdict::Verdict;
 ///
 /// # Errors
 /// `PermError` beyond [`LOOKUPS_MAX`], if a record is missing or malformed, or if too many names
-/// lead nowhere. Else `TempError`.
+/// lead nowhere, or one to too many MX hosts. Else `TempError`.
 pub async fn count_lookups(resolver: &dyn Resolver, domain: &str) -> Result<usize, Verdict> {
     let (mut unread, mut lookups, mut void) = (vec![domain.to_owned()], 0, 0);
     while let Some(name) = unread.pop() {
@@ -33,13 +33,14 @@ pub async fn count_lookups(resolver: &dyn Resolver, domain: &str) -> Result<usiz
                 Mechanism::Exists(target) => (target.fixed_name(), false),
                 Mechanism::Ptr(_) => (None, false),
             };
-            let is_void = match host {
-                Some(host) if is_mx => resolver.mail_hosts(&host).await.map(|it| it.is_empty()),
-                Some(host) => resolver.addresses(&host, false).await.map(|it| it.is_empty()),
-                None => Ok(false),
+            let found = match host {
+                Some(host) if is_mx => resolver.mail_hosts(&host).await.map(|it| it.len()),
+                Some(host) => resolver.addresses(&host, false).await.map(|it| it.len()),
+                None => Ok(1),
             };
-            (lookups, void) = (lookups + 1, void + usize::from(is_void.or(Err(Verdict::TempError))?));
-            if lookups > LOOKUPS_MAX || void > VOID_LOOKUPS_MAX {
+            let found = found.or(Err(Verdict::TempError))?;
+            (lookups, void) = (lookups + 1, void + usize::from(found == 0));
+            if lookups > LOOKUPS_MAX || void > VOID_LOOKUPS_MAX || is_mx && found > MAIL_HOSTS_MAX {
                 return Err(Verdict::PermError);
             }
         }
@@ -62,10 +63,13 @@ mod tests {
             ("include:a.example", Err(Verdict::PermError)),
             ("a:gone.example mx exists:gone.example", Err(Verdict::PermError)),
             ("ip4:0.0.0.0/0 include:gone.example", Err(Verdict::PermError)),
+            ("ip4:0.0.0.0/0 mx:large.example", Err(Verdict::PermError)),
         ] {
-            let zone = Zone::default()
+            let mut zone = Zone::default()
                 .with_text("a.example", &format!("v=spf1 {terms}"))
                 .with_text("b.example", "v=spf1 ptr ptr exists:%{i}.b.example ~all");
+            zone.mail_hosts
+                .insert("large.example".into(), Vec::from_iter((0..11).map(|n| format!("{n}.example"))));
             assert_eq!(finish(count_lookups(&zone, "a.example")), expected, "{terms}");
         }
     }

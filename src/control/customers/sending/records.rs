@@ -163,7 +163,10 @@ impl<'a> Published<'a> {
             }
         };
         let is_ours = |term: &str| {
-            by_name.iter().chain(&by_address).any(|it| it.eq_ignore_ascii_case(term.trim_matches(['+', '.'])))
+            by_name
+                .iter()
+                .chain(&by_address)
+                .any(|it| it.eq_ignore_ascii_case(term.trim_matches(['+', '~', '?', '-', '.'])))
         };
         let others =
             String::from_iter(rest.split_whitespace().filter(|it| !is_ours(it)).flat_map(|it| [" ", it]));
@@ -191,8 +194,8 @@ impl<'a> Published<'a> {
             }
         }
         let text = format!(
-            "Your SPF record is malformed, has names that lead nowhere, or needs more than {most} lookups. \
-             It therefore fails for some of your senders. Mend it, and check again."
+            "Your SPF record is malformed, has names that lead nowhere or to over ten MX hosts, or needs more than \
+             {most} lookups. It therefore fails for some of your senders. Mend it, and check again."
         );
         RecordCheck::new(Problem, text)
     }
