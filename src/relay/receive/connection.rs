@@ -501,6 +501,20 @@ impl<'a> SessionLoop<'a> {
         let envelope =
             self.client.refused_envelope(from.map(Into::into), to.map(Into::into), self.session.helo());
         self.client.log_refusal(self.context, stage, Some(reply), Some(envelope), text.as_deref()).await;
+        if let Some(smarthost) = &self.context.smarthost {
+            let applicant = self.client.applicant(self.session.user());
+            match (stage, reply.code()) {
+                ("MAIL", code @ 552) => {
+                    smarthost.show_other(applicant, &address, format!("{code} {}", reply.text()));
+                }
+                // The reply names the recipient, which a mail to administrators must not.
+                ("RCPT", code @ 500..) if self.session.is_within_message() => {
+                    let words = format!("{code} {} We do not send to a recipient's address", reply.status());
+                    smarthost.show_other(applicant, &sender, words);
+                }
+                _ => {}
+            }
+        }
         if stage == "RCPT" && self.session.is_within_message() {
             let refused = RefusedMail {
                 sender: &sender,

@@ -677,6 +677,16 @@ impl IncomingMessage {
         let (sender, user, message_id) =
             (&sender.to_string(), user.as_deref(), self.header.as_ref().map(|it| &*it.message_id));
         let author = self.header.as_ref().and_then(|it| it.author.as_deref());
+        // Size, loops and content. The smarthost and the filter show their own refusals.
+        let is_of_form =
+            |it: &&Reply| ["5.3.", "5.4.", "5.6."].iter().any(|kind| it.status().starts_with(kind));
+        if let Some((smarthost, reply)) = context.smarthost.as_ref().zip(reply.filter(is_of_form)) {
+            smarthost.show_other(
+                client.applicant(user),
+                sender,
+                format!("{} {}", reply.code(), reply.text()),
+            );
+        }
         let refused = RefusedMail { sender, user, message_id, author, remedy: self.remedy };
         reply.inspect(|reply| {
             refused.journal(context, client, recipients.iter().map(|to| &to.mailbox), reply)

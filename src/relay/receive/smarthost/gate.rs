@@ -185,6 +185,21 @@ impl Smarthost {
         }
     }
 
+    /// Shows a final refusal that is no [`Denial`] to the applicant's customer, if it has one.
+    pub(crate) fn show_other(&self, applicant: Applicant<'_>, sender: &str, reply: String) {
+        let found = {
+            let queue = self.intake.queue();
+            let view = &View::new(&queue, clock::wall());
+            applicant
+                .credential(view, &[domain_of(sender)])
+                .ok()
+                .filter(|it| applicant.check(view, it).is_ok())
+        };
+        if let Some(SendingCredential { customer, id, .. }) = found {
+            self.show([customer.as_str(), id.as_str()], applicant, sender, reply);
+        }
+    }
+
     /// Shows a refusal to the customer of a credential.
     pub(crate) fn show(
         &self,

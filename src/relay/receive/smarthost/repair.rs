@@ -7,11 +7,13 @@
 //! | a line of over 998 bytes | folding |
 //! | no address in From | the envelope sender's |
 //! | a malformed display name | quotes, unless somebody has signed the message |
+//! | an unclear From that has the envelope sender | that address, and the rest in quotes, likewise |
 //! | no `Date` or `Message-ID` | ours (RFC 6409 §8.2, §8.3) |
 
 use holdfast_authentication::author::{self, Author};
 use holdfast_authentication::header::Header;
 use holdfast_core::smtp::address::Mailbox;
+use memchr::memmem;
 
 use crate::receive::trace::begins_with_body;
 
@@ -73,13 +75,13 @@ fn begins_with_field(text: &[u8]) -> bool {
 fn better_from(header: &Header<'_>, sender: Option<&Mailbox>) -> Option<Vec<u8>> {
     let value = header.values("From").next().unwrap_or_default();
     let (mut name, address) = match author::find(header.values("From")) {
-        Author::None => {
-            (value.iter().copied().filter(|it| !b"<>\"".contains(it)).collect(), sender?.to_string())
+        Author::None => (without_marks(value), sender?.to_string()),
+        _ if header.has("DKIM-Signature") || header.values("From").count() > 1 => return None,
+        Author::One { address, is_alone: true, .. } => (author::sloppy_name(value)?, address),
+        Author::One { .. } | Author::Several => {
+            let sender = sender?.to_string();
+            (name_beside(value, &sender)?, sender)
         }
-        Author::One { address, .. } if !header.has("DKIM-Signature") => {
-            (author::sloppy_name(value)?, address)
-        }
-        Author::One { .. } | Author::Several => return None,
     };
     name.retain(|byte| *byte == b'\t' || !byte.is_ascii_control());
     let mut field = b"From: ".to_vec();
@@ -95,6 +97,20 @@ fn better_from(header: &Header<'_>, sender: Option<&Mailbox>) -> Option<Vec<u8>>
     }
     field.extend(format!("<{address}>\r\n").bytes());
     Some(field)
+}
+
+fn without_marks(text: &[u8]) -> Vec<u8> {
+    text.iter().copied().filter(|it| !b"<>\"".contains(it)).collect()
+}
+
+/// Returns the rest of `value`, if `address` is its only one, or stands in brackets behind what is no list.
+fn name_beside(value: &[u8], address: &str) -> Option<Vec<u8>> {
+    let at = memmem::rfind(&value.to_ascii_lowercase(), address.to_ascii_lowercase().as_bytes())?;
+    let (before, after) = (&value[..at], &value[at + address.len()..]);
+    let is_list = author::addresses(before).next().is_some() && before.iter().any(|it| b",;".contains(it));
+    let is_last = before.ends_with(b"<") && after.trim_ascii() == b">" && !is_list;
+    (is_last || author::addresses(value).all(|it| it.eq_ignore_ascii_case(address)))
+        .then(|| without_marks(&[before, after].concat()))
 }
 
 /// Appends `line`. It is folded at white space if it can be, because that changes no meaning.
@@ -139,6 +155,11 @@ mod tests {
             ("To: b", "To: b\nFrom: <ups@a.example>\n"),
             ("from: root (Cron)\n\n", "From: \"root (Cron)\" <ups@a.example>\n\n"),
             ("From: =?utf-8?q?J=C3=B6?= <>\n", "From: =?utf-8?q?J=C3=B6?= <ups@a.example>\n"),
+            ("From: Oz @ Mt.Hope <UPS@a.example>\n", "From: \"Oz @ Mt.Hope\" <ups@a.example>\n"),
+            ("From: fax@a.example <ups@a.example>\n", "From: \"fax@a.example\" <ups@a.example>\n"),
+            ("From: \"ups@a.example\"\n", "From: <ups@a.example>\n"),
+            ("From: b@b.example, U <ups@a.example>\n", "From: b@b.example, U <ups@a.example>\n"),
+            ("From: ups@a.example <b@b.example>\n", "From: ups@a.example <b@b.example>\n"),
             ("From: 27\" :) <a@a.example>\n", "From: \"27\\\" :)\" <a@a.example>\n"),
         ] {
             assert_eq!(repaired(message), expected);

@@ -14,7 +14,7 @@ use holdfast_core::queue::outgoing::Outgoing;
 use holdfast_core::smtp::address::Mailbox;
 
 use super::gate::Smarthost;
-use super::provenance;
+use super::provenance::{self, Arrival};
 use crate::clock;
 use crate::receive::transaction::Transaction;
 use crate::tenancy::dkim_keys::DkimKeys;
@@ -111,10 +111,14 @@ impl Submission {
         let domains = &Vec::from_iter(domains.chain(signers()).chain([&*helo]));
         let claim =
             Claim { sender, author, is_unproven: false, domains, recipients: transaction.recipients.len() };
+        let arrival = Arrival::of(&fields, ours);
         let (credential, grant, rewritten) = smarthost.decide(applicant, claim, |rights| {
             let is_own = author.map_or(Ok(None), |it| rights.proven(domain_of(it)))?.is_some();
-            let mut is_unproven =
-                is_own && author.is_some_and(|it| provenance::came_in_unproven(&fields, ours, domain_of(it)));
+            let mut is_unproven = arrival.as_ref().is_some_and(|arrival| match is_own {
+                true => author.is_some_and(|it| arrival.doubts_author(domain_of(it))),
+                // A forged sender would pass SPF from here on, and use up the limits of the real one.
+                false => sender.is_some_and(|it| arrival.doubts_sender(domain_of(it))),
+            });
             if let Some(sender) = sender.filter(|_| is_own && !provenance::is_first_hand(&header)) {
                 is_unproven |= rights.proven(domain_of(sender))?.is_none();
             }

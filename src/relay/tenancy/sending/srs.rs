@@ -12,6 +12,8 @@ use crate::tenancy::view::View;
 
 /// Days for which strangers can use an address. The mail may wait with us, and at the next hop.
 const VALID_DAYS: u64 = 45;
+/// The marks of an address literal, and those that stand for them in a local part.
+const LITERAL_MARKS: [(&str, &str); 3] = [("[", "{"), ("]", "}"), (":", "~")];
 
 /// The key and the day.
 pub struct Srs {
@@ -29,6 +31,7 @@ pub fn split(address: &str) -> Option<(&str, &str, String)> {
     let (quote, local) = unquote(address.rsplit_once('@')?.0);
     let rest = local.split_at_checked(5).filter(|it| it.0.eq_ignore_ascii_case("SRS0="))?.1;
     let [hash, day, domain, local] = Vec::from_iter(rest.splitn(4, '='))[..] else { return None };
+    let domain = LITERAL_MARKS.iter().fold(String::from(domain), |it, (mark, ours)| it.replace(ours, mark));
     Some((hash, day, format!("{quote}{local}@{domain}")))
 }
 
@@ -54,8 +57,10 @@ impl Srs {
         let sender = self.original(sender).unwrap_or_else(|| sender.clone());
         let (day, (quote, local)) = (format!("{:x}", self.today), unquote(sender.local()));
         let hash = self.hash(&day, &sender.to_string());
-        Mailbox::parse_international(&format!("{quote}SRS0={hash}={day}={}={local}@{host}", sender.domain()))
-            .ok()
+        let domain = LITERAL_MARKS
+            .iter()
+            .fold(String::from(sender.domain()), |it, (mark, ours)| it.replace(mark, ours));
+        Mailbox::parse_international(&format!("{quote}SRS0={hash}={day}={domain}={local}@{host}")).ok()
     }
 
     /// Returns the sender behind an address that we made, at any time.
@@ -91,6 +96,10 @@ mod tests {
             let found = [("a", 20_045), ("a", 20_046), ("b", 20_000)]
                 .map(|(key, day)| srs(key, day).recent_original(&address));
             assert_eq!(found, [Some(sender), None, None]);
+        }
+        for sender in ["ups@[192.0.2.7]", "ups@[IPv6:2001:db8::7]"].map(parse) {
+            let ours = srs("a", 20_000);
+            assert_eq!(ours.original(&ours.rewrite(&sender, "mx.example").unwrap()), Some(sender));
         }
     }
 }

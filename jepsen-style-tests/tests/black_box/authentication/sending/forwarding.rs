@@ -31,6 +31,7 @@ fn forwarding_vouches_for_no_stranger_and_opens_no_relay() {
         )
         .unwrap();
     let (forged, with_hop) = (arrived(&panel, "in"), |hop| format!("Received: {hop}\r\n{}", letter(ANN)));
+    let failed_spf = "Authentication-Results: holdfast.test; spf=fail smtp.mailfrom=acme.example\r\n";
     let cases = [
         (ANN, forged.clone(), false),
         ("", forged, false),
@@ -38,6 +39,8 @@ fn forwarding_vouches_for_no_stranger_and_opens_no_relay() {
         ("kim@lab.example", with_hop("from lab.example by box with ESMTP"), false),
         ("www-data@web.localdomain", with_hop("by web (Postfix, from userid 33)"), true),
         ("teller@bank.example", letter("teller@bank.example"), false),
+        ("bo@acme.example", format!("{failed_spf}{}", letter("eve@far.example")), false),
+        ("ups@[192.0.2.7]", letter("ups@lab.example"), false),
     ];
     for (n, (sender, message, is_signed)) in cases.iter().enumerate() {
         server.send(sender, &format!("r{n}@far.example"), message).unwrap();
@@ -47,7 +50,7 @@ fn forwarding_vouches_for_no_stranger_and_opens_no_relay() {
     (0..3).for_each(|_| drop(server.send("", "told@far.example", report).unwrap()));
 
     let commands = panel.server.commands();
-    let [kim, teller] = ["=kim@", "=teller@"].map(|part| {
+    let [kim, teller, _forged] = ["=kim@", "=teller@", "=acme.example=bo@"].map(|part| {
         commands.iter().flat_map(|it| it.split(['<', '>'])).find(|it| it.contains(part)).unwrap()
     });
     let mut stranger = panel.stranger(1);
@@ -57,12 +60,15 @@ fn forwarding_vouches_for_no_stranger_and_opens_no_relay() {
     assert_eq!((0..99).take_while(|_| stranger.send("", kim, report).is_ok()).count(), 50);
     assert_refused(stranger.send("", kim, report), "450");
     panel.wait_mail("kim", 49);
-    wait_for("the mail about the refusal", PATIENCE, || {
-        panel
-            .mails(&tenant.administrator)
-            .iter()
-            .any(|it| it.header.contains("We refused") && it.body.contains("allows forwarded mail"))
-    });
+    assert_refused(server.send_as("cy@acme.example", "root@nas"), "550 5.1.3");
+    let looped = "Received: by box\r\n".repeat(200) + &letter(ANN);
+    assert_refused(server.send("cy@acme.example", "out@far.example", &looped), "554 5.4.6");
+    for cause in ["allows forwarded mail", "550 5.1.3", "554 5.4.6"] {
+        wait_for(&format!("the mail about {cause}"), PATIENCE, || {
+            let mails = panel.mails(&tenant.administrator);
+            mails.iter().any(|it| it.header.contains("We refused") && it.body.contains(cause))
+        });
+    }
 }
 
 #[test]
