@@ -33,16 +33,20 @@ impl Queue {
         serde_json::from_slice::<OwnerRecord<'_>>(&record.value).ok().map(|it| it.customer)
     }
 
-    /// Notes the present owners in a new envelope. Outgoing mail has none: it goes to the MX.
+    /// Returns the present owner of `domain`, if all members can store it in an envelope.
+    pub fn owner_to_note(&self, domain: &str) -> Option<&str> {
+        (self.records().bytes() > 0 && self.tags().contains(&OWNERS_TAG)).then(|| self.owner_of(domain))?
+    }
+
+    /// Notes the present owners that a new envelope lacks. Outgoing mail has none: it goes to the MX.
     pub fn note_owners(&self, envelope: &mut Envelope) {
-        if self.records().bytes() == 0 || envelope.outgoing().is_some() || !self.tags().contains(&OWNERS_TAG)
-        {
+        if envelope.outgoing().is_some() {
             return;
         }
         let owners = &mut envelope.extensions.tagged.owners;
         for domain in envelope.recipients.iter().map(|it| it.address.domain()) {
             if !owners.contains_key(domain) {
-                owners.extend(self.owner_of(domain).map(|owner| (domain.into(), owner.into())));
+                owners.extend(self.owner_to_note(domain).map(|owner| (domain.into(), owner.into())));
             }
         }
     }

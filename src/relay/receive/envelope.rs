@@ -29,7 +29,7 @@ pub(super) fn envelope(
         false if header.waives_tls && context.keeps_extensions() => TlsRequest::Waived,
         false => TlsRequest::None,
     };
-    let extensions = Extensions {
+    let mut extensions = Extensions {
         tls,
         delay_reported: Default::default(),
         guarded: transaction.is_return(),
@@ -43,6 +43,8 @@ pub(super) fn envelope(
         dsn: transaction.parameters.dsn.clone(),
         recipients: with_dsn.map(|(n, accepted)| (n as u16, accepted.dsn.clone())).collect(),
     };
+    let owners = accepted.iter().filter_map(|it| Some((it.mailbox.domain().into(), it.owner.clone()?)));
+    extensions.tagged.owners.extend(owners);
     let recipient = |accepted: &AcceptedRecipient| {
         Recipient::new(accepted.mailbox.clone(), accepted.right != RelayRight::Route)
     };

@@ -664,7 +664,8 @@ impl Session {
             *recipient_bytes += mailbox.local().len() + mailbox.domain().len() + orcpt;
             // NOTIFY=NEVER puts a bounce under the bounds of our own notices.
             let notify = if right == RelayRight::Return { Some(Default::default()) } else { dsn.notify };
-            recipients.push(AcceptedRecipient { mailbox, right, dsn: DsnRecipientOptions { notify, ..dsn } });
+            let (owner, dsn) = (policy.owner_of(mailbox.domain()), DsnRecipientOptions { notify, ..dsn });
+            recipients.push(AcceptedRecipient { mailbox, right, owner, dsn });
         }
         simple(250, "2.1.5", "Ok")
     }

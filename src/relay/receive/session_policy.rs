@@ -30,6 +30,10 @@ pub trait SessionPolicy {
     fn original_sender(&self, _mailbox: &Mailbox) -> Option<Mailbox> {
         None
     }
+    /// Returns the customer for whom mail to `domain` is accepted now.
+    fn owner_of(&self, _domain: &str) -> Option<String> {
+        None
+    }
     /// False if recipients at these different domains need a transaction each.
     fn may_share_transaction(&self, _domains: [&str; 2]) -> bool {
         true

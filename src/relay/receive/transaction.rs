@@ -15,6 +15,8 @@ pub struct AcceptedRecipient {
     pub mailbox: Mailbox,
     /// The ground on which it was accepted.
     pub right: RelayRight,
+    /// The customer who owned its domain then. The domain may be removed before the data ends.
+    pub owner: Option<String>,
     /// The NOTIFY and ORCPT parameters.
     pub dsn: dsn_options::DsnRecipientOptions,
 }

@@ -3,6 +3,7 @@
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup, polled};
 use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
 
@@ -117,20 +118,27 @@ fn a_domains_next_owner_gets_no_mail_that_a_lone_datacenter_took() {
     fleet.kill("lv");
     fleet.mend();
     fleet.take_over("la", "lv");
+    // The data of this one ends after the removal.
+    fleet.wait_takes("la", "ann@acme.example");
+    let mut slow = Client::connect(1, &fleet.nodes("la").smtp(1)).unwrap();
+    let open = slow.open_from("secret", "slow", &["ann@acme.example"], &message("slow", 500)).unwrap();
     fleet.panel().api().delete(&format!("{}?force=true", former.domain_path)).assert_ok();
-    let next = fleet.panel().relayed_customer("Next", "acme.example", &["ann", "bob"]);
+    assert_eq!(slow.finish(open).outcome, Outcome::Ok);
+    let next = fleet.panel().unproven_customer("Next", "acme.example", false);
+    fleet.panel().api().post(&format!("{}/assignment", next.domain_path), json!({})).assert_ok();
+    fleet.panel().relay_mailboxes(&next, &["ann", "bob"]);
 
     fleet.restart("lv");
     fleet.wait_well();
     let panel = fleet.panel();
     assert_eq!(fleet.send("lv", "new", &["bob@acme.example"], 500).outcome, Outcome::Ok);
     panel.wait_mail("bob@", 0);
-    assert!(polled(PATIENCE, || !panel.mails("ann@").is_empty()
-        || fleet.run("lv", "queue list").contains("former owner")));
+    let is_kept = |at: &&str| fleet.run(at, "queue list").contains("former owner");
+    assert!(polled(PATIENCE, || !panel.mails("ann@").is_empty() || ["la", "lv"].iter().all(is_kept)));
     assert!(panel.mails("ann@").is_empty(), "the next owner has got it");
     assert!(!panel.api().get(&format!("{}/queue", next.domain_path)).assert_ok().body.contains("secret@"));
 
-    fleet.run("lv", "queue bounce --all --yes");
+    ["la", "lv"].iter().for_each(|at| drop(fleet.run(at, "queue bounce --all --yes")));
     assert_eq!(fleet.send("lv", "last", &["bob@acme.example"], 500).outcome, Outcome::Ok);
     let log = || panel.api().get(&format!("{}/logs", next.path)).assert_ok().body;
     wait_for("the next owner's log", PATIENCE, || log().contains("last@"));

@@ -202,6 +202,12 @@ impl SessionPolicy for ClientPolicy<'_> {
         srs::has_form(mailbox).then(read)??.recent_original(mailbox)
     }
 
+    fn owner_of(&self, domain: &str) -> Option<String> {
+        // Outgoing mail has no owner: it goes to the MX.
+        let queue = (!self.is_for_customers()).then(|| self.context.intake.queue())?;
+        queue.owner_to_note(domain).map(String::from)
+    }
+
     fn may_share_transaction(&self, domains: [&str; 2]) -> bool {
         self.context.inspector.is_none()
             || self.is_for_customers()
