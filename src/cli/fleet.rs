@@ -106,7 +106,7 @@ pub(super) enum FleetCommand {
         /// twice if the other clusters still run
         #[arg(long)]
         force: bool,
-        /// Do not ask before a forced takeover
+        /// Do not ask before a takeover without a witness
         #[arg(long)]
         yes: bool,
         /// Only say who would adopt how much mail
@@ -232,9 +232,11 @@ pub(super) fn run(command: FleetCommand) -> anyhow::Result<ExitCode> {
             let (at, status) = any_cluster(&access, Some(&name))?;
             if force {
                 fleet_force::agree_to_takeover(&at, &status, &name, yes || dry_run)?;
-            } else if !dry_run && !access.json && status.cluster(&name).is_some_and(|it| it.state == "silent")
-            {
-                eprintln!("waiting until the leases of {name} have ended, and its mail is adopted");
+            } else if status.cluster(&name).is_some_and(|it| it.state == "silent") {
+                fleet_force::agree_without_witness(&access, &status, &name, yes || dry_run)?;
+                if !dry_run && !access.json {
+                    eprintln!("waiting until the leases of {name} have ended, and its mail is adopted");
+                }
             }
             show(&access, &ask(&at, &calls::fleet_take_over(name, force, dry_run))?, text::taken_over);
         }

@@ -43,6 +43,22 @@ pub(super) fn agree_to_takeover(
     Ok(())
 }
 
+/// In a fleet of two no witness stops the takeover of a running `name`. So this warns, and asks at a
+/// terminal unless it `is_agreed`.
+pub(super) fn agree_without_witness(
+    given: &Access,
+    status: &FleetStatus,
+    name: &str,
+    is_agreed: bool,
+) -> anyhow::Result<()> {
+    if status.others(name).count() == 1 && !warn_of_living(given, status)?.is_empty() {
+        eprintln!("The waiting mail of {name} may be delivered twice.");
+        let is_agreed = is_agreed || !std::io::stdin().is_terminal();
+        ensure!(is_agreed || confirm(&format!("Take {name} over?"), false), UNCHANGED);
+    }
+    Ok(())
+}
+
 /// Says what the removal of `name` risks, and asks at a terminal unless it `is_agreed`.
 pub(super) fn agree_to_removal(
     at: &Access,

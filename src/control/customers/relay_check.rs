@@ -184,9 +184,7 @@ fn known_recipients(view: &View<'_>, domain: &str) -> ServiceResult<Vec<Mailbox>
     let queue = view.queue();
     let taken =
         Watch::of(queue, domain).map(|watch| watch.taken(view, &watch.evidence(view)?)).transpose()?;
-    let waiting = queue.backlog().of(domain).and_then(|backlog| queue.message(backlog.sample?));
-    let waiting = waiting.iter().flat_map(|message| &message.envelope.recipients).map(|to| &to.address);
-    let waiting = waiting.filter(|to| to.domain() == domain && to.is_ascii()).take(1).cloned();
+    let waiting = evidence::waiting_recipient(queue, domain);
     let mut known = Vec::new();
     for address in
         taken.into_iter().flatten().chain(waiting).chain(evidence::listed(queue, domain, RECIPIENTS_MAX))

@@ -14,6 +14,7 @@ use holdfast_relay::limit_share::LimitShare;
 use holdfast_relay::sync::lock;
 
 use super::context::Operations;
+use super::route_check::Way;
 use super::tunnel::Exit;
 
 /// First and longest pause between two checks of a domain.
@@ -37,7 +38,7 @@ pub(super) struct Detours(BTreeMap<String, Checked>);
 impl Operations {
     /// Returns those of `domains` that this node does not reach, each with the reason.
     pub(super) async fn unreached_directly(&self, domains: Vec<String>) -> BTreeMap<String, String> {
-        let mut tried = self.try_domains(domains.clone(), None).await;
+        let mut tried = self.try_domains(domains.clone(), Way::Compared).await;
         let failure = |domain| {
             tried
                 .remove(&domain)
@@ -50,7 +51,8 @@ impl Operations {
     /// Returns those of `domains` that another datacenter reaches, each with the first that does.
     pub(super) async fn reached_elsewhere(&self, domains: &[String]) -> BTreeMap<String, Exit> {
         let (exits, mut reached) = (self.exits().0, BTreeMap::new());
-        let tries = Vec::from_iter(exits.iter().map(|it| self.try_domains(domains.into(), Some(&it.tunnel))));
+        let tries =
+            Vec::from_iter(exits.iter().map(|it| self.try_domains(domains.into(), Way::Through(&it.tunnel))));
         for (exit, results) in exits.iter().zip(join_all(tries).await) {
             for (domain, _) in results.into_iter().filter(|(_, result)| result.is_ok()) {
                 reached.entry(domain).or_insert_with(|| exit.clone());

@@ -12,13 +12,13 @@ use holdfast_relay::deliver::client::connection::{Connection, ConnectionError, T
 use holdfast_relay::deliver::client::recipient_probe::{self, ProbePlan};
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::deliver::host::candidate::{Host, Hosts, RejectedHost, ResolveError};
-use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_for};
+use holdfast_relay::deliver::host::next_hop::{NextHop, is_routed, next_hop_for};
 use holdfast_relay::deliver::host::selection::HostAttempts;
 use holdfast_relay::deliver::tls::requirement::trust_word;
 use holdfast_relay::schedule::DestinationId;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::View;
-use holdfast_relay::tenancy::evidence::{Watch, without_addresses};
+use holdfast_relay::tenancy::evidence::{Watch, waiting_recipient, without_addresses};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -42,8 +42,19 @@ const WOULD_LOOP: &str = "this relay is preferred to it, or as much: mail would 
 enum Asked {
     /// Addresses that the host took before; there may be none.
     Taken(Vec<Mailbox>),
-    /// The postmaster, of a route that keeps no evidence. Only a denial of this node counts.
-    Postmaster(Mailbox),
+    /// A waiting recipient or the postmaster, whom the host may not know. Only a denial of this node counts.
+    Unproven(Mailbox),
+}
+
+/// The way on which a check reaches hosts.
+#[derive(Clone, Copy)]
+pub(super) enum Way<'a> {
+    /// From this node.
+    Direct,
+    /// From this node, for a comparison with other datacenters.
+    Compared,
+    /// Through another datacenter.
+    Through(&'a Tunnel),
 }
 
 /// The result for one host.
@@ -144,8 +155,9 @@ impl Operations {
         let Some((route, target)) = found else {
             return Ok(RouteCheck::Held);
         };
+        let way = if lock(&self.queue).fleet().is_some() { Way::Compared } else { Way::Direct };
         let (verdict, elsewhere) = tokio::join!(
-            Box::pin(self.try_hosts(mailbox.domain(), &target, None, Some(sink))),
+            Box::pin(self.try_hosts(mailbox.domain(), &target, way, Some(sink))),
             Box::pin(self.check_elsewhere(mailbox.domain()))
         );
         Ok(RouteCheck::Tried {
@@ -161,8 +173,9 @@ impl Operations {
     /// On the leader, tries a domain through each other datacenter.
     async fn check_elsewhere(&self, domain: &str) -> Vec<DatacenterCheck> {
         let (exits, silent) = self.cluster.leading().map(|_| self.exits()).unwrap_or_default();
-        let tries =
-            Vec::from_iter(exits.iter().map(|it| self.try_domains(vec![domain.into()], Some(&it.tunnel))));
+        let tries = Vec::from_iter(
+            exits.iter().map(|it| self.try_domains(vec![domain.into()], Way::Through(&it.tunnel))),
+        );
         let checks = exits.iter().zip(join_all(tries).await).map(|(exit, mut tried)| {
             let result = tried.remove(domain).unwrap_or_else(|| Err("no answer in time".into()));
             let (datacenter, addresses) = (exit.name.clone(), exit.addresses.clone());
@@ -183,11 +196,12 @@ impl Operations {
         &self,
         domain: &str,
         target: &NextHop,
-        tunnel: Option<&Tunnel>,
+        way: Way<'_>,
         sink: Option<&dyn Sink<HostCheck>>,
     ) -> Result<Result<(), ResolveError>, OperationError> {
         let time_limit = if sink.is_some() { HOST_TIMEOUT } else { QUICK_HOST_TIMEOUT };
-        let asked = self.addresses_to_ask(domain);
+        let asked = self.addresses_to_ask(domain, way);
+        let tunnel = if let Way::Through(tunnel) = way { Some(tunnel) } else { None };
         let report = |check| sink.map_or_else(|| ready(Ok(())).boxed(), |sink| sink.send(check));
         let found = self.delivery.hosts(target).await;
         let Hosts { hosts, rejected: refused, error: last } =
@@ -212,9 +226,7 @@ impl Operations {
                 None if tried.answers(&probe.host) => is_good = true,
                 None => problem = Some(WOULD_LOOP.into()),
                 // A delivery tries no further host after a permanent reply.
-                Some(denial)
-                    if probe.session.is_some() && !is_good && matches!(asked, Asked::Postmaster(_)) =>
-                {
+                Some(denial) if probe.session.is_some() && !is_good && denial.0.text.starts_with('5') => {
                     bounce = bounce.or(Some(ResolveError::Failed(denial.0)));
                 }
                 Some(error) => tried.fails(&probe.host, error),
@@ -226,40 +238,46 @@ impl Operations {
             .map_or(Ok(()), Err))
     }
 
-    fn addresses_to_ask(&self, domain: &str) -> Asked {
+    fn addresses_to_ask(&self, domain: &str, way: Way<'_>) -> Asked {
         let queue = lock(&self.queue);
         let view = View::new(&queue, clock::wall());
+        let postmaster = postmaster_of(domain).ok();
+        // Hosts exempt their postmaster from access lists, so a detour is judged by the mail that needs it.
+        let waiting = waiting_recipient(&queue, domain)
+            .filter(|_| queue.fleet().is_some() && is_routed(&queue, domain));
         if let Some(watch) = Watch::of(&queue, domain) {
             let taken = watch.evidence(&view).and_then(|evidence| watch.taken(&view, &evidence));
             let taken = taken.unwrap_or_default();
-            if !taken.is_empty() || queue.fleet().is_none() {
+            let is_proof = |it: &Mailbox| waiting.is_none() || Some(it) != postmaster.as_ref();
+            if taken.iter().any(is_proof) || queue.fleet().is_none() {
                 return Asked::Taken(taken);
             }
         }
-        // The domain under a wide route may be made up, and a stranger's MX is not ours to question.
-        let route = queue.route(domain).filter(|(name, _)| *name == domain);
+        // The domain under a wide route may be made up, so its denial tells only in a comparison.
+        let route = queue.route(domain).filter(|(name, _)| *name == domain || !matches!(way, Way::Direct));
+        // A stranger's MX is not ours to question.
         let has_own_hosts =
             route.and_then(|(_, it)| it.route.as_ref()).is_some_and(|it| !it.hosts.is_empty());
-        postmaster_of(domain)
-            .ok()
-            .filter(|_| has_own_hosts)
-            .map_or(Asked::Taken(Vec::new()), Asked::Postmaster)
+        waiting.or(postmaster.filter(|_| has_own_hosts)).map_or(Asked::Taken(Vec::new()), Asked::Unproven)
     }
 
     /// Asks for the addresses, and returns the error if the host's replies show that it refuses us.
     async fn refusal(&self, connection: &mut Connection, asked: &Asked) -> Option<ConnectionError> {
         let (recipients, postmaster) = match asked {
             Asked::Taken(taken) => (&taken[..], postmaster_of(taken.first()?.domain()).ok()),
-            Asked::Postmaster(postmaster) => (&[][..], Some(postmaster.clone())),
+            Asked::Unproven(address) => (&[][..], Some(address.clone())),
         };
         let config = self.delivery.config();
         let senders = [config.settings.postmaster.as_str(), ""];
         let plan = ProbePlan { senders: &senders, recipients, postmaster: postmaster.as_ref() };
         let answers = recipient_probe::probe(connection, &plan, clock::after(RECIPIENTS_TIMEOUT)).await;
+        if let Some(why) = answers.temporary_denial.filter(|_| answers.taken.is_none()) {
+            return Some(ConnectionError(why));
+        }
         let reply = without_addresses(&answers.refusal.filter(|_| answers.is_refused)?);
         match asked {
             Asked::Taken(_) => Some(ConnectionError::refuses_all(&reply)),
-            Asked::Postmaster(_) => answers.denies_client.then(|| ConnectionError::denies_client(&reply)),
+            Asked::Unproven(_) => answers.denies_client.then(|| ConnectionError::denies_client(&reply)),
         }
     }
 

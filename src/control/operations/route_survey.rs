@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use holdfast_core::queue::message::{Recipient, TlsRequest};
 use holdfast_core::queue::{Queue, drill_domain};
-use holdfast_relay::deliver::client::connection::Tunnel;
 use holdfast_relay::deliver::host::candidate::ResolveError;
 use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_for};
 use holdfast_relay::schedule::DestinationId;
@@ -16,6 +15,7 @@ use holdfast_relay::tenancy::flow::recent_deliveries;
 use serde::{Deserialize, Serialize};
 
 use super::context::{Operations, postmaster_of};
+use super::route_check::Way;
 
 /// Destinations that one survey tries, and those that it tries at the same time.
 const DESTINATIONS_MAX: usize = 1000;
@@ -62,7 +62,8 @@ impl Operations {
     /// Tries the routes, the busiest first. A paused route fails.
     pub async fn survey_routes(&self) -> RouteSurvey {
         let names = Vec::from_iter(self.routes_by_mail().await.into_iter().map(|(name, _)| name));
-        let mut tried = self.try_domains(names.iter().map(|name| domain_under(name)).collect(), None).await;
+        let mut tried =
+            self.try_domains(names.iter().map(|name| domain_under(name)).collect(), Way::Direct).await;
         let mut survey = RouteSurvey::default();
         for name in names {
             let domain = domain_under(&name);
@@ -96,7 +97,7 @@ impl Operations {
     pub(super) async fn try_domains(
         &self,
         domains: Vec<String>,
-        tunnel: Option<&Tunnel>,
+        way: Way<'_>,
     ) -> BTreeMap<String, Result<(), String>> {
         let (mut hops, mut covered) = (Vec::new(), BTreeMap::<DestinationId, Vec<String>>::new());
         for domain in domains {
@@ -108,7 +109,7 @@ impl Operations {
         }
         hops.truncate(DESTINATIONS_MAX);
         let attempts = futures_util::stream::iter(hops).map(|(domain, hop)| async move {
-            let result = Box::pin(self.try_hosts(&domain, &hop, tunnel, None)).await;
+            let result = Box::pin(self.try_hosts(&domain, &hop, way, None)).await;
             (hop.destination, result)
         });
         let results = attempts.buffer_unordered(CONCURRENCY).take_until(tokio::time::sleep(SURVEY_TIMEOUT));

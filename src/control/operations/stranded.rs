@@ -26,6 +26,7 @@ use holdfast_relay::tenancy::evidence::is_refused;
 use super::context::Operations;
 use super::detours::Detours;
 use super::node_status::NodeStatus;
+use super::route_check::Way;
 use super::route_survey::{amount_of_mail, domain_under, next_hop};
 use super::succession::can_succeed;
 
@@ -193,7 +194,10 @@ impl Watch {
         let since = |known: &BTreeMap<String, Instant>, all: &[DomainShape]| {
             all.iter().map(|it| (it.domain.clone(), *known.get(&it.domain).unwrap_or(&now))).collect()
         };
-        down.retain(|it| matches!(it.state, DomainState::Down | DomainState::Deferred) && is_ordinary(it));
+        down.retain(|it| {
+            matches!(it.state, DomainState::Down | DomainState::Deferred | DomainState::Throttled)
+                && is_ordinary(it)
+        });
         self.stuck_since = since(&self.stuck_since, &down);
         down.retain(is_down);
         self.down_since = since(&self.down_since, &down);
@@ -223,7 +227,7 @@ impl Watch {
         self.attempts.retain(|domain, _| domains.contains(domain));
         let now = clock::now();
         domains.retain(|domain| self.attempts.get(domain).is_none_or(|last| now >= last.at + last.lifetime));
-        for (domain, result) in operations.try_domains(domains, None).await {
+        for (domain, result) in operations.try_domains(domains, Way::Direct).await {
             let lifetime = match self.attempts.get(&domain).filter(|last| last.result.is_err()) {
                 _ if result.is_ok() => SUCCESS_LIFETIME,
                 Some(failure) => FAILURE_LIFETIME_MAX.min(2 * failure.lifetime),

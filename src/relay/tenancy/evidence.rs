@@ -240,6 +240,14 @@ pub fn listed(queue: &Queue, domain: &str, max: usize) -> Vec<Mailbox> {
     names.filter_map(|name| Mailbox::parse(&address(name, domain)).ok()).collect()
 }
 
+/// Returns an ASCII address in `domain` from the mail that waits for it.
+pub fn waiting_recipient(queue: &Queue, domain: &str) -> Option<Mailbox> {
+    let message = queue.message(queue.backlog().of(domain)?.sample?)?;
+    let mut waiting =
+        message.envelope.recipients.iter().filter(|to| !to.state.is_settled()).map(|to| &to.address);
+    waiting.find(|to| to.domain() == domain && to.is_ascii()).cloned()
+}
+
 /// Deletes the evidence of a domain that loses its owner.
 pub fn forget(tx: &mut Transaction<'_>, domain: &str) {
     for key in [key(domain).as_str(), alarm_key(domain).as_str()] {

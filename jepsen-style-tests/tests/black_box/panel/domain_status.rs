@@ -205,6 +205,18 @@ fn a_repair_amid_a_transaction_or_its_probe_bounces_nothing() {
     panel.wait_mail("cy@", 0);
     assert_eq!((panel.mails("di@").len(), world.count("bounced")), (1, 0));
 
+    // It begins to refuse amid a transaction, and Exim gives no enhanced code.
+    server.set_refusal("RCPT TO:<fay@", Some("550 relay not permitted"));
+    server.relent_after(1);
+    client.transact("m", &["ed@acme.example", "fay@acme.example"], &message("m", 300)).id.unwrap();
+    panel.wait_mail("fay@", 0);
+
+    // It refuses, accepts the probe, and refuses again.
+    server.set_refusal("RCPT TO:<gil@", Some(DENIED));
+    server.relent_after(2);
+    world.send(&["gil"]);
+    panel.wait_mail("gil@", 0);
+
     // A probe has no parameters, so this rejection always seems outdated.
     server.set_refusal("MAIL FROM:<sender@client.test.example> ", Some("552 5.3.4 too large"));
     world.send(&["bob"]);

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use holdfast_core::queue::tagged::Tags;
 use holdfast_relay::receive::not_accepting::NotAccepting;
+use holdfast_relay::tls::certificate::Expiry;
 use serde::{Deserialize, Serialize};
 
 use crate::operations::capability::{Capability, lost_by_all};
@@ -91,7 +92,9 @@ impl ClusterFacts {
             let refusal = status.why_not.as_ref().map(|why| format!("it accepts no mail: {}", why.text()));
             let stranded =
                 status.reach.stranded.first().map(|it| format!("mail for {} is stranded", it.domain));
-            for problem in status.problems().into_iter().chain(refusal).chain(stranded) {
+            let expired = status.certificates.iter().filter(|it| it.expiry() == Expiry::Expired);
+            let expired = expired.map(|it| format!("its certificate {} has expired", it.setting));
+            for problem in status.problems().into_iter().chain(refusal).chain(stranded).chain(expired) {
                 self.problems.entry(problem).or_default().push(*id);
             }
             self.detours.extend(status.detours_in_words());
@@ -169,4 +172,12 @@ fn a_bad_job_of_any_node_reaches_the_fleet() {
     assert_eq!(facts.job_problems("la", &BTreeMap::new()), [follower]);
     let notes = [(JOBS_NOTE.into(), br#"[1, ["late"]]"#.to_vec())].into();
     assert_eq!(facts.job_problems("la", &notes), [follower, "node 1 of la: late"]);
+}
+
+#[test]
+fn an_expired_certificate_of_any_node_reaches_the_fleet() {
+    let json = r#"{"egress": [], "certificates": [{"setting": "[smtp] tls_cert", "path": "", "expires_unix_s": 0}]}"#;
+    let facts = ClusterFacts::of(vec![(2, serde_json::from_str(json).ok())]);
+    let problem = "node 2 of la: its certificate [smtp] tls_cert has expired";
+    assert_eq!(facts.all_problems("la", &BTreeMap::new()), [problem]);
 }

@@ -117,12 +117,16 @@ impl Operations {
                 lost.words()
             )));
         }
-        let domains = self.routes_by_mail().await.into_iter().map(|(route, _)| domain_under(&route));
         let mut failed = Vec::new();
-        for some in Vec::from_iter(domains).chunks(CONCURRENCY) {
-            let refused = self.unreached_directly(some.into()).await;
+        for some in self.routes_by_mail().await.chunks(CONCURRENCY) {
+            let mut refused =
+                self.unreached_directly(some.iter().map(|it| domain_under(&it.0)).collect()).await;
             let reached = self.reached_elsewhere(&Vec::from_iter(refused.keys().cloned())).await;
-            failed.extend(refused.into_iter().filter(|(domain, _)| reached.contains_key(domain)));
+            refused.retain(|domain, _| reached.contains_key(domain));
+            failed.extend(
+                some.iter()
+                    .filter_map(|(route, _)| Some((route.clone(), refused.remove(&domain_under(route))?))),
+            );
             if failed.len() >= ROUTES_NAMED_MAX {
                 break;
             }
@@ -133,9 +137,11 @@ impl Operations {
         let lines = String::from_iter(
             failed.iter().take(ROUTES_NAMED_MAX).map(|(domain, why)| format!("\n  {domain}: {why}")),
         );
+        let exception =
+            if failed.iter().any(|it| it.0 == "*") { ", but not that of the route *" } else { "" };
         Err(Refused(format!(
             "{name} was not opened, because only other datacenters reach the servers of at least {}:{lines}\n\
-             Have them admit {}. With --force, their mail leaves through another datacenter until then",
+             Have them admit {}. With --force, their mail leaves through another datacenter until then{exception}",
             counted(failed.len(), "domain"),
             facts.egress_in_words()
         )))

@@ -140,10 +140,13 @@ impl Outlook {
         self.notes().flat_map(|(number, note)| note.nodes.values().flatten().map(move |it| (number, it)))
     }
 
-    /// True if each node at `address` defers some mail, which a probe does not show.
+    /// True if each node at `address` defers some mail, which a probe does not show. An unheard
+    /// address counts as all known nodes do; a cluster that hears it can vouch for it.
     pub(super) fn defers_mail(&self, address: SocketAddr) -> bool {
-        let nodes = self.nodes().filter(|(_, it)| it.identity.addresses.contains(&address));
-        nodes.map(|(_, it)| it.defers_mail).reduce(|a, b| a && b).unwrap_or(false)
+        let all = |is_meant: &dyn Fn(&NodeFacts) -> bool| {
+            self.nodes().filter(|(_, it)| is_meant(it)).map(|(_, it)| it.defers_mail).reduce(|a, b| a && b)
+        };
+        all(&|it| it.identity.addresses.contains(&address)).or_else(|| all(&|_| true)).unwrap_or(false)
     }
 
     /// Returns the facts of each cluster. One that only another hears is judged by its probes, and so
@@ -312,6 +315,7 @@ mod tests {
             let facts = note(&mut outlook, number).nodes.get_mut(&1).unwrap().as_mut().unwrap();
             (facts.is_impaired, facts.defers_mail) = (true, true);
             assert_eq!((health_of_first(&outlook), outlook.defers_mail(address(number))), (health, true));
+            assert_eq!(outlook.defers_mail(address(9)), number == 2, "an address behind a cut link");
         }
     }
 

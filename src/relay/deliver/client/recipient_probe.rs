@@ -11,7 +11,8 @@ use holdfast_core::smtp::reply::ReceivedReply;
 use super::connection::Connection;
 use super::reply_policy::mentions;
 use crate::clock;
-use crate::deliver::diagnostic::EnhancedStatus;
+use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
+use crate::tenancy::evidence::without_addresses;
 
 /// Recipients that each sender after the first tries. Hosts slow down or close after many errors.
 const REPEATED_MAX: usize = 2;
@@ -39,6 +40,8 @@ pub struct ProbeResult {
     pub is_by_policy: bool,
     /// True if some refusal says that this client may not send to the domain.
     pub denies_client: bool,
+    /// The first temporary reply that says so, without addresses.
+    pub temporary_denial: Option<Diagnostic>,
     /// True if some sender was accepted.
     pub took_sender: bool,
     /// The first temporary reply, or the reason why the connection ended.
@@ -116,6 +119,13 @@ impl Probe<'_> {
                 // A host that closes after its refusals takes none of them back.
                 self.round.deferrals += usize::from(code != 421);
                 self.result.is_cut |= code == 421;
+                if denies_client(&reply.one_line()) {
+                    let why =
+                        format!("it defers mail from this address: {}", without_addresses(&reply.one_line()));
+                    self.result
+                        .temporary_denial
+                        .get_or_insert(Diagnostic::local(EnhancedStatus::BLOCKED, &why));
+                }
                 self.result.failure.get_or_insert_with(|| reply.one_line());
             }
         }

@@ -12,17 +12,19 @@
 //!
 //! A host may be repaired between the rejection and the probe. So before a bounce it is asked for
 //! the rejected addresses too. Unless it refuses them all again, the mail is sent once more.
-//! [`Repeated`] bounds that.
+//! [`Repeated`] bounds that. It also grants further tries after a denial of our address, which is
+//! no verdict on the mail, whatever the probe shows.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::{Message, MessageId};
 use holdfast_core::smtp::address::Mailbox;
 
 use super::connection::Connection;
-use super::recipient_probe::{ProbePlan, ProbeResult, probe};
+use super::recipient_probe::{ProbePlan, ProbeResult, denies_client, probe};
 use crate::clock;
 use crate::deliver::attempt::AttemptResult;
 use crate::deliver::config::DeliveryConfig;
@@ -53,7 +55,7 @@ pub(crate) enum Verdict {
     Outdated,
 }
 
-/// Counts each recipient's rejections that no probe has confirmed.
+/// Counts the rejections that no probe has confirmed, under the first recipient of each transaction.
 ///
 /// A probe lacks what may have caused a rejection, such as the size, so the rejection must stand in
 /// the end. But a host may also refuse us on and off, so the later tries wait for the usual pauses.
@@ -61,23 +63,39 @@ pub(crate) enum Verdict {
 pub(crate) struct Repeated(Mutex<VecDeque<((MessageId, u16), u8)>>);
 
 impl Repeated {
-    /// Lets [`Verdict::Outdated`] pass once, and decides what it means after that.
-    pub(crate) fn limit(&self, verdict: Verdict, message: MessageId, rejection: &AttemptResult) -> Verdict {
-        if matches!(verdict, Verdict::Rejected | Verdict::Unknown) {
-            return verdict;
-        }
-        let (mut all, key) = (lock(&self.0), (message, rejection.recipient));
-        let at = all.iter().position(|it| it.0 == key);
+    /// Defers those `rejections` that do not stand yet. Returns the recipients to send again at once.
+    pub(crate) fn defer(
+        &self,
+        verdict: Verdict,
+        message: MessageId,
+        rejections: Vec<&mut AttemptResult>,
+    ) -> Vec<u16> {
+        let Some(key) = rejections.first().map(|first| (message, first.recipient)) else { return Vec::new() };
+        let mut all = lock(&self.0);
+        let at = all.iter().position(|it| it.0 == key).filter(|_| verdict != Verdict::Unknown);
         let count = at.and_then(|at| all.remove(at)).map_or(0, |it| it.1) + 1;
-        if verdict == Verdict::Refusing {
-            return verdict;
-        } else if count >= UNCONFIRMED_MAX || count > 1 && blames_the_mail(rejection) {
-            return Verdict::Rejected;
-        } else if all.len() >= REPEATED_MAX {
-            all.pop_front();
+        let mut unconfirmed = Vec::new();
+        for rejection in rejections {
+            let is_unconfirmed = match verdict {
+                Verdict::Refusing | Verdict::Unknown => {
+                    rejection.status = DeliveryStatus::Deferred;
+                    continue;
+                }
+                Verdict::Rejected => denies_client(&rejection.diagnostic.text) && !blames_the_mail(rejection),
+                Verdict::Outdated => count == 1 || !blames_the_mail(rejection),
+            };
+            if is_unconfirmed && count < UNCONFIRMED_MAX {
+                rejection.status = DeliveryStatus::Deferred;
+                unconfirmed.push(rejection.recipient);
+            }
         }
-        all.push_back((key, count));
-        if count == 1 { Verdict::Outdated } else { Verdict::Unknown }
+        if !unconfirmed.is_empty() {
+            if all.len() >= REPEATED_MAX {
+                all.pop_front();
+            }
+            all.push_back((key, count));
+        }
+        if count == 1 { unconfirmed } else { Vec::new() }
     }
 }
 
@@ -160,18 +178,33 @@ impl Rejection<'_> {
 #[test]
 fn a_host_that_refuses_on_and_off_gets_further_tries_after_pauses() {
     use Verdict::{Outdated, Refusing, Rejected, Unknown};
-    use holdfast_core::queue::settlement::DeliveryStatus::Failed;
-    let limited = |reply: &str, verdicts: &[Verdict]| {
-        let diagnostic = crate::deliver::diagnostic::Diagnostic::parse(reply.into());
-        let (repeated, result) =
-            (Repeated::default(), AttemptResult { recipient: 0, status: Failed, diagnostic });
-        Vec::from_iter(verdicts.iter().map(|it| repeated.limit(*it, MessageId(1), &result)))
+    // For each try and reply: `n` goes again now, `l` later, and `b` bounces.
+    let fates = |replies: &[&str], verdicts: &[Verdict]| {
+        let repeated = Repeated::default();
+        let one_try = |verdict: &Verdict| {
+            let mut results = Vec::from_iter((0..).zip(replies).map(|(recipient, reply)| AttemptResult {
+                recipient,
+                status: DeliveryStatus::Failed,
+                diagnostic: crate::deliver::diagnostic::Diagnostic::parse(reply.to_string()),
+            }));
+            let now = repeated.defer(*verdict, MessageId(1), results.iter_mut().collect());
+            String::from_iter(results.iter().map(|it| match it.is_deferred() {
+                true if now.contains(&it.recipient) => 'n',
+                true => 'l',
+                false => 'b',
+            }))
+        };
+        Vec::from_iter(verdicts.iter().map(one_try)).join(" ")
     };
-    for reply in ["554 5.7.1 Access denied", "550 relay not permitted"] {
-        assert_eq!(limited(reply, &[Outdated; 5]), [Outdated, Unknown, Unknown, Unknown, Rejected]);
-        assert_eq!(limited(reply, &[Outdated, Refusing, Outdated]), [Outdated, Refusing, Outdated]);
+    let (denied, unknown) = ("550 relay not permitted", "550 5.1.1 unknown at relay.example");
+    for reply in ["554 5.7.1 Access denied", denied] {
+        assert_eq!(fates(&[reply], &[Outdated; 5]), "n l l l b");
+        assert_eq!(fates(&[reply], &[Outdated, Refusing, Outdated, Unknown, Outdated]), "n l n l l");
     }
-    for reply in ["552 too large", "550 5.1.1 unknown"] {
-        assert_eq!(limited(reply, &[Outdated; 2]), [Outdated, Rejected]);
+    for reply in ["552 too large", unknown] {
+        assert_eq!(fates(&[reply], &[Outdated; 2]), "n b");
     }
+    assert_eq!(fates(&[denied], &[Rejected; 5]), "n l l l b");
+    assert_eq!(fates(&[unknown, denied, "550 5.7.1 sender blocked"], &[Rejected]), "bnb");
+    assert_eq!(fates(&[unknown, denied], &[Outdated; 2]), "nn bl");
 }

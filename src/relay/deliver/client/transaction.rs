@@ -396,7 +396,9 @@ impl OutboundTransaction<'_> {
             if n == 0 && reply.code >= 500 && self.is_reused() && says_too_many(reply) {
                 return Err(TransactionError::Stale);
             }
-            if !self.record_reply(Stage::Rcpt, reply, &[recipient]) {
+            if self.record_reply(Stage::Rcpt, reply, &[recipient]) {
+                self.findings.refused_recipients.push(recipient);
+            } else {
                 accepted.push(recipient);
                 self.findings.took_recipient = true;
             }

@@ -34,6 +34,8 @@ pub(crate) struct Findings {
     pub(crate) took_sender: bool,
     /// True if the host accepted any RCPT.
     pub(crate) took_recipient: bool,
+    /// The recipients whose RCPT it did not accept.
+    pub(crate) refused_recipients: Vec<u16>,
     /// True if a probe after the transaction showed that the host refuses all mail.
     pub(crate) refuses_all: bool,
     /// True if that probe showed that the host works, and may take the rejected mail now.

@@ -31,7 +31,7 @@ impl Worker<'_> {
         if message.envelope.outgoing().is_some() {
             return;
         } else if findings.took_recipient {
-            return self.repeat_early_refusals(message, results, findings);
+            self.separate_refusals(message, results, findings);
         }
         let address =
             |result: &AttemptResult| &message.envelope.recipients[result.recipient as usize].address;
@@ -39,9 +39,18 @@ impl Worker<'_> {
             results.iter().filter(|it| it.is_rejected_by_host()).map(address).collect();
         let domains: BTreeSet<&str> = rejected.iter().map(|to| to.domain()).collect();
         for domain in domains {
-            let known = self.known_addresses(domain).filter(|it| !it.is_empty() || !findings.took_sender);
+            let rejections =
+                results.iter_mut().filter(|it| it.is_rejected_by_host() && address(it).domain() == domain);
+            let rejections = Vec::from_iter(rejections);
+            let known = self.known_addresses(domain);
+            let has_worked = known.is_some() && findings.took_recipient;
+            let known =
+                known.filter(|it| !findings.took_recipient && (!it.is_empty() || !findings.took_sender));
             let Some(mut recipients) = known else {
-                self.await_detour(domain, message, results);
+                // No probe can tell more. A denial of our address still waits for a repair or a detour.
+                if has_worked || self.may_find_detour(domain) {
+                    self.context.repeated.defer(Verdict::Rejected, message.id, rejections);
+                }
                 continue;
             };
             recipients.sort_by_key(|known| rejected.contains(&known));
@@ -58,57 +67,28 @@ impl Worker<'_> {
                 postmaster,
             };
             let verdict = rejection.judge(connection, is_usable && !connection.needs_new_connection).await;
-            let first = results.iter().find(|it| it.is_rejected_by_host() && address(it).domain() == domain);
-            let Some(first) = first else { continue };
-            let verdict = self.context.repeated.limit(verdict, message.id, first);
             findings.refuses_all |= verdict == Verdict::Refusing;
-            let mut deferred = Vec::new();
-            for result in results.iter_mut().filter(|it| it.is_rejected_by_host()) {
-                if verdict != Verdict::Rejected && address(result).domain() == domain {
-                    result.status = DeliveryStatus::Deferred;
-                    deferred.push(result.recipient);
-                }
-            }
-            if verdict == Verdict::Outdated {
+            let again = self.context.repeated.defer(verdict, message.id, rejections);
+            if !again.is_empty() {
                 findings.is_outdated = true;
-                findings.parts.push(deferred);
+                findings.parts.push(again);
             }
         }
     }
 
-    /// Defers a routed host's denial of our address for a few tries, in which a fleet finds a detour.
-    fn await_detour(&self, domain: &str, message: &Message, results: &mut [AttemptResult]) {
+    fn may_find_detour(&self, domain: &str) -> bool {
         let queue = lock(&self.context.queue);
-        if !queue.fleet().is_some_and(FleetTable::has_keepers) || !is_routed(&queue, domain) {
-            return;
-        }
-        drop(queue);
-        for it in
-            results.iter_mut().filter(|it| it.is_rejected_by_host() && denies_client(&it.diagnostic.text))
-        {
-            if message.envelope.recipients[it.recipient as usize].address.domain() == domain
-                && self.context.repeated.limit(Verdict::Outdated, message.id, it) != Verdict::Rejected
-            {
-                it.status = DeliveryStatus::Deferred;
-            }
-        }
+        queue.fleet().is_some_and(FleetTable::has_keepers) && is_routed(&queue, domain)
     }
 
-    /// Repeats a watched host's refusals by policy that came before its first acceptance, because
-    /// it may have been repaired in between.
-    fn repeat_early_refusals(
-        &self,
-        message: &Message,
-        results: &mut [AttemptResult],
-        findings: &mut Findings,
-    ) {
-        let taken = results.iter().filter(|it| it.status == DeliveryStatus::Delivered).map(|it| it.recipient);
-        let Some(taken) = taken.min() else { return };
+    /// Gives a transaction of their own to the recipients that a watched host refused by policy while
+    /// it took others. It may have changed its mind in between, or refuse just one domain.
+    fn separate_refusals(&self, message: &Message, results: &mut [AttemptResult], findings: &mut Findings) {
         let is_affected = |it: &AttemptResult| {
             let domain = message.envelope.recipients[it.recipient as usize].address.domain();
-            it.recipient < taken
-                && it.is_rejected_by_host()
-                && it.reported_status().starts_with("5.7.")
+            it.is_rejected_by_host()
+                && findings.refused_recipients.contains(&it.recipient)
+                && (it.reported_status().starts_with("5.7.") || denies_client(&it.diagnostic.text))
                 && Watch::of(&lock(&self.context.queue), domain).is_some()
         };
         let mut part = Vec::new();
@@ -116,7 +96,7 @@ impl Worker<'_> {
             result.status = DeliveryStatus::Deferred;
             part.push(result.recipient);
         }
-        // Each round delivers to a recipient, so this ends.
+        // The part lacks the accepted recipients, so this ends.
         if !part.is_empty() {
             findings.parts.push(part);
         }

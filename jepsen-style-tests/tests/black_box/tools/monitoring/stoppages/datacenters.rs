@@ -128,13 +128,24 @@ fn p1_an_operators_route_gets_a_detour_before_its_denial_bounces_mail() {
         bind_to_source(number(name, id), &(Vec::from_iter(lines).join("\n") + "\n"))
     };
     let fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
-    fleet.route("test.example", &format!("127.0.0.1:{}", site.port));
-    site.turn_away(&[4, 5, 6]);
-    assert_eq!(fleet.send("lv", "one", &["ann"], 500).outcome, Outcome::Ok);
-    wait_for("its fate", PATIENCE, || {
-        site.server.count() > 0 || fleet.maillog("lv").contains("status=bounced")
-    });
-    assert_eq!(site.server.count(), 1);
+    // A wide route has no postmaster to ask, and a temporary denial looks like throttling.
+    let deferring = Site::start();
+    deferring.deny_with("450 4.7.1 Client host rejected: cannot find your hostname");
+    fleet.run("la", &format!("route set .wide.example --to 127.0.0.1:{}", site.port));
+    fleet.route("test.example", &format!("127.0.0.1:{}", deferring.port));
+    [&site, &deferring].iter().for_each(|it| it.turn_away(&[4, 5, 6]));
+    assert_eq!(fleet.send("lv", "one", &["ann@a.wide.example", "ann"], 500).outcome, Outcome::Ok);
+    let counts = || [&site, &deferring].map(|it| it.server.count());
+    wait_for("its fate", PATIENCE, || counts() == [1, 1] || fleet.maillog("lv").contains("status=bounced"));
+    assert_eq!(counts(), [1, 1]);
+    assert_refused(&fleet, "la", "route check a.wide.example", "it would not go: 550 5.7.1");
+    assert_refused(&fleet, "la", "route check test.example", "it defers mail from this address");
+
+    // A fleet of two has no witness who would stop a takeover.
+    fleet.isolate("lv");
+    fleet.wait_status("la", "lv", |line| line["state"] == "silent");
+    let said = crate::tools::said(&fleet.ask("la", "fleet take-over lv --dry-run"));
+    assert!(said.contains("WARNING: lv is running"), "{said}");
 }
 
 #[test]

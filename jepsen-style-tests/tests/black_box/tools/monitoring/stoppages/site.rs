@@ -66,6 +66,11 @@ impl Site {
         self.set_rule(nodes, Some(self.doorman.address().into()));
     }
 
+    /// Sets the reply to the recipients of nodes that are turned away.
+    pub(super) fn deny_with(&self, reply: &str) {
+        self.doorman.set_refusal("RCPT", Some(reply));
+    }
+
     fn set_rule(&self, nodes: &[u64], detour: Option<String>) {
         let mut rule = self.rule.lock().unwrap();
         (rule.sources, rule.detour) = (nodes.iter().copied().map(source_of).collect(), detour);
