@@ -42,9 +42,11 @@ pub(crate) struct ClientPolicy<'a> {
 
 impl ClientPolicy<'_> {
     /// Checks a recipient of a customer's outgoing mail. No route is read, so none is revealed.
-    fn check_outgoing(&self, mailbox: &Mailbox) -> Result<(), RejectReason> {
+    fn check_outgoing(&self, sender: &ReversePath, mailbox: &Mailbox) -> Result<(), RejectReason> {
         let domain = mailbox.domain();
-        if domain.starts_with('[') || !domain.contains('.') {
+        // We take mail from senders at an address literal, so their bounces must pass. The guard applies.
+        let is_reachable = if domain.starts_with('[') { sender.0.is_none() } else { domain.contains('.') };
+        if !is_reachable {
             return Err(RejectReason::NoDomain);
         }
         if drill_domain::is_reserved(domain) || recipient_policy::has_embedded_route(mailbox.local()) {
@@ -55,8 +57,8 @@ impl ClientPolicy<'_> {
 
     /// Checks the sender behind an SRS address. Whoever has seen that address can write to it.
     fn check_return(&self, original: &Mailbox) -> Result<(), RejectReason> {
-        self.check_outgoing(original)?;
         let null = &ReversePath(None);
+        self.check_outgoing(null, original)?;
         if self.is_for_customers() {
             return Ok(());
         }
@@ -148,7 +150,7 @@ impl SessionPolicy for ClientPolicy<'_> {
             return self.check_return(&original).map(|()| RelayRight::Return);
         }
         if self.is_for_customers() {
-            return self.check_outgoing(mailbox).map(|()| RelayRight::Anywhere);
+            return self.check_outgoing(sender, mailbox).map(|()| RelayRight::Anywhere);
         }
         // Read before the lookup and checked after it, because this process may be paused in
         // between while a route is added.

@@ -61,6 +61,11 @@ fn mail_follows_mx_records_but_not_into_our_networks_or_routes() {
     }
     let mut client = login.connect(&panel.nodes, 1);
     assert_refused(client.send_as(ANN, "root@[10.0.0.9]"), "550 5.1.3");
+    let bounce = jepsen_style_tests::panel::smarthost::letter("mailer-daemon@box.lan");
+    for (to, is_sent) in [("ups@[192.0.2.9]", true), ("ups@[10.0.0.9]", false)] {
+        client.send("", to, &bounce).unwrap();
+        assert_eq!(attempt(&panel, to).contains("status=sent"), is_sent, "{to}");
+    }
     for (to, is_sent) in [
         ("bob@far.example", true),
         ("root@inner.example", false),
@@ -87,7 +92,7 @@ fn mail_follows_mx_records_but_not_into_our_networks_or_routes() {
     );
     let mail = arrived(&panel, "teller");
     assert!(mail.contains("dkim=pass header.d=acme.example"), "{mail}");
-    assert_eq!((far.count(), inner.connections()), (1, 0));
+    assert_eq!((far.count(), inner.connections()), (2, 0));
 }
 
 #[test]
