@@ -8,16 +8,13 @@
 use holdfast_core::queue::fleet::{ClusterNumber, FleetMember, FleetTable};
 use holdfast_core::queue::message::{Envelope, Recipient};
 use holdfast_core::queue::tables::mailboxes::MailboxLookup;
-use holdfast_core::queue::{Message, MessageId};
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
 
 use super::*;
 use crate::clock;
-use crate::deliver::host::next_hop::{HostSource, next_hop_of};
 use crate::fleet::settings::messages::Note;
 use crate::fleet::settings::word::{self, Notes};
 use crate::fleet::settings::{awaited, reunion, roles};
-use crate::receive::policy::recipient_policy::{self, DomainFacts};
 
 /// The domain that changes hands. The tens of its server's port name the owner.
 const TRADED: &str = "b.example";
@@ -49,7 +46,7 @@ struct Fleet {
     cut: BTreeSet<[usize; 2]>,
     changes: Vec<Made>,
     /// A waiting message of each customer that has owned [`TRADED`].
-    mail: BTreeMap<u16, Message>,
+    mail: BTreeMap<u16, Envelope>,
     conflicts: Vec<Conflict>,
     counts: BTreeMap<&'static str, usize>,
     story: Vec<String>,
@@ -122,12 +119,10 @@ impl Fleet {
     /// Applies a log entry. Waiting mail may leave between any two.
     fn commit(&mut self, at: usize, step: SettingsStep) {
         self.clusters[at].site.step(step);
-        for (customer, message) in &self.mail {
-            if let Some(HostSource::Hosts(hosts)) =
-                next_hop_of(self.queue(at), message, 0).map(|it| it.source)
-            {
-                assert_eq!(hosts[0].1 / 10, *customer, "{at} sends mail to a wrong customer");
-            }
+        let queue = self.queue(at);
+        let Some(route) = queue.route(TRADED).and_then(|it| it.1.route.as_ref()) else { return };
+        for (customer, _) in self.mail.iter().filter(|it| !queue.has_other_owner(it.1, TRADED)) {
+            assert_eq!(route.hosts[0].1 / 10, *customer, "{at} sends mail to a wrong customer");
         }
     }
 
@@ -320,9 +315,7 @@ impl Fleet {
             extensions: Default::default(),
         };
         self.queue(at).note_owners(&mut envelope);
-        let message =
-            Message { id: MessageId(1), envelope, size: 1, accepted: (1, LogIndex(1)), bodies: Vec::new() };
-        self.mail.extend((customer > 0).then_some((customer, message)));
+        self.mail.extend((customer > 0).then_some((customer, envelope)));
     }
 
     fn close(&mut self, at: usize, lost: usize, heir: Option<ClusterNumber>) {
@@ -402,14 +395,12 @@ impl Fleet {
             for n in [1, 2] {
                 let listing =
                     self.queue(at).lookup_mailbox(&Mailbox::parse(&format!("m{n}@{DOMAIN}")).unwrap());
-                let reply =
-                    recipient_policy::recipient(false, DomainFacts { is_routed: true, listing, is_complete });
                 let is_known = self
                     .standing(Item::Mailbox(n))
                     .any(|it| it.value > 0 && it.forcings.is_subset(&self.clusters[at].forcings));
-                assert!(!is_known || !reply.is_err_and(|why| !why.is_temporary()), "{at} refuses m{n}");
-                *self.counts.entry("deferred").or_default() +=
-                    usize::from(is_known && listing == MailboxLookup::Missing);
+                let is_lacking = is_known && listing == MailboxLookup::Missing;
+                assert!(!(is_lacking && is_complete), "{at} refuses m{n}");
+                *self.counts.entry("deferred").or_default() += usize::from(is_lacking);
             }
         }
     }
