@@ -107,58 +107,128 @@ end
 
 rspamd_config:register_symbol { name = 'HOLDFAST_BANNED_ATTACHMENT', callback = has_banned_attachment }
 
--- Registers a rule for archives, known by their first bytes or, within another archive, by their names.
-local function register_archives(rule, patterns_by_extension, is_further)
-  local function is_in(part)
-    local start = first_bytes(part)
-    for _, pattern in pairs(patterns_by_extension) do
-      if start:find(pattern) then
-        return true
-      end
-    end
-    for _, name in ipairs(inner_names(part)) do
-      if patterns_by_extension[name:lower():match('%.(%w+)[. ]*$')] then
-        return true
-      end
-    end
-    return false
-  end
-
-  local function callback(task)
-    for _, part in ipairs(task:get_parts() or {}) do
-      if is_in(part) or is_further and is_further(part) then
-        return true
-      end
-    end
-    return false
-  end
-
-  rspamd_config:register_symbol { name = rule, callback = callback }
-end
-
--- True for a ZIP with a file that is shrunk, reduced, or packed by LZMA, zstd, xz, PPMd or the like.
-local function is_rare_zip(part)
-  return first_bytes(part):find('^PK') and tostring(part:get_content()):find('PK\3\4.%z..[\1-\5\10\14-\98]%z')
-end
-
--- True for a RAR archive further on, as in a tar file. Programs that unpack RAR skip what precedes it.
-local function contains_rar(part)
-  local content = part:get_content()
-  return content and tostring(content):find('Rar!\26\7', 1, true)
-end
-
--- These add no points. Holdfast marks the mail UNCHECKED, because clamd answers OK without looking inside.
-register_archives('HOLDFAST_RAR', { rar = '^Rar!\26\7' }, contains_rar)
-register_archives('HOLDFAST_RARE_ARCHIVE', {
+-- The first bytes of archives that clamd may not open, by extension.
+local CLOSED = {
   ace = '^.......%*%*ACE%*%*',
   lz = '^LZIP\1',
   lz4 = '^\4"M\24',
   lzma = '^%]%z%z',
+  rar = '^Rar!\26\7',
   wim = '^MSWIM%z',
   z = '^\31\157',
   zpaq = '^7kSt\160',
   zst = '^%(\181/\253',
-}, is_rare_zip)
+}
+-- Bounds of the search in one message: files, unpacked bytes, and archives within archives.
+local FILES_MAX, BYTES_MAX, DEPTH_MAX = 5000, 64 * 2 ^ 20, 4
+local GZIP_HEADER = '\31\139\8\0\0\0\0\0\0\3'
+local util = require 'rspamd_util'
+
+-- Unpacks a gzip stream that has no trailer, and may be cut short.
+local function gunzip(search, packed)
+  local text = search.bytes > 0 and util.gzip_decompress(packed, search.bytes)
+  -- A stream that fails may have reached the bound first. Deflate expands 1,032 times at most.
+  search.bytes = search.bytes - (text and #text or 1032 * #packed)
+  return text and tostring(text) or ''
+end
+
+local function little_endian(bytes, at, length)
+  local number = 0
+  for index = at + length - 1, at, -1 do
+    number = number * 256 + (bytes:byte(index) or 0)
+  end
+  return number
+end
+
+local function note_name(search, name)
+  local extension = name:lower():match('%.(%w+)[. ]*$')
+  if CLOSED[extension] then
+    search.found[extension] = true
+  end
+end
+
+local function has_members(bytes)
+  return bytes:find('^PK\3\4') or bytes:find('^\31\139\8') or bytes:sub(258, 262) == 'ustar'
+end
+
+-- Calls `visit` with the name and content of each file. Other than archives, files are only begun.
+local function each_in_zip(search, bytes, visit)
+  local at = 1
+  while search.files > 0 and bytes:sub(at, at + 3) == 'PK\3\4' do
+    local method, name_length = little_endian(bytes, at + 8, 2), little_endian(bytes, at + 26, 2)
+    local start = at + 30 + name_length + little_endian(bytes, at + 28, 2)
+    local after = start + little_endian(bytes, at + 18, 4)
+    if after == start and little_endian(bytes, at + 6, 1) % 16 >= 8 or after > #bytes + 1 then
+      -- The size follows the data, or is in ZIP64's field.
+      after = bytes:find('PK[\1\3\7][\2\4\8]', start) or #bytes + 1
+    end
+    local function content(last)
+      local data = bytes:sub(start, last)
+      return method == 8 and gunzip(search, GZIP_HEADER .. data) or method == 0 and data or ''
+    end
+    -- Shrunk, reduced, or packed by LZMA, zstd, xz, PPMd or the like. 99 is encrypted.
+    search.found.zip = search.found.zip or method >= 1 and method <= 5 or method == 10 or method >= 14 and method < 99
+    local is_encrypted = little_endian(bytes, at + 6, 1) % 2 == 1
+    local begun = is_encrypted and '' or content(math.min(after - 1, start + 1023))
+    visit(bytes:sub(at + 30, at + 29 + name_length), has_members(begun) and content(after - 1) or begun)
+    at = bytes:find('PK\3\4', after, true) or #bytes + 1
+  end
+end
+
+local function each_in_tar(search, bytes, visit)
+  local at = 1
+  while search.files > 0 and bytes:sub(at + 257, at + 261) == 'ustar' do
+    local size = tonumber(bytes:sub(at + 124, at + 135):match('[0-7]+') or '0', 8)
+    visit(bytes:sub(at, at + 99):match('%Z*'), bytes:sub(at + 512, at + 511 + size))
+    at = at + 512 + math.ceil(size / 512) * 512
+  end
+end
+
+local function search_file(search, bytes, depth)
+  search.files = search.files - 1
+  for extension, pattern in pairs(CLOSED) do
+    search.found[extension] = search.found[extension] or bytes:find(pattern) ~= nil
+  end
+  -- Programs that unpack RAR skip what precedes it.
+  search.found.rar = search.found.rar or bytes:find('Rar!\26\7', 1, true) ~= nil
+  local function visit(name, content)
+    note_name(search, name)
+    search_file(search, content, depth + 1)
+  end
+  if depth == DEPTH_MAX then
+    return
+  elseif bytes:find('^\31\139\8') then
+    visit('', gunzip(search, bytes:sub(1, -9)))
+  else
+    each_in_zip(search, bytes, visit)
+    each_in_tar(search, bytes, visit)
+  end
+end
+
+-- These rules add no points. Holdfast marks the mail UNCHECKED, because clamd answers OK without looking inside.
+local function note_closed_archives(task)
+  local search = { found = {}, files = FILES_MAX, bytes = BYTES_MAX }
+  for _, part in ipairs(task:get_parts() or {}) do
+    search_file(search, tostring(part:get_content() or ''), 0)
+    for _, name in ipairs(inner_names(part)) do
+      note_name(search, name)
+    end
+  end
+  for extension, is_found in pairs(search.found) do
+    if is_found then
+      task:insert_result(extension == 'rar' and 'HOLDFAST_RAR' or 'HOLDFAST_RARE_ARCHIVE', 1)
+    end
+  end
+end
+
+local archives = rspamd_config:register_symbol {
+  name = 'HOLDFAST_ARCHIVES',
+  type = 'callback',
+  callback = note_closed_archives,
+}
+for _, name in ipairs { 'HOLDFAST_RAR', 'HOLDFAST_RARE_ARCHIVE' } do
+  rspamd_config:register_symbol { name = name, type = 'virtual', parent = archives }
+end
 
 local function has_test_text(task)
   for _, part in ipairs(task:get_text_parts() or {}) do

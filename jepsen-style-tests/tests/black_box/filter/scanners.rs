@@ -9,6 +9,24 @@ use jepsen_style_tests::tools::program;
 
 use super::{ANN, BOB, Site, arrived, assert_has, said, virus, with_file};
 
+/// Writes `bytes` as a deflate stream, in blocks so short that no archive's first bytes stay together.
+fn deflated(bytes: &[u8]) -> Vec<u8> {
+    let block = |it: &[u8]| [&[0, it.len() as u8, 0, !(it.len() as u8), 0xff], it].concat();
+    bytes.chunks(3).flat_map(block).chain([1, 0, 0, 0xff, 0xff]).collect()
+}
+
+/// Wraps `file` in a ZIP archive without a directory.
+fn in_zip(file: &[u8]) -> Vec<u8> {
+    let packed = deflated(file);
+    let sizes = [packed.len(), file.len()].map(|it| (it as u32).to_le_bytes()).concat();
+    [&b"PK\x03\x04\x14\0\0\0\x08\0"[..], &[0; 8], &sizes, b"\x01\0\0\0a", &packed].concat()
+}
+
+fn in_tar_gz(file: &[u8]) -> Vec<u8> {
+    let header = format!("{:\0<124}{:\0<133}{:\0<255}", "a", format!("{:011o}", file.len()), "ustar");
+    [&b"\x1f\x8b\x08\0\0\0\0\0\0\x03"[..], &deflated(&[header.as_bytes(), file].concat()), &[0; 8]].concat()
+}
+
 fn judge_samples(site: Site) {
     let Some(dpkg) = program("dpkg-query") else { return };
     site.panel.turn_filter_on(&site.acme);
@@ -20,6 +38,10 @@ fn judge_samples(site: Site) {
     for start in [&b"\x28\xb5\x2f\xfd"[..], b"\x5d\0\0\x80\0", b"PK\x03\x04\x3f\0\x02\0\x0e\0"] {
         site.expect(&archive(start), "UNCHECKED");
     }
+    let attached = |file: Vec<u8>| with_file("The scans.", "scans.dat", &file);
+    let zstd = b"\x28\xb5\x2f\xfd and its data";
+    site.expect(&attached(in_zip(&in_tar_gz(zstd))), "UNCHECKED");
+    site.expect(&attached(in_zip(&in_tar_gz(b"A report in plain text"))), "clean");
     site.expect(
         &archive(b"\x78\x9f\x3e\x22\x01\0\x02\x10\x80\x01\0\x08\0\0\0RUN.VBS\0"),
         "quarantined as banned",
@@ -31,6 +53,7 @@ fn judge_samples(site: Site) {
         for offset in [0, 512] {
             site.expect(&archive(&[&vec![b'-'; offset][..], b"Rar!\x1a\x07\x01\0"].concat()), "UNCHECKED");
         }
+        site.expect(&attached(in_zip(b"Rar!\x1a\x07\x01\0 and its data")), "UNCHECKED");
     }
 
     let form = |to| {
