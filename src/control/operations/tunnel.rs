@@ -13,9 +13,9 @@ use bytes::{Bytes, BytesMut};
 
 use holdfast_core::queue::feature_level;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState};
-use holdfast_relay::cause::plain;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::client::connection::Tunnel;
+use holdfast_relay::deliver::client::remedy::explained;
 use holdfast_relay::sync::lock;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -115,7 +115,7 @@ impl Operations {
             Box::pin(self.admit(address)).await?;
         }
         let read = self.take_step(id, step, &call.body).await;
-        let outcome: Outcome = read.as_ref().map(|_| self.cluster.id()).map_err(plain);
+        let outcome: Outcome = read.as_ref().map(|_| self.cluster.id()).map_err(explained);
         Ok(Parcel::new(&outcome, read.unwrap_or_default()))
     }
 

@@ -2,7 +2,7 @@
 //!
 //! | file | responsibility |
 //! | --- | --- |
-//! | `connection.rs` | connects, greets, starts TLS and logs in |
+//! | `connection.rs` | a connection to a host; `connection/dialer.rs` opens it |
 //! | `credentials.rs` | passwords for relay hosts |
 //! | `transaction.rs` | one message, from MAIL to the final reply |
 //! | `envelope.rs` | EHLO capabilities; the MAIL and RCPT commands |
@@ -23,7 +23,7 @@ pub mod credentials;
 pub mod envelope;
 pub mod recipient_probe;
 pub(crate) mod refusal;
-mod remedy;
+pub mod remedy;
 pub mod reply_policy;
 mod split;
 pub(crate) mod throttling;

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::{Connection, ConnectionError, Dialer, broken};
+use crate::cause::plain;
 use crate::deliver::client::remedy::explained;
 use crate::deliver::diagnostic::EnhancedStatus;
 use crate::deliver::host::candidate::Host;
@@ -52,7 +53,7 @@ impl Connection {
         let config = dialer
             .tls
             .config(check, tls_min)
-            .map_err(|e| broken(EnhancedStatus::TLS_FAILED, format!("TLS: {}", explained(&e))))?;
+            .map_err(|e| broken(EnhancedStatus::TLS_FAILED, format!("TLS: {}", plain(e))))?;
         let name = server_name(check, (&self.host.name, self.host.address.ip()))?;
         let handshake = TlsConnector::from(config).connect(name, self.stream);
         let stream = timeout(dialer.connect_timeout, handshake)
