@@ -12,6 +12,7 @@ use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetCommand, Fle
 
 use super::context::FleetContext;
 use super::tenure::Tenure;
+use super::timers::merge_roster;
 use crate::clock;
 use crate::sync::lock;
 
@@ -21,7 +22,7 @@ const NO_FLEET: &str = "this cluster is in no fleet";
 pub(super) async fn merge(context: &FleetContext, tenure: &Tenure, heard: &Roster) -> Result<(), String> {
     let (own, known) = context.view(|fleet| (fleet.own, fleet.roster.clone())).ok_or(NO_FLEET)?;
     let mut merged = known.clone();
-    merged.merge(heard);
+    merge_roster(&mut merged, heard);
     for (home, member) in merged.members.iter_mut().filter(|(home, _)| **home != own) {
         let (before, standing) = (known.standing(*home), member.standing);
         let is_closing = standing.epoch > before.epoch && standing.state == ClusterState::Lost;

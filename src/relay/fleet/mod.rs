@@ -16,7 +16,7 @@
 //! | `closing`, `takeover`, `sweep` | closing an epoch; a whole takeover or drain; adopting and sharing |
 //! | `settings` | routes, lists and records, the same in all clusters |
 //! | `greylist` | the greylist's batches, to and from the other clusters |
-//! | `upkeep` | standing alone, and takeovers without an operator |
+//! | `timers`, `upkeep` | the fleet's two timers; standing alone, and takeovers without an operator |
 
 mod batches;
 mod bulk;
@@ -41,6 +41,7 @@ mod sweep;
 mod takeover;
 mod tasks;
 mod tenure;
+pub mod timers;
 mod upkeep;
 mod wire;
 

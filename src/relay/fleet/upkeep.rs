@@ -12,6 +12,7 @@ use super::context::FleetContext;
 use super::peers::{AWAY_AFTER, Peer};
 use super::takeover::ask_to_close;
 use super::tenure::Tenure;
+use super::timers::merge_roster;
 use crate::clock;
 use crate::sync::lock;
 
@@ -32,8 +33,8 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
         let present: Vec<ClusterNumber> = roster.present().map(|(cluster, _)| cluster).collect();
         let peers: Vec<Peer> =
             present.iter().filter_map(|it| lock(&context.peers).get(it).cloned()).collect();
-        peers.iter().flat_map(|peer| &peer.heard).for_each(|heard| roster.merge(&heard.report.roster));
-        lock(&tenure.closings).iter().for_each(|closings| roster.merge(closings));
+        peers.iter().flat_map(|peer| &peer.heard).for_each(|it| merge_roster(&mut roster, &it.report.roster));
+        lock(&tenure.closings).iter().for_each(|closings| merge_roster(&mut roster, closings));
         if let Some(member) = roster.members.get_mut(&own) {
             member.is_removed |= peers.iter().any(|peer| peer.has_removed_us);
         }

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable, Policy, Roster};
+use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable, Roster};
 use holdfast_core::text::counted;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::engine::DeliveryEngine;
+use holdfast_relay::fleet::timers;
 use holdfast_relay::sync::lock;
 use serde::{Deserialize, Serialize};
 
@@ -137,11 +138,9 @@ impl Operations {
         let lines = String::from_iter(
             failed.iter().take(ROUTES_NAMED_MAX).map(|(domain, why)| format!("\n  {domain}: {why}")),
         );
-        let exception =
-            if failed.iter().any(|it| it.0 == "*") { ", but not that of the route *" } else { "" };
         Err(Refused(format!(
             "{name} was not opened, because only other datacenters reach the servers of at least {}:{lines}\n\
-             Have them admit {}. With --force, their mail leaves through another datacenter until then{exception}",
+             Have them admit {}. With --force, their mail leaves through another datacenter until then",
             counted(failed.len(), "domain"),
             facts.egress_in_words()
         )))
@@ -335,22 +334,18 @@ impl Operations {
     ) -> Result<(Timers, Vec<String>), OperationError> {
         self.require_leader()?;
         let old = self.fleet_table()?.roster.policy;
-        let value = |option: &str, timer, old_ms, min_ms: u64| match timer {
-            None => Ok(old_ms),
-            Some(Timer::Never) => Ok(None),
-            Some(Timer::Ms(ms)) if (min_ms..=TIMER_MS_MAX).contains(&ms) => Ok(Some(ms)),
+        let value = |option: &str, timer, min_ms: u64| match timer {
+            None => Ok(None),
+            Some(Timer::Never) => Ok(Some(None)),
+            Some(Timer::Ms(ms)) if (min_ms..=TIMER_MS_MAX).contains(&ms) => Ok(Some(Some(ms))),
             Some(_) => Err(Invalid(format!("{option} must be from {}s to 365d, or `never`", min_ms / 1000))),
         };
-        let policy = Policy {
-            version: old.version + 1,
-            alone_after_ms: value("--alone-after", alone_after, old.alone_after_ms, ALONE_AFTER_MS_MIN)?,
-            take_over_after_ms: value(
-                "--take-over-after",
-                take_over_after,
-                old.take_over_after_ms,
-                TAKE_OVER_AFTER_MS_MIN,
-            )?,
-        };
+        let policy = timers::changed(
+            old,
+            value("--alone-after", alone_after, ALONE_AFTER_MS_MIN)?,
+            value("--take-over-after", take_over_after, TAKE_OVER_AFTER_MS_MIN)?,
+            clock::unix_s(),
+        );
         self.change_roster(&|roster| roster.policy = policy).await?;
         let unaware = self.spread(&|roster| roster.policy >= policy).await;
         Ok((timers_of(&self.fleet_table()?.roster), unaware))
