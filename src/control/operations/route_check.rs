@@ -12,7 +12,7 @@ use holdfast_relay::deliver::client::connection::{Connection, ConnectionError, T
 use holdfast_relay::deliver::client::recipient_probe::{self, ProbePlan};
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::deliver::host::candidate::{Host, Hosts, RejectedHost, ResolveError};
-use holdfast_relay::deliver::host::next_hop::{NextHop, is_routed, next_hop_for};
+use holdfast_relay::deliver::host::next_hop::{NextHop, has_chosen_server, next_hop_for};
 use holdfast_relay::deliver::host::selection::HostAttempts;
 use holdfast_relay::deliver::tls::requirement::trust_word;
 use holdfast_relay::schedule::DestinationId;
@@ -244,7 +244,7 @@ impl Operations {
         let postmaster = postmaster_of(domain).ok();
         // Hosts exempt their postmaster from access lists, so a detour is judged by the mail that needs it.
         let waiting = waiting_recipient(&queue, domain)
-            .filter(|_| queue.fleet().is_some() && is_routed(&queue, domain));
+            .filter(|_| queue.fleet().is_some() && has_chosen_server(&queue, domain));
         if let Some(watch) = Watch::of(&queue, domain) {
             let taken = watch.evidence(&view).and_then(|evidence| watch.taken(&view, &evidence));
             let taken = taken.unwrap_or_default();

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use holdfast_cluster::ClusterReport;
 use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
-use holdfast_relay::deliver::host::next_hop::is_routed;
+use holdfast_relay::deliver::host::next_hop::{has_chosen_server, without_customer};
 use holdfast_relay::deliver::reach::{Reach, Stranded, Trade, best_trade};
 use holdfast_relay::deliver::shape::{DomainShape, DomainState};
 use holdfast_relay::sync::lock;
@@ -129,8 +129,8 @@ impl Watch {
     async fn seek_detours(&mut self, operations: &Operations) {
         let down = self.stuck_since.iter().filter(|(_, since)| clock::now() >= **since + DOUBT_AFTER);
         // A stranger's server may compare our address with our name.
-        let routed = down.map(|it| it.0.clone()).filter(|it| is_routed(&lock(&operations.queue), it));
-        self.detours.renew(operations, &Vec::from_iter(routed)).await;
+        let chosen = down.map(|it| it.0.clone()).filter(|it| has_chosen_server(&lock(&operations.queue), it));
+        self.detours.renew(operations, &Vec::from_iter(chosen)).await;
     }
 
     /// Tries the domains that the leader asks about.
@@ -180,7 +180,8 @@ impl Watch {
     fn doubted(&mut self, operations: &Operations) -> BTreeMap<String, u64> {
         let is_ordinary = |it: &DomainShape| {
             // Notices and guarded mail have destinations that strangers choose, and that nobody else may try.
-            next_hop(&lock(&operations.queue), &it.domain).map(|hop| hop.destination) == it.destination
+            let ordinary = next_hop(&lock(&operations.queue), &it.domain).map(|hop| hop.destination);
+            ordinary.as_deref() == it.destination.as_deref().map(without_customer)
         };
         // A host that refuses one domain may serve others, so its mail is only deferred.
         let is_down = |it: &DomainShape| match it.state {

@@ -10,7 +10,7 @@ use holdfast_core::queue::retry::Backoff;
 use super::client::connection::{Dialer, Tunnel};
 use super::client::credentials::HostCredentials;
 use super::host::guard::Guard;
-use super::host::next_hop::{Lifetimes, NextHop};
+use super::host::next_hop::{Lifetimes, NextHop, without_customer};
 use super::host::resolve::HostResolver;
 use super::tls::client::ClientTls;
 use crate::clock;
@@ -47,7 +47,7 @@ impl DeliveryConfig {
     /// shares no hints.
     pub fn dialer_for(&self, next_hop: &NextHop) -> Cow<'_, Dialer> {
         let mut dialer = self.direct_dialer(next_hop);
-        if let Some(tunnel) = lock(&self.detours).get(&next_hop.destination) {
+        if let Some(tunnel) = lock(&self.detours).get(without_customer(&next_hop.destination)) {
             dialer.to_mut().tunnel = Some(tunnel.clone());
         }
         dialer

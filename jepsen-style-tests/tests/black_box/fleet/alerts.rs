@@ -33,15 +33,10 @@ pub(crate) fn probed(_: &str, _: u64, text: String) -> String {
     text.replace("[fleet]\n", &format!("[fleet]\npublic = [\"{ip}\"]\npublic_port = {port}\nprobe = true\n"))
 }
 
-#[test]
-fn each_fault_of_a_fleet_raises_its_alert() {
-    let Some(()) = programs(&["prometheus", "promtool", "curl", "bash"]) else { return };
-    let customer = Customer::start();
-    customer.set_down(true);
-    let mut fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_edit(probed));
-    fleet.route("test.example", customer.address());
-    fleet.run("la", "fleet set --alone-after never");
-    Operator::of(&fleet).expect("pki operator prometheus --role read", 0, "lv/pki/operator-prometheus.pem");
+/// Has Prometheus scrape the datacenters la and lv, if it is installed.
+pub(crate) fn scrape(fleet: &Fleet) -> Option<Prometheus> {
+    programs(&["prometheus", "promtool", "curl", "bash"])?;
+    Operator::of(fleet).expect("pki operator prometheus --role read", 0, "lv/pki/operator-prometheus.pem");
     let mut config = CONFIG.replace("15s", "1s");
     for name in ["la", "lv"] {
         for node in fleet.nodes(name).wait_healthy()["nodes"].as_array().unwrap() {
@@ -49,7 +44,17 @@ fn each_fault_of_a_fleet_raises_its_alert() {
                 .replace(&format!("{name}{}.example.org:2520", node["id"]), node["admin"].as_str().unwrap());
         }
     }
-    let prometheus = Prometheus::start_in(fleet.scratch(), &config);
+    Some(Prometheus::start_in(fleet.scratch(), &config))
+}
+
+#[test]
+fn each_fault_of_a_fleet_raises_its_alert() {
+    let customer = Customer::start();
+    customer.set_down(true);
+    let mut fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_edit(probed));
+    fleet.route("test.example", customer.address());
+    fleet.run("la", "fleet set --alone-after never");
+    let Some(prometheus) = scrape(&fleet) else { return };
     send(&fleet, "la", "shared", 900);
     prometheus.wait("count(holdfast_fleet_copies{datacenter='lv', job='holdfast'} == 1) == 6");
     wait_alerts(&prometheus, "", "");

@@ -27,6 +27,8 @@ use crate::tenancy::suspension;
 
 /// Marks the destinations to which the guard applies.
 const GUARDED_LABEL: &str = "/guarded";
+/// Precedes the customer at the end of the destination of outgoing mail.
+const CUSTOMER_LABEL: &str = "/customer=";
 
 /// How long mail waits whose route says nothing of it, ms.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -173,7 +175,7 @@ fn routed_hop(queue: &Queue, envelope: &Envelope, recipient: &Recipient) -> Opti
     }
     // Each customer has its own turn and connections, unless the operator bounds their sum.
     if route.is_none_or(|route| route.limits.connections.or(route.limits.messages_per_hour).is_none()) {
-        target.destination.extend(["/customer=", &outgoing.account.customer]);
+        target.destination.extend([CUSTOMER_LABEL, &outgoing.account.customer]);
     }
     Some(target)
 }
@@ -181,6 +183,17 @@ fn routed_hop(queue: &Queue, envelope: &Envelope, recipient: &Recipient) -> Opti
 /// Whether an operator has said where a domain's mail goes, by its own name or that of a parent.
 pub fn is_routed(queue: &Queue, domain: &str) -> bool {
     queue.route(domain).is_some_and(|(name, _)| name != "*")
+}
+
+/// True if a route chooses the server of `domain`, also as the relay host of `*`. All other servers are strangers'.
+pub fn has_chosen_server(queue: &Queue, domain: &str) -> bool {
+    let has_hosts = |entry: &RouteEntry| entry.route.as_ref().is_some_and(|route| !route.hosts.is_empty());
+    queue.route(domain).is_some_and(|(name, entry)| name != "*" || has_hosts(entry))
+}
+
+/// Returns the destination of ordinary mail to the same hosts, for that of a customer's outgoing mail.
+pub fn without_customer(destination: &str) -> &str {
+    destination.split_once(CUSTOMER_LABEL).map_or(destination, |(shared, _)| shared)
 }
 
 /// True for a DSN to a domain without a route, which an untrusted client may have caused and

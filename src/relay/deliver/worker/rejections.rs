@@ -13,7 +13,7 @@ use crate::deliver::client::connection::Connection;
 use crate::deliver::client::recipient_probe::denies_client;
 use crate::deliver::client::refusal::{Rejection, Verdict};
 use crate::deliver::client::transaction_end::Findings;
-use crate::deliver::host::next_hop::{NextHop, is_routed};
+use crate::deliver::host::next_hop::{HostSource, NextHop, is_routed};
 use crate::sync::lock;
 use crate::tenancy::evidence::{Watch, listed};
 
@@ -27,10 +27,9 @@ impl Worker<'_> {
         results: &mut [AttemptResult],
         findings: &mut Findings,
     ) {
-        // A customer's outgoing mail went to an MX, not to the watched server.
-        if message.envelope.outgoing().is_some() {
-            return;
-        } else if findings.took_recipient {
+        // A customer's outgoing mail went to an MX or a relay host, not to the watched server.
+        let is_outgoing = message.envelope.outgoing().is_some();
+        if findings.took_recipient && !is_outgoing {
             self.separate_refusals(message, results, findings);
         }
         let address =
@@ -42,13 +41,13 @@ impl Worker<'_> {
             let rejections =
                 results.iter_mut().filter(|it| it.is_rejected_by_host() && address(it).domain() == domain);
             let rejections = Vec::from_iter(rejections);
-            let known = self.known_addresses(domain);
+            let known = if is_outgoing { None } else { self.known_addresses(domain) };
             let has_worked = known.is_some() && findings.took_recipient;
             let known =
                 known.filter(|it| !findings.took_recipient && (!it.is_empty() || !findings.took_sender));
             let Some(mut recipients) = known else {
                 // No probe can tell more. A denial of our address still waits for a repair or a detour.
-                if has_worked || self.may_find_detour(domain) {
+                if has_worked || self.may_find_detour(next_hop, domain) {
                     self.context.repeated.defer(Verdict::Rejected, message.id, rejections);
                 }
                 continue;
@@ -76,9 +75,13 @@ impl Worker<'_> {
         }
     }
 
-    fn may_find_detour(&self, domain: &str) -> bool {
+    fn may_find_detour(&self, next_hop: &NextHop, domain: &str) -> bool {
         let queue = lock(&self.context.queue);
-        queue.fleet().is_some_and(FleetTable::has_keepers) && is_routed(&queue, domain)
+        let is_chosen = match next_hop.source {
+            HostSource::Hosts(_) => true,
+            HostSource::Mx(_) => is_routed(&queue, domain) && !next_hop.may_be_self,
+        };
+        is_chosen && queue.fleet().is_some_and(FleetTable::has_keepers)
     }
 
     /// Gives a transaction of their own to the recipients that a watched host refused by policy while

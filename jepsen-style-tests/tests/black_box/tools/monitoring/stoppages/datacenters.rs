@@ -13,11 +13,17 @@ use serde_json::{Value, json};
 use super::site::{Site, bind_to_source};
 use super::world::is_ready;
 use crate::authentication::own_mail::{keys, publish};
-use crate::fleet::alerts::probed;
+use crate::fleet::alerts::{probed, scrape};
 use crate::fleet::members::{assert_refused, wait_said};
 
 fn number(name: &str, id: u64) -> u64 {
     if name == "la" { id } else { 3 + id }
+}
+
+/// Checks that the alert `name` fires for the datacenter lv.
+fn assert_alert(fleet: &Fleet, name: &str) {
+    let Some(prometheus) = scrape(fleet) else { return };
+    prometheus.wait(&format!("ALERTS{{alertname='Holdfast{name}', cluster='lv'}}"));
 }
 
 #[test]
@@ -55,6 +61,7 @@ fn p1_mail_leaves_a_firewalled_datacenter_through_another() {
     wait_for("the mail", PATIENCE, || site.server.count() == 3);
     assert!(site.server.taken().iter().any(|it| it.digest == Some(digest(&message("large", 900_000)))));
     wait_said(&fleet, "la", "fleet status", "lv: mail for clinic.example leaves through la");
+    assert_alert(&fleet, "MailDetoured");
     assert_eq!(
         api.post(&format!("{route}/check"), Value::Null).assert_text(refused).json()["good"],
         json!(false)
@@ -106,6 +113,7 @@ fn no_light_of_a_fleet_stays_green_without_scanners() {
         "cannot filter mail",
     );
     panel.api().get("/cluster").assert_text("The datacenter lv cannot filter mail");
+    assert_alert(&fleet, "ScannerDown");
 
     // Other domains' mail must still find a node.
     last.kill();
@@ -122,22 +130,35 @@ fn no_light_of_a_fleet_stays_green_without_scanners() {
 
 #[test]
 fn p1_an_operators_route_gets_a_detour_before_its_denial_bounces_mail() {
-    let site = Site::start();
-    let edit = |name: &str, id, text: String| {
+    let (site, upstream, dir) = (Site::start(), Site::start(), tempfile::tempdir().unwrap());
+    let key_file = dir.path().join(KEY_FILE);
+    secret(&key_file, WRAPPING_KEY);
+    let edit = move |name: &str, id, text: String| {
+        let text = smarthost::node_file(&text).replace(KEY_FILE, key_file.to_str().unwrap());
         let lines = text.lines().filter(|it| !it.starts_with("retry_m"));
         bind_to_source(number(name, id), &(Vec::from_iter(lines).join("\n") + "\n"))
     };
-    let fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
+    let fleet = Fleet::unformed(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
+    let panel = fleet.panel();
+    panel.sign_own_mail();
+    panel.nodes.route(PEOPLE, panel.server.address());
+    panel.nodes.route("*", &format!("127.0.0.1:{}", upstream.port));
+    let acme = panel.customer("Acme", "acme.example");
+    panel.dkim_key(&acme.domain_path);
+    let login = panel.credential(&acme, json!({}));
+    fleet.form();
     // A wide route has no postmaster to ask, and a temporary denial looks like throttling.
     let deferring = Site::start();
     deferring.deny_with("450 4.7.1 Client host rejected: cannot find your hostname");
     fleet.run("la", &format!("route set .wide.example --to 127.0.0.1:{}", site.port));
     fleet.route("test.example", &format!("127.0.0.1:{}", deferring.port));
-    [&site, &deferring].iter().for_each(|it| it.turn_away(&[4, 5, 6]));
+    let sites = [&site, &deferring, &upstream];
+    sites.iter().for_each(|it| it.turn_away(&[4, 5, 6]));
     assert_eq!(fleet.send("lv", "one", &["ann@a.wide.example", "ann"], 500).outcome, Outcome::Ok);
-    let counts = || [&site, &deferring].map(|it| it.server.count());
-    wait_for("its fate", PATIENCE, || counts() == [1, 1] || fleet.maillog("lv").contains("status=bounced"));
-    assert_eq!(counts(), [1, 1]);
+    login.connect(fleet.nodes("lv"), 1).send_as("ann@acme.example", "bob@far.example").unwrap();
+    let counts = || sites.map(|it| it.server.count());
+    wait_for("its fate", PATIENCE, || counts() == [1; 3] || fleet.maillog("lv").contains("status=bounced"));
+    assert_eq!(counts(), [1; 3]);
     assert_refused(&fleet, "la", "route check a.wide.example", "it would not go: 550 5.7.1");
     assert_refused(&fleet, "la", "route check test.example", "it defers mail from this address");
 
@@ -185,6 +206,7 @@ fn a_fleet_shows_a_wrong_wrapping_key_and_a_dead_job_of_another_datacenter() {
     });
     assert_refused(&fleet, "la", "fleet status --check", "uptime keeps failing");
     fleet.panel().api().get("/cluster").assert_text("lv has a problem");
+    assert_alert(&fleet, "JobFailing");
     std::fs::remove_dir(&uptime).unwrap();
     fleet.wait_well();
 }
