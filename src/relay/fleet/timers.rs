@@ -1,7 +1,8 @@
-//! Pure. Changes and merges the fleet's timers, so that each has the value of its latest `fleet set`.
+//! Pure. Changes and merges the fleet's timers, so that each keeps its latest `fleet set`.
 //!
-//! A [`Policy`]'s version holds the Unix time of each timer's last change: that of `alone_after_ms` in its
-//! upper half. The state machine keeps the higher version whole, so the leader merges before it proposes.
+//! A [`Policy`]'s version holds the Unix time of each timer's last change, that of
+//! `alone_after_ms` in its upper half. The state machine keeps the higher version whole, so the
+//! leader merges before it proposes.
 
 use holdfast_core::queue::fleet::{Policy, Roster};
 
