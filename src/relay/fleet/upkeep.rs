@@ -1,11 +1,12 @@
 //! The leader's decisions from the reports: merging rosters, fencing, standing alone, and takeovers
 //! without an operator.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::Fence;
-use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetCommand, FleetTable};
+use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetCommand, FleetTable, Roster, Standing};
 
 use super::closing::{fences_due, merge};
 use super::context::FleetContext;
@@ -96,16 +97,57 @@ pub(super) async fn watch_for_silence(context: Arc<FleetContext>, tenure: Arc<Te
         });
         Some((after, Vec::from_iter(mine)))
     };
+    let mut changes = StandingChanges::default();
     loop {
-        tokio::time::sleep(TAKE_OVER_INTERVAL).await;
-        let Some((after, homes)) = context.view(candidates).flatten() else { continue };
+        let found = context.view(|fleet| {
+            changes.note(&fleet.roster, clock::now());
+            candidates(fleet)
+        });
+        let (after, homes) = found.flatten().unwrap_or_default();
         for (home, standing) in homes {
-            let is_silent = clock::now() >= context.peer(home, |peer| peer.led_at) + after;
+            let is_silent =
+                clock::now() >= changes.alive_at(home, context.peer(home, |it| it.led_at)) + after;
             if is_silent && ask_to_close(&context, &tenure, home, standing.epoch).await == Ok(true) {
                 let cluster = context.name_of(home);
                 tracing::warn!(cluster, "fleet: taking over a silent cluster");
                 lock(&context.timed_takeovers).insert(cluster);
             }
         }
+        tokio::time::sleep(TAKE_OVER_INTERVAL).await;
     }
+}
+
+/// Each cluster's standing, and when it was seen to change.
+///
+/// Word of a return can come through the witness before the cluster itself answers again.
+#[derive(Default)]
+struct StandingChanges(BTreeMap<ClusterNumber, (Standing, Option<Instant>)>);
+
+impl StandingChanges {
+    fn note(&mut self, roster: &Roster, now: Instant) {
+        for (number, member) in roster.present() {
+            let known = self.0.entry(number).or_insert((member.standing, None));
+            if known.0 != member.standing {
+                *known = (member.standing, Some(now));
+            }
+        }
+    }
+
+    /// Returns the time from which the silence of `home` counts, whose leader last answered at `led_at`.
+    fn alive_at(&self, home: ClusterNumber, led_at: Instant) -> Instant {
+        self.0.get(&home).and_then(|it| it.1).map_or(led_at, |changed_at| changed_at.max(led_at))
+    }
+}
+
+#[test]
+fn a_return_that_only_the_witness_has_heard_ends_the_silence() {
+    let (mut roster, mut changes, led_at) =
+        (Roster::example(&["la", "lv"]), StandingChanges::default(), clock::now());
+    let at = |s| led_at + Duration::from_secs(s);
+    roster.close(1, 0, None);
+    changes.note(&roster, at(30));
+    assert_eq!(changes.alive_at(1, led_at), led_at, "a new leader waits no longer than the last one");
+    roster.set_state(1, ClusterState::Open);
+    [40, 41].into_iter().for_each(|s| changes.note(&roster, at(s)));
+    assert_eq!([changes.alive_at(1, led_at), changes.alive_at(1, at(50))], [at(40), at(50)]);
 }
