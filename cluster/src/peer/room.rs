@@ -2,7 +2,8 @@
 //!
 //! | new bodies in the append | must stay free |
 //! | --- | --- |
-//! | none, or only those that free space, such as DSNs | one segment |
+//! | none | half a segment, which may be the rest of the open one |
+//! | only those that free space, such as DSNs | one segment |
 //! | mail | half the reserve |
 //! | mail that [blocks the leader's commits](super::refused_body) | two segments |
 
@@ -38,7 +39,8 @@ pub(super) fn has_room(inner: &ClusterShared, request: &AppendEntriesRequest<Typ
             first_mail.get_or_insert(at);
         }
     }
-    if inner.has_room_for(more, draining) {
+    // A full disk has no spare segment once it has opened the last. Only settlements make a new one.
+    if inner.has_room_for(more, draining) || more + draining == 0 && inner.log.has_half_a_segment() {
         return true;
     }
     let commit = request.leader_commit.as_ref().map(position);

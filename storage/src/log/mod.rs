@@ -412,6 +412,12 @@ impl Log {
         self.inner.free_bytes()
     }
 
+    /// True if over half a segment can be written, even if only into the open one.
+    pub fn has_half_a_segment(&self) -> bool {
+        let reports_full = self.inner.reports_full.load(std::sync::atomic::Ordering::Relaxed);
+        !reports_full && self.inner.room_to_move() >= self.inner.segment_bytes / 2
+    }
+
     /// True while so many entries arrive that background work should wait.
     pub(crate) fn is_busy(&self) -> bool {
         self.inner.state().load.is_busy(crate::clock::now())

@@ -208,6 +208,24 @@ fn p1_a_segment_is_given_back_when_the_superblock_says_so() {
     assert!(after > 20, "all was given back after {after} operations");
 }
 
+#[test]
+fn p6_the_last_segment_of_a_full_disk_has_room_for_settlements() {
+    let append = |log: &Log, index| {
+        let entry = common::entry(at(index), common::body(index, SEGMENT as usize / 20));
+        common::wait(log, |done| log.append(vec![entry], done));
+    };
+    let disk = SimDisk::new(1);
+    append(&open(&disk).unwrap(), 0);
+    common::leave_no_room(&disk, 0);
+    let log = open(&disk).unwrap();
+    assert!(log.free_bytes() == 0 && log.has_half_a_segment());
+    log.set_disk_full(true);
+    assert!(!log.has_half_a_segment(), "a drill's full disk");
+    log.set_disk_full(false);
+    (1..10).for_each(|index| append(&log, index));
+    assert!(!log.has_half_a_segment());
+}
+
 /// A full disk, and a segment that must be emptied and does not fit: those that fit are emptied, and bring the room that it needs.
 #[test]
 fn p6_a_segment_that_does_not_fit_keeps_no_other_from_being_emptied() {
