@@ -267,7 +267,9 @@ fn a_flapping_datacenter_stays_out_until_it_has_a_healthy_minute() {
             .iter()
             .map(|from| changes.iter().filter(|at| minute(from).contains::<Instant>(at)).count())
             .max();
-        assert!(most <= Some(2), "{} answered {:#?}", server(number), world.answers(number));
+        // The resolver may ask ny's server at its first return, before that has the new records.
+        let allowed = if number == AT_RESOLVER { 3 } else { 2 };
+        assert!(most <= Some(allowed), "{} answered {:#?}", server(number), world.answers(number));
         most.unwrap()
     });
     println!("changes in a minute by server: {:?}; listed again after {back:.1?}", Vec::from_iter(busiest));
