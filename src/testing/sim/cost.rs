@@ -22,8 +22,9 @@ const TEST: &str = "testing::sim::cost::accepting_a_message_takes_no_more_instru
 
 /// Has each client send `messages` of 4 KiB for a customer whose server is down.
 fn accept(messages: u64) -> Result<(), String> {
-    holdfast_seeded::follow(1);
-    let mut world = World::new(1);
+    let seed = number("HOLDFAST_SEED").unwrap_or(1);
+    holdfast_seeded::follow(seed);
+    let mut world = World::new(seed);
     (1..=NODES).for_each(|id| world.boot(id));
     world.wait_until(Duration::from_secs(60), "a leader and routes", judge::is_ready)?;
     let accepted = Arc::new(AtomicU64::new(0));
