@@ -11,6 +11,7 @@ use holdfast_cluster::Fence;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetCommand, FleetTable, Roster};
 
 use super::context::FleetContext;
+use super::grants::QUIET;
 use super::tenure::Tenure;
 use super::timers::merge_roster;
 use crate::clock;
@@ -36,6 +37,10 @@ pub(super) async fn merge(context: &FleetContext, tenure: &Tenure, heard: &Roste
     if merged == known {
         return Ok(());
     }
+    keep_copies_if_removed_unheard(&mut merged, &known, own, |cluster| {
+        let heard = context.peer(cluster, |peer| peer.heard.clone());
+        heard.is_some_and(|heard| clock::now() < heard.at + QUIET)
+    });
     context.commit(FleetCommand::Merge(merged.clone()), Fence::Term(tenure.term)).await?;
     for (home, member) in
         merged.members.iter().filter(|(n, it)| it.standing.epoch > known.standing(**n).epoch)
@@ -45,6 +50,23 @@ pub(super) async fn merge(context: &FleetContext, tenure: &Tenure, heard: &Roste
         tracing::info!(cluster, epoch, heir, "fleet: closed epoch");
     }
     Ok(())
+}
+
+/// Marks the drained cluster `own` as lost if it learns of its removal while another is silent.
+///
+/// Its copies may then be the last. The roster keeps this verdict, because nobody answers a removed cluster.
+fn keep_copies_if_removed_unheard(
+    merged: &mut Roster,
+    known: &Roster,
+    own: ClusterNumber,
+    is_heard: impl Fn(ClusterNumber) -> bool,
+) {
+    let is_removed = |roster: &Roster| roster.members.get(&own).is_some_and(|it| it.is_removed);
+    let is_news = is_removed(merged) && !is_removed(known);
+    let is_drained = merged.standing(own).state == ClusterState::Drained;
+    if is_news && is_drained && !merged.present().all(|(cluster, _)| is_heard(cluster)) {
+        merged.set_state(own, ClusterState::Lost);
+    }
 }
 
 /// Closes `epoch` of `home` if no lease of this cluster can still run. Returns true if it is closed.
@@ -94,4 +116,21 @@ pub(super) fn fences_due(context: &FleetContext) -> Vec<FleetCommand> {
         keepers.iter().filter(|keeper| *keeper != home).all(has_closed)
     });
     unfenced.into_iter().map(|(home, below)| FleetCommand::Fence { home, below }).collect()
+}
+
+#[test]
+fn only_the_moment_of_its_removal_decides_whether_a_drained_cluster_erases_its_copies() {
+    let mut known = Roster::example(&["la", "lv", "ny"]);
+    known.set_state(0, ClusterState::Drained);
+    let mut removed = known.clone();
+    removed.members.get_mut(&0).unwrap().is_removed = true;
+    let state = |known: &Roster, heard: &[ClusterNumber]| {
+        let mut merged = removed.clone();
+        keep_copies_if_removed_unheard(&mut merged, known, 0, |cluster| heard.contains(&cluster));
+        merged.merge(&removed);
+        merged.standing(0).state
+    };
+    assert_eq!(state(&known, &[1, 2]), ClusterState::Drained);
+    assert_eq!(state(&known, &[1]), ClusterState::Lost);
+    assert_eq!(state(&removed, &[]), ClusterState::Drained);
 }

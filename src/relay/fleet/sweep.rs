@@ -8,7 +8,6 @@ use holdfast_core::queue::fleet::{ClusterState, Custody, Fingerprint, FleetComma
 use holdfast_core::queue::{Message, MessageId, Page, Queue};
 
 use super::context::FleetContext;
-use super::grants::QUIET;
 use super::tenure::{Tenure, nonce};
 use crate::clock;
 use crate::sync::lock;
@@ -78,25 +77,10 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
     ];
     loop {
         for (work, pages) in walks {
-            if work != Work::Erase || saw_its_removal(&context) {
-                walk(&context, &tenure, work, pages).await;
-            }
+            walk(&context, &tenure, work, pages).await;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-}
-
-/// True if each other cluster was heard a moment ago, and so still has the mail that is copied here.
-fn saw_its_removal(context: &FleetContext) -> bool {
-    let others = context
-        .view(|fleet| Vec::from_iter(fleet.roster.present().map(|it| it.0).filter(|it| *it != fleet.own)));
-    let peers = lock(&context.peers);
-    others.iter().flatten().all(|it| {
-        peers
-            .get(it)
-            .and_then(|peer| peer.heard.as_ref())
-            .is_some_and(|heard| clock::now() < heard.at + QUIET)
-    })
 }
 
 /// True while only a copy has shown a living home's new epoch. Its report may name another heir than the ring.
