@@ -1,8 +1,8 @@
 //! Pure. The clusters that may have confirmed changes which this one lacks.
 //!
 //! A primary without a witness cannot know what the others did while it heard nothing. It names
-//! each in a record, so that later members and primaries know too. A successor likewise names a
-//! former primary of whose term it has nothing, because that one may have been forced.
+//! each in a record, so that later members and primaries know too. So does a primary that has
+//! nothing of the term before its own, because the primary of that term may have been forced.
 
 use holdfast_core::queue::fleet::{ClusterNumber, FleetTable, Primacy};
 use holdfast_core::queue::record_change::RecordWrite;
@@ -10,6 +10,10 @@ use holdfast_core::queue::{Queue, feature_level};
 
 use super::roles;
 use crate::tenancy::kind::Kind;
+
+/// A successor that has nothing of the former term takes a multiple of this as its own. The log entry
+/// that gives it the office thus holds that fact too, and no crash can come between the two.
+const GAP_TERMS: u32 = 1000;
 
 fn key(cluster: ClusterNumber) -> String {
     Kind::Awaited.key(&cluster.to_string())
@@ -19,12 +23,30 @@ fn write(cluster: ClusterNumber, is_awaited: bool) -> RecordWrite {
     RecordWrite { key: key(cluster), value: is_awaited.then(|| b"{}".into()), ttl_ms: None }
 }
 
-/// Returns the first write of the successor of `former`. `queue` is that from before it takes office.
-pub(super) fn write_of_successor(queue: &Queue, former: Primacy) -> Option<RecordWrite> {
+/// The key of the last term in which the records were written for a missed term.
+fn noted_term_key() -> String {
+    Kind::Awaited.key("term")
+}
+
+/// Returns the term of the successor of `former`.
+pub(super) fn term_of_successor(queue: &Queue, former: Primacy) -> u32 {
     let has_followed = queue.settings_journal().head().is_some_and(|head| head.primacy == former);
-    let is_keeper = queue.fleet()?.keepers().contains(&former.cluster);
-    (queue.level() >= feature_level::MERGES && is_keeper && !has_followed)
-        .then(|| write(former.cluster, true))
+    let is_keeper = queue.fleet().is_some_and(|fleet| fleet.keepers().contains(&former.cluster));
+    (former.term + 1).next_multiple_of(if has_followed || !is_keeper { 1 } else { GAP_TERMS })
+}
+
+/// Returns the primary's term if it has nothing of the one before, and no record says so yet.
+fn term_after_gap(queue: &Queue) -> Option<u32> {
+    let term = queue.fleet().filter(|_| queue.level() >= feature_level::MERGES)?.roster.primary.term;
+    let is_noted =
+        || queue.records().get(&noted_term_key()).is_some_and(|it| *it.value == *term.to_string().as_bytes());
+    (term > 0 && term.is_multiple_of(GAP_TERMS) && !is_noted()).then_some(term)
+}
+
+/// Returns the write that follows those of [`writes_due`] in the same change, if a term was missed.
+pub(super) fn note_of_gap(queue: &Queue) -> Option<RecordWrite> {
+    let value = Some(term_after_gap(queue)?.to_string().into_bytes());
+    Some(RecordWrite { key: noted_term_key(), value, ttl_ms: None })
 }
 
 pub(super) fn lacks_witness(fleet: &FleetTable) -> bool {
@@ -34,8 +56,8 @@ pub(super) fn lacks_witness(fleet: &FleetTable) -> bool {
 /// Lists them. While there is any, unknown recipients are deferred and nothing is deleted for its age.
 pub fn clusters(queue: &Queue) -> Vec<ClusterNumber> {
     let Some(fleet) = queue.fleet() else { return Vec::new() };
-    let (mut all, lacks_witness) = (fleet.keepers(), lacks_witness(fleet));
-    all.retain(|it| lacks_witness || queue.records().get(&key(*it)).is_some());
+    let (mut all, awaits_all) = (fleet.keepers(), lacks_witness(fleet) || term_after_gap(queue).is_some());
+    all.retain(|it| awaits_all || queue.records().get(&key(*it)).is_some());
     all
 }
 

@@ -48,7 +48,7 @@ pub(super) fn due(queue: &Queue, mut notes: Notes, primacy: Primacy) -> Option<D
     let records = awaited::writes_due(queue, &Vec::from_iter(followers.map(|it| *it.0)), &diverged);
     Some(Due {
         needs_new_term: awaited::lacks_witness(fleet) && records.iter().any(|it| it.value.is_some()),
-        records,
+        records: records.into_iter().chain(awaited::note_of_gap(queue)).collect(),
         source: diverged.into_iter().find(|it| notes.contains_key(it)),
     })
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use holdfast_cluster::Term;
 use holdfast_core::queue::fleet::{ClusterNumber, FleetTable, Primacy};
-use holdfast_core::queue::shared_settings::change::SettingsChange;
 
 use super::follower::Progress;
 use super::messages::{Answer, Ask};
@@ -51,25 +50,15 @@ impl SharedSettings {
         {
             tokio::time::sleep(WORD_OUTLASTED).await;
         }
-        let (own, awaiting) = (fleet.own, awaited::write_of_successor(&lock(&self.queue), former));
+        let (own, next) = (fleet.own, awaited::term_of_successor(&lock(&self.queue), former));
         self.fleet
             .change_roster(move |roster| {
                 if let Some(member) = roster.members.get(&own).filter(|_| roster.primary == former) {
-                    roster.primary =
-                        Primacy { term: former.term + 1, cluster: own, epoch: member.standing.epoch };
+                    roster.primary = Primacy { term: next, cluster: own, epoch: member.standing.epoch };
                 }
             })
             .await?;
         tracing::info!("this cluster is now the fleet's primary");
-        let head = lock(&self.queue).settings_journal().head();
-        if let Some((write, head)) = awaiting.zip(head) {
-            self.change_after(
-                term,
-                head,
-                SettingsChange { records: vec![write], ..SettingsChange::default() },
-            )
-            .await?;
-        }
         Ok(())
     }
 

@@ -221,11 +221,8 @@ impl Fleet {
         }
         if self.head(at).is_some() {
             self.note("primary", at);
-            let records = Vec::from_iter(awaited::write_of_successor(self.queue(at), former));
-            self.edit_roster(at, |it| {
-                it.primary = Primacy { term: former.term + 1, cluster: at as u8, epoch }
-            });
-            self.write(at, SettingsChange { records, ..SettingsChange::default() });
+            let term = awaited::term_of_successor(self.queue(at), former);
+            self.edit_roster(at, |it| it.primary = Primacy { term, cluster: at as u8, epoch });
         }
     }
 
