@@ -119,6 +119,17 @@ local CLOSED = {
   zpaq = '^7kSt\160',
   zst = '^%(\181/\253',
 }
+-- The first bytes of archives that clamd opens, but this search does not. They may contain one of the above.
+local OPAQUE = {
+  '^BZh%d1AY&SY', -- bzip2
+  '^\2537zXZ%z', -- xz
+  "^7z\188\175'\28", -- 7z
+  '^MSCF%z%z%z%z', -- CAB
+  '^07070[127]%x%x%x%x%x%x', -- cpio
+  '^`\234........\2', -- ARJ
+  '^..%-l[hz][%dds]%-', -- LHA
+  '^xar!%z', -- XAR
+}
 -- Bounds of the search in one message: files, unpacked bytes, and archives within archives.
 local FILES_MAX, BYTES_MAX, DEPTH_MAX = 5000, 64 * 2 ^ 20, 4
 local GZIP_HEADER = '\31\139\8\0\0\0\0\0\0\3'
@@ -153,7 +164,8 @@ end
 
 -- Calls `visit` with the name and content of each file. Other than archives, files are only begun.
 local function each_in_zip(search, bytes, visit)
-  local at = 1
+  -- Other bytes may precede the files, as in an archive that unpacks itself.
+  local at = bytes:find('PK\5\6', -1024, true) and bytes:find('PK\3\4', 1, true) or 1
   while search.files > 0 and bytes:sub(at, at + 3) == 'PK\3\4' do
     local method, name_length = little_endian(bytes, at + 8, 2), little_endian(bytes, at + 26, 2)
     local start = at + 30 + name_length + little_endian(bytes, at + 28, 2)
@@ -166,8 +178,8 @@ local function each_in_zip(search, bytes, visit)
       local data = bytes:sub(start, last)
       return method == 8 and gunzip(search, GZIP_HEADER .. data) or method == 0 and data or ''
     end
-    -- Shrunk, reduced, or packed by LZMA, zstd, xz, PPMd or the like. 99 is encrypted.
-    search.found.zip = search.found.zip or method >= 1 and method <= 5 or method == 10 or method >= 14 and method < 99
+    -- Any method but storing and deflate. 99 is encrypted.
+    search.found.unsearched = search.found.unsearched or method ~= 0 and method ~= 8 and method ~= 99
     local is_encrypted = little_endian(bytes, at + 6, 1) % 2 == 1
     local begun = is_encrypted and '' or content(math.min(after - 1, start + 1023))
     visit(bytes:sub(at + 30, at + 29 + name_length), has_members(begun) and content(after - 1) or begun)
@@ -189,6 +201,9 @@ local function search_file(search, bytes, depth)
   for extension, pattern in pairs(CLOSED) do
     search.found[extension] = search.found[extension] or bytes:find(pattern) ~= nil
   end
+  for _, pattern in ipairs(OPAQUE) do
+    search.found.unsearched = search.found.unsearched or bytes:find(pattern) ~= nil
+  end
   -- Programs that unpack RAR skip what precedes it.
   search.found.rar = search.found.rar or bytes:find('Rar!\26\7', 1, true) ~= nil
   local function visit(name, content)
@@ -196,9 +211,12 @@ local function search_file(search, bytes, depth)
     search_file(search, content, depth + 1)
   end
   if depth == DEPTH_MAX then
-    return
+    search.found.unsearched = search.found.unsearched or has_members(bytes)
   elseif bytes:find('^\31\139\8') then
-    visit('', gunzip(search, bytes:sub(1, -9)))
+    local content = gunzip(search, bytes:sub(1, -9))
+    -- Another size in the trailer means that a further stream follows.
+    search.found.unsearched = search.found.unsearched or #content ~= little_endian(bytes, #bytes - 3, 4)
+    visit('', content)
   else
     each_in_zip(search, bytes, visit)
     each_in_tar(search, bytes, visit)
@@ -206,6 +224,7 @@ local function search_file(search, bytes, depth)
 end
 
 -- These rules add no points. Holdfast marks the mail UNCHECKED, because clamd answers OK without looking inside.
+-- An archive that was not searched to its end counts too.
 local function note_closed_archives(task)
   local search = { found = {}, files = FILES_MAX, bytes = BYTES_MAX }
   for _, part in ipairs(task:get_parts() or {}) do
@@ -214,6 +233,7 @@ local function note_closed_archives(task)
       note_name(search, name)
     end
   end
+  search.found.unsearched = search.found.unsearched or search.files <= 0 or search.bytes <= 0
   for extension, is_found in pairs(search.found) do
     if is_found then
       task:insert_result(extension == 'rar' and 'HOLDFAST_RAR' or 'HOLDFAST_RARE_ARCHIVE', 1)

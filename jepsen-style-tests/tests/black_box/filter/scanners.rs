@@ -24,7 +24,8 @@ fn in_zip(file: &[u8]) -> Vec<u8> {
 
 fn in_tar_gz(file: &[u8]) -> Vec<u8> {
     let header = format!("{:\0<124}{:\0<133}{:\0<255}", "a", format!("{:011o}", file.len()), "ustar");
-    [&b"\x1f\x8b\x08\0\0\0\0\0\0\x03"[..], &deflated(&[header.as_bytes(), file].concat()), &[0; 8]].concat()
+    let (tar, gzip) = ([header.as_bytes(), file].concat(), b"\x1f\x8b\x08\0\0\0\0\0\0\x03");
+    [&gzip[..], &deflated(&tar), &[0; 4], &(tar.len() as u32).to_le_bytes()].concat()
 }
 
 fn judge_samples(site: Site) {
@@ -41,6 +42,14 @@ fn judge_samples(site: Site) {
     let attached = |file: Vec<u8>| with_file("The scans.", "scans.dat", &file);
     let zstd = b"\x28\xb5\x2f\xfd and its data";
     site.expect(&attached(in_zip(&in_tar_gz(zstd))), "UNCHECKED");
+    // Nothing shows that these contain no such archive.
+    for start in [&b"BZh91AY&SY"[..], b"\xfd7zXZ\0", b"7z\xbc\xaf\x27\x1c"] {
+        site.expect(&attached(in_zip(&[start, &[7; 99]].concat())), "UNCHECKED");
+    }
+    site.expect(&archive(b"PK\x03\x04\x2e\0\0\0\x0c\0"), "UNCHECKED");
+    site.expect(&attached([in_tar_gz(b"Plain"), in_tar_gz(zstd)].concat()), "UNCHECKED");
+    site.expect(&attached([&b"A stub"[..], &in_zip(zstd), b"PK\x05\x06", &[0; 18]].concat()), "UNCHECKED");
+    site.expect(&attached((0..5).fold(b"Deep".to_vec(), |file, _| in_zip(&file))), "UNCHECKED");
     site.expect(&attached(in_zip(&in_tar_gz(b"A report in plain text"))), "clean");
     site.expect(
         &archive(b"\x78\x9f\x3e\x22\x01\0\x02\x10\x80\x01\0\x08\0\0\0RUN.VBS\0"),
