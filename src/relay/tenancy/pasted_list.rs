@@ -78,12 +78,25 @@ fn split_heading(line: &str) -> (&str, &str) {
     line.split_once(':').filter(is_heading).unwrap_or(("", line))
 }
 
+/// True for a line such as `x.example users`, but not for `x.example REJECT` or `x.example - spam`.
+fn names_a_group(line: &str) -> bool {
+    let is_word = |it: &str| it.chars().all(char::is_alphabetic) && it.contains(char::is_lowercase);
+    line.split_once(' ').is_some_and(|(first, rest)| {
+        first.starts_with(char::is_alphabetic)
+            && !first.contains(['@', ':', ','])
+            && is_host(first)
+            && rest.split_whitespace().all(is_word)
+    })
+}
+
 impl Pasted {
     /// Reads `text`.
     pub fn of(text: &str) -> Pasted {
         let mut pasted = Pasted::default();
-        for line in text.split(['\n', '\r']).map(trim) {
+        let mut lines = text.split(['\n', '\r']).map(trim).filter(|line| !line.is_empty()).peekable();
+        while let Some(line) = lines.next() {
             let is_remark = line.starts_with("//")
+                || names_a_group(line) && lines.peek().is_some_and(|next| next.contains('@'))
                 || line.starts_with('#') && (line.contains(' ') || !line.contains('@'))
                 || line.ends_with(':') && !line.ends_with("::");
             let comment = [" # ", "\t#", " //"].iter().filter_map(|it| line.find(it)).min();
@@ -107,7 +120,7 @@ impl Pasted {
         self.left_out.extend(text.contains(char::is_alphanumeric).then(|| trim(text).into()));
     }
 
-    /// Leaves out a domain that only describes listed addresses, as in the heading `x.example users`.
+    /// Leaves out a domain that only describes listed addresses, as in a spreadsheet's column of domains.
     fn leave_out_descriptions(&mut self) {
         let entries = std::mem::take(&mut self.entries);
         let addresses = entries.iter().filter_map(|it| it.rsplit_once('@')).filter(|it| !it.0.is_empty());
@@ -233,7 +246,12 @@ mod tests {
             ("•a@x.org|b@x.org: fax\nJo [mailto:c@x.org]", "a@x.org|b@x.org|mailto:c@x.org", "fax|Jo"),
             ("Jo <a@x.org<mailto:a@x.org>>", "a@x.org|mailto:a@x.org", ""),
             ("Mail.com senders\ny.org REJECT", "y.org", "Mail.com senders|REJECT"),
-            ("x.org users\na@x.org\nb@y.org\ty.org", "a@x.org|b@y.org", "users|x.org|y.org"),
+            ("x.org users\na@x.org\nb@y.org\ty.org", "a@x.org|b@y.org", "x.org users|y.org"),
+            (
+                "x.org Staff\n\na@y.org\nz.org reject\nw.org spam",
+                "a@y.org|z.org|w.org",
+                "x.org Staff|reject|spam",
+            ),
             ("a@x.org, x.org", "a@x.org|x.org", ""),
         ] {
             let pasted = Pasted::of(text);
