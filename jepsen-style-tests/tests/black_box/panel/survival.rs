@@ -1,9 +1,12 @@
 //! Contacts, counts, pauses, suspensions and recovery codes outlive an upgrade and a restore.
 
+use std::time::Duration;
+
 use jepsen_style_tests::kept;
-use jepsen_style_tests::panel::{ACCOUNTS_LEVEL, PASSWORD, Panel};
+use jepsen_style_tests::panel::{ACCOUNTS_LEVEL, PASSWORD, PATIENCE, Panel};
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::nodes::holdfast;
+use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
 
 use super::log::send;
@@ -23,7 +26,7 @@ fn a_backup_has_contacts_counts_suspensions_and_recovery_codes() {
     wait_figure(&api, &acme.domain_path, "/total/delivered", 1);
     api.patch(&notices, json!({ "addresses": ["oncall@people.example"] })).assert_ok();
     api.patch(&acme.path, json!({ "suspended": true })).assert_ok();
-    said(&panel, &format!("backup {file}"));
+    println!("{}", said(&panel, &format!("backup {file}")));
     panel.nodes.kill_all();
     for id in 1..=3 {
         std::fs::remove_dir_all(panel.nodes.data(id)).unwrap();
@@ -33,9 +36,15 @@ fn a_backup_has_contacts_counts_suspensions_and_recovery_codes() {
     panel.nodes.wait_level(ACCOUNTS_LEVEL);
     println!("{}", said(&panel, &format!("restore {file} --yes")));
     api.get(&notices).assert_text("oncall@people.example");
-    assert_has(&send(&panel, 1, "ann@acme.example").unwrap_err(), &["450 4.2.1"]);
     log_in(&panel.browser(), &person.address, PASSWORD, &codes[0]).assert_ok();
-    assert_eq!(wait_figure(&api, &acme.domain_path, "/total/put_off", 1)["total"]["delivered"], 1);
+    // The journal gives a domain's new owner no line of the batch in which it got the domain.
+    let total = || api.get(&format!("{}/counts?days=400", acme.domain_path)).json()["total"].take();
+    wait_for("a refusal to be counted", PATIENCE, || {
+        assert_has(&send(&panel, 1, "ann@acme.example").unwrap_err(), &["450 4.2.1"]);
+        std::thread::sleep(Duration::from_millis(500));
+        total()["put_off"].as_u64() > Some(0)
+    });
+    assert_eq!(total()["delivered"], 1);
 }
 
 /// `examples/keep_accounts.rs` has written the archive.
