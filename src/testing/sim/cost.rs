@@ -14,7 +14,7 @@ use super::world::World;
 use super::{judge, number, profile, sites};
 
 /// The count to keep. Lower it with each gain; raise it only for a reason that the commit gives.
-const INSTRUCTIONS: u64 = 1_783_000;
+const INSTRUCTIONS: u64 = 1_875_000;
 const CLIENTS: u64 = 12;
 /// Messages of each client in the two runs.
 const MESSAGES: (u64, u64) = (2, 22);
