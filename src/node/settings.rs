@@ -167,6 +167,7 @@ pub(crate) fn delivery_config(
     let signing = signing(config)?;
     Ok(DeliveryConfig {
         detours: Default::default(),
+        late_denials: Default::default(),
         dialer,
         resolver,
         settings,

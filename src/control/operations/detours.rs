@@ -2,8 +2,9 @@
 //!
 //! The leader tries a server that has been down through each tunnel, and then directly. Checks
 //! repeat, so a detour ends when the server admits us, and moves when its datacenter fails.
+//! A way on which the server has lately denied mail after RCPT fails, whatever its check says.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -11,6 +12,7 @@ use holdfast_core::queue::message::TlsRequest;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::host::next_hop::next_hop_under;
 use holdfast_relay::limit_share::LimitShare;
+use holdfast_relay::schedule::DestinationId;
 use holdfast_relay::sync::lock;
 
 use super::context::Operations;
@@ -39,10 +41,11 @@ impl Operations {
     /// Returns those of `domains` that this node does not reach, each with the reason.
     pub(super) async fn unreached_directly(&self, domains: Vec<String>) -> BTreeMap<String, String> {
         let mut tried = self.try_domains(domains.clone(), Way::Compared).await;
-        let failure = |domain| {
+        let failure = |domain: String| {
             tried
                 .remove(&domain)
                 .map_or(Some("no answer in time".into()), Result::err)
+                .or_else(|| self.is_denied_late(&domain, None).then(|| "it denies us after RCPT".into()))
                 .map(|why| (domain, why))
         };
         domains.into_iter().filter_map(failure).collect()
@@ -54,12 +57,31 @@ impl Operations {
         let tries =
             Vec::from_iter(exits.iter().map(|it| self.try_domains(domains.into(), Way::Through(&it.tunnel))));
         for (exit, results) in exits.iter().zip(join_all(tries).await) {
-            for (domain, _) in results.into_iter().filter(|(_, result)| result.is_ok()) {
+            let passed = results.into_iter().filter(|(_, result)| result.is_ok());
+            for (domain, _) in passed.filter(|it| !self.is_denied_late(&it.0, Some(exit))) {
                 reached.entry(domain).or_insert_with(|| exit.clone());
             }
         }
         reached
     }
+
+    fn is_denied_late(&self, domain: &str, exit: Option<&Exit>) -> bool {
+        let (destinations, config) = (self.destinations_of(domain), self.delivery.config());
+        let denials = lock(&config.late_denials);
+        destinations.iter().any(|it| denials.has(it, exit.map(|exit| &*exit.name), clock::now()))
+    }
+
+    /// Returns the destination of a domain's mail for each kind of TLS that a message may ask for.
+    fn destinations_of(&self, domain: &str) -> [DestinationId; 4] {
+        let queue = lock(&self.queue);
+        let route = queue.route(domain).and_then(|(_, entry)| entry.route.as_ref());
+        [TlsRequest::None, TlsRequest::Required, TlsRequest::Waived, TlsRequest::Encrypted]
+            .map(|tls| next_hop_under(route, domain, tls, LimitShare::of(&queue)).destination)
+    }
+}
+
+fn route_of(operations: &Operations, domain: &str) -> String {
+    lock(&operations.queue).route(domain).map(|it| it.0.to_owned()).unwrap_or_default()
 }
 
 impl Detours {
@@ -75,8 +97,10 @@ impl Detours {
     pub(super) async fn renew(&mut self, operations: &Operations, down: &[String]) {
         self.0.retain(|domain, it| it.exit.is_some() || down.contains(domain));
         let is_due = |domain: &&String| {
-            let pause = |it: &Checked| {
-                if it.exit.is_some() && down.contains(domain) { it.pause.min(4 * PAUSES.0) } else { it.pause }
+            let pause = |it: &Checked| match &it.exit {
+                exit if operations.is_denied_late(domain, exit.as_ref()) => PAUSES.0,
+                Some(_) if down.contains(domain) => it.pause.min(4 * PAUSES.0),
+                _ => it.pause,
             };
             self.0.get(*domain).is_none_or(|it| clock::now() >= it.at + pause(it))
         };
@@ -105,9 +129,15 @@ impl Detours {
             let pause = last.map_or(PAUSES.0, |it| PAUSES.1.min(2 * it.pause));
             self.0.insert(domain, Checked { at: clock::now(), pause, exit });
         }
+        let way_of = |domain: &String| {
+            let [destination, ..] = operations.destinations_of(domain);
+            lock(&operations.delivery.config().detours).get(&destination).map(|it| it.through.clone())
+        };
+        let mut begun = Vec::from_iter(begun.into_iter().map(|domain| (way_of(&domain), domain)));
         self.install(operations);
-        for domain in begun {
-            let route = lock(&operations.queue).route(&domain).map(|it| it.0.to_owned()).unwrap_or_default();
+        // Domains may share a destination, and each try on a way that is denied brings a bounce nearer.
+        begun.retain(|(before, domain)| way_of(domain) != *before);
+        for route in BTreeSet::from_iter(begun.iter().map(|(_, domain)| route_of(operations, domain))) {
             operations.delivery.retry_now(operations.waiting_under_route(&route).await);
         }
     }
@@ -115,15 +145,11 @@ impl Detours {
     /// Tells delivery the destinations that have a detour.
     pub(super) fn install(&self, operations: &Operations) {
         let mut tunnels = BTreeMap::new();
-        for (domain, exit) in self.0.iter().filter_map(|(domain, it)| Some((domain, it.exit.as_ref()?))) {
-            let queue = lock(&operations.queue);
-            let route = queue.route(domain).and_then(|(_, entry)| entry.route.as_ref());
-            for tls in [TlsRequest::None, TlsRequest::Required, TlsRequest::Waived, TlsRequest::Encrypted] {
-                tunnels.insert(
-                    next_hop_under(route, domain, tls, LimitShare::of(&queue)).destination,
-                    exit.tunnel.clone(),
-                );
-            }
+        // Of the domains that share a destination, the one that was checked last decides.
+        let mut all = Vec::from_iter(&self.0);
+        all.sort_by_key(|(_, it)| it.at);
+        for (domain, exit) in all.into_iter().filter_map(|(domain, it)| Some((domain, it.exit.as_ref()?))) {
+            tunnels.extend(operations.destinations_of(domain).map(|it| (it, exit.tunnel.clone())));
         }
         *lock(&operations.delivery.config().detours) = tunnels;
     }

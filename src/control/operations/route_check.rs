@@ -18,7 +18,7 @@ use holdfast_relay::deliver::tls::requirement::trust_word;
 use holdfast_relay::schedule::DestinationId;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::View;
-use holdfast_relay::tenancy::evidence::{Watch, waiting_recipient, without_addresses};
+use holdfast_relay::tenancy::evidence::{Watch, listed, waiting_recipient, without_addresses};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -42,7 +42,7 @@ const WOULD_LOOP: &str = "this relay is preferred to it, or as much: mail would 
 enum Asked {
     /// Addresses that the host took before; there may be none.
     Taken(Vec<Mailbox>),
-    /// A waiting recipient or the postmaster, whom the host may not know. Only a denial of this node counts.
+    /// A waiting or listed recipient or the postmaster, whom the host may not know. Only a denial of this node counts.
     Unproven(Mailbox),
 }
 
@@ -258,7 +258,8 @@ impl Operations {
         // A stranger's MX is not ours to question.
         let has_own_hosts =
             route.and_then(|(_, it)| it.route.as_ref()).is_some_and(|it| !it.hosts.is_empty());
-        waiting.or(postmaster.filter(|_| has_own_hosts)).map_or(Asked::Taken(Vec::new()), Asked::Unproven)
+        let known = listed(&queue, domain, 1).pop().filter(|_| queue.fleet().is_some()).or(postmaster);
+        waiting.or(known.filter(|_| has_own_hosts)).map_or(Asked::Taken(Vec::new()), Asked::Unproven)
     }
 
     /// Asks for the addresses, and returns the error if the host's replies show that it refuses us.

@@ -91,13 +91,16 @@ impl Operations {
             let has_failed = Arc::<AtomicBool>::default();
             match facts {
                 Some(facts) => exits.push(Exit {
-                    name,
+                    name: name.clone(),
                     addresses: facts.egress_in_words(),
                     is_open: table.roster.standing(cluster).state == ClusterState::Open,
                     has_failed: has_failed.clone(),
-                    tunnel: Arc::new(move |address| {
-                        Box::pin(open(own.clone(), cluster, has_failed.clone(), address))
-                    }),
+                    tunnel: Tunnel {
+                        through: name,
+                        open: Arc::new(move |address| {
+                            Box::pin(open(own.clone(), cluster, has_failed.clone(), address))
+                        }),
+                    },
                 }),
                 None => silent.push(name),
             }

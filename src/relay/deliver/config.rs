@@ -12,6 +12,7 @@ use super::client::credentials::HostCredentials;
 use super::host::guard::Guard;
 use super::host::next_hop::{Lifetimes, NextHop, without_customer};
 use super::host::resolve::HostResolver;
+use super::late_denials::LateDenials;
 use super::tls::client::ClientTls;
 use crate::clock;
 use crate::config::EightBit;
@@ -40,6 +41,8 @@ pub struct DeliveryConfig {
     pub signing: Option<Signing>,
     /// The destinations that are reached through another datacenter.
     pub detours: Mutex<BTreeMap<DestinationId, Tunnel>>,
+    /// The denials by which a detour is chosen, beside the checks.
+    pub late_denials: Mutex<LateDenials>,
 }
 
 impl DeliveryConfig {

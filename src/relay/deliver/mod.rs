@@ -30,6 +30,7 @@
 //! | `leadership.rs`, `job_signal.rs` | the permit to deliver; the state of one term |
 //! | `in_flight.rs` | open transactions, which a leadership transfer waits for |
 //! | `pulse.rs`, `reach.rs` | evidence of progress; destinations that only other nodes reach |
+//! | `late_denials.rs` | the ways on which a host has denied us after RCPT |
 //! | `attempt.rs`, `diagnostic.rs` | an attempt's results, with typed reply and status codes |
 //!
 //! `tls/report_sender.rs` is a separate task above the engine.
@@ -46,6 +47,7 @@ pub mod host;
 mod in_flight;
 mod job_board;
 mod job_signal;
+pub mod late_denials;
 pub mod leader_actions;
 mod leader_loop;
 mod leadership;

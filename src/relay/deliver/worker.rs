@@ -224,6 +224,7 @@ impl Worker<'_> {
         if let (TransactionEnd::Done(results) | TransactionEnd::Lost(results, _), false) =
             (&mut end, changes_family)
         {
+            self.note_late_denial(next_hop, connection, message, results, &findings);
             if results.iter().any(AttemptResult::is_rejected_by_host) {
                 let usable = (&mut *connection, is_usable);
                 Box::pin(self.examine_rejections(next_hop, usable, message, results, &mut findings)).await;

@@ -35,6 +35,8 @@ pub struct Connection {
     buffer: BytesMut,
     /// The host.
     pub host: Host,
+    /// The datacenter that carries it, on a detour.
+    pub(crate) through: Option<String>,
     /// The extensions in the host's EHLO reply.
     pub offered: Capabilities,
     /// True if a better host or session may be available later.

@@ -81,7 +81,7 @@ impl Repeated {
                     rejection.status = DeliveryStatus::Deferred;
                     continue;
                 }
-                Verdict::Rejected => denies_client(&rejection.diagnostic.text) && !blames_the_mail(rejection),
+                Verdict::Rejected => is_denial(rejection),
                 Verdict::Outdated => count == 1 || !blames_the_mail(rejection),
             };
             if is_unconfirmed && count < UNCONFIRMED_MAX {
@@ -97,6 +97,11 @@ impl Repeated {
         }
         if count == 1 { unconfirmed } else { Vec::new() }
     }
+}
+
+/// True if a rejection denies our address, and says nothing against the mail.
+pub(crate) fn is_denial(rejection: &AttemptResult) -> bool {
+    denies_client(&rejection.diagnostic.text) && !blames_the_mail(rejection)
 }
 
 /// True if a rejection names an address, a mailbox, the size, a parameter or the content (RFC 3463 §3).

@@ -8,10 +8,11 @@ use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::smtp::address::Mailbox;
 
 use super::Worker;
+use crate::clock;
 use crate::deliver::attempt::AttemptResult;
 use crate::deliver::client::connection::Connection;
 use crate::deliver::client::recipient_probe::denies_client;
-use crate::deliver::client::refusal::{Rejection, Verdict};
+use crate::deliver::client::refusal::{Rejection, Verdict, is_denial};
 use crate::deliver::client::transaction_end::Findings;
 use crate::deliver::host::next_hop::{HostSource, NextHop, is_routed};
 use crate::sync::lock;
@@ -72,6 +73,31 @@ impl Worker<'_> {
                 findings.is_outdated = true;
                 findings.parts.push(again);
             }
+        }
+    }
+
+    /// Notes a denial of our address that followed RCPT, so that the mail tries another datacenter.
+    pub(super) fn note_late_denial(
+        &self,
+        next_hop: &NextHop,
+        connection: &mut Connection,
+        message: &Message,
+        results: &[AttemptResult],
+        findings: &Findings,
+    ) {
+        let is_late_denial = |it: &AttemptResult| {
+            (it.is_rejected_by_host() || it.is_deferred() && it.diagnostic.code.is_reply())
+                && !findings.refused_recipients.contains(&it.recipient)
+                && is_denial(it)
+                && self.may_find_detour(
+                    next_hop,
+                    message.envelope.recipients[it.recipient as usize].address.domain(),
+                )
+        };
+        if findings.took_recipient && results.iter().any(is_late_denial) {
+            let (config, through) = (self.context.config.get(), connection.through.as_deref());
+            lock(&config.late_denials).note(&next_hop.destination, through, clock::now());
+            connection.needs_new_connection = true;
         }
     }
 

@@ -63,8 +63,14 @@ pub struct Dialer {
     pub tunnel: Option<Tunnel>,
 }
 
-/// Has another datacenter connect to an address, and returns this end of the connection.
-pub type Tunnel = Arc<dyn Fn(SocketAddr) -> BoxFuture<'static, std::io::Result<DuplexStream>> + Send + Sync>;
+/// A way through another datacenter.
+#[derive(Clone)]
+pub struct Tunnel {
+    /// That datacenter's name.
+    pub through: String,
+    /// Has it connect to an address, and returns this end of the connection.
+    pub open: Arc<dyn Fn(SocketAddr) -> BoxFuture<'static, std::io::Result<DuplexStream>> + Send + Sync>,
+}
 
 impl Dialer {
     fn is_own_greeting(&self, line: &str) -> bool {
@@ -216,7 +222,7 @@ impl Dialer {
         address: SocketAddr,
     ) -> std::io::Result<(Option<IpAddr>, Box<dyn HostStream>)> {
         if let Some(tunnel) = &self.tunnel {
-            return Ok((None, Box::new(tunnel(address).await?)));
+            return Ok((None, Box::new((tunnel.open)(address).await?)));
         }
         let stream = self.connect_directly(address).await?;
         Ok((stream.local_ip(), Box::new(stream)))
@@ -239,6 +245,7 @@ impl Dialer {
             stream,
             buffer: BytesMut::new(),
             host: host.clone(),
+            through: self.tunnel.as_ref().map(|tunnel| tunnel.through.clone()),
             offered: Capabilities::default(),
             is_fallback_host: false,
             has_other_hosts: false,

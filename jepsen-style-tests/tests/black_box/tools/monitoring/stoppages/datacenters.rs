@@ -15,15 +15,17 @@ use super::world::is_ready;
 use crate::authentication::own_mail::{keys, publish};
 use crate::fleet::alerts::{probed, scrape};
 use crate::fleet::members::{assert_refused, wait_said};
+use crate::tools::monitoring::Prometheus;
 
 fn number(name: &str, id: u64) -> u64 {
     if name == "la" { id } else { 3 + id }
 }
 
 /// Checks that the alert `name` fires for the datacenter lv.
-fn assert_alert(fleet: &Fleet, name: &str) {
-    let Some(prometheus) = scrape(fleet) else { return };
-    prometheus.wait(&format!("ALERTS{{alertname='Holdfast{name}', cluster='lv'}}"));
+fn assert_alert(prometheus: Option<&Prometheus>, name: &str) {
+    if let Some(prometheus) = prometheus {
+        prometheus.wait(&format!("ALERTS{{alertname='Holdfast{name}', cluster='lv'}}"));
+    }
 }
 
 #[test]
@@ -61,7 +63,7 @@ fn p1_mail_leaves_a_firewalled_datacenter_through_another() {
     wait_for("the mail", PATIENCE, || site.server.count() == 3);
     assert!(site.server.taken().iter().any(|it| it.digest == Some(digest(&message("large", 900_000)))));
     wait_said(&fleet, "la", "fleet status", "lv: mail for clinic.example leaves through la");
-    assert_alert(&fleet, "MailDetoured");
+    assert_alert(scrape(&fleet).as_ref(), "MailDetoured");
     assert_eq!(
         api.post(&format!("{route}/check"), Value::Null).assert_text(refused).json()["good"],
         json!(false)
@@ -113,7 +115,7 @@ fn no_light_of_a_fleet_stays_green_without_scanners() {
         "cannot filter mail",
     );
     panel.api().get("/cluster").assert_text("The datacenter lv cannot filter mail");
-    assert_alert(&fleet, "ScannerDown");
+    assert_alert(scrape(&fleet).as_ref(), "ScannerDown");
 
     // Other domains' mail must still find a node.
     last.kill();
@@ -152,13 +154,18 @@ fn p1_an_operators_route_gets_a_detour_before_its_denial_bounces_mail() {
     deferring.deny_with("450 4.7.1 Client host rejected: cannot find your hostname");
     fleet.run("la", &format!("route set .wide.example --to 127.0.0.1:{}", site.port));
     fleet.route("test.example", &format!("127.0.0.1:{}", deferring.port));
-    let sites = [&site, &deferring, &upstream];
+    // No check sees a denial that follows RCPT.
+    let late = Site::start();
+    late.deny_late();
+    fleet.route("late.example", &format!("127.0.0.1:{}", late.port));
+    let sites = [&site, &deferring, &upstream, &late];
     sites.iter().for_each(|it| it.turn_away(&[4, 5, 6]));
-    assert_eq!(fleet.send("lv", "one", &["ann@a.wide.example", "ann"], 500).outcome, Outcome::Ok);
+    let recipients = ["ann@a.wide.example", "ann", "ann@late.example"];
+    assert_eq!(fleet.send("lv", "one", &recipients, 500).outcome, Outcome::Ok);
     login.connect(fleet.nodes("lv"), 1).send_as("ann@acme.example", "bob@far.example").unwrap();
     let counts = || sites.map(|it| it.server.count());
-    wait_for("its fate", PATIENCE, || counts() == [1; 3] || fleet.maillog("lv").contains("status=bounced"));
-    assert_eq!(counts(), [1; 3]);
+    wait_for("its fate", PATIENCE, || counts() == [1; 4] || fleet.maillog("lv").contains("status=bounced"));
+    assert_eq!(counts(), [1; 4]);
     assert_refused(&fleet, "la", "route check a.wide.example", "it would not go: 550 5.7.1");
     assert_refused(&fleet, "la", "route check test.example", "it defers mail from this address");
 
@@ -180,6 +187,10 @@ fn a_fleet_shows_a_wrong_wrapping_key_and_a_dead_job_of_another_datacenter() {
     };
     let fleet = Fleet::unformed(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
     publish(fleet.panel(), &keys(fleet.panel(), "new")[0], "active");
+    fleet.panel().nodes.route(PEOPLE, fleet.panel().server.address());
+    let acme = fleet.panel().customer("Acme", "acme.example");
+    fleet.panel().dkim_key(&acme.domain_path);
+    let login = fleet.panel().credential(&acme, json!({}));
 
     fleet.form();
     let set_key = |id: u64, key: &str| {
@@ -206,7 +217,18 @@ fn a_fleet_shows_a_wrong_wrapping_key_and_a_dead_job_of_another_datacenter() {
     });
     assert_refused(&fleet, "la", "fleet status --check", "uptime keeps failing");
     fleet.panel().api().get("/cluster").assert_text("lv has a problem");
-    assert_alert(&fleet, "JobFailing");
+    let prometheus = scrape(&fleet);
+    assert_alert(prometheus.as_ref(), "JobFailing");
     std::fs::remove_dir(&uptime).unwrap();
     fleet.wait_well();
+
+    // This comes last, because a refused mail shows in the status for minutes.
+    set_key(1, &"77".repeat(32));
+    wait_said(&fleet, "lv", "status", "cannot sign");
+    let send = || login.connect(fleet.nodes("lv"), 1).send_as("ann@acme.example", "bob@far.example");
+    assert!(send().unwrap_err().contains("451 4.3.5"));
+    // The alert needs a sample from before a refusal.
+    prometheus.iter().for_each(|it| it.wait("holdfast_sending_refusals_total{reason='cannot_sign'} > 0"));
+    send().unwrap_err();
+    assert_alert(prometheus.as_ref(), "CannotSign");
 }

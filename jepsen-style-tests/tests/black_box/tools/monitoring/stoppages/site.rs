@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
-use jepsen_style_tests::run::customer::Customer;
+use jepsen_style_tests::run::customer::{Chunks, Customer};
 
 pub(super) struct Site {
     pub(super) server: Customer,
@@ -69,6 +69,13 @@ impl Site {
     /// Sets the reply to the recipients of nodes that are turned away.
     pub(super) fn deny_with(&self, reply: &str) {
         self.doorman.set_refusal("RCPT", Some(reply));
+    }
+
+    /// Has the nodes that are turned away get as far as DATA.
+    pub(super) fn deny_late(&self) {
+        self.doorman.set_chunks(Chunks::NotOffered);
+        self.doorman.set_refusal("RCPT", None);
+        self.doorman.set_refusal("DATA", Some("554 5.7.1 Client host rejected"));
     }
 
     fn set_rule(&self, nodes: &[u64], detour: Option<String>) {
