@@ -20,12 +20,16 @@ use crate::sync::lock;
 const INTERVAL: Duration = Duration::from_millis(100);
 /// A longer time between two turns means that this node stood still, and asked no keeper meanwhile.
 const TURN_MAX: Duration = Duration::from_secs(3);
+/// Time for which a keeper's leader must take copies before standing alone ends. Every node asks
+/// for its own reports, and defers mail until it has heard of a keeper.
+const RETURN_AFTER: Duration = Duration::from_secs(2);
 /// Time between two requests to the witness.
 const TAKE_OVER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Decides for as long as the task runs. A step that fails is due again at the next turn.
 pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
     let (mut awake_since, mut last_turn) = (clock::now(), clock::now());
+    let mut keepers = KeepersReturn::default();
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Some((own, mut roster)) = context.view(|fleet| (fleet.own, fleet.roster.clone())) else {
@@ -44,7 +48,8 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
         if now > std::mem::replace(&mut last_turn, now) + TURN_MAX {
             awake_since = now;
         }
-        for command in fences_due(&context).into_iter().chain(commands_due(&context, awake_since, now)) {
+        let commands = commands_due(&context, &mut keepers, awake_since, now);
+        for command in fences_due(&context).into_iter().chain(commands) {
             let alone = if let FleetCommand::Alone(is_alone) = command { Some(is_alone) } else { None };
             match (context.commit(command, Fence::Term(tenure.term)).await, alone) {
                 (Ok(_), Some(true)) => {
@@ -57,14 +62,35 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
     }
 }
 
-fn commands_due(context: &FleetContext, awake_since: Instant, now: Instant) -> Vec<FleetCommand> {
+/// The time since which the leader of some keeper has taken copies.
+#[derive(Default)]
+struct KeepersReturn(Option<Instant>);
+
+impl KeepersReturn {
+    /// Notes whether one does now. Returns true once that has lasted for [`RETURN_AFTER`].
+    fn has_lasted(&mut self, takes_copies: bool, now: Instant) -> bool {
+        self.0 = self.0.or(Some(now)).filter(|_| takes_copies);
+        self.0.is_some_and(|since| now >= since + RETURN_AFTER)
+    }
+}
+
+fn commands_due(
+    context: &FleetContext,
+    keepers: &mut KeepersReturn,
+    awake_since: Instant,
+    now: Instant,
+) -> Vec<FleetCommand> {
     let peers = Vec::from_iter(context.keepers().into_iter().map(|it| context.peer(it, |peer| peer.clone())));
     let queue = lock(&context.queue);
     let Some(fleet) = queue.fleet() else { return Vec::new() };
     let mut due = Vec::new();
     let is_recent = |at: Instant| now < at + AWAY_AFTER;
     let recent = || peers.iter().flat_map(|peer| &peer.heard).filter(|heard| is_recent(heard.at));
-    let has_keeper = peers.is_empty() || recent().any(|heard| heard.report.why_no_copies.is_none());
+    let willing = || recent().filter(|heard| heard.report.why_no_copies.is_none());
+    // A node that has just started is willing before its cluster has a leader.
+    let has_returned = keepers.has_lasted(willing().any(|heard| heard.report.is_leader), now);
+    let has_keeper =
+        peers.is_empty() || if fleet.is_alone { has_returned } else { willing().next().is_some() };
     let alone_after = fleet.roster.policy.alone_after_ms.map(Duration::from_millis);
     let is_overdue = alone_after.is_some_and(|after| peers.iter().all(|peer| now >= peer.usable_at + after));
     let has_asked = !is_recent(awake_since);
@@ -150,4 +176,13 @@ fn a_return_that_only_the_witness_has_heard_ends_the_silence() {
     roster.set_state(1, ClusterState::Open);
     [40, 41].into_iter().for_each(|s| changes.note(&roster, at(s)));
     assert_eq!([changes.alive_at(1, led_at), changes.alive_at(1, at(50))], [at(40), at(50)]);
+}
+
+#[test]
+fn standing_alone_ends_only_after_an_unbroken_return() {
+    let (mut keepers, start) = (KeepersReturn::default(), clock::now());
+    let turns = [(0, true), (1, false), (2, true), (3, true), (4, true), (5, false)];
+    let ended =
+        turns.map(|(s, takes_copies)| keepers.has_lasted(takes_copies, start + Duration::from_secs(s)));
+    assert_eq!(ended, [false, false, false, false, true, false]);
 }
