@@ -9,11 +9,12 @@ use jepsen_style_tests::panel::{PATIENCE, Panel, Tenant};
 use jepsen_style_tests::peers::dovecot::Dovecot;
 use jepsen_style_tests::peers::exim::Exim;
 use jepsen_style_tests::peers::postfix::Postfix;
+use jepsen_style_tests::peers::tls_server::with_port;
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{free_port, wait_for};
 use serde_json::json;
 
-use super::{relay, reply, start};
+use super::{acme, relay, reply, start};
 use crate::filter::assert_has;
 
 /// Keeps a test's questions below ten a second.
@@ -179,7 +180,11 @@ fn counting_proxy(target: String) -> (u16, Arc<Mutex<(usize, usize)>>) {
 fn real_postfix_gets_two_connections_from_ten_thousand_guesses() {
     let Some(server) = postfix(free_port(), KNOWN) else { return };
     let (port, counts) = counting_proxy(server.address());
-    let (panel, acme) = start(&[port]);
+    // A slow run gets over 120 answers. Throttled for these, each further guess would take seconds.
+    let panel = Panel::start_with(&|_, text| {
+        with_port(&text, port).replacen("[smtp]\n", "[smtp]\nrefusals_per_minute = 0\n", 1)
+    });
+    let acme = acme(&panel);
     panel.relay_mailboxes(&acme, &["listed"]);
     relay(&panel, &acme, port);
     choose(&panel, &acme, "list_then_ask", "info");
