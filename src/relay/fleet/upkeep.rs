@@ -67,10 +67,10 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
 struct KeepersReturn(Option<Instant>);
 
 impl KeepersReturn {
-    /// Notes whether one does now. Returns true once that has lasted for [`RETURN_AFTER`].
-    fn has_lasted(&mut self, takes_copies: bool, now: Instant) -> bool {
-        self.0 = self.0.or(Some(now)).filter(|_| takes_copies);
-        self.0.is_some_and(|since| now >= since + RETURN_AFTER)
+    /// Notes the time of the latest such report, if one is recent. Returns true once they span [`RETURN_AFTER`].
+    fn has_lasted(&mut self, latest: Option<Instant>) -> bool {
+        self.0 = latest.map(|at| self.0.unwrap_or(at));
+        self.0.zip(latest).is_some_and(|(first, latest)| latest >= first + RETURN_AFTER)
     }
 }
 
@@ -88,7 +88,7 @@ fn commands_due(
     let recent = || peers.iter().flat_map(|peer| &peer.heard).filter(|heard| is_recent(heard.at));
     let willing = || recent().filter(|heard| heard.report.why_no_copies.is_none());
     // A node that has just started is willing before its cluster has a leader.
-    let has_returned = keepers.has_lasted(willing().any(|heard| heard.report.is_leader), now);
+    let has_returned = keepers.has_lasted(willing().filter(|it| it.report.is_leader).map(|it| it.at).max());
     let has_keeper =
         peers.is_empty() || if fleet.is_alone { has_returned } else { willing().next().is_some() };
     let alone_after = fleet.roster.policy.alone_after_ms.map(Duration::from_millis);
@@ -181,8 +181,8 @@ fn a_return_that_only_the_witness_has_heard_ends_the_silence() {
 #[test]
 fn standing_alone_ends_only_after_an_unbroken_return() {
     let (mut keepers, start) = (KeepersReturn::default(), clock::now());
-    let turns = [(0, true), (1, false), (2, true), (3, true), (4, true), (5, false)];
-    let ended =
-        turns.map(|(s, takes_copies)| keepers.has_lasted(takes_copies, start + Duration::from_secs(s)));
-    assert_eq!(ended, [false, false, false, false, true, false]);
+    // One report stays recent for several turns.
+    let turns = [Some(0), Some(0), Some(0), None, Some(9), Some(10), Some(11), None];
+    let ended = turns.map(|s| keepers.has_lasted(s.map(|s| start + Duration::from_secs(s))));
+    assert_eq!(ended, [false, false, false, false, false, false, true, false]);
 }
