@@ -25,6 +25,8 @@ const PAUSES: (Duration, Duration) = (Duration::from_secs(15), Duration::from_mi
 /// Most domains in one round of checks.
 const CHECKED_MAX: usize = 64;
 
+const LATE_DENIAL: &str = "it denies us after RCPT";
+
 /// The last check of a domain.
 struct Checked {
     at: Instant,
@@ -45,7 +47,7 @@ impl Operations {
             tried
                 .remove(&domain)
                 .map_or(Some("no answer in time".into()), Result::err)
-                .or_else(|| self.is_denied_late(&domain, None).then(|| "it denies us after RCPT".into()))
+                .or_else(|| self.is_denied_late(&domain, None).then(|| LATE_DENIAL.into()))
                 .map(|why| (domain, why))
         };
         domains.into_iter().filter_map(failure).collect()
@@ -72,7 +74,7 @@ impl Operations {
     }
 
     /// Returns the destination of a domain's mail for each kind of TLS that a message may ask for.
-    fn destinations_of(&self, domain: &str) -> [DestinationId; 4] {
+    pub(super) fn destinations_of(&self, domain: &str) -> [DestinationId; 4] {
         let queue = lock(&self.queue);
         let route = queue.route(domain).and_then(|(_, entry)| entry.route.as_ref());
         [TlsRequest::None, TlsRequest::Required, TlsRequest::Waived, TlsRequest::Encrypted]
@@ -113,7 +115,12 @@ impl Detours {
         let (direct, mut begun) =
             (operations.unreached_directly(reached.keys().cloned().collect()).await, Vec::new());
         for domain in due {
-            let (why, last) = (direct.get(&domain), self.0.get(&domain));
+            let last = self.0.get(&domain);
+            // After a slow round the home's denial may have expired. The untried datacenters still come first.
+            let denied = last
+                .and_then(|it| it.exit.as_ref())
+                .filter(|it| operations.is_denied_late(&domain, Some(it)));
+            let why = direct.get(&domain).map(String::as_str).or(denied.map(|_| LATE_DENIAL));
             let exit = why.and(reached.remove(&domain));
             let last =
                 last.filter(|it| it.exit.as_ref().map(|it| &it.name) == exit.as_ref().map(|it| &it.name));

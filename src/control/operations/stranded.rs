@@ -195,12 +195,18 @@ impl Watch {
         let since = |known: &BTreeMap<String, Instant>, all: &[DomainShape]| {
             all.iter().map(|it| (it.domain.clone(), *known.get(&it.domain).unwrap_or(&now))).collect()
         };
+        // A detour also carries mail that asks for its own kind of TLS.
+        let has_usual_way = |it: &DomainShape| {
+            let destination = it.destination.as_deref().map(without_customer);
+            is_ordinary(it)
+                || operations.destinations_of(&it.domain).iter().any(|it| Some(&**it) == destination)
+        };
         down.retain(|it| {
             matches!(it.state, DomainState::Down | DomainState::Deferred | DomainState::Throttled)
-                && is_ordinary(it)
+                && has_usual_way(it)
         });
         self.stuck_since = since(&self.stuck_since, &down);
-        down.retain(is_down);
+        down.retain(|it| is_ordinary(it) && is_down(it));
         self.down_since = since(&self.down_since, &down);
         down.retain(|it| now >= self.down_since[&it.domain] + DOUBT_AFTER);
         down.into_iter().take(ASKED_MAX).map(|it| (it.domain, it.ages.total())).collect()

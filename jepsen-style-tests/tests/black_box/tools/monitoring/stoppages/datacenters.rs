@@ -6,7 +6,7 @@ use jepsen_style_tests::panel::PEOPLE;
 use jepsen_style_tests::panel::filter::section;
 use jepsen_style_tests::panel::smarthost::{self, KEY_FILE, OURS, WRAPPING_KEY};
 use jepsen_style_tests::peers::scanners::Rspamd;
-use jepsen_style_tests::run::sender::message;
+use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{free_port, secret, signal, wait_for};
 use serde_json::{Value, json};
 
@@ -160,8 +160,11 @@ fn p1_an_operators_route_gets_a_detour_before_its_denial_bounces_mail() {
     fleet.route("late.example", &format!("127.0.0.1:{}", late.port));
     let sites = [&site, &deferring, &upstream, &late];
     sites.iter().for_each(|it| it.turn_away(&[4, 5, 6]));
-    let recipients = ["ann@a.wide.example", "ann", "ann@late.example"];
-    assert_eq!(fleet.send("lv", "one", &recipients, 500).outcome, Outcome::Ok);
+    assert_eq!(fleet.send("lv", "one", &["ann@a.wide.example", "ann"], 500).outcome, Outcome::Ok);
+    // Mail that asks for its own kind of TLS has a destination of its own.
+    let waived = [&b"TLS-Required: No\r\n"[..], &message("two", 500)].concat();
+    let mut client = Client::connect(1, &fleet.nodes("lv").smtp(1)).unwrap();
+    assert_eq!(client.transact("two", &["ann@late.example"], &waived).outcome, Outcome::Ok);
     login.connect(fleet.nodes("lv"), 1).send_as("ann@acme.example", "bob@far.example").unwrap();
     let counts = || sites.map(|it| it.server.count());
     wait_for("its fate", PATIENCE, || counts() == [1; 4] || fleet.maillog("lv").contains("status=bounced"));
