@@ -1,6 +1,7 @@
 //! The handles that all parts of custody share, with their ways to commit and to ask.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -58,6 +59,8 @@ pub(super) struct FleetContext {
     pub(super) straggler_kib: Semaphore,
     /// The clusters that the timer has taken over, until the audit log has them.
     pub(super) timed_takeovers: Mutex<BTreeSet<String>>,
+    /// True once this node has proposed its cluster's removal. One that it only reads from the log erases nothing.
+    pub(super) has_proposed_removal: AtomicBool,
 }
 
 impl FleetContext {
@@ -83,6 +86,7 @@ impl FleetContext {
             tenure,
             straggler_kib,
             timed_takeovers,
+            has_proposed_removal: AtomicBool::new(false),
         }
     }
 
@@ -183,6 +187,13 @@ impl FleetContext {
 
     /// Commits a command, and waits until this node has applied it.
     pub(super) async fn commit(&self, change: FleetCommand, fence: Fence) -> Result<CommandResult, String> {
+        if let FleetCommand::Merge(roster) = &change {
+            let removes = |fleet: &FleetTable| {
+                !fleet.own_member().is_removed
+                    && roster.members.get(&fleet.own).is_some_and(|it| it.is_removed)
+            };
+            self.has_proposed_removal.fetch_or(self.view(removes) == Some(true), Ordering::Relaxed);
+        }
         let outcome = match self.propose(change, Bytes::new(), fence).await {
             Ok(proposed) => {
                 let applied = self.cluster.wait_until_applied(proposed.at.index.0 + 1);

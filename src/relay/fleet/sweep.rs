@@ -1,6 +1,7 @@
 //! Walks over the rows when their counts show work: sharing, adopting, or erasing after a removal.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_cluster::Fence;
@@ -77,7 +78,9 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
     ];
     loop {
         for (work, pages) in walks {
-            walk(&context, &tenure, work, pages).await;
+            if work != Work::Erase || context.has_proposed_removal.load(Ordering::Relaxed) {
+                walk(&context, &tenure, work, pages).await;
+            }
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

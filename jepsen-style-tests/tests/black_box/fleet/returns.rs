@@ -46,7 +46,18 @@ fn p5_a_forced_survivor_undoes_nothing_that_two_datacenters_confirmed() {
     fleet.run("ny", "logs retention acme.example --days 40");
     fleet.run("ny", "route set both.example --to 127.0.0.1:2");
 
+    // The two have a majority again, but cannot know what ny did meanwhile.
+    fleet.isolate("ny");
     ["la", "lv"].iter().for_each(|name| fleet.restart(name));
+    wait_said(&fleet, "la", "fleet status", "settings in ny may be missing");
+    wait_for("a change", PATIENCE, || {
+        fleet.ask("la", "route set any.example --to 127.0.0.1:3").status.success()
+    });
+    for at in ["la", "lv"] {
+        wait_replies(&fleet, at, "bob", 250);
+        assert_eq!(replies(&fleet, at, "cy"), [Some(451); 3]);
+    }
+    fleet.mend();
     for at in ["ny", "la", "lv"] {
         ["bob", "cy"].iter().for_each(|name| never_refuses(&fleet, at, name));
         wait_replies(&fleet, at, "eve", 550);
@@ -57,12 +68,15 @@ fn p5_a_forced_survivor_undoes_nothing_that_two_datacenters_confirmed() {
     assert_refused(&fleet, "la", "fleet status --check", "2 conflicts");
     api.get("/cluster").assert_text("has settings in conflict");
     println!("{}", fleet.run("la", "fleet conflicts"));
+    // Each side has closed the other's epoch, so either may be the primary whose route counts.
+    let lost =
+        if fleet.run("la", "export").contains("127.0.0.1:1\"") { "127.0.0.1:2\"" } else { "127.0.0.1:1\"" };
     let open: Value = serde_json::from_str(&fleet.run("la", "fleet conflicts --json")).unwrap();
     for conflict in open["conflicts"].as_array().unwrap() {
         let verb = if conflict["setting"] == "the route of both.example" { "apply" } else { "dismiss" };
         fleet.run("la", &format!("fleet conflicts --{verb} {}", conflict["id"].as_str().unwrap()));
     }
-    assert!(fleet.run("la", "export").contains("127.0.0.1:1\""));
+    wait_said(&fleet, "la", "export", lost);
     fleet.wait_well();
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use holdfast_core::queue::feature_level;
 use holdfast_relay::clock;
-use holdfast_relay::fleet::settings::awaited;
 use holdfast_relay::tenancy::counts::DAY_S;
 use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::retention::{CLEAR_DAYS, Retention};
@@ -76,7 +75,7 @@ impl Service {
             );
             customers.extend(view.names(&Retention::all()).into_iter().zip(view.all(&Retention::all())?));
             // Another datacenter may know of a legal hold.
-            if !awaited::clusters(view.queue()).is_empty() {
+            if !self.operations.shared_settings().awaited(view.queue()).is_empty() {
                 customers.values_mut().for_each(|it| it.held_since = it.held_since.or(Some(view.now())));
             }
             Ok(Policy { now: clock::wall().into(), customers, head })

@@ -6,7 +6,6 @@ use futures_util::future::join_all;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable, Roster};
 use holdfast_relay::clock;
 use holdfast_relay::fleet::Report;
-use holdfast_relay::fleet::settings::awaited;
 use holdfast_relay::fleet::settings::conflict::Conflict;
 use holdfast_relay::fleet::settings::word::SettingsReport;
 use holdfast_relay::sync::lock;
@@ -45,9 +44,8 @@ impl Operations {
             ..FleetStatus::default()
         };
         status.conflicts = Conflict::count(&lock(&self.queue)) as u64;
-        status
-            .awaited
-            .extend(awaited::clusters(&lock(&self.queue)).into_iter().map(|it| roster.name_of(it).into()));
+        let awaited = self.shared_settings().awaited(&lock(&self.queue));
+        status.awaited.extend(awaited.into_iter().map(|it| roster.name_of(it).into()));
         for (&number, member) in roster.members.iter().filter(|(number, it)| *number == own || !it.is_removed)
         {
             let mut line =

@@ -54,7 +54,7 @@ pub(super) fn lacks_witness(fleet: &FleetTable) -> bool {
 }
 
 /// Lists them. While there is any, unknown recipients are deferred and nothing is deleted for its age.
-pub fn clusters(queue: &Queue) -> Vec<ClusterNumber> {
+pub(super) fn clusters(queue: &Queue) -> Vec<ClusterNumber> {
     let Some(fleet) = queue.fleet() else { return Vec::new() };
     let (mut all, awaits_all) = (fleet.keepers(), lacks_witness(fleet) || term_after_gap(queue).is_some());
     all.retain(|it| awaits_all || queue.records().get(&key(*it)).is_some());

@@ -11,6 +11,7 @@ use holdfast_core::queue::service_state::StateItems;
 use holdfast_core::queue::shared_settings::position::Position;
 use holdfast_core::queue::tables::last_changes::SettingId;
 
+use super::unheard::Hearing;
 use crate::fleet::Fleet;
 
 /// A full copy that another cluster is fetching.
@@ -30,6 +31,8 @@ pub struct SharedSettings {
     pub(super) fleet: Fleet,
     /// The latest time at which this node knew every confirmed change.
     pub(super) word: Mutex<Option<Instant>>,
+    /// No other lock is taken while this one is held.
+    pub(super) hearing: Mutex<Hearing>,
     /// The reason why this node's last attempt to follow failed.
     pub(super) trouble: Mutex<Option<String>>,
     /// At most one for each other cluster.
@@ -39,7 +42,7 @@ pub struct SharedSettings {
 impl SharedSettings {
     /// Creates the handle. Nothing runs until [`SharedSettings::start`].
     pub fn new(cluster: Cluster, queue: Arc<Mutex<Queue>>, fleet: Fleet) -> Arc<SharedSettings> {
-        let (word, trouble, copies) = Default::default();
-        Arc::new(SharedSettings { cluster, queue, fleet, word, trouble, copies })
+        let (word, hearing, trouble, copies) = Default::default();
+        Arc::new(SharedSettings { cluster, queue, fleet, word, hearing, trouble, copies })
     }
 }

@@ -83,7 +83,7 @@ pub(super) fn is_recent(time: Option<Instant>) -> bool {
 }
 
 /// True if the settings in `queue` are complete, given the `word` from before they were read.
-pub(crate) fn is_complete(queue: &Queue, word: Option<Instant>) -> bool {
+pub(super) fn is_complete(queue: &Queue, word: Option<Instant>) -> bool {
     has_word(queue, word) && awaited::clusters(queue).is_empty()
 }
 
@@ -145,6 +145,20 @@ impl SharedSettings {
         is_complete(&lock(&self.queue), word)
     }
 
+    /// Lists the clusters that may have confirmed changes which this node lacks in its `queue`.
+    pub fn awaited(&self, queue: &Queue) -> Vec<ClusterNumber> {
+        let (mut all, recorded) =
+            (queue.fleet().map(|it| it.keepers()).unwrap_or_default(), awaited::clusters(queue));
+        let hearing = lock(&self.hearing);
+        all.retain(|it| recorded.contains(it) || !hearing.has_compared(*it));
+        all
+    }
+
+    /// True if what `queue` lacks may be refused for good, given the `word` from before it was read.
+    pub(crate) fn may_refuse(&self, queue: &Queue, word: Option<Instant>) -> bool {
+        has_word(queue, word) && self.awaited(queue).is_empty()
+    }
+
     pub(super) fn notes(&self) -> Notes {
         let heard = self.fleet.heard().into_iter();
         heard.filter_map(|(number, heard)| Some((number, (heard.at, note_in(&heard.report)?)))).collect()
@@ -153,7 +167,17 @@ impl SharedSettings {
     /// Renews this node's word from the latest reports.
     pub(super) fn renew_word(&self, needs_all: bool) {
         let notes = self.notes();
-        let found = word_in(&lock(&self.queue), &notes, needs_all);
+        let found = {
+            let queue = lock(&self.queue);
+            let history = queue.settings_journal().history();
+            let compared = notes.iter().filter(|(_, (at, note))| {
+                is_recent(Some(*at))
+                    && note.primacy.is_some()
+                    && note.head.is_none_or(|it| history.includes(it))
+            });
+            lock(&self.hearing).note(notes.values().map(|it| it.0).max(), compared.map(|it| *it.0));
+            word_in(&queue, &notes, needs_all)
+        };
         let mut word = lock(&self.word);
         *word = found.max(*word);
     }

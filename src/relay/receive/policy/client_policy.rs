@@ -22,7 +22,6 @@ use super::recipient_policy::{self, DomainFacts, RejectReason, RelayRight};
 use super::return_tags;
 use crate::clock;
 use crate::config::OutboundTls;
-use crate::fleet::settings::word;
 use crate::receive::client::Client;
 use crate::receive::context::ListenerContext;
 use crate::receive::filtering;
@@ -177,7 +176,7 @@ impl SessionPolicy for ClientPolicy<'_> {
                 route.map(|route| route.recipient_check).unwrap_or_default(),
                 route.map(|route| (route.greylist, route.require_sender_tls)).unwrap_or_default(),
                 return_tags::look_up(sender, mailbox, |to| queue.lookup_mailbox(to)),
-                queue.is_blank() || !word::is_complete(&queue, word),
+                queue.is_blank() || !self.context.intake.shared_settings().may_refuse(&queue, word),
             )
         };
         let callout = Callout::of(check, listing, mailbox);

@@ -15,7 +15,6 @@ use crate::clock;
 use crate::config::{Cloud, Config};
 use crate::counters::Counters;
 use crate::dns::sender_records::SenderRecords;
-use crate::fleet::settings::word;
 use crate::receive::intake::Intake;
 use crate::signing::Signing;
 use crate::tenancy::domain::Owner;
@@ -146,7 +145,7 @@ impl Smarthost {
         result.map_err(|denial| {
             // A cluster that lost its disks has neither routes nor proven domains.
             let is_complete = Intake::is_recent(complete)
-                && word::is_complete(&queue, word)
+                && self.intake.shared_settings().may_refuse(&queue, word)
                 && (!queue.is_blank() || credential.is_ok() || Owner::exists(&queue));
             let rests_on_absence =
                 matches!(denial, Denial::Unknown | Denial::ForeignSender | Denial::ForeignAuthor);
