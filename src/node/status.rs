@@ -102,7 +102,7 @@ pub(super) fn publish_status(
         ];
         let mut fleet_problems =
             cluster.leading().map(|_| fleet_health::problems(&intake.queue())).unwrap_or_default();
-        let mut jobs = BTreeMap::new();
+        let (awaited, mut jobs) = (intake.shared_settings().awaited_names(), BTreeMap::new());
         for (name, state) in background.states().into_iter().filter(|(_, it)| *it != JobState::default()) {
             fleet_problems.extend(state.problem(name));
             jobs.insert(name.into(), state);
@@ -144,6 +144,7 @@ pub(super) fn publish_status(
             reach: Arc::unwrap_or_clone(delivery.reach()),
             jobs,
             fleet_problems,
+            awaited,
             steering: steering.beacon().map(Box::new),
         };
         status.encode()

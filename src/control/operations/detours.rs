@@ -33,6 +33,8 @@ struct Checked {
     pause: Duration,
     /// The way that its mail takes; `None` for the direct one.
     exit: Option<Exit>,
+    /// The datacenters that were tried since the direct way was.
+    tried: BTreeSet<String>,
 }
 
 /// The detours of one term.
@@ -117,11 +119,17 @@ impl Detours {
         for domain in due {
             let last = self.0.get(&domain);
             // After a slow round the home's denial may have expired. The untried datacenters still come first.
+            let mut tried = last.map(|it| it.tried.clone()).unwrap_or_default();
             let denied = last
                 .and_then(|it| it.exit.as_ref())
+                .filter(|_| reached.get(&domain).is_some_and(|next| !tried.contains(&next.name)))
                 .filter(|it| operations.is_denied_late(&domain, Some(it)));
             let why = direct.get(&domain).map(String::as_str).or(denied.map(|_| LATE_DENIAL));
             let exit = why.and(reached.remove(&domain));
+            match &exit {
+                Some(exit) => _ = tried.insert(exit.name.clone()),
+                None => tried.clear(),
+            }
             let last =
                 last.filter(|it| it.exit.as_ref().map(|it| &it.name) == exit.as_ref().map(|it| &it.name));
             if let Some(exit) = exit.as_ref().filter(|_| last.is_none()) {
@@ -134,7 +142,7 @@ impl Detours {
                 begun.push(domain.clone());
             }
             let pause = last.map_or(PAUSES.0, |it| PAUSES.1.min(2 * it.pause));
-            self.0.insert(domain, Checked { at: clock::now(), pause, exit });
+            self.0.insert(domain, Checked { at: clock::now(), pause, exit, tried });
         }
         let way_of = |domain: &String| {
             let [destination, ..] = operations.destinations_of(domain);

@@ -92,6 +92,9 @@ pub struct NodeStatus {
     /// problems of `jobs`, so that a version without that field shows them too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fleet_problems: Vec<String>,
+    /// The datacenters whose changes of settings it may lack.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub awaited: Vec<String>,
     /// Its part in steering.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steering: Option<Box<Beacon>>,

@@ -94,7 +94,11 @@ impl ClusterFacts {
                 status.reach.stranded.first().map(|it| format!("mail for {} is stranded", it.domain));
             let expired = status.certificates.iter().filter(|it| it.expiry() == Expiry::Expired);
             let expired = expired.map(|it| format!("its certificate {} has expired", it.setting));
-            for problem in status.problems().into_iter().chain(refusal).chain(stranded).chain(expired) {
+            let awaited = status.awaited.iter().map(|name| {
+                format!("it may lack changes of {name}, so it answers unknown recipients with 451")
+            });
+            let problems = status.problems().into_iter().chain(refusal).chain(stranded).chain(expired);
+            for problem in problems.chain(awaited) {
                 self.problems.entry(problem).or_default().push(*id);
             }
             self.detours.extend(status.detours_in_words());
@@ -179,5 +183,13 @@ fn an_expired_certificate_of_any_node_reaches_the_fleet() {
     let json = r#"{"egress": [], "certificates": [{"setting": "[smtp] tls_cert", "path": "", "expires_unix_s": 0}]}"#;
     let facts = ClusterFacts::of(vec![(2, serde_json::from_str(json).ok())]);
     let problem = "node 2 of la: its certificate [smtp] tls_cert has expired";
+    assert_eq!(facts.all_problems("la", &BTreeMap::new()), [problem]);
+}
+
+#[test]
+fn the_doubt_of_a_follower_reaches_the_fleet() {
+    let facts =
+        ClusterFacts::of(vec![(3, serde_json::from_str(r#"{"egress": [], "awaited": ["ny"]}"#).ok())]);
+    let problem = "node 3 of la: it may lack changes of ny, so it answers unknown recipients with 451";
     assert_eq!(facts.all_problems("la", &BTreeMap::new()), [problem]);
 }

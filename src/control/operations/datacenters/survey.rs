@@ -44,8 +44,7 @@ impl Operations {
             ..FleetStatus::default()
         };
         status.conflicts = Conflict::count(&lock(&self.queue)) as u64;
-        let awaited = self.shared_settings().awaited(&lock(&self.queue));
-        status.awaited.extend(awaited.into_iter().map(|it| roster.name_of(it).into()));
+        status.awaited = self.shared_settings().awaited_names();
         for (&number, member) in roster.members.iter().filter(|(number, it)| *number == own || !it.is_removed)
         {
             let mut line =

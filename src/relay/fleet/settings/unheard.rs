@@ -14,7 +14,7 @@ const BREAK: Duration = Duration::from_secs(10);
 /// What one node has heard since its start, or since the last break.
 #[derive(Default)]
 pub(super) struct Hearing {
-    /// The time of the latest report of any other cluster.
+    /// The time of the latest report of any other cluster that has a quorum.
     latest: Option<Instant>,
     /// The clusters that were heard to have no change which this node lacks.
     compared: BTreeSet<ClusterNumber>,

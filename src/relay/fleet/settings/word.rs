@@ -142,7 +142,7 @@ impl SharedSettings {
     /// True if this node knows every change of settings that was confirmed a few seconds ago.
     pub fn is_current(&self) -> bool {
         let word = self.word();
-        is_complete(&lock(&self.queue), word)
+        self.is_current_in(&lock(&self.queue), word)
     }
 
     /// Lists the clusters that may have confirmed changes which this node lacks in its `queue`.
@@ -154,9 +154,16 @@ impl SharedSettings {
         all
     }
 
-    /// True if what `queue` lacks may be refused for good, given the `word` from before it was read.
-    pub(crate) fn may_refuse(&self, queue: &Queue, word: Option<Instant>) -> bool {
-        has_word(queue, word) && self.awaited(queue).is_empty()
+    /// Names the clusters of [`SharedSettings::awaited`].
+    pub fn awaited_names(&self) -> Vec<String> {
+        let queue = lock(&self.queue);
+        let name = |cluster| Some(queue.fleet()?.roster.name_of(cluster).into());
+        self.awaited(&queue).into_iter().filter_map(name).collect()
+    }
+
+    /// Answers [`SharedSettings::is_current`] for a locked `queue`, given the `word` from before the lock.
+    pub(crate) fn is_current_in(&self, queue: &Queue, word: Option<Instant>) -> bool {
+        is_complete(queue, word) && self.awaited(queue).is_empty()
     }
 
     pub(super) fn notes(&self) -> Notes {
@@ -170,12 +177,12 @@ impl SharedSettings {
         let found = {
             let queue = lock(&self.queue);
             let history = queue.settings_journal().history();
-            let compared = notes.iter().filter(|(_, (at, note))| {
-                is_recent(Some(*at))
-                    && note.primacy.is_some()
-                    && note.head.is_none_or(|it| history.includes(it))
+            // A cluster without a quorum names no primary, and may lack the change that forced another.
+            let working = || notes.iter().filter(|(_, (_, note))| note.primacy.is_some());
+            let compared = working().filter(|(_, (at, note))| {
+                is_recent(Some(*at)) && note.head.is_none_or(|it| history.includes(it))
             });
-            lock(&self.hearing).note(notes.values().map(|it| it.0).max(), compared.map(|it| *it.0));
+            lock(&self.hearing).note(working().map(|(_, it)| it.0).max(), compared.map(|it| *it.0));
             word_in(&queue, &notes, needs_all)
         };
         let mut word = lock(&self.word);

@@ -176,7 +176,7 @@ impl SessionPolicy for ClientPolicy<'_> {
                 route.map(|route| route.recipient_check).unwrap_or_default(),
                 route.map(|route| (route.greylist, route.require_sender_tls)).unwrap_or_default(),
                 return_tags::look_up(sender, mailbox, |to| queue.lookup_mailbox(to)),
-                queue.is_blank() || !self.context.intake.shared_settings().may_refuse(&queue, word),
+                queue.is_blank() || !self.context.intake.shared_settings().is_current_in(&queue, word),
             )
         };
         let callout = Callout::of(check, listing, mailbox);

@@ -145,7 +145,7 @@ impl Smarthost {
         result.map_err(|denial| {
             // A cluster that lost its disks has neither routes nor proven domains.
             let is_complete = Intake::is_recent(complete)
-                && self.intake.shared_settings().may_refuse(&queue, word)
+                && self.intake.shared_settings().is_current_in(&queue, word)
                 && (!queue.is_blank() || credential.is_ok() || Owner::exists(&queue));
             let rests_on_absence =
                 matches!(denial, Denial::Unknown | Denial::ForeignSender | Denial::ForeignAuthor);
