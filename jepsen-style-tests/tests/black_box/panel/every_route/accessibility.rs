@@ -11,15 +11,20 @@ const CALLERS: &str = "VARM";
 
 #[test]
 fn axe_passes_the_pages_of_a_customer_in_chromium() {
-    audit_routes(true);
+    audit_routes(|row| row.takes("customer"));
+}
+
+#[test]
+fn axe_passes_the_pages_of_the_staff_in_chromium() {
+    audit_routes(|row| row.pattern.starts_with("/staff"));
 }
 
 #[test]
 fn axe_passes_all_other_pages_in_chromium() {
-    audit_routes(false);
+    audit_routes(|row| !row.takes("customer") && !row.pattern.starts_with("/staff"));
 }
 
-fn audit_routes(of_customer: bool) {
+fn audit_routes(is_wanted: fn(&Row) -> bool) {
     let Some(chromium) = Chromium::find() else { return };
     let mut world = World::start(CALLERS);
     let visit = |row: &Row| {
@@ -39,12 +44,11 @@ fn audit_routes(of_customer: bool) {
             json!({ "route": row.route(), "path": call.path, "cookies": caller.cookies, "fields": fields })
         })
     };
-    let is_due =
-        |row: &&Row| !row.is_api() && row.takes("customer") == of_customer && row.pattern != "/logout";
+    let is_due = |row: &&Row| !row.is_api() && is_wanted(row) && row.pattern != "/logout";
     let mut visits: Vec<Value> = rows().iter().filter(is_due).filter_map(visit).collect();
     // New recovery codes void those that the other forms carry.
     visits.sort_by_key(|visit| visit["route"] == "POST /account/recovery-codes");
-    assert!(visits.len() > 20);
+    assert!(visits.len() > 8);
     chromium.run(&mut world.panel, "audit.py", json!({ "visits": visits }));
 }
 
