@@ -101,6 +101,8 @@ class Customer:
         ids = {**self.ids, "item": self.ids.get(operation.path.rsplit("/", 1)[1], self.ids["item"])}
         if operation.path.endswith("{directory}/certificate"):
             ids.update(SETUP["microsoft"])
+        if operation.path.endswith("/confirmation"):
+            ids["person"] = ids["administrator"]
         return {p.name: ids.get(p.name) or member(p.name) for p in operation.path_parameters}
 
     def send_example(self, operation):

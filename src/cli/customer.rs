@@ -89,7 +89,7 @@ fn print_sso(sso: &SingleSignOn) {
 
 fn print_usage(all: &[Usage]) {
     let Some(first) = all.first() else { return println!("There was no customer in that month.") };
-    let row = |cells: [String; 7], name: &str| {
+    let row = |cells: [String; 8], name: &str| {
         println!("{}  {name}", cells.map(|cell| format!("{cell:>11}")).join(" "));
     };
     println!("Usage in {} (UTC). Mail is counted in recipients.", first.month);

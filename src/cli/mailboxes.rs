@@ -10,6 +10,8 @@ use clap::Subcommand;
 use holdfast_control::admin::answers::mailboxes::{List, ListItem};
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::Target;
+use holdfast_control::admin::customer::HolderChange;
+use holdfast_control::customers::holders::HolderUpdate;
 use holdfast_core::queue::tables::mailboxes::{ListChange, MAILBOXES_MAX, address};
 use holdfast_relay::import::address::{self as typed, ListEntry};
 use holdfast_relay::import::difference::Difference;
@@ -67,6 +69,37 @@ pub(super) enum MailboxCommand {
     List {
         /// The domain
         domain: Option<String>,
+        #[command(flatten)]
+        access: Access,
+    },
+    /// Show who is behind a customer's mailbox, or say that it has changed hands
+    Holder {
+        /// Any of the mailbox's addresses
+        address: String,
+        /// Somebody new has it, and sees nothing from before
+        #[arg(long)]
+        new: bool,
+        /// Undo a removal or --new: its user sees the earlier mail again
+        #[arg(long, conflicts_with = "new")]
+        same: bool,
+        #[command(flatten)]
+        access: Access,
+    },
+    /// Set all further addresses of a customer's mailbox, and whether it is a group
+    Join {
+        /// The main address
+        address: String,
+        /// The further addresses. Any that it has besides these become mailboxes by themselves
+        aliases: Vec<String>,
+        /// The addresses that it gains were already this person's, who then sees their earlier mail
+        #[arg(long)]
+        same_person: bool,
+        /// It is a group: its members get no digests, and cannot log in as the group
+        #[arg(long)]
+        group: bool,
+        /// A mailbox that gets the group's digests; repeat for several [default: the quarantine managers]
+        #[arg(long = "manager", value_name = "ADDRESS", requires = "group")]
+        managers: Vec<String>,
         #[command(flatten)]
         access: Access,
     },
@@ -253,11 +286,37 @@ pub(super) fn run(command: MailboxCommand) -> anyhow::Result<()> {
             }
             Ok(())
         }
+        MailboxCommand::Holder { address, new, same, access } => {
+            holder(address, new.then_some(HolderChange::New).or(same.then_some(HolderChange::Same)), &access)
+        }
+        MailboxCommand::Join { address, aliases, same_person, group, managers, access } => {
+            let update = HolderUpdate { aliases, managers: group.then_some(managers), same_person };
+            holder(address, Some(HolderChange::Addresses(update)), &access)
+        }
         MailboxCommand::Drop { domain, access } => {
             let present = listed_domain(&access, &domain)?;
             change_list(&access, &present.domain, ListChange::Drop, present.changed_by).map(drop)
         }
     }
+}
+
+fn holder(address: String, change: Option<HolderChange>, access: &Access) -> anyhow::Result<()> {
+    access.show(&access.call(Target::Any, &calls::mailbox_holder(address, change))?, |it| {
+        match it.managers.as_deref() {
+            None => println!("{}: a person", it.address),
+            Some([]) => println!("{}: a group, whose digests go to the quarantine managers", it.address),
+            Some(managers) => {
+                println!("{}: a group, whose digests go to {}", it.address, managers.join(", "))
+            }
+        }
+        if !it.aliases.is_empty() {
+            println!("further addresses: {}", it.aliases.join(", "));
+        }
+        if let Some(since) = it.since {
+            println!("only administrators see mail to {} from before {since}", it.newest.join(", "));
+        }
+    });
+    Ok(())
 }
 
 fn print_summary(list: &List) {

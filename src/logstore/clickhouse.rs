@@ -282,7 +282,7 @@ impl ClickHouse {
         for any in [
             asked,
             only_domain,
-            Vec::from_iter(scope.mailbox.clone()),
+            Vec::from_iter(scope.names().cloned()),
             Vec::from_iter(outcome.map(String::from)),
         ]
         .iter()

@@ -113,7 +113,7 @@ impl Store {
             Some(_) => wanted.read_above.unwrap_or(Time(u64::MAX)),
         };
         let mailbox_of =
-            |address: &str| scope.mailbox.clone().filter(|name| address.to_lowercase().contains(name));
+            |address: &str| scope.names().find(|name| address.to_lowercase().contains(*name)).cloned();
         let is_queued = |id: MessageId| self.spool.live().state.splitter.is_queued(&id.to_string());
         let mut search = Search::new(Sight { scope, mailbox_of: &mailbox_of }, &wanted, &is_queued);
         // JSON spells these two in another way.

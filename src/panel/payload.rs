@@ -2,6 +2,7 @@
 
 use axum::response::Response;
 use bytes::Bytes;
+use holdfast_control::customers::warnings::Warnings;
 use holdfast_relay::tenancy::Version;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::Serialize;
@@ -112,6 +113,32 @@ impl Success for () {
 
     fn describe(_: &mut SchemaGenerator) -> Value {
         json!({ "description": "Done" })
+    }
+}
+
+/// The answer to a removal has no body, so a header carries its warnings.
+impl Success for Warnings {
+    const STATUS: u16 = 204;
+
+    fn write(self) -> Response {
+        let (mut response, mut text) = (().write(), String::new());
+        for unit in json!(self.warnings).to_string().encode_utf16() {
+            match u8::try_from(unit).ok().filter(u8::is_ascii) {
+                Some(byte) => text.push(byte.into()),
+                None => text += &format!("\\u{unit:04x}"),
+            }
+        }
+        response::add_header(&mut response, "warnings", &text);
+        response
+    }
+
+    fn describe(schemas: &mut SchemaGenerator) -> Value {
+        with_header(
+            <() as Success>::describe(schemas),
+            "Warnings",
+            "string",
+            "What was erased or weakened, as a JSON array of texts.",
+        )
     }
 }
 

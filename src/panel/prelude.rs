@@ -11,4 +11,5 @@ pub use super::payload::{ApiResult, Created, Csv, Json, JsonOrCsv, Tagged};
 pub use super::reply::{PageResult, Reply, Screen};
 pub use super::routes::{Route, Routes};
 pub use super::ui::{self, Tone};
+pub use holdfast_control::customers::warnings::Warnings;
 pub use holdfast_relay::tenancy::ServiceError;

@@ -111,6 +111,11 @@ pub fn callout(tone: Tone, body: Markup) -> Markup {
     html! { div.callout.(tone.class()) { (body) } }
 }
 
+/// Renders what a change would erase or weaken, if anything.
+pub fn warnings(all: &[String]) -> Markup {
+    html! { @if !all.is_empty() { (callout(Tone::Warn, html! { @for text in all { p { (prose(text)) } } })) } }
+}
+
 /// Renders a numbered checklist.
 pub fn steps(steps: Vec<Step>) -> Markup {
     html! {

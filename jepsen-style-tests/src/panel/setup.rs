@@ -158,6 +158,24 @@ impl Panel {
         Person::accept(self.browser(), &link, &tenant.path, &format!("{name}@{PEOPLE}"))
     }
 
+    /// Has an administrator allow marked staff to read the customer's quarantined mail.
+    pub fn allow_reading(&self, tenant: &Tenant, administrator: &Person) {
+        let form =
+            administrator.browser.open(&format!("{}/settings", tenant.path)).form_with("content_access_days");
+        administrator.browser.submit(form.set("content_access_days", "1")).assert_ok();
+    }
+
+    /// Confirms an account that staff have invited, by its TXT record.
+    pub fn confirm(&self, tenant: &Tenant, person: &Person) {
+        let people = format!("{}/people", tenant.path);
+        let id = self.api().get(&format!("{people}?q={}", person.address)).string("/items/0/id");
+        let record = |field| {
+            self.api().get(&format!("{people}/{id}")).string(&format!("/confirmation_record/{field}"))
+        };
+        self.dns.set(&record("name"), "TXT", &[&record("value")]);
+        self.api().post(&format!("{people}/{id}/confirmation"), Value::Null).assert_ok();
+    }
+
     /// Logs a mailbox user in by a link. The domain must relay to [`Panel::server`] and allow it.
     pub fn mailbox_user(&self, address: &str) -> Browser {
         let (browser, index) = (self.browser(), self.mails(address).len());

@@ -11,6 +11,8 @@
 //! | `kept/commit-8268fad.tar.gz` | level 12, with a customer's mailboxes, an export, stories and receipts |
 //! | `kept/feature-15.tar.gz` | a fleet's primary: shared and adopted mail, copies, DSNs, receipts |
 //! | `kept/feature-20.tar.gz` | the same after a merge of settings, with a conflict |
+//! | `kept/commit-e60893a2.tar.gz` | users' mail, senders and links; `filter/people.rs` opens it |
+//! | `kept/feature-21.tar.gz` | the same with joined addresses, a group and a new holder |
 //! | `kept/tag-1007.tar.gz` | mail in two quarantines; `filter/sharing.rs` opens it |
 //! | `kept/feature-16.tar.gz` | outgoing mail, keys, credentials, limits; `authentication::sending` opens it |
 

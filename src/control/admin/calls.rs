@@ -30,7 +30,7 @@ use super::api::Request;
 use super::audit::AuditRequest;
 use super::backup::BackupRequest;
 use super::config::{ConfigItem, ConfigRequest};
-use super::customer::{CustomerRequest, ListedDirectory, Standing};
+use super::customer::{CustomerRequest, HolderChange, ListedDirectory, Standing};
 use super::drill::{DrillAction, DrillRequest};
 use super::fleet::{FleetRequest, TimersSet};
 use super::node::NodeRequest;
@@ -38,6 +38,7 @@ use super::quarantine::QuarantineRequest;
 use super::sending::{Case, Cases, SendingRequest};
 use crate::customers::directories::info::DirectoryInfo;
 use crate::customers::directories::manage::SyncTerms;
+use crate::customers::holders::MailboxHolder;
 use crate::customers::quarantine::operator::{Progress, Selection, Work};
 use crate::customers::sending::suspensions::LimitsUpdate;
 use crate::customers::sso::settings::SingleSignOn;
@@ -313,6 +314,11 @@ pub fn node_resume() -> Call<Resumed> {
 /// Suspends a customer, or lifts that.
 pub fn customer_suspend(customer: String, suspends: bool) -> Call<Standing> {
     call(Request::Customer(CustomerRequest::Suspend { customer, suspends }))
+}
+
+/// Tells who is behind a customer's mailbox, after any `change`.
+pub fn mailbox_holder(address: String, change: Option<HolderChange>) -> Call<MailboxHolder> {
+    call(Request::Customer(CustomerRequest::Holder { address, change }))
 }
 
 /// Reads a customer's single sign-on, after lifting its requirement if `allows_passwords`.

@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 
 use crate::customers::directories::info::DirectoryInfo;
 use crate::customers::directories::manage::SyncTerms;
+use crate::customers::filter::mailbox::Place;
+use crate::customers::holders::HolderUpdate;
 use crate::customers::sso::settings::SingleSignOnUpdate;
 use crate::customers::{Caller, Service};
 use crate::operations::error::OperationError;
@@ -44,11 +46,30 @@ pub enum CustomerRequest {
         /// True to let passwords work again first.
         allows_passwords: bool,
     },
+    /// Shows or changes who is behind a mailbox.
+    Holder {
+        /// Any of its addresses.
+        address: String,
+        /// The change.
+        change: Option<HolderChange>,
+    },
     /// Lists all customers' usage.
     Usage {
         /// The UTC month; the running one by default.
         month: Option<String>,
     },
+}
+
+/// A change of who is behind a mailbox.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "snake_case")]
+pub enum HolderChange {
+    /// Somebody new has it.
+    New,
+    /// It did not change hands when it last began.
+    Same,
+    /// It has these addresses and managers.
+    Addresses(HolderUpdate),
 }
 
 /// Whether a customer is suspended.
@@ -87,6 +108,11 @@ impl CustomerRequest {
             CustomerRequest::Sso { customer, allows_passwords: true } => {
                 ("customer sso --allow-passwords", customer)
             }
+            CustomerRequest::Holder { address, change } => match change.as_ref()? {
+                HolderChange::New => ("mailbox holder --new", address),
+                HolderChange::Same => ("mailbox holder --same", address),
+                HolderChange::Addresses(_) => ("mailbox join", address),
+            },
             CustomerRequest::Sso { .. }
             | CustomerRequest::Directories { .. }
             | CustomerRequest::Usage { .. } => return None,
@@ -134,6 +160,23 @@ async fn carry_out(caller: &Caller, request: &CustomerRequest) -> ServiceResult<
                 sso = caller.update_sso(id.as_str(), &update, Some(&sso.version)).await?;
             }
             Ok(json!(sso.value))
+        }
+        CustomerRequest::Holder { address, change } => {
+            let domain = address.rsplit('@').next().unwrap_or_default();
+            let customer = caller.customer_named(domain)?;
+            let place = Place { customer: customer.as_str(), domain, mailbox: Some(address) };
+            let holder = match change {
+                None => caller.mailbox_holder(place).await,
+                Some(HolderChange::New) => caller.give_to_new_holder(place, None).await,
+                Some(HolderChange::Same) => caller.keep_holder(place, None).await,
+                Some(HolderChange::Addresses(update)) => caller.set_mailbox_holder(place, update, None).await,
+            };
+            match holder {
+                Err(ServiceError::NotFound) => {
+                    Err(ServiceError::Refused("The domain's list lacks that address.".into()))
+                }
+                holder => Ok(json!(holder?.value)),
+            }
         }
         CustomerRequest::Usage { month } => Ok(json!(caller.all_usage(month.clone()).await?)),
     }

@@ -51,10 +51,12 @@ pub(super) async fn answer(
         None => None,
     };
     let for_customers = panel::activity_of(&request);
-    let result = match Box::pin(panel::end_lapsed_logins(service, &request)).await {
-        Ok(()) => Box::pin(carry_out(operations, service, operator, act.as_ref(), request, items)).await,
-        Err(error) => Err(error),
-    };
+    let result = Box::pin(async {
+        let aliases = panel::prepare(service, &request).await?;
+        Box::pin(carry_out(operations, service, operator, act.as_ref(), request, items)).await?;
+        panel::finish(service, &aliases).await
+    })
+    .await;
     if result.is_ok() {
         Box::pin(forward::record_activity(operations, service, &operator.name, for_customers)).await;
     }
@@ -78,9 +80,12 @@ async fn carry_out(
         Request::Status => json!(Status::from(&operations.status().await)),
         Request::RouteList => return list_routes(operations, items).await,
         Request::RouteUpdate { domain, options } => {
+            let warnings = panel::alias_warnings(service, &domain, &options);
             let set = operations.set_route(&domain, &options).await?;
             record(set.audited());
-            json!(RouteChanged::from(&set))
+            let mut changed = RouteChanged::from(&set);
+            changed.notes.extend(warnings);
+            json!(changed)
         }
         Request::RouteSet { domain, to, tls, tls_min, lifetime_ms, pins, protocol, greylist } => {
             let options = SettingsPatch {

@@ -129,7 +129,10 @@ impl LogsRequest {
         let caller = || service.operator_caller(name);
         Ok(match self {
             Self::Tail(cursors) => json!(operations.tail(cursors).await?),
-            Self::Acts(cursor) => json!(operations.acts_after(cursor).await?),
+            Self::Acts(cursor) => {
+                Box::pin(service.note_fetched(&cursor)).await;
+                json!(operations.acts_after(cursor).await?)
+            }
             Self::Call(report, waits) => {
                 let questions = operations.stores.take_call(name, report, waits).await;
                 json!(Called {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_core::queue::named_setting::text_of;
+use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::tables::mailboxes::ListChange;
 use holdfast_relay::import::address;
 use holdfast_relay::tenancy::activity::Topic;
@@ -47,11 +48,55 @@ pub(super) async fn invite(
     })
 }
 
-/// Ends the logins that `request` would revive by listing their mailboxes again.
-pub(super) async fn end_lapsed_logins(service: &Service, request: &Request) -> Result<(), OperationError> {
-    let Request::MailboxChange { domain, change: ListChange::Add(_), .. } = request else { return Ok(()) };
-    let Ok(domain) = address::domain(domain) else { return Ok(()) };
-    service.end_lapsed_logins(&domain).await.map_err(|error| OperationError::Unavailable(error.to_string()))
+/// Takes the steps that must precede `request`. Returns the aliases that it may end, with their main domains.
+pub(super) async fn prepare(
+    service: &Service,
+    request: &Request,
+) -> Result<Vec<(Holder, Holder)>, OperationError> {
+    let (mut edits, mut routes) = (Vec::<(_, &[String], &[String])>::new(), Vec::new());
+    match request {
+        Request::MailboxChange { domain, change: ListChange::Add(names), .. } => {
+            edits.push((domain, names, &[]))
+        }
+        Request::MailboxChange { domain, change: ListChange::Remove(names), .. } => {
+            edits.push((domain, &[], names))
+        }
+        Request::RouteUpdate { domain, .. } | Request::RouteSet { domain, .. } => routes.push(domain),
+        Request::ConfigApply(change) if !change.dry_run => {
+            for (domain, (_, edit)) in &change.mailboxes {
+                edits.extend(edit.as_ref().map(|it| (domain, &it.added[..], &it.removed[..])));
+            }
+            routes.extend(change.routes.keys());
+        }
+        _ => {}
+    }
+    for (typed, added, removed) in edits {
+        let Ok(domain) = address::domain(typed) else { continue };
+        service
+            .before_changing(&domain, added, removed)
+            .await
+            .map_err(|why| OperationError::Unavailable(why.to_string()))?;
+    }
+    let routes = Vec::from_iter(routes.into_iter().filter_map(|typed| address::domain(typed).ok()));
+    Ok(service.aliases_among(routes.iter()))
+}
+
+/// Returns what a customer's domain loses if `patch` begins or ends an alias.
+pub(super) fn alias_warnings(service: &Service, domain: &str, patch: &SettingsPatch) -> Vec<String> {
+    let of = |typed: &serde_json::Value| {
+        let main = typed.as_str().and_then(|it| address::domain(it).ok());
+        service.alias_warnings(&address::domain(domain).ok()?, main.as_deref()).ok()
+    };
+    patch.named.get("alias_of").and_then(of).unwrap_or_default()
+}
+
+/// Takes the steps that follow a request for which [`prepare`] has returned `aliases`.
+pub(super) async fn finish(service: &Service, aliases: &[(Holder, Holder)]) -> Result<(), OperationError> {
+    service.after_ending(aliases).await.map_err(|why| {
+        OperationError::Incomplete(format!(
+            "the alias has ended, but lacks some rights and senders of its main domain ({why}); make it an alias and end that again"
+        ))
+    })
 }
 
 /// Returns each domain that `request` changes, with the words and the topic for its customer.

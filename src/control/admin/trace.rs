@@ -25,7 +25,7 @@ pub enum TraceRequest {
     /// Returns the node's statement.
     State {
         /// The messages, and the search that found them.
-        inquiry: Inquiry,
+        inquiry: Box<Inquiry>,
         /// True for a receipt.
         sign: bool,
     },
@@ -41,7 +41,7 @@ pub(super) async fn answer(
         TraceRequest::Find { query, since, limit } => {
             json!(operations.find_traces(&query, since, limit).await?)
         }
-        TraceRequest::State { inquiry, sign } => json!(operations.state_traces(inquiry, sign).await?),
+        TraceRequest::State { inquiry, sign } => json!(operations.state_traces(*inquiry, sign).await?),
     };
     send(items, item).await
 }

@@ -84,7 +84,7 @@ pub async fn gather(own: &AdminClient, others: &[&AdminClient], search: Search) 
             Some(_) => inquiry.clusters = asked,
             None => (inquiry.nodes, inquiry.absent) = (asked[0].nodes.clone(), asked[0].absent.clone()),
         }
-        let state = Request::Trace(TraceRequest::State { inquiry: inquiry.clone(), sign });
+        let state = Request::Trace(TraceRequest::State { inquiry: Box::new(inquiry.clone()), sign });
         let items =
             join_all(clusters.iter_mut().map(|nodes| nodes.ask::<Answer>(nodes.answering.clone(), &state)))
                 .await;

@@ -6,16 +6,26 @@
 //! | limited to some domains | also those of these domains |
 //! | customer's administrator, superuser, support with consent | all of the customer |
 //! | superuser | also those of staff |
+//!
+//! A reader who sees no envelopes gets the entries without them.
 
+use std::collections::BTreeMap;
+
+use holdfast_core::queue::tables::mailboxes;
 use holdfast_relay::tenancy::activity::{self, Activity, ActivityKind, Excerpt, Reach, Topic};
 use holdfast_relay::tenancy::ownership;
 use holdfast_relay::tenancy::paging::SCAN_MAX;
-use holdfast_relay::tenancy::{Event, Page, PageRequest, Permission, Realm, Role, ServiceResult};
+use holdfast_relay::tenancy::{
+    ActorKind, Detail, Event, Page, PageRequest, Permission, Realm, Role, ServiceResult, View,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::caller::Caller;
 use super::context::Service;
+
+/// Most addresses of a mailbox user whose entries are shown.
+const ADDRESSES_MAX: usize = 100;
 
 /// The entries to return, newest first.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
@@ -129,6 +139,26 @@ impl Caller {
         Ok(Scope { only_own: realm == Realm::Staff && self.principal.role != Role::Superuser, realm })
     }
 
+    /// Returns the addresses of a mailbox's user, each with the time in milliseconds since which it is theirs.
+    fn own_addresses(&self, view: &View<'_>) -> ServiceResult<BTreeMap<String, u64>> {
+        let (Some(user), mut all) = (&self.principal.mailbox, BTreeMap::new()) else {
+            return Ok(BTreeMap::new());
+        };
+        for (domain, name) in user
+            .domains
+            .iter()
+            .flat_map(|it| user.names.iter().map(move |name| (it, name)))
+            .take(ADDRESSES_MAX)
+        {
+            all.insert(mailboxes::address(name, domain), self.principal.beginning(view, domain, name)?.at_ms);
+        }
+        all.insert(
+            user.address(),
+            self.principal.beginning(view, &user.holder.domain, &user.names[0])?.at_ms,
+        );
+        Ok(all)
+    }
+
     fn activity_page(
         &self,
         scope: &Scope,
@@ -139,16 +169,36 @@ impl Caller {
         let excerpt = self.read(|view| {
             Excerpt::read(view, &scope.realm, me.us_person, (query.kind, query.topic), &request)
         })?;
+        let (sees_envelopes, own) = self.read(|view| {
+            let customer =
+                scope.realm.customer().map(|id| me.visible_customer(view, id.as_str())).transpose()?;
+            Ok((customer.is_none_or(|it| me.sees(view, &it, Detail::Envelope)), self.own_addresses(view)?))
+        })?;
         let matches = request.matcher();
-        let page = excerpt.page(limit, &|entry| {
+        let page = excerpt.page_as(limit, &|at_us, entry| {
             let in_domains =
                 me.domains.is_none() || entry.domain.as_ref().is_some_and(|name| me.covers(name));
+            let is_held =
+                |address: &String| own.get(address).is_some_and(|since_ms| *since_ms <= at_us as u64 / 1000);
+            let is_by_user = entry.actor.kind == ActorKind::Mailbox && is_held(&entry.actor.name);
+            let is_own = match me.mailbox {
+                Some(_) => {
+                    is_by_user || entry.domain.is_some() && entry.subject.as_ref().is_some_and(is_held)
+                }
+                // Two keys may share name and maker, so the name gives a key nothing beyond its domains.
+                None => entry.concerns(&me.actor) && (me.key.is_none() || in_domains),
+            };
+            // What others did with a mailbox's mail may concern a virus, or its former holder.
+            let entry = if sees_envelopes && (me.mailbox.is_none() || is_by_user) {
+                entry
+            } else {
+                entry.without_envelopes()
+            };
             let texts =
                 [Some(&entry.actor.name), Some(&entry.text), entry.domain.as_ref(), entry.subject.as_ref()];
-            // Two keys may share name and maker, so the name gives a key nothing beyond its domains.
-            let is_own = entry.concerns(&me.actor) && (me.key.is_none() || in_domains);
-            (is_own || (!scope.only_own && in_domains))
-                && (query.q.is_none() || texts.into_iter().flatten().any(|text| matches(text)))
+            let is_shown = (is_own || (!scope.only_own && in_domains))
+                && (query.q.is_none() || texts.into_iter().flatten().any(|text| matches(text)));
+            is_shown.then_some(entry)
         })?;
         // Customers learn which member of staff acted, but not from where.
         Ok(page.map(|entry| Activity {

@@ -184,9 +184,9 @@ impl Caller {
         }
     }
 
-    /// Adds an activity entry in the caller's name.
-    pub(super) fn record(&self, tx: &mut Transaction<'_>, kind: ActivityKind, event: Event) {
-        activity::record(tx, kind, &self.principal.actor, self.client, event);
+    /// Adds an activity entry in the caller's name. Returns false if the same look is recorded already.
+    pub(super) fn record(&self, tx: &mut Transaction<'_>, kind: ActivityKind, event: Event) -> bool {
+        activity::record(tx, kind, &self.principal.actor, self.client, event)
     }
 
     fn commit_entry(&self, kind: ActivityKind, event: Event) -> BoxFuture<'_, ServiceResult<()>> {

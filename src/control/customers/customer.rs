@@ -8,6 +8,7 @@ use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::directory::settings::Directory;
 use holdfast_relay::tenancy::domain::{self, Domain};
 use holdfast_relay::tenancy::domain_status::{Faults, MailState};
+use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::invitation::{self, Invitee};
 use holdfast_relay::tenancy::notices::contacts::{self, Contacts};
 use holdfast_relay::tenancy::notices::notice::Notice;
@@ -18,16 +19,19 @@ use holdfast_relay::tenancy::sso::settings::Sso;
 use holdfast_relay::tenancy::suspension::Suspended;
 use holdfast_relay::tenancy::{
     CustomerId, Event, Page, PageRequest, Permission, Realm, Role, ServiceError, ServiceResult, Timestamp,
-    Transaction, Version, Versioned, View, activity, counts, input,
+    Transaction, Version, Versioned, View, activity, counts, input, warnings,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::caller::Caller;
 use super::context::require_level;
+use super::warnings::Warnings;
 
 /// Longest consent to support, in days.
 const SUPPORT_DAYS_MAX: u32 = 30;
+/// Longest consent to the reading of mail, in days.
+const CONTENT_DAYS_MAX: u32 = 7;
 /// Domains that a list or a message names for one customer.
 const DOMAINS_SHOWN: usize = 3;
 
@@ -61,6 +65,9 @@ pub struct CustomerChange {
     /// Days from now for which support may read the activity; 0 ends it. Staff cannot grant it.
     #[schemars(range(max = 30))]
     pub support_access_days: Option<u32>,
+    /// Days from now for which marked staff may read quarantined text; 0 ends it. Only the panel grants it.
+    #[schemars(range(max = 7))]
+    pub content_access_days: Option<u32>,
     /// True to take no mail for or from the customer. Its waiting mail is kept. Needs `customers_manage`.
     pub suspended: Option<bool>,
 }
@@ -76,6 +83,9 @@ pub struct CustomerInfo {
     pub restricted: bool,
     /// The time until which support may read the activity; null if it may not.
     pub support_access_until: Option<Timestamp>,
+    /// The time until which marked staff may read the text of quarantined mail; absent if they may not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_access_until: Option<Timestamp>,
     /// The time of creation.
     pub created_at: Timestamp,
     /// The time since which the customer is suspended; absent if it is not.
@@ -92,6 +102,9 @@ impl CustomerInfo {
             support_access_until: customer
                 .support_access_until
                 .filter(|_| customer.admits_support(view.now())),
+            content_access_until: customer
+                .content_access_until
+                .filter(|_| customer.admits_reading(view.now())),
             created_at: customer.created_at,
             suspended_since: view.get(&Suspended::key(&customer.id)).ok().flatten().map(|it| it.since),
         }
@@ -223,6 +236,7 @@ impl Caller {
                 name: name.clone(),
                 restricted: new.restricted,
                 support_access_until: None,
+                content_access_until: None,
                 created_at: tx.now(),
             };
             customer.save(tx)?;
@@ -235,7 +249,7 @@ impl Caller {
                 domains: BTreeSet::new(),
                 us_person: false,
             };
-            let invited = invitation::invite(tx, "administrator", invitee)?;
+            let invited = invitation::invite(tx, "administrator", invitee)?.by(tx, &self.principal)?;
             let mailed = invited.send(tx, &settings.site)?;
             let administrator = invited.person.address.clone();
             let kind = if new.restricted { "restricted customer" } else { "customer" };
@@ -332,6 +346,11 @@ impl Caller {
         contacts.map_or(Ok(()), |it| Notice::Suspension(suspends).send(tx, customer, &it, &settings.site))
     }
 
+    /// True if the caller may let staff read the customer's mail. A key could have come from staff.
+    pub fn may_admit_reading(&self) -> bool {
+        self.speaks_for_customer() && self.principal.session.is_some()
+    }
+
     fn changed_customer(
         &self,
         old: &Customer,
@@ -345,7 +364,7 @@ impl Caller {
         let support_access_until = match change.support_access_days {
             None => old.support_access_until,
             Some(0) => None,
-            Some(_) if self.principal.actor.is_staff => {
+            Some(_) if !self.speaks_for_customer() => {
                 return Err(ServiceError::Forbidden(
                     "Only the customer can let support read its activity.".into(),
                 ));
@@ -356,18 +375,33 @@ impl Caller {
                 return Err(ServiceError::invalid("support_access_days", remedy));
             }
         };
+        let content_access_until = match change.content_access_days {
+            None => old.content_access_until,
+            Some(0) => None,
+            Some(_) if !self.may_admit_reading() => {
+                let refusal = "Only an administrator whose account the customer has confirmed can allow this, in the panel.";
+                return Err(ServiceError::Forbidden(refusal.into()));
+            }
+            Some(days @ ..=CONTENT_DAYS_MAX) => Some(now.plus(u64::from(days) * 24 * 3600)),
+            Some(_) => {
+                let remedy = format!("Choose at most {CONTENT_DAYS_MAX} days.");
+                return Err(ServiceError::invalid("content_access_days", remedy));
+            }
+        };
         let name = input::name("name", change.name.as_ref().unwrap_or(&old.name))?;
-        Ok(Customer { name, restricted, support_access_until, ..old.clone() })
+        Ok(Customer { name, restricted, support_access_until, content_access_until, ..old.clone() })
     }
 
     /// Removes a customer with its claims, people, keys and activity.
     ///
     /// Refuses while the customer owns a domain, because mail may wait for that domain.
-    pub async fn remove_customer(&self, id: &str, expected: Option<&Version>) -> ServiceResult<()> {
+    pub async fn remove_customer(&self, id: &str, expected: Option<&Version>) -> ServiceResult<Warnings> {
         self.change(|tx| {
             let customer = self.principal.customer(tx, id, Permission::CustomersManage)?;
             CustomerInfo::versioned(tx, &customer)?.version.check(expected)?;
+            let warnings = Warnings { warnings: warnings::of_customer(tx, &customer.id) };
             delete_claims(tx, &customer.id)?;
+            place::erase(tx, &customer.id);
             super::logs::retention::outlive(tx, &customer.id)?;
             let realm = Realm::Customer(customer.id.clone());
             tx.guard(&Person::prefix(&realm));
@@ -386,7 +420,10 @@ impl Caller {
             activity::erase(tx, &customer.id);
             customer.delete(tx);
             // Only marked staff can remove a restricted customer, and only they read this entry then.
-            Ok(((), Event::new(&Realm::Staff, format!("Removed the customer \"{}\" ({id})", customer.name))))
+            Ok((
+                warnings,
+                Event::new(&Realm::Staff, format!("Removed the customer \"{}\" ({id})", customer.name)),
+            ))
         })
         .await
     }
@@ -409,6 +446,12 @@ fn differences(old: &Customer, new: &Customer) -> Vec<String> {
         texts.push(match new.support_access_until {
             Some(until) => format!("Allowed support to read the activity until {until}"),
             None => "Ended support's access to the activity".into(),
+        });
+    }
+    if old.content_access_until != new.content_access_until {
+        texts.push(match new.content_access_until {
+            Some(until) => format!("Allowed staff to read quarantined mail until {until}"),
+            None => "Ended the staff's access to the text of quarantined mail".into(),
         });
     }
     texts

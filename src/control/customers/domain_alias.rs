@@ -55,7 +55,7 @@ impl Caller {
             }
             None => {
                 alias::detach(name, &mut wanted);
-                "Ended the alias. The domain keeps a copy of the relay, and has no list".into()
+                "Ended the alias. The domain keeps a copy of the relay, the rights and the senders, and has no list".into()
             }
         };
         let only_if = Some(entry.map_or(LogIndex(0), |entry| entry.made_by));

@@ -2,6 +2,7 @@
 
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::DomainSettings;
+use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::record_change::{ListWrite, RouteWrite};
 use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList};
 use holdfast_core::queue::tables::routes::RouteChange;
@@ -9,9 +10,11 @@ use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
 use holdfast_relay::tenancy::dns_checks::{DnsRecord, StepState};
 use holdfast_relay::tenancy::domain::{self, Domain};
 use holdfast_relay::tenancy::domain_status::DomainStatus;
+use holdfast_relay::tenancy::filter::place::holder_of;
+use holdfast_relay::tenancy::life_events::LifeEvent;
 use holdfast_relay::tenancy::{
-    DomainAccess, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, Version,
-    Versioned, View, alias, ownership,
+    CustomerId, DomainAccess, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp,
+    Version, Versioned, View, alias, ownership,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::caller::Caller;
 use super::domain_dns::{find_mx, find_proof};
 use super::domain_settings::{SettingsChange, ShownSettings};
+use super::warnings::{self, DomainChange, DomainEvent, Warnings};
 
 /// A domain of a customer.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -45,6 +49,9 @@ pub struct DomainInfo {
     pub locked_down: bool,
     /// The time of the claim.
     pub created_at: Timestamp,
+    /// In the answer to a change, what that has erased or weakened.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The named settings.
     #[serde(flatten)]
     pub settings: ShownSettings,
@@ -67,6 +74,7 @@ impl DomainInfo {
             mailbox_login: claim.mailbox_login,
             locked_down: claim.locked_down_at.is_some(),
             created_at: claim.created_at,
+            warnings: Vec::new(),
             settings: ShownSettings::of(view, claim),
         }
     }
@@ -180,55 +188,98 @@ impl Caller {
         Ok(proven.await?.0)
     }
 
-    /// True if the caller may assign domains. The outcome depends on restricted customers.
-    pub fn may_assign_domains(&self) -> bool {
-        self.principal.us_person && self.principal.has(Permission::CustomersManage)
+    /// Checks an assignment. Returns the claim, and the customer who would lose the domain.
+    fn check_assignment(
+        &self,
+        view: &View<'_>,
+        (customer, domain): (&str, &str),
+        take_over: bool,
+    ) -> ServiceResult<(DomainAccess, Option<CustomerId>)> {
+        let access = self.principal.domain(view, customer, domain, Permission::CustomersManage)?;
+        self.require_may_assign()?;
+        let name = &access.domain.name;
+        if access.is_owner() {
+            return Ok((access, None));
+        }
+        // An alias must have the owner of its main domain.
+        alias::require_own(view.queue(), name).and(alias::require_unfollowed(view.queue(), name))?;
+        let Some(owner) = ownership::owner(view, name)? else { return Ok((access, None)) };
+        let held = format!("{name} belongs to the customer \"{}\"", owner.name);
+        if owner.restricted && !access.customer.restricted {
+            return Err(ServiceError::Refused(format!("{held}, who is restricted. Remove it there first.")));
+        }
+        if !take_over {
+            return Err(ServiceError::invalid(
+                "take_over",
+                format!("{held}. Confirm that it is taken away. Mail that waits for them will then bounce."),
+            ));
+        }
+        Ok((access, Some(owner.id)))
     }
 
-    /// Gives a claimed domain to its claimant without proof, with its route, list and waiting mail.
+    /// Gives a claimed domain to its claimant without proof, with its route, its list and its users' rights.
     pub async fn assign_domain(
         &self,
         customer: &str,
         domain: &str,
         take_over: bool,
     ) -> ServiceResult<Versioned<DomainInfo>> {
+        let (before, former) =
+            self.read(|view| self.check_assignment(view, (customer, domain), take_over))?;
+        if let Some(former) = &former {
+            self.service.end_lapsed_logins(&before.domain.name).await?;
+            let holder = holder_of(&before.domain);
+            let from = Holder { customer: former.to_string(), ..holder.clone() };
+            self.service.copy_settings(LifeEvent::DomainMoved, &from, &holder).await?;
+        }
         let assigned = self.commit(|tx| {
-            let mut access = self.principal.domain(tx, customer, domain, Permission::CustomersManage)?;
-            if !self.may_assign_domains() {
-                return Err(ServiceError::Forbidden(
-                    "Only a superuser who is a US person may assign a domain.".into(),
-                ));
-            }
+            let (mut access, owner) = self.check_assignment(tx, (customer, domain), take_over)?;
             if access.is_owner() {
                 return self.versioned_info(tx, &access.domain);
             }
-            let name = &access.domain.name;
-            // An alias must have the owner of its main domain.
-            alias::require_own(tx.queue(), name).and(alias::require_unfollowed(tx.queue(), name))?;
-            if let Some(owner) = ownership::owner(tx, name)? {
-                let held = format!("{name} belongs to the customer \"{}\"", owner.name);
-                if owner.restricted && !access.customer.restricted {
-                    return Err(ServiceError::Refused(format!(
-                        "{held}, who is restricted. Remove it there first."
-                    )));
-                }
-                if !take_over {
-                    return Err(ServiceError::invalid(
-                        "take_over",
-                        format!("{held}. Confirm that it is taken away. Mail that waits for them will then bounce."),
-                    ));
-                }
-                self.record(
-                    tx,
-                    ActivityKind::Change,
-                    Event::customer(&owner.id, "Withdrew the domain").in_domain(name),
-                );
+            if owner != former {
+                return Err(ServiceError::Changed);
+            }
+            let warnings = warnings::of_assignment(tx, &access)?;
+            if let Some(owner) = owner {
+                let event = Event::customer(&owner, "Withdrew the domain").in_domain(&access.domain.name);
+                self.record(tx, ActivityKind::Change, event);
             }
             ownership::grant(tx, &mut access.domain)?;
             self.record(tx, ActivityKind::Change, access.event("Assigned the domain without proof"));
-            self.versioned_info(tx, &access.domain)
+            DomainInfo { warnings, ..self.domain_info(tx, &access.domain)? }.with_version(tx, &access.domain)
         });
         Ok(assigned.await?.0)
+    }
+
+    /// Takes the steps that precede a change of `alias_of` to `main`, and returns its warnings.
+    async fn prepare_alias(
+        &self,
+        (customer, domain): (&str, &str),
+        main: Option<&str>,
+        expected: Option<&Version>,
+    ) -> ServiceResult<Vec<String>> {
+        let access = self.read(|view| {
+            let access = self.principal.domain(view, customer, domain, Permission::DomainChange)?;
+            ShownSettings::of(view, &access.domain)
+                .version(view, &access.domain)?
+                .check(expected)
+                .map(|()| access)
+        })?;
+        if !access.is_owner() {
+            return Ok(Vec::new());
+        }
+        self.service.end_lapsed_logins(&access.domain.name).await?;
+        let may_end =
+            self.principal.has(Permission::RouteChange) && self.principal.has(Permission::MailboxesChange);
+        for (alias, former) in self.service.aliases_among([&access.domain.name].into_iter()) {
+            if main.is_none() && may_end {
+                self.service.copy_settings(LifeEvent::AliasEnds, &former, &alias).await?;
+            }
+        }
+        // The change itself refuses a wrong main domain.
+        let change = DomainChange { event: DomainEvent::Alias, alias_of: main.map(String::from) };
+        Ok(self.domain_warnings(customer, domain, &change).unwrap_or_default().warnings)
     }
 
     /// Changes a domain's settings.
@@ -240,7 +291,11 @@ impl Caller {
         expected: Option<&Version>,
     ) -> ServiceResult<Versioned<DomainInfo>> {
         // A malformed request is refused before its version is looked at.
-        update.settings.applied_to(&DomainSettings::default())?;
+        let main = update
+            .settings
+            .applied_to(&DomainSettings::default())?
+            .alias_of
+            .filter(|it| !it.trim().is_empty());
         if update.mailbox_login == Some(true) {
             let access =
                 self.read(|view| self.principal.domain(view, customer, domain, Permission::DomainChange))?;
@@ -248,13 +303,10 @@ impl Caller {
                 self.service.end_lapsed_logins(&access.domain.name).await?;
             }
         }
-        if update.settings.0.contains_key("alias_of") {
-            let access =
-                self.read(|view| self.principal.domain(view, customer, domain, Permission::DomainChange))?;
-            if access.is_owner() {
-                self.service.end_lapsed_logins(&access.domain.name).await?;
-            }
-        }
+        let warnings = match update.settings.0.contains_key("alias_of") {
+            true => self.prepare_alias((customer, domain), main.as_deref(), expected).await?,
+            false => Vec::new(),
+        };
         let updated = self.commit(|tx| {
             let access = self.principal.domain(tx, customer, domain, Permission::DomainChange)?;
             ShownSettings::of(tx, &access.domain).version(tx, &access.domain)?.check(expected)?;
@@ -302,7 +354,9 @@ impl Caller {
             let access = self.principal.domain(view, customer, domain, Permission::DomainChange)?;
             self.versioned_info(view, &access.domain)
         });
-        Ok(committed.ok().filter(|it| it.version == updated.version).unwrap_or(updated))
+        let Versioned { value, version } =
+            committed.ok().filter(|it| it.version == updated.version).unwrap_or(updated);
+        Ok(Versioned { value: DomainInfo { warnings, ..value }, version })
     }
 
     /// Removes a claim, and the route and list of a proven one.
@@ -314,7 +368,7 @@ impl Caller {
         domain: &str,
         expected: Option<&Version>,
         force: bool,
-    ) -> ServiceResult<()> {
+    ) -> ServiceResult<Warnings> {
         let authorise = |view: &View<'_>| -> ServiceResult<(DomainAccess, _)> {
             let access = self.principal.domain(view, customer, domain, Permission::DomainsManage)?;
             ShownSettings::of(view, &access.domain).version(view, &access.domain)?.check(expected)?;
@@ -335,6 +389,7 @@ impl Caller {
             if access.domain != before.domain || route != route_before {
                 return Err(ServiceError::Changed);
             }
+            let warnings = warnings::of_removal(tx, &access);
             if access.is_owner() {
                 ownership::release(tx, &access.domain);
                 // Without a route, the removal of none makes the commit fail if one appears.
@@ -357,12 +412,13 @@ impl Caller {
                 ActivityKind::Change,
                 access.event(format!("Removed the domain {name}")).under(topic),
             );
-            Ok(())
+            Ok(warnings)
         });
-        if let ((), Some(committed)) = removed.await? {
+        let (warnings, committed) = removed.await?;
+        if let Some(committed) = committed {
             operations.finish_ending_route(name, committed.index).await;
         }
-        Ok(())
+        Ok(Warnings { warnings })
     }
 
     async fn require_mx_elsewhere(&self, name: &str) -> ServiceResult<()> {

@@ -214,7 +214,7 @@ impl Caller {
 
     /// True if the caller can make a key that outlasts their account. A key or staff could so outlast their rights.
     pub fn may_make_customers_key(&self) -> bool {
-        self.principal.session.is_some() && !self.principal.actor.is_staff
+        self.principal.session.is_some() && self.speaks_for_customer()
     }
 
     /// Deletes a key, which stops working at once.

@@ -16,8 +16,8 @@ use holdfast_relay::tenancy::throttle::Pair;
 use holdfast_relay::tenancy::totp::TotpKey;
 use holdfast_relay::tenancy::zone::Zone;
 use holdfast_relay::tenancy::{
-    Event, Principal, Role, ServiceError, ServiceResult, Transaction, View, input, invitation, lapsed_logins,
-    login_link, password, pasted, secret,
+    Event, Principal, Role, ServiceError, ServiceResult, Transaction, View, input, invitation, login_link,
+    password, pasted, secret,
 };
 
 use super::context::Service;
@@ -231,19 +231,6 @@ impl Service {
     pub async fn link_address(&self, token: &str) -> ServiceResult<String> {
         self.catch_up().await?;
         self.read(|view| Ok(Principal::of_subject(view, &login_link::find(view, token)?)?.actor.name))
-    }
-
-    /// Ends the logins of `domain` that have lapsed. Precedes each change that could revive them.
-    pub async fn end_lapsed_logins(&self, domain: &str) -> ServiceResult<()> {
-        if self.has_owner(domain) {
-            self.catch_up().await?;
-            let mut domains = self.read(|view| Ok(view.queue().aliases_of(domain)))?;
-            domains.push(domain.into());
-            for domain in &domains {
-                while self.commit(|tx| lapsed_logins::end_some(tx, domain)).await?.1.is_some() {}
-            }
-        }
-        Ok(())
     }
 
     /// Uses a login link up. Returns a session cookie.

@@ -8,26 +8,28 @@ use holdfast_core::queue::record_change::ListWrite;
 use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList, address};
 use holdfast_relay::import::export;
 use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
+use holdfast_relay::tenancy::addresses::{Description, Stored};
 use holdfast_relay::tenancy::directory::feed::Feed;
-use holdfast_relay::tenancy::mailboxes::{Edit, Force, LastChange, MailboxPlan, Planned, mailboxes};
+use holdfast_relay::tenancy::filter::place::holder_of;
+use holdfast_relay::tenancy::mailboxes::{
+    Addressees, Edit, Force, LastChange, MailboxPlan, Mode, Planned, mailboxes, names_in,
+};
 use holdfast_relay::tenancy::paging::cursor;
 use holdfast_relay::tenancy::{
     DirectoryId, DomainAccess, PageRequest, Permission, ServiceError, ServiceResult, Version, Versioned,
-    View, alias,
+    View, alias, warnings,
 };
 use schemars::JsonSchema;
 use serde::Serialize;
-use tokio::sync::Semaphore;
 
 use super::caller::Caller;
+use super::list_work::{in_background, stopping};
+use super::warnings::Warnings;
 
 /// Time for which others wait after the latest entry of an unfinished change.
 const LOADING_S: u64 = 30;
 /// Attempts at a change that accepts any version and keeps losing races.
 const ATTEMPTS_MAX: usize = 32;
-
-/// Bounds the memory and processor time that work on whole lists takes from mail. Others wait.
-static LIST_WORK: Semaphore = Semaphore::const_new(2);
 
 /// One page of a domain's mailboxes.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -136,13 +138,10 @@ impl Caller {
             let current =
                 self.read(|view| self.current_list(view, customer, domain, Permission::MailboxesChange))?;
             current.version.check(expected)?;
-            let (Planned { plan, entries, .. }, feed) = self.plan_edit(&current, edit.clone()).await?;
-            plan.check_consent(force)?;
-            if plan.added_count > 0 {
-                self.service.end_lapsed_logins(&current.access.domain.name).await?;
-            }
+            let (planned, feed) = self.plan_edit(&current, edit.clone()).await?;
+            planned.plan.check_consent(force)?;
             // A task of its own finishes the change even if the client hangs up.
-            let stored = tokio::spawn(self.clone().store_entries(current, plan, entries, feed));
+            let stored = tokio::spawn(self.clone().store(current, planned, feed, edit.mode));
             match stored.await.map_err(|_| stopping())? {
                 Err(ServiceError::Changed) => {}
                 result => return result,
@@ -157,7 +156,8 @@ impl Caller {
         customer: &str,
         domain: &str,
         expected: Option<&Version>,
-    ) -> ServiceResult<()> {
+    ) -> ServiceResult<Warnings> {
+        let warnings = self.list_warnings(customer, domain)?;
         let dropped = self.commit(|tx| {
             let CurrentList { access, list, version, feed, .. } =
                 self.current_list(tx, customer, domain, Permission::MailboxesChange)?;
@@ -176,7 +176,17 @@ impl Caller {
             );
             Ok(())
         });
-        dropped.await.map(drop)
+        dropped.await.map(|_| warnings)
+    }
+
+    /// Warns of the deletion of the whole list.
+    pub fn list_warnings(&self, customer: &str, domain: &str) -> ServiceResult<Warnings> {
+        self.read(|view| {
+            let CurrentList { access, list, .. } =
+                self.current_list(view, customer, domain, Permission::MailboxesChange)?;
+            let warnings = list.map(|_| warnings::of_mailboxes(view, &holder_of(&access.domain), None));
+            Ok(Warnings { warnings: warnings.unwrap_or_default() })
+        })
     }
 
     fn current_list(
@@ -211,7 +221,7 @@ impl Caller {
         let (domain, list) = (current.access.domain.name.clone(), current.list.clone());
         // A plan names existing mailboxes, even if it is never applied.
         self.look(current.access.event("Looked at the mailboxes")).await?;
-        let feed = current.feed.clone();
+        let (feed, is_whole) = (current.feed.clone(), edit.mode == Mode::Replace);
         let planning = in_background(move || {
             let planned = edit.plan(&domain, list.as_ref())?;
             let is_listed = |name: &str| list.as_ref().is_some_and(|list| list.has(name));
@@ -230,11 +240,55 @@ impl Caller {
             planned.entries.push(vec![ListChange::Enforce]);
         }
         self.read(|view| planned.plan.check_quota(view, &current.access.domain))?;
+        let (holder, [added, removed]) = (holder_of(&current.access.domain), names_in(&planned.entries));
+        planned.plan.warnings =
+            self.read(|view| Ok(warnings::of_mailboxes(view, &holder, Some(&removed))))?;
+        if !planned.addressees.is_empty() {
+            let groups = planned.addressees.iter().filter(|it| it.is_group).count();
+            let several = planned.addressees.iter().filter(|it| !it.aliases.is_empty()).count();
+            planned.plan.addressees = Some(Addressees { with_aliases: several, groups });
+            let (addressees, names) = (planned.addressees.clone(), planned.names().clone());
+            let description = Description::Source { addressees, names, is_whole };
+            let (regrouping, _) =
+                self.service.plan_regrouping(&holder, description, [added, removed]).await?;
+            planned.plan.warnings.extend(warnings::of_reassigned(&holder, &regrouping.reassigned));
+        } else if is_whole && self.read(|view| Ok(Stored::read(view, &holder) != Stored::default()))? {
+            let text = "This list names no further addresses, so those that are joined stay joined. Part them on their mailbox's page.";
+            planned.plan.warnings.push(text.into());
+        }
         Ok((planned, feed))
     }
 
-    async fn store_entries(
+    /// Changes the list, and then who has which of its addresses.
+    async fn store(
         self,
+        before: CurrentList,
+        planned: Planned,
+        feed: Option<Feed>,
+        mode: Mode,
+    ) -> ServiceResult<Versioned<MailboxPlan>> {
+        let (holder, [added, removed]) = (holder_of(&before.access.domain), names_in(&planned.entries));
+        let names = (!planned.addressees.is_empty()).then(|| planned.names().clone());
+        let Planned { plan, entries, addressees, .. } = planned;
+        self.service.before_changing(&holder.domain, &added, &removed).await?;
+        let event = before.access.event("Joined the addresses of people and groups").under(Topic::Mailboxes);
+        let done = self.store_entries(before, plan, entries, feed).await?;
+        if let Some(names) = names {
+            let description = Description::Source { addressees, names, is_whole: mode == Mode::Replace };
+            let regrouped = async {
+                let plan = self.service.plan_regrouping(&holder, description, [added, removed]).await?;
+                if !plan.0.joined.is_empty() || !plan.0.reassigned.is_empty() {
+                    self.change(|_| Ok(((), event.clone()))).await?;
+                }
+                self.service.regroup(&holder, plan).await
+            };
+            regrouped.await.map_err(interrupted)?;
+        }
+        Ok(done)
+    }
+
+    async fn store_entries(
+        &self,
         before: CurrentList,
         plan: MailboxPlan,
         entries: Vec<Vec<ListChange>>,
@@ -313,21 +367,6 @@ fn find_page(
     let names: Vec<&str> = list.sorted_names(after).filter(matches).take(limit + 1).collect();
     let next = (names.len() > limit).then(|| cursor(&format!("{}@", names[limit - 1])));
     (names.iter().take(limit).map(|name| address(name, domain)).collect(), next)
-}
-
-pub(super) async fn in_background<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> ServiceResult<T> {
-    let permit = LIST_WORK.acquire().await.map_err(|_| stopping())?;
-    let done = holdfast_cluster::blocking(move || {
-        let _permit = permit;
-        work()
-    });
-    done.await.map_err(|_| stopping())
-}
-
-fn stopping() -> ServiceError {
-    ServiceError::Unavailable("This node could not finish the request. Check the list, and try again.".into())
 }
 
 fn interrupted(error: ServiceError) -> ServiceError {

@@ -11,6 +11,9 @@
 //! | `recovery` | recovery codes, a new second factor, a forgotten password |
 //! | `login_limits` | bounds on guesses, hashes and requests for links |
 //! | `domains`, `start`, `mailboxes` | claims and proofs; the five steps; lists of mailboxes |
+//! | `holders`, `list_work` | who is behind a mailbox; the thread for work on whole lists |
+//! | `life_events`, `warnings` | the steps of a new holder, an alias or a move; what they erase or weaken |
+//! | `confirmation` | the customer's word on an account that staff have invited |
 //! | `domain_dns`, `domain_settings` | lookups of a domain's TXT and MX records; its named settings |
 //! | `domain_alias`, `recipient_check` | a domain that follows another; the test of an asked server |
 //! | `directories/` | lists that follow LDAP or Microsoft 365 |
@@ -36,6 +39,7 @@ pub mod activity;
 mod caller;
 pub mod cluster;
 pub mod cluster_health;
+mod confirmation;
 mod context;
 pub mod counts;
 pub mod customer;
@@ -50,8 +54,11 @@ pub mod egress;
 pub mod evidence;
 pub mod filter;
 mod health;
+pub mod holders;
 mod jobs;
 pub mod keys;
+mod life_events;
+mod list_work;
 pub mod login;
 mod login_limits;
 pub mod logo;
@@ -72,6 +79,7 @@ pub mod start;
 pub mod test_mail;
 pub mod usage;
 pub mod waiting;
+pub mod warnings;
 
 pub use caller::Caller;
 pub use context::{Service, ServiceSettings};

@@ -10,17 +10,20 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
+use holdfast_relay::tenancy::dns_checks::DnsRecord;
 use holdfast_relay::tenancy::invitation::{self, Invited, Invitee};
 use holdfast_relay::tenancy::person::{Person, PersonRef};
 use holdfast_relay::tenancy::throttle::Pair;
 use holdfast_relay::tenancy::{
     ActorKind, Event, Page, PageRequest, Permission, PersonId, Realm, Role, ServiceError, ServiceResult,
-    Timestamp, Transaction, Version, Versioned, View, input, roster,
+    Timestamp, Transaction, Version, Versioned, View, input, roster, warnings,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::caller::Caller;
+use super::confirmation;
+use super::warnings::Warnings;
 
 /// Invitations that one realm may have mailed.
 const INVITATIONS: Allowance =
@@ -56,6 +59,12 @@ pub struct PersonInfo {
     pub state: PersonState,
     /// True if the mail with the open invitation was rejected.
     pub undeliverable: bool,
+    /// True while the account does not see all mail, because our staff have seen its invitation.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_confirmation: bool,
+    /// The TXT record that confirms it, if no administrator can. Only a request for one person has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub confirmation_record: Option<DnsRecord>,
     /// The time of the first invitation.
     pub created_at: Timestamp,
 }
@@ -110,14 +119,26 @@ pub struct IssuedInvitation {
 
 impl PersonInfo {
     fn of(person: Person, view: &View<'_>) -> PersonInfo {
-        let (now, undeliverable) = (view.now(), invitation::is_undeliverable(view, &person));
-        let state = match &person.invitation {
+        let (needs_confirmation, undeliverable) =
+            (person.withheld.is_some(), invitation::is_undeliverable(view, &person));
+        let state = match invitation::is_open(view, &person) {
             _ if person.is_active() => PersonState::Active,
-            Some(open) if now < open.expires_at => PersonState::Invited,
-            _ => PersonState::InvitationEnded,
+            true => PersonState::Invited,
+            false => PersonState::InvitationEnded,
         };
         let Person { id, address, role, domains, us_person, created_at, .. } = person;
-        PersonInfo { id, address, role, domains, us_person, state, undeliverable, created_at }
+        PersonInfo {
+            id,
+            address,
+            role,
+            domains,
+            us_person,
+            state,
+            undeliverable,
+            needs_confirmation,
+            confirmation_record: None,
+            created_at,
+        }
     }
 }
 
@@ -241,8 +262,9 @@ impl Caller {
             // The inviter has seen the open link, and must not gain the new rights through it.
             if person.invitation.is_some() && (changes_mark || role > old.role) {
                 let invited = invitation::renew(tx, person)?;
-                person = invited.person.clone();
+                let key = invited.person.reference().key();
                 self.mail_invitation(tx, invited)?;
+                person = tx.get(&key)?.ok_or(ServiceError::NotFound)?;
             }
             let event = event(&person, "Changed", &format!(" from {} to {}", rights(&old), rights(&person)));
             Ok((versioned(tx, person)?, event))
@@ -277,14 +299,22 @@ impl Caller {
         customer: Option<&str>,
         id: &str,
         seen: Option<&Version>,
-    ) -> ServiceResult<()> {
+    ) -> ServiceResult<Warnings> {
         self.change(|tx| {
             let person = self.person_to_change(tx, customer, id)?;
+            let warnings = Warnings { warnings: warnings::of_person(tx, &person)? };
             version(tx, &person)?.check(seen)?;
             let event = event(&person, "Removed", &format!(", who was {}", rights(&person)));
-            roster::remove(tx, person).map(|()| ((), event))
+            roster::remove(tx, person).map(|()| (warnings, event))
         })
         .await
+    }
+
+    /// Warns of a person's removal.
+    pub fn person_warnings(&self, customer: Option<&str>, id: &str) -> ServiceResult<Warnings> {
+        self.read(|view| {
+            Ok(Warnings { warnings: warnings::of_person(view, &self.person_to_change(view, customer, id)?)? })
+        })
     }
 
     /// True if the caller is staff, and this node stores the keys of second factors unencrypted.
@@ -350,6 +380,7 @@ impl Caller {
     }
 
     fn mail_invitation(&self, tx: &mut Transaction<'_>, invited: Invited) -> ServiceResult<IssuedInvitation> {
+        let invited = invited.by(tx, &self.principal)?;
         INVITATIONS.spend(tx, &invited.person.realm.to_string())?;
         let mailed = invited.send(tx, &self.service.settings().site)?;
         Ok(IssuedInvitation { mailed, ..self.issued(tx, invited) })
@@ -400,7 +431,8 @@ fn version(view: &View<'_>, person: &Person) -> ServiceResult<Version> {
 }
 
 fn versioned(view: &View<'_>, person: Person) -> ServiceResult<Versioned<PersonInfo>> {
-    Ok(Versioned { version: version(view, &person)?, value: PersonInfo::of(person, view) })
+    let (version, confirmation_record) = (version(view, &person)?, confirmation::record(view, &person)?);
+    Ok(Versioned { version, value: PersonInfo { confirmation_record, ..PersonInfo::of(person, view) } })
 }
 
 fn event(person: &Person, verb: &str, detail: &str) -> Event {

@@ -3,8 +3,10 @@
 use holdfast_relay::tenancy::counts::{self, Counts, DAY_S, KEPT_DAYS, Measure, Month};
 use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::domain::Domain;
+use holdfast_relay::tenancy::filter::place::holder_of;
 use holdfast_relay::tenancy::{
     CustomerId, Event, Page, PageRequest, Permission, Realm, ServiceError, ServiceResult, Timestamp, View,
+    addresses,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -49,21 +51,27 @@ pub struct Usage {
     pub refused: u64,
     /// Sent by it through us.
     pub sent: u64,
+    /// The people behind the mailboxes, as last counted. Aliases, groups and catch-alls do not count.
+    #[serde(default)]
+    pub people: usize,
 }
 
 impl Usage {
     fn of(view: &View<'_>, customer: &Customer, month: &str) -> ServiceResult<Usage> {
         let (prefix, mut total, mut mailboxes) =
             (Month::prefix(&customer.id, month), Counts::default(), BTreeMap::new());
+        let mut people = BTreeMap::new();
         for name in view.names(&prefix) {
             let counted = view.peek(&prefix.key(&name))?.unwrap_or_default();
             total.add_all(&counted.total());
+            people.insert(name.clone(), counted.people.unwrap_or(counted.mailboxes));
             mailboxes.insert(name, counted.mailboxes);
         }
         if month == Month::name(view.now()) {
             for claim in
                 view.all(&Domain::prefix(&customer.id))?.into_iter().filter(|it| it.proven_at.is_some())
             {
+                people.insert(claim.name.clone(), addresses::count_people(view, &holder_of(&claim))?);
                 let (now, most) =
                     (counts::mailboxes(view, &claim.name), mailboxes.entry(claim.name).or_default());
                 *most = now.max(*most);
@@ -80,15 +88,16 @@ impl Usage {
             quarantined: total.get(Measure::Quarantined),
             refused: total.refused(),
             sent: total.get(Measure::Sent),
+            people: people.values().sum(),
         })
     }
 
     /// The names of [`Usage::figures`].
-    pub const FIGURES: [&str; 7] =
-        ["domains", "mailboxes", "received", "delivered", "quarantined", "refused", "sent"];
+    pub const FIGURES: [&str; 8] =
+        ["domains", "mailboxes", "received", "delivered", "quarantined", "refused", "sent", "people"];
 
     /// Returns its figures.
-    pub fn figures(&self) -> [u64; 7] {
+    pub fn figures(&self) -> [u64; 8] {
         [
             self.domains as u64,
             self.mailboxes as u64,
@@ -97,6 +106,7 @@ impl Usage {
             self.quarantined,
             self.refused,
             self.sent,
+            self.people as u64,
         ]
     }
 

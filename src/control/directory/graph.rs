@@ -70,7 +70,11 @@ pub(super) async fn read(order: &Order, application: &Graph, time_max: Duration)
                 }
             };
             for Object { mail, proxies } in page.value {
-                reading.add(&order.targets, mail.into_iter().chain(proxies.into_iter().flatten()))?;
+                reading.add(
+                    &order.targets,
+                    mail.into_iter().chain(proxies.into_iter().flatten()),
+                    collection == "groups",
+                )?;
             }
             next = page.next;
         }

@@ -7,6 +7,7 @@ use holdfast_core::queue::tables::routes::TlsMin;
 use holdfast_core::text::{hex, thousands};
 use holdfast_relay::deliver::tls::client::CertificateCheck;
 use holdfast_relay::deliver::tls::dane::DaneAnchors;
+use holdfast_relay::import::addressee::is_group_class;
 use holdfast_relay::import::attributes::takes_bare_names;
 use holdfast_relay::tenancy::directory::reading::Reading;
 use holdfast_relay::tenancy::directory::settings::Ldap;
@@ -19,6 +20,8 @@ use super::order::{Order, quoted};
 const PAGE_ENTRIES: i32 = 1000;
 /// Time for the handshake, and for the bind.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
+/// The attribute that tells groups from people.
+const CLASS: &str = "objectClass";
 /// Longest silence during a search. Active Directory gives a page two minutes.
 const SILENCE_MAX: Duration = Duration::from_secs(150);
 
@@ -32,9 +35,10 @@ pub(super) async fn read(order: &Order, server: &Ldap) -> Result<Reading, String
             .map_err(broken)?,
         0,
     )?;
-    let attributes = server.attributes_to_read();
+    let mut attributes = Vec::from_iter(server.attributes_to_read().iter().map(ToString::to_string));
     // Disabled accounts count, because shared mailboxes are such.
     let any = format!("(|{})", String::from_iter(attributes.iter().map(|name| format!("({name}=*)"))));
+    attributes.push(CLASS.into());
     let filter = if server.filter.is_empty() { &any } else { &server.filter };
     let (mut reading, mut cookie) = (Reading::default(), Vec::new());
     loop {
@@ -47,7 +51,11 @@ pub(super) async fn read(order: &Order, server: &Ldap) -> Result<Reading, String
         while let Some(entry) = page.next().await.map_err(broken)? {
             // The root of a healthy domain returns references to its other partitions.
             if !entry.is_ref() && !entry.is_intermediate() {
-                reading.add(&order.targets, values(SearchEntry::construct(entry))?)?;
+                let mut entry = SearchEntry::construct(entry);
+                let classes = Vec::from_iter(
+                    entry.attrs.extract_if(|name, _| name.eq_ignore_ascii_case(CLASS)).flat_map(|it| it.1),
+                );
+                reading.add(&order.targets, values(entry)?, classes.iter().any(|it| is_group_class(it)))?;
             }
         }
         let result = page.finish().await;
@@ -83,7 +91,10 @@ fn values(entry: SearchEntry) -> Result<impl Iterator<Item = String>, String> {
     let own =
         entry.attrs.iter().filter(|(name, _)| name.eq_ignore_ascii_case("mail")).flat_map(|it| it.1).next();
     let ending = own.and_then(|it| Some(it[it.rfind('@')?..].to_owned())).unwrap_or_default();
-    let texts = entry.attrs.into_iter().flat_map(move |(name, mut values)| {
+    // The first address is the main one, and must be the same in each reading.
+    let mut attributes = Vec::from_iter(entry.attrs);
+    attributes.sort_by_key(|(name, _)| (!name.eq_ignore_ascii_case("mail"), name.to_ascii_lowercase()));
+    let texts = attributes.into_iter().flat_map(move |(name, mut values)| {
         values
             .iter_mut()
             .filter(|it| !it.contains(['@', ':']) && takes_bare_names(&name))

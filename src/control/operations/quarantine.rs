@@ -1,5 +1,6 @@
 //! Reads the quarantine of a cluster and of its fleet: items, their content, and its size.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use holdfast_core::queue::quarantine::{Entry, Holder, ItemId, Judged, Judgement, Position};
@@ -10,7 +11,8 @@ use holdfast_relay::filter::excerpt::Excerpt;
 use holdfast_relay::filter::reading::{Heading, Reading};
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::filter::decision::Decision;
-use holdfast_relay::tenancy::{Timestamp, View, ownership};
+use holdfast_relay::tenancy::filter::place;
+use holdfast_relay::tenancy::{Timestamp, View, addresses, ownership};
 
 use super::context::Operations;
 use super::error::OperationError;
@@ -34,7 +36,7 @@ impl Item {
 
     fn of(queue: &Queue, id: ItemId, row: Arc<Message>) -> Option<Item> {
         let holder = row.envelope.judged(id.recipient).and(row.envelope.holder(id.recipient))?;
-        let kept_ms = queue.quarantine_days(holder).ms();
+        let kept_ms = place::quarantine_days(queue, holder).ms();
         let is_there = row.envelope.is_quarantined(id.recipient)
             && queue.now().0 < row.born().0 + kept_ms
             && !Decision::exists(queue, &holder.customer, id);
@@ -70,14 +72,15 @@ impl Item {
 /// A walk over some holders' items, newest first.
 pub(crate) struct Walk {
     pub(crate) holders: Vec<Holder>,
-    pub(crate) mailbox: Option<String>,
+    /// The names of the only addresses; empty for all.
+    pub(crate) names: Vec<String>,
     /// The place below which it goes on; `None` once it is over.
     pub(crate) before: Option<Position>,
 }
 
 impl Walk {
-    pub(crate) fn new(holders: Vec<Holder>, mailbox: Option<String>) -> Walk {
-        Walk { holders, mailbox, before: Some(Position::NEWEST) }
+    pub(crate) fn new(holders: Vec<Holder>, names: Vec<String>) -> Walk {
+        Walk { holders, names, before: Some(Position::NEWEST) }
     }
 }
 
@@ -99,8 +102,15 @@ impl Operations {
     ) -> Result<Vec<Item>, OperationError> {
         let (entries, page) = {
             let (queue, before) = (lock(&self.queue), walk.before.unwrap_or(Position::OLDEST));
-            let seen =
-                queue.newest_quarantined(&walk.holders, walk.mailbox.as_deref(), before, ENTRIES_PER_LOCK);
+            let names =
+                walk.names.iter().map(|name| Some(&**name)).chain(walk.names.is_empty().then_some(None));
+            let mut seen =
+                Vec::from_iter(names.flat_map(|name| {
+                    queue.newest_quarantined(&walk.holders, name, before, ENTRIES_PER_LOCK)
+                }));
+            seen.sort_by_key(|entry| Reverse(entry.position));
+            seen.dedup_by_key(|entry| entry.position);
+            seen.truncate(ENTRIES_PER_LOCK);
             let kept = Vec::from_iter(seen.iter().copied().filter(keep).take(max));
             walk.before = kept.get(max - 1).or(seen.get(ENTRIES_PER_LOCK - 1)).map(|last| last.position);
             let page = queue.rows_of(&kept);
@@ -116,7 +126,7 @@ impl Operations {
             }
         });
         Ok(items
-            .filter(|item| walk.mailbox.as_ref().is_none_or(|name| *name == item.judged().mailbox))
+            .filter(|item| walk.names.is_empty() || walk.names.contains(&item.judged().mailbox))
             .collect())
     }
 
@@ -174,8 +184,12 @@ impl Operations {
     pub(super) fn quarantined_for(&self, address: &str, max: usize) -> Vec<MessageId> {
         let Ok(mailbox) = Mailbox::parse_international(address) else { return Vec::new() };
         let (holders, queue) = (self.holders(Some(mailbox.domain())), lock(&self.queue));
-        let entries =
-            queue.newest_quarantined(&holders, Some(&queue.mailbox_name(&mailbox)), Position::NEWEST, max);
+        let entries = queue.newest_quarantined(
+            &holders,
+            Some(&addresses::untagged(&queue, &mailbox)),
+            Position::NEWEST,
+            max,
+        );
         let items = entries.iter().filter_map(|entry| Item::find(&queue, entry.position.item));
         items
             .filter(|item| item.to().to_string().eq_ignore_ascii_case(address))

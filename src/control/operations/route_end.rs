@@ -67,7 +67,7 @@ impl Operations {
     }
 
     pub(super) async fn has_earlier_mail_here(&self, name: &str) -> bool {
-        // A former customer's quarantine is being erased, and nobody can recover it. The operators' stays.
+        // Nobody can recover a former customer's quarantine. The operators' stays.
         let of_operators = Holder { customer: String::new(), domain: name.into() };
         if lock(&self.queue).quarantine_usage(Some(&of_operators)).items > 0 {
             return true;

@@ -12,6 +12,7 @@ use holdfast_relay::clock;
 use holdfast_relay::maillog::{address_for_log, sanitize};
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::View;
+use holdfast_relay::tenancy::addresses;
 use holdfast_relay::tenancy::domain::Owner;
 use holdfast_relay::trace::account::without_fleet;
 use holdfast_relay::trace::outline::Outline;
@@ -289,7 +290,7 @@ fn ids_of(inquiry: &Inquiry) -> Result<BTreeSet<MessageId>, OperationError> {
 }
 
 fn mailbox_of(queue: &Queue, address: &str) -> Option<String> {
-    Some(queue.mailbox_name(&Mailbox::parse_international(address).ok()?))
+    Some(addresses::untagged(queue, &Mailbox::parse_international(address).ok()?))
 }
 
 /// Runs `read` with the sight of `scope`.

@@ -28,13 +28,14 @@
 //! | 18 | records that older nodes would misread: suspensions, recovery codes, customers' keys |
 //! | 19 | more such records: directories and single sign-on |
 //! | 20 | the last change of each setting of a fleet, and the steps of a merge |
+//! | 21 | records that older nodes would ignore: the addresses and beginnings of mailboxes |
 //!
 //! A new field of a domain's settings or of an envelope needs a tag, and no level.
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 20;
+pub const NEWEST: u8 = 21;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -88,6 +89,8 @@ pub const LOG_STORES: u8 = DIRECTORIES;
 
 /// The level from which a fleet merges settings that have diverged.
 pub const MERGES: u8 = 20;
+/// The level that mailboxes with several addresses, groups and new holders need.
+pub const HOLDERS: u8 = 21;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

@@ -20,7 +20,8 @@ pub(super) fn routes(routes: &mut Routes) {
     routes
         .delete(one, "Remove a customer", remove)
         .if_match()
-        .describe("Erases its people, keys and activity. Remove its proven domains first.");
+        .describe("Erases its people, keys, activity and quarantine. Remove its proven domains first.");
+    routes.get(&format!("{one}/warnings"), "Preview the removal of a customer", warnings);
 }
 
 async fn list(cx: Context, request: PageRequest, (): ()) -> ApiResult<Json<Page<CustomerSummary>>> {
@@ -41,6 +42,10 @@ async fn change(cx: Context, (): (), Json(change): Json<CustomerChange>) -> ApiR
     Ok(Tagged(customer.version, customer.value))
 }
 
-async fn remove(cx: Context, (): (), (): ()) -> ApiResult<()> {
+async fn remove(cx: Context, (): (), (): ()) -> ApiResult<Warnings> {
     Ok(cx.caller()?.remove_customer(cx.param("customer"), cx.version().as_ref()).await?)
+}
+
+async fn warnings(cx: Context, (): (), (): ()) -> ApiResult<Json<Warnings>> {
+    Ok(Json(cx.caller()?.customer_warnings(cx.param("customer"))?))
 }

@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use holdfast_control::customers::domains::{DomainInfo, DomainUpdate};
+use holdfast_control::customers::warnings::DomainChange;
 
 use crate::prelude::*;
 
@@ -41,13 +42,16 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.patch(one, "Change a domain", update).if_match();
 
     routes.delete(one, "Remove a domain", remove).if_match().describe(
-        "Also removes its relay and mailboxes. Gets 409 while mail waits, or while the MX points here.",
+        "Also removes its relay and mailboxes. Its quarantine stays. Gets 409 while mail waits, or while the MX points here.",
+    );
+    routes.get(&format!("{one}/warnings"), "Preview an event of a domain", warnings).describe(
+        "Changes nothing. Tells what a removal, an assignment or a change of `alias_of` would erase or weaken.",
     );
     routes
         .post(&format!("{one}/proof"), "Prove a domain", prove)
         .describe("Publish `proof_record` first. A 409 says what was found instead.");
     routes.post(&format!("{one}/assignment"), "Assign a domain without proof", assign).describe(
-        "For superusers who are US persons. The domain keeps its route, mailboxes and waiting mail.",
+        "For superusers who are US persons. The domain keeps its route, its mailboxes and its users' rights.",
     );
 }
 
@@ -72,9 +76,13 @@ async fn update(cx: Context, (): (), Json(update): Json<DomainUpdate>) -> ApiRes
     tagged(cx.caller()?.update_domain(customer, domain, &update, cx.version().as_ref()).await?)
 }
 
-async fn remove(cx: Context, removal: Removal, (): ()) -> ApiResult<()> {
+async fn remove(cx: Context, removal: Removal, (): ()) -> ApiResult<Warnings> {
     let (customer, domain) = (cx.param("customer"), cx.param("domain"));
     Ok(cx.caller()?.remove_domain(customer, domain, cx.version().as_ref(), removal.force).await?)
+}
+
+async fn warnings(cx: Context, change: DomainChange, (): ()) -> ApiResult<Json<Warnings>> {
+    Ok(Json(cx.caller()?.domain_warnings(cx.param("customer"), cx.param("domain"), &change)?))
 }
 
 async fn prove(cx: Context, (): (), (): ()) -> ApiResult<Tagged<DomainInfo>> {

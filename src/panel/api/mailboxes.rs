@@ -9,7 +9,10 @@ use schemars::JsonSchema;
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
+use super::domains::tagged;
 use crate::prelude::*;
+use crate::realm::place;
+use holdfast_control::customers::holders::{HolderUpdate, MailboxHolder};
 use holdfast_control::customers::mailboxes::MailboxPage;
 use holdfast_control::customers::recipient_check::ServerTest;
 
@@ -80,6 +83,38 @@ pub(super) fn routes(routes: &mut Routes) {
     routes
         .delete(one, "Remove a mailbox", remove_one)
         .describe("May be repeated. Removing the last one or the catch-all needs `force`.");
+    let holder = &format!("{one}/holder");
+    routes.get(holder, "Get the holder of a mailbox", get_holder).describe("Any of its addresses finds it.");
+    routes.put(holder, "Set the addresses of a mailbox", set_holder).if_match();
+    routes
+        .post(&format!("{holder}/new"), "Give a mailbox to a new holder", new_holder)
+        .describe("Its user then sees nothing from before. Adding an address to the list does the same.");
+    routes
+        .post(&format!("{holder}/same"), "Undo a change of holder", same_holder)
+        .describe("Takes back `since`. To undo a removal, add the address again first.");
+}
+
+type Holder = ApiResult<Tagged<MailboxHolder>>;
+
+async fn get_holder(cx: Context, (): (), (): ()) -> Holder {
+    tagged(cx.caller()?.mailbox_holder(place(&cx)).await?)
+}
+
+async fn set_holder(cx: Context, (): (), Json(update): Json<HolderUpdate>) -> Holder {
+    tagged(cx.caller()?.set_mailbox_holder(place(&cx), &update, cx.version().as_ref()).await?)
+}
+
+/// Returns the request's version, or one that matches any.
+fn any_version(cx: &Context) -> Version {
+    cx.version().unwrap_or_else(|| Version("*".into()))
+}
+
+async fn new_holder(cx: Context, (): (), (): ()) -> Holder {
+    tagged(cx.caller()?.give_to_new_holder(place(&cx), Some(&any_version(&cx))).await?)
+}
+
+async fn same_holder(cx: Context, (): (), (): ()) -> Holder {
+    tagged(cx.caller()?.keep_holder(place(&cx), Some(&any_version(&cx))).await?)
 }
 
 async fn list(cx: Context, request: PageRequest, (): ()) -> ApiResult<Tagged<MailboxPage>> {
@@ -95,7 +130,7 @@ async fn export(cx: Context, (): (), (): ()) -> ApiResult<Csv> {
     Ok(Csv(cx.caller()?.export_mailboxes(cx.param("customer"), cx.param("domain")).await?.into()))
 }
 
-async fn drop_list(cx: Context, (): (), (): ()) -> ApiResult<()> {
+async fn drop_list(cx: Context, (): (), (): ()) -> ApiResult<Warnings> {
     Ok(cx.caller()?.drop_mailboxes(cx.param("customer"), cx.param("domain"), cx.version().as_ref()).await?)
 }
 

@@ -58,6 +58,12 @@ pub(super) fn routes(routes: &mut Routes) {
             "Ends password, second factor, sessions and keys, and mails a new invitation.",
         ));
     }
+    let one = "/api/v1/customers/{customer}/people/{person}";
+    routes.get(&format!("{one}/warnings"), "Preview the removal of a person", warnings);
+    routes.post(&format!("{one}/confirmation"), "Confirm an account", confirm).describe(
+        "Lets an account that our staff have invited see mail. Unless a confirmed administrator asks, \
+         its `confirmation_record` must be published.",
+    );
 }
 
 async fn list(cx: Context, request: PageRequest, (): ()) -> ApiResult<Json<Page<PersonInfo>>> {
@@ -79,10 +85,18 @@ async fn update(cx: Context, (): (), Json(update): Json<PersonUpdate>) -> ApiRes
     Ok(Tagged(person.version, person.value))
 }
 
-async fn remove(cx: Context, (): (), (): ()) -> ApiResult<()> {
+async fn remove(cx: Context, (): (), (): ()) -> ApiResult<Warnings> {
     Ok(cx.caller()?.remove_person(customer(&cx), cx.param("person"), cx.version().as_ref()).await?)
 }
 
 async fn reset(cx: Context, (): (), Json(reset): Json<Reset>) -> ApiResult<Json<IssuedInvitation>> {
     Ok(Json(cx.caller()?.reset_person(customer(&cx), cx.param("person"), &reset.code).await?))
+}
+
+async fn warnings(cx: Context, (): (), (): ()) -> ApiResult<Json<Warnings>> {
+    Ok(Json(cx.caller()?.person_warnings(customer(&cx), cx.param("person"))?))
+}
+
+async fn confirm(cx: Context, (): (), (): ()) -> ApiResult<()> {
+    Ok(cx.caller()?.confirm_person(cx.param("customer"), cx.param("person")).await?)
 }

@@ -91,7 +91,12 @@ async fn export(cx: Context) -> PageResult {
 fn reach(topics: &[Reach], is_of_customer: bool) -> Markup {
     let row = |it: &Reach| {
         let label = match it.topic {
-            Topic::Domains | Topic::Mailboxes | Topic::Looks | Topic::Quarantine | Topic::QuarantineLooks
+            Topic::Domains
+            | Topic::Mailboxes
+            | Topic::Looks
+            | Topic::Quarantine
+            | Topic::QuarantineLooks
+            | Topic::StaffReadings
                 if !is_of_customer =>
             {
                 return None;
@@ -101,6 +106,7 @@ fn reach(topics: &[Reach], is_of_customer: bool) -> Markup {
             Topic::Domains => "Domain settings and test mails",
             Topic::Mailboxes => "Mailbox edits",
             Topic::StaffLooks => "Looks by staff",
+            Topic::StaffReadings => "Mail read by staff",
             Topic::Looks => "Other looks",
             Topic::Logins => "Logins",
             Topic::Refusals => "Refusals",

@@ -19,6 +19,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.page("/customers/{customer}/settings", settings);
     routes.form("/customers/{customer}/settings", save);
     routes.form("/customers/{customer}/settings/support", set_support_access);
+    routes.form("/customers/{customer}/settings/content", set_content_access);
     routes.form("/customers/{customer}/settings/suspension", suspend);
     routes.page("/customers/{customer}/settings/remove", removal_form);
     routes.form("/customers/{customer}/settings/remove", remove);
@@ -141,6 +142,7 @@ async fn settings(cx: Context) -> PageResult {
     let body = html! {
         (ui::card("Organisation", general))
         (ui::card("Access for support", support))
+        (ui::card("Reading of mail by our staff", content_access(&cx, &customer, may_change.then_some(&version), caller.may_admit_reading())))
         @if caller.may(id, Permission::CustomersManage) {
             (ui::card("Suspension", suspension(&cx, &customer)))
             (ui::card("Removal", html! {
@@ -189,7 +191,7 @@ fn support_access(
     let spans = [("1", "1 day"), ("7", "7 days"), ("30", "30 days")];
     html! {
         p {
-            "Support staff see domains, relays and mailboxes, and change nothing. They read the activity and the log only "
+            "Support staff see domains, relays and mailboxes, and change nothing. They see the activity, the log, and the senders and subjects in the quarantine only "
             "if they are US persons, and only while the customer's administrator allows it."
         }
         @if let Some(until) = customer.support_access_until {
@@ -199,12 +201,50 @@ fn support_access(
             p { (ui::badge(Tone::Neutral, "Not allowed")) }
             @if let Some(form) = form.as_ref().filter(|_| !is_staff) {
                 (form.post(html! {
-                    (form.select("support_access_days", "Let support read the activity and the log for", &spans))
+                    (form.select("support_access_days", "Let support see the activity, the log and subjects for", &spans))
                     (ui::actions(ui::submit("Allow access")))
                 }))
             }
         }
     }
+}
+
+/// Renders the consent to the reading of quarantined mail. `version` is given if the caller may end it.
+fn content_access(
+    cx: &Context,
+    customer: &CustomerInfo,
+    version: Option<&Version>,
+    may_allow: bool,
+) -> Markup {
+    let form = version.map(|version| cx.form(&settings_path(cx, "/content")).version(version));
+    html! {
+        p {
+            "None of our staff can open a quarantined message, unless the customer's administrator allows it here. "
+            "Even then they must be US persons, and each reading is mailed to the administrators."
+        }
+        @if let Some(until) = customer.content_access_until {
+            p { (ui::badge(Tone::Warn, "Allowed")) " until " (ui::time(until.0)) }
+            @if let Some(form) = &form { (form.post(ui::submit_as("content_access_days", "0", "Stop the reading now"))) }
+        } @else {
+            p { (ui::badge(Tone::Neutral, "Not allowed")) }
+            @if let Some(form) = form.as_ref().filter(|_| may_allow) {
+                (form.post(html! {
+                    (form.select("content_access_days", "Let our staff read quarantined mail for", &[("1", "1 day"), ("7", "7 days")]))
+                    (ui::actions(ui::submit("Allow reading")))
+                }))
+            }
+        }
+    }
+}
+
+async fn set_content_access(cx: Context) -> PageResult {
+    let days = cx.field("content_access_days").parse().unwrap_or(u32::MAX);
+    let notice = if days == 0 {
+        "Our staff can no longer read your mail."
+    } else {
+        "Our staff can now read quarantined mail."
+    };
+    apply(cx, CustomerChange { content_access_days: Some(days), ..CustomerChange::default() }, notice).await
 }
 
 async fn save(cx: Context) -> PageResult {
@@ -242,6 +282,7 @@ async fn removal_form(cx: Context) -> PageResult {
     let base = format!("/customers/{}", customer.id);
     let consequences = html! {
         p { "Its people are logged out, its keys stop working, and its activity is erased. This cannot be undone." }
+        (ui::warnings(&caller.customer_warnings(cx.param("customer"))?.warnings))
         ol {
             li { a href={ (base) "/domains" } { "Remove its proven domains" } " first." }
             li { a href={ (base) "/activity/export" } { "Download its activity" } " if the customer wants it." }
@@ -254,7 +295,7 @@ async fn removal_form(cx: Context) -> PageResult {
 
 async fn remove(cx: Context) -> PageResult {
     match cx.caller()?.remove_customer(cx.param("customer"), cx.version().as_ref()).await {
-        Ok(()) => return Reply::redirect("/customers").notice("The customer was removed.").ok(),
+        Ok(_) => return Reply::redirect("/customers").notice("The customer was removed.").ok(),
         Err(error) => cx.reject(error)?,
     }
     removal_form(cx).await

@@ -10,6 +10,7 @@ use crate::prelude::*;
 use crate::status;
 use holdfast_control::customers::domain_settings::{SettingsChange, offered};
 use holdfast_control::customers::domains::{DomainInfo, DomainUpdate};
+use holdfast_control::customers::warnings::{DomainChange, DomainEvent};
 
 /// The route of a domain's home page, below which its other pages are.
 pub(super) const DOMAIN: &str = "/customers/{customer}/domains/{domain}";
@@ -157,7 +158,8 @@ async fn settings(cx: Context) -> PageResult {
                 p { "Make sure first that " (domain.display_name)
                     @if domain.display_name != domain.name { " (" code { (domain.name) } ")" }
                     " belongs to this customer. The customer gets its "
-                    "route, its mailboxes and any mail that waits for it." }
+                    "route, its mailboxes and their rights, but no mail that came for another customer." }
+                (ui::warnings(&warnings(&cx, DomainEvent::Assignment)?))
                 (assignment.checkbox("take_over", "Take it away from another customer who owns it"))
                 (ui::actions(ui::submit("Assign domain")))
             })))
@@ -204,7 +206,24 @@ async fn save(cx: Context) -> PageResult {
     settings(cx).await
 }
 
+fn warnings(cx: &Context, event: DomainEvent) -> Result<Vec<String>, Failure> {
+    let ((customer, name), alias_of) = (place(cx), Some(cx.field("alias_of").into()));
+    Ok(cx.caller()?.domain_warnings(customer, name, &DomainChange { event, alias_of })?.warnings)
+}
+
 async fn save_alias(cx: Context) -> PageResult {
+    let all = warnings(&cx, DomainEvent::Alias).unwrap_or_default();
+    if let Some(version) = cx.version().filter(|_| !all.is_empty() && !cx.checked("confirmed")) {
+        let main = cx.field("alias_of");
+        let (title, label) = match main {
+            "" => ("End the alias?".into(), "End the alias"),
+            _ => (format!("Follow {main}?"), "Make it an alias"),
+        };
+        let consequences =
+            html! { (ui::warnings(&all)) (ui::hidden("alias_of", main)) (ui::hidden("confirmed", "on")) };
+        let form = cx.form(cx.path()).version(&version);
+        return Screen::new(title, form.confirm(consequences, label, &below(&cx, "/settings"))).ok();
+    }
     match save_named(&cx, &["alias_of"]).await {
         Ok(()) if cx.field("alias_of").is_empty() => {
             return Reply::redirect(below(&cx, "/mailboxes"))
@@ -243,7 +262,8 @@ async fn ask_to_remove(cx: Context) -> PageResult {
                     a href=(below(&cx, "/mailboxes.csv")) { "Export it" } " if you want to keep it." }
             }
             p { "Point the MX records elsewhere a day before. The domain cannot be removed while mail waits "
-                "for your server, so nothing that we accepted is lost." }
+                "for your server." }
+            (ui::warnings(&warnings(&cx, DomainEvent::Removal)?))
             (form.checkbox("force", "Force the removal even if the MX still points here"))
         } @else {
             p { "The domain is not proven, so no mail is affected. If you add it again, it needs a new TXT record." }
@@ -256,7 +276,7 @@ async fn ask_to_remove(cx: Context) -> PageResult {
 async fn remove(cx: Context) -> PageResult {
     let (customer, name) = place(&cx);
     match cx.caller()?.remove_domain(customer, name, cx.version().as_ref(), cx.checked("force")).await {
-        Ok(()) => return Reply::redirect(list_path(&cx)).notice(format!("Removed {name}.")).ok(),
+        Ok(_) => return Reply::redirect(list_path(&cx)).notice(format!("Removed {name}.")).ok(),
         Err(error) => cx.reject(error)?,
     }
     ask_to_remove(cx).await

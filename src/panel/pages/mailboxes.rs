@@ -3,6 +3,7 @@
 //! The form of a preview carries the addresses and the list's version, so any node can confirm it.
 
 use holdfast_core::queue::settings::RecipientCheck;
+use holdfast_core::text::counted;
 use holdfast_relay::import::mailbox_list::{ImportOptions, Interface};
 use holdfast_relay::tenancy::mailboxes::{
     CUSTOMER_MAILBOXES_MAX, Edit, Force, MailboxPlan, Mode, Planned, Source, mailboxes,
@@ -10,6 +11,7 @@ use holdfast_relay::tenancy::mailboxes::{
 use holdfast_relay::tenancy::{PageRequest, Permission, Versioned};
 
 use super::domains::{DOMAIN, alias_note, below, may, place};
+use crate::navigation::mailbox_page;
 use crate::prelude::*;
 use crate::realm;
 use holdfast_control::customers::mailboxes::MailboxPage;
@@ -138,7 +140,11 @@ fn addresses(cx: &Context, page: &MailboxPage, may_change: bool) -> Markup {
     }
     let list = html! {
         ul.addresses { @for address in items { li {
-            span { (address) @if address.starts_with('@') { " " (ui::badge(Tone::Info, "Catch-all")) } }
+            @if address.starts_with('@') {
+                span { (address) " " (ui::badge(Tone::Info, "Catch-all")) }
+            } @else {
+                a href=(mailbox_page(cx.param("customer"), address, "holder")) { (address) }
+            }
             @if may_change && (page.directory.is_none() || page.always_accepted.contains(address)) {
                 button type="submit" name="address" value=(address) aria-label={ "Remove " (address) } { "Remove" }
             }
@@ -260,7 +266,7 @@ async fn preview(cx: &Context, edit: Edit) -> PageResult {
     let (caller, (customer, name)) = (cx.caller()?, place(cx));
     let mode = MODES.iter().find(|(mode, ..)| *mode == edit.mode).map_or("", |(_, value, _)| value);
     let Versioned { value: planned, version } = caller.preview_mailboxes(customer, name, edit).await?;
-    let Planned { plan, cut_short, entries, .. } = &planned;
+    let Planned { plan, cut_short, entries, addressees, .. } = &planned;
     let is_outdated = cx.version().is_some_and(|seen| seen != version);
     let meanwhile = if is_outdated { load(cx, Permission::MailboxesChange).await? } else { None };
     let form = cx.form(&below(cx, "/mailboxes/confirm")).version(&version);
@@ -278,18 +284,26 @@ async fn preview(cx: &Context, edit: Edit) -> PageResult {
         @if let Some(reason) = &plan.needs_force {
             (ui::callout(Tone::Bad, html! { p { strong { "Stopped. " } (ui::prose(reason)) } }))
         }
+        (ui::warnings(&plan.warnings))
+        @if let Some(found) = plan.addressees {
+            (ui::callout(Tone::Info, html! { p {
+                "The file has " (mailboxes(found.with_aliases)) " with several addresses, and " (counted(found.groups, "group")) ". "
+                "The addresses of a mailbox share its quarantine and its log. Check that in the file before you confirm."
+            } }))
+        }
         @for note in &plan.notes { (ui::callout(Tone::Info, html! { p { (ui::prose(note)) } })) }
         (ui::stats(figures.map(|(label, count)| (label, ui::number(count as u64))).into()))
         (ui::grid(html! {
             (changes("Leaving the list", &plan.removed, plan.removed_count))
             (changes("New in the list", &plan.added, plan.added_count))
         }))
-        @if entries.is_empty() {
+        @if entries.is_empty() && addressees.is_empty() {
             (ui::card("", ui::empty("Nothing would change", ui::link_button(&below(cx, "/mailboxes"), "Back to the list"))))
         } @else {
             (form.post(html! {
                 (ui::hidden("mode", mode))
                 (ui::hidden("addresses", &planned.address_lines()))
+                @if !addressees.is_empty() { (ui::hidden("addressees", &serde_json::json!(addressees).to_string())) }
                 @if let Some(place) = cut_short { (ui::hidden("cut_short", place)) }
                 (consent(cx, plan))
             }))
@@ -335,6 +349,7 @@ async fn confirm(cx: Context) -> PageResult {
     let lines = cx.raw_field("addresses").lines().take(CUSTOMER_MAILBOXES_MAX + 1);
     let mut edit = Edit::new(posted_mode(&cx), "addresses", Source::Items(lines.map(String::from).collect()));
     edit.cut_short = cx.fields("cut_short").pop();
+    edit.addressees = serde_json::from_str(cx.raw_field("addressees")).unwrap_or_default();
     let force =
         if cx.checked("force") { Force::Given } else { Force::Absent("tick the box above the button") };
     match caller.edit_mailboxes(customer, name, edit.clone(), cx.version().as_ref(), force).await {
@@ -358,6 +373,7 @@ async fn ask_to_delete(cx: Context) -> PageResult {
     let consequences = html! {
         p { "The list of " (mailboxes(page.value.total)) " is deleted. We then pass on mail to any address, and "
             "return what your server refuses. Mailbox users can no longer log in." }
+        (ui::warnings(&cx.caller()?.list_warnings(cx.param("customer"), cx.param("domain"))?.warnings))
         (last_change(&page.value))
     };
     let form = cx.form(&below(&cx, "/mailboxes/delete")).version(&page.version);
@@ -371,7 +387,7 @@ async fn ask_to_delete(cx: Context) -> PageResult {
 async fn delete(cx: Context) -> PageResult {
     let (customer, name) = place(&cx);
     match cx.caller()?.drop_mailboxes(customer, name, cx.version().as_ref()).await {
-        Ok(()) => return Reply::redirect(below(&cx, "/mailboxes")).notice("The list is deleted.").ok(),
+        Ok(_) => return Reply::redirect(below(&cx, "/mailboxes")).notice("The list is deleted.").ok(),
         Err(error) => cx.reject(error)?,
     }
     ask_to_delete(cx).await

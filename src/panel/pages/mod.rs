@@ -10,6 +10,7 @@ mod egress;
 mod evidence;
 mod filter;
 mod help;
+mod holders;
 mod keys;
 mod login;
 mod logs;
@@ -46,6 +47,7 @@ pub(super) fn routes(routes: &mut Routes) {
     relay::routes(routes);
     test_mail::routes(routes);
     mailboxes::routes(routes);
+    holders::routes(routes);
     recipient_check::routes(routes);
     directories::routes(routes);
     sso::routes(routes);

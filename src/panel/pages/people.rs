@@ -22,6 +22,7 @@ pub(super) fn routes(routes: &mut Routes) {
         routes.page(&at("/{person}/remove"), confirm_removal);
         routes.form(&at("/{person}/remove"), remove);
     }
+    routes.form("/customers/{customer}/people/{person}/confirmation", confirm);
 }
 
 fn person_path(cx: &Context, person: &PersonInfo) -> String {
@@ -34,6 +35,7 @@ async fn read(cx: &Context) -> Result<Versioned<PersonInfo>, Failure> {
 
 fn state(person: &PersonInfo) -> Markup {
     match person.state {
+        PersonState::Active if person.needs_confirmation => ui::badge(Tone::Warn, "Not confirmed"),
         PersonState::Active => ui::badge(Tone::Good, "Active"),
         _ if person.undeliverable => ui::badge(Tone::Bad, "Invitation undeliverable"),
         PersonState::Invited => ui::badge(Tone::Info, "Invited"),
@@ -208,7 +210,38 @@ async fn show(cx: Context) -> PageResult {
         ),
         Err(refusal) => (ui::callout(Tone::Info, html! { p { (refusal.to_string()) } }), html! {}),
     };
-    Screen::new(&person.address, html! { (ui::card("", ui::facts(facts))) (rights) }).actions(actions).ok()
+    Screen::new(
+        &person.address,
+        html! { (ui::card("", ui::facts(facts))) (confirmation(&cx, &person)?) (rights) },
+    )
+    .actions(actions)
+    .ok()
+}
+
+fn confirmation(cx: &Context, person: &PersonInfo) -> Result<Markup, Failure> {
+    let form = cx.form(&format!("{}/confirmation", person_path(cx, person)));
+    let body = html! {
+        p { "Our staff have seen this account's invitation. It cannot read mail until your organisation confirms that "
+            "the right person holds it." }
+        @if cx.caller()?.speaks_for_customer() {
+            p { "Ask them first whether they have set up the account themselves." }
+        } @else if let Some(record) = &person.confirmation_record {
+            p { "Another administrator can confirm it. If there is none, publish this TXT record first." }
+            (ui::facts(vec![("Name", ui::value(&record.name)), ("Value", ui::value(&record.value))]))
+        }
+        (form.post(ui::actions(ui::submit("Confirm the account"))))
+    };
+    Ok(
+        html! { @if person.needs_confirmation && person.state == PersonState::Active { (ui::card("Confirmation", body)) } },
+    )
+}
+
+async fn confirm(cx: Context) -> PageResult {
+    match cx.caller()?.confirm_person(cx.param("customer"), cx.param("person")).await {
+        Ok(()) => return Reply::redirect(path(&cx, "people")).notice("The account is confirmed.").ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    show(cx).await
 }
 
 /// Returns to the list, or to the home page if callers may have taken their own access away.
@@ -280,7 +313,8 @@ async fn confirm_removal(cx: Context) -> PageResult {
             strong { (person.address) }
             " (" (person.role.label().to_lowercase()) ") is logged out and loses all access."
         }
-        p { "The API keys that they made stop working. Their entries in the activity stay." }
+        p { "Their entries in the activity stay." }
+        (ui::warnings(&cx.caller()?.person_warnings(customer(&cx), cx.param("person"))?.warnings))
     };
     let form = cx.form(cx.path()).version(&version);
     Screen::new("Remove this person?", form.confirm(consequences, "Remove", &person_path(&cx, &person))).ok()
@@ -288,7 +322,7 @@ async fn confirm_removal(cx: Context) -> PageResult {
 
 async fn remove(cx: Context) -> PageResult {
     match cx.caller()?.remove_person(customer(&cx), cx.param("person"), cx.version().as_ref()).await {
-        Ok(()) => return done(&cx, "The person was removed.".into()),
+        Ok(_) => return done(&cx, "The person was removed.".into()),
         Err(error) => cx.reject(error)?,
     }
     confirm_removal(cx).await

@@ -6,10 +6,10 @@ use holdfast_relay::tenancy::Timestamp;
 use crate::prelude::*;
 use holdfast_control::customers::usage::{Usage, UsageQuery, months};
 
-const HEADINGS: [&str; 7] =
-    ["#Domains", "#Mailboxes", "#Received", "#Delivered", "#Quarantined", "#Refused", "#Sent"];
-const LEAD: &str =
-    "Mail is counted in recipients, and months in UTC. Mailboxes are the month's largest number.";
+const HEADINGS: [&str; 8] =
+    ["#Domains", "#Mailboxes", "#Received", "#Delivered", "#Quarantined", "#Refused", "#Sent", "#People"];
+const LEAD: &str = "Mail is counted in recipients, and months in UTC. Mailboxes are the month's largest number of addresses. \
+     People are those without aliases and groups.";
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/usage", of_all);

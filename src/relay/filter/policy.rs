@@ -9,7 +9,7 @@ use holdfast_core::smtp::address::Mailbox;
 use super::judge::Wishes;
 use crate::tenancy::filter::senders::{self, Origin};
 use crate::tenancy::filter::settings::Exceptions;
-use crate::tenancy::{ServiceResult, View, ownership};
+use crate::tenancy::{ServiceResult, View, addresses, ownership};
 
 /// A domain's share of the quarantine, and what each of its mailboxes adds.
 const SHARE_BYTES: (u64, u64) = (1 << 30, 10 << 20);
@@ -86,9 +86,10 @@ impl DomainPolicy {
         recipient: &Mailbox,
         origin: &Origin<'_>,
     ) -> ServiceResult<Wishes> {
-        let mailbox = view.queue().mailbox_name(recipient);
+        let mailbox = addresses::untagged(view.queue(), recipient);
         let matches = senders::matches(view, &self.holder, &mailbox, origin)?;
-        let own = Exceptions::load(view, &self.holder, &mailbox)?;
+        let own =
+            Exceptions::in_effect(view, &self.holder, &addresses::mailbox_of(view, &self.holder, &mailbox)?)?;
         Ok(Wishes {
             is_blocked: matches.iter().any(|it| it.entry.blocks()),
             is_allowed: matches.iter().any(|it| !it.entry.blocks()),

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | has a decision | as that says, within a tenth of a second |
 //! | is older than its domain's days, in cluster time | discarded, a minute after the lists have dropped it |
-//! | belongs to a removed domain | discarded |
+//! | belongs to a removed customer | discarded |
 //!
 //! Each step needs the message's custody. The last two also need current settings, so that no
 //! recovery that is under way loses to them.
@@ -139,7 +139,9 @@ impl Upkeep {
         let queue = Some(lock(&self.queue)).filter(|queue| !queue.is_restoring())?;
         let (born_until_ms, by) = match place::is_removed(&View::new(&queue, clock::wall()), holder) {
             true => (u64::MAX, "the domain's removal"),
-            false => (queue.now().0.checked_sub(queue.quarantine_days(holder).ms() + GRACE_MS)?, "expiry"),
+            false => {
+                (queue.now().0.checked_sub(place::quarantine_days(&queue, holder).ms() + GRACE_MS)?, "expiry")
+            }
         };
         let positions = queue.own_quarantined(holder, Position::OLDEST).map(|entry| entry.position);
         let old = positions.take_while(|it| it.born_ms <= born_until_ms).map(|it| it.item);
@@ -187,7 +189,11 @@ impl Upkeep {
                 sender: (&row.envelope.sender).into(),
                 size_bytes: row.size,
             });
-            batch.add(&MailEvent::LeftQuarantine { id: row.id, recipient, act: act.word(), by });
+            let customer = row.envelope.holder(item.recipient).map_or("", |holder| &holder.customer);
+            batch.add_for(
+                &[customer],
+                &MailEvent::LeftQuarantine { id: row.id, recipient, act: act.word(), by },
+            );
         }
         batch.happened_at(began);
         batch.write();

@@ -2,10 +2,12 @@
 //! `zmprov`, and PowerShell's `Format-List`.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use anyhow::{Context, bail, ensure};
 
 use super::address::{shown, trim};
+use super::addressee::is_group_class;
 use super::cell::{is_truncated, is_type_name};
 use super::columns::is_alias_heading;
 use super::reading::{Reading, Role};
@@ -44,6 +46,8 @@ struct Attribute<'t> {
     value: Cow<'t, str>,
     /// The number of the entry that it belongs to.
     entry: usize,
+    /// For the line that opens an entry, whether that is a group of Zimbra.
+    head: Option<bool>,
 }
 
 /// Splits `name: value`, `name;option:: value` and `Name   : value`.
@@ -104,13 +108,20 @@ fn unfold(text: &str) -> Vec<Attribute<'_>> {
             continue;
         }
         let head = zimbra_head(content);
-        entry += usize::from(head.is_some() || trim(content).is_empty());
+        let is_head = head.is_some() || content.starts_with("dn:");
+        entry += usize::from(is_head || trim(content).is_empty());
         is_open = head.is_some() || !content.starts_with('#') && !trim(content).is_empty();
         if is_open {
             let (name, value) =
                 head.map(|address| ("mail", address)).or(split(content)).unwrap_or(("", content));
             is_indented = content.split_once(':').is_some_and(|(name, _)| name.ends_with(' '));
-            all.push(Attribute { line, name, value: value.into(), entry });
+            all.push(Attribute {
+                line,
+                name,
+                value: value.into(),
+                entry,
+                head: is_head.then(|| content.starts_with(ZIMBRA_HEADS[1])),
+            });
         }
     }
     all
@@ -159,10 +170,24 @@ pub(super) fn read(text: &str, open_line: Option<u64>, reading: &mut Reading<'_>
     if let Some(absent) = named.iter().find(|name| !all.iter().any(|attribute| attribute.is(name))) {
         bail!("it has no attribute {}; name one such as `mail`, or none", shown(absent));
     }
-    let mut entry_with_address = None;
+    for entry in all.chunk_by(|a, b| a.entry == b.entry) {
+        read_entry(entry, open_line, reading)?;
+    }
     for attribute in &all {
+        reading.search(attribute.line, &attribute.text().unwrap_or_default());
+    }
+    Ok(())
+}
+
+fn read_entry(
+    entry: &[Attribute<'_>],
+    open_line: Option<u64>,
+    reading: &mut Reading<'_>,
+) -> anyhow::Result<()> {
+    let (named, mut has_address) = (&reading.options.columns, false);
+    for attribute in entry {
         attribute.check_export()?;
-        let Attribute { line, name, entry, .. } = *attribute;
+        let Attribute { line, name, .. } = *attribute;
         let is_postal = attribute.is("address") && !attribute.value.contains('@');
         let is_main = is_address_heading(name) && !is_postal;
         let is_named = named.iter().any(|name| attribute.is(name));
@@ -172,19 +197,26 @@ pub(super) fn read(text: &str, open_line: Option<u64>, reading: &mut Reading<'_>
         let value = attribute.text()?;
         let is_lost = is_truncated(&value) || is_type_name(&value);
         let role = match value.contains('@') || value.contains(':') || is_lost {
-            false if is_named || !is_main && takes_bare_names(name) => Role::Name,
+            false if !is_main && takes_bare_names(name) => Role::AliasName,
+            false if is_named => Role::Name,
             // Names such as `zimbraAliasTargetId` hold no address.
             false if !is_main => continue,
             // Zimbra repeats the aliases under `mail`.
-            _ if holds_aliases(name) || entry_with_address.replace(entry) == Some(entry) => Role::Alias,
+            _ if holds_aliases(name) || std::mem::replace(&mut has_address, true) => Role::Alias,
             _ => Role::Mailbox,
         };
-        if is_main || is_lost || role == Role::Name || value.contains('@') {
+        if is_main || is_lost || matches!(role, Role::Name | Role::AliasName) || value.contains('@') {
             reading.take(line, &value, role, open_line == Some(line))?;
         }
     }
-    for attribute in &all {
-        reading.search(attribute.line, &attribute.text().unwrap_or_default());
-    }
+    // Lines that were cut out of an export run together, and repeat their names.
+    let names = BTreeSet::from_iter(entry.iter().map(|it| it.name.to_ascii_lowercase()));
+    let is_one = entry[0].head.is_some() || names.len() == entry.len();
+    let is_kind = |it: &&Attribute<'_>| {
+        ["objectClass", "RecipientType", "RecipientTypeDetails"].iter().any(|name| it.is(name))
+    };
+    let is_group =
+        entry[0].head == Some(true) || entry.iter().filter(is_kind).any(|it| is_group_class(&it.value));
+    reading.end_entry(is_one, is_group);
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, bail, ensure};
 
 use super::address::{name_in, shown};
+use super::addressee::is_group_class;
 use super::cell::{entries, has_addresses, is_proxy_list, is_truncated, is_type_name, split};
 use super::reading::{Reading, Role};
 use super::table::{Table, heading_key, is_address_heading, is_name_heading};
@@ -17,6 +18,8 @@ const ALIAS_HEADINGS: [&str; 4] = ["alias", "proxyaddress", "emailaddresses", "m
 const LIST_HEADINGS: [&str; 3] = ["addresses", "mails", "nicknames"];
 /// Parts of the headings of columns that hold somebody else's address.
 const CONTACT_HEADINGS: [&str; 3] = ["manager", "forward", "recovery"];
+/// Parts of the headings of columns that tell groups from people.
+const KIND_HEADINGS: [&str; 2] = ["recipienttype", "objectclass"];
 /// Cells that stand for "no alias".
 const PLACEHOLDERS: [&str; 9] = ["-", "n/a", "none", "null", "$null", "true", "false", "yes", "no"];
 
@@ -43,6 +46,9 @@ pub(super) fn read(
     let cells = table.rows.iter().flat_map(|row| row.cells.iter().enumerate());
     let with_addresses: BTreeSet<_> =
         cells.filter(|(_, cell)| cell.contains('@')).map(|(at, _)| at).collect();
+    let kinds = Vec::from_iter((0..table.width()).filter(|at| is_headed(table, *at, &KIND_HEADINGS)));
+    // One line without a heading is a list of everybody.
+    let has_entries = !table.is_one_line();
     for row in &table.rows {
         for column in columns.range(..row.cells.len()) {
             let cell = row.cell(*column);
@@ -56,6 +62,7 @@ pub(super) fn read(
             }
             let role = match with_addresses.contains(column) {
                 _ if aliases.contains(column) && is_placeholder(cell) => continue,
+                false if !is_proxy_list(cell) && aliases.contains(column) => Role::AliasName,
                 false if !is_proxy_list(cell) => Role::Name,
                 _ if aliases.contains(column) => Role::Alias,
                 _ => Role::Mailbox,
@@ -63,6 +70,7 @@ pub(super) fn read(
             let ends_file = open_line == Some(row.line) && *column + 1 == row.cells.len();
             reading.take(row.line, cell, role, ends_file)?;
         }
+        reading.end_entry(has_entries, kinds.iter().any(|at| is_group_class(row.cell(*at))));
     }
     note_names_above(table, reading);
     review_unread(table, &columns, &aliases, reading)

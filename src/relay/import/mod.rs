@@ -17,6 +17,7 @@
 //! | `export` | from a list to CSV |
 
 pub mod address;
+pub mod addressee;
 pub mod attributes;
 mod cell;
 mod columns;
@@ -28,6 +29,7 @@ pub mod mailbox_list;
 mod options;
 mod reading;
 mod table;
+pub mod tags;
 #[cfg(test)]
 mod tests;
 pub mod workbook;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::address::trim;
+use super::addressee::Addressee;
 
 /// Most columns that a customer names.
 const CUSTOMER_COLUMNS_MAX: usize = 32;
@@ -82,6 +83,8 @@ impl ImportOptions {
 pub struct ImportedList {
     /// Normalized local parts; the empty name is the catch-all.
     pub names: BTreeSet<String>,
+    /// The people with several addresses, and the groups.
+    pub addressees: Vec<Addressee>,
     /// Remarks for the operator on what was left out.
     pub notes: Vec<String>,
     /// The place where the file seems to be cut short.

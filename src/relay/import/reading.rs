@@ -6,6 +6,7 @@ use anyhow::{Context, bail, ensure};
 use holdfast_core::queue::tables::mailboxes::{NAME_BYTES_MAX, address};
 
 use super::address::{self, after, name_in, shown, trim};
+use super::addressee::Addressee;
 use super::cell::{
     ends_with_other_type, entries, has_addresses, is_proxy_list, is_truncated, is_type_name, split,
 };
@@ -23,6 +24,8 @@ pub(super) enum Role {
     Alias,
     /// The parts before the `@`.
     Name,
+    /// The same, of further addresses.
+    AliasName,
 }
 
 /// A number of like cases, and the first of them.
@@ -50,6 +53,8 @@ pub(super) struct Reading<'a> {
     pub(super) place: String,
     /// Names that were left out, and that a note accounts for.
     explained: BTreeSet<String>,
+    /// The names of the present row or entry, each with whether it is given as the main one.
+    entry: Vec<(String, bool)>,
     foreign: Tally,
     completed: Tally,
     starred: Tally,
@@ -58,8 +63,8 @@ pub(super) struct Reading<'a> {
 
 impl<'a> Reading<'a> {
     pub(super) fn new(domain: &'a str, options: &'a ImportOptions) -> Reading<'a> {
-        let (list, place, explained, foreign, completed, starred, missed) = Default::default();
-        Reading { domain, options, list, place, explained, foreign, completed, starred, missed }
+        let (list, place, explained, entry, foreign, completed, starred, missed) = Default::default();
+        Reading { domain, options, list, place, explained, entry, foreign, completed, starred, missed }
     }
 
     pub(super) fn note(&mut self, text: String) {
@@ -80,17 +85,21 @@ impl<'a> Reading<'a> {
     pub(super) fn take(&mut self, line: u64, cell: &str, role: Role, ends_file: bool) -> anyhow::Result<()> {
         let domain = self.domain;
         self.check_whole(line, cell)?;
-        if role == Role::Name {
-            return self.take_names(line, cell);
+        if matches!(role, Role::Name | Role::AliasName) {
+            return self.take_names(line, cell, role == Role::Name);
         }
         if ends_file && !self.list.names.is_empty() && is_incomplete(cell, domain) {
             self.list.cut_short =
                 Some(format!("line {line} ends with the incomplete address {}", shown(cell)));
             return Ok(());
         }
-        for entry in entries(cell).with_context(|| format!("line {line}"))? {
+        let is_main =
+            |part: &str| if is_proxy_list(cell) { part.starts_with("SMTP:") } else { role == Role::Mailbox };
+        for (entry, part) in
+            entries(cell).with_context(|| format!("line {line}"))?.into_iter().zip(split(cell))
+        {
             if entry.domain == domain {
-                self.insert(line, entry.name);
+                self.insert(line, entry.name, is_main(part));
                 continue;
             }
             let address = address(&entry.name, &entry.domain);
@@ -104,7 +113,7 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    fn take_names(&mut self, line: u64, cell: &str) -> anyhow::Result<()> {
+    fn take_names(&mut self, line: u64, cell: &str, is_main: bool) -> anyhow::Result<()> {
         let domain = self.domain;
         // Postfix's tables have a value behind each key.
         for part in split(cell.strip_suffix(" OK").unwrap_or(cell)) {
@@ -113,16 +122,31 @@ impl<'a> Reading<'a> {
                     format!("line {line}: {} is no mailbox; write it like name@{domain}", shown(part))
                 })?;
             self.completed.add(|| address(&name, domain));
-            self.insert(line, name);
+            self.insert(line, name, is_main);
         }
         Ok(())
     }
 
-    fn insert(&mut self, line: u64, name: String) {
+    fn insert(&mut self, line: u64, name: String, is_main: bool) {
         if name.len() > 1 && name.contains('*') || name == "%" {
             self.starred.add(|| format!("{} in {}line {line}", shown(&name), self.place));
         }
+        self.entry.push((name.clone(), is_main));
         self.list.names.insert(name);
+    }
+
+    /// Ends a row or an entry. Its names are one addressee's if it `is_one`, and has no two main addresses.
+    pub(super) fn end_entry(&mut self, is_one: bool, is_group: bool) {
+        let mut names = std::mem::take(&mut self.entry);
+        names.sort_by_key(|(_, is_main)| !is_main);
+        let is_one = is_one && names.iter().all(|(name, is_main)| !is_main || *name == names[0].0);
+        let names = names.into_iter().map(|(name, _)| name);
+        match is_one {
+            true => self.list.addressees.extend(Addressee::new(names, is_group)),
+            false => {
+                self.list.addressees.extend(names.filter_map(|it| Addressee::new([it].into_iter(), false)))
+            }
+        }
     }
 
     /// Refuses a cell in which PowerShell has left addresses out.
@@ -191,6 +215,7 @@ impl<'a> Reading<'a> {
             missed.map(|note| note + "; put each that receives mail on a line of its own"),
         ];
         list.notes.extend(notes.into_iter().flatten());
+        list.addressees = Addressee::tidy(std::mem::take(&mut list.addressees));
         Ok(list)
     }
 }

@@ -403,3 +403,33 @@ fn a_workbook_is_read_within_its_bounds() {
     assert!(refusal(&workbook::pack(strings, &shared.repeat(2))).contains("too many rows"));
     assert!(names(b"\xd0\xcf\x11\xe0").contains("old .xls format, or has a password"));
 }
+
+#[test]
+fn addresses_are_joined_only_where_the_file_says_whose_they_are() {
+    for (file, expected) in [
+        ("Email,Aliases\nann@d.example,a@d.example;lee@d.example\nbob@d.example,\n", "ann a lee"),
+        ("Name;EmailAddresses\nAnn;smtp:a@d.example SMTP:ann@d.example\nBob;SMTP:bob@d.example\n", "ann a"),
+        ("Email,Aliases\nann@d.example,all@d.example\nbob@d.example,all@d.example\n", ""),
+        ("Email,Aliases\nann@d.example,bob@d.example\nbob@d.example,\n", ""),
+        (
+            "Email,RecipientType\nann@d.example,UserMailbox\nward@d.example,MailUniversalSecurityGroup\n",
+            "ward*",
+        ),
+        ("ann@d.example, bob@d.example, cy@d.example", ""),
+        ("Email\nann@d.example bob@d.example\ncy@d.example dee@d.example\n", ""),
+        ("dn: cn=a\nmail: ann@d.example\nmailAlias: lee\ndn: cn=b\nmail: bob@d.example\n", "ann lee"),
+        ("dn: cn=w\nobjectClass: groupOfNames\nmail: ward@d.example\nmail: w@d.example\n", "ward* w"),
+        ("mail: ann@d.example\nmail: bob@d.example\n", ""),
+        (
+            "# name ann@d.example\nzimbraMailAlias: a@d.example\n\n# distributionList w@d.example memberCount=1\n",
+            "ann a, w*",
+        ),
+    ] {
+        let all = read(file.as_bytes(), "d.example", &ImportOptions::default()).unwrap().addressees;
+        let words = all.into_iter().map(|it| {
+            let main = it.name + if it.is_group { "*" } else { "" };
+            Vec::from_iter([main].into_iter().chain(it.aliases)).join(" ")
+        });
+        assert_eq!(Vec::from_iter(words).join(", "), expected, "{file}");
+    }
+}

@@ -9,9 +9,11 @@
 
 use std::net::IpAddr;
 
+use holdfast_core::queue::tables::records::TABLE_BYTES_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::archiving;
 use super::error::ServiceResult;
 use super::ids::{CustomerId, Realm};
 use super::input::is_unprintable;
@@ -54,6 +56,8 @@ pub enum Topic {
     Quarantine,
     /// Looks into the quarantine, by others than staff.
     QuarantineLooks,
+    /// Quarantined messages that staff have read.
+    StaffReadings,
 }
 
 /// The entries of one topic.
@@ -66,7 +70,7 @@ struct Ring {
 }
 
 /// The rings, in the order of [`Topic`].
-const RINGS: [Ring; 9] = [
+const RINGS: [Ring; 10] = [
     Ring { topic: Topic::Access, name: "change", kind: ActivityKind::Change, entries_max: 2000 },
     Ring { topic: Topic::Domains, name: "domain", kind: ActivityKind::Change, entries_max: 2000 },
     Ring { topic: Topic::Mailboxes, name: "mailbox", kind: ActivityKind::Change, entries_max: 2000 },
@@ -81,14 +85,20 @@ const RINGS: [Ring; 9] = [
         kind: ActivityKind::Look,
         entries_max: 2000,
     },
+    Ring { topic: Topic::StaffReadings, name: "staff-reading", kind: ActivityKind::Look, entries_max: 2000 },
 ];
 /// Most entries that a new one displaces. Concurrent entries can overfill a ring.
 const DISPLACED_MAX: usize = 200;
+/// Most entries that one change erases, so that it fits into a log entry.
+const ERASED_MAX: usize = 13_000;
+/// Most entries beyond its bound that a ring keeps for a log store that is away.
+const UNFETCHED_MAX: usize = 5000;
 
 impl Ring {
     fn of(kind: ActivityKind, actor: &Actor, topic: Topic) -> &'static Ring {
         let topic = match kind {
             ActivityKind::Change => topic,
+            ActivityKind::Look if topic == Topic::StaffReadings => topic,
             ActivityKind::Look if actor.is_staff => Topic::StaffLooks,
             ActivityKind::Look if topic == Topic::Quarantine => Topic::QuarantineLooks,
             ActivityKind::Look => Topic::Looks,
@@ -216,6 +226,28 @@ pub struct Activity {
 }
 
 impl Activity {
+    /// Returns it without the senders that it names, and without what was searched for.
+    ///
+    /// This reads the text, because stored entries have nothing else.
+    pub fn without_envelopes(self) -> Activity {
+        let text = self.text.split(" from <").next().unwrap_or_default();
+        let (verb, rest) = text.split_once(' ').unwrap_or_default();
+        let last = |words: &str| rest.rfind(words).map(|at| format!("{verb} senders{}", &rest[at..]));
+        let names_senders = rest.split(' ').next().is_some_and(|word| word.contains(['@', '.', ':', '"']));
+        let text = match verb {
+            "Searched" => Some("Searched the log".into()),
+            "Allowed" | "Blocked" if names_senders => {
+                last(" because of ").or(last(" for ")).or(Some(format!("{verb} senders")))
+            }
+            "Removed" => rest
+                .rsplit_once(" from the senders of ")
+                .map(|(_, list)| format!("Removed an entry from the senders of {list}")),
+            _ => None,
+        }
+        .unwrap_or_else(|| text.into());
+        Activity { text, ..self }
+    }
+
     /// True if `reader` acted, or if the act was about their account or mailbox.
     pub fn concerns(&self, reader: &Actor) -> bool {
         // A mailbox and an account may share an address. Acts about a mailbox name its domain.
@@ -271,6 +303,10 @@ fn inverted(unix_us: i64) -> String {
     format!("{:016x}", i64::MAX - unix_us.max(0))
 }
 
+fn time_of(name: &str) -> Option<i64> {
+    Some(i64::MAX - i64::from_str_radix(name.get(..16)?, 16).ok()?)
+}
+
 fn one_line(text: &str) -> String {
     let mut line: String = text.chars().take(TEXT_CHARS_MAX).collect();
     if line.len() < text.len() {
@@ -279,14 +315,27 @@ fn one_line(text: &str) -> String {
     line.replace(is_unprintable, " ")
 }
 
-/// Adds an entry. A look or refusal that was recorded within the last hour writes nothing.
+/// Deletes the entries for which a ring has no room. Returns true if a log store has missed one.
+fn displace(tx: &mut Transaction<'_>, ring: &Ring, prefix: &str) -> bool {
+    let fetched = archiving::fetched_until(tx).map(inverted);
+    let is_unfetched = |name: &str| fetched.as_ref().is_some_and(|it| name < it.as_str());
+    // Logins need the same table.
+    let kept_max = if tx.queue().records().bytes() < TABLE_BYTES_MAX / 2 { UNFETCHED_MAX } else { 0 };
+    let overflow = tx.scan(prefix, None).skip(ring.entries_max - 1).enumerate();
+    let overflow = overflow.skip_while(|(at, (name, _))| *at < kept_max && is_unfetched(name));
+    let names = Vec::from_iter(overflow.take(DISPLACED_MAX).map(|(_, (name, _))| name.to_owned()));
+    names.iter().for_each(|name| tx.write(&format!("{prefix}{name}"), None, None));
+    names.iter().any(|name| is_unfetched(name))
+}
+
+/// Adds an entry. Returns false for a look or refusal that was recorded within the last hour.
 pub fn record(
     tx: &mut Transaction<'_>,
     kind: ActivityKind,
     actor: &Actor,
     client: Option<IpAddr>,
     event: Event,
-) {
+) -> bool {
     let Event { realm, domain, subject, text, topic } = event;
     let changes_person = kind == ActivityKind::Change && subject.is_some();
     let is_marked = realm == Realm::Staff && actor.us_person && !changes_person;
@@ -298,15 +347,21 @@ pub fn record(
         let horizon = inverted(now_us - REPEAT_US);
         let mut recent = tx.scan(&prefix, None).take_while(|(name, _)| *name < horizon.as_str());
         if recent.any(|(name, _)| name.ends_with(&tag[..16])) {
-            return;
+            return false;
         }
         tag
     } else {
         tx.new_token()
     };
-    let overflow = tx.scan(&prefix, None).skip(ring.entries_max - 1).take(DISPLACED_MAX);
-    for key in overflow.map(|(name, _)| format!("{prefix}{name}")).collect::<Vec<_>>() {
-        tx.write(&key, None, None);
+    if displace(tx, ring, &prefix) && actor.kind != ActorKind::Service {
+        let text = format!("Dropped entries of the kind \"{}\" that no log store had fetched", ring.name);
+        record(
+            tx,
+            ActivityKind::Look,
+            &Actor::service(),
+            None,
+            Event::new(&realm, text).under(Topic::Quarantine),
+        );
     }
     // Several entries of one change keep their order.
     let key = format!("{prefix}{}{}", inverted(now_us + tx.effects.log_lines.len() as i64), &tag[..16]);
@@ -319,6 +374,7 @@ pub fn record(
     ));
     let entry = Activity { at: tx.now(), kind, actor: actor.clone(), client, domain, subject, text };
     tx.write(&key, Some(to_json(&entry).to_string().into_bytes()), Some(RETENTION_DAYS * 86_400_000));
+    true
 }
 
 /// A stretch of a log, newest first. It is a copy, so that decoding does not hold up the queue.
@@ -353,9 +409,18 @@ impl Excerpt {
 
     /// Returns the first `limit` entries that `keep` accepts.
     pub fn page(&self, limit: usize, keep: &dyn Fn(&Activity) -> bool) -> ServiceResult<Page<Activity>> {
+        self.page_as(limit, &|_, entry| Some(entry).filter(keep))
+    }
+
+    /// Returns the first `limit` entries that `show` returns. It gets each with its time in microseconds.
+    pub fn page_as(
+        &self,
+        limit: usize,
+        show: &dyn Fn(i64, Activity) -> Option<Activity>,
+    ) -> ServiceResult<Page<Activity>> {
         let mut items = Vec::new();
-        for (at, (_, bytes)) in self.entries.iter().enumerate() {
-            let entry = Some(decode(bytes)?).filter(keep);
+        for (at, (name, bytes)) in self.entries.iter().enumerate() {
+            let entry = show(time_of(name).unwrap_or(0), decode(bytes)?);
             if at == self.scan_max || (entry.is_some() && items.len() == limit) {
                 return Ok(Page { items, next: Some(cursor(&self.entries[at.saturating_sub(1)].0)) });
             }
@@ -365,17 +430,21 @@ impl Excerpt {
     }
 }
 
-/// Deletes the entries of a customer that is being removed.
+/// Deletes the entries of a removed customer. Those that a log store has yet to fetch stay until then.
 pub fn erase(tx: &mut Transaction<'_>, customer: &CustomerId) {
-    tx.delete_under(&Kind::Activity.key(&format!("{customer}/")));
+    let (prefix, fetched) = (Kind::Activity.key(&format!("{customer}/")), archiving::fetched_until(tx));
+    let is_fetched =
+        |name: &String| fetched.is_none() || name.rsplit('/').next().and_then(time_of) <= fetched;
+    let (gone, staying): (Vec<_>, Vec<_>) = tx.names_under(&prefix).into_iter().partition(is_fetched);
+    gone.iter().take(ERASED_MAX).for_each(|name| tx.write(&format!("{prefix}{name}"), None, None));
+    archiving::note_removed(tx, customer, !staying.is_empty() || gone.len() > ERASED_MAX);
 }
+
 /// Lists a realm's entries from after `after_us`, each with its time in microseconds.
 pub fn entries_after(view: &View<'_>, realm: &Realm, after_us: i64) -> Vec<(i64, Activity)> {
     let mut all = Vec::new();
     for prefix in logs_of(realm, true).iter().flat_map(|log| RINGS.iter().map(|ring| ring.prefix(log))) {
-        let timed = view.scan(&prefix, None).filter_map(|(name, bytes)| {
-            Some((i64::MAX - i64::from_str_radix(name.get(..16)?, 16).ok()?, bytes))
-        });
+        let timed = view.scan(&prefix, None).filter_map(|(name, bytes)| Some((time_of(name)?, bytes)));
         all.extend(
             timed
                 .take_while(|(us, _)| *us > after_us)

@@ -13,9 +13,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use chrono::Datelike;
+use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::tables::records::TABLE_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
+use super::addresses;
 use super::error::ServiceResult;
 use super::ids::CustomerId;
 use super::kind::Kind;
@@ -194,6 +196,9 @@ pub struct Month {
     pub days: BTreeMap<u32, Counts>,
     /// The largest number of listed mailboxes.
     pub mailboxes: usize,
+    /// The number of people behind them when they were last counted; `None` before people were.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub people: Option<usize>,
 }
 
 impl Month {
@@ -278,9 +283,13 @@ pub fn add(
 /// Notes that a domain is the customer's in this month, and how many mailboxes it has.
 pub fn note_mailboxes(tx: &mut Transaction<'_>, customer: &CustomerId, domain: &str) -> ServiceResult<()> {
     let (count, now) = (mailboxes(tx, domain), tx.now());
+    let holder = Holder { customer: customer.to_string(), domain: domain.into() };
+    let people = Some(addresses::count_people(tx, &holder)?);
     match tx.peek(&Month::prefix(customer, &Month::name(now)).key(domain))? {
-        Some(month) if month.mailboxes >= count => Ok(()),
-        _ => Month::change(tx, (customer, domain), now, |month| month.mailboxes = month.mailboxes.max(count)),
+        Some(month) if month.mailboxes >= count && month.people == people => Ok(()),
+        _ => Month::change(tx, (customer, domain), now, |month| {
+            (month.mailboxes, month.people) = (month.mailboxes.max(count), people);
+        }),
     }
 }
 

@@ -27,6 +27,9 @@ pub struct Customer {
     pub restricted: bool,
     /// The end of the customer's consent that support reads its activity.
     pub support_access_until: Option<Timestamp>,
+    /// The end of its consent that marked staff read the text of quarantined mail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub content_access_until: Option<Timestamp>,
     /// The time of creation.
     pub created_at: Timestamp,
 }
@@ -90,6 +93,11 @@ impl Customer {
         tx.delete(&Self::key(&self.id, self.restricted));
         tx.delete(&self.index_key(true));
         tx.delete(&self.index_key(false));
+    }
+
+    /// True while the customer lets marked staff read the text of quarantined mail.
+    pub fn admits_reading(&self, now: Timestamp) -> bool {
+        self.content_access_until.is_some_and(|until| now < until)
     }
 
     /// True while the customer lets support read its activity.

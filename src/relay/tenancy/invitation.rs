@@ -6,14 +6,16 @@ use holdfast_core::queue::Message;
 use holdfast_core::smtp::address::Mailbox;
 
 use super::customer::Customer;
+use super::domain::Domain;
 use super::error::{ServiceError, ServiceResult};
 use super::ids::Realm;
 use super::input;
 use super::kind::Kind;
 use super::mail::Mail;
 use super::outbox::is_open_to_all_staff;
-use super::permission::Role;
-use super::person::{OpenInvitation, PEOPLE_MAX, Person, PersonRef};
+use super::permission::{Detail, Role};
+use super::person::{Inviter, OpenInvitation, PEOPLE_MAX, Person, PersonRef};
+use super::principal::Principal;
 use super::record::Key;
 use super::secret;
 use super::site::Site;
@@ -56,6 +58,25 @@ impl Invited {
     /// Returns the link below the panel's `url`.
     pub fn link(&self, url: &str) -> String {
         format!("{url}/invitation/{}", self.token)
+    }
+
+    /// Notes who has seen the link. It ends with their account, and gives them no more than they have.
+    pub fn by(mut self, tx: &mut Transaction<'_>, inviter: &Principal) -> ServiceResult<Invited> {
+        let account = inviter.person.as_ref().map(|it| tx.get(&it.key())).transpose()?.flatten();
+        self.person.inviter = account.map(|it| Inviter { person: it.reference(), epoch: it.key_epoch });
+        if let Some(customer) = self.person.realm.customer() {
+            // Somebody has to invite the first administrator, before there is any mail.
+            let has_mail = tx.all(&Domain::prefix(customer))?.iter().any(|it| it.proven_at.is_some())
+                || !tx.queue().holders_of(customer.as_str()).is_empty();
+            let of_staff = if inviter.actor.us_person { Detail::Content } else { Detail::Envelope };
+            let withheld = [
+                self.person.withheld,
+                inviter.withheld,
+                (inviter.actor.is_staff && has_mail).then_some(of_staff),
+            ];
+            self.person.withheld = withheld.into_iter().flatten().min();
+        }
+        self.person.save(tx).map(|()| self)
     }
 
     /// Mails the link, as part of the change. Returns false if the mail is withheld.
@@ -135,6 +156,8 @@ pub fn invite(tx: &mut Transaction<'_>, field: &str, invitee: Invitee) -> Servic
         zone: None,
         key_epoch: 0,
         invitation: None,
+        inviter: None,
+        withheld: None,
         created_at: tx.now(),
     };
     tx.put(&address_key, &person.reference())?;
@@ -147,7 +170,7 @@ pub fn renew(tx: &mut Transaction<'_>, mut person: Person) -> ServiceResult<Invi
     let (token, expires_at) = (tx.new_token(), tx.now().plus(INVITATION_S));
     let token_hash = secret::hash(&token);
     tx.put_until(&key(&token_hash), &person.reference(), expires_at)?;
-    person.invitation = Some(OpenInvitation { token_hash, expires_at });
+    (person.invitation, person.inviter) = (Some(OpenInvitation { token_hash, expires_at }), None);
     person.save(tx)?;
     Ok(Invited { person, token, expires_at, reset_by: None })
 }
@@ -163,9 +186,23 @@ pub fn end(tx: &mut Transaction<'_>, person: &mut Person) {
 pub fn find(view: &View<'_>, token: &str) -> ServiceResult<Person> {
     let token_hash = secret::hash(token);
     let reference = view.get(&key(&token_hash))?.ok_or(ServiceError::NotFound)?;
-    let is_open = |open: &OpenInvitation| open.token_hash == token_hash && view.now() < open.expires_at;
-    let person = view.get(&reference.key())?;
-    person.filter(|person| person.invitation.as_ref().is_some_and(is_open)).ok_or(ServiceError::NotFound)
+    let person = view.get(&reference.key())?.ok_or(ServiceError::NotFound)?;
+    let is_its = person.invitation.as_ref().is_some_and(|open| open.token_hash == token_hash);
+    let is_usable = is_its && is_open(view, &person);
+    is_usable.then_some(person).ok_or(ServiceError::NotFound)
+}
+
+/// True if the person's invitation has not expired, and its sender could still make it.
+pub fn is_open(view: &View<'_>, person: &Person) -> bool {
+    let may_invite = |by: &Inviter| {
+        let account = view.get(&by.person.key()).ok().flatten();
+        account.is_some_and(|it| {
+            it.key_epoch == by.epoch && matches!(it.role, Role::CustomerAdmin | Role::Superuser)
+        })
+    };
+    let is_own = |by: &Inviter| by.person.id == person.id;
+    person.invitation.as_ref().is_some_and(|open| view.now() < open.expires_at)
+        && person.inviter.as_ref().is_none_or(|by| is_own(by) || may_invite(by))
 }
 
 /// Returns the key of the time at which an invitation's mail was rejected.

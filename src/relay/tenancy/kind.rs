@@ -15,6 +15,9 @@ macro_rules! kinds {
         }
 
         impl Kind {
+            /// All kinds.
+            pub const ALL: &[Kind] = &[$(Kind::$variant),+];
+
             /// Returns the kind of the record `key`; `None` for one of a newer version.
             pub fn of(key: &str) -> Option<Kind> {
                 match key.split('/').next()? {
@@ -44,10 +47,13 @@ macro_rules! kinds {
 kinds! {
     Activity "activity" saved,
     Address "address" saved,
+    Addresses "addresses" saved,
     Allowance "allowance" unsaved,
     ApiKey "key" saved,
+    Archiving "archiving" unsaved,
     Awaited "awaited" unsaved,
     Backup "backup" unsaved,
+    Beginning "beginning" saved,
     Conflict "conflict" unsaved,
     Contacts "contacts" saved,
     Counts "counts" saved,
@@ -72,6 +78,8 @@ kinds! {
     FeedResult "feed-result" unsaved,
     Filter "filter" saved,
     FilterRemoval "filter-removal" saved,
+    FormerDomain "former-domain" saved,
+    FormerHolder "former-holder" saved,
     Guard "guard" unsaved,
     Invitation "invitation" saved,
     InvitationBounce "invitation-bounce" saved,

@@ -3,6 +3,10 @@
 //! Such a record is refused while its mailbox is unlisted. It must be gone before the mailbox is
 //! listed again, because the address may then be somebody else's.
 
+use std::collections::BTreeSet;
+
+use holdfast_core::queue::tables::mailboxes;
+use holdfast_core::smtp::address::Mailbox;
 use memchr::memmem::Finder;
 use serde::Deserialize;
 
@@ -22,8 +26,10 @@ struct Login {
     subject: Subject,
 }
 
-/// Deletes lapsed sessions and links of `domain`. The caller repeats it until it writes nothing.
-pub fn end_some(tx: &mut Transaction<'_>, domain: &str) -> ServiceResult<()> {
+/// Deletes the sessions and links of `domain` that have lapsed, or whose name is among `ended`.
+///
+/// The caller repeats it until it writes nothing.
+pub fn end_some(tx: &mut Transaction<'_>, domain: &str, ended: &BTreeSet<&str>) -> ServiceResult<()> {
     let (ending, mut lapsed) = (format!("@{domain}\""), Vec::new());
     let finder = Finder::new(&ending);
     for kind in [Kind::Session, Kind::LoginLink] {
@@ -34,7 +40,13 @@ pub fn end_some(tx: &mut Transaction<'_>, domain: &str) -> ServiceResult<()> {
                 break;
             }
             let Login { subject } = decode(bytes)?;
-            if matches!(Principal::of_subject(tx, &subject), Err(ServiceError::Unauthenticated)) {
+            let is_ended = |address: &str| {
+                Mailbox::parse_international(address)
+                    .is_ok_and(|it| ended.contains(&*mailboxes::name(it.local())))
+            };
+            if matches!(&subject, Subject::Mailbox { address, .. } if is_ended(address))
+                || matches!(Principal::of_subject(tx, &subject), Err(ServiceError::Unauthenticated))
+            {
                 lapsed.push(logins.key(name));
             }
         }

@@ -15,6 +15,7 @@ use super::record::Key;
 use super::timestamp::Timestamp;
 use super::view::View;
 use crate::import::address::{ListEntry, name_in, written};
+use crate::import::addressee::Addressee;
 use crate::import::difference::Difference;
 use crate::import::mailbox_list::{self, ImportOptions};
 
@@ -67,6 +68,8 @@ pub struct Edit {
     pub field: &'static str,
     /// The place where an earlier preview found the file cut short.
     pub cut_short: Option<String>,
+    /// The people and groups that an earlier preview found in the file.
+    pub addressees: Vec<Addressee>,
 }
 
 /// The effect of a change on a mailbox list.
@@ -92,6 +95,21 @@ pub struct MailboxPlan {
     pub needs_force: Option<String>,
     /// Remarks on what was left out.
     pub notes: Vec<String>,
+    /// What people lose by the change.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// The people and groups that a file describes; absent for a plain list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub addressees: Option<Addressees>,
+}
+
+/// The people and groups in a file.
+#[derive(Clone, Copy, Debug, Serialize, JsonSchema)]
+pub struct Addressees {
+    /// Those with several addresses.
+    pub with_aliases: usize,
+    /// The groups.
+    pub groups: usize,
 }
 
 /// A plan with all that is needed to confirm it and carry it out.
@@ -105,6 +123,8 @@ pub struct Planned {
     names: BTreeSet<String>,
     /// The place where the file seems to be cut short.
     pub cut_short: Option<String>,
+    /// The people with several addresses, and the groups. Empty if the source names none.
+    pub addressees: Vec<Addressee>,
     /// The changes of each log entry. Empty if the list stays as it is.
     pub entries: Vec<Vec<ListChange>>,
 }
@@ -141,7 +161,7 @@ impl LastChange {
 impl Edit {
     /// Describes a change that comes without a preview.
     pub fn new(mode: Mode, field: &'static str, source: Source) -> Edit {
-        Edit { mode, source, field, cut_short: None }
+        Edit { mode, source, field, cut_short: None, addressees: Vec::new() }
     }
 
     /// Works out the change to `list`. A large file takes long, so the queue must not be locked.
@@ -195,12 +215,19 @@ impl Edit {
             starts_refusing,
             needs_force: self.objection(&difference, starts_refusing, cut_short.as_deref()),
             notes: given.notes.iter().map(|note| sentence(note)).collect(),
+            warnings: Vec::new(),
+            addressees: None,
         };
+        given.addressees.extend(self.addressees.iter().cloned());
+        given.addressees.retain(|it| {
+            self.mode != Mode::Remove && it.names().all(|it| !it.is_empty() && given.names.contains(it))
+        });
         Ok(Planned {
             plan,
             names: given.names,
             domain: domain.into(),
             cut_short,
+            addressees: Addressee::tidy(given.addressees),
             entries: pack(difference.steps(!enforces)),
         })
     }
@@ -271,7 +298,7 @@ impl Edit {
 
 impl Planned {
     /// Returns all given names.
-    pub(super) fn names(&self) -> &BTreeSet<String> {
+    pub fn names(&self) -> &BTreeSet<String> {
         &self.names
     }
 
@@ -348,6 +375,19 @@ pub(super) fn pack(steps: Vec<ListChange>) -> Vec<Vec<ListChange>> {
         }
     }
     entries
+}
+
+/// Lists the names that the log `entries` add to a list, and those that they remove.
+pub fn names_in(entries: &[Vec<ListChange>]) -> [Vec<String>; 2] {
+    let [mut added, mut removed] = [Vec::new(), Vec::new()];
+    for change in entries.iter().flatten() {
+        match change {
+            ListChange::Add(names) => added.extend_from_slice(names),
+            ListChange::Remove(names) => removed.extend_from_slice(names),
+            ListChange::Enforce | ListChange::Drop => {}
+        }
+    }
+    [added, removed]
 }
 
 /// Writes "1 mailbox" or "1,200 mailboxes".

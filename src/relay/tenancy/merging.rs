@@ -6,6 +6,7 @@ use holdfast_core::queue::record_change::RecordWrite;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::beginnings;
 use super::customer::Customer;
 use super::dkim_keys::{DkimKeys, KeyState};
 use super::domain::Owner;
@@ -37,15 +38,17 @@ impl Rule {
             ApiKey | KeyRealm | Credential | CredentialIndex | Invitation | Person | Address | SsoLogin => {
                 Rule::Access
             }
-            Retention | Suspended | Suspension | Pause | Owner | Sso => Rule::Hold,
-            Contacts | Customer | Directory | Dkim | Domain | Feed | Filter | FilterRemoval | LogStore
-            | Mailbox | Secret | Sender | Sending | SendingLimits | Statements => Rule::Setting,
-            Activity | Allowance | Awaited | Backup | Conflict | Counts | CountsSerial | CustomerIndex
-            | Decision | DecisionBell | Delivery | DeliveryAlarm | DeliveryRetry | Digest | DirectoryRuns
-            | Drill | Egress | FeedResult | Guard | InvitationBounce | KeyUse | ListChange | LoginLink
-            | Outage | Outbox | PasswordLink | PlansTold | RelayAllowance | RelayCheck | Request
-            | SendingCheck | SendingRemoval | SentForms | Session | SsoAttempt | TestMail | TestMailWay
-            | Webhook | WebhookResult => Rule::Bookkeeping,
+            Beginning | FormerDomain | Retention | Suspended | Suspension | Pause | Owner | Sso => Rule::Hold,
+            Addresses | Contacts | Customer | Directory | Dkim | Domain | Feed | Filter | FilterRemoval
+            | LogStore | Mailbox | Secret | Sender | Sending | SendingLimits | Statements => Rule::Setting,
+            Activity | Allowance | Archiving | FormerHolder | Awaited | Backup | Conflict | Counts
+            | CountsSerial | CustomerIndex | Decision | DecisionBell | Delivery | DeliveryAlarm
+            | DeliveryRetry | Digest | DirectoryRuns | Drill | Egress | FeedResult | Guard
+            | InvitationBounce | KeyUse | ListChange | LoginLink | Outage | Outbox | PasswordLink
+            | PlansTold | RelayAllowance | RelayCheck | Request | SendingCheck | SendingRemoval
+            | SentForms | Session | SsoAttempt | TestMail | TestMailWay | Webhook | WebhookResult => {
+                Rule::Bookkeeping
+            }
         }
     }
 }
@@ -92,8 +95,8 @@ pub(crate) fn domain_of(key: &str) -> Option<&str> {
         (Dkim, ["service", _]) => None,
         (Delivery | DeliveryAlarm | TestMail, [domain, ..]) => Some(domain),
         (
-            Dkim | Domain | Feed | FeedResult | Filter | ListChange | Mailbox | RelayCheck | Sender | Sending
-            | SendingCheck,
+            Addresses | Dkim | Domain | Feed | FeedResult | Filter | ListChange | Mailbox | RelayCheck
+            | Sender | Sending | SendingCheck,
             [_, domain],
         ) => Some(domain),
         _ => None,
@@ -106,6 +109,7 @@ pub(crate) fn join(key: &str, ours: &[u8], theirs: &[u8]) -> (Vec<u8>, Option<Ve
         Some(Kind::Retention) => join_as(ours, theirs, longer_retention),
         Some(Kind::Person) => join_as(ours, theirs, fewer_rights),
         Some(Kind::Dkim) => join_as(ours, theirs, without_revoked_keys),
+        Some(Kind::Beginning) => join_as(ours, theirs, beginnings::Page::join),
         _ => None,
     };
     joined.unwrap_or_else(|| (ours.into(), Some(theirs.into())))
@@ -151,6 +155,7 @@ fn fewer_rights(a: &mut Person, b: &mut Person) -> Person {
         a.clone()
     };
     (kept.role, kept.us_person) = (lower.role, a.us_person && b.us_person);
+    kept.withheld = a.withheld.into_iter().chain(b.withheld).min();
     kept.domains = if higher.domains.is_empty() { lower.domains.clone() } else { &a.domains & &b.domains };
     if a.key_epoch == b.key_epoch {
         kept.recovery_codes.retain(|code| b.recovery_codes.contains(code));

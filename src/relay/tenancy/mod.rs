@@ -15,6 +15,8 @@
 //! | `customer_search` | the customers that a search means |
 //! | `ownership`, `dns_checks` | who gets a domain; its TXT and MX records |
 //! | `mailboxes` | the plan for a change to a mailbox list |
+//! | `addresses`, `beginnings`, `mailbox_user` | a person's addresses; since when they are theirs; their reach |
+//! | `life_events`, `warnings` | what an event does to each kind of record; that in words |
 //! | `alias` | domains that follow another |
 //! | `directory` | directories that feed lists; what a reading changes |
 //! | `retention` | how long a customer's logs are kept; its hold and its leaving |
@@ -23,7 +25,7 @@
 //! | `password`, `totp`, `recovery_codes`, `login_link`, `password_link` | proofs of identity |
 //! | `lapsed_logins`, `sent_forms` | logins that must not come back; forms that must not count twice |
 //! | `throttle`, `allowance` | bounds on guesses and on mail |
-//! | `activity` | the record of changes, looks, logins and refusals |
+//! | `activity`, `archiving` | the record of changes, looks, logins and refusals; the part that no store has |
 //! | `relay`, `relay_host`, `relay_advice` | a relay's last check; typed hosts; failures in plain words |
 //! | `test_mail` | test mails and their way |
 //! | `evidence`, `domain_status` | what last happened to a domain's mail; the one status that follows |
@@ -40,10 +42,13 @@
 //! | `mail`, `outbox` | the mail that belongs to a change; mail to all administrators |
 
 pub mod activity;
+pub mod addresses;
 pub mod alias;
 pub mod allow_rules;
 pub mod allowance;
 pub mod api_key;
+pub mod archiving;
+pub mod beginnings;
 pub mod counts;
 pub mod customer;
 mod customer_search;
@@ -63,8 +68,10 @@ pub mod input;
 pub mod invitation;
 pub mod kind;
 pub mod lapsed_logins;
+pub mod life_events;
 pub mod login_link;
 pub mod mail;
+pub mod mailbox_user;
 pub mod mailboxes;
 pub(crate) mod merging;
 pub mod notices;
@@ -101,13 +108,14 @@ mod transaction;
 pub mod unicode;
 mod version;
 mod view;
+pub mod warnings;
 pub mod zone;
 
 pub use activity::{Actor, ActorKind, Event};
 pub use error::{FieldError, ServiceError, ServiceResult, sentence};
 pub use ids::{CredentialId, CustomerId, DirectoryId, KeyId, PersonId, Realm};
 pub use paging::{Page, PageRequest};
-pub use permission::{Permission, Permissions, Role};
+pub use permission::{Detail, Permission, Permissions, Role};
 pub use principal::{Credential, DomainAccess, Principal};
 pub use record::{Key, Prefix, encode_new, is_too_new};
 pub use timestamp::Timestamp;
@@ -115,5 +123,7 @@ pub use transaction::{Effects, Transaction};
 pub use version::{Version, Versioned};
 pub use view::View;
 
+#[cfg(test)]
+mod life_tests;
 #[cfg(test)]
 mod tests;

@@ -6,13 +6,14 @@
 use holdfast_core::smtp::address::Mailbox;
 use serde::{Deserialize, Serialize};
 
+use super::activity::{self, ActivityKind, Actor, Event, Topic};
 use super::customer::Customer;
-use super::domain::Owner;
+use super::domain::{Domain, Owner};
 use super::error::ServiceResult;
 use super::ids::Realm;
 use super::kind::Kind;
 use super::mail::Mail;
-use super::permission::Role;
+use super::permission::{Detail, Role};
 use super::person::Person;
 use super::record::Prefix;
 use super::transaction::Transaction;
@@ -40,26 +41,59 @@ pub(super) fn is_open_to_all_staff(view: &View<'_>, to: &Mailbox) -> ServiceResu
 }
 
 /// Lists the people of `roles` for `domain` who have accepted their invitation, and may be written to.
-fn people(view: &View<'_>, customer: &Customer, domain: &str, roles: &[Role]) -> ServiceResult<Vec<Mailbox>> {
+fn people(
+    view: &View<'_>,
+    customer: &Customer,
+    domain: &str,
+    roles: &[Role],
+    is_fit: fn(&Person) -> bool,
+) -> ServiceResult<Vec<Mailbox>> {
     let mut all = Vec::new();
     for person in view.all(&Person::prefix(&Realm::Customer(customer.id.clone())))? {
         let is_concerned =
             roles.contains(&person.role) && (!person.role.is_per_domain() || person.domains.contains(domain));
         let Ok(to) = Mailbox::parse(&person.address) else { continue };
-        if is_concerned && person.is_active() && !(customer.restricted && is_open_to_all_staff(view, &to)?) {
+        if is_concerned
+            && is_fit(&person)
+            && person.is_active()
+            && !(customer.restricted && is_open_to_all_staff(view, &to)?)
+        {
             all.push(to);
         }
     }
     Ok(all)
 }
 
-/// Lists the quarantine managers of `domain`, or without any its administrators.
+/// Lists the quarantine managers of `domain`, or without any its administrators. All of them see subjects.
 pub fn managers(view: &View<'_>, customer: &Customer, domain: &str) -> ServiceResult<Vec<Mailbox>> {
-    let managers = people(view, customer, domain, &[Role::QuarantineManager])?;
-    if managers.is_empty() { people(view, customer, domain, &ADMINISTRATORS) } else { Ok(managers) }
+    let sees_subjects = |it: &Person| it.withheld.is_none_or(|least| least > Detail::Subject);
+    let managers = people(view, customer, domain, &[Role::QuarantineManager], sees_subjects)?;
+    if managers.is_empty() {
+        people(view, customer, domain, &ADMINISTRATORS, sees_subjects)
+    } else {
+        Ok(managers)
+    }
 }
 
-/// Writes to each administrator of the customer, and of its `domain`.
+/// Lists the administrators of the customer, and of its `domain`.
+pub fn administrators(view: &View<'_>, customer: &Customer, domain: &str) -> ServiceResult<Vec<Mailbox>> {
+    people(view, customer, domain, &ADMINISTRATORS, |_| true)
+}
+
+/// Returns the one who is told if no person can be: the postmaster of `domain`, or of another that we relay.
+pub fn postmaster(view: &View<'_>, customer: &Customer, domain: &str) -> ServiceResult<Option<Mailbox>> {
+    let mut names = view.names(&Domain::prefix(&customer.id));
+    names.sort_by_key(|name| name != domain);
+    for name in names {
+        let is_relayed = view.queue().routes().get(&name).is_some_and(|it| it.route.is_some());
+        if is_relayed && view.peek(&Owner::key(&name))?.is_some_and(|it| it.customer == customer.id) {
+            return Ok(Mailbox::parse(&format!("postmaster@{name}")).ok());
+        }
+    }
+    Ok(None)
+}
+
+/// Writes to the [`administrators`], or else to the [`postmaster`]. Without either, the activity says so.
 pub fn tell_administrators(
     tx: &mut Transaction<'_>,
     customer: &Customer,
@@ -67,7 +101,15 @@ pub fn tell_administrators(
     subject: &str,
     text: &str,
 ) -> ServiceResult<()> {
-    tell(tx, &people(tx, customer, domain, &ADMINISTRATORS)?, subject, text)
+    let mut recipients = administrators(tx, customer, domain)?;
+    if recipients.is_empty() {
+        recipients.extend(postmaster(tx, customer, domain)?);
+    }
+    if recipients.is_empty() {
+        let event = Event::customer(&customer.id, format!("Found nobody to tell: {subject}"));
+        activity::record(tx, ActivityKind::Change, &Actor::service(), None, event.under(Topic::Domains));
+    }
+    tell(tx, &recipients, subject, text)
 }
 
 /// Writes to each of `recipients`. The text must quote no message, because records are not erased.

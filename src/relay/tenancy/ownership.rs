@@ -8,6 +8,7 @@
 //!
 //! A proof never takes a domain over: brief control of a zone must not yield its waiting mail.
 
+use super::beginnings::{self, Beginning};
 use super::customer::Customer;
 use super::directory::feed::Feed;
 use super::domain::{Domain, Owner};
@@ -66,6 +67,12 @@ pub fn grant(tx: &mut Transaction<'_>, claim: &mut Domain) -> ServiceResult<()> 
         Domain { proof_token, proven_at: None, locked_down_at: None, ..old }.save(tx)?;
     }
     claim.proven_at = Some(tx.now());
+    let holder = place::holder_of(claim);
+    // Its addresses may have changed hands meanwhile.
+    if place::regain(tx, &holder)? {
+        let now = Beginning { at_ms: tx.wall.timestamp_millis() as u64, index: u64::MAX };
+        beginnings::mark(tx, &holder, None, now)?;
+    }
     super::retention::Retention::stay(tx, &claim.customer)?;
     tx.put(&Owner::key(&claim.name), &Owner { customer: claim.customer.clone() })?;
     claim.save(tx)

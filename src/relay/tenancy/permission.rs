@@ -8,6 +8,18 @@ use serde::{Deserialize, Serialize};
 /// A set of permissions.
 pub type Permissions = BTreeSet<Permission>;
 
+/// How much of a customer's mail something shows. Each shows all that those before it do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Detail {
+    /// Who writes to whom.
+    Envelope,
+    /// The subject.
+    Subject,
+    /// The text.
+    Content,
+}
+
 /// A cell of the matrix.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Cell {
@@ -39,7 +51,7 @@ macro_rules! matrix {
 // Columns: mailbox user, quarantine manager, domain admin, customer admin, support, superuser.
 matrix! {
     QuarantineView       "quarantine_view"        [Y Y Y Y C Y] "View quarantined mail",
-    QuarantineRead       "quarantine_read"        [Y Y Y Y C Y] "Read quarantined mail",
+    QuarantineRead       "quarantine_read"        [Y Y Y Y C C] "Read quarantined mail",
     QuarantineRecover    "quarantine_recover"     [Y Y Y Y N Y] "Recover quarantined mail",
     VirusRecover         "virus_recover"          [N N Y Y N Y] "Recover mail with viruses",
     SendersChange        "senders_change"         [Y Y Y Y N Y] "Allow and block senders",
@@ -81,6 +93,18 @@ impl Permission {
     /// Reads a [`Permission::word`].
     pub fn parse(word: &str) -> Option<Permission> {
         Self::ALL.iter().copied().find(|permission| permission.word() == word)
+    }
+
+    /// Returns what it shows of mail.
+    pub fn detail(self) -> Option<Detail> {
+        match self {
+            Permission::LogsView | Permission::SendersChange => Some(Detail::Envelope),
+            Permission::QuarantineView | Permission::QuarantineRecover | Permission::VirusRecover => {
+                Some(Detail::Subject)
+            }
+            Permission::QuarantineRead => Some(Detail::Content),
+            _ => None,
+        }
     }
 
     /// True for the permissions of sending, which a node below that feature level cannot read.

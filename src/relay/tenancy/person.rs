@@ -10,7 +10,7 @@ use super::activity::{Actor, ActorKind};
 use super::error::ServiceResult;
 use super::ids::{PersonId, Realm};
 use super::kind::Kind;
-use super::permission::Role;
+use super::permission::{Detail, Role};
 use super::record::{Key, Prefix};
 use super::secret;
 use super::timestamp::Timestamp;
@@ -52,6 +52,15 @@ pub struct OpenInvitation {
     pub token_hash: String,
     /// The end of the link.
     pub expires_at: Timestamp,
+}
+
+/// The one who has seen the link of an invitation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inviter {
+    /// The person.
+    pub person: PersonRef,
+    /// Their `key_epoch` at that time.
+    pub epoch: u64,
 }
 
 /// A person as an issuer knows them. Its `email` never counts, because users can often choose that.
@@ -100,6 +109,12 @@ pub struct Person {
     pub key_epoch: u64,
     /// The open invitation.
     pub invitation: Option<OpenInvitation>,
+    /// The sender of the last invitation; `None` for an operator.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inviter: Option<Inviter>,
+    /// The least that the account does not see of mail, because staff may hold it. The customer can lift that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withheld: Option<Detail>,
     /// The time of the first invitation.
     pub created_at: Timestamp,
 }

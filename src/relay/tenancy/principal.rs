@@ -4,26 +4,30 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_core::queue::tables::mailboxes;
-use holdfast_core::smtp::address::Mailbox;
+use holdfast_core::queue::quarantine::Holder;
 
 use super::activity::{Actor, ActorKind, Event};
 use super::api_key::ApiKey;
+use super::beginnings::{self, Beginning};
 use super::customer::Customer;
 use super::customer_search::CustomerSearch;
 use super::domain::Domain;
 use super::error::ServiceError::{self, NotFound, Unauthenticated};
 use super::error::ServiceResult;
-use super::filter::place::holder_of;
-use super::filter::settings::{DomainFilter, RecoverRight, UserRights};
+use super::filter::settings::DomainFilter;
 use super::ids::{CustomerId, Realm};
 use super::input;
+use super::mailbox_user::MailboxUser;
 use super::paging::{Page, PageRequest};
-use super::permission::{Permission, Permissions, Role};
+use super::permission::{Detail, Permission, Permissions, Role};
 use super::person::PersonRef;
 use super::record::Key;
 use super::session::{Session, Subject};
+use super::sso::settings::Sso;
 use super::view::View;
+
+const UNCONFIRMED: &str = "Our staff sent this account's invitation, so your organisation must confirm the account \
+                           first. An administrator does that under People.";
 
 /// The verified proof of a caller's identity.
 #[derive(Clone, Debug)]
@@ -63,8 +67,10 @@ pub struct Principal {
     pub key: Option<ApiKey>,
     /// The name of the person's time zone.
     pub zone: Option<String>,
-    /// For a mailbox user, the name of the mailbox, and the right to recover its mail.
-    pub mailbox: Option<(String, RecoverRight)>,
+    /// For a mailbox user, their addresses and rights.
+    pub mailbox: Option<MailboxUser>,
+    /// The least that the account does not see of mail until the customer confirms it.
+    pub withheld: Option<Detail>,
 }
 
 /// A claim that the caller may act on, with its customer.
@@ -143,12 +149,15 @@ impl Principal {
             key: None,
             zone: None,
             mailbox: None,
+            withheld: None,
         })
     }
 
     fn of_person(view: &View<'_>, reference: &PersonRef) -> ServiceResult<Principal> {
         let person = view.get(&reference.key())?.ok_or(Unauthenticated)?;
-        let principal = Self::with_role(view, person.actor(), person.realm, person.role)?;
+        let mut principal = Self::with_role(view, person.actor(), person.realm, person.role)?;
+        principal.withheld = person.withheld;
+        principal.permissions.retain(|it| person.withheld.is_none_or(|least| it.detail() < Some(least)));
         let domains = person.role.is_per_domain().then_some(person.domains);
         Ok(Principal { domains, person: Some(reference.clone()), zone: person.zone, ..principal })
     }
@@ -159,25 +168,16 @@ impl Principal {
         address: &str,
         is_login: bool,
     ) -> ServiceResult<Principal> {
-        let mailbox = Mailbox::parse_international(address).or(Err(Unauthenticated))?;
-        let domain = view.get(&Domain::key(customer, mailbox.domain()))?.ok_or(Unauthenticated)?;
-        // Only the listed name counts: a catch-all or `+tag` would give strangers endless addresses.
-        let list = view.queue().list_for(mailbox.domain());
-        let name = mailboxes::name(mailbox.local());
-        let is_listed = !name.is_empty() && list.is_some_and(|list| list.has(&name));
-        let rights = UserRights::of(view, &holder_of(&domain), domain.mailbox_login, &name)?;
-        if domain.proven_at.is_none() || is_login && !rights.log_in || !is_listed {
-            return Err(Unauthenticated);
-        }
+        let user = MailboxUser::find(view, customer, address, is_login)?.ok_or(Unauthenticated)?;
         let actor =
-            Actor { kind: ActorKind::Mailbox, name: address.into(), is_staff: false, us_person: false };
+            Actor { kind: ActorKind::Mailbox, name: user.address(), is_staff: false, us_person: false };
         let mut principal =
             Self::with_role(view, actor, Realm::Customer(customer.clone()), Role::MailboxUser)?;
-        rights.narrow(&mut principal.permissions);
+        user.rights.narrow(&mut principal.permissions);
         Ok(Principal {
-            mailbox: Some((name, rights.recover)),
-            zone: Some(DomainFilter::load(view, &holder_of(&domain))?.digest_zone),
-            domains: Some([domain.name].into()),
+            zone: Some(DomainFilter::load(view, &user.holder)?.digest_zone),
+            domains: Some(user.domains.clone()),
+            mailbox: Some(user),
             ..principal
         })
     }
@@ -186,8 +186,16 @@ impl Principal {
         if key.is_customers {
             return Self::of_customers_key(view, key);
         }
-        view.get(&key.maker.key())?.filter(|it| it.key_epoch == key.maker_epoch).ok_or(Unauthenticated)?;
-        let maker = Self::of_person(view, &key.maker)?;
+        let account = view
+            .get(&key.maker.key())?
+            .filter(|it| it.key_epoch == key.maker_epoch)
+            .ok_or(Unauthenticated)?;
+        let mut maker = Self::of_person(view, &key.maker)?;
+        // A key must be no way around a required single sign-on.
+        if !Sso::admits_password(view, &account)? {
+            account.identity.as_ref().ok_or(Unauthenticated)?;
+            maker.permissions.retain(|permission| !permission.grants_access());
+        }
         let mut role = maker.role;
         if let Some(customer) = key.realm.customer() {
             maker.visible_customer(view, customer.as_str()).or(Err(Unauthenticated))?;
@@ -207,7 +215,7 @@ impl Principal {
         let ceiling = if principal.is_staff() { Role::Superuser } else { Role::CustomerAdmin }.permissions();
         principal.permissions = &(&maker.permissions & &key.permissions) & &ceiling;
         principal.permissions.retain(|permission| domains.is_none() || !permission.needs_all_domains());
-        Ok(Principal { domains, person: maker.person, key: Some(key), ..principal })
+        Ok(Principal { domains, person: maker.person, withheld: maker.withheld, key: Some(key), ..principal })
     }
 
     /// Reads the rights of a key that depends on no person.
@@ -232,8 +240,10 @@ impl Principal {
 
     /// Refuses unless the caller has `permission`.
     pub fn require(&self, permission: Permission) -> ServiceResult<()> {
-        let refusal =
-            || format!("This needs the permission \"{}\" ({}).", permission.label(), permission.word());
+        let refusal = || match self.withheld {
+            Some(least) if permission.detail() >= Some(least) => UNCONFIRMED.into(),
+            _ => format!("This needs the permission \"{}\" ({}).", permission.label(), permission.word()),
+        };
         self.has(permission).then_some(()).ok_or_else(|| ServiceError::Forbidden(refusal()))
     }
 
@@ -244,7 +254,20 @@ impl Principal {
 
     /// True if the caller's limits include this mailbox of `domain`, or for `None` the whole domain.
     pub fn covers_mailbox(&self, domain: &str, mailbox: Option<&str>) -> bool {
-        self.covers(domain) && self.mailbox.as_ref().is_none_or(|(own, _)| Some(own.as_str()) == mailbox)
+        let is_own = |user: &MailboxUser| user.names.iter().any(|name| Some(name.as_str()) == mailbox);
+        self.covers(domain) && self.mailbox.as_ref().is_none_or(is_own)
+    }
+
+    /// Returns the moment before which the caller sees nothing of the address `name`.
+    pub fn beginning(&self, view: &View<'_>, domain: &str, name: &str) -> ServiceResult<Beginning> {
+        let Some(user) = &self.mailbox else { return Ok(Beginning::default()) };
+        beginnings::of(view, &Holder { domain: domain.into(), ..user.holder.clone() }, name)
+    }
+
+    /// True if the caller sees `detail` of the mail within their reach.
+    pub fn sees(&self, view: &View<'_>, customer: &Customer, detail: Detail) -> bool {
+        let ways = [Permission::LogsView, Permission::QuarantineView, Permission::QuarantineRead];
+        ways.into_iter().any(|it| it.detail() >= Some(detail) && self.may(view, customer, it))
     }
 
     /// True if the caller has `permission` at a customer that they see.
@@ -252,11 +275,15 @@ impl Principal {
         self.require_at(view, customer, permission).is_ok()
     }
 
+    /// Decides whether the caller may use `permission` at a customer. Every way to a customer's mail asks this.
     fn require_at(&self, view: &View<'_>, customer: &Customer, permission: Permission) -> ServiceResult<()> {
         self.require(permission)?;
-        let refusal = if permission == Permission::LogsView && self.actor.is_staff && !self.actor.us_person {
+        let (detail, is_staff) = (permission.detail(), self.actor.is_staff);
+        let refusal = if detail.is_some() && is_staff && !self.actor.us_person {
             "Staff must be marked as US persons to see who writes to a customer."
-        } else if !self.role.needs_consent(permission) {
+        } else if detail == Some(Detail::Content) && is_staff && !customer.admits_reading(view.now()) {
+            "The customer has not allowed our staff to read its mail. Its administrator can do so under Settings."
+        } else if self.role != Role::Support || !self.role.needs_consent(permission) {
             return Ok(());
         } else if permission == Permission::ActivityView && !self.us_person {
             "Support staff must be marked as US persons to read a customer's activity."

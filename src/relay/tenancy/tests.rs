@@ -16,14 +16,14 @@ use super::session::{self, Session, Subject};
 use super::*;
 
 /// A queue with a clock that the test moves.
-struct Bench {
+pub(super) struct Bench {
     queue: Queue,
     steps: u64,
     now_s: u64,
 }
 
 impl Bench {
-    fn new() -> Bench {
+    pub(super) fn new() -> Bench {
         let mut bench = Bench { queue: Queue::default(), steps: 0, now_s: 1_800_000_000 };
         bench.apply(&Command::Level { level: feature_level::RECORDS });
         bench
@@ -35,7 +35,7 @@ impl Bench {
         CommandResult::decode(&self.queue.apply(at, &command.encode(), 0).unwrap().outcome)
     }
 
-    fn view(&self) -> View<'_> {
+    pub(super) fn view(&self) -> View<'_> {
         View::new(&self.queue, DateTime::from_timestamp(self.now_s as i64, self.steps as u32 * 1000).unwrap())
     }
 
@@ -52,7 +52,7 @@ impl Bench {
         matches!(self.apply(&Command::Records { change: change.into() }), Some(CommandResult::Recorded(_)))
     }
 
-    fn change<T>(&mut self, step: impl FnOnce(&mut Transaction<'_>) -> T) -> T {
+    pub(super) fn change<T>(&mut self, step: impl FnOnce(&mut Transaction<'_>) -> T) -> T {
         let (result, effects) = self.prepare(step);
         assert!(self.commit(effects));
         result
@@ -66,6 +66,7 @@ impl Bench {
                 name: "Clinic".into(),
                 restricted,
                 support_access_until,
+                content_access_until: None,
                 created_at,
             };
             customer.save(tx).unwrap();

@@ -29,6 +29,16 @@ pub struct Scope {
     /// The name of the only mailbox in them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mailbox: Option<String>,
+    /// The names of its further addresses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<String>,
+}
+
+impl Scope {
+    /// Lists the names of the mailbox's addresses.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        self.mailbox.iter().chain(&self.aliases)
+    }
 }
 
 /// A scope, with the means to apply it.
@@ -43,10 +53,12 @@ pub struct Sight<'a> {
 impl Sight<'_> {
     /// True if `address`, whose domain `owner` has, is within the scope.
     pub fn covers(&self, owner: &str, address: Address<'_>) -> bool {
-        let Scope { customer, domains, mailbox } = self.scope;
+        let Scope { customer, domains, mailbox, .. } = self.scope;
         owner == customer
             && domains.as_ref().is_none_or(|all| all.contains(address.domain.unwrap_or_default()))
-            && (mailbox.is_none() || (self.mailbox_of)(&address.to_string()) == *mailbox)
+            && (mailbox.is_none()
+                || (self.mailbox_of)(&address.to_string())
+                    .is_some_and(|it| self.scope.names().any(|name| *name == it)))
     }
 
     fn sends(&self, owners: Owners<'_>) -> bool {
@@ -71,7 +83,12 @@ impl Sight<'_> {
             MailEvent::Attempt { decider: Decider::Operator(name), .. }
             | MailEvent::OperatorAct { operator: name, .. } => *name = OPERATORS,
             MailEvent::LeftQuarantine { recipient, by, .. } => {
-                if self.scope.mailbox.is_some() && by.contains('@') && *by != recipient.to_string() {
+                let is_own = |(name, domain): (&str, &str)| {
+                    self.scope.mailbox.as_deref() == Some(name)
+                        && self.scope.domains.iter().flatten().any(|it| it == domain)
+                };
+                let is_other = |address| !is_own(address) && *by != recipient.to_string();
+                if self.scope.mailbox.is_some() && by.rsplit_once('@').is_some_and(is_other) {
                     *by = "somebody who looks after your mail";
                 }
             }

@@ -11,7 +11,7 @@ use holdfast_relay::tenancy::sso::token;
 pub(super) fn directory_values(input: &[u8]) -> u64 {
     let (mut reading, text) = (Reading::default(), String::from_utf8_lossy(input));
     reading
-        .add(&[("a.example".into(), "a.example".into())].into(), text.split('|').map(String::from))
+        .add(&[("a.example".into(), "a.example".into())].into(), text.split('|').map(String::from), false)
         .unwrap();
     for name in reading.names.remove("a.example").unwrap_or_default() {
         assert!((1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control), "{name:?}");

@@ -59,8 +59,10 @@ fn an_alias_follows_relay_list_and_filter_and_only_its_own_customer() {
     }
     let browser = &panel.superuser().browser;
     browser.open(&format!("{alias}/mailboxes")).assert_text("carl@alias.example");
+    let question =
+        browser.submit(browser.open(&format!("{alias}/settings")).form_with("alias_of").set("alias_of", ""));
     browser
-        .submit(browser.open(&format!("{alias}/settings")).form_with("alias_of").set("alias_of", ""))
+        .submit(question.assert_text("loses the list of 3 mailboxes").form("End the alias"))
         .assert_text("No list yet");
     assert_eq!(reply(&panel, "anybody@alias.example"), 250);
 }

@@ -28,6 +28,12 @@ fn samba_feeds_people_aliases_groups_and_shared_mailboxes() {
     let (panel, acme) = start(&[]);
     let path = panel.synced_directory(&acme, server.settings("active_directory"));
     assert_eq!(list(&panel, &acme).0, 2 * (count + 2));
+    let holder =
+        |name: &str| panel.api().get(&format!("{}/mailboxes/{name}/holder", acme.domain_path)).json();
+    assert_eq!(
+        [&holder("p2.alias")["address"], &holder("ward")["managers"]],
+        [&json!("p2@acme.example"), &json!([])]
+    );
     server.change(&format!("{}dn: cn=p1,cn=Users,{BASE}\nchangetype: delete\n", object("new", "user")));
     println!("{}", sync(&panel, &path, "", "ok")["last_run"]);
     let replies = ["new", "p2.alias", "ward", "shared", "p1", "p2.phone"].map(|to| reply(&panel, to));

@@ -127,9 +127,12 @@ fn our_second_factor_stays_and_one_administrator_keeps_a_password() {
     assert!(!is_logged_in(&browser));
     browser.submit(form.set("code", &codes[1])).assert_text("bob@people.example");
 
+    let keys = [&bob, &carl].map(|person| panel.key(person, &[]));
     api.patch(&path, json!({ "required": true, "password_keeper": "ann@people.example" })).assert_status(422);
     api.patch(&path, json!({ "required": true, "password_keeper": keeper.address })).assert_ok();
     assert!(!is_logged_in(&carl.browser));
+    let statuses = keys.map(|key| [key.get(&acme.domain_path).status, key.delete(&path).status]);
+    assert_eq!(statuses, [[200, 403], [401, 401]]);
     carl.log_in(&panel.browser()).assert_text("requires single sign-on");
     keeper.log_in(&panel.browser()).assert_ok();
     keeper.browser.open(&path).assert_text("carl@people.example");

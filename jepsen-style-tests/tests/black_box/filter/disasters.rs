@@ -39,7 +39,10 @@ fn p3_deleted_and_refused_mail_leaves_no_trace_and_a_receipt_says_so() {
     panel.digest(acme, ANN);
     site.act(&format!("{id}-0"), "delete").assert_ok();
     wait_for("the first deletion", PATIENCE, || said(panel, &format!("trace {id}")).contains("discarded"));
-    site.quarantine(&format!("/{id}-1/text")).assert_text("usual range");
+    panel
+        .key(&panel.administrator(acme), &[])
+        .get(&format!("{}/quarantine/{id}-1/text", acme.path))
+        .assert_text("usual range");
     assert_has(&said(panel, &format!("quarantine discard {id}")), &["1 recipient discarded"]);
     wait_for("the erasure", PATIENCE, || !is_kept("Canary") && !is_kept("usual range"));
     let at = panel.nodes.dir().display();
@@ -56,7 +59,9 @@ fn p3_deleted_and_refused_mail_leaves_no_trace_and_a_receipt_says_so() {
     panel.api().delete(&acme.domain_path).assert_ok();
     let next = panel.unproven_customer("Next", "acme.example", false);
     panel.api().get(&format!("{}/quarantine/{item}", next.path)).assert_status(404);
-    wait_for("the erasure of a removed domain's mail", PATIENCE, || !is_kept("Canary"));
+    site.quarantine(&format!("/{item}")).assert_text("Canary inherited");
+    panel.api().delete(&acme.path).assert_ok();
+    wait_for("the erasure of a removed customer's mail", PATIENCE, || !is_kept("Canary"));
 }
 
 #[test]
@@ -198,7 +203,8 @@ fn p1_the_directories_of_level_17_open() {
     let panel = Panel::start_archived_filter(nodes, dns);
     panel.nodes.wait_healthy();
     panel.server.set_down(false);
-    let (api, browser) = (panel.key(&panel.staff("later", &["--superuser"]), &[]), panel.browser());
+    let (api, browser) =
+        (panel.key(&panel.staff("later", &["--superuser", "--us-person"]), &[]), panel.browser());
     browser.submit(browser.open(&format!("/q/{token}")).form("Deliver and allow")).assert_ok();
     let left = api.get(&format!("{customer}/quarantine"));
     assert!(left.json()["items"][1]["asked_at"].is_string() && left.json()["items"][2].is_null(), "{left}");

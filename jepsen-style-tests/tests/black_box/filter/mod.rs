@@ -4,13 +4,16 @@ mod digests;
 mod disasters;
 mod journey;
 mod judging;
+mod life_events;
 mod outages;
+mod people;
 mod quoting;
 mod rights;
 mod rules;
 mod scanners;
 mod senders;
 mod sharing;
+mod staff;
 
 use jepsen_style_tests::panel::filter::{FEATURE_LEVEL, STRANGER, letter_of, section};
 use jepsen_style_tests::panel::{Panel, Response, Tenant};

@@ -68,7 +68,7 @@ fn an_administrator_turns_it_on_searches_reads_and_acts_in_bulk() {
             .key(panel.superuser(), rights)
             .post(&format!("{}/quarantine/{infected}/recover", acme.path), Value::Null)
     };
-    site.quarantine(&format!("/{infected}/text")).assert_text("scan.dat");
+    admin.open(&format!("{}/quarantine/{infected}", acme.path)).assert_text("scan.dat");
     recover(&["quarantine_recover"]).assert_status(403);
     recover(&["quarantine_recover", "virus_recover"]).assert_ok();
     let activity = admin.open(&format!("{}/activity", acme.path)).text();

@@ -64,7 +64,7 @@ fn p1_the_directories_with_two_holders_open() {
     let panel = Panel::start_archived_filter(kept::unpack("tag-1007", dns.address()).0, dns);
     panel.nodes.wait_healthy();
     panel.server.set_down(false);
-    let api = panel.key(&panel.staff("later", &["--superuser"]), &[]);
+    let api = panel.key(&panel.staff("later", &["--superuser", "--us-person"]), &[]);
     for name in ["acme", "bank"] {
         let path = format!(
             "/customers/{}/quarantine",

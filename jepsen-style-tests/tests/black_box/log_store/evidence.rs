@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use jepsen_style_tests::panel::filter::STAND_IN;
 use jepsen_style_tests::panel::{PATIENCE, Panel};
 use jepsen_style_tests::run::log_store::{LogStore, shell};
 use jepsen_style_tests::run::nodes::binary;
@@ -178,4 +179,44 @@ fn the_files_are_signed_and_strangers_text_stays_text() {
     run("evidence --from 2026-01-01 --to 2999-01-01 --out service");
     let service: Value = serde_json::from_str(&shell(dir, "cat service/evidence.json")).unwrap();
     assert_has(&part(&service, "lists", "Acts of operators").to_string(), &["logs statements"]);
+}
+
+#[test]
+fn mail_that_waits_or_is_put_off_shows() {
+    let panel = Panel::start_with_every_feature(&|_, text| text);
+    let [acme, bolt] = [("Acme", "acme.example"), ("Bolt", "bolt.example")]
+        .map(|(name, domain)| panel.relayed_customer(name, domain, &["ann"]));
+    panel.api().post(&format!("{}/queue/pause", bolt.domain_path), json!({ "hours": 1 })).assert_ok();
+    try_mail(&panel, 1, "ann@bolt.example").unwrap();
+    panel.turn_filter_on(&acme);
+    std::fs::remove_file(panel.nodes.dir().join(STAND_IN)).unwrap();
+    wait_for("a 451", PATIENCE, || try_mail(&panel, 1, "ann@acme.example").is_none());
+    let shows = |tenant, title, text: &str| answer(&evidence_of(&panel, tenant), title).contains(text);
+    wait_for("the 451 in the evidence", PATIENCE, || shows(&acme, "Availability", "had to be sent again"));
+    assert!(shows(&acme, "Availability", "not_met") && !shows(&bolt, "Availability", "sent again"));
+    wait_for("the waiting mail", PATIENCE, || shows(&bolt, "Longest wait", "still waits"));
+    assert!(shows(
+        &bolt,
+        "Encryption at rest",
+        "mail log, which names senders and recipients, is not encrypted"
+    ));
+}
+
+#[test]
+fn a_store_that_was_away_gets_the_whole_activity_of_a_removed_customer() {
+    let (panel, acme, _) = start(&|_, text| text);
+    let Some(mut store) = LogStore::beside(&panel.nodes, "") else { return };
+    store.wait_working(&panel.nodes);
+    store.kill();
+    let admin = panel.key(&panel.administrator(&acme), &[]);
+    (0..310).for_each(|n| drop(admin.get(&format!("{}/logs?q=query{n}@far.example", acme.path)).assert_ok()));
+    panel.api().delete(&format!("{}?force=true", acme.domain_path)).assert_ok();
+    panel.api().delete(&acme.path).assert_ok();
+    store.start();
+    store.wait_working(&panel.nodes);
+    let count = |text: &str| {
+        store.export(&panel.nodes, &acme.id).iter().filter(|it| it.to_string().contains(text)).count()
+    };
+    wait_for("the last entry", PATIENCE, || count("Removed the domain") == 1);
+    assert_eq!(count("Searched the log"), 310);
 }

@@ -126,6 +126,7 @@ fn first_day(generator: &str) {
     }
     let mut panel = Panel::start_with_every_feature(&|_, text| text);
     let sender = panel.customer("Acme", "acme.example");
+    panel.allow_reading(&sender, &panel.administrator(&sender));
     let ids = panel
         .furnish_sending(&sender)
         .into_iter()

@@ -43,13 +43,20 @@ fn schemathesis_gets_no_answer_that_the_description_lacks() {
     let customers = ["examples.example", "generated.example"].map(|domain| {
         let tenant = panel.customer("Acme", domain);
         let ids = panel.furnish_filter(&tenant);
-        let administrator = panel.key(&panel.administrator(&tenant), &[]);
+        let person = panel.administrator(&tenant);
+        panel.allow_reading(&tenant, &person);
+        let administrator = panel.key(&person, &[]);
+        let account = administrator.get(&format!("{}/people", tenant.path)).string("/items/0/id");
         administrator
             .patch(&format!("{}/filter", tenant.domain_path), json!({ "share_reports": true }))
             .assert_ok();
         let spare = ["recover", "delete"].map(|act| (act, panel.quarantine(&format!("info@{domain}"), act)));
         let ids = ids.into_iter().chain(spare).chain(panel.furnish_sending(&tenant));
-        Value::from_iter(ids.chain([("customer", tenant.id), ("domain", domain.into())]))
+        Value::from_iter(ids.chain([
+            ("customer", tenant.id),
+            ("domain", domain.into()),
+            ("administrator", account),
+        ]))
     });
     let cloud = panel.customer("Cloud", "cloud.example");
     let setup = json!({

@@ -125,7 +125,7 @@ fn usage_is_the_same_in_command_api_and_spreadsheet() {
     assert_eq!(all, api.get(&format!("{}/usage", acme.path)).json()["items"]);
     assert_eq!(all, serde_json::from_str::<Value>(&said(&panel, "customer usage --json")).unwrap());
     let file = panel.superuser().browser.open("/usage/export").body;
-    assert!(file.ends_with(",\"'=Acme, \"\"Inc\"\"\",1,2,2,2,0,1,0\r\n"), "{file}");
+    assert!(file.ends_with(",\"'=Acme, \"\"Inc\"\"\",1,2,2,2,0,1,0,2\r\n"), "{file}");
     assert_eq!(file, said(&panel, "customer usage --csv"));
     println!("{}", said(&panel, "customer usage"));
     assert_has(&said(&panel, "customer usage --month 1999-01"), &["Choose a month from"]);

@@ -7,22 +7,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_cluster::LogIndex;
+use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::record_change::ListWrite;
 use holdfast_core::queue::tables::mailboxes::ListChange;
 use holdfast_relay::clock;
+use holdfast_relay::import::addressee::Addressee;
 use holdfast_relay::tenancy::activity::{self, ActivityKind, Topic};
+use holdfast_relay::tenancy::addresses::Description;
 use holdfast_relay::tenancy::directory::decision::{Decision, Facts, decide_changes};
 use holdfast_relay::tenancy::directory::feed::Feed;
 use holdfast_relay::tenancy::directory::reading::{Reading, Targets};
 use holdfast_relay::tenancy::directory::result::{FeedResult, ListOutcome, ListResult};
 use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::mailboxes::{LastChange, MailboxPlan};
+use holdfast_relay::tenancy::mailboxes::{LastChange, MailboxPlan, names_in};
 use holdfast_relay::tenancy::{Actor, Event, ServiceError, ServiceResult, View};
 use tokio::sync::Semaphore;
 
 use super::report::{Finished, Job};
 use crate::customers::context::Service;
-use crate::customers::mailboxes::in_background;
+use crate::customers::list_work::in_background;
 use crate::directory::order::{Order, Unreachable};
 use crate::directory::process;
 
@@ -51,6 +54,8 @@ fn plan_of(result: &ListResult) -> MailboxPlan {
         starts_refusing,
         needs_force: None,
         notes,
+        warnings: Vec::new(),
+        addressees: None,
     }
 }
 
@@ -72,12 +77,13 @@ impl Service {
         let (mut results, mut lacking) = (BTreeMap::new(), BTreeMap::new());
         // A permit also bounds the readings in memory.
         let permit = readers.acquire().await;
-        let Reading { mut names, counts, used_old_key } = self.read_directory(job).await?;
+        let mut reading = self.read_directory(job).await?;
         for Feed { domain, .. } in self.read(|view| Feed::of(view, &job.directory))? {
-            let (result, lacked) = self.apply_reading(job, &domain, names.remove(&domain), None).await?;
+            let (result, lacked) = self.apply_reading(job, &domain, &mut reading, None).await?;
             lacking.extend((!lacked.is_empty()).then(|| (domain.clone(), lacked)));
             results.insert(domain, result);
         }
+        let Reading { counts, used_old_key, .. } = reading;
         drop(permit);
         if !lacking.is_empty() {
             let (first_s, latest) = (clock::unix_s(), clock::after(Duration::from_secs(SECOND_READING_S)));
@@ -85,10 +91,9 @@ impl Service {
                 tokio::time::sleep(Duration::from_millis(250)).await;
             }
             let _permit = readers.acquire().await;
-            let mut names = self.read_directory(job).await?.names;
+            let mut reading = self.read_directory(job).await?;
             for (domain, lacked) in lacking {
-                let (second, _) =
-                    self.apply_reading(job, &domain, names.remove(&domain), Some(lacked)).await?;
+                let (second, _) = self.apply_reading(job, &domain, &mut reading, Some(lacked)).await?;
                 results.entry(domain).and_modify(|first| *first = second.after(first.shown.clone()));
             }
         }
@@ -126,10 +131,11 @@ impl Service {
         &self,
         job: &Job,
         domain: &str,
-        found: Option<Names>,
+        reading: &mut Reading,
         lacked: Option<Names>,
     ) -> ServiceResult<(FeedResult, Names)> {
-        let (customer, found) = (&job.directory.customer, found.unwrap_or_default());
+        let (customer, found) = (&job.directory.customer, reading.names.remove(domain).unwrap_or_default());
+        let (names, addressees) = (found.clone(), reading.addressees.remove(domain).unwrap_or_default());
         let (facts, version) = self.read(|view| {
             let feed = view.get(&Feed::key(customer, domain))?.ok_or(ServiceError::Changed)?;
             let seen = view.get(&FeedResult::key(customer, domain))?.filter(|_| job.shows_results());
@@ -146,8 +152,20 @@ impl Service {
             if entries.is_empty() && (!feed.is_confirmed || holds_removals != feed.holds_removals) {
                 entries.push(vec![ListChange::Enforce]);
             }
+            let ([added, removed], holder) =
+                (names_in(&entries), Holder { customer: customer.to_string(), domain: domain.into() });
+            self.before_changing(domain, &added, &removed).await?;
             self.store_reading(job, (&feed, holds_removals), version, &plan_of(&result.shown), &entries)
                 .await?;
+            let addressees = in_background(move || Addressee::tidy(addressees)).await?;
+            let plan = self
+                .plan_regrouping(
+                    &holder,
+                    Description::Source { addressees, names, is_whole: true },
+                    [added, Vec::new()],
+                )
+                .await?;
+            self.regroup(&holder, plan).await?;
         }
         Ok((result, lacked))
     }
@@ -161,9 +179,6 @@ impl Service {
         entries: &[Vec<ListChange>],
     ) -> ServiceResult<()> {
         let (customer, domain) = (&job.directory.customer, &feed.domain);
-        if plan.added_count > 0 {
-            self.end_lapsed_logins(domain).await?;
-        }
         for (at, changes) in entries.iter().enumerate() {
             let stored = self.commit(|tx| {
                 job.require_current(tx)?;

@@ -72,7 +72,7 @@ impl Caller {
             facts.tls()?,
             facts.cryptography(),
             facts.copies(),
-            facts.erasure(),
+            facts.erasure()?,
             facts.drills(),
             facts.availability(),
             facts.changes()?,

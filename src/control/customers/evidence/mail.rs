@@ -16,6 +16,21 @@ use super::facts::{Facts, node_name, number, yes};
 const NO_MAIL: &str = "The records have no such mail in these days.";
 
 impl Facts<'_> {
+    /// Lists the customer's proven domains, or all routes.
+    fn domains(&self) -> ServiceResult<Vec<String>> {
+        self.read(|view| {
+            Ok(match &self.customer {
+                Some(it) => view
+                    .all(&Domain::prefix(&it.id))?
+                    .into_iter()
+                    .filter(|it| it.proven_at.is_some())
+                    .map(|it| it.name)
+                    .collect(),
+                None => Vec::from_iter(view.queue().routes().keys().cloned()),
+            })
+        })
+    }
+
     pub(super) fn tls(&self) -> ServiceResult<Section> {
         let mut it = Section::new("Was mail encrypted on its way?", "HIPAA 164.312(e); NIST 3.13.8");
         let [mut sessions, mut domains, mut certificates] = <[Cases; 3]>::default();
@@ -40,17 +55,7 @@ impl Facts<'_> {
             }
             counts.iter().for_each(|(session, count)| sessions.add(&[&hop, session, count]));
         }
-        let names = self.read(|view| {
-            Ok(match &self.customer {
-                Some(it) => view
-                    .all(&Domain::prefix(&it.id))?
-                    .into_iter()
-                    .filter(|it| it.proven_at.is_some())
-                    .map(|it| it.name)
-                    .collect(),
-                None => Vec::from_iter(view.queue().routes().keys().cloned()),
-            })
-        })?;
+        let names = self.domains()?;
         let (mut inbound, mut outbound, mut filtered) = (0, 0, 0);
         for name in &names {
             let Some(route) =
@@ -152,7 +157,7 @@ impl Facts<'_> {
         it
     }
 
-    pub(super) fn erasure(&self) -> Section {
+    pub(super) fn erasure(&self) -> ServiceResult<Section> {
         let (mut it, figures) =
             (Section::new("How soon was mail erased?", "HIPAA 164.310(d)(2); NIST 3.8.3"), &self.figures);
         let (late, unconfirmed) = (figures.late.total, figures.unconfirmed.total);
@@ -161,7 +166,10 @@ impl Facts<'_> {
         it.answer("Time allowed", Configured, format!("Each running node overwrites its copy within {allowed} of the last recipient's result. A stopped node does so when it returns."));
         if figures.erasures + unconfirmed == 0 {
             it.answer("Erasure", NoData, NO_MAIL);
-            return it;
+            if figures.longest_wait_s.max(self.present_wait_s()?) > 0 {
+                it.answer("Longest wait", Measured, self.longest_wait()?);
+            }
+            return Ok(it);
         }
         let slowest = figures.longest_erasure_ms as f64 / 1000.0;
         it.answer(
@@ -177,20 +185,29 @@ impl Facts<'_> {
             0 => "Every node recorded the erasure of every finished message.".into(),
             _ => format!("For {}, a node has recorded no erasure. It is away, lost that record, or never had the message.", number(unconfirmed, "finished message|finished messages")),
         });
-        it.answer(
-            "Longest wait",
-            Measured,
-            format!(
-                "From arrival to delivery or return: about {}.",
-                duration_in_words(figures.longest_wait_s.max(1))
-            ),
-        );
+        it.answer("Longest wait", Measured, self.longest_wait()?);
         it.list("Late erasures", &["Erased", "Queue id", "Node", "Seconds"], figures.late.clone());
         it.list(
             "Unconfirmed erasures",
             &["Finished", "Queue id", "No record from"],
             figures.unconfirmed.clone(),
         );
-        it
+        Ok(it)
+    }
+
+    /// Returns how long the oldest mail that still waits had done so at the end of the days.
+    fn present_wait_s(&self) -> ServiceResult<u64> {
+        let oldest = |name: &String| self.read(|view| Ok(view.waiting(name).and_then(|it| it.oldest_unix_s)));
+        let all = self.domains()?.iter().map(oldest).collect::<ServiceResult<Vec<_>>>()?;
+        Ok(all.into_iter().flatten().min().map_or(0, |since| (self.span().1.0 / 1000).saturating_sub(since)))
+    }
+
+    fn longest_wait(&self) -> ServiceResult<String> {
+        let (tried, waiting) = (self.figures.longest_wait_s, self.present_wait_s()?);
+        let still = if waiting > 0 { " Some mail still waits." } else { "" };
+        Ok(format!(
+            "From arrival to delivery, return or the present: about {}.{still}",
+            duration_in_words(tried.max(waiting).max(1))
+        ))
     }
 }

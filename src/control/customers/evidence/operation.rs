@@ -125,7 +125,7 @@ impl Facts<'_> {
             "HIPAA 164.312(a)(2)(iv); NIST 3.13.11, 3.13.16; 22 CFR 120.54",
         );
         let (mark, nodes) = self.of_all_nodes(|it| it.at_rest.as_ref().is_some_and(|it| it.key.is_some()));
-        it.answer("Encryption at rest", mark, format!("{nodes} encrypt mail and logs with AES-256-GCM. The system cannot see whether disks are encrypted."));
+        it.answer("Encryption at rest", mark, format!("{nodes} encrypt mail and the trace journal with AES-256-GCM. Their mail log, which names senders and recipients, is not encrypted. The system cannot see whether disks are encrypted."));
         it.answer("Validated cryptography", NotMet, "NIST 3.13.11 requires FIPS-validated cryptography. That of Holdfast and of its archives is not validated.");
         it.answer("End-to-end encryption", NotMet, "A relay sees mail unless its sender encrypts it, so 22 CFR 120.54(a)(5) does not cover it. Handling of ITAR data rests on (a)(2): US persons in the United States.");
         it
@@ -201,7 +201,15 @@ impl Facts<'_> {
                 number(all, "second|seconds"),
                 Time(from * 1000)
             );
-            it.answer(title, Measured.if_met(down * DOWN_ONE_IN <= all), text);
+            let (put_off, is_met) = (self.figures.put_off.total, down * DOWN_ONE_IN <= all);
+            let text = match put_off {
+                0 => text,
+                _ => format!(
+                    "{} had to be sent again for a fault of ours. Apart from that, {text}",
+                    number(put_off, "recipient's mail|recipients' mail")
+                ),
+            };
+            it.answer(title, Measured.if_met(is_met && put_off == 0), text);
             gaps.iter().for_each(|(from, end)| outages.add(&[&Time(from * 1000), &(end - from), &title]));
         };
         let began = self.uptime.0.first().map_or(end, |run| run.0).max(from);
@@ -229,6 +237,7 @@ impl Facts<'_> {
             );
         }
         it.list("Outages", &["Began", "Seconds", "Measure"], outages);
+        it.list("Mail that was put off", &["Time", "Reason"], self.figures.put_off.clone());
         it
     }
 }

@@ -2,8 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_relay::tenancy::activity::{self, ActivityKind, RETENTION_DAYS};
+use holdfast_core::queue::tables::mailboxes::MailboxList;
+use holdfast_relay::tenancy::activity::{self, Activity, ActivityKind, RETENTION_DAYS};
 use holdfast_relay::tenancy::api_key::ApiKey;
+use holdfast_relay::tenancy::customer::Customer;
+use holdfast_relay::tenancy::domain::Domain;
+use holdfast_relay::tenancy::filter::place::holder_of;
+use holdfast_relay::tenancy::mailbox_user::MailboxUser;
 use holdfast_relay::tenancy::person::Person;
 use holdfast_relay::tenancy::sso::settings::Sso;
 use holdfast_relay::tenancy::{Realm, Role, ServiceResult};
@@ -14,15 +19,50 @@ use holdfast_relay::trace::wording::listed;
 
 use super::facts::{Facts, number, time, yes};
 
+/// Returns an entry's text, with its domain.
+fn what(entry: &Activity) -> String {
+    let domain = entry.domain.as_ref().filter(|name| !entry.text.contains(*name));
+    format!("{}{}", entry.text, domain.map(|name| format!(" ({name})")).unwrap_or_default())
+}
+
 impl Facts<'_> {
     fn realm(&self) -> Realm {
         self.customer.as_ref().map_or(Realm::Staff, |it| Realm::Customer(it.id.clone()))
     }
 
+    /// Counts the addresses that can log in by a link.
+    fn mailbox_logins(&self, customer: &Customer) -> ServiceResult<u64> {
+        let mut count = 0;
+        for claim in self.read(|view| view.all(&Domain::prefix(&customer.id)))? {
+            let list = self.read(|view| Ok(view.queue().list_for(&claim.name).cloned()))?;
+            for name in list.iter().filter(|_| claim.proven_at.is_some()).flat_map(MailboxList::names) {
+                // One lock for each, because Raft waits for the queue.
+                let may_log_in = self.read(|view| MailboxUser::may_log_in(view, &holder_of(&claim), name))?;
+                count += u64::from(may_log_in);
+            }
+        }
+        Ok(count)
+    }
+
+    fn keys(&self) -> ServiceResult<Cases> {
+        let mut keys = Cases::default();
+        for key in self.read(|view| view.all(&ApiKey::prefix(&self.realm())))? {
+            let used =
+                self.read(|view| view.get(&key.use_key()))?.map_or("never".into(), |it| time(it.at).date());
+            keys.add(&[
+                &key.name,
+                &Vec::from_iter(key.permissions.iter().map(|it| it.word())).join(", "),
+                &time(key.expires_at),
+                &used,
+            ]);
+        }
+        Ok(keys)
+    }
+
     pub(super) fn access(&self) -> ServiceResult<Section> {
         let mut it = Section::new("Who has access?", "HIPAA 164.312(a), (d); NIST 3.1.1, 3.5.3");
         let people = self.read(|view| view.all(&Person::prefix(&self.realm())))?;
-        let [mut listed, mut keys, mut operators] = <[Cases; 3]>::default();
+        let [mut listed, mut operators] = <[Cases; 2]>::default();
         for person in &people {
             let login = match (person.password_hash.is_some(), person.identity.is_some()) {
                 (true, true) => "password or single sign-on",
@@ -45,16 +85,7 @@ impl Facts<'_> {
                 &yes(person.totp_secret.is_some()),
             ]);
         }
-        for key in self.read(|view| view.all(&ApiKey::prefix(&self.realm())))? {
-            let used =
-                self.read(|view| view.get(&key.use_key()))?.map_or("never".into(), |it| time(it.at).date());
-            keys.add(&[
-                &key.name,
-                &Vec::from_iter(key.permissions.iter().map(|it| it.word())).join(", "),
-                &time(key.expires_at),
-                &used,
-            ]);
-        }
+        let keys = self.keys()?;
         let [active, guarded] = [false, true].map(|needs| {
             people.iter().filter(|it| it.is_active() && (!needs || it.totp_secret.is_some())).count() as u64
         });
@@ -69,6 +100,15 @@ impl Facts<'_> {
             ),
         );
         if let Some(customer) = &self.customer {
+            let users = self.mailbox_logins(customer)?;
+            it.answer(
+                "Mailbox users",
+                Configured,
+                format!(
+                    "Besides those accounts, {} log in by a mailed link, without a second factor.",
+                    number(users, "address can|addresses can")
+                ),
+            );
             if let Some(sso) = self.read(|view| view.get(&Sso::key(&customer.id)))? {
                 match sso.second_factor {
                     Some(said) => it.answer(
@@ -104,7 +144,7 @@ impl Facts<'_> {
                 "The service's staff",
                 Configured,
                 format!(
-                    "{limit}: {}, and {support} in support, who need its consent to read logs.",
+                    "{limit}: {}, and {support} in support, who need its consent to read logs. In the panel only US persons see senders and subjects, and all need a separate consent to read the text of mail.",
                     number(superusers, "superuser|superusers")
                 ),
             );
@@ -138,27 +178,19 @@ impl Facts<'_> {
         Ok(it)
     }
 
-    /// Lists the changes in the activity, or all else. Also returns the number by staff, and a word on its reach.
+    /// Returns the changes in the activity, or all else.
+    fn entries(&self, of_changes: bool) -> ServiceResult<Vec<Activity>> {
+        let after_us = self.span().0.0 as i64 * 1000 - 1;
+        let all = self.read(|view| Ok(activity::entries_after(view, &self.realm(), after_us)))?;
+        let is_wanted = |it: &Activity| self.covers(it.at) && (it.kind == ActivityKind::Change) == of_changes;
+        Ok(all.into_iter().map(|(_, it)| it).filter(is_wanted).collect())
+    }
+
+    /// Lists those entries. Also returns the number by staff, and a word on their reach.
     fn activity(&self, of_changes: bool) -> ServiceResult<(Cases, u64, String)> {
         let (from, mut cases, mut by_staff) = (self.span().0, Cases::default(), 0);
-        let entries =
-            self.read(|view| Ok(activity::entries_after(view, &self.realm(), from.0 as i64 * 1000 - 1)))?;
-        for (_, it) in entries
-            .iter()
-            .filter(|(_, it)| self.covers(it.at) && (it.kind == ActivityKind::Change) == of_changes)
-        {
-            let about = it
-                .domain
-                .as_ref()
-                .filter(|name| !it.text.contains(*name))
-                .map(|name| format!(" ({name})"))
-                .unwrap_or_default();
-            cases.add(&[
-                &time(it.at),
-                &it.actor.name,
-                &yes(it.actor.is_staff),
-                &format!("{}{about}", it.text),
-            ]);
+        for it in &self.entries(of_changes)? {
+            cases.add(&[&time(it.at), &it.actor.name, &yes(it.actor.is_staff), &what(it)]);
             by_staff += u64::from(it.actor.is_staff);
         }
         let reach = self.read(|view| activity::reach(view, &self.realm(), true))?;
@@ -200,6 +232,27 @@ impl Facts<'_> {
         let mark = (if is_known { Measured } else { NoData })
             .if_met(unmarked == 0 || !self.customer.as_ref().is_some_and(|it| it.restricted));
         it.answer("Operators' reads", mark, format!("The records have {}{subject}, {unmarked} of them by a certificate without the mark of a US person. Each node counts the same command once an hour.", number(looks.total, "read|reads")));
+        let [mut readings, mut others] = <[Cases; 2]>::default();
+        for look in self.entries(false)?.iter().filter(|it| self.customer.is_some() && it.actor.is_staff) {
+            if look.text.starts_with("Read ") { &mut readings } else { &mut others }.add(&[
+                &time(look.at),
+                &look.actor.name,
+                &what(look),
+            ]);
+        }
+        if self.customer.is_some() {
+            let text = format!(
+                "Our staff read {} in the panel.{reach}",
+                number(readings.total, "quarantined message|quarantined messages")
+            );
+            it.answer(
+                "Mail read by staff",
+                if is_known || readings.total > 0 { Measured } else { NoData },
+                text,
+            );
+        }
+        it.list("Mail read by staff", &["Time", "Who", "What"], readings);
+        it.list("Other looks by staff", &["Time", "Who", "What"], others);
         it.list("Looks in the panel", &["Time", "Who", "Staff", "What"], cases);
         it.list("Reads by operators", &["Time", "Certificate", "Command"], looks.clone());
         Ok(it)

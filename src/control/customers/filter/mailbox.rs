@@ -9,7 +9,7 @@ use holdfast_relay::tenancy::filter::place::holder_of;
 use holdfast_relay::tenancy::filter::settings::{Exceptions, MailboxWithExceptions, digest_hours};
 use holdfast_relay::tenancy::{
     DomainAccess, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Version, Versioned,
-    View, pasted,
+    View, addresses, pasted,
 };
 use serde_json::json;
 
@@ -28,15 +28,16 @@ pub struct Place<'a> {
 }
 
 /// Such a place, which the caller may act on.
-pub(super) struct Scope {
-    pub(super) access: DomainAccess,
-    pub(super) holder: Holder,
-    pub(super) mailbox: Option<String>,
+pub(in crate::customers) struct Scope {
+    pub(in crate::customers) access: DomainAccess,
+    pub(in crate::customers) holder: Holder,
+    /// The name of the mailbox, whichever of its addresses the request has.
+    pub(in crate::customers) mailbox: Option<String>,
 }
 
 impl Scope {
     /// Describes an act there. `text` is followed by the mailbox's address or the domain.
-    pub(super) fn event(&self, text: &str) -> Event {
+    pub(in crate::customers) fn event(&self, text: &str) -> Event {
         let address = self.mailbox.as_ref().map(|name| mailboxes::address(name, &self.holder.domain));
         let event = self.access.event(format!("{text} {}", address.as_ref().unwrap_or(&self.holder.domain)));
         address.iter().fold(event.under(Topic::Quarantine), |event, address| event.about(address))
@@ -59,7 +60,7 @@ pub struct MailboxFilter {
 
 impl Caller {
     /// Checks that the caller has `permission` at `place`. A mailbox must be listed, if there is a list.
-    pub(super) fn scope(
+    pub(in crate::customers) fn scope(
         &self,
         view: &View<'_>,
         place: Place<'_>,
@@ -75,7 +76,11 @@ impl Caller {
             };
             let mailbox =
                 Mailbox::parse_international(&address).ok().filter(|it| it.domain() == holder.domain);
-            mailbox.map(|it| mailboxes::name(it.local())).ok_or(ServiceError::NotFound)
+            addresses::mailbox_of(
+                view,
+                &holder,
+                &mailboxes::name(mailbox.ok_or(ServiceError::NotFound)?.local()),
+            )
         };
         let mailbox = place.mailbox.map(name_of).transpose()?;
         if mailbox.is_none() && self.principal.mailbox.is_some() {
@@ -173,7 +178,7 @@ impl Caller {
                 ));
             }
             if new != old {
-                new.save(tx, &scope.holder, name)?;
+                new.save(tx, &scope.holder, name, self.principal.mailbox.is_some())?;
                 if new.digest_hours.is_some() {
                     Cursor::split_off(tx, &scope.holder, name)?;
                 }

@@ -11,7 +11,7 @@ use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
 use holdfast_relay::tenancy::alias;
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::filter::digest::Cursor;
-use holdfast_relay::tenancy::filter::place::holder_of;
+use holdfast_relay::tenancy::filter::place::{self, holder_of};
 use holdfast_relay::tenancy::filter::settings::{DomainFilter, SomeRights, UserRights, digest_hours};
 use holdfast_relay::tenancy::zone::Zone;
 use holdfast_relay::tenancy::{
@@ -298,7 +298,7 @@ impl Caller {
 
     /// True if the caller speaks for the customer, which staff never do.
     pub fn may_consent(&self) -> bool {
-        !self.principal.actor.is_staff && self.principal.has(Permission::SettingsChange)
+        self.speaks_for_customer() && self.principal.has(Permission::SettingsChange)
     }
 
     /// Has a domain's digests sent within seconds. They name only mail that none has named yet.
@@ -306,9 +306,9 @@ impl Caller {
         self.change(|tx| {
             let access = self.principal.domain(tx, customer, domain, Permission::FilterChange)?;
             access.require_owner()?;
-            let holder = holder_of(&access.domain);
+            let holder = place::followed(tx, &holder_of(&access.domain));
             // An order without mail would wait for the next message.
-            if tx.queue().quarantine_usage(Some(&holder)).items > 0 {
+            if place::family(tx, &holder).iter().any(|it| tx.queue().quarantine_usage(Some(it)).items > 0) {
                 let cursor = Cursor::of_domain(tx, &holder)?;
                 Cursor { orders: cursor.orders + 1, ..cursor }.save(tx, &holder)?;
             }

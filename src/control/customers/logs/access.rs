@@ -1,11 +1,14 @@
 //! A caller's scope in the journals, and the nodes' statements within it.
 
+use holdfast_core::queue::quarantine::options::Days;
+use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::{Event, Permission, ServiceResult, input};
+use holdfast_relay::tenancy::{Event, Permission, ServiceResult, addresses, input};
 use holdfast_relay::trace::receipt::{AskedCluster, Inquiry, Receipt};
 use holdfast_relay::trace::scope::Scope;
-use holdfast_relay::trace::statement::Time;
+use holdfast_relay::trace::statement::{Step, Time};
+use holdfast_relay::trace::story::Story;
 
 use crate::customers::caller::Caller;
 use crate::operations::journals::{Purpose, Question, name_answering};
@@ -26,12 +29,54 @@ impl Caller {
             Some(name) => Some(me.covers(&name).then_some(name).into_iter().collect()),
             None => me.domains.clone(),
         };
-        let (mut event, mailbox) =
-            (Event::customer(&id, text), me.mailbox.as_ref().map(|(name, _)| name.clone()));
+        let (mut event, mut names) =
+            (Event::customer(&id, text), me.mailbox.iter().flat_map(|user| user.names.clone()));
         if let Some(only) = domains.as_ref().filter(|all| all.len() == 1).and_then(|all| all.first()) {
             event = event.in_domain(only);
         }
-        Ok((Scope { customer: id.to_string(), domains, mailbox }, event))
+        Ok((
+            Scope { customer: id.to_string(), domains, mailbox: names.next(), aliases: names.collect() },
+            event,
+        ))
+    }
+
+    /// True unless one of `addresses` is the caller's only since after `arrival`, which may be unknown.
+    pub(super) fn held_at<'a>(
+        &self,
+        addresses: impl Iterator<Item = &'a str>,
+        arrival: Option<Time>,
+    ) -> bool {
+        let me = &self.principal;
+        let was_held = |address: Mailbox| {
+            self.service.read(|view| {
+                let name = addresses::untagged(view.queue(), &address);
+                let arrival = arrival.map_or((view.now().0 * 1000).saturating_sub(Days::MAX.ms()), |it| it.0);
+                Ok(!me.covers_mailbox(address.domain(), Some(&name))
+                    || me.beginning(view, address.domain(), &name)?.at_ms <= arrival)
+            })
+        };
+        me.mailbox.is_none()
+            || addresses
+                .filter_map(|it| Mailbox::parse_international(it).ok())
+                .all(|it| was_held(it) == Ok(true))
+    }
+
+    /// True unless the message came before the caller had its address.
+    pub(super) fn held_during(&self, story: &Story) -> bool {
+        let first = |is_it: fn(&Step) -> bool| {
+            story.events.iter().find(|it| is_it(&it.event.step)).map(|it| it.event.time)
+        };
+        // Mail that is still tried goes to the present holder.
+        let arrival = first(|it| {
+            matches!(
+                it,
+                Step::Received { .. }
+                    | Step::Created { .. }
+                    | Step::Acknowledged { .. }
+                    | Step::Attempt { .. }
+            )
+        });
+        self.held_at(story.recipients.iter().map(|it| &*it.address).chain(story.sender.as_deref()), arrival)
     }
 
     /// Lists the customer's domains whose log the caller may search.

@@ -346,6 +346,7 @@ impl Caller {
         let (mut found, mut messages) = (BTreeMap::new(), BTreeMap::new());
         for (place, refusal) in places.split_off(&lowest) {
             match refusal {
+                Some(it) if !self.held_at([&*it.recipient, &it.sender].into_iter(), Some(it.time)) => {}
                 Some(refusal) => found.extend([(place, vec![refusal.into()])]),
                 None => _ = messages.entry(place.name).or_insert(place.time),
             }
@@ -367,7 +368,7 @@ impl Caller {
                 let time =
                     arrival(&story).filter(|_| wanted.outcome.is_none()).or(messages.get(&story.id).copied());
                 let place = Place { time: time.unwrap_or_default(), name: story.id.clone() };
-                if lowest <= place && place < wanted.before {
+                if lowest <= place && place < wanted.before && self.held_during(&story) {
                     found.insert(place.clone(), items_of(story, place.time, wanted));
                 }
             }

@@ -7,7 +7,9 @@ use holdfast_relay::clock;
 use holdfast_relay::tenancy::counts::DAY_S;
 use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::retention::{CLEAR_DAYS, Retention};
-use holdfast_relay::tenancy::{CustomerId, Event, Realm, ServiceError, ServiceResult, Transaction};
+use holdfast_relay::tenancy::{
+    CustomerId, Event, Realm, ServiceError, ServiceResult, Transaction, activity, archiving,
+};
 use serde::{Deserialize, Serialize};
 
 use super::retention::{LogRetention, RetentionUpdate};
@@ -16,6 +18,7 @@ use crate::customers::context::{Service, require_level};
 use crate::operations::log_stores::link::STORES_MAX;
 use crate::operations::log_stores::protocol::{ManifestHead, Policy};
 use crate::operations::log_stores::roster::LogStore;
+use crate::operations::log_stores::supply::ActsCursor;
 
 /// An operator's step for a present or former customer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +37,21 @@ pub enum RetentionStep {
 }
 
 impl Service {
+    /// Notes how much of the activity a store has, and erases what was kept only for it.
+    pub async fn note_fetched(&self, cursor: &ActsCursor) {
+        let noted = self.commit(|tx| {
+            if !tx.queue().is_replica() {
+                archiving::note_fetched(tx, cursor.activity_us);
+                archiving::removed(tx).first().into_iter().for_each(|customer| activity::erase(tx, customer));
+            }
+            Ok(())
+        });
+        // The store's next request repeats it.
+        if let Err(why) = noted.await {
+            tracing::debug!("the progress of a log store was not noted: {why}");
+        }
+    }
+
     /// Enters a store and any newer manifest into the records, and returns its policy.
     pub async fn store_policy(
         &self,

@@ -129,7 +129,7 @@ impl Caller {
         let (receipt, clusters) = Box::pin(stores.complete(asked, ids, Time(0))).await;
         let mut story = stories::of(&receipt)
             .pop()
-            .filter(|story| !story.recipients.is_empty())
+            .filter(|story| !story.recipients.is_empty() && self.held_during(story))
             .ok_or(ServiceError::NotFound)?;
         let [first, last] =
             [story.events.first(), story.events.last()].map(|it| it.map_or(Time(0), |it| it.event.time));

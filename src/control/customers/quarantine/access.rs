@@ -14,7 +14,7 @@ use holdfast_relay::tenancy::domain::Owner;
 use holdfast_relay::tenancy::filter::decision::{Decision, Request};
 use holdfast_relay::tenancy::filter::settings::RecoverRight;
 use holdfast_relay::tenancy::filter::{place, senders};
-use holdfast_relay::tenancy::{CustomerId, Event, Permission, ServiceResult, Timestamp, View};
+use holdfast_relay::tenancy::{CustomerId, Event, Permission, ServiceResult, Timestamp, View, beginnings};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -57,6 +57,12 @@ pub struct QuarantineItem {
     pub expires_at: Timestamp,
     /// The time at which somebody asked for its recovery.
     pub asked_at: Option<Timestamp>,
+    /// True if its address has changed hands since it came, so that a recovery would reach somebody else.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub for_former_holder: bool,
+    /// True if its domain is no longer the customer's. It can be read and deleted, but not recovered.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub of_former_domain: bool,
     /// The caller's right to recover it.
     pub recover: RecoverRight,
     /// The caller's other choices.
@@ -94,8 +100,9 @@ pub fn decided(decision: &Decision) -> String {
 }
 
 /// Returns a decision as the mailbox's user reads it. A link gets forwarded, so it names nobody else.
-pub(super) fn for_user(decision: Decision) -> Decision {
-    match decision.by == mailboxes::address(&decision.mailbox, &decision.domain) {
+pub(super) fn for_user(decision: Decision, own: Option<&str>) -> Decision {
+    match Some(&*decision.by) == own || decision.by == mailboxes::address(&decision.mailbox, &decision.domain)
+    {
         true => decision,
         false => Decision { by: "somebody who looks after your mail".into(), ..decision },
     }
@@ -138,31 +145,39 @@ impl Caller {
     ) -> ServiceResult<Found<Item>> {
         let Some(id) = ItemId::parse(id) else { return Ok(Found::Nothing) };
         if let Some(decision) = view.get(&Decision::key(customer.as_str(), id))? {
-            let is_seen = self.principal.covers_mailbox(&decision.domain, Some(&decision.mailbox));
-            let decision = if self.principal.mailbox.is_some() { for_user(decision) } else { decision };
+            let me = &self.principal;
+            let is_seen = me.covers_mailbox(&decision.domain, Some(&decision.mailbox))
+                && me.beginning(view, &decision.domain, &decision.mailbox)?.time() <= Some(decision.at);
+            let decision =
+                if me.mailbox.is_some() { for_user(decision, Some(&me.actor.name)) } else { decision };
             return Ok(if is_seen { Found::Decided(decision) } else { Found::Nothing });
         }
-        let is_seen = |item: &Item| {
-            item.holder().customer == customer.as_str()
-                && self.principal.covers_mailbox(&item.holder().domain, Some(&item.judged().mailbox))
-                && self.sees_class(item.judged().class)
-        };
-        match Item::find(view.queue(), id).filter(is_seen) {
-            Some(item) if place::is_owned(view, item.holder())? => Ok(Found::Quarantined(item)),
+        match Item::find(view.queue(), id).filter(|item| item.holder().customer == customer.as_str()) {
+            Some(item) if self.sees_item(view, &item)? => Ok(Found::Quarantined(item)),
             _ => Ok(Found::Nothing),
         }
     }
 
-    /// Returns the caller's right to recover mail of `class`.
-    pub(super) fn right_to_recover(&self, class: Class) -> RecoverRight {
-        let me = &self.principal;
-        match me.mailbox {
-            _ if !me.has(Permission::QuarantineRecover) => RecoverRight::No,
+    /// True if the caller's limits include an item of their customer.
+    pub(super) fn sees_item(&self, view: &View<'_>, item: &Item) -> ServiceResult<bool> {
+        let (me, domain, judged) = (&self.principal, &item.holder().domain, item.judged());
+        Ok(me.covers_mailbox(domain, Some(&judged.mailbox))
+            && self.sees_class(judged.class)
+            && !me.beginning(view, domain, &judged.mailbox)?.follows(&item.row))
+    }
+
+    /// Returns the caller's right to recover `item`.
+    pub(super) fn right_to_recover(&self, view: &View<'_>, item: &Item) -> ServiceResult<RecoverRight> {
+        let (me, class) = (&self.principal, item.judged().class);
+        Ok(match &me.mailbox {
+            _ if !me.has(Permission::QuarantineRecover) || place::is_lost(view, item.holder())? => {
+                RecoverRight::No
+            }
             _ if class.is_dangerous() && !me.has(Permission::VirusRecover) => RecoverRight::No,
             Some(_) if class == Class::Spoofed => RecoverRight::Ask,
-            Some((_, right)) => right,
+            Some(user) => user.rights.recover,
             None => RecoverRight::Yes,
-        }
+        })
     }
 
     /// Describes an item that the caller sees.
@@ -174,8 +189,13 @@ impl Caller {
     ) -> ServiceResult<QuarantineItem> {
         let (judgement, class) = (item.judgement(), item.judged().class);
         let (recover, delete) =
-            (self.right_to_recover(class), self.principal.has(Permission::QuarantineRecover));
+            (self.right_to_recover(view, item)?, self.principal.has(Permission::QuarantineRecover));
+        let of_former_domain = place::is_lost(view, item.holder())?;
+        let for_former_holder =
+            beginnings::of(view, item.holder(), &item.judged().mailbox)?.follows(&item.row);
         let lists = delete
+            && !of_former_domain
+            && !for_former_holder
             && self.principal.has(Permission::SendersChange)
             && heading.names.author.as_ref().is_some_and(|it| senders::exactly(&it.to_string()).is_some());
         let owner = heading
@@ -207,6 +227,8 @@ impl Caller {
             received_at: item.received_at(),
             expires_at: item.expires_at,
             asked_at: view.peek(&Request::key(item.holder(), item.id))?.map(|request| request.at),
+            for_former_holder,
+            of_former_domain,
             recover,
             choices,
         })

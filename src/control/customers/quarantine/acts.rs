@@ -11,11 +11,12 @@ use holdfast_relay::filter::reading::Heading;
 use holdfast_relay::tenancy::activity::ActivityKind;
 use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
 use holdfast_relay::tenancy::filter::decision::{Decision, Request};
+use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::filter::senders::{self, SenderAction, SenderEntry};
 use holdfast_relay::tenancy::filter::settings::RecoverRight;
 use holdfast_relay::tenancy::unicode::readable;
 use holdfast_relay::tenancy::{
-    CustomerId, Permission, ServiceError, ServiceResult, Transaction, View, outbox,
+    CustomerId, Permission, ServiceError, ServiceResult, Transaction, View, addresses, outbox,
 };
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -29,6 +30,12 @@ use crate::operations::quarantine::Item;
 /// The requests of one mailbox, each of which is a mail to its managers.
 const REQUESTS: Allowance =
     Allowance { purpose: "recovery-requests", uses_max: 30, renewal: Renewal::AllAfter(86_400) };
+
+const NOBODY_TO_ASK: &str = "Nobody was asked, because no administrator of your organisation has an active account \
+                             with us. Tell the person who runs your mail, or ask the sender to write again.";
+/// Why mail for a domain that the customer has lost stays where it is.
+pub const FORMER_DOMAIN: &str =
+    "Its domain is no longer yours, so it cannot be delivered. You can read or delete it.";
 
 /// An act with what goes with it.
 #[derive(Clone, Copy)]
@@ -176,7 +183,10 @@ impl Caller {
                     (ItemState::NotFound, false, "This message is not in the quarantine.".into())
                 }
                 Found::Decided(decision) => (decision.act.into(), false, decided(&decision)),
-                Found::Quarantined(item) => match self.right_to_recover(item.judged().class) {
+                Found::Quarantined(item) => match self.right_to_recover(tx, &item)? {
+                    _ if is_recovery && place::is_lost(tx, item.holder())? => {
+                        (ItemState::Forbidden, false, FORMER_DOMAIN.into())
+                    }
                     RecoverRight::No if is_recovery => (
                         ItemState::Forbidden,
                         false,
@@ -217,8 +227,11 @@ impl Caller {
         (item, heading): (&Item, &Heading),
         allows: bool,
     ) -> ServiceResult<String> {
-        let (choices, holder, mailbox) =
-            (self.describe_item(tx, item, heading)?.choices, item.holder(), &item.judged().mailbox);
+        let (choices, main) =
+            (self.describe_item(tx, item, heading)?.choices, place::followed(tx, item.holder()));
+        // A person has one list, unless the caller's limits end at the alias.
+        let holder = if self.principal.covers(&main.domain) { &main } else { item.holder() };
+        let mailbox = &addresses::mailbox_of(tx, holder, &item.judged().mailbox)?;
         let (action, is_offered) =
             if allows { (SenderAction::Allow, choices.allow) } else { (SenderAction::Block, choices.block) };
         let Some(author) = heading.names.author.as_ref().filter(|_| is_offered) else {
@@ -237,6 +250,7 @@ impl Caller {
             network.as_ref().map(|it| format!(", for mail from the network {it}")).unwrap_or_default();
         let earlier = tx.get(&senders::list(holder, Some(mailbox)).key(&sender))?;
         let entry = SenderEntry::new(&sender, action, network.as_deref(), earlier, tx.now());
+        let entry = entry.map(|it| SenderEntry { by_user: self.principal.mailbox.is_some(), ..it });
         match entry.and_then(|entry| senders::put(tx, holder, Some(mailbox), &[entry])) {
             // A full list must not keep anybody from their mail.
             Err(ServiceError::Refused(why)) => return Ok(format!(" Its sender was not added. {why}")),
@@ -251,8 +265,8 @@ impl Caller {
         let origin = heading
             .names
             .origin(envelope.sender.0.as_ref(), envelope.extensions.submitter.as_ref().map(|it| it.address));
-        let is_overruled =
-            allows && senders::matches(tx, holder, mailbox, &origin)?.iter().any(|it| it.entry.blocks());
+        let is_overruled = allows
+            && senders::matches(tx, item.holder(), mailbox, &origin)?.iter().any(|it| it.entry.blocks());
         Ok(match (allows, is_overruled) {
             (true, true) => " Its sender stays blocked by another entry.".into(),
             (true, false) => format!(" Its sender is allowed from now on{place}."),
@@ -273,6 +287,10 @@ impl Caller {
             if tx.get(&Request::key(holder, item.id))?.is_some() {
                 return Ok(());
             }
+            let managers = outbox::managers(tx, &customer, &holder.domain)?;
+            if managers.is_empty() {
+                return Err(ServiceError::Refused(NOBODY_TO_ASK.into()));
+            }
             REQUESTS.spend(tx, &format!("{}/{}@{}", customer.id, item.judged().mailbox, holder.domain))?;
             Request::save(tx, holder, item.id, item.expires_at)?;
             self.record(tx, ActivityKind::Change, event(&customer.id, &item, "Asked for"));
@@ -286,7 +304,6 @@ impl Caller {
                 item.id,
                 item.expires_at,
             );
-            let managers = outbox::managers(tx, &customer, &holder.domain)?;
             outbox::tell(tx, &managers, &format!("{name} asks for a quarantined message"), &text)
         });
         asked.await.map(drop)

@@ -73,7 +73,7 @@ impl Digest<'_> {
                 if heading.subject.is_empty() { "(none)".into() } else { without_links(&heading.subject) };
             let from = format!("{} <{}>", without_links(&heading.name), address(&from_of(item, heading)));
             text += &format!("\nFrom: {}\n", from.trim_start());
-            if self.is_for_manager {
+            if self.is_for_manager || !item.to().to_string().eq_ignore_ascii_case(self.about) {
                 text += &format!("To: {}\n", address(&item.to().to_string()));
             }
             let time = self.zone.local(item.received_at()).format("%a %-d %b, %H:%M");

@@ -2,13 +2,14 @@
 //!
 //! | new mail of | is named to |
 //! | --- | --- |
-//! | a listed mailbox that may view its quarantine | that mailbox |
-//! | any other recipient; a message that broke a scanner | the quarantine managers, or else the administrators |
-//! | the classes `virus` and `blocked` | nobody |
+//! | a listed mailbox that may view its quarantine | that mailbox, for all its addresses and domain aliases |
+//! | a group with managers | each of those |
+//! | anybody else; a former holder; viruses | the quarantine managers, or else the administrators |
+//! | the class `blocked` | nobody |
 //!
 //! A round reads its mail anew at each leader, and goes on after the last reader in its cursor.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,13 +21,14 @@ use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::filter::reading::Heading;
 use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::filter::digest::{Cursor, Mark, Reader, Round};
-use holdfast_relay::tenancy::filter::settings::{DomainFilter, Exceptions, UserRights};
+use holdfast_relay::tenancy::filter::settings::{DomainFilter, Exceptions};
 use holdfast_relay::tenancy::filter::{link, place};
 use holdfast_relay::tenancy::mail::Mail;
 use holdfast_relay::tenancy::zone::Zone;
-use holdfast_relay::tenancy::{CustomerId, ServiceError, ServiceResult, Timestamp, View, outbox};
+use holdfast_relay::tenancy::{
+    CustomerId, ServiceError, ServiceResult, Timestamp, View, addresses, beginnings, mailbox_user, outbox,
+};
 
 use super::digest_text::Digest;
 use crate::customers::context::Service;
@@ -54,6 +56,8 @@ struct News {
 struct Digests<'a> {
     service: &'a Service,
     holder: &'a Holder,
+    /// That holder, and those of its aliases.
+    family: Vec<Holder>,
     customer: CustomerId,
     settings: DomainFilter,
     zone: Zone,
@@ -77,7 +81,9 @@ impl Service {
                 let cursor = self.read(|view| Cursor::of_domain(view, &holder));
                 Some((cursor.inspect_err(|why| job.note(why)).ok()?.orders, holder))
             };
-            let mut due = Vec::from_iter(self.operations.holders(None).into_iter().filter_map(with_orders));
+            let main = |holder| self.read(|view| Ok(place::followed(view, &holder))).ok();
+            let mains = BTreeSet::from_iter(self.operations.holders(None).into_iter().filter_map(main));
+            let mut due = Vec::from_iter(mains.into_iter().filter_map(with_orders));
             due.retain(|(orders, holder)| schedule.get(holder).is_none_or(|(_, seen)| seen != orders));
             let (service, job) = (&*self, &job);
             let send = |(orders, holder): (u64, Holder)| async move {
@@ -97,10 +103,10 @@ impl Service {
             schedule.extend(
                 stream::iter(due).map(send).buffer_unordered(DOMAINS_AT_ONCE).collect::<Vec<_>>().await,
             );
-            for holder in self.read(|view| Ok(place::removed(view))).unwrap_or_default() {
+            for holder in self.read(|view| Ok(place::lost(view))).unwrap_or_default() {
                 // The next round repeats a step that fails.
                 let deleted =
-                    self.commit(|tx| Ok(place::is_removed(tx, &holder) && place::delete_some(tx, &holder)));
+                    self.commit(|tx| Ok(place::is_lost(tx, &holder)? && place::delete_some(tx, &holder)));
                 if let Err(why) = deleted.await {
                     job.note(&why);
                 }
@@ -121,7 +127,8 @@ impl Service {
             Zone::named(&settings.digest_zone).unwrap_or_default(),
             format!("{}/{number}", self.operations.cluster_id),
         );
-        let digests = Digests { service: self, holder, customer, settings, zone, cluster };
+        let family = self.read(|view| Ok(place::family(view, holder)))?;
+        let digests = Digests { service: self, holder, family, customer, settings, zone, cluster };
         digests.split_off_restored().await?;
         // A round that an earlier leader began may be followed by one that is due.
         while digests.run(None).await? {}
@@ -192,13 +199,34 @@ impl Digests<'_> {
         self.advance(&mut cursor, &next, None).await.map(|()| true)
     }
 
-    /// Returns the rights of a listed mailbox that may view its quarantine.
-    fn viewer(&self, view: &View<'_>, name: &str) -> ServiceResult<Option<UserRights>> {
-        let is_listed = view.queue().list_for(&self.holder.domain).is_some_and(|list| list.has(name));
-        let log_in =
-            view.peek(&Domain::key(&self.customer, &self.holder.domain))?.is_some_and(|it| it.mailbox_login);
-        Ok(Some(UserRights::of(view, self.holder, log_in, name)?)
-            .filter(|it| it.view && is_listed && !name.is_empty()))
+    /// Returns the mailbox that is told of `item`; `None` if the managers are.
+    fn mailbox_told(&self, view: &View<'_>, item: &Item) -> ServiceResult<Option<String>> {
+        let (holder, judged) = (item.holder(), item.judged());
+        let name = addresses::mailbox_of(view, holder, &judged.mailbox)?;
+        let is_told = !judged.class.is_dangerous()
+            && addresses::is_listed(view, holder, &name)
+            && mailbox_user::rights_in(view, holder, &name)?.is_some_and(|it| it.view)
+            && !beginnings::of(view, holder, &judged.mailbox)?.follows(&item.row);
+        Ok(is_told.then_some(name))
+    }
+
+    /// Lists those who are told of `item` by a digest of its own mailbox.
+    fn users_told(&self, view: &View<'_>, item: &Item) -> ServiceResult<Vec<Reader>> {
+        let Some(name) = self.mailbox_told(view, item)? else { return Ok(Vec::new()) };
+        Ok(match addresses::managers_of(view, self.holder, &name)? {
+            Some(managers) => managers.into_iter().map(|it| Reader::Group(name.clone(), it)).collect(),
+            None => vec![Reader::Mailbox(name)],
+        })
+    }
+
+    /// Lists those who are told of the rest of a domain's mail. The postmaster learns only its number.
+    fn managers_told(&self, view: &View<'_>, domain: &str) -> ServiceResult<Vec<Reader>> {
+        let customer = Customer::load(view, &self.customer)?.ok_or(ServiceError::NotFound)?;
+        let mut all = outbox::managers(view, &customer, domain)?;
+        if all.is_empty() {
+            all.extend(outbox::postmaster(view, &customer, domain)?);
+        }
+        Ok(all.iter().map(|to| Reader::Manager(to.to_string())).collect())
     }
 
     /// Sorts the mail between a cursor and `until` by reader. Also returns when the first of it came.
@@ -207,37 +235,40 @@ impl Digests<'_> {
         cursor: &Cursor,
         until: &Mark,
     ) -> ServiceResult<(BTreeMap<Reader, News>, Option<Timestamp>)> {
-        let (Digests { service, holder, cluster, .. }, since) = (self, &cursor.since);
-        let keep = |entry: &Entry| {
-            !matches!(entry.class, Class::Virus | Class::Blocked)
-                && (since.cluster != *cluster || entry.stored_at.0 >= since.index)
-        };
-        let (mut plan, mut unseen, mut first) = (BTreeMap::<Reader, News>::new(), News::default(), None);
-        let mut walk = Walk::new(vec![(*holder).clone()], cursor.mailbox.clone());
+        let Digests { service, holder, family, cluster, .. } = self;
+        // A domain may have become an alias after the last round of its main domain.
+        let mut since = BTreeMap::from([(*holder, cursor.since.clone())]);
+        for alias in &family[1..] {
+            let own = || service.read(|view| Cursor::of_domain(view, alias)).map(|it| it.since);
+            since.insert(alias, if cursor.mailbox.is_none() { own()? } else { cursor.since.clone() });
+        }
+        let first_index = since.values().map(|it| if it.cluster == *cluster { it.index } else { 0 }).min();
+        let keep = |entry: &Entry| entry.class != Class::Blocked && Some(entry.stored_at.0) >= first_index;
+        let names =
+            cursor.mailbox.as_ref().map(|name| service.read(|view| addresses::names_of(view, holder, name)));
+        let mut walk = Walk::new(family.clone(), names.transpose()?.unwrap_or_default());
+        let (mut plan, mut managers, mut first) = (BTreeMap::<Reader, News>::new(), BTreeMap::new(), None);
         while walk.before.is_some() {
             let items = service.operations.next_items(&mut walk, ROWS_PER_STEP, &keep).await?;
-            for item in
-                items.iter().filter(|it| !since.covers(cluster, &it.row) && until.covers(cluster, &it.row))
-            {
-                let (name, reader) = (&item.judged().mailbox, Reader::Mailbox(item.judged().mailbox.clone()));
-                let is_seen = !item.judged().class.is_dangerous()
-                    && (plan.contains_key(&reader)
-                        || service.read(|view| self.viewer(view, name))?.is_some());
-                let news = if is_seen { plan.entry(reader).or_default() } else { &mut unseen };
-                news.count += 1;
-                news.newest.extend((news.count <= LINES_MAX).then_some(item.id));
+            let is_new =
+                |it: &&Item| !since[it.holder()].covers(cluster, &it.row) && until.covers(cluster, &it.row);
+            for item in items.iter().filter(is_new) {
+                let (mut readers, domain) =
+                    (service.read(|view| self.users_told(view, item))?, &item.holder().domain);
+                if readers.is_empty() && cursor.mailbox.is_none() {
+                    if !managers.contains_key(domain) {
+                        managers
+                            .insert(domain.clone(), service.read(|view| self.managers_told(view, domain))?);
+                    }
+                    readers.clone_from(&managers[domain]);
+                }
+                for reader in readers {
+                    let news = plan.entry(reader).or_default();
+                    news.count += 1;
+                    news.newest.extend((news.count <= LINES_MAX).then_some(item.id));
+                }
                 first = first.into_iter().chain([item.received_at()]).min();
             }
-        }
-        if cursor.mailbox.is_none() && unseen.count > 0 {
-            let managers = service.read(|view| {
-                outbox::managers(
-                    view,
-                    &Customer::load(view, &self.customer)?.ok_or(ServiceError::NotFound)?,
-                    &holder.domain,
-                )
-            })?;
-            plan.extend(managers.iter().map(|to| (Reader::Manager(to.to_string()), unseen.clone())));
         }
         Ok((plan, first))
     }
@@ -265,6 +296,12 @@ impl Digests<'_> {
             if let Some((reader, _)) = to.filter(|_| count > 0) {
                 self.mail(tx, cursor, reader, count, &items)?.into_iter().for_each(|mail| tx.send(mail));
             }
+            for alias in
+                self.family[1..].iter().filter(|_| next.mailbox.is_none() && next.since != cursor.since)
+            {
+                let own = Cursor::of_domain(tx, alias)?;
+                Cursor { since: next.since.clone(), round: None, ..own }.save(tx, alias)?;
+            }
             Cursor { orders: stored.orders, ..next.clone() }.save(tx, holder)
         });
         moved.await?;
@@ -282,32 +319,48 @@ impl Digests<'_> {
         items: &[(Item, Heading)],
     ) -> ServiceResult<Option<Mail>> {
         let (Digests { holder, zone, customer, .. }, url) = (self, &self.service.settings().site.url);
-        let (address, list_url) = match reader {
-            Reader::Mailbox(name) => {
-                let is_elsewhere =
-                    cursor.mailbox.is_none() && view.get(&Cursor::key(holder, Some(name)))?.is_some();
-                let Some(rights) = self.viewer(view, name)?.filter(|_| !is_elsewhere) else {
+        let is_for_manager = matches!(reader, Reader::Manager(_));
+        let (address, about, list_url) = match reader {
+            Reader::Mailbox(name) | Reader::Group(name, _) => {
+                if cursor.mailbox.is_none() && view.get(&Cursor::key(holder, Some(name)))?.is_some() {
                     return Ok(None);
-                };
-                (mailboxes::address(name, &holder.domain), rights.log_in.then(|| format!("{url}/login/link")))
+                }
+                let about = mailboxes::address(name, &holder.domain);
+                let log_in = mailbox_user::rights_in(view, holder, name)?.is_some_and(|it| it.log_in);
+                match reader {
+                    Reader::Group(_, manager) => (mailboxes::address(manager, &holder.domain), about, None),
+                    _ => (about.clone(), about, log_in.then(|| format!("{url}/login/link"))),
+                }
             }
-            Reader::Manager(address) => {
-                (address.clone(), Some(format!("{url}/customers/{customer}/quarantine")))
-            }
+            Reader::Manager(address) => (
+                address.clone(),
+                holder.domain.clone(),
+                Some(format!("{url}/customers/{customer}/quarantine")),
+            ),
         };
         let Ok(to) = Mailbox::parse_international(&address) else { return Ok(None) };
         // Senders and subjects never leave the customer's own domains.
         let is_inside =
             place::is_owned(view, &Holder { customer: customer.to_string(), domain: to.domain().into() })?;
-        let (is_for_manager, mut lines) = (matches!(reader, Reader::Manager(_)), Vec::new());
+        let (record, mut lines) =
+            (Customer::load(view, customer)?.ok_or(ServiceError::NotFound)?, Vec::new());
+        let mut manages = BTreeMap::new();
         for line @ (item, _) in items.iter().filter(|_| is_inside) {
-            lines.push(match is_for_manager {
-                true => (line, format!("{url}/customers/{customer}/quarantine/{}", item.id)),
-                false => (line, format!("{url}/q/{}", link::token(view, customer.as_str(), item.id)?)),
-            });
+            let domain = &item.holder().domain;
+            if is_for_manager && !manages.contains_key(domain) {
+                manages.insert(domain, outbox::managers(view, &record, domain)?.contains(&to));
+            }
+            // Rights are read again, because a round may take long.
+            if is_for_manager && manages[domain] {
+                lines.push((line, format!("{url}/customers/{customer}/quarantine/{}", item.id)));
+            } else if self.users_told(view, item)?.contains(reader) {
+                lines.push((line, format!("{url}/q/{}", link::token(view, customer.as_str(), item.id)?)));
+            }
         }
-        let (about, days) =
-            (if is_for_manager { &holder.domain } else { &address }, view.queue().quarantine_days(holder).0);
+        if !is_for_manager && lines.is_empty() {
+            return Ok(None);
+        }
+        let (about, days) = (&about, view.queue().quarantine_days(holder).0);
         let digest = Digest { about, is_for_manager, count, lines, days, zone, list_url };
         Ok(Some(Mail { subject: digest.subject(), text: digest.text(), to }))
     }

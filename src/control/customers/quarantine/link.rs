@@ -8,6 +8,7 @@ use std::sync::Arc;
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_relay::tenancy::filter::decision::Decision;
 use holdfast_relay::tenancy::filter::link;
+use holdfast_relay::tenancy::mailbox_user::MailboxUser;
 use holdfast_relay::tenancy::session::Subject;
 use holdfast_relay::tenancy::{Credential, CustomerId, Permission, Principal, ServiceError, ServiceResult};
 
@@ -37,10 +38,17 @@ impl Service {
         let (customer, id) = self.read(|view| link::read(view, token))?;
         let find = || {
             self.read(|view| {
-                Ok((
-                    view.get(&Decision::key(customer.as_str(), id))?.map(for_user),
-                    Item::find(view.queue(), id),
-                ))
+                let shown = |it: Decision| {
+                    let user = MailboxUser::find(
+                        view,
+                        &customer,
+                        &mailboxes::address(&it.mailbox, &it.domain),
+                        false,
+                    );
+                    user.map(|user| for_user(it, user.map(|it| it.address()).as_deref()))
+                };
+                let decision = view.get(&Decision::key(customer.as_str(), id))?.map(shown).transpose()?;
+                Ok((decision, Item::find(view.queue(), id)))
             })
         };
         let address = match find()? {

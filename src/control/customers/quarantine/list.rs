@@ -7,16 +7,18 @@ use std::collections::BTreeSet;
 
 use holdfast_cluster::BODY_BYTES_MAX;
 use holdfast_core::queue::quarantine::{Class, Entry, Holder, ITEMS_MAX, ItemId, Position};
+use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::filter::policy::filtered;
 use holdfast_relay::filter::reading::Reading;
-use holdfast_relay::tenancy::activity::Topic;
+use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::filter::decision::Request;
 use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::paging::{SCAN_MAX, cursor};
 use holdfast_relay::tenancy::{
-    CustomerId, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, View, input, pasted,
+    CustomerId, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, View, addresses, input,
+    outbox, pasted,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -125,9 +127,7 @@ impl QuarantineQuery {
 impl Caller {
     fn visible_holders(&self, view: &View<'_>, customer: &CustomerId) -> Vec<Holder> {
         let mut holders = view.queue().holders_of(customer.as_str());
-        holders.retain(|holder| {
-            self.principal.covers(&holder.domain) && place::is_owned(view, holder) == Ok(true)
-        });
+        holders.retain(|holder| self.principal.covers(&holder.domain));
         holders
     }
 
@@ -142,21 +142,73 @@ impl Caller {
         let domain = given(&query.domain).map(|typed| input::domain("domain", typed)).transpose()?;
         let to = given(&query.to).map(parse_to).transpose()?;
         let mut holders = self.visible_holders(view, &customer);
-        holders.retain(|it| {
-            [domain.as_deref(), to.as_ref().map(Mailbox::domain)]
-                .iter()
-                .flatten()
-                .all(|name| it.domain == *name)
-        });
-        let own = self.principal.mailbox.as_ref().map(|(name, _)| name.clone());
-        let mailbox =
-            to.as_ref().filter(|_| !holders.is_empty()).map(|to| view.queue().mailbox_name(to)).or(own);
-        holders.retain(|holder| self.principal.covers_mailbox(&holder.domain, mailbox.as_deref()));
+        holders.retain(|it| domain.as_ref().is_none_or(|name| it.domain == *name));
+        let mut names = self.principal.mailbox.as_ref().map(|user| user.names.clone()).unwrap_or_default();
+        if let Some(to) = &to {
+            // Only the owner's search may depend on a domain's list.
+            let here = Holder { customer: customer.to_string(), domain: to.domain().into() };
+            let is_owned = self.principal.covers(&here.domain) && place::is_owned(view, &here)?;
+            let (family, name) = match is_owned {
+                true => (
+                    place::family(view, &place::followed(view, &here)),
+                    addresses::untagged(view.queue(), to),
+                ),
+                false => (vec![here.clone()], mailboxes::name(to.local())),
+            };
+            names = match is_owned {
+                true => addresses::names_of(view, &here, &addresses::mailbox_of(view, &here, &name)?)?,
+                false => vec![name],
+            };
+            holders.retain(|it| {
+                family.contains(it) && self.principal.covers_mailbox(&it.domain, Some(&names[0]))
+            });
+        }
         let of = to.map(|to| format!(" of {to}")).unwrap_or_default();
         let look =
             Event::customer(&customer, format!("Looked at the quarantine{of}")).under(Topic::Quarantine);
         let look = if let [only] = &holders[..] { look.in_domain(&only.domain) } else { look };
-        Ok((Walk { holders, mailbox, before: Some(start_of(query.after.clone())?) }, look))
+        Ok((Walk { holders, names, before: Some(start_of(query.after.clone())?) }, look))
+    }
+
+    fn seen_among(&self, items: Vec<Item>) -> ServiceResult<Vec<Item>> {
+        // One lock for each, because Raft waits for the queue.
+        let seen = |item| {
+            self.service.read(|view| self.sees_item(view, &item)).map(|is| is.then_some(item)).transpose()
+        };
+        items.into_iter().filter_map(seen).collect()
+    }
+
+    /// Records that staff read `item`, and tells the customer's administrators, once an hour.
+    async fn announce_reading(&self, customer: &CustomerId, item: &Item) -> ServiceResult<()> {
+        let announced = self.commit(|tx| {
+            let customer = self.principal.customer(tx, customer.as_str(), Permission::QuarantineRead)?;
+            let administrators = outbox::administrators(tx, &customer, &item.holder().domain)?;
+            if administrators.is_empty() {
+                return Err(ServiceError::Forbidden(
+                    "No administrator of the customer could be told of this reading.".into(),
+                ));
+            }
+            if !self.record(
+                tx,
+                ActivityKind::Look,
+                event(&customer.id, item, "Read").under(Topic::StaffReadings),
+            ) {
+                return Ok(());
+            }
+            let (site, reader) = (&self.service.settings().site, &self.principal.actor.name);
+            let text = format!(
+                "{reader}, of the staff of {}, has read a message in your quarantine:\n\
+                 {url}/customers/{id}/quarantine/{}\n\n\
+                 An administrator of yours has allowed that for a limited time. To end it:\n\
+                 {url}/customers/{id}/settings\n",
+                site.name,
+                item.id,
+                url = site.url,
+                id = customer.id,
+            );
+            outbox::tell(tx, &administrators, "Our staff have read a quarantined message", &text)
+        });
+        announced.await.map(drop)
     }
 
     /// Returns a page of the quarantine, newest first.
@@ -188,6 +240,7 @@ impl Caller {
                 .next_items(&mut walk, if is_search { ITEMS_MAX } else { limit + 1 }, &keep)
                 .await?;
             read += items.len();
+            let items = self.seen_among(items)?;
             read_bytes += items.iter().map(|item| item.row.size.min(BODY_BYTES_MAX as u64)).sum::<u64>();
             let positions = Vec::from_iter(items.iter().map(Item::position));
             for (item, position) in self.describe_all(items).await?.into_iter().zip(positions) {
@@ -218,6 +271,9 @@ impl Caller {
                         .is_ok_and(|it| it.is_some_and(|it| it.proven_at.is_some()));
                 is_own && (filtered(view.queue(), name).is_some() || holders.binary_search(&holder).is_ok())
             });
+            domains.extend(
+                holders.iter().filter(|it| place::is_lost(view, it) == Ok(true)).map(|it| it.domain.clone()),
+            );
             let requests = if self.principal.mailbox.is_none() { requested(view, &holders).len() } else { 0 };
             Ok(Overview { domains, requests })
         })
@@ -258,7 +314,10 @@ impl Caller {
             Found::Decided(decision) => return Ok(Found::Decided(decision)),
             Found::Nothing => return Ok(Found::Nothing),
         };
-        self.required_look(event(&customer, &item, verb)).await?;
+        match reads && self.principal.actor.is_staff {
+            true => self.announce_reading(&customer, &item).await?,
+            false => self.required_look(event(&customer, &item, verb)).await?,
+        }
         let mut reading = None;
         if reads {
             reading = Some(self.service.operations.reading_of(&item).await?);

@@ -137,7 +137,11 @@ impl Caller {
             born_ms: now.0.saturating_sub(ms),
             ..Position::OLDEST
         });
-        let mut walk = Walk { holders, mailbox, before: Some(start_of(selection.after.clone())?.min(young)) };
+        let mut walk = Walk {
+            holders,
+            names: Vec::from_iter(mailbox),
+            before: Some(start_of(selection.after.clone())?.min(young)),
+        };
         let keep = |entry: &Entry| {
             let ItemId { message, recipient } = entry.position.item;
             let is_named =
@@ -195,6 +199,9 @@ impl Caller {
         items: &[Item],
         act: QuarantineAct,
     ) -> ServiceResult<usize> {
+        if act == QuarantineAct::Recover && place::is_lost(tx, holder)? {
+            return Ok(0);
+        }
         let open = Vec::from_iter(items.iter().filter(|item| Item::find(tx.queue(), item.id).is_some()));
         let decisions = Vec::from_iter(open.iter().map(|item| self.decision(tx, item, act)));
         Decision::save_all(tx, &holder.customer, &decisions)?;
@@ -208,7 +215,7 @@ impl Caller {
             )),
         });
         event.into_iter().for_each(|it| {
-            self.record(tx, ActivityKind::Change, it.in_domain(&holder.domain).under(Topic::Quarantine))
+            self.record(tx, ActivityKind::Change, it.in_domain(&holder.domain).under(Topic::Quarantine));
         });
         Ok(open.len())
     }

@@ -9,7 +9,7 @@ use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::{Realm, View, activity};
+use holdfast_relay::tenancy::{Realm, View, activity, archiving};
 use holdfast_relay::trace::rows::follower::Tail;
 use holdfast_relay::trace::rows::row::SERVICE;
 use holdfast_relay::trace::rows::tail::Cursor;
@@ -33,7 +33,7 @@ const SETTLED_US: (i64, i64) = (15_000_000, 600_000_000);
 pub struct ActsCursor {
     /// Number, hash and time of the last audit record.
     audit: (u64, String, u64),
-    activity_us: i64,
+    pub(crate) activity_us: i64,
 }
 
 /// A row that comes from the replicated state.
@@ -138,8 +138,9 @@ impl Operations {
 
     /// Adds the oldest entries between two times. Returns the time of the last.
     fn add_activity(&self, after_us: i64, until_us: i64, rows: &mut Vec<ActRow>) -> i64 {
-        let customers =
+        let mut customers =
             View::new(&lock(&self.queue), clock::wall()).all(&Customer::index(true)).unwrap_or_default();
+        customers.extend(archiving::removed(&View::new(&lock(&self.queue), clock::wall())));
         let mut by_time = BTreeMap::<_, Vec<_>>::new();
         for realm in customers.into_iter().map(Realm::Customer).chain([Realm::Staff]) {
             // One lock for each, because Raft waits for the queue.

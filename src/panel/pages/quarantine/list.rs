@@ -112,9 +112,10 @@ fn summary(caller: &Caller, item: &QuarantineItem, title: Markup) -> Markup {
         p.small.muted {
             (class_badge(item.class)) " "
             @if item.unchecked.is_some() && !item.class.is_dangerous() { (ui::badge(Tone::Warn, "Unchecked")) " " }
+            @if item.for_former_holder { (ui::badge(Tone::Warn, "Former holder")) " " }
             @if item.asked_at.is_some() { (ui::badge(Tone::Info, "Asked for")) " " }
             (ui::ago(item.received_at.0))
-            @if caller.principal().mailbox.is_none() { ", to " bdi { (item.to) } }
+            @if !item.to.eq_ignore_ascii_case(&caller.principal().actor.name) || caller.principal().mailbox.is_none() { ", to " bdi { (item.to) } }
         }
     } }
 }

@@ -10,7 +10,7 @@ use crate::pages::domains::may;
 use crate::prelude::*;
 use crate::realm;
 use holdfast_control::customers::quarantine::access::{Found, QuarantineItem};
-use holdfast_control::customers::quarantine::acts::Choice;
+use holdfast_control::customers::quarantine::acts::{Choice, FORMER_DOMAIN};
 
 /// The confirmation of a request.
 pub(super) const ASKED: &str = "We have asked for it. It arrives in the mailbox once somebody agrees.";
@@ -81,7 +81,11 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
             (ui::callout(Tone::Warn, html! { "Our scanners could not check all of it. Take care with its attachments and links." }))
         }
         @if let Some(at) = item.asked_at { (ui::callout(Tone::Info, html! { "Its delivery was asked for " (ui::ago(at.0)) "." })) }
-        @if item.recover == RecoverRight::No { p { "Only an administrator can have it delivered." } }
+        @if item.for_former_holder && !item.of_former_domain {
+            (ui::callout(Tone::Warn, html! { "It came before this address got its present holder. If you deliver it, somebody else may read it." }))
+        }
+        @if item.of_former_domain { p { (FORMER_DOMAIN) } }
+        @else if item.recover == RecoverRight::No { p { "Only an administrator can have it delivered." } }
         @if choices.delete {
             (form.post(html! {
                 @if choices.report {
@@ -160,6 +164,11 @@ async fn show(cx: Context) -> PageResult {
         Found::Decided(decision) => return outcome(&decision, ui::actions(back)).ok(),
         Found::Nothing => return Err(Failure::not_found()),
     };
+    let caller = cx.caller()?;
+    let why_unread = caller
+        .require(cx.param("customer"), Permission::QuarantineRead)
+        .err()
+        .filter(|_| caller.principal().mailbox.is_none());
     let findings = vec![
         ("Score", html! { @if let Some(score) = item.score { (format!("{score:.1}")) } @else { "None" } }),
         ("Rules", html! { code { (item.rules.join(", ")) } }),
@@ -171,6 +180,7 @@ async fn show(cx: Context) -> PageResult {
     let body = html! {
         (card(&cx, &item))
         @if let Some(reading) = &reading { (ui::card("Text", content(reading))) }
+        @else if let Some(why) = why_unread { p.muted { (why.to_string()) } }
         (ui::details("What the filter found", ui::facts(findings)))
     };
     Screen::new("Quarantined message", body).actions(back).ok()

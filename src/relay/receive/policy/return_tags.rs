@@ -13,8 +13,7 @@
 use holdfast_core::queue::tables::mailboxes::{MailboxLookup, address, name};
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
 
-/// Most tags around one name. A server and the gateway behind it may each add one.
-const TAGS_MAX: usize = 3;
+use crate::import::tags;
 
 /// Looks up `mailbox` with `lookup`, and if it is missing, the mailbox within its tags.
 pub(super) fn look_up(
@@ -31,24 +30,9 @@ pub(super) fn look_up(
             .is_ok_and(|inner| lookup(&inner) == MailboxLookup::Found)
     };
     let tagged = name(mailbox.local());
-    let mut layers = std::iter::successors(Some(&*tagged), |name| without_tag(name)).take(TAGS_MAX + 1);
+    let mut layers = tags::layers(&tagged);
     let is_known = |name: &str| sender.0.is_none() && is_srs(name) || name != tagged && is_listed(name);
     if layers.any(is_known) { MailboxLookup::Found } else { MailboxLookup::Missing }
-}
-
-/// Removes the outermost tag from a name in lower case.
-fn without_tag(name: &str) -> Option<&str> {
-    if let Some(rest) = name.strip_prefix("btv1==") {
-        return rest.split_once("==").map(|(_, inner)| inner);
-    }
-    let rest = name.strip_prefix("prvs=").or(name.strip_prefix("msprvs1="))?;
-    let is_tag = |text: &str| text.len() >= 9 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let usual = rest.split_once('=');
-    // Early implementations put the tag last.
-    match rest.rsplit_once(['=', '/']) {
-        Some((inner, tag)) if is_tag(tag) && !usual.is_some_and(|(first, _)| is_tag(first)) => Some(inner),
-        _ => usual.map(|(_, inner)| inner),
-    }
 }
 
 /// True for the sender of a forwarded mail. It names a mailbox of another domain, not one of the list.

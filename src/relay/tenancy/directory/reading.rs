@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::import::address::{ListEntry, shown};
+use crate::import::addressee::Addressee;
 use crate::tenancy::mailboxes::CUSTOMER_MAILBOXES_MAX;
 
 /// Malformed values that are named.
@@ -40,6 +41,9 @@ pub struct ReadingCounts {
 pub struct Reading {
     /// The names, by the domain of their list.
     pub names: BTreeMap<String, BTreeSet<String>>,
+    /// Those with several addresses, the groups, and each name that is repeated, likewise.
+    #[serde(default)]
+    pub addressees: BTreeMap<String, Vec<Addressee>>,
     /// The counts.
     pub counts: ReadingCounts,
     /// True if Microsoft refused the newest key and took the one before.
@@ -55,14 +59,21 @@ fn is_other_kind(value: &str) -> bool {
 }
 
 impl Reading {
-    /// Adds the values of one object.
+    /// Adds the values of one object. Its main address is the one marked `SMTP:`, or else the first.
     ///
     /// # Errors
     /// If that makes too many addresses.
-    pub fn add(&mut self, targets: &Targets, values: impl Iterator<Item = String>) -> Result<(), String> {
-        let (counts, mut entries) = (&mut self.counts, BTreeSet::new());
+    pub fn add(
+        &mut self,
+        targets: &Targets,
+        values: impl Iterator<Item = String>,
+        is_group: bool,
+    ) -> Result<(), String> {
+        let (counts, mut entries) = (&mut self.counts, Vec::new());
+        let mut values = Vec::from_iter(values);
+        values.sort_by_key(|value| !value.starts_with("SMTP:"));
         counts.entries += 1;
-        for value in values.filter(|value| !is_other_kind(value)) {
+        for value in values.into_iter().filter(|value| !is_other_kind(value)) {
             // A catch-all is a person's decision.
             match ListEntry::parse(&value).ok().filter(|entry| !entry.name.is_empty()) {
                 Some(ListEntry { domain, name }) => {
@@ -76,12 +87,28 @@ impl Reading {
                 }
             }
         }
-        for (target, name) in entries {
-            match target.map(|domain| self.names.entry(domain.clone()).or_default().insert(name)) {
-                Ok(true) => counts.addresses += 1,
-                Ok(false) => counts.repeated += 1,
-                Err(_) => counts.foreign += 1,
+        let (mut seen, mut own) = (BTreeSet::new(), BTreeMap::<&String, Vec<String>>::new());
+        for (target, name) in entries.into_iter().filter(|it| seen.insert(it.clone())) {
+            let Ok(domain) = target else {
+                counts.foreign += 1;
+                continue;
+            };
+            if self.names.entry(domain.clone()).or_default().insert(name.clone()) {
+                counts.addresses += 1;
+            } else {
+                counts.repeated += 1;
+                self.addressees
+                    .entry(domain.clone())
+                    .or_default()
+                    .extend(Addressee::new([name.clone()].into_iter(), false));
             }
+            own.entry(domain).or_default().push(name);
+        }
+        for (domain, names) in own.into_iter().filter(|(_, names)| is_group || names.len() > 1) {
+            self.addressees
+                .entry(domain.clone())
+                .or_default()
+                .extend(Addressee::new(names.into_iter(), is_group));
         }
         (counts.addresses <= CUSTOMER_MAILBOXES_MAX).then_some(()).ok_or_else(|| {
             format!(
@@ -104,12 +131,14 @@ mod tests {
             "Ann@A.example|SMTP:ann@a.example|smtp:ann@alias.example|smtp:nurse@alias.example|sip:phone@a.example|X500:/o=a",
             "ann@a.example|ann@other.example|*@a.example|@a.example|no address",
         ] {
-            reading.add(&targets, values.split('|').map(String::from)).unwrap();
+            reading.add(&targets, values.split('|').map(String::from), false).unwrap();
         }
         assert_eq!(Vec::from_iter(&reading.names["a.example"]), ["ann", "nurse"]);
+        let [ann] = &Addressee::tidy(reading.addressees["a.example"].clone())[..] else { panic!() };
+        assert_eq!(Vec::from_iter(ann.names()), ["ann", "nurse"]);
         let ReadingCounts { entries, addresses, foreign, malformed, repeated, .. } = reading.counts;
         assert_eq!([entries, addresses, foreign, malformed, repeated], [2, 2, 1, 3, 1]);
         reading.counts.addresses = CUSTOMER_MAILBOXES_MAX;
-        assert!(reading.add(&targets, ["bob@a.example".into()].into_iter()).is_err());
+        assert!(reading.add(&targets, ["bob@a.example".into()].into_iter(), false).is_err());
     }
 }

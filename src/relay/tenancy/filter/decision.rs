@@ -70,7 +70,9 @@ impl Decision {
         done.into_iter().for_each(|item| tx.write(Self::key(customer, item).as_str(), None, None));
         for (item, decision) in all {
             let holder = Holder { customer: customer.into(), domain: decision.domain.clone() };
-            let end = decision.at.plus(queue.quarantine_days(&holder).ms().max(Days::default().ms()) / 1000);
+            let end = decision
+                .at
+                .plus(place::quarantine_days(queue, &holder).ms().max(Days::default().ms()) / 1000);
             tx.put_until(&Self::key(customer, *item), decision, end)?;
             tx.delete(&Request::key(&holder, *item));
             tx.write(&Kind::DecisionBell.key(customer), Some(b"{}".to_vec()), Some(BELL_TTL_MS));

@@ -47,6 +47,8 @@ pub enum Reader {
     Mailbox(String),
     /// The person with this address, who hears of the mail that no user sees.
     Manager(String),
+    /// The name of a group, and that of a mailbox that manages it.
+    Group(String, String),
 }
 
 /// A round of digests that has begun.

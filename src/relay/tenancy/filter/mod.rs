@@ -7,11 +7,13 @@
 //! | `senders` | allowed and blocked senders |
 //! | `decision` | people's decisions and requests about quarantined mail |
 //! | `link` | the signed links in digests |
+//! | `moving` | setting records aside, joining and copying them |
 //! | `digest` | how far each digest has come |
 
 pub mod decision;
 pub mod digest;
 pub mod link;
+pub mod moving;
 pub mod place;
 pub mod senders;
 pub mod settings;

@@ -2,6 +2,7 @@
 //!
 //! Each key is `KIND/CUSTOMER/DOMAIN/…`, so a domain's next owner finds none of them.
 
+use holdfast_core::queue::Queue;
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::quarantine::options::Days;
 use holdfast_core::text::thousands;
@@ -9,14 +10,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::tenancy::domain::{Domain, Owner};
 use crate::tenancy::error::{ServiceError, ServiceResult};
+use crate::tenancy::ids::CustomerId;
 use crate::tenancy::kind::Kind;
+use crate::tenancy::life_events::{Fate, LifeEvent};
 use crate::tenancy::record::{Key, Prefix, encode_new};
 use crate::tenancy::secret;
+use crate::tenancy::timestamp::Timestamp;
 use crate::tenancy::transaction::Transaction;
 use crate::tenancy::view::View;
 
-/// The kinds that go with their domain.
-const KINDS: [Kind; 5] = [Kind::Filter, Kind::Mailbox, Kind::Sender, Kind::Request, Kind::Digest];
 /// Most records that one change deletes, so that it fits into a log entry.
 const DELETIONS_MAX: usize = 500;
 
@@ -26,9 +28,16 @@ pub fn holder_of(claim: &Domain) -> Holder {
 }
 
 /// Returns the holder whose settings count: for an alias, that of its main domain.
-pub(crate) fn followed(view: &View<'_>, holder: &Holder) -> Holder {
+pub fn followed(view: &View<'_>, holder: &Holder) -> Holder {
     let main = view.queue().alias_of(&holder.domain).filter(|_| is_owned(view, holder) == Ok(true));
     Holder { customer: holder.customer.clone(), domain: main.unwrap_or(&holder.domain).into() }
+}
+
+/// Lists the holder of a main domain, and those of its aliases.
+pub fn family(view: &View<'_>, main: &Holder) -> Vec<Holder> {
+    let aliases =
+        view.queue().aliases_of(&main.domain).into_iter().map(|domain| Holder { domain, ..main.clone() });
+    std::iter::once(main.clone()).chain(aliases.filter(|it| is_owned(view, it) == Ok(true))).collect()
 }
 
 /// True if the holder's customer owns its domain now.
@@ -36,7 +45,7 @@ pub fn is_owned(view: &View<'_>, holder: &Holder) -> ServiceResult<bool> {
     Ok(view.get(&Owner::key(&holder.domain))?.is_some_and(|owner| owner.customer.as_str() == holder.customer))
 }
 
-pub(super) fn prefix<T>(kind: Kind, holder: &Holder) -> Prefix<T> {
+pub(in crate::tenancy) fn prefix<T>(kind: Kind, holder: &Holder) -> Prefix<T> {
     Prefix::new(kind, &format!("{}/{}/", holder.customer, holder.domain))
 }
 
@@ -60,45 +69,101 @@ pub(super) fn check_quota(
     fits.then_some(()).ok_or_else(|| ServiceError::Refused(refusal()))
 }
 
-/// The mark of a domain that its customer has lost. A missing owner alone never erases mail.
+/// The mark of a quarantine whose customer was removed. A missing owner alone never erases mail.
 #[derive(Serialize, Deserialize)]
 struct Removal {}
 
-fn removals() -> Prefix<Removal> {
-    Prefix::new(Kind::FilterRemoval, "")
+/// The mark of a domain that its customer has lost. The customer keeps the quarantine.
+#[derive(Serialize, Deserialize)]
+struct FormerDomain {
+    /// The domain's setting at that time. The next owner's does not count.
+    quarantine_days: u16,
+    /// The time at which the customer had proven it.
+    proven_at: Option<Timestamp>,
 }
 
-fn removal_key(holder: &Holder) -> Key<Removal> {
-    removals().key(&format!("{}/{}", holder.customer, holder.domain))
+fn mark_key<T>(kind: Kind, holder: &Holder) -> Key<T> {
+    Key::new(kind, &format!("{}/{}", holder.customer, holder.domain))
 }
 
-/// True if the holder's customer has lost the domain, so that its quarantine is to be erased.
+/// True if the holder's quarantine is to be erased.
 pub fn is_removed(view: &View<'_>, holder: &Holder) -> bool {
-    matches!((view.get(&removal_key(holder)), is_owned(view, holder)), (Ok(Some(_)), Ok(false)))
+    let mark = view.get(&mark_key::<Removal>(Kind::FilterRemoval, holder));
+    matches!((mark, is_owned(view, holder)), (Ok(Some(_)), Ok(false)))
+}
+
+/// True if the holder's customer has lost the domain, so that none of its quarantine can be delivered.
+pub fn is_lost(view: &View<'_>, holder: &Holder) -> ServiceResult<bool> {
+    Ok(!holder.customer.is_empty() && !is_owned(view, holder)?)
+}
+
+/// Returns how long a holder's quarantined mail stays.
+pub fn quarantine_days(queue: &Queue, holder: &Holder) -> Days {
+    let (view, present) = (View::new(queue, Default::default()), queue.quarantine_days(holder));
+    match view.peek(&mark_key::<FormerDomain>(Kind::FormerDomain, holder)) {
+        // A new route's days must not erase the mail from before the loss.
+        Ok(Some(mark)) if is_owned(&view, holder) == Ok(true) => Days(mark.quarantine_days.max(present.0)),
+        Ok(Some(mark)) => Days(mark.quarantine_days),
+        _ => present,
+    }
+}
+
+/// Lists the domains that a customer has lost lately, each after the time at which it had proven it.
+pub fn former_domains(view: &View<'_>, customer: &CustomerId) -> ServiceResult<Vec<(Timestamp, String)>> {
+    let prefix = Prefix::<FormerDomain>::new(Kind::FormerDomain, &format!("{customer}/"));
+    let all = view.all(&prefix)?.into_iter().zip(view.names(&prefix));
+    Ok(all.filter_map(|(mark, name)| Some((mark.proven_at?, name))).collect())
 }
 
 /// Lists the holders that have lost their domain lately.
-pub fn removed(view: &View<'_>) -> Vec<Holder> {
+pub fn lost(view: &View<'_>) -> Vec<Holder> {
     let holder =
         |(customer, domain): (&str, &str)| Holder { customer: customer.into(), domain: domain.into() };
-    view.names(&removals()).iter().filter_map(|name| name.split_once('/')).map(holder).collect()
+    let names =
+        [Kind::FilterRemoval, Kind::FormerDomain].map(|kind| view.names(&Prefix::<()>::new(kind, "")));
+    names.iter().flatten().filter_map(|name| name.split_once('/')).map(holder).collect()
 }
 
-/// Deletes some of a holder's records. Returns true if more may be left.
+/// Deletes some of the records that end with a holder's domain. Returns true if more may be left.
 pub fn delete_some(tx: &mut Transaction<'_>, holder: &Holder) -> bool {
-    let records = tx.queue().records();
-    let all = KINDS.into_iter().flat_map(|kind| records.range(prefix::<()>(kind, holder).as_str(), None));
+    let (records, kinds) = (tx.queue().records(), LifeEvent::DomainRemoved.kinds(Fate::deletes));
+    let all = kinds.into_iter().flat_map(|kind| records.range(prefix::<()>(kind, holder).as_str(), None));
     let keys = Vec::from_iter(all.take(DELETIONS_MAX).map(|(key, _)| key));
     keys.iter().for_each(|key| tx.write(key, None, None));
     keys.len() == DELETIONS_MAX
 }
 
-/// Begins to remove the records and the quarantine of a claim whose ownership ends.
+/// Begins to delete the records of a claim whose ownership ends.
 pub(in crate::tenancy) fn forget(tx: &mut Transaction<'_>, claim: &Domain) {
     let (holder, queue) = (holder_of(claim), tx.queue());
     let is_filtered =
         queue.routes().get(&claim.name).and_then(|it| it.route.as_ref()).is_some_and(|it| it.filter);
     if delete_some(tx, &holder) || is_filtered || queue.quarantine_usage(Some(&holder)).items > 0 {
-        tx.write(removal_key(&holder).as_str(), Some(encode_new(&Removal {})), Some(Days::MAX.ms()));
+        let mark =
+            FormerDomain { quarantine_days: quarantine_days(queue, &holder).0, proven_at: claim.proven_at };
+        let ttl_ms = Days::MAX.ms() + Days(1).ms();
+        tx.write(mark_key::<()>(Kind::FormerDomain, &holder).as_str(), Some(encode_new(&mark)), Some(ttl_ms));
+    }
+}
+
+/// Lets the mark of a domain that its former owner gets back end with the earlier mail. Returns true if it had one.
+pub(in crate::tenancy) fn regain(tx: &mut Transaction<'_>, holder: &Holder) -> ServiceResult<bool> {
+    let (removal, former) = (
+        mark_key::<Removal>(Kind::FilterRemoval, holder),
+        mark_key::<FormerDomain>(Kind::FormerDomain, holder),
+    );
+    let (was_removed, mark) = (tx.get(&removal)?.is_some(), tx.get(&former)?);
+    tx.delete(&removal);
+    if let Some(mark) = &mark {
+        tx.write(former.as_str(), Some(encode_new(mark)), Some(Days(mark.quarantine_days).ms()));
+    }
+    Ok(was_removed || mark.is_some())
+}
+
+/// Has the quarantine of a customer that is being removed erased.
+pub fn erase(tx: &mut Transaction<'_>, customer: &CustomerId) {
+    for holder in tx.queue().holders_of(customer.as_str()) {
+        let key = mark_key::<Removal>(Kind::FilterRemoval, &holder);
+        tx.write(key.as_str(), Some(encode_new(&Removal {})), Some(Days::MAX.ms()));
     }
 }

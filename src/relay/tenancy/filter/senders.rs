@@ -22,7 +22,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::place::{self, segment};
+use super::settings::UserRights;
 use crate::config::network::Network;
+use crate::tenancy::addresses;
 use crate::tenancy::error::{ServiceError, ServiceResult};
 use crate::tenancy::kind::Kind;
 use crate::tenancy::pasted;
@@ -66,6 +68,9 @@ pub struct SenderEntry {
     pub further_networks: Vec<String>,
     /// The time of its last change.
     pub changed_at: Timestamp,
+    /// True if the mailbox's user made it. It then counts only while the user has that right.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_user: bool,
 }
 
 /// Returns the list of a mailbox, or of the whole domain.
@@ -177,7 +182,7 @@ fn covers(name: &str, address: &str) -> bool {
         .is_some()
 }
 
-/// Applies the lists of a mailbox and of its domain. An alias adds those of its main domain.
+/// Applies the lists of an address's mailbox and of its domain. An alias adds those of its main domain.
 pub fn matches(
     view: &View<'_>,
     holder: &Holder,
@@ -190,6 +195,7 @@ pub fn matches(
     let has_client = |network: &str| {
         Network::parse(network).zip(origin.client).is_some_and(|(it, client)| it.contains(client))
     };
+    let (mailbox, here) = (&*addresses::mailbox_of(view, holder, mailbox)?, holder);
     let (main, mut found) = (Some(place::followed(view, holder)).filter(|main| main != holder), Vec::new());
     for (holder, is_of_mailbox) in main.iter().chain([holder]).flat_map(|it| [(it, false), (it, true)]) {
         let list = list(holder, is_of_mailbox.then_some(mailbox));
@@ -201,6 +207,9 @@ pub fn matches(
                 continue;
             }
             let Some(entry) = view.get(&list.key(&name))? else { continue };
+            if entry.by_user && !UserRights::of(view, here, false, mailbox)?.senders {
+                continue;
+            }
             let is_near = entry.networks().any(|network| has_client(network));
             let allows = has_client(&name)
                 || is_author && (origin.is_authenticated || is_near)
@@ -237,6 +246,7 @@ impl SenderEntry {
             network: all.pop(),
             further_networks: all,
             changed_at,
+            by_user: false,
         })
     }
 

@@ -67,7 +67,32 @@ pub struct SomeRights {
     pub thresholds: Option<bool>,
 }
 
+impl SomeRights {
+    /// Returns these rights, except where `limit` withdraws one.
+    pub fn within(self, limit: SomeRights) -> SomeRights {
+        let narrow = |own: Option<bool>, limit: Option<bool>| limit.filter(|is_given| !is_given).or(own);
+        SomeRights {
+            log_in: narrow(self.log_in, limit.log_in),
+            view: narrow(self.view, limit.view),
+            read: narrow(self.read, limit.read),
+            recover: limit
+                .recover
+                .filter(|it| *it < self.recover.unwrap_or(RecoverRight::Yes))
+                .or(self.recover),
+            senders: narrow(self.senders, limit.senders),
+            thresholds: narrow(self.thresholds, limit.thresholds),
+        }
+    }
+}
+
 impl UserRights {
+    /// True if these rights have all that `other` has.
+    pub fn includes(self, other: UserRights) -> bool {
+        let flags = |it: UserRights| [it.log_in, it.view, it.read, it.senders, it.thresholds];
+        self.recover >= other.recover
+            && flags(self).into_iter().zip(flags(other)).all(|(own, its)| own || !its)
+    }
+
     /// Returns these rights with those that `some` names.
     pub fn with(self, some: SomeRights) -> UserRights {
         UserRights {
@@ -82,9 +107,13 @@ impl UserRights {
 
     /// Reads the rights of a mailbox. `log_in` is its domain's `mailbox_login`.
     pub fn of(view: &View<'_>, holder: &Holder, log_in: bool, mailbox: &str) -> ServiceResult<UserRights> {
-        Ok(DomainFilter::load(view, holder)?
-            .rights(log_in)
-            .with(Exceptions::load(view, holder, mailbox)?.rights))
+        let usual = DomainFilter::load(view, holder)?.rights(log_in);
+        let own = Exceptions::load(view, holder, mailbox)?.rights;
+        // An alias keeps what was withdrawn from a mailbox before it was one.
+        let earlier =
+            view.get(&Exceptions::key(holder, mailbox))?.map(|it| it.filter.rights).unwrap_or_default();
+        let own = SomeRights { recover: own.recover.or(Some(usual.recover)), ..own };
+        Ok(usual.with(own.within(earlier)))
     }
 
     /// Takes from `permissions` what these rights do not grant.
@@ -148,6 +177,11 @@ impl DomainFilter {
         .with(self.users)
     }
 
+    /// Returns these settings without the consent to reports.
+    pub(super) fn without_consent(self) -> DomainFilter {
+        DomainFilter { share_reports: false, ..self }
+    }
+
     /// Sets those rights, except `log_in`.
     pub fn set_rights(&mut self, rights: UserRights) {
         let [view, read, senders, thresholds] =
@@ -187,6 +221,13 @@ pub struct MailboxWithExceptions {
     pub name: String,
     /// The exceptions.
     pub filter: Exceptions,
+    /// For `quarantine_at` and `refuse_at`, true if its user chose it. It then counts only while they have that right.
+    #[serde(default, skip_serializing_if = "has_none")]
+    pub scores_by_user: [bool; 2],
+}
+
+fn has_none(flags: &[bool; 2]) -> bool {
+    *flags == [false; 2]
 }
 
 impl Exceptions {
@@ -195,23 +236,55 @@ impl Exceptions {
         place::prefix(Kind::Mailbox, holder)
     }
 
+    /// Returns the key of a mailbox's record in just this domain.
+    pub fn key(holder: &Holder, mailbox: &str) -> Key<MailboxWithExceptions> {
+        Self::prefix(holder).key(&segment(Some(mailbox)))
+    }
+
     /// Reads those of a mailbox.
     pub fn load(view: &View<'_>, holder: &Holder, mailbox: &str) -> ServiceResult<Exceptions> {
         Ok(view
-            .get(&Self::prefix(&place::followed(view, holder)).key(&segment(Some(mailbox))))?
+            .get(&Self::key(&place::followed(view, holder), mailbox))?
             .map(|it| it.filter)
             .unwrap_or_default())
     }
 
-    /// Writes them, or deletes the record if there are none.
-    pub fn save(&self, tx: &mut Transaction<'_>, holder: &Holder, mailbox: &str) -> ServiceResult<()> {
+    /// Reads them without the scores of a user who may not set any now.
+    pub fn in_effect(view: &View<'_>, holder: &Holder, mailbox: &str) -> ServiceResult<Exceptions> {
+        let Some(own) = view.get(&Self::key(&place::followed(view, holder), mailbox))? else {
+            return Ok(Exceptions::default());
+        };
+        if has_none(&own.scores_by_user) || UserRights::of(view, holder, false, mailbox)?.thresholds {
+            return Ok(own.filter);
+        }
+        Ok(Exceptions {
+            quarantine_at: own.filter.quarantine_at.filter(|_| !own.scores_by_user[0]),
+            refuse_at: own.filter.refuse_at.filter(|_| !own.scores_by_user[1]),
+            ..own.filter
+        })
+    }
+
+    /// Writes them, or deletes the record if there are none. `by_user` tells who has set any new score.
+    pub fn save(
+        &self,
+        tx: &mut Transaction<'_>,
+        holder: &Holder,
+        mailbox: &str,
+        by_user: bool,
+    ) -> ServiceResult<()> {
         crate::tenancy::alias::require_own(tx.queue(), &holder.domain)?;
-        let key = Self::prefix(holder).key(&segment(Some(mailbox)));
+        let key = Self::key(holder, mailbox);
+        let old = tx.get(&key)?;
+        if old.as_ref().map(|it| it.filter.rights).unwrap_or_default() != self.rights {
+            for alias in place::family(tx, holder).iter().skip(1) {
+                tx.delete(&Self::key(alias, mailbox));
+            }
+        }
         if *self == Exceptions::default() {
             tx.delete(&key);
             return Ok(());
         }
-        let more = usize::from(tx.get(&key)?.is_none());
+        let more = usize::from(old.is_none());
         place::check_quota(
             tx,
             Kind::Mailbox,
@@ -219,7 +292,10 @@ impl Exceptions {
             (more, EXCEPTIONS_MAX),
             "mailboxes with their own settings",
         )?;
-        tx.put(&key, &MailboxWithExceptions { name: mailbox.into(), filter: self.clone() })
+        let (old, flags) = old.map(|it| (it.filter, it.scores_by_user)).unwrap_or_default();
+        let is_same = [old.quarantine_at == self.quarantine_at, old.refuse_at == self.refuse_at];
+        let scores_by_user = [0, 1].map(|n| if is_same[n] { flags[n] } else { by_user });
+        tx.put(&key, &MailboxWithExceptions { name: mailbox.into(), filter: self.clone(), scores_by_user })
     }
 }
 

@@ -64,6 +64,7 @@ impl Bench {
                 name: "Clinic".into(),
                 restricted,
                 support_access_until,
+                content_access_until: None,
                 created_at,
             };
             customer.save(tx).unwrap();

@@ -14,6 +14,8 @@ pub const CASES_MAX: usize = 10_000;
 pub const NO_TLS: &str = "none";
 /// The value for a delivery whose connection has no record.
 pub const UNKNOWN_TLS: &str = "not recorded";
+/// The reasons of a temporary refusal for which neither sender nor customer is to blame.
+const OWN_FAULTS: [&str; 4] = ["filter_away", "no_room", "out_of_service", "unavailable"];
 
 /// Counts by value.
 pub type Counts = BTreeMap<String, u64>;
@@ -28,6 +30,10 @@ pub struct Cases {
 }
 
 impl Cases {
+    fn is_empty(&self) -> bool {
+        self.total == 0
+    }
+
     /// Adds a case.
     pub fn add(&mut self, cells: &[&dyn std::fmt::Display]) {
         self.total += 1;
@@ -55,7 +61,10 @@ pub struct Figures {
     pub cleartext: Cases,
     /// Accepted messages, by nodes, power, networks and keeper, which tabs separate.
     pub placements: Counts,
-    /// The longest time from arrival to a final result.
+    /// Time and reason of each recipient that was put off for a fault of ours.
+    #[serde(skip_serializing_if = "Cases::is_empty")]
+    pub put_off: Cases,
+    /// The longest time from arrival to an attempt.
     pub longest_wait_s: u64,
     /// Erased copies.
     pub erasures: u64,
@@ -103,7 +112,7 @@ impl Figures {
                     self.cleartext.add(&[&time, id, &"received"]);
                 }
             }
-            MailEvent::Attempt { id, status, delays, .. } if *status != Status::Deferred => {
+            MailEvent::Attempt { id, status, delays, .. } => {
                 self.longest_wait_s = self.longest_wait_s.max(delays.total_s.ceil() as u64);
                 if *status == Status::Sent {
                     count(&mut self.tls_out, tls.unwrap_or(UNKNOWN_TLS), 1);
@@ -111,6 +120,9 @@ impl Figures {
                         self.cleartext.add(&[&time, id, &"delivered"]);
                     }
                 }
+            }
+            MailEvent::RefusedRecipient { reason, code: 400..500, .. } if OWN_FAULTS.contains(reason) => {
+                self.put_off.add(&[&time, reason]);
             }
             MailEvent::Durable { nodes, power, network, copies, .. } => {
                 let nodes = Vec::from_iter(nodes.iter().map(u64::to_string)).join("+");
@@ -149,6 +161,7 @@ impl Figures {
             more.iter().for_each(|(value, more)| count(own, value, *more));
         }
         self.cleartext.merge(&other.cleartext);
+        self.put_off.merge(&other.put_off);
         self.late.merge(&other.late);
         self.unconfirmed.merge(&other.unconfirmed);
         self.looks.merge(&other.looks);

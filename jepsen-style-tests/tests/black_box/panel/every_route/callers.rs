@@ -38,6 +38,10 @@ impl Caller {
             's' | 'r' => (panel.staff(&name, &["--superuser"]), (column == 's').then_some("support")),
             _ => (panel.staff(&name, &["--superuser", "--us-person"]), (column == 'S').then_some("support")),
         };
+        // A key gets only the permissions that its maker has now.
+        if "QD".contains(column) {
+            panel.confirm(tenant, &person);
+        }
         let key = panel.key(&person, &[]).key;
         if let Some(role) = role {
             demote(panel, tenant, &person, role);

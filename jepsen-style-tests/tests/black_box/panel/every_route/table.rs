@@ -98,8 +98,12 @@ impl Row {
             (false, form) => form.split('&').filter_map(|pair| pair.split_once('=')).collect(),
         };
         // The settings of a mailbox are those of the caller M.
-        let path =
-            fill(&self.pattern.replace("{mailbox}/", "info/")) + values.get("query").map_or("", |it| it);
+        let pattern = if self.uses_up == "holder" {
+            self.pattern.clone()
+        } else {
+            self.pattern.replace("{mailbox}/", "info/")
+        };
+        let path = fill(&pattern) + values.get("query").map_or("", |it| it);
         Call { method: self.method.clone(), path, body }
     }
 }

@@ -7,7 +7,7 @@ use jepsen_style_tests::peers::odd_issuer::{CONTINUE, OddIssuer};
 use serde_json::json;
 
 use super::callers::Caller;
-use super::table::{Row, Values, unique};
+use super::table::{Call, Row, Values, unique};
 
 pub struct World {
     pub panel: Panel,
@@ -50,6 +50,15 @@ impl World {
         let world = World { panel, tenant, callers, own, staff, key_maker, issuer };
         let administrator = world.panel.api_with(&world.caller('A').key);
         administrator.patch(&world.tenant.path, json!({ "support_access_days": 1 })).assert_ok();
+        let allow = json!({ "content_access_days": "1" });
+        world
+            .caller('A')
+            .send(&Call {
+                method: "POST".into(),
+                path: format!("{}/settings/content", world.tenant.path),
+                body: allow,
+            })
+            .assert_status(303);
         let consent = json!({ "share_reports": true, "users": { "read": true, "thresholds": true } });
         administrator.patch(&format!("{}/filter", world.tenant.domain_path), consent).assert_ok();
         world
@@ -77,7 +86,7 @@ impl World {
         let domain = format!("{name}.example");
         let token = |link: String| ("token", link.rsplit('/').next().unwrap().to_string());
         values.extend(match row.uses_up.as_str() {
-            "" | "list" | "delivery" | "sso" => vec![],
+            "" | "list" | "delivery" | "sso" | "holder" => vec![],
             "directory" => vec![("directory", panel.idle_directory(tenant, &domain))],
             "unfed" => {
                 let all = format!("{}/directories", tenant.path);
@@ -115,6 +124,10 @@ impl World {
                     browser.open("/login/forgot").form_with("address").set("address", &person.address),
                 );
                 vec![token(panel.wait_mail(&person.address, 1).link()), ("code", person.totp.next_code())]
+            }
+            "confirmed" => {
+                let id = panel.api().get(&format!("{}/people?q={}", tenant.path, tenant.administrator));
+                vec![("person", id.string("/items/0/id"))]
             }
             "person" => vec![("person", invite(panel, realm).string("/person/id"))],
             "key" => vec![("key", new_key(&self.key_maker, realm))],

@@ -1,0 +1,115 @@
+//! What our staff see of a customer's mail, and what is left when nobody can be told.
+
+use jepsen_style_tests::panel::filter::STRANGER;
+use jepsen_style_tests::panel::{PEOPLE, Person};
+use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
+use serde_json::json;
+
+use super::people::clinic;
+use super::{ANN, Site, assert_has, virus};
+
+#[test]
+fn staff_read_mail_only_with_the_mark_and_a_consent_that_they_cannot_give_themselves() {
+    let (panel, acme) = clinic(&["ann"]);
+    let admin = panel.administrator(&acme);
+    let (item, settings) = (
+        format!("{}/quarantine/{}", acme.path, panel.quarantine(ANN, "Biopsy")),
+        format!("{}/settings", acme.path),
+    );
+    let staff = [
+        &["--support"][..],
+        &["--superuser"],
+        &["--support", "--us-person"],
+        &["--superuser", "--us-person"],
+    ];
+    let staff =
+        Vec::from_iter(staff.iter().zip(0..).map(|(flags, n)| panel.staff(&format!("staff{n}"), flags)));
+    let sees = |person: &Person| {
+        let page = person.browser.open(&item).body;
+        [page.contains("Biopsy"), page.contains(SUSPICIOUS)].iter().filter(|it| **it).count()
+    };
+    admin.browser.submit(admin.browser.open(&settings).form("Allow access")).assert_ok();
+    assert_eq!(Vec::from_iter(staff.iter().map(sees)), [0, 0, 1, 1]);
+    assert!(
+        !staff[1]
+            .browser
+            .open(&format!("{}/activity", acme.path))
+            .assert_text("Looked at")
+            .body
+            .contains(STRANGER)
+    );
+    panel.api().get(&format!("{item}/text")).assert_status(403);
+
+    // Neither a key nor an invitation leads around the consent.
+    let consent = json!({ "content_access_days": 1 });
+    for api in [panel.api(), &panel.key(&admin, &[])] {
+        api.patch(&acme.path, consent.clone()).assert_status(403);
+    }
+    let invited_by = |inviter: &Person, name: &str| {
+        let invitee = json!({ "address": format!("{name}@{PEOPLE}"), "role": "customer_admin" });
+        let answer = panel.key(inviter, &[]).post(&format!("{}/people", acme.path), invitee).assert_ok();
+        let person =
+            Person::accept(panel.browser(), &answer.string("/link"), &acme.path, &format!("{name}@{PEOPLE}"));
+        (person, format!("{}/people/{}", acme.path, answer.string("/person/id")))
+    };
+    let [(unmarked, _), (marked, account)] =
+        [(1, "a"), (3, "b")].map(|(n, name)| invited_by(&staff[n], name));
+    let (further, _) = invited_by(&marked, "c");
+    assert_eq!([&unmarked, &marked, &further].map(sees), [0, 1, 1]);
+    let allow = admin.browser.open(&settings).form("Allow reading");
+    let own_token = marked.browser.open(&settings).form("Save").value("form_token").unwrap().to_owned();
+    marked
+        .browser
+        .submit(allow.clone().without("form_token").with("form_token", &own_token))
+        .assert_status(403);
+    marked.browser.submit(marked.browser.open(&account).form("Confirm the account"));
+    assert_eq!(sees(&marked), 1);
+    admin
+        .browser
+        .submit(admin.browser.open(&account).form("Confirm the account"))
+        .assert_text("is confirmed");
+    panel.confirm(&acme, &further);
+    assert_eq!([&marked, &further].map(sees), [2, 2]);
+
+    let page = admin.browser.submit(allow).assert_ok();
+    assert_eq!(Vec::from_iter(staff.iter().map(sees)), [0, 0, 2, 2]);
+    let told = [1, 2].map(|index| panel.wait_mail(&admin.address, index).body).concat();
+    assert!(staff[2..].iter().all(|it| told.contains(&it.address)) && !told.contains("Biopsy"), "{told}");
+    let evidence = panel.api().get(&format!("{}/evidence", acme.path)).body;
+    assert_has(&evidence, &["Our staff read 2 quarantined messages", "1 address can log in"]);
+    admin.browser.submit(page.form("Stop the reading now")).assert_ok();
+    assert_eq!(sees(&staff[3]), 1);
+}
+
+#[test]
+fn a_removed_administrator_has_no_way_back() {
+    let (panel, acme) = clinic(&["ann"]);
+    let (admin, people) = (panel.administrator(&acme), format!("{}/people", acme.path));
+    panel.person(&acme, "other", "customer_admin", &[]);
+    let invitee = json!({ "address": format!("private@{PEOPLE}"), "role": "customer_admin" });
+    let link = panel.key(&admin, &[]).post(&people, invitee).string("/link");
+    panel.browser().open(&link).assert_ok();
+    let id = panel.api().get(&format!("{people}?q={}", admin.address)).string("/items/0/id");
+    let removed = panel.api().delete(&format!("{people}/{id}")).assert_status(204);
+    assert_has(removed.header("warnings").unwrap(), &["1 API key", "1 open invitation"]);
+    panel.browser().open(&link).assert_status(404);
+    assert_eq!(panel.api().get(&format!("{people}?q=private")).string("/items/0/state"), "invitation_ended");
+}
+
+#[test]
+fn a_virus_is_told_and_without_an_administrator_the_postmaster_hears() {
+    let Some(site) = Site::start() else { return };
+    let Site { panel, acme, .. } = &site;
+    site.set(json!({ "users": { "recover": "ask" } }));
+    site.expect(&virus(), "quarantined as virus");
+    let digest = panel.digest(acme, "postmaster@acme.example").body;
+    assert!(digest.contains("1 new message") && !digest.contains(STRANGER), "{digest}");
+    panel.quarantine(ANN, "Results");
+    let (browser, link) = (panel.browser(), panel.digest(acme, ANN).link());
+    browser.submit(browser.open(&link).form("Ask for it")).assert_text("Nobody was asked");
+
+    let admin = panel.administrator(acme);
+    browser.submit(browser.open(&link).form("Ask for it")).assert_text("We have asked");
+    site.expect(&virus(), "quarantined as virus");
+    assert_has(&panel.digest(acme, &admin.address).body, &["1 new message"]);
+}

@@ -1,0 +1,82 @@
+//! Lets a customer confirm an account whose invitation our staff have seen.
+//!
+//! Until then the account does not see what those staff may not see. An administrator whose own
+//! account has no such limit confirms it. Without one, a TXT record in the oldest domain does.
+
+use data_encoding::HEXLOWER;
+use holdfast_relay::tenancy::dns_checks::{DnsRecord, StepState};
+use holdfast_relay::tenancy::domain::Domain;
+use holdfast_relay::tenancy::filter::place;
+use holdfast_relay::tenancy::person::Person;
+use holdfast_relay::tenancy::{Event, Permission, PersonId, Realm, ServiceError, ServiceResult, View};
+
+use super::caller::Caller;
+use super::domain_dns::find_proof;
+
+/// Returns the customer's oldest proven domain, with the token that confirms just this account.
+///
+/// Domains that it has lost lately count. Otherwise staff could add their own, and remove the others.
+fn proof(view: &View<'_>, person: &Person) -> ServiceResult<Option<Domain>> {
+    let Some(customer) = person.realm.customer().filter(|_| person.withheld.is_some()) else {
+        return Ok(None);
+    };
+    let mut proven = view.all(&Domain::prefix(customer))?;
+    proven.retain(|it| it.proven_at.is_some());
+    let present = proven.iter().filter_map(|it| Some((it.proven_at?, it.name.clone())));
+    let oldest = present.chain(place::former_domains(view, customer)?).min();
+    let hash = view.keyed_hash("account", format!("{}/{}", person.id, person.key_epoch).as_bytes())?;
+    let proof_token = HEXLOWER.encode(&hash[..20]);
+    Ok(oldest.zip(proven.pop()).map(|((_, name), any)| Domain { name, proof_token, ..any }))
+}
+
+/// Returns the TXT record that confirms the account, if it needs that.
+pub(super) fn record(view: &View<'_>, person: &Person) -> ServiceResult<Option<DnsRecord>> {
+    Ok(proof(view, person)?.as_ref().map(DnsRecord::proof))
+}
+
+impl Caller {
+    /// True if the caller's word confirms an account.
+    pub fn speaks_for_customer(&self) -> bool {
+        !self.principal.actor.is_staff && self.principal.withheld.is_none()
+    }
+
+    /// Confirms an account by the caller's word, or else by its TXT record.
+    pub async fn confirm_person(&self, customer: &str, id: &str) -> ServiceResult<()> {
+        let find = |view: &View<'_>| {
+            let realm =
+                Realm::Customer(self.principal.customer(view, customer, Permission::PeopleManage)?.id);
+            let id = PersonId::parse(id).ok_or(ServiceError::NotFound)?;
+            view.get(&Person::key(&realm, &id))?.ok_or(ServiceError::NotFound)
+        };
+        let (before, claim) = self
+            .read(|view| find(view).and_then(|it| Ok((proof(view, &it)?, it))))
+            .map(|(claim, it)| (it, claim))?;
+        if before.withheld.is_none() {
+            return Ok(());
+        }
+        if !before.is_active() {
+            return Err(ServiceError::Refused(
+                "Confirm the account once its owner has accepted the invitation.".into(),
+            ));
+        }
+        if !self.speaks_for_customer() {
+            let claim = claim.ok_or_else(|| ServiceError::Refused("Prove a domain first.".into()))?;
+            let config = self.service.operations.delivery.config();
+            let zone = self.service.zone(config.resolver.dns_and_tls().0, &claim.name).await;
+            let finding = Box::pin(find_proof(&zone, &claim)).await;
+            if finding.state != StepState::Found {
+                return Err(ServiceError::Refused(finding.detail));
+            }
+        }
+        self.change(|tx| {
+            let person =
+                Some(find(tx)?).filter(|it| it.key_epoch == before.key_epoch).ok_or(ServiceError::Changed)?;
+            let how = if self.speaks_for_customer() { "" } else { " by a TXT record" };
+            let event =
+                Event::new(&person.realm, format!("Confirmed the account of {}{how}", person.address));
+            let event = event.about(&person.address);
+            Person { withheld: None, ..person }.save(tx).map(|()| ((), event))
+        })
+        .await
+    }
+}

@@ -1,0 +1,255 @@
+//! Shows and changes who is behind a mailbox: its addresses, a group's managers, and a new holder.
+
+use std::collections::BTreeSet;
+
+use holdfast_core::queue::feature_level;
+use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::tables::mailboxes::address;
+use holdfast_relay::import::address::name_in;
+use holdfast_relay::import::addressee::{ALIASES_MAX, Addressee};
+use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
+use holdfast_relay::tenancy::addresses::{self, Description};
+use holdfast_relay::tenancy::beginnings::{self, Beginning};
+use holdfast_relay::tenancy::directory::feed::Feed;
+use holdfast_relay::tenancy::filter::moving::{self, Mailboxes};
+use holdfast_relay::tenancy::filter::place;
+use holdfast_relay::tenancy::{
+    Permission, ServiceError, ServiceResult, Timestamp, Version, Versioned, View, alias, sentence,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::caller::Caller;
+use super::context::require_level;
+use super::filter::mailbox::{Place, Scope};
+
+/// Most managers of one group.
+const MANAGERS_MAX: usize = 20;
+
+/// The one who is behind a mailbox.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct MailboxHolder {
+    /// The main address.
+    pub address: String,
+    /// The further addresses. All share one quarantine, digest, log and list of senders.
+    pub aliases: Vec<String>,
+    /// For a group, the mailboxes that get its digests; null for a person.
+    pub managers: Option<Vec<String>>,
+    /// The time before which its user sees nothing; null if there is no such limit.
+    pub since: Option<Timestamp>,
+    /// The addresses that began at that time. The others are older.
+    pub newest: Vec<String>,
+    /// True if a directory decides its further addresses.
+    pub is_from_directory: bool,
+}
+
+/// The addresses of a mailbox.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct HolderUpdate {
+    /// The further addresses, each of which must be in the list.
+    #[serde(default)]
+    pub aliases: Vec<String>,
+    /// Makes it a group whose digests go to these mailboxes, or without any to the quarantine managers.
+    pub managers: Option<Vec<String>>,
+    /// True if the addresses that it gains were already this person's, who then sees their earlier mail.
+    #[serde(default)]
+    pub same_person: bool,
+}
+
+/// A listed mailbox that the caller may act on.
+struct Found {
+    scope: Scope,
+    /// The holder of its list.
+    holder: Holder,
+    /// The names of its addresses, the main one first.
+    names: Vec<String>,
+    /// The latest beginning of any of them.
+    beginning: Beginning,
+    /// Those that have this beginning.
+    newest: Vec<String>,
+}
+
+fn listed_names(
+    view: &View<'_>,
+    holder: &Holder,
+    field: &str,
+    typed: &[String],
+    max: usize,
+) -> ServiceResult<BTreeSet<String>> {
+    if typed.len() > max {
+        return Err(ServiceError::invalid(field, format!("Name at most {max} addresses.")));
+    }
+    let read = |typed: &String| {
+        let name = name_in(typed, &holder.domain)
+            .map_err(|why| ServiceError::invalid(field, sentence(&why.to_string())))?;
+        let fault =
+            format!("{} is not in the list of mailboxes. Add it first.", address(&name, &holder.domain));
+        addresses::is_listed(view, holder, &name).then_some(name).ok_or(ServiceError::invalid(field, fault))
+    };
+    typed.iter().map(read).collect()
+}
+
+impl Caller {
+    fn find_holder(&self, view: &View<'_>, place: Place<'_>, permission: Permission) -> ServiceResult<Found> {
+        let scope = self.scope(view, place, permission)?;
+        let holder = place::followed(view, &scope.holder);
+        let name = scope
+            .mailbox
+            .as_ref()
+            .filter(|name| scope.access.is_owner() && addresses::is_listed(view, &holder, name));
+        let names = addresses::names_of(view, &holder, name.ok_or(ServiceError::NotFound)?)?;
+        if permission == Permission::MailboxesChange {
+            alias::require_own(view.queue(), &scope.holder.domain)?;
+        }
+        let all = names
+            .iter()
+            .map(|name| beginnings::of(view, &holder, name))
+            .collect::<ServiceResult<Vec<_>>>()?;
+        let beginning = all.iter().copied().max().unwrap_or_default();
+        let newest = names.iter().zip(all).filter(|(_, it)| *it == beginning && it.time().is_some());
+        let newest = newest.map(|(name, _)| name.clone()).collect();
+        Ok(Found { scope, holder, names, beginning, newest })
+    }
+
+    fn describe_holder(
+        &self,
+        place: Place<'_>,
+        permission: Permission,
+    ) -> ServiceResult<Versioned<MailboxHolder>> {
+        self.read(|view| {
+            let Found { scope, holder, names, beginning, newest } =
+                self.find_holder(view, place, permission)?;
+            let written =
+                |names: &[String]| Vec::from_iter(names.iter().map(|name| address(name, &holder.domain)));
+            let feed = view.get(&Feed::key(&scope.access.customer.id, &holder.domain))?;
+            let value = MailboxHolder {
+                address: address(&names[0], &holder.domain),
+                aliases: written(&names[1..]),
+                managers: addresses::managers_of(view, &holder, &names[0])?.as_deref().map(written),
+                since: beginning.time(),
+                newest: written(&newest),
+                is_from_directory: feed.is_some_and(|it| it.is_confirmed),
+            };
+            Ok(Versioned { version: view.version(&(&value, beginning.at_ms))?, value })
+        })
+    }
+
+    /// Tells who is behind an address.
+    pub async fn mailbox_holder(&self, place: Place<'_>) -> ServiceResult<Versioned<MailboxHolder>> {
+        let shown = self.describe_holder(place, Permission::MailboxesView)?;
+        self.look_at_domain(place.customer, place.domain, Permission::MailboxesView, "the mailboxes").await?;
+        Ok(shown)
+    }
+
+    /// Checks the caller's right and version, and records the act before its steps begin.
+    async fn begin_act(
+        &self,
+        place: Place<'_>,
+        expected: Option<&Version>,
+        text: &str,
+    ) -> ServiceResult<Found> {
+        self.describe_holder(place, Permission::MailboxesChange)?.version.check(expected)?;
+        let recorded = self.commit(|tx| {
+            let found = self.find_holder(tx, place, Permission::MailboxesChange)?;
+            require_level(tx, feature_level::HOLDERS)?;
+            self.record(tx, ActivityKind::Change, found.scope.event(text).under(Topic::Mailboxes));
+            Ok(found)
+        });
+        Ok(recorded.await?.0)
+    }
+
+    /// Sets the further addresses of a mailbox, and whether it is a group.
+    pub async fn set_mailbox_holder(
+        &self,
+        place: Place<'_>,
+        update: &HolderUpdate,
+        expected: Option<&Version>,
+    ) -> ServiceResult<Versioned<MailboxHolder>> {
+        let is_from_directory =
+            self.describe_holder(place, Permission::MailboxesChange)?.value.is_from_directory;
+        let (holder, addressee, managers) = self.read(|view| {
+            let Found { holder, names, .. } = self.find_holder(view, place, Permission::MailboxesChange)?;
+            let mut aliases = listed_names(view, &holder, "aliases", &update.aliases, ALIASES_MAX)?;
+            aliases.remove(&names[0]);
+            if is_from_directory && !aliases.iter().eq(&names[1..]) {
+                return Err(ServiceError::invalid(
+                    "aliases",
+                    "Your directory decides these. Change them there, and sync.",
+                ));
+            }
+            let typed = update.managers.as_deref().unwrap_or_default();
+            let managers = listed_names(view, &holder, "managers", typed, MANAGERS_MAX)?;
+            for name in &managers {
+                let mailbox = addresses::mailbox_of(view, &holder, name)?;
+                if mailbox == names[0]
+                    || aliases.contains(name)
+                    || addresses::managers_of(view, &holder, &mailbox)?.is_some()
+                {
+                    let fault =
+                        format!("{} is a group. Name a person's mailbox.", address(name, &holder.domain));
+                    return Err(ServiceError::invalid("managers", fault));
+                }
+            }
+            Ok((
+                holder,
+                Addressee { name: names[0].clone(), aliases, is_group: update.managers.is_some() },
+                managers,
+            ))
+        })?;
+        let description = Description::ByHand {
+            one: addressee.clone(),
+            managers: managers.into_iter().collect(),
+            is_same_person: update.same_person,
+        };
+        let plan = self.service.plan_regrouping(&holder, description, Default::default()).await?;
+        if let Some(apart) =
+            addressee.aliases.iter().find(|name| plan.0.links.former_mailbox(name) != addressee.name)
+        {
+            let fault = format!(
+                "{} has other filter settings than this mailbox. Clear them first.",
+                address(apart, &holder.domain)
+            );
+            return Err(ServiceError::invalid("aliases", fault));
+        }
+        let kind = if addressee.is_group { "group" } else { "person" };
+        let all = Vec::from_iter(addressee.names().map(String::as_str)).join(", ");
+        self.begin_act(place, expected, &format!("Set the addresses ({all}) of the {kind}")).await?;
+        self.service.regroup(&holder, plan).await?;
+        self.describe_holder(place, Permission::MailboxesChange)
+    }
+
+    /// Says that somebody else has the mailbox from now on, with all its addresses.
+    pub async fn give_to_new_holder(
+        &self,
+        place: Place<'_>,
+        expected: Option<&Version>,
+    ) -> ServiceResult<Versioned<MailboxHolder>> {
+        let Found { holder, names, .. } =
+            self.begin_act(place, expected, "Said that somebody new holds").await?;
+        self.service.dismiss_managers(&holder, &names).await?;
+        self.service.begin_anew(&holder, &names).await?;
+        self.describe_holder(place, Permission::MailboxesChange)
+    }
+
+    /// Says that the mailbox did not change hands when it last began. That undoes a removal, or a new holder.
+    pub async fn keep_holder(
+        &self,
+        place: Place<'_>,
+        expected: Option<&Version>,
+    ) -> ServiceResult<Versioned<MailboxHolder>> {
+        let Found { holder, names, beginning, .. } =
+            self.begin_act(place, expected, "Said that the same person as before holds").await?;
+        for name in &names {
+            let step = self.service.repeat(|tx| {
+                moving::bring_back_some(tx, &holder, name, beginning.at_ms);
+                Ok(())
+            });
+            step.await?;
+        }
+        let aliases = Mailboxes::new(names[1..].iter().map(|name| (name, names[0].clone())));
+        self.service.repeat(|tx| moving::join_some(tx, &holder, &aliases)).await?;
+        self.commit(|tx| beginnings::take_back(tx, &holder, &names, beginning)).await?;
+        self.describe_holder(place, Permission::MailboxesChange)
+    }
+}

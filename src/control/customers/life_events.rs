@@ -1,0 +1,250 @@
+//! Carries out the steps of life events that take several log entries, whoever causes them.
+//!
+//! Each hides before it shows, and may be repeated. So an interruption shows nobody too much.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use holdfast_core::queue::feature_level;
+use holdfast_core::queue::quarantine::Holder;
+use holdfast_relay::clock;
+use holdfast_relay::tenancy::addresses::{Description, Links, Regrouping, Stored};
+use holdfast_relay::tenancy::beginnings::{self, Beginning};
+use holdfast_relay::tenancy::domain::Owner;
+use holdfast_relay::tenancy::filter::moving::{self, Mailboxes};
+use holdfast_relay::tenancy::filter::place;
+use holdfast_relay::tenancy::filter::settings::Exceptions;
+use holdfast_relay::tenancy::life_events::LifeEvent;
+use holdfast_relay::tenancy::{ServiceError, ServiceResult, Transaction, lapsed_logins};
+
+use super::context::Service;
+use super::list_work::in_background;
+
+/// Attempts at a change of a domain's addresses that keeps losing races.
+const ATTEMPTS_MAX: usize = 8;
+
+impl Service {
+    /// Commits `step` until it writes nothing.
+    pub(super) async fn repeat(
+        &self,
+        mut step: impl FnMut(&mut Transaction<'_>) -> ServiceResult<()> + Send,
+    ) -> ServiceResult<()> {
+        while self.commit(&mut step).await?.1.is_some() {}
+        Ok(())
+    }
+
+    pub(super) fn holder_of(&self, domain: &str) -> ServiceResult<Option<Holder>> {
+        let owner = self.read(|view| view.get(&Owner::key(domain)))?;
+        Ok(owner.map(|it| Holder { customer: it.customer.to_string(), domain: domain.into() }))
+    }
+
+    /// Ends the logins of `domain` that have lapsed. Precedes each change that could revive them.
+    pub(super) async fn end_lapsed_logins(&self, domain: &str) -> ServiceResult<()> {
+        let Some(holder) = self.holder_of(domain)? else { return Ok(()) };
+        self.catch_up().await?;
+        self.end_logins(&holder, &[]).await
+    }
+
+    /// Ends the logins of `names`, and those that have lapsed.
+    async fn end_logins(&self, holder: &Holder, names: &[String]) -> ServiceResult<()> {
+        let names = BTreeSet::from_iter(names.iter().map(String::as_str));
+        for Holder { domain, .. } in self.read(|view| Ok(place::family(view, holder)))? {
+            self.repeat(|tx| lapsed_logins::end_some(tx, &domain, &names)).await?;
+        }
+        Ok(())
+    }
+
+    /// Marks that `names` begin now, or for `None` all mailboxes.
+    async fn mark(&self, holder: &Holder, names: Option<&[String]>) -> ServiceResult<Beginning> {
+        let index = *self.operations.cluster.applied().borrow();
+        let now = Beginning { at_ms: clock::wall().timestamp_millis() as u64, index };
+        let parts = names.map_or(vec![None], |all| all.chunks(beginnings::NAMES_MAX).map(Some).collect());
+        for part in parts {
+            self.commit(|tx| beginnings::mark(tx, holder, part, now)).await?;
+        }
+        Ok(now)
+    }
+
+    /// Gives the addresses `names` a new holder.
+    pub(super) async fn begin_anew(&self, holder: &Holder, names: &[String]) -> ServiceResult<()> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let (now, all) = (self.mark(holder, Some(names)).await?, names.to_vec());
+        self.end_logins(holder, names).await?;
+        let all = in_background(move || Mailboxes::new(all.iter().map(|name| (name, ())))).await?;
+        self.repeat(|tx| {
+            moving::set_aside_some(tx, holder, &all, now.at_ms);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Ends the work of `names` as managers of groups, and the links in the digests that they got for it.
+    pub(super) async fn dismiss_managers(&self, holder: &Holder, names: &[String]) -> ServiceResult<()> {
+        let (stored, names) =
+            (self.read(|view| Ok(Stored::read(view, holder)))?, Arc::<[String]>::from(names));
+        let leaving = names.clone();
+        let groups = in_background(move || stored.links().map(|mut it| it.dismiss(&leaving))).await??;
+        if groups.is_empty() {
+            return Ok(());
+        }
+        self.mark(holder, Some(&groups)).await?;
+        self.change_links(holder, move |mut links| {
+            links.dismiss(&names);
+            links
+        })
+        .await
+    }
+
+    /// Lets all mailboxes of a domain begin now, each by itself.
+    async fn begin_list(&self, holder: &Holder) -> ServiceResult<()> {
+        self.mark(holder, None).await?;
+        self.change_links(holder, |_| Links::default()).await?;
+        self.end_logins(holder, &[]).await
+    }
+
+    /// Precedes a change of a domain's list. Each of the `names` that is not in it yet begins now.
+    pub async fn before_changing(
+        &self,
+        domain: &str,
+        names: &[String],
+        removed: &[String],
+    ) -> ServiceResult<()> {
+        let Some(holder) = self.holder_of(domain)? else { return Ok(()) };
+        if !removed.is_empty() {
+            self.dismiss_managers(&holder, removed).await?;
+        }
+        // An alias refuses the change, unless the same request ends it.
+        if names.is_empty() || self.read(|view| Ok(place::followed(view, &holder)))? != holder {
+            return Ok(());
+        }
+        self.catch_up().await?;
+        let Some(list) = self.read(|view| Ok(view.queue().mailbox_lists().get(domain).cloned()))? else {
+            return self.begin_list(&holder).await;
+        };
+        let new = Vec::from_iter(names.iter().filter(|name| !name.is_empty() && !list.has(name)).cloned());
+        if !list.is_enforced || new.is_empty() {
+            return self.end_logins(&holder, &[]).await;
+        }
+        self.begin_anew(&holder, &new).await?;
+        self.change_links(&holder, move |links| links.without(&new.iter().map(String::as_str).collect()))
+            .await
+    }
+
+    async fn change_links(
+        &self,
+        holder: &Holder,
+        change: impl Fn(Links) -> Links + Clone + Send + 'static,
+    ) -> ServiceResult<()> {
+        for _ in 0..ATTEMPTS_MAX {
+            let (stored, change) = (self.read(|view| Ok(Stored::read(view, holder)))?, change.clone());
+            let planned = in_background(move || stored.links().map(|it| (Stored::of(&change(it)), stored)));
+            let (wanted, stored) = planned.await??;
+            match self.store_links(holder, stored, &wanted).await {
+                Err(ServiceError::Changed) => {}
+                result => return result,
+            }
+        }
+        Err(ServiceError::TooMany(1))
+    }
+
+    async fn store_links(&self, holder: &Holder, mut stored: Stored, wanted: &Stored) -> ServiceResult<()> {
+        while stored != *wanted {
+            stored = self.commit(|tx| stored.approach(tx, holder, wanted)).await?.0;
+        }
+        Ok(())
+    }
+
+    /// Works out what `description` does to the list, before or after names are `added` and `removed`.
+    pub(super) async fn plan_regrouping(
+        &self,
+        holder: &Holder,
+        description: Description,
+        [added, removed]: [Vec<String>; 2],
+    ) -> ServiceResult<(Regrouping, Stored)> {
+        let (stored, list, own) = self.read(|view| {
+            let list = view.queue().mailbox_lists().get(&holder.domain).cloned();
+            Ok((Stored::read(view, holder), list, view.all(&Exceptions::prefix(holder))?))
+        })?;
+        let own = BTreeMap::from_iter(own.into_iter().map(|it| (it.name, it.filter)));
+        let plan = move || {
+            // Joining two mailboxes with different settings would drop those of one.
+            let stays_apart =
+                |alias: &str, main: &str| own.get(alias).is_some_and(|it| Some(it) != own.get(main));
+            let [added, removed] = [added, removed].map(BTreeSet::from_iter);
+            let is_listed = |name: &str| {
+                added.contains(name)
+                    || !removed.contains(name) && list.as_ref().is_some_and(|it| it.has(name))
+            };
+            let links = stored.links()?.without(&added.iter().map(String::as_str).collect());
+            let regrouping = links.regroup(&description, (&is_listed, &added), &stays_apart);
+            Ok((regrouping, stored))
+        };
+        in_background(plan).await?
+    }
+
+    /// Carries such a plan out.
+    pub(super) async fn regroup(
+        &self,
+        holder: &Holder,
+        (plan, stored): (Regrouping, Stored),
+    ) -> ServiceResult<()> {
+        // The next import or sync after the upgrade describes everybody again.
+        if self.read(|view| Ok(view.queue().level()))? < feature_level::HOLDERS {
+            return Ok(());
+        }
+        let Regrouping { links, reassigned, redirected, joined } = plan;
+        self.begin_anew(holder, &reassigned).await?;
+        // This ends the links in the digests that a group's members or former managers have.
+        self.mark(holder, Some(&redirected)).await?;
+        // Otherwise the user of a joined address would be logged in to its new mailbox.
+        if !joined.is_empty() {
+            self.end_logins(holder, &Vec::from_iter(joined.keys().cloned())).await?;
+        }
+        let prepare = move || {
+            (Mailboxes::new(joined.iter().map(|(name, main)| (name, main.clone()))), Stored::of(&links))
+        };
+        let (joined, wanted) = in_background(prepare).await?;
+        if wanted != stored {
+            self.repeat(|tx| moving::join_some(tx, holder, &joined)).await?;
+            self.store_links(holder, stored, &wanted).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives the holder `to` the settings of `from` that `event` copies.
+    pub(super) async fn copy_settings(
+        &self,
+        event: LifeEvent,
+        from: &Holder,
+        to: &Holder,
+    ) -> ServiceResult<()> {
+        self.repeat(|tx| moving::copy_some(tx, event, from, to)).await
+    }
+
+    /// Returns each of `domains` that is a customer's alias, with its main domain.
+    pub fn aliases_among<'a>(&self, domains: impl Iterator<Item = &'a String>) -> Vec<(Holder, Holder)> {
+        let with_main = |domain: &String| {
+            let holder = self.holder_of(domain).ok()??;
+            let main = self.read(|view| Ok(place::followed(view, &holder))).ok()?;
+            (main != holder).then_some((holder, main))
+        };
+        domains.filter_map(with_main).collect()
+    }
+
+    /// Gives those of the former `aliases` that have ended the settings of their main domains.
+    pub async fn after_ending(&self, aliases: &[(Holder, Holder)]) -> ServiceResult<()> {
+        for (alias, main) in aliases {
+            let has_ended =
+                |view: &holdfast_relay::tenancy::View<'_>| Ok(place::followed(view, alias) == *alias);
+            if self.read(has_ended)? {
+                self.copy_settings(LifeEvent::AliasEnds, main, alias).await?;
+                if self.read(|view| Ok(view.queue().list_for(&alias.domain).is_some()))? {
+                    self.begin_list(alias).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

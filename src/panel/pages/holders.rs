@@ -1,0 +1,110 @@
+//! The page of one mailbox: its addresses, a group's managers, and a change of its holder.
+
+use holdfast_relay::tenancy::{Permission, Versioned};
+
+use super::domains::{DOMAIN, below, may};
+use crate::navigation::mailbox_page;
+use crate::prelude::*;
+use crate::realm::place;
+use holdfast_control::customers::holders::{HolderUpdate, MailboxHolder};
+
+pub(super) fn routes(routes: &mut Routes) {
+    let path = format!("{DOMAIN}/mailboxes/{{mailbox}}/holder");
+    routes.page(&path, show);
+    routes.form(&path, save);
+    routes.form(&format!("{path}/new"), new_holder);
+    routes.form(&format!("{path}/same"), same_holder);
+}
+
+fn own_path(cx: &Context, holder: &MailboxHolder) -> String {
+    mailbox_page(cx.param("customer"), &holder.address, "holder")
+}
+
+async fn show(cx: Context) -> PageResult {
+    let Versioned { value: holder, version } = cx.caller()?.mailbox_holder(place(&cx)).await?;
+    let (path, may_change) = (own_path(&cx, &holder), may(&cx, Permission::MailboxesChange));
+    let form = cx.form(&path).version(&version).with("aliases", holder.aliases.join("\n"));
+    let form = form
+        .with_flag("is_group", holder.managers.is_some())
+        .with("managers", holder.managers.clone().unwrap_or_default().join("\n"));
+    let hint = match holder.is_from_directory {
+        true => "Your directory decides these.",
+        false => {
+            "One on each line, from the list of mailboxes. All share one quarantine, digest, log and list of senders."
+        }
+    };
+    let addresses = html! { fieldset.bare disabled[!may_change] {
+        (form.textarea("aliases", "Further addresses").hint(hint).rows(3).optional())
+        @if !holder.is_from_directory {
+            (form.checkbox("same_person", "The addresses that I add were already this person's")
+                .hint("Its user then sees their earlier mail. Leave this off for the address of a former colleague."))
+        }
+        (form.checkbox("is_group", "This is a group").hint("Its members get no digests, and cannot log in as the group."))
+        (form.textarea("managers", "The group's managers").hint("They get its digests. Without any, the quarantine managers do.").rows(2).optional())
+        @if may_change { (ui::actions(ui::submit("Save"))) }
+    } };
+    let act = |page: &str, label: &str| {
+        cx.form(&format!("{path}/{page}")).version(&version).post(ui::submit_danger(label))
+    };
+    let change = html! {
+        @if let Some(since) = holder.since {
+            p { "Its user sees the quarantine, the log and the activity of " (holder.newest.join(", ")) " from " (ui::time(since.0)) " on. Administrators see all." }
+        } @else {
+            p { "Its user sees all of its quarantine, log and activity." }
+        }
+        @if may_change {
+            (ui::details("Somebody new has this address…", html! {
+                p { "They will see nothing from before. The former holder is logged out, the links in their digests end, and "
+                    "their senders and settings are set aside for 30 days." }
+                (act("new", "Give it to a new holder"))
+            }))
+            @if holder.since.is_some() {
+                (ui::details("It is the same person as before…", html! {
+                    p { "This undoes a removal or a new holder. Its user sees the earlier mail to " (holder.newest.join(", ")) ", and gets back "
+                        "the senders and settings that were set aside. Do this only if the address has not changed hands." }
+                    (act("same", "Show them the earlier mail"))
+                }))
+            }
+        }
+    };
+    let links = html! {
+        @if may(&cx, Permission::FilterView) { (ui::link_button(&mailbox_page(cx.param("customer"), &holder.address, "filter"), "Its filter settings")) }
+        (ui::link_button(&below(&cx, "/mailboxes"), "Back to the list"))
+    };
+    let body = html! { (ui::card("Addresses", form.post(addresses))) (ui::card("Holder", change)) };
+    Screen::new(&holder.address, body).actions(links).ok()
+}
+
+async fn finish(
+    cx: Context,
+    changed: Result<Versioned<MailboxHolder>, ServiceError>,
+    notice: &str,
+) -> PageResult {
+    match changed {
+        Ok(holder) => return Reply::redirect(own_path(&cx, &holder.value)).notice(notice).ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    show(cx).await
+}
+
+async fn save(cx: Context) -> PageResult {
+    let lines = |name| {
+        Vec::from_iter(
+            cx.raw_field(name).lines().map(str::trim).filter(|it| !it.is_empty()).map(String::from),
+        )
+    };
+    let managers = Some(lines("managers")).filter(|_| cx.checked("is_group"));
+    let update = HolderUpdate { aliases: lines("aliases"), managers, same_person: cx.checked("same_person") };
+    let saved = cx.caller()?.set_mailbox_holder(place(&cx), &update, cx.version().as_ref()).await;
+    finish(cx, saved, "The addresses are saved.").await
+}
+
+async fn new_holder(cx: Context) -> PageResult {
+    let changed = cx.caller()?.give_to_new_holder(place(&cx), cx.version().as_ref()).await;
+    finish(cx, changed, "The mailbox has a new holder.").await
+}
+
+async fn same_holder(cx: Context) -> PageResult {
+    let changed = cx.caller()?.keep_holder(place(&cx), cx.version().as_ref()).await;
+    finish(cx, changed, "Its user sees the earlier mail again.").await
+}

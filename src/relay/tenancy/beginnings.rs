@@ -1,0 +1,160 @@
+//! Pure. When each mailbox began. Its user and its links reach nothing from before that.
+//!
+//! A mailbox begins when its name enters the list, or gets a new holder. A domain's marks lie in a
+//! few large records, so that a mark costs some bytes. They outlive all that they hide.
+
+use std::collections::BTreeSet;
+
+use holdfast_core::queue::Message;
+use holdfast_core::queue::quarantine::Holder;
+use serde::{Deserialize, Serialize};
+
+use super::activity::RETENTION_DAYS;
+use super::error::ServiceResult;
+use super::filter::place;
+use super::kind::Kind;
+use super::record::{Prefix, decode};
+use super::secret;
+use super::timestamp::Timestamp;
+use super::transaction::Transaction;
+use super::view::View;
+
+/// Most names in one record. The merge of two such records still fits into one.
+pub const NAMES_MAX: usize = 1500;
+/// The names whose room a mark's own fields take.
+const MARK_NAMES: usize = 6;
+/// Records of one customer beyond which a domain's oldest becomes a mark for all its mailboxes.
+const PAGES_MAX: usize = 400;
+
+/// A moment in a mailbox's life. The default is before all mail.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Beginning {
+    /// The time, in Unix milliseconds.
+    pub at_ms: u64,
+    /// The first log entry after it. A message's arrival is known only to the second.
+    pub index: u64,
+}
+
+impl Beginning {
+    /// True if `message` came before it.
+    pub fn follows(self, message: &Message) -> bool {
+        (message.envelope.arrival_unix_s, message.accepted.1.0) < (self.at_ms / 1000, self.index)
+    }
+
+    /// Returns its time; `None` if the mailbox is older than all marks.
+    pub fn time(self) -> Option<Timestamp> {
+        (self.at_ms > 0).then_some(Timestamp(self.at_ms / 1000))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Mark {
+    beginning: Beginning,
+    /// True if it counts for all mailboxes except `names`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_for_all: bool,
+    /// Hashes of names.
+    names: BTreeSet<String>,
+}
+
+/// One record of marks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Page {
+    marks: BTreeSet<Mark>,
+}
+
+impl Page {
+    fn size(&self) -> usize {
+        self.marks.iter().map(|mark| MARK_NAMES + mark.names.len()).sum()
+    }
+
+    /// Gives the records of two sides of a divided fleet the marks of both.
+    pub(super) fn join(ours: &mut Page, theirs: &mut Page) -> Page {
+        ours.marks.append(&mut theirs.marks);
+        theirs.clone_from(ours);
+        ours.clone()
+    }
+
+    fn save(&self, tx: &mut Transaction<'_>, holder: &Holder, name: &str) -> ServiceResult<()> {
+        tx.put_until(&pages(holder).key(name), self, tx.now().plus(RETENTION_DAYS * 86_400))
+    }
+}
+
+fn pages(holder: &Holder) -> Prefix<Page> {
+    place::prefix(Kind::Beginning, holder)
+}
+
+fn hash(name: &str) -> String {
+    secret::hash(name)[..12].into()
+}
+
+/// Returns the beginning of the address `name`. In an alias, the marks of its main domain count too.
+pub fn of(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<Beginning> {
+    let (hash, mut latest) = (hash(name), Beginning::default());
+    for holder in BTreeSet::from([holder.clone(), place::followed(view, holder)]) {
+        let prefix = pages(&holder);
+        for (_, bytes) in view.scan(prefix.as_str(), None) {
+            if [&*hash, "is_for_all"].iter().any(|it| memchr::memmem::find(bytes, it.as_bytes()).is_some()) {
+                let marks = decode::<Page>(bytes)?.marks.into_iter();
+                let own = marks.filter(|mark| mark.names.contains(&hash) != mark.is_for_all);
+                latest = own.map(|mark| mark.beginning).fold(latest, Ord::max);
+            }
+        }
+    }
+    Ok(latest)
+}
+
+/// Marks up to [`NAMES_MAX`] `names`, or for `None` all mailboxes of the domain.
+pub fn mark(
+    tx: &mut Transaction<'_>,
+    holder: &Holder,
+    names: Option<&[String]>,
+    beginning: Beginning,
+) -> ServiceResult<()> {
+    let (prefix, hashes) = (pages(holder), names.into_iter().flatten().map(|name| hash(name)));
+    let new = Mark { beginning, is_for_all: names.is_none(), names: hashes.collect() };
+    tx.guard(&prefix);
+    let all = tx.names(&prefix);
+    let last = all.last().cloned().unwrap_or_else(|| format!("{:08}", 0));
+    let (mut name, mut page) = (last.clone(), tx.get(&prefix.key(&last))?.unwrap_or_default());
+    let horizon_ms = beginning.at_ms.saturating_sub(RETENTION_DAYS * 86_400_000);
+    page.marks.retain(|mark| mark.beginning.at_ms >= horizon_ms);
+    if !page.marks.is_empty() && page.size() + new.names.len() > NAMES_MAX {
+        (name, page) = (format!("{:08}", last.parse::<u32>().unwrap_or(0) + 1), Page::default());
+    }
+    let is_full =
+        tx.scan(&Kind::Beginning.key(&format!("{}/", holder.customer)), None).nth(PAGES_MAX).is_some();
+    if let Some(oldest) = all.first().filter(|it| is_full && **it != name).map(|it| prefix.key(it)) {
+        let latest = tx.get(&oldest)?.and_then(|mut it| it.marks.pop_last());
+        page.marks.extend(latest.map(|it| Mark { is_for_all: true, names: BTreeSet::new(), ..it }));
+        tx.delete(&oldest);
+    }
+    page.marks.insert(new);
+    page.save(tx, holder, &name)
+}
+
+/// Takes back the marks that `names` got at `beginning`.
+pub fn take_back(
+    tx: &mut Transaction<'_>,
+    holder: &Holder,
+    names: &[String],
+    beginning: Beginning,
+) -> ServiceResult<()> {
+    let (prefix, hashes) = (pages(holder), BTreeSet::from_iter(names.iter().map(|name| hash(name))));
+    let time = beginning.at_ms.to_string();
+    let has_time = |bytes: &[u8]| memchr::memmem::find(bytes, time.as_bytes()).is_some();
+    let found = tx.scan(prefix.as_str(), None).filter(|(_, bytes)| has_time(bytes));
+    for name in Vec::from_iter(found.map(|(name, _)| name.to_owned())) {
+        let Some(page) = tx.get(&prefix.key(&name))? else { continue };
+        let without = |mark: Mark| match (mark.beginning == beginning, mark.is_for_all) {
+            (false, _) => mark,
+            (true, true) => Mark { names: &mark.names | &hashes, ..mark },
+            (true, false) => Mark { names: &mark.names - &hashes, ..mark },
+        };
+        let new = Page { marks: page.marks.iter().cloned().map(without).collect() };
+        if new != page {
+            new.save(tx, holder, &name)?;
+        }
+    }
+    Ok(())
+}

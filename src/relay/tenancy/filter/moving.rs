@@ -1,0 +1,177 @@
+//! Pure. Sets aside, brings back, joins and copies the filter's records at a life event.
+//!
+//! Each function does what fits into a log entry. The caller repeats it until it writes nothing.
+
+use std::collections::BTreeMap;
+
+use holdfast_core::queue::quarantine::Holder;
+
+use super::digest::Cursor;
+use super::place::{self, segment};
+use super::senders::SenderEntry;
+use super::settings::{DomainFilter, Exceptions, MailboxWithExceptions};
+use crate::tenancy::error::ServiceResult;
+use crate::tenancy::kind::Kind;
+use crate::tenancy::life_events::{Fate, LifeEvent};
+use crate::tenancy::record::{decode, encode_new};
+use crate::tenancy::transaction::Transaction;
+use crate::tenancy::view::View;
+
+/// Time for which a former holder's records are kept.
+const SET_ASIDE_MS: u64 = 30 * 86_400_000;
+/// Most records of one kind that a customer gets by these steps. That is twice the largest quota.
+const RECORDS_MAX: usize = 40_000;
+/// Most records, and most of their bytes, in one step.
+const STEP: (usize, usize) = (200, 300_000);
+
+/// Names of mailboxes by their segment in keys, each with a value.
+pub struct Mailboxes<T>(BTreeMap<String, T>);
+
+impl<T> Mailboxes<T> {
+    /// Hashes the names. That takes long for many, so the queue must not be locked.
+    pub fn new<'a>(all: impl Iterator<Item = (&'a String, T)>) -> Mailboxes<T> {
+        Mailboxes(all.map(|(name, value)| (segment(Some(name)), value)).collect())
+    }
+}
+
+/// A record of a domain's filter.
+struct Found {
+    kind: Kind,
+    holder: Holder,
+    /// The key after the domain: a mailbox's segment, and for a sender its name.
+    rest: String,
+    value: Vec<u8>,
+}
+
+impl Found {
+    fn segment(&self) -> &str {
+        self.rest.split('/').next().unwrap_or_default()
+    }
+
+    fn key(&self) -> String {
+        format!("{}{}", place::prefix::<()>(self.kind, &self.holder).as_str(), self.rest)
+    }
+}
+
+/// Returns one step's worth of the records that `keep` accepts.
+fn find(
+    view: &View<'_>,
+    kinds: &[Kind],
+    holders: &[Holder],
+    keep: &dyn Fn(Kind, &str, &[u8]) -> bool,
+) -> Vec<Found> {
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    for (&kind, holder) in kinds.iter().flat_map(|kind| holders.iter().map(move |it| (kind, it))) {
+        let prefix = place::prefix::<()>(kind, holder);
+        for (rest, value) in view.scan(prefix.as_str(), None).filter(|(rest, value)| keep(kind, rest, value))
+        {
+            if found.len() == STEP.0 || bytes > STEP.1 {
+                return found;
+            }
+            bytes += value.len();
+            found.push(Found { kind, holder: holder.clone(), rest: rest.into(), value: value.into() });
+        }
+    }
+    found
+}
+
+fn of_mailboxes<T>(view: &View<'_>, holder: &Holder, names: &Mailboxes<T>) -> Vec<Found> {
+    let kinds = LifeEvent::NewHolder.kinds(|fate| fate == Fate::SetAside);
+    let keep = |_, rest: &str, _: &[u8]| names.0.contains_key(rest.split('/').next().unwrap_or_default());
+    find(view, &kinds, &place::family(view, holder), &keep)
+}
+
+fn former_prefix(holder: &Holder, segment: &str, at_ms: u64) -> String {
+    format!("{}{segment}/{at_ms}/", place::prefix::<()>(Kind::FormerHolder, holder).as_str())
+}
+
+/// Sets aside the records of mailboxes that begin anew at `at_ms`.
+pub fn set_aside_some(tx: &mut Transaction<'_>, holder: &Holder, names: &Mailboxes<()>, at_ms: u64) {
+    let has_room = place::check_quota(tx, Kind::FormerHolder, holder, (STEP.0, RECORDS_MAX), "").is_ok();
+    for found in of_mailboxes(tx, holder, names) {
+        tx.write(&found.key(), None, None);
+        if has_room {
+            let key = former_prefix(holder, found.segment(), at_ms) + &found.key();
+            tx.write(&key, Some(found.value), Some(SET_ASIDE_MS));
+        }
+    }
+}
+
+/// Brings back what was set aside for the mailbox `name` at `at_ms`. Later records stay.
+pub fn bring_back_some(tx: &mut Transaction<'_>, holder: &Holder, name: &str, at_ms: u64) {
+    let prefix = former_prefix(holder, &segment(Some(name)), at_ms);
+    let some = tx.scan(&prefix, None).take(STEP.0).map(|(key, value)| (key.to_owned(), value.to_vec()));
+    for (key, value) in Vec::from_iter(some) {
+        tx.write(&format!("{prefix}{key}"), None, None);
+        if tx.bytes(&key).is_none() {
+            tx.write(&key, Some(value), None);
+        }
+    }
+}
+
+/// Returns the value of a record that has both `present` and `coming`. Blocks and narrower rights win.
+fn joined(kind: Kind, present: Option<&[u8]>, coming: &[u8]) -> ServiceResult<Vec<u8>> {
+    Ok(match (kind, present) {
+        (Kind::Sender, Some(present)) if !decode::<SenderEntry>(coming)?.blocks() => present.into(),
+        (Kind::Mailbox, Some(present)) => {
+            let mut new = decode::<MailboxWithExceptions>(coming)?;
+            let own = decode::<MailboxWithExceptions>(present)?.filter.rights;
+            new.filter = Exceptions { rights: new.filter.rights.within(own), ..new.filter };
+            encode_new(&new)
+        }
+        (Kind::Digest, Some(present)) => present.into(),
+        _ => coming.into(),
+    })
+}
+
+/// Gives the records of each mailbox in `names` to the mailbox that it becomes an address of.
+pub fn join_some(tx: &mut Transaction<'_>, holder: &Holder, names: &Mailboxes<String>) -> ServiceResult<()> {
+    for found in of_mailboxes(tx, holder, names) {
+        let main = &names.0[found.segment()];
+        tx.write(&found.key(), None, None);
+        let value = match found.kind {
+            Kind::Mailbox => {
+                encode_new(&MailboxWithExceptions { name: main.clone(), ..decode(&found.value)? })
+            }
+            Kind::Digest => encode_new(&Cursor { mailbox: Some(main.clone()), ..decode(&found.value)? }),
+            _ => found.value.clone(),
+        };
+        let rest = found.rest.replacen(found.segment(), &segment(Some(main)), 1);
+        let new = Found { rest, value, ..found };
+        let value = joined(new.kind, tx.bytes(&new.key()), &new.value)?;
+        tx.write(&new.key(), Some(value), None);
+    }
+    Ok(())
+}
+
+/// Gives the holder `to` the records of `from` that `event` copies.
+pub fn copy_some(
+    tx: &mut Transaction<'_>,
+    event: LifeEvent,
+    from: &Holder,
+    to: &Holder,
+) -> ServiceResult<()> {
+    let records = tx.queue().records();
+    let change = |kind: Kind, rest: &str, value: &[u8]| {
+        let key = format!("{}{rest}", place::prefix::<()>(kind, to).as_str());
+        let present = records.get(&key).map(|it| &it.value[..]);
+        let new = match kind {
+            // Only a customer gives its own consent.
+            Kind::Filter if from.customer != to.customer => {
+                decode::<DomainFilter>(value).map(|it| encode_new(&it.without_consent()))
+            }
+            _ => joined(kind, present, value),
+        };
+        new.map(|new| (present != Some(&new[..])).then_some((key, new)))
+    };
+    let kinds = event.kinds(|fate| fate == Fate::Copied);
+    let keep = |kind, rest: &str, value: &[u8]| !matches!(change(kind, rest, value), Ok(None));
+    let found = find(tx, &kinds, std::slice::from_ref(from), &keep);
+    if found.iter().any(|it| it.kind == Kind::Sender) {
+        place::check_quota(tx, Kind::Sender, to, (found.len(), RECORDS_MAX), "allowed and blocked senders")?;
+    }
+    for Found { kind, rest, value, .. } in found {
+        change(kind, &rest, &value)?.into_iter().for_each(|(key, new)| tx.write(&key, Some(new), None));
+    }
+    Ok(())
+}

@@ -1,0 +1,144 @@
+//! Tests of a person's addresses, of beginnings, and of what the activity keeps and shows.
+
+use std::collections::BTreeSet;
+
+use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::record_change::ListWrite;
+use holdfast_core::queue::tables::mailboxes::ListChange;
+
+use super::activity::{self, Activity, ActivityKind};
+use super::addresses::{self, Description, Link, Links, Stored};
+use super::beginnings::{self, Beginning};
+use super::kind::Kind;
+use super::tests::Bench;
+use super::*;
+use crate::import::addressee::Addressee;
+
+fn holder() -> Holder {
+    Holder { customer: "c".into(), domain: "d.example".into() }
+}
+
+fn with_list(names: Vec<String>) -> Bench {
+    let mut bench = Bench::new();
+    let write =
+        ListWrite { domain: holder().domain, change: ListChange::Add(names), only_if: Default::default() };
+    bench.change(|tx| tx.change_list(write));
+    bench
+}
+
+/// Reads a whole list in which commas part people, and the first name of each is the main one.
+fn source(text: &str) -> (Description, BTreeSet<String>) {
+    let all = Vec::from_iter(
+        text.split(", ").filter_map(|it| Addressee::new(it.split(' ').map(String::from), false)),
+    );
+    let names = BTreeSet::from_iter(all.iter().flat_map(Addressee::names).cloned());
+    (Description::Source { addressees: Addressee::tidy(all), names: names.clone(), is_whole: true }, names)
+}
+
+#[test]
+fn an_address_begins_anew_only_if_it_passes_to_another_person() {
+    for (before, after, expected) in [
+        ("ann lee, bob", "ann lee, bob", ""),
+        ("ann lee, bob", "ann, bob lee", "lee"),
+        ("ann lee, bob", "ann, lee, bob", "lee"),
+        ("ann lee, bob", "lee ann, bob", ""),
+        ("ann lee, bob", "wed ann lee, bob", ""),
+        ("ann lee, bob", "bob ann lee", "ann lee"),
+        ("ann lee, bob", "new lee, bob", "lee"),
+        ("ann lee, bob", "new ann bob lee", "ann bob lee"),
+    ] {
+        let ((first, old), (second, names)) = (source(before), source(after));
+        let regroup = |links: &Links, description, names: &BTreeSet<String>| {
+            links.regroup(description, (&|it| names.contains(it), &(names - &old)), &|_, _| false)
+        };
+        let first = regroup(&Links::default(), &first, &old);
+        assert!(first.reassigned.is_empty() && first.joined["lee"] == "ann");
+        assert_eq!(regroup(&first.links, &second, &names).reassigned.join(" "), expected, "{after}");
+    }
+}
+
+#[test]
+fn an_address_that_stayed_apart_for_its_settings_joins_later_with_its_mail() {
+    let (description, names) = source("ann lee, bob");
+    let regroup = |links: &Links, differs: bool| {
+        links.regroup(&description, (&|it| names.contains(it), &BTreeSet::new()), &|_, _| differs)
+    };
+    let first = regroup(&regroup(&Links::default(), true).links, true);
+    assert!(first.joined.is_empty() && first.reassigned.is_empty());
+    let second = regroup(&first.links, false);
+    assert!(second.joined["lee"] == "ann" && second.reassigned.is_empty());
+}
+
+#[test]
+fn many_links_and_marks_lie_in_few_records_and_each_is_found() {
+    let names = Vec::from_iter((0..4000).map(|n| format!("p{n}")));
+    let mut bench = with_list(names.clone());
+    let by_name = names.chunks(2).map(|it| (it[1].clone(), Link::AliasOf(it[0].clone()))).collect();
+    let wanted = Stored::of(&Links { is_whole: true, by_name });
+    assert!(bench.change(|tx| Stored::default().approach(tx, &holder(), &wanted).unwrap()) == wanted);
+    let [first, second] = [1, 2].map(|n| Beginning { at_ms: 1_800_000_000_000 + n, index: n });
+    bench.change(|tx| beginnings::mark(tx, &holder(), None, first).unwrap());
+    for some in names[1..].chunks(beginnings::NAMES_MAX) {
+        bench.change(|tx| beginnings::mark(tx, &holder(), Some(some), second).unwrap());
+    }
+    bench.change(|tx| beginnings::take_back(tx, &holder(), &names[3999..], second).unwrap());
+    let view = bench.view();
+    for pair in names.chunks(2).step_by(41) {
+        assert_eq!(addresses::mailbox_of(&view, &holder(), &pair[1]).unwrap(), pair[0]);
+        assert_eq!(addresses::names_of(&view, &holder(), &pair[0]).unwrap(), pair);
+    }
+    assert_eq!(
+        [0, 1, 2000, 3999].map(|n| beginnings::of(&view, &holder(), &names[n]).unwrap()),
+        [first, second, second, first]
+    );
+    assert_eq!(addresses::count_people(&view, &holder()).unwrap(), 2000);
+    assert!(view.queue().records().range("", None).count() < 30);
+}
+
+#[test]
+fn the_activity_keeps_what_no_store_has_fetched() {
+    let (mut bench, customer) = (Bench::new(), CustomerId::from([1; _]));
+    let realm = Realm::Customer(customer.clone());
+    bench.change(|tx| tx.put(&Key::new(Kind::LogStore, "vault"), &0).unwrap());
+    let refuse = |bench: &mut Bench, n: usize| {
+        let event = Event::new(&realm, format!("Was refused {n}"));
+        bench.change(|tx| activity::record(tx, ActivityKind::Refusal, &Actor::service(), None, event));
+    };
+    let kept = |bench: &Bench| activity::entries_after(&bench.view(), &realm, 0);
+    (0..400).for_each(|n| refuse(&mut bench, n));
+    let all = kept(&bench);
+    assert_eq!(all.len(), 400);
+    bench.change(|tx| archiving::note_fetched(tx, all[10].0));
+    refuse(&mut bench, 400);
+    assert_eq!(kept(&bench).len(), 201);
+    bench.change(|tx| activity::erase(tx, &customer));
+    assert_eq!((kept(&bench).len(), archiving::removed(&bench.view()).len()), (11, 1));
+    bench.change(|tx| {
+        archiving::note_fetched(tx, i64::MAX);
+    });
+    bench.change(|tx| activity::erase(tx, &customer));
+    assert!(kept(&bench).is_empty() && archiving::removed(&bench.view()).is_empty());
+}
+
+#[test]
+fn an_entry_without_envelopes_names_no_sender() {
+    for (text, expected) in [
+        ("Read 0K-0 (spam) to ann@d.example from <lab@far.example>", "Read 0K-0 (spam) to ann@d.example"),
+        (
+            "Allowed lab@far.example because of 0K-0 (spam) to a@d.example from <>",
+            "Allowed senders because of 0K-0 (spam) to a@d.example",
+        ),
+        ("Blocked far.example, 2001:db8::1 for d.example", "Blocked senders for d.example"),
+        (
+            "Removed lab@far.example from the senders of d.example",
+            "Removed an entry from the senders of d.example",
+        ),
+        ("Searched the log for lab@far.example", "Searched the log"),
+        ("Allowed mailbox users to log in", "Allowed mailbox users to log in"),
+        ("Removed the mailbox ann@d.example", "Removed the mailbox ann@d.example"),
+    ] {
+        let (at, kind, actor, text) = (Timestamp(0), ActivityKind::Change, Actor::service(), text.into());
+        let entry = Activity { at, kind, actor, client: None, domain: None, subject: None, text };
+        assert_eq!(entry.without_envelopes().text, expected);
+    }
+}

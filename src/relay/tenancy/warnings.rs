@@ -1,0 +1,224 @@
+//! Pure. Warnings of what a life event erases or weakens, for pages, dry runs and answers.
+
+use holdfast_core::queue::DomainSettings;
+use holdfast_core::queue::quarantine::{Holder, Position};
+use holdfast_core::queue::tables::mailboxes::{MailboxList, address};
+use holdfast_core::text::thousands;
+
+use super::api_key::ApiKey;
+use super::error::ServiceResult;
+use super::filter::place;
+use super::filter::settings::{DomainFilter, Exceptions};
+use super::ids::CustomerId;
+use super::kind::Kind;
+use super::life_events::{Fate, LifeEvent};
+use super::person::Person;
+use super::view::View;
+
+/// Most quarantined messages of one mailbox that are counted.
+const COUNTED_MAX: usize = 200;
+/// Most mailboxes whose messages are counted.
+const NAMES_MAX: usize = 500;
+/// Most addresses that a warning names.
+const SHOWN_MAX: usize = 5;
+
+/// Writes a count with its noun, which is given as `one|many`.
+fn number(count: usize, nouns: &str) -> String {
+    let (one, many) = nouns.split_once('|').unwrap_or((nouns, nouns));
+    format!("{} {}", thousands(count as u64), if count == 1 { one } else { many })
+}
+
+fn messages(count: usize) -> String {
+    number(count, "quarantined message|quarantined messages")
+}
+
+/// Returns the nouns of the kinds that somebody would miss.
+fn nouns(kind: Kind) -> Option<&'static str> {
+    Some(match kind {
+        Kind::Sender => "allowed or blocked sender|allowed or blocked senders",
+        Kind::Mailbox => "mailbox's own settings|mailboxes' own settings",
+        Kind::Dkim => "set of DKIM keys|sets of DKIM keys",
+        Kind::Feed => "link to a directory|links to directories",
+        Kind::Person => "account|accounts",
+        Kind::ApiKey => "API key|API keys",
+        Kind::Credential => "credential for sending|credentials for sending",
+        Kind::Directory => "directory|directories",
+        Kind::Activity => "entry of the activity|entries of the activity",
+        _ => return None,
+    })
+}
+
+/// Counts the records that `event` deletes among those whose key, after its kind, is or lies under `path`.
+fn deletions(view: &View<'_>, event: LifeEvent, path: &str) -> Option<String> {
+    let count = |kind: Kind| {
+        let key = kind.key(path);
+        let count = view.scan(&format!("{key}/"), None).count()
+            + usize::from(view.queue().records().get(&key).is_some());
+        nouns(kind).filter(|_| count > 0).map(|nouns| number(count, nouns))
+    };
+    let counts = Vec::from_iter(event.kinds(|fate| fate == Fate::Ends).into_iter().filter_map(count));
+    (!counts.is_empty()).then(|| format!("This deletes {}.", counts.join(", ")))
+}
+
+fn quarantined(view: &View<'_>, holder: &Holder) -> usize {
+    view.queue().quarantine_usage(Some(holder)).items as usize
+}
+
+fn route<'a>(view: &View<'a>, domain: &str) -> Option<&'a DomainSettings> {
+    view.queue().routes().get(domain)?.route.as_ref()
+}
+
+/// Warns of the removal of the mailboxes `names`, or for `None` of the whole list.
+pub fn of_mailboxes(view: &View<'_>, holder: &Holder, names: Option<&[String]>) -> Vec<String> {
+    let family = place::family(view, holder);
+    let of = |name: &String| {
+        view.queue().newest_quarantined(&family, Some(name), Position::NEWEST, COUNTED_MAX).len()
+    };
+    let count = names.map_or_else(
+        || family.iter().map(|it| quarantined(view, it)).sum(),
+        |all| all.iter().take(NAMES_MAX).map(of).sum(),
+    );
+    let text = || {
+        format!(
+            "Mailbox users lose sight of {}{}, also if an address is added again. Administrators still see all of it.",
+            if names.is_some_and(|all| all.len() > NAMES_MAX || count >= COUNTED_MAX) {
+                "at least "
+            } else {
+                ""
+            },
+            messages(count)
+        )
+    };
+    Vec::from_iter((count > 0).then(text))
+}
+
+/// Warns of the addresses `names`, which pass from one person to another.
+pub fn of_reassigned(holder: &Holder, names: &[String]) -> Option<String> {
+    let shown =
+        Vec::from_iter(names.iter().take(SHOWN_MAX).map(|name| address(name, &holder.domain))).join(", ");
+    let more = if names.len() > SHOWN_MAX { ", …" } else { "" };
+    (!names.is_empty()).then(|| {
+        format!(
+            "{} to another mailbox: {shown}{more}. Only administrators will see the earlier mail.",
+            number(names.len(), "address passes|addresses pass")
+        )
+    })
+}
+
+/// Warns of a domain's removal, or of its move to another customer.
+pub fn of_lost_domain(view: &View<'_>, event: LifeEvent, holder: &Holder) -> Vec<String> {
+    let count = quarantined(view, holder);
+    let quarantine = (count > 0).then(|| {
+        let (whose, unless) = match event {
+            LifeEvent::DomainMoved => ("The former owner keeps", ""),
+            _ => ("You keep", " unless you add the domain again"),
+        };
+        format!(
+            "{whose} {} for the usual time, to read or delete. None can be delivered{unless}.",
+            messages(count)
+        )
+    });
+    quarantine
+        .into_iter()
+        .chain(deletions(view, event, &format!("{}/{}", holder.customer, holder.domain)))
+        .collect()
+}
+
+/// Warns of each protection that the domain has, and its new `main` domain lacks.
+pub fn of_new_alias(view: &View<'_>, holder: &Holder, main: &str) -> ServiceResult<Vec<String>> {
+    let main = Holder { domain: main.into(), ..holder.clone() };
+    let (Some(own), Some(new)) = (route(view, &holder.domain), route(view, &main.domain)) else {
+        return Ok(Vec::new());
+    };
+    let [rights, new_rights] =
+        [DomainFilter::load(view, holder)?, DomainFilter::load(view, &main)?].map(|it| it.rights(true));
+    let count = view.names(&Exceptions::prefix(holder)).len();
+    let own_settings = format!(
+        "{} give way to those in {}. A right that was withdrawn stays so for this domain's mail, until you change that \
+         mailbox's rights there.",
+        number(count, nouns(Kind::Mailbox).unwrap_or_default()),
+        main.domain
+    );
+    let days = format!(
+        "Quarantined mail is erased after {} days, not {}. It has {} now.",
+        new.quarantine_days.0,
+        own.quarantine_days.0,
+        messages(quarantined(view, holder))
+    );
+    let shared = format!(
+        "Each user of {} will see the log and the quarantine ({}) of the same name in this domain. First check that \
+         no name is another person's here.",
+        main.domain,
+        number(quarantined(view, holder), "message|messages")
+    );
+    let cases = [
+        (view.queue().list_for(&holder.domain).is_some() || quarantined(view, holder) > 0, shared),
+        (own.require_sender_tls && !new.require_sender_tls, "Senders no longer have to use TLS.".into()),
+        (
+            (own.tls, own.tls_min, &own.pins) != (new.tls, new.tls_min, &new.pins),
+            format!(
+                "TLS toward your server changes from `{}` to that of {}, `{}`.",
+                own.tls.word(),
+                main.domain,
+                new.tls.word()
+            ),
+        ),
+        (own.filter && !new.filter, "The filter is turned off, so spam and viruses are delivered.".into()),
+        (
+            own.filter && new.filter && own.if_away != new.if_away,
+            format!("While a scanner is down, mail is treated as for {}.", main.domain),
+        ),
+        (own.dmarc != new.dmarc, format!("Mail with a forged sender is treated as for {}.", main.domain)),
+        (new.quarantine_days.0 < own.quarantine_days.0 && quarantined(view, holder) > 0, days),
+        (!rights.includes(new_rights), format!("Mailbox users get the wider rights of {}.", main.domain)),
+        (count > 0, own_settings),
+    ];
+    Ok(cases.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text).collect())
+}
+
+/// Warns of the end of an alias.
+pub fn of_ended_alias(view: &View<'_>, holder: &Holder) -> Vec<String> {
+    let text = |count| {
+        format!(
+            "The domain loses the list of {}. Until it has its own, mail to any address is accepted, and its users \
+             can neither log in nor get digests.",
+            number(count, "mailbox|mailboxes")
+        )
+    };
+    Vec::from_iter(view.queue().list_for(&holder.domain).map(MailboxList::len).map(text))
+}
+
+/// Warns of a person's removal.
+pub fn of_person(view: &View<'_>, person: &Person) -> ServiceResult<Vec<String>> {
+    let keys = view.all(&ApiKey::prefix(&person.realm))?;
+    let (lasting, own): (Vec<_>, Vec<_>) =
+        keys.iter().filter(|key| key.maker.id == person.id).partition(|key| key.is_customers);
+    let mut invited = view.all(&Person::prefix(&person.realm))?;
+    invited
+        .retain(|it| it.id != person.id && it.inviter.as_ref().is_some_and(|by| by.person.id == person.id));
+    let (active, open): (Vec<_>, Vec<_>) = invited.iter().partition(|it| it.is_active());
+    let addresses = Vec::from_iter(active.iter().map(|it| &*it.address)).join(", ");
+    let cases = [
+        (own.len(), format!("This ends {} that they made.", number(own.len(), "API key|API keys"))),
+        (
+            open.len(),
+            format!("This ends {} that they sent.", number(open.len(), "open invitation|open invitations")),
+        ),
+        (
+            lasting.len(),
+            format!(
+                "They have seen the secret of {} of the organisation. Revoke what they must not use.",
+                number(lasting.len(), "API key|API keys")
+            ),
+        ),
+        (active.len(), format!("They invited {addresses}. Check that each such account is its owner's.")),
+    ];
+    Ok(cases.into_iter().filter(|(count, _)| *count > 0).map(|(_, text)| text).collect())
+}
+
+/// Warns of a customer's removal.
+pub fn of_customer(view: &View<'_>, customer: &CustomerId) -> Vec<String> {
+    let count = view.queue().holders_of(customer.as_str()).iter().map(|it| quarantined(view, it)).sum();
+    let quarantine = (count > 0).then(|| format!("This erases {}. No sender is told.", messages(count)));
+    quarantine.into_iter().chain(deletions(view, LifeEvent::CustomerRemoved, customer.as_str())).collect()
+}
