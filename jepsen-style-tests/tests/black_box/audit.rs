@@ -96,7 +96,7 @@ admin | "dkim_revoke","selector":"old" | dkim revoke old
 admin | "customer","action":"suspend","customer":"a.example","suspends":true | customer suspend a.example
 admin | "customer","action":"sync","customer":"a.example","directory":"d","terms":{} | directory sync a.example
 admin | "customer","action":"sso","customer":"a.example","allows_passwords":true | customer sso --allow-passwords a.example
-admin | "customer","action":"holder","address":"a@a.example","change":"new" | mailbox holder --new a@a.example
+admin | "customer","action":"holder","address":"a@a.example","change":"new" | mailbox holder --new *@a.example
 admin | "sending","action":"approve","id":"none" | sending approve none
 admin | "sending","action":"resume","id":"none" | sending resume none
 admin | "sending","action":"limits","customer":"a.example","update":{"customer_per_day":0} | sending limits a.example --customer-per-day 0

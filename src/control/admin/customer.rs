@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_relay::tenancy::{ServiceError, ServiceResult, Timestamp};
+use holdfast_relay::tenancy::{ServiceError, ServiceResult, Timestamp, Version};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -165,11 +165,14 @@ async fn carry_out(caller: &Caller, request: &CustomerRequest) -> ServiceResult<
             let domain = address.rsplit('@').next().unwrap_or_default();
             let customer = caller.customer_named(domain)?;
             let place = Place { customer: customer.as_str(), domain, mailbox: Some(address) };
+            let any = Version::any_of(["*"].into_iter());
             let holder = match change {
                 None => caller.mailbox_holder(place).await,
-                Some(HolderChange::New) => caller.give_to_new_holder(place, None).await,
-                Some(HolderChange::Same) => caller.keep_holder(place, None).await,
-                Some(HolderChange::Addresses(update)) => caller.set_mailbox_holder(place, update, None).await,
+                Some(HolderChange::New) => caller.give_to_new_holder(place, Some(&any)).await,
+                Some(HolderChange::Same) => caller.keep_holder(place, Some(&any)).await,
+                Some(HolderChange::Addresses(update)) => {
+                    caller.set_mailbox_holder(place, update, Some(&any)).await
+                }
             };
             match holder {
                 Err(ServiceError::NotFound) => {

@@ -52,9 +52,9 @@ pub(super) async fn answer(
     };
     let for_customers = panel::activity_of(&request);
     let result = Box::pin(async {
-        let aliases = panel::prepare(service, &request).await?;
+        let endings = panel::prepare(service, &request).await?;
         Box::pin(carry_out(operations, service, operator, act.as_ref(), request, items)).await?;
-        panel::finish(service, &aliases).await
+        panel::finish(service, &endings).await
     })
     .await;
     if result.is_ok() {

@@ -48,11 +48,16 @@ pub(super) async fn invite(
     })
 }
 
-/// Takes the steps that must precede `request`. Returns the aliases that it may end, with their main domains.
-pub(super) async fn prepare(
-    service: &Service,
-    request: &Request,
-) -> Result<Vec<(Holder, Holder)>, OperationError> {
+/// What a request may end.
+pub(super) struct Endings {
+    /// Aliases, with their main domains.
+    aliases: Vec<(Holder, Holder)>,
+    /// Domains, with the names that leave their lists.
+    mailboxes: Vec<(String, Vec<String>)>,
+}
+
+/// Takes the steps that must precede `request`.
+pub(super) async fn prepare(service: &Service, request: &Request) -> Result<Endings, OperationError> {
     let (mut edits, mut routes) = (Vec::<(_, &[String], &[String])>::new(), Vec::new());
     match request {
         Request::MailboxChange { domain, change: ListChange::Add(names), .. } => {
@@ -70,15 +75,17 @@ pub(super) async fn prepare(
         }
         _ => {}
     }
+    let mut mailboxes = Vec::new();
     for (typed, added, removed) in edits {
         let Ok(domain) = address::domain(typed) else { continue };
         service
             .before_changing(&domain, added, removed)
             .await
             .map_err(|why| OperationError::Unavailable(why.to_string()))?;
+        mailboxes.push((domain, removed.to_vec()));
     }
     let routes = Vec::from_iter(routes.into_iter().filter_map(|typed| address::domain(typed).ok()));
-    Ok(service.aliases_among(routes.iter()))
+    Ok(Endings { aliases: service.aliases_among(routes.iter()), mailboxes })
 }
 
 /// Returns what a customer's domain loses if `patch` begins or ends an alias.
@@ -90,9 +97,16 @@ pub(super) fn alias_warnings(service: &Service, domain: &str, patch: &SettingsPa
     patch.named.get("alias_of").and_then(of).unwrap_or_default()
 }
 
-/// Takes the steps that follow a request for which [`prepare`] has returned `aliases`.
-pub(super) async fn finish(service: &Service, aliases: &[(Holder, Holder)]) -> Result<(), OperationError> {
-    service.after_ending(aliases).await.map_err(|why| {
+/// Takes the steps that follow a request which has succeeded.
+pub(super) async fn finish(service: &Service, endings: &Endings) -> Result<(), OperationError> {
+    for (domain, names) in &endings.mailboxes {
+        service.after_removing(domain, names).await.map_err(|why| {
+            OperationError::Incomplete(format!(
+                "the mailboxes are removed, but the links in their groups' digests may still work ({why}); set those groups' managers again"
+            ))
+        })?;
+    }
+    service.after_ending(&endings.aliases).await.map_err(|why| {
         OperationError::Incomplete(format!(
             "the alias has ended, but lacks some rights and senders of its main domain ({why}); make it an alias and end that again"
         ))

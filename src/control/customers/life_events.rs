@@ -113,7 +113,8 @@ impl Service {
     ) -> ServiceResult<()> {
         let Some(holder) = self.holder_of(domain)? else { return Ok(()) };
         if !removed.is_empty() {
-            self.dismiss_managers(&holder, removed).await?;
+            let departures = Vec::from_iter(removed.iter().filter_map(|name| beginnings::departure(name)));
+            self.mark(&holder, Some(&departures)).await?;
         }
         // An alias refuses the change, unless the same request ends it.
         if names.is_empty() || self.read(|view| Ok(place::followed(view, &holder)))? != holder {
@@ -127,9 +128,18 @@ impl Service {
         if !list.is_enforced || new.is_empty() {
             return self.end_logins(&holder, &[]).await;
         }
+        self.dismiss_managers(&holder, &new).await?;
         self.begin_anew(&holder, &new).await?;
         self.change_links(&holder, move |links| links.without(&new.iter().map(String::as_str).collect()))
             .await
+    }
+
+    /// Follows the removal of `names` from a domain's list.
+    pub async fn after_removing(&self, domain: &str, names: &[String]) -> ServiceResult<()> {
+        match self.holder_of(domain)?.filter(|_| !names.is_empty()) {
+            Some(holder) => self.dismiss_managers(&holder, names).await,
+            None => Ok(()),
+        }
     }
 
     async fn change_links(

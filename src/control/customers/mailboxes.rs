@@ -273,6 +273,7 @@ impl Caller {
         self.service.before_changing(&holder.domain, &added, &removed).await?;
         let event = before.access.event("Joined the addresses of people and groups").under(Topic::Mailboxes);
         let done = self.store_entries(before, plan, entries, feed).await?;
+        self.service.after_removing(&holder.domain, &removed).await.map_err(interrupted)?;
         if let Some(names) = names {
             let description = Description::Source { addressees, names, is_whole: mode == Mode::Replace };
             let regrouped = async {

@@ -59,6 +59,10 @@ fn pages(holder: &Holder) -> Prefix<Links> {
 fn link_of(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<Option<Link>> {
     let prefix = pages(&place::followed(view, holder));
     let Some((_, bytes)) = view.scan(prefix.as_str(), Some(name)).next() else { return Ok(None) };
+    // Most addresses have no link, and each filtered recipient asks.
+    if memchr::memmem::find(bytes, format!("{}:", to_json(&name)).as_bytes()).is_none() {
+        return Ok(None);
+    }
     Ok(decode::<Links>(bytes)?.by_name.remove(name).filter(|_| is_listed(view, holder, name)))
 }
 
@@ -218,7 +222,7 @@ pub struct Regrouping {
     pub links: Links,
     /// The addresses that have passed from one person to another.
     pub reassigned: Vec<String>,
-    /// The addresses of groups whose digests get other readers.
+    /// The addresses of groups whose digests lose a reader.
     pub redirected: Vec<String>,
     /// Each mailbox that becomes a further address, with the mailbox that gets its settings.
     pub joined: BTreeMap<String, String>,
@@ -253,6 +257,22 @@ impl Links {
             }
         });
         self
+    }
+
+    /// Merges the records of two sides of a divided fleet. A link needs both; a group stays one.
+    pub(super) fn join(ours: &mut Links, theirs: &mut Links) -> Links {
+        let merged = |(name, link): (&String, &Link)| {
+            let link = match (ours.by_name.get(name), theirs.by_name.get(name)) {
+                (Some(Link::Group(a)), Some(Link::Group(b))) => {
+                    Link::Group(a.iter().filter(|it| b.contains(it)).cloned().collect())
+                }
+                (a, b) if a == b || matches!(link, Link::Group(_)) => link.clone(),
+                _ => return None,
+            };
+            Some((name.clone(), link))
+        };
+        let by_name = ours.by_name.iter().chain(&theirs.by_name).filter_map(merged).collect();
+        Links { is_whole: ours.is_whole || theirs.is_whole, by_name }
     }
 
     /// Takes `names` out of all groups' managers. Returns the addresses of the groups that lose one.
@@ -354,7 +374,11 @@ impl Links {
             } else if before == name && now != name {
                 joined.insert(name.clone(), now.to_owned());
             }
-            if links.is_group(now) && (before != now || links.by_name.get(now) != self.by_name.get(now)) {
+            let loses_readers = match (self.by_name.get(now), links.by_name.get(now)) {
+                (Some(Link::Group(old)), Some(Link::Group(new))) => old.iter().any(|it| !new.contains(it)),
+                _ => true,
+            };
+            if links.is_group(now) && (before != now || loses_readers) {
                 redirected.push(name.clone());
             }
         }

@@ -24,7 +24,7 @@ pub const NAMES_MAX: usize = 1500;
 /// The names whose room a mark's own fields take.
 const MARK_NAMES: usize = 6;
 /// Records of one customer beyond which a domain's oldest becomes a mark for all its mailboxes.
-const PAGES_MAX: usize = 400;
+const PAGES_MAX: usize = 1000;
 
 /// A moment in a mailbox's life. The default is before all mail.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -102,6 +102,21 @@ pub fn of(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<Beginni
         }
     }
     Ok(latest)
+}
+
+/// Returns the name under which an address is marked when it leaves the list, if it can look like a subaddress.
+pub fn departure(name: &str) -> Option<String> {
+    name.contains(|it: char| !it.is_alphanumeric()).then(|| format!("\n{name}"))
+}
+
+/// Returns the time from which mail to `typed` is that of the address `name`, of which it is a subaddress.
+///
+/// `ann-marie` may have been somebody else before it became a subaddress of `ann`.
+pub fn of_subaddress(view: &View<'_>, holder: &Holder, name: &str, typed: &str) -> ServiceResult<Beginning> {
+    let typed = &typed[typed.find(name).unwrap_or(typed.len())..];
+    let ends = typed.match_indices(|it: char| !it.is_alphanumeric()).map(|it| it.0).chain([typed.len()]);
+    let mut longer = ends.filter(|end| *end > name.len()).filter_map(|end| departure(&typed[..end]));
+    longer.try_fold(of(view, holder, name)?, |latest, it| Ok(latest.max(of(view, holder, &it)?)))
 }
 
 /// Marks up to [`NAMES_MAX`] `names`, or for `None` all mailboxes of the domain.

@@ -70,6 +70,24 @@ fn an_address_that_stayed_apart_for_its_settings_joins_later_with_its_mail() {
 }
 
 #[test]
+fn a_merge_keeps_groups_and_only_the_links_of_both_sides() {
+    let side = |text: &str| serde_json::from_str::<Links>(&format!(r#"{{"by_name": {{{text}}}}}"#)).unwrap();
+    let mut ours = side(r#""a": "ann", "lab": "ann", "ward": "ann", "all": ["ann", "bob"]"#);
+    let mut theirs = side(r#""a": "ann", "lab": "bob", "ward": [], "all": ["bob"]"#);
+    assert_eq!(Links::join(&mut ours, &mut theirs), side(r#""a": "ann", "ward": [], "all": ["bob"]"#));
+}
+
+#[test]
+fn a_subaddress_that_was_a_mailbox_begins_when_that_left() {
+    let (mut bench, left) = (with_list(vec!["ann".into()]), Beginning { at_ms: 1_800_000_000_000, index: 1 });
+    let names = Vec::from_iter(beginnings::departure("ann-marie"));
+    bench.change(|tx| beginnings::mark(tx, &holder(), Some(&names), left).unwrap());
+    let has_mark = |typed| beginnings::of_subaddress(&bench.view(), &holder(), "ann", typed).unwrap() == left;
+    let all = ["ann", "ann-news", "ann-marie", "ann-marie+lab", "prvs=0123456789=ann-marie"];
+    assert_eq!(all.map(has_mark), [false, false, true, true, true]);
+}
+
+#[test]
 fn many_links_and_marks_lie_in_few_records_and_each_is_found() {
     let names = Vec::from_iter((0..4000).map(|n| format!("p{n}")));
     let mut bench = with_list(names.clone());

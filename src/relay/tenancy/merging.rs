@@ -6,6 +6,7 @@ use holdfast_core::queue::record_change::RecordWrite;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::addresses::Links;
 use super::beginnings;
 use super::customer::Customer;
 use super::dkim_keys::{DkimKeys, KeyState};
@@ -109,6 +110,7 @@ pub(crate) fn join(key: &str, ours: &[u8], theirs: &[u8]) -> (Vec<u8>, Option<Ve
         Some(Kind::Retention) => join_as(ours, theirs, longer_retention),
         Some(Kind::Person) => join_as(ours, theirs, fewer_rights),
         Some(Kind::Dkim) => join_as(ours, theirs, without_revoked_keys),
+        Some(Kind::Addresses) => join_as(ours, theirs, Links::join),
         Some(Kind::Beginning) => join_as(ours, theirs, beginnings::Page::join),
         _ => None,
     };

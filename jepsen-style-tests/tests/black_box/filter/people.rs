@@ -154,7 +154,7 @@ fn a_successor_gets_no_earlier_mail_and_a_former_manager_no_later() {
         &said(&panel, "mailbox holder bob@acme.example"),
         &["ann@acme.example: a person", "mail to bob@"],
     );
-    said(&panel, "mailbox holder ann@acme.example --same");
+    assert_has(&said(&panel, "mailbox holder ann@acme.example --same"), &["further addresses: bob@"]);
     panel.mailbox_user(BOB).open(&list).assert_text("Biopsy");
 
     let group = said(&panel, "mailbox join ward@acme.example --group --manager cy@acme.example");

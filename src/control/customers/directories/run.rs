@@ -157,6 +157,7 @@ impl Service {
             self.before_changing(domain, &added, &removed).await?;
             self.store_reading(job, (&feed, holds_removals), version, &plan_of(&result.shown), &entries)
                 .await?;
+            self.after_removing(domain, &removed).await?;
             let addressees = in_background(move || Addressee::tidy(addressees)).await?;
             let plan = self
                 .plan_regrouping(

@@ -1,10 +1,12 @@
 //! A caller's scope in the journals, and the nodes' statements within it.
 
+use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::quarantine::options::Days;
+use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::{Event, Permission, ServiceResult, addresses, input};
+use holdfast_relay::tenancy::{Event, Permission, ServiceResult, addresses, beginnings, input};
 use holdfast_relay::trace::receipt::{AskedCluster, Inquiry, Receipt};
 use holdfast_relay::trace::scope::Scope;
 use holdfast_relay::trace::statement::{Step, Time};
@@ -51,8 +53,14 @@ impl Caller {
             self.service.read(|view| {
                 let name = addresses::untagged(view.queue(), &address);
                 let arrival = arrival.map_or((view.now().0 * 1000).saturating_sub(Days::MAX.ms()), |it| it.0);
-                Ok(!me.covers_mailbox(address.domain(), Some(&name))
-                    || me.beginning(view, address.domain(), &name)?.at_ms <= arrival)
+                let Some(user) =
+                    me.mailbox.as_ref().filter(|_| me.covers_mailbox(address.domain(), Some(&name)))
+                else {
+                    return Ok(true);
+                };
+                let holder = Holder { domain: address.domain().into(), ..user.holder.clone() };
+                Ok(beginnings::of_subaddress(view, &holder, &name, &mailboxes::name(address.local()))?.at_ms
+                    <= arrival)
             })
         };
         me.mailbox.is_none()

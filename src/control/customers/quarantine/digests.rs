@@ -105,9 +105,7 @@ impl Service {
             );
             for holder in self.read(|view| Ok(place::lost(view))).unwrap_or_default() {
                 // The next round repeats a step that fails.
-                let deleted =
-                    self.commit(|tx| Ok(place::is_lost(tx, &holder)? && place::delete_some(tx, &holder)));
-                if let Err(why) = deleted.await {
+                if let Err(why) = self.commit(|tx| place::clean_up(tx, &holder)).await {
                     job.note(&why);
                 }
             }

@@ -130,7 +130,11 @@ impl Operations {
         }
         let (now_us, is_replica) = (clock::wall().timestamp_micros(), lock(&self.queue).is_replica());
         cursor.activity_us = match is_replica {
-            true => cursor.activity_us.max(now_us - SETTLED_US.1),
+            // What the primary's store lacks is fetched from here if this cluster becomes the primary.
+            true => {
+                let fetched = archiving::fetched_until(&View::new(&lock(&self.queue), clock::wall()));
+                cursor.activity_us.max(fetched.unwrap_or(i64::MAX).min(now_us - SETTLED_US.1))
+            }
             false => self.add_activity(cursor.activity_us, now_us - SETTLED_US.0, &mut rows),
         };
         Ok((cursor, rows))

@@ -80,6 +80,9 @@ struct FormerDomain {
     quarantine_days: u16,
     /// The time at which the customer had proven it.
     proven_at: Option<Timestamp>,
+    /// True while records are left to delete. Later ones are those of a move back.
+    #[serde(default)]
+    has_records: bool,
 }
 
 fn mark_key<T>(kind: Kind, holder: &Holder) -> Key<T> {
@@ -115,17 +118,39 @@ pub fn former_domains(view: &View<'_>, customer: &CustomerId) -> ServiceResult<V
     Ok(all.filter_map(|(mark, name)| Some((mark.proven_at?, name))).collect())
 }
 
-/// Lists the holders that have lost their domain lately.
+/// Lists the holders that have lost their domain, and may still have records of it.
 pub fn lost(view: &View<'_>) -> Vec<Holder> {
     let holder =
         |(customer, domain): (&str, &str)| Holder { customer: customer.into(), domain: domain.into() };
-    let names =
-        [Kind::FilterRemoval, Kind::FormerDomain].map(|kind| view.names(&Prefix::<()>::new(kind, "")));
-    names.iter().flatten().filter_map(|name| name.split_once('/')).map(holder).collect()
+    let former = Prefix::<FormerDomain>::new(Kind::FormerDomain, "");
+    let mut names = view.names(&former);
+    names.retain(|name| matches!(view.peek(&former.key(name)), Ok(Some(mark)) if mark.has_records));
+    names.extend(view.names(&Prefix::<Removal>::new(Kind::FilterRemoval, "")));
+    names.iter().filter_map(|name| name.split_once('/')).map(holder).collect()
+}
+
+/// Deletes some records of a holder that [`lost`] has listed.
+pub fn clean_up(tx: &mut Transaction<'_>, holder: &Holder) -> ServiceResult<()> {
+    let key = mark_key::<FormerDomain>(Kind::FormerDomain, holder);
+    if is_lost(tx, holder)?
+        && !delete_some(tx, holder)
+        && let Some(mark) = tx.get(&key)?.filter(|it| it.has_records)
+    {
+        tx.write(
+            key.as_str(),
+            Some(encode_new(&FormerDomain { has_records: false, ..mark })),
+            Some(former_ttl_ms()),
+        );
+    }
+    Ok(())
+}
+
+fn former_ttl_ms() -> u64 {
+    Days::MAX.ms() + Days(1).ms()
 }
 
 /// Deletes some of the records that end with a holder's domain. Returns true if more may be left.
-pub fn delete_some(tx: &mut Transaction<'_>, holder: &Holder) -> bool {
+fn delete_some(tx: &mut Transaction<'_>, holder: &Holder) -> bool {
     let (records, kinds) = (tx.queue().records(), LifeEvent::DomainRemoved.kinds(Fate::deletes));
     let all = kinds.into_iter().flat_map(|kind| records.range(prefix::<()>(kind, holder).as_str(), None));
     let keys = Vec::from_iter(all.take(DELETIONS_MAX).map(|(key, _)| key));
@@ -138,11 +163,18 @@ pub(in crate::tenancy) fn forget(tx: &mut Transaction<'_>, claim: &Domain) {
     let (holder, queue) = (holder_of(claim), tx.queue());
     let is_filtered =
         queue.routes().get(&claim.name).and_then(|it| it.route.as_ref()).is_some_and(|it| it.filter);
-    if delete_some(tx, &holder) || is_filtered || queue.quarantine_usage(Some(&holder)).items > 0 {
-        let mark =
-            FormerDomain { quarantine_days: quarantine_days(queue, &holder).0, proven_at: claim.proven_at };
-        let ttl_ms = Days::MAX.ms() + Days(1).ms();
-        tx.write(mark_key::<()>(Kind::FormerDomain, &holder).as_str(), Some(encode_new(&mark)), Some(ttl_ms));
+    let has_records = delete_some(tx, &holder);
+    if has_records || is_filtered || queue.quarantine_usage(Some(&holder)).items > 0 {
+        let mark = FormerDomain {
+            quarantine_days: quarantine_days(queue, &holder).0,
+            proven_at: claim.proven_at,
+            has_records,
+        };
+        tx.write(
+            mark_key::<()>(Kind::FormerDomain, &holder).as_str(),
+            Some(encode_new(&mark)),
+            Some(former_ttl_ms()),
+        );
     }
 }
 
