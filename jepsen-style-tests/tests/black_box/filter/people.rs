@@ -264,6 +264,10 @@ fn a_quarantine_stays_with_its_customer_when_the_domain_moves() {
     .assert_ok();
     let [kept, deleted] =
         ["Biopsy", "Offer"].map(|it| format!("{}/quarantine/{}", acme.path, panel.quarantine(ANN, it)));
+    // The journal gives nobody the lines of the moment in which a domain moves.
+    wait_for("both records", PATIENCE, || {
+        admin.get(&format!("{}/logs", acme.path)).json()["items"][1].is_object()
+    });
     let (next, end) =
         (panel.unproven_customer("Next", "acme.example", false), admin.get(&kept).string("/expires_at"));
     let moved =
