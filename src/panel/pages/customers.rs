@@ -220,7 +220,7 @@ fn content_access(
     html! {
         p {
             "None of our staff can open a quarantined message, unless the customer's administrator allows it here. "
-            "Even then they must be US persons, and each reading is mailed to the administrators."
+            "Even then they must be US persons, and the administrators get a notice of each reading."
         }
         @if let Some(until) = customer.content_access_until {
             p { (ui::badge(Tone::Warn, "Allowed")) " until " (ui::time(until.0)) }
