@@ -7,7 +7,7 @@
 //! | pending | expired | the lifetime in cluster time, with a DSN |
 //! | pending | removed | an operator |
 //! | quarantined | pending | a recovery |
-//! | quarantined | discarded | a deletion, its age, or its domain's removal; no DSN |
+//! | quarantined | discarded | a deletion, its age, or its customer's removal; no DSN |
 //! | any other | none | a recipient settles once; later results for it are ignored |
 //!
 //! [`RecipientState::is_settled`] decides whether a recipient keeps the message, and
