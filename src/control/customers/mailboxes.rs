@@ -251,7 +251,7 @@ impl Caller {
             let description = Description::Source { addressees, names, is_whole };
             let (regrouping, _) =
                 self.service.plan_regrouping(&holder, description, [added, removed]).await?;
-            planned.plan.warnings.extend(warnings::of_reassigned(&holder, &regrouping.reassigned));
+            planned.plan.warnings.extend(warnings::of_regrouping(&holder, &regrouping));
         } else if is_whole && self.read(|view| Ok(Stored::read(view, &holder) != Stored::default()))? {
             let text = "This list names no further addresses, so those that are joined stay joined. Part them on their mailbox's page.";
             planned.plan.warnings.push(text.into());

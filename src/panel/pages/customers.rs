@@ -138,7 +138,7 @@ async fn settings(cx: Context) -> PageResult {
         }
     };
     let support =
-        support_access(&cx, &customer, may_change.then_some(&version), caller.principal().is_staff());
+        support_access(&cx, &customer, may_change.then_some(&version), caller.speaks_for_customer());
     let body = html! {
         (ui::card("Organisation", general))
         (ui::card("Access for support", support))
@@ -185,7 +185,7 @@ fn support_access(
     cx: &Context,
     customer: &CustomerInfo,
     version: Option<&Version>,
-    is_staff: bool,
+    may_consent: bool,
 ) -> Markup {
     let form = version.map(|version| cx.form(&settings_path(cx, "/support")).version(version));
     let spans = [("1", "1 day"), ("7", "7 days"), ("30", "30 days")];
@@ -199,7 +199,7 @@ fn support_access(
             @if let Some(form) = &form { (form.post(ui::submit_as("support_access_days", "0", "End access now"))) }
         } @else {
             p { (ui::badge(Tone::Neutral, "Not allowed")) }
-            @if let Some(form) = form.as_ref().filter(|_| !is_staff) {
+            @if let Some(form) = form.as_ref().filter(|_| may_consent) {
                 (form.post(html! {
                     (form.select("support_access_days", "Let support see the activity, the log and subjects for", &spans))
                     (ui::actions(ui::submit("Allow access")))

@@ -13,6 +13,7 @@ use super::activity::RETENTION_DAYS;
 use super::error::ServiceResult;
 use super::filter::place;
 use super::kind::Kind;
+use super::mailboxes::LastChange;
 use super::record::{Prefix, decode};
 use super::secret;
 use super::timestamp::Timestamp;
@@ -25,6 +26,8 @@ pub const NAMES_MAX: usize = 1500;
 const MARK_NAMES: usize = 6;
 /// Records of one customer beyond which a domain's oldest becomes a mark for all its mailboxes.
 const PAGES_MAX: usize = 1000;
+/// The name that stands for all addresses that left the list before it had marks.
+const UNKNOWN_DEPARTURES: &str = "\n";
 
 /// A moment in a mailbox's life. The default is before all mail.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -109,6 +112,16 @@ pub fn departure(name: &str) -> Option<String> {
     name.contains(|it: char| !it.is_alphanumeric()).then(|| format!("\n{name}"))
 }
 
+/// Returns the latest time at which an address may have left the list without a mark.
+fn unknown_departure(view: &View<'_>, holder: &Holder) -> ServiceResult<Beginning> {
+    let holder = place::followed(view, holder);
+    if view.scan(pages(&holder).as_str(), None).next().is_some() {
+        return of(view, &holder, UNKNOWN_DEPARTURES);
+    }
+    let changed = LastChange::of(view, &holder.customer, &holder.domain)?.map_or(view.now(), |it| it.at);
+    Ok(Beginning { at_ms: (changed.0 + 1) * 1000, index: 0 })
+}
+
 /// Returns the time from which mail to `typed` is that of the address `name`, of which it is a subaddress.
 ///
 /// `ann-marie` may have been somebody else before it became a subaddress of `ann`.
@@ -116,7 +129,12 @@ pub fn of_subaddress(view: &View<'_>, holder: &Holder, name: &str, typed: &str) 
     let typed = &typed[typed.find(name).unwrap_or(typed.len())..];
     let ends = typed.match_indices(|it: char| !it.is_alphanumeric()).map(|it| it.0).chain([typed.len()]);
     let mut longer = ends.filter(|end| *end > name.len()).filter_map(|end| departure(&typed[..end]));
-    longer.try_fold(of(view, holder, name)?, |latest, it| Ok(latest.max(of(view, holder, &it)?)))
+    let mut first = of(view, holder, name)?;
+    // People have hyphens in their names, but no plus signs.
+    if typed.strip_prefix(name).is_some_and(|rest| rest.starts_with('-')) {
+        first = first.max(unknown_departure(view, holder)?);
+    }
+    longer.try_fold(first, |latest, it| Ok(latest.max(of(view, holder, &it)?)))
 }
 
 /// Marks up to [`NAMES_MAX`] `names`, or for `None` all mailboxes of the domain.
@@ -132,6 +150,10 @@ pub fn mark(
     let all = tx.names(&prefix);
     let last = all.last().cloned().unwrap_or_else(|| format!("{:08}", 0));
     let (mut name, mut page) = (last.clone(), tx.get(&prefix.key(&last))?.unwrap_or_default());
+    if all.is_empty() && names.is_some() {
+        let beginning = unknown_departure(tx, holder)?.min(beginning);
+        page.marks.insert(Mark { beginning, is_for_all: false, names: [hash(UNKNOWN_DEPARTURES)].into() });
+    }
     let horizon_ms = beginning.at_ms.saturating_sub(RETENTION_DAYS * 86_400_000);
     page.marks.retain(|mark| mark.beginning.at_ms >= horizon_ms);
     if !page.marks.is_empty() && page.size() + new.names.len() > NAMES_MAX {

@@ -80,11 +80,28 @@ fn a_merge_keeps_groups_and_only_the_links_of_both_sides() {
 #[test]
 fn a_subaddress_that_was_a_mailbox_begins_when_that_left() {
     let (mut bench, left) = (with_list(vec!["ann".into()]), Beginning { at_ms: 1_800_000_000_000, index: 1 });
+    bench.change(|tx| beginnings::mark(tx, &holder(), None, Beginning { index: 0, ..left }).unwrap());
     let names = Vec::from_iter(beginnings::departure("ann-marie"));
     bench.change(|tx| beginnings::mark(tx, &holder(), Some(&names), left).unwrap());
     let has_mark = |typed| beginnings::of_subaddress(&bench.view(), &holder(), "ann", typed).unwrap() == left;
     let all = ["ann", "ann-news", "ann-marie", "ann-marie+lab", "prvs=0123456789=ann-marie"];
     assert_eq!(all.map(has_mark), [false, false, true, true, true]);
+}
+
+#[test]
+fn a_subaddress_with_a_hyphen_shows_nothing_from_before_the_list_had_marks() {
+    let mut bench = with_list(vec!["ann".into()]);
+    let hidden_until = |bench: &Bench| {
+        let of = |typed| beginnings::of_subaddress(&bench.view(), &holder(), "ann", typed).unwrap().at_ms;
+        ["ann", "ann+news", "ann-marie"].map(of)
+    };
+    let now = Beginning { at_ms: bench.view().now().0 * 1000, index: 1 };
+    assert_eq!(hidden_until(&bench), [0, 0, now.at_ms + 1000]);
+    for at_ms in [now.at_ms, now.at_ms + 5000] {
+        let names = ["bob".to_owned()];
+        bench.change(|tx| beginnings::mark(tx, &holder(), Some(&names), Beginning { at_ms, ..now }).unwrap());
+        assert_eq!(hidden_until(&bench), [0, 0, now.at_ms]);
+    }
 }
 
 #[test]

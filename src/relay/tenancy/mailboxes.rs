@@ -145,15 +145,23 @@ pub struct LastChange {
 impl LastChange {
     /// Returns the key of a domain's last change.
     pub fn key(claim: &Domain) -> Key<LastChange> {
-        Key::new(Kind::ListChange, &format!("{}/{}", claim.customer, claim.name))
+        Self::key_in(claim.customer.as_str(), &claim.name)
+    }
+
+    fn key_in(customer: &str, domain: &str) -> Key<LastChange> {
+        Key::new(Kind::ListChange, &format!("{customer}/{domain}"))
     }
 
     /// Reads the last change, unless an operator has changed the list since.
     pub fn load(view: &View<'_>, claim: &Domain) -> ServiceResult<Option<LastChange>> {
-        let (key, queue) = (Self::key(claim), view.queue());
+        Self::of(view, claim.customer.as_str(), &claim.name)
+    }
+
+    pub(super) fn of(view: &View<'_>, customer: &str, domain: &str) -> ServiceResult<Option<LastChange>> {
+        let (key, queue) = (Self::key_in(customer, domain), view.queue());
         let written_by = queue.records().get(key.as_str()).map(|record| record.changed_by);
         let is_last =
-            queue.mailbox_lists().get(&claim.name).is_some_and(|list| Some(list.changed_by) == written_by);
+            queue.mailbox_lists().get(domain).is_some_and(|list| Some(list.changed_by) == written_by);
         if is_last { view.get(&key) } else { Ok(None) }
     }
 }

@@ -5,6 +5,7 @@ use holdfast_core::queue::quarantine::{Holder, Position};
 use holdfast_core::queue::tables::mailboxes::{MailboxList, address};
 use holdfast_core::text::thousands;
 
+use super::addresses::Regrouping;
 use super::api_key::ApiKey;
 use super::error::ServiceResult;
 use super::filter::place;
@@ -92,17 +93,25 @@ pub fn of_mailboxes(view: &View<'_>, holder: &Holder, names: Option<&[String]>) 
     Vec::from_iter((count > 0).then(text))
 }
 
-/// Warns of the addresses `names`, which pass from one person to another.
-pub fn of_reassigned(holder: &Holder, names: &[String]) -> Option<String> {
-    let shown =
-        Vec::from_iter(names.iter().take(SHOWN_MAX).map(|name| address(name, &holder.domain))).join(", ");
-    let more = if names.len() > SHOWN_MAX { ", …" } else { "" };
-    (!names.is_empty()).then(|| {
-        format!(
-            "{} to another mailbox: {shown}{more}. Only administrators will see the earlier mail.",
-            number(names.len(), "address passes|addresses pass")
-        )
-    })
+/// Warns of the addresses that pass from one person to another, and of those that join a mailbox.
+pub fn of_regrouping(holder: &Holder, plan: &Regrouping) -> Vec<String> {
+    let warn = |names: Vec<&String>, nouns, effect| {
+        let shown = Vec::from_iter(names.iter().take(SHOWN_MAX).map(|name| address(name, &holder.domain)));
+        let (shown, more) = (shown.join(", "), if names.len() > SHOWN_MAX { ", …" } else { "" });
+        (!names.is_empty())
+            .then(|| format!("{} another mailbox: {shown}{more}. {effect}", number(names.len(), nouns)))
+    };
+    let passed = warn(
+        plan.reassigned.iter().collect(),
+        "address passes to|addresses pass to",
+        "Only administrators will see the earlier mail.",
+    );
+    let joined = warn(
+        plan.joined.keys().collect(),
+        "address joins|addresses join",
+        "Its user will see the earlier mail. If an address was somebody else's, give it to a new holder first.",
+    );
+    passed.into_iter().chain(joined).collect()
 }
 
 /// Warns of a domain's removal, or of its move to another customer.

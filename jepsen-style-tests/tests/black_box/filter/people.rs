@@ -97,7 +97,8 @@ fn a_persons_addresses_share_one_digest_and_a_groups_goes_to_its_managers() {
              ward@acme.example,,MailUniversalDistributionGroup\n"
         )
     };
-    upload(&panel, &acme, &file("a.lee@acme.example;nurse@acme.example", ""));
+    let joined = upload(&panel, &acme, &file("a.lee@acme.example;nurse@acme.example", ""));
+    assert_has(&warnings(&joined), &["2 addresses join another mailbox: a.lee@acme.example, nurse@"]);
     let results = ["Result 0", "Result 1", "Result 2", "Result 3"];
     assert_has(
         &panel.digest(&acme, ANN).body,
