@@ -133,12 +133,14 @@ impl Upkeep {
 
     /// Returns some of a holder's items that are to be discarded, and the rule that says so.
     fn due(&self, holder: &Holder) -> Option<(Vec<ItemId>, &'static str)> {
-        if !self.settings.is_current() || self.cluster.erase_backlog() > ERASE_BACKLOG_MAX {
+        let may_expire = self.settings.is_current();
+        if !self.settings.is_complete() || self.cluster.erase_backlog() > ERASE_BACKLOG_MAX {
             return None;
         }
         let queue = Some(lock(&self.queue)).filter(|queue| !queue.is_restoring())?;
         let (born_until_ms, by) = match place::is_removed(&View::new(&queue, clock::wall()), holder) {
             true => (u64::MAX, "the domain's removal"),
+            false if !may_expire => return None,
             false => {
                 (queue.now().0.checked_sub(place::quarantine_days(&queue, holder).ms() + GRACE_MS)?, "expiry")
             }

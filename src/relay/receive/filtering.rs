@@ -229,6 +229,10 @@ impl<'a> Filtering<'a> {
             context.counters.quarantine_full.inc();
         }
         let refusal = judged.first().filter(|(_, action)| *action == Action::Refuse);
+        // While a datacenter is away, mail that should have expired may take the room.
+        if is_full && refusal.is_some() && !context.intake.shared_settings().hears_all() {
+            return Err(Reply::new(451, "4.3.1", "Error: the quarantine is full, try again later"));
+        }
         let recipient = |(wishes, (class, _)): (Wishes, &(Class, Action))| Judged {
             class: *class,
             mailbox: wishes.mailbox,

@@ -222,3 +222,34 @@ fn p1_the_directories_of_level_17_open() {
     }
     assert!(panel.mails("deleted").is_empty());
 }
+
+#[test]
+fn while_a_datacenter_is_away_a_full_quarantine_defers_and_a_removed_customers_is_erased() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(rspamd) = Rspamd::start(dir.path()) else { return };
+    let sections = format!(
+        "\n[authentication]\ndomain = \"{OURS}\"\n[quarantine]\nmax_bytes = \"1MiB\"\n{}",
+        section(rspamd.socket(), "".as_ref())
+    );
+    let mut fleet = Fleet::start_with(
+        Setup::new(&["la", "lv", "ny"]).with_panel().with_edit(move |_, _, text| text + &sections),
+    );
+    let acme = fleet.panel().relayed_customer("Acme", "acme.example", &["ann"]);
+    fleet.panel().turn_filter_on(&acme);
+    let is_answered = |fleet: &Fleet, code: &str| {
+        let mut client = Submitter(Client::connect(1, &fleet.nodes("la").smtp(1)).unwrap());
+        let reply = client.send(STRANGER, ANN, &letter(ANN, "Canary", SUSPICIOUS));
+        reply.is_err_and(|it| it.starts_with(code) && it.contains("the quarantine is full"))
+    };
+    wait_for("a full quarantine", PATIENCE, || is_answered(&fleet, "550"));
+
+    fleet.kill("ny");
+    fleet.take_over("la", "ny");
+    wait_for("a deferral", PATIENCE, || is_answered(&fleet, "451"));
+    (1..=3).for_each(|id| fleet.restart_node("la", id));
+    let api = fleet.panel().api();
+    wait_for("the panel", PATIENCE, || api.get(&acme.path).status == 200);
+    api.delete(&format!("{}?force=true", acme.domain_path)).assert_ok();
+    api.delete(&acme.path).assert_ok();
+    wait_for("the erasure", PATIENCE, || !files_contain(&fleet.nodes("la").data(1), b"Canary"));
+}

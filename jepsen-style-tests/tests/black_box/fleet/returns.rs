@@ -158,3 +158,27 @@ fn a_domains_next_owner_gets_no_mail_that_a_lone_datacenter_took() {
     wait_for("the next owner's log", PATIENCE, || log().contains("last@"));
     assert!(!log().contains("ann@"), "{}", log());
 }
+
+#[test]
+fn a_node_that_had_no_quorum_waits_for_a_silent_datacenter() {
+    let mut fleet = Fleet::start(&["la", "lv", "ny"]);
+    let server = Customer::start();
+    fleet.route("test.example", server.address());
+    load(&fleet, "la", &["ann"]);
+    wait_replies(&fleet, "lv", "eve", 550);
+
+    // While only la works, an operator may force ny. Node 1 of lv hears la all the time.
+    fleet.kill("ny");
+    (2..=3).for_each(|id| fleet.nodes_mut("lv").kill(id));
+    std::thread::sleep(std::time::Duration::from_secs(15));
+    fleet.restart("lv");
+    fleet.take_over("la", "ny");
+    load(&fleet, "la", &["ann", "bob"]);
+    wait_replies(&fleet, "lv", "bob", 250);
+    for _ in 0..10 {
+        assert_eq!(replies(&fleet, "lv", "eve"), [Some(451); 3]);
+        std::thread::sleep(std::time::Duration::from_millis(300));
+    }
+    fleet.restart("ny");
+    wait_replies(&fleet, "lv", "eve", 550);
+}

@@ -227,7 +227,7 @@ impl FleetStatus {
         if !self.awaited.is_empty() {
             self.problems.push(format!(
 "changes of settings in {} may be missing: until each returns or is removed, unknown recipients \
-                 get 451 and no archive is deleted", self.awaited.join(" and ")));
+                 get 451, no archive is deleted and no quarantined mail expires", self.awaited.join(" and ")));
         }
         self.notes.extend(self.step_of_last_cluster());
         for line in &self.clusters {

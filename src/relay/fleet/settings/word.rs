@@ -145,6 +145,22 @@ impl SharedSettings {
         self.is_current_in(&lock(&self.queue), word)
     }
 
+    /// As [`SharedSettings::is_current`], but takes it that no silent cluster was forced.
+    ///
+    /// That is enough to erase what a customer has asked to be erased.
+    pub fn is_complete(&self) -> bool {
+        let word = self.word();
+        is_complete(&lock(&self.queue), word)
+    }
+
+    /// True if this node is current, and each other cluster has just reported a quorum.
+    pub(crate) fn hears_all(&self) -> bool {
+        let (notes, others) = (self.notes(), lock(&self.queue).fleet().map(|it| it.keepers()));
+        let works =
+            |it| notes.get(it).is_some_and(|(at, note)| is_recent(Some(*at)) && note.primacy.is_some());
+        self.is_current() && others.iter().flatten().all(works)
+    }
+
     /// Lists the clusters that may have confirmed changes which this node lacks in its `queue`.
     pub fn awaited(&self, queue: &Queue) -> Vec<ClusterNumber> {
         let (mut all, recorded) =
@@ -173,7 +189,7 @@ impl SharedSettings {
 
     /// Renews this node's word from the latest reports.
     pub(super) fn renew_word(&self, needs_all: bool) {
-        let notes = self.notes();
+        let (notes, has_quorum) = (self.notes(), is_recent(self.cluster.complete_as_of()));
         let found = {
             let queue = lock(&self.queue);
             let history = queue.settings_journal().history();
@@ -182,7 +198,10 @@ impl SharedSettings {
             let compared = working().filter(|(_, (at, note))| {
                 is_recent(Some(*at)) && note.head.is_none_or(|it| history.includes(it))
             });
-            lock(&self.hearing).note(working().map(|(_, it)| it.0).max(), compared.map(|it| *it.0));
+            // A time without a quorum here counts as a break too: the third may have been forced.
+            if has_quorum {
+                lock(&self.hearing).note(working().map(|(_, it)| it.0).max(), compared.map(|it| *it.0));
+            }
             word_in(&queue, &notes, needs_all)
         };
         let mut word = lock(&self.word);
