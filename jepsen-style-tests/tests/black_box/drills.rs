@@ -15,6 +15,8 @@ use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{files_contain, program, secret, signal, wait_for};
 use serde_json::Value;
 
+use crate::log_store::{answer, evidence_of_service};
+
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The promise of the dead man's switch.
 const HEALS_WITHIN: Duration = Duration::from_secs(10);
@@ -387,6 +389,7 @@ fn deliberate_defects_make_the_verdict_broken() {
     // Node 3's copies are encrypted with a key that it still has.
     assert!([0, 2].iter().all(|n| result["nodes"][n]["search"]["readable"].as_u64() > Some(0)));
     assert!(drill.report(&result).contains("A promise was broken"));
+    assert!(answer(&evidence_of_service(&nodes), "Drills").starts_with("not_met"));
 }
 
 #[test]

@@ -12,6 +12,7 @@ use serde_json::json;
 use super::acme;
 use crate::authentication::said;
 use crate::filter::assert_has;
+use crate::log_store::{answer, evidence_of};
 
 /// Goes from `page` to the issuer, and comes back as `subject`.
 pub(super) fn pass(issuer: &OddIssuer, browser: &Browser, page: &str, subject: &str) -> Response {
@@ -100,12 +101,15 @@ fn our_second_factor_stays_and_one_administrator_keeps_a_password() {
     ] {
         api.patch(&path, json!({ "issuer": url })).assert_status(422).assert_text(words);
     }
+    let evidence = || answer(&evidence_of(&panel, &acme), "Single sign-on");
+    assert_has(&evidence(), &["stated", "the panel asks for none"]);
     assert!(
         !api.patch(&path, json!({ "issuer_enforces_second_factor": false }))
             .assert_ok()
             .body
             .contains(SECRET)
     );
+    assert_has(&evidence(), &["configured", "followed by the panel's second factor"]);
     let ann = panel.browser();
     let page = pass(&issuer, &ann, &login, "ann");
     ann.submit(page.form_with("code").set("code", &Totp::new(&page.text_of("totp-key")).next_code()))

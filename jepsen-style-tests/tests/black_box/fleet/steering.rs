@@ -17,6 +17,7 @@ use jepsen_style_tests::tools::{faketime, needed, program, signal, wait_for};
 use serde_json::Value;
 
 use super::steering_world::{AT_RESOLVER, World, apart, is_possible, number, server};
+use crate::log_store::{answer, evidence_of_service};
 
 const TAKE_OVER_AFTER: Duration = Duration::from_secs(20);
 /// The panel of node N listens at this port + N.
@@ -359,6 +360,8 @@ fn thirty_seconds_without_any_node_are_reported() {
         assert!(gap.from_unix_s.abs_diff(stopped_unix.as_secs()) <= 10, "{gap:?} from {stopped_unix:?}");
         assert_eq!(gap.seconds, availability.unavailable_s);
     }
+    let probed = answer(&evidence_of_service(world.fleet.nodes("la")), "Availability by probes");
+    assert!(probed.starts_with("not_met"), "{probed}");
     world.wait_agreed(&NAMES);
     world.finish();
 }

@@ -2,7 +2,7 @@
 
 use jepsen_style_tests::fleet::{Fleet, Setup};
 use jepsen_style_tests::panel::PATIENCE;
-use jepsen_style_tests::run::log_store::LogStore;
+use jepsen_style_tests::run::log_store::{LogStore, shell};
 use jepsen_style_tests::tools::wait_for;
 
 use super::{answer, deliveries, evidence_of};
@@ -78,4 +78,26 @@ fn search_export_and_evidence_reach_the_store_of_a_burnt_datacenter() {
     of_la.kill();
     wait_for("its removal", PATIENCE, || fleet.ask("lv", "logs forget of-la").status.success());
     fleet.run("lv", "logs verify");
+}
+
+#[test]
+fn mail_in_one_datacenter_and_a_datacenter_with_other_settings_show_in_the_evidence() {
+    let mut fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_panel());
+    let acme = fleet.panel().relayed_customer("Acme", "acme.example", &["ann"]);
+    let shows = |fleet: &Fleet, title, words: &str| {
+        wait_for(title, PATIENCE, || answer(&evidence_of(fleet.panel(), &acme), title).starts_with(words));
+    };
+    shows(&fleet, "Loss of a site", "configured");
+    shows(&fleet, "Versions and settings", "configured");
+    fleet.run("la", "fleet set --alone-after 5s");
+    fleet.kill("lv");
+    fleet.panel().server.set_down(true);
+    wait_for("la to stand alone", PATIENCE, || {
+        fleet.send("la", "lab", &["ann@acme.example"], 500).id.is_some()
+    });
+    shows(&fleet, "Two datacenters", "not_met");
+
+    shell(fleet.nodes("lv").dir(), "sed -i '/^erase_within/s/\".*\"/\"1m\"/' node-?.toml");
+    fleet.restart("lv");
+    shows(&fleet, "Versions and settings", "not_met");
 }

@@ -7,11 +7,13 @@ mod kills;
 mod large;
 mod marks;
 mod periods;
+mod statements;
 mod upgrade;
 
 use std::collections::BTreeSet;
 
 use jepsen_style_tests::panel::{DIRECTORIES_LEVEL, PATIENCE, Panel, Tenant};
+use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
 use serde_json::Value;
 
@@ -65,7 +67,7 @@ fn deliveries(rows: &[Value]) -> Vec<String> {
 
 /// Returns mark and text of an answer in the evidence.
 #[track_caller]
-fn answer(evidence: &Value, title: &str) -> String {
+pub(crate) fn answer(evidence: &Value, title: &str) -> String {
     let it = part(evidence, "answers", title);
     format!("{}: {}", it["mark"].as_str().unwrap_or("absent"), it["text"].as_str().unwrap_or(title))
 }
@@ -80,8 +82,18 @@ fn part<'a>(evidence: &'a Value, kind: &str, title: &str) -> &'a Value {
         .unwrap_or(&Value::Null)
 }
 
-fn evidence_of(panel: &Panel, tenant: &Tenant) -> Value {
+pub(crate) fn evidence_of(panel: &Panel, tenant: &Tenant) -> Value {
     panel.api().get(&format!("{}/evidence?from=2020-01-01", tenant.path)).assert_ok().json()
+}
+
+/// Returns the evidence of the whole service, as `holdfast evidence` writes it.
+pub(crate) fn evidence_of_service(nodes: &Nodes) -> Value {
+    let out = nodes.dir().join("evidence");
+    let output = nodes.insist(&["evidence", "--out", out.to_str().unwrap()]);
+    assert!(output.status.success(), "{output:?}");
+    let evidence = serde_json::from_slice(&std::fs::read(out.join("evidence.json")).unwrap()).unwrap();
+    std::fs::remove_dir_all(out).unwrap();
+    evidence
 }
 
 fn number_in(variable: &str, default: usize) -> usize {

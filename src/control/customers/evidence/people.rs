@@ -144,7 +144,7 @@ impl Facts<'_> {
                 "The service's staff",
                 Configured,
                 format!(
-                    "{limit}: {}, and {support} in support, who need its consent to read logs. In the panel only US persons see senders and subjects, and all need a separate consent to read the text of mail.",
+                    "{limit}: {}, and {support} in support, who need its consent to read logs. In the panel only US persons see senders and subjects, and all need a separate consent to read the text of mail. Staff have seen the invitations from before the first domain was proven, so check that each account below is its owner's.",
                     number(superusers, "superuser|superusers")
                 ),
             );
@@ -279,7 +279,8 @@ impl Facts<'_> {
             acts.merge(&census.acts);
         }
         let versions = Vec::from_iter(BTreeSet::from_iter(self.statuses().map(|it| &it.1.version)));
-        let drift = self.answering().map(|it| it.1.drift.len() as u64).sum();
+        let within = self.answering().map(|it| it.1.drift.len()).sum::<usize>();
+        let drift = (within + self.service.operations.fleet_drift().len()) as u64;
         let mark = self.of_all_nodes(|_| true).0.if_met(drift == 0);
         let settings = if drift == 0 {
             "Their settings agree".into()
