@@ -315,6 +315,7 @@ fn holder(address: String, change: Option<HolderChange>, access: &Access) -> any
         if let Some(since) = it.since {
             println!("only administrators see mail to {} from before {since}", it.newest.join(", "));
         }
+        it.warnings.iter().for_each(|text| println!("{text}"));
     });
     Ok(())
 }

@@ -7,8 +7,10 @@ use holdfast_core::queue::named_setting::{NamedSetting, NamedValues, text_of};
 use holdfast_core::queue::record_change::RouteWrite;
 use holdfast_core::queue::tables::routes::RouteChange;
 use holdfast_relay::tenancy::domain::Domain;
+use holdfast_relay::tenancy::filter::place::holder_of;
 use holdfast_relay::tenancy::{
-    DomainAccess, Permission, ServiceError, ServiceResult, Transaction, Version, View, alias, sentence,
+    DomainAccess, Permission, ServiceError, ServiceResult, Transaction, Version, View, alias, beginnings,
+    sentence,
 };
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize, Serializer};
@@ -96,6 +98,14 @@ impl Caller {
         alias::normalize(&mut now).map_err(invalid)?;
         if now == was {
             return Ok((ShownSettings(now), Vec::new()));
+        }
+        if access.is_owner() {
+            beginnings::follow_route(
+                tx,
+                &holder_of(&access.domain),
+                [&was, &now],
+                self.service.beginning_now(),
+            )?;
         }
         if now.alias_of != was.alias_of {
             if (DomainSettings { alias_of: was.alias_of.clone(), ..now.clone() }) != was {

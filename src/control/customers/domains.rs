@@ -274,7 +274,7 @@ impl Caller {
             self.principal.has(Permission::RouteChange) && self.principal.has(Permission::MailboxesChange);
         for (alias, former) in self.service.aliases_among([&access.domain.name].into_iter()) {
             if main.is_none() && may_end {
-                self.service.copy_settings(LifeEvent::AliasEnds, &former, &alias).await?;
+                self.service.inherit(&former, &alias).await?;
             }
         }
         // The change itself refuses a wrong main domain.
@@ -349,6 +349,7 @@ impl Caller {
         if !update.settings.0.contains_key("alias_of") {
             return Ok(updated);
         }
+        self.service.after_dropping(&updated.value.name).await?;
         // The status follows an alias only once that is committed.
         let committed = self.read(|view| {
             let access = self.principal.domain(view, customer, domain, Permission::DomainChange)?;

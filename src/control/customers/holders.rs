@@ -14,7 +14,7 @@ use holdfast_relay::tenancy::directory::feed::Feed;
 use holdfast_relay::tenancy::filter::moving::{self, Mailboxes};
 use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::{
-    Permission, ServiceError, ServiceResult, Timestamp, Version, Versioned, View, alias, sentence,
+    Permission, ServiceError, ServiceResult, Timestamp, Version, Versioned, View, alias, sentence, warnings,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,9 @@ pub struct MailboxHolder {
     pub newest: Vec<String>,
     /// True if a directory decides its further addresses.
     pub is_from_directory: bool,
+    /// What a new holder does not end.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The addresses of a mailbox.
@@ -130,6 +133,7 @@ impl Caller {
                 since: beginning.time(),
                 newest: written(&newest),
                 is_from_directory: feed.is_some_and(|it| it.is_confirmed),
+                warnings: warnings::of_accounts(view, &holder, &names).into_iter().collect(),
             };
             Ok(Versioned { version: view.version(&(&value, beginning.at_ms))?, value })
         })
@@ -227,8 +231,11 @@ impl Caller {
     ) -> ServiceResult<Versioned<MailboxHolder>> {
         let Found { holder, names, .. } =
             self.begin_act(place, expected, "Said that somebody new holds").await?;
+        self.service.note_accounts(&holder, &names, true).await?;
         self.service.dismiss_managers(&holder, &names).await?;
         self.service.begin_anew(&holder, &names).await?;
+        // It may be the last address of a mailbox that has left the list.
+        self.service.change_links(&holder, move |links| links.detached(&names[0])).await?;
         self.describe_holder(place, Permission::MailboxesChange)
     }
 
@@ -250,6 +257,7 @@ impl Caller {
         let aliases = Mailboxes::new(names[1..].iter().map(|name| (name, names[0].clone())));
         self.service.repeat(|tx| moving::join_some(tx, &holder, &aliases)).await?;
         self.commit(|tx| beginnings::take_back(tx, &holder, &names, beginning)).await?;
+        self.service.note_accounts(&holder, &names, false).await?;
         self.describe_holder(place, Permission::MailboxesChange)
     }
 }

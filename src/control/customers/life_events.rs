@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_core::queue::feature_level;
 use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::{DomainSettings, feature_level};
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::addresses::{Description, Links, Regrouping, Stored};
 use holdfast_relay::tenancy::beginnings::{self, Beginning};
@@ -15,6 +15,8 @@ use holdfast_relay::tenancy::filter::moving::{self, Mailboxes};
 use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::filter::settings::Exceptions;
 use holdfast_relay::tenancy::life_events::LifeEvent;
+use holdfast_relay::tenancy::person::Person;
+use holdfast_relay::tenancy::relay::own_route;
 use holdfast_relay::tenancy::{ServiceError, ServiceResult, Transaction, lapsed_logins};
 
 use super::context::Service;
@@ -54,10 +56,15 @@ impl Service {
         Ok(())
     }
 
+    /// Returns a beginning that follows all mail so far.
+    pub(super) fn beginning_now(&self) -> Beginning {
+        let index = *self.operations.cluster.applied().borrow();
+        Beginning { at_ms: clock::wall().timestamp_millis() as u64, index }
+    }
+
     /// Marks that `names` begin now, or for `None` all mailboxes.
     async fn mark(&self, holder: &Holder, names: Option<&[String]>) -> ServiceResult<Beginning> {
-        let index = *self.operations.cluster.applied().borrow();
-        let now = Beginning { at_ms: clock::wall().timestamp_millis() as u64, index };
+        let now = self.beginning_now();
         let parts = names.map_or(vec![None], |all| all.chunks(beginnings::NAMES_MAX).map(Some).collect());
         for part in parts {
             self.commit(|tx| beginnings::mark(tx, holder, part, now)).await?;
@@ -70,12 +77,34 @@ impl Service {
         if names.is_empty() {
             return Ok(());
         }
-        let (now, all) = (self.mark(holder, Some(names)).await?, names.to_vec());
+        let now = self.mark(holder, Some(names)).await?;
         self.end_logins(holder, names).await?;
+        self.set_aside(holder, names.to_vec(), now).await
+    }
+
+    async fn set_aside(&self, holder: &Holder, all: Vec<String>, now: Beginning) -> ServiceResult<()> {
+        if all.is_empty() {
+            return Ok(());
+        }
         let all = in_background(move || Mailboxes::new(all.iter().map(|name| (name, ())))).await?;
         self.repeat(|tx| {
             moving::set_aside_some(tx, holder, &all, now.at_ms);
             Ok(())
+        })
+        .await
+    }
+
+    /// Notes whether somebody else may get the mail for the accounts with the addresses `names`.
+    pub(super) async fn note_accounts(
+        &self,
+        holder: &Holder,
+        names: &[String],
+        has_lost_address: bool,
+    ) -> ServiceResult<()> {
+        self.repeat(|tx| {
+            let all = Person::with_addresses(tx, holder, names)?.into_iter();
+            all.filter(|it| it.has_lost_address != has_lost_address)
+                .try_for_each(|it| Person { has_lost_address, ..it }.save(tx))
         })
         .await
     }
@@ -100,8 +129,56 @@ impl Service {
     /// Lets all mailboxes of a domain begin now, each by itself.
     async fn begin_list(&self, holder: &Holder) -> ServiceResult<()> {
         self.mark(holder, None).await?;
-        self.change_links(holder, |_| Links::default()).await?;
+        self.part_addresses(holder, holder).await?;
         self.end_logins(holder, &[]).await
+    }
+
+    /// Parts the addresses that the list of `from` joins. In `holder` each keeps the settings and blocks.
+    async fn part_addresses(&self, holder: &Holder, from: &Holder) -> ServiceResult<()> {
+        let stored = self.read(|view| Ok(Stored::read(view, from)))?;
+        let plan = |links: Links| (Mailboxes::with_addresses(&links.further_addresses()), links.parted());
+        let (further, parted) = in_background(move || stored.links().map(plan)).await??;
+        self.repeat(|tx| moving::hand_down_some(tx, holder, &further)).await?;
+        self.change_links(holder, move |_| parted.clone()).await
+    }
+
+    /// Follows a change that may have deleted the domain's own list.
+    pub async fn after_dropping(&self, domain: &str) -> ServiceResult<()> {
+        let has_list = self.read(|view| Ok(view.queue().mailbox_lists().contains_key(domain)))?;
+        match self.holder_of(domain)?.filter(|_| !has_list) {
+            Some(holder) => self.part_addresses(&holder, &holder).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Gives an `alias` that ends the settings which it had through its `main` domain.
+    pub(super) async fn inherit(&self, main: &Holder, alias: &Holder) -> ServiceResult<()> {
+        self.copy_settings(LifeEvent::AliasEnds, main, alias).await?;
+        self.part_addresses(alias, main).await
+    }
+
+    /// Returns the settings of those `domains` that are customers'.
+    pub fn routes_among<'a>(
+        &self,
+        domains: impl Iterator<Item = &'a String>,
+    ) -> Vec<(Holder, DomainSettings)> {
+        let with_route = |domain: &String| {
+            let route = self.read(|view| Ok(own_route(view, domain).cloned())).ok()?;
+            Some((self.holder_of(domain).ok()??, route.unwrap_or_default()))
+        };
+        domains.filter_map(with_route).collect()
+    }
+
+    /// Follows an operator's change of routes, which had the settings `before`.
+    pub async fn after_routing(&self, before: &[(Holder, DomainSettings)]) -> ServiceResult<()> {
+        for (holder, was) in before {
+            self.commit(|tx| {
+                let now = own_route(tx, &holder.domain).cloned().unwrap_or_default();
+                beginnings::follow_route(tx, holder, [was, &now], self.beginning_now())
+            })
+            .await?;
+        }
+        Ok(())
     }
 
     /// Precedes a change of a domain's list. Each of the `names` that is not in it yet begins now.
@@ -114,6 +191,7 @@ impl Service {
         let Some(holder) = self.holder_of(domain)? else { return Ok(()) };
         if !removed.is_empty() {
             let departures = Vec::from_iter(removed.iter().filter_map(|name| beginnings::departure(name)));
+            self.commit(|tx| beginnings::start(tx, &holder, self.beginning_now())).await?;
             self.mark(&holder, Some(&departures)).await?;
         }
         // An alias refuses the change, unless the same request ends it.
@@ -136,13 +214,12 @@ impl Service {
 
     /// Follows the removal of `names` from a domain's list.
     pub async fn after_removing(&self, domain: &str, names: &[String]) -> ServiceResult<()> {
-        match self.holder_of(domain)?.filter(|_| !names.is_empty()) {
-            Some(holder) => self.dismiss_managers(&holder, names).await,
-            None => Ok(()),
-        }
+        let Some(holder) = self.holder_of(domain)?.filter(|_| !names.is_empty()) else { return Ok(()) };
+        self.note_accounts(&holder, names, true).await?;
+        self.dismiss_managers(&holder, names).await
     }
 
-    async fn change_links(
+    pub(super) async fn change_links(
         &self,
         holder: &Holder,
         change: impl Fn(Links) -> Links + Clone + Send + 'static,
@@ -204,7 +281,9 @@ impl Service {
         if self.read(|view| Ok(view.queue().level()))? < feature_level::HOLDERS {
             return Ok(());
         }
-        let Regrouping { links, reassigned, redirected, joined } = plan;
+        let Regrouping { links, reassigned, redirected, joined, new_aliases } = plan;
+        self.note_accounts(holder, &reassigned, true).await?;
+        self.set_aside(holder, new_aliases, self.beginning_now()).await?;
         self.begin_anew(holder, &reassigned).await?;
         // This ends the links in the digests that a group's members or former managers have.
         self.mark(holder, Some(&redirected)).await?;
@@ -249,7 +328,7 @@ impl Service {
             let has_ended =
                 |view: &holdfast_relay::tenancy::View<'_>| Ok(place::followed(view, alias) == *alias);
             if self.read(has_ended)? {
-                self.copy_settings(LifeEvent::AliasEnds, main, alias).await?;
+                self.inherit(main, alias).await?;
                 if self.read(|view| Ok(view.queue().list_for(&alias.domain).is_some()))? {
                     self.begin_list(alias).await?;
                 }

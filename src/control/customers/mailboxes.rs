@@ -8,7 +8,7 @@ use holdfast_core::queue::record_change::ListWrite;
 use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList, address};
 use holdfast_relay::import::export;
 use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
-use holdfast_relay::tenancy::addresses::{Description, Stored};
+use holdfast_relay::tenancy::addresses::{self, Description};
 use holdfast_relay::tenancy::directory::feed::Feed;
 use holdfast_relay::tenancy::filter::place::holder_of;
 use holdfast_relay::tenancy::mailboxes::{
@@ -163,9 +163,13 @@ impl Caller {
                 self.current_list(tx, customer, domain, Permission::MailboxesChange)?;
             version.check(expected)?;
             feed.map_or(Ok(()), |feed| Err(feed.refusal()))?;
-            let Some(list) = list else { return Ok(()) };
-            let domain = access.domain.name.clone();
-            tx.change_list(ListWrite { domain, change: ListChange::Drop, only_if: list.changed_by });
+            let name = access.domain.name.clone();
+            let Some(list) = list else { return Ok(name) };
+            tx.change_list(ListWrite {
+                domain: name.clone(),
+                change: ListChange::Drop,
+                only_if: list.changed_by,
+            });
             tx.delete(&LastChange::key(&access.domain));
             self.record(
                 tx,
@@ -174,9 +178,10 @@ impl Caller {
                     .event(format!("Deleted the list of {}", mailboxes(list.len())))
                     .under(Topic::Mailboxes),
             );
-            Ok(())
+            Ok(name)
         });
-        dropped.await.map(|_| warnings)
+        self.service.after_dropping(&dropped.await?.0).await.map_err(interrupted)?;
+        Ok(warnings)
     }
 
     /// Warns of the deletion of the whole list.
@@ -252,7 +257,7 @@ impl Caller {
             let (regrouping, _) =
                 self.service.plan_regrouping(&holder, description, [added, removed]).await?;
             planned.plan.warnings.extend(warnings::of_regrouping(&holder, &regrouping));
-        } else if is_whole && self.read(|view| Ok(Stored::read(view, &holder) != Stored::default()))? {
+        } else if is_whole && self.read(|view| addresses::count_further(view, &holder))? > 0 {
             let text = "This list names no further addresses, so those that are joined stay joined. Part them on their mailbox's page.";
             planned.plan.warnings.push(text.into());
         }

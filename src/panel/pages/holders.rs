@@ -37,7 +37,7 @@ async fn show(cx: Context) -> PageResult {
         (form.textarea("aliases", "Further addresses").hint(hint).rows(3).optional())
         @if !holder.is_from_directory {
             (form.checkbox("same_person", "The addresses that I add were already this person's")
-                .hint("Its user then sees their earlier mail. Leave this off for the address of a former colleague."))
+                .hint("Its user then sees their mail from the time at which each entered the list. Leave this off for the address of a former colleague."))
         }
         (form.checkbox("is_group", "This is a group").hint("Its members get no digests, and cannot log in as the group."))
         (form.textarea("managers", "The group's managers").hint("They get its digests. Without any, the quarantine managers do.").rows(2).optional())
@@ -53,9 +53,11 @@ async fn show(cx: Context) -> PageResult {
             p { "Its user sees all of its quarantine, log and activity." }
         }
         @if may_change {
+            (ui::warnings(&holder.warnings))
             (ui::details("Somebody new has this address…", html! {
-                p { "They will see nothing from before. The former holder is logged out, the links in their digests end, and "
-                    "their senders and settings are set aside for 30 days." }
+                p { "They will see nothing from before in the panel. The former holder is logged out, the links in their digests end, and "
+                    "their senders and settings are set aside for 30 days. Mail that still waits for your server is delivered "
+                    "to the address, whoever has it then." }
                 (act("new", "Give it to a new holder"))
             }))
             @if holder.since.is_some() {

@@ -124,6 +124,32 @@ pub fn count_people(view: &View<'_>, holder: &Holder) -> ServiceResult<usize> {
     Ok(list.len() - others.count() - usize::from(list.has("")))
 }
 
+/// Counts the further addresses in the list that a domain follows.
+pub fn count_further(view: &View<'_>, holder: &Holder) -> ServiceResult<usize> {
+    let links = Stored::read(view, &place::followed(view, holder)).links()?;
+    Ok(links.further_addresses().values().flatten().filter(|name| is_listed(view, holder, name)).count())
+}
+
+/// Sorts the names of `main` into those that are the same person's in a domain's own list, and the others.
+pub fn compare_lists<'a>(
+    view: &View<'a>,
+    holder: &Holder,
+    main: &str,
+) -> ServiceResult<(Vec<&'a str>, Vec<&'a str>)> {
+    let lists = view.queue().mailbox_lists();
+    let Some((own, theirs)) = lists.get(&holder.domain).zip(lists.get(main)) else {
+        return Ok(Default::default());
+    };
+    let old = Stored::read(view, holder).links()?;
+    let new = Stored::read(view, &Holder { domain: main.into(), ..holder.clone() }).links()?;
+    let is_common = |name: &&str| {
+        let before = old.mailbox_of(name, &|it| own.has(it));
+        let [now, of_before] = [*name, before].map(|name| new.mailbox_of(name, &|it| theirs.has(it)));
+        own.has(name) && now == of_before && old.is_group(before) == new.is_group(now)
+    };
+    Ok(theirs.names().partition(is_common))
+}
+
 /// A copy of a domain's records, so that the work on them does not hold up the queue.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Stored(BTreeMap<String, Vec<u8>>);
@@ -226,6 +252,8 @@ pub struct Regrouping {
     pub redirected: Vec<String>,
     /// Each mailbox that becomes a further address, with the mailbox that gets its settings.
     pub joined: BTreeMap<String, String>,
+    /// The further addresses that enter the list. They bring no settings from an earlier list.
+    pub new_aliases: Vec<String>,
 }
 
 impl Links {
@@ -257,6 +285,29 @@ impl Links {
             }
         });
         self
+    }
+
+    /// Ends the link of the address `name` to a mailbox.
+    pub fn detached(mut self, name: &str) -> Links {
+        self.by_name.retain(|it, link| it != name || !matches!(link, Link::AliasOf(_)));
+        self
+    }
+
+    /// Returns the further addresses of each mailbox that has any.
+    pub fn further_addresses(&self) -> BTreeMap<&String, Vec<&String>> {
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        for (name, link) in &self.by_name {
+            if let Link::AliasOf(main) = link {
+                all.entry(main).or_default().push(name);
+            }
+        }
+        all
+    }
+
+    /// Makes each address a mailbox by itself. Each address of a group stays one, without managers.
+    pub fn parted(&self) -> Links {
+        let groups = self.by_name.keys().filter(|name| self.is_group(self.former_mailbox(name)));
+        Links { is_whole: false, by_name: groups.map(|it| (it.clone(), Link::Group(Vec::new()))).collect() }
     }
 
     /// Merges the records of two sides of a divided fleet. A link needs both; a group stays one.
@@ -383,6 +434,7 @@ impl Links {
             }
         }
         redirected.extend(links.dismiss(&reassigned));
-        Regrouping { links, reassigned, redirected, joined }
+        let new_aliases = added.iter().filter(|name| links.former_mailbox(name) != *name).cloned().collect();
+        Regrouping { links, reassigned, redirected, joined, new_aliases }
     }
 }

@@ -5,11 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_core::queue::Message;
 use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::settings::Delimiter;
+use holdfast_core::queue::{DomainSettings, Message};
 use serde::{Deserialize, Serialize};
 
 use super::activity::RETENTION_DAYS;
+use super::addresses;
 use super::error::ServiceResult;
 use super::filter::place;
 use super::kind::Kind;
@@ -26,7 +28,7 @@ pub const NAMES_MAX: usize = 1500;
 const MARK_NAMES: usize = 6;
 /// Records of one customer beyond which a domain's oldest becomes a mark for all its mailboxes.
 const PAGES_MAX: usize = 1000;
-/// The name that stands for all addresses that left the list before it had marks.
+/// The name that stands for all addresses that left the list before it had marks, or were no subaddresses yet.
 const UNKNOWN_DEPARTURES: &str = "\n";
 
 /// A moment in a mailbox's life. The default is before all mail.
@@ -137,6 +139,33 @@ pub fn of_subaddress(view: &View<'_>, holder: &Holder, name: &str, typed: &str) 
     longer.try_fold(first, |latest, it| Ok(latest.max(of(view, holder, &it)?)))
 }
 
+/// Hides the earlier mail that a change of a domain's settings would give to somebody else.
+pub fn follow_route(
+    tx: &mut Transaction<'_>,
+    holder: &Holder,
+    [was, now]: [&DomainSettings; 2],
+    beginning: Beginning,
+) -> ServiceResult<()> {
+    let [had_hyphen, has_hyphen] = [was, now].map(|it| it.subaddress_delimiter != Delimiter::Plus);
+    match &now.alias_of {
+        Some(main) if now.alias_of != was.alias_of => {
+            let (common, others) = addresses::compare_lists(tx, holder, main)?;
+            // One mark holds either list, or else hides too much.
+            let is_for_all = common.len() <= NAMES_MAX || others.len() > NAMES_MAX;
+            let names =
+                if is_for_all { common } else { others }.into_iter().take(NAMES_MAX).map(hash).collect();
+            add(tx, holder, Mark { beginning, is_for_all, names })
+        }
+        None if has_hyphen && !had_hyphen => mark(tx, holder, Some(&[UNKNOWN_DEPARTURES.into()]), beginning),
+        _ => Ok(()),
+    }
+}
+
+/// Gives a domain its first mark, so that later changes of its list hide nothing but their own names.
+pub fn start(tx: &mut Transaction<'_>, holder: &Holder, now: Beginning) -> ServiceResult<()> {
+    if tx.names(&pages(holder)).is_empty() { mark(tx, holder, Some(&[]), now) } else { Ok(()) }
+}
+
 /// Marks up to [`NAMES_MAX`] `names`, or for `None` all mailboxes of the domain.
 pub fn mark(
     tx: &mut Transaction<'_>,
@@ -144,13 +173,17 @@ pub fn mark(
     names: Option<&[String]>,
     beginning: Beginning,
 ) -> ServiceResult<()> {
-    let (prefix, hashes) = (pages(holder), names.into_iter().flatten().map(|name| hash(name)));
-    let new = Mark { beginning, is_for_all: names.is_none(), names: hashes.collect() };
+    let hashes = names.into_iter().flatten().map(|name| hash(name));
+    add(tx, holder, Mark { beginning, is_for_all: names.is_none(), names: hashes.collect() })
+}
+
+fn add(tx: &mut Transaction<'_>, holder: &Holder, new: Mark) -> ServiceResult<()> {
+    let (prefix, beginning) = (pages(holder), new.beginning);
     tx.guard(&prefix);
     let all = tx.names(&prefix);
     let last = all.last().cloned().unwrap_or_else(|| format!("{:08}", 0));
     let (mut name, mut page) = (last.clone(), tx.get(&prefix.key(&last))?.unwrap_or_default());
-    if all.is_empty() && names.is_some() {
+    if all.is_empty() && !new.is_for_all {
         let beginning = unknown_departure(tx, holder)?.min(beginning);
         page.marks.insert(Mark { beginning, is_for_all: false, names: [hash(UNKNOWN_DEPARTURES)].into() });
     }

@@ -158,6 +158,7 @@ pub fn invite(tx: &mut Transaction<'_>, field: &str, invitee: Invitee) -> Servic
         invitation: None,
         inviter: None,
         withheld: None,
+        has_lost_address: false,
         created_at: tx.now(),
     };
     tx.put(&address_key, &person.reference())?;

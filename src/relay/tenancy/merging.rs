@@ -157,6 +157,7 @@ fn fewer_rights(a: &mut Person, b: &mut Person) -> Person {
         a.clone()
     };
     (kept.role, kept.us_person) = (lower.role, a.us_person && b.us_person);
+    kept.has_lost_address = a.has_lost_address || b.has_lost_address;
     kept.withheld = a.withheld.into_iter().chain(b.withheld).min();
     kept.domains = if higher.domains.is_empty() { lower.domains.clone() } else { &a.domains & &b.domains };
     if a.key_epoch == b.key_epoch {

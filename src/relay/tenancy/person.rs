@@ -4,17 +4,20 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_core::queue::quarantine::Holder;
 use serde::{Deserialize, Serialize};
 
 use super::activity::{Actor, ActorKind};
 use super::error::ServiceResult;
-use super::ids::{PersonId, Realm};
+use super::filter::place;
+use super::ids::{CustomerId, PersonId, Realm};
 use super::kind::Kind;
 use super::permission::{Detail, Role};
 use super::record::{Key, Prefix};
 use super::secret;
 use super::timestamp::Timestamp;
 use super::transaction::Transaction;
+use super::view::View;
 
 /// Most people in one realm.
 pub const PEOPLE_MAX: usize = 200;
@@ -115,6 +118,9 @@ pub struct Person {
     /// The least that the account does not see of mail, because staff may hold it. The customer can lift that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub withheld: Option<Detail>,
+    /// True if the address has left its list or got a new holder, so that somebody else may get its mail.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_lost_address: bool,
     /// The time of the first invitation.
     pub created_at: Timestamp,
 }
@@ -128,6 +134,20 @@ impl Person {
     /// Returns the key of a person.
     pub fn key(realm: &Realm, id: &PersonId) -> Key<Person> {
         Self::prefix(realm).key(id.as_str())
+    }
+
+    /// Lists the customer's people whose address is one of `names`, in the holder's domain or its aliases.
+    pub fn with_addresses(view: &View<'_>, holder: &Holder, names: &[String]) -> ServiceResult<Vec<Person>> {
+        let Some(customer) = CustomerId::parse(&holder.customer) else { return Ok(Vec::new()) };
+        let (family, names) =
+            (place::family(view, holder), BTreeSet::from_iter(names.iter().map(String::as_str)));
+        let mut all = view.all(&Person::prefix(&Realm::Customer(customer)))?;
+        all.retain(|it| {
+            it.address.rsplit_once('@').is_some_and(|(name, domain)| {
+                names.contains(name) && family.iter().any(|it| it.domain == domain)
+            })
+        });
+        Ok(all)
     }
 
     /// Returns a reference to the person.

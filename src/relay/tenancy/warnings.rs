@@ -5,7 +5,7 @@ use holdfast_core::queue::quarantine::{Holder, Position};
 use holdfast_core::queue::tables::mailboxes::{MailboxList, address};
 use holdfast_core::text::thousands;
 
-use super::addresses::Regrouping;
+use super::addresses::{self, Regrouping};
 use super::api_key::ApiKey;
 use super::error::ServiceResult;
 use super::filter::place;
@@ -90,7 +90,30 @@ pub fn of_mailboxes(view: &View<'_>, holder: &Holder, names: Option<&[String]>) 
             messages(count)
         )
     };
-    Vec::from_iter((count > 0).then(text))
+    let rest = names.map_or_else(|| of_parting(view, holder), |names| of_accounts(view, holder, names));
+    (count > 0).then(text).into_iter().chain(rest).collect()
+}
+
+/// Warns of the end of a list, with which its further addresses part from their mailboxes.
+fn of_parting(view: &View<'_>, holder: &Holder) -> Option<String> {
+    let count = addresses::count_further(view, holder).ok().filter(|count| *count > 0)?;
+    Some(format!(
+        "This parts {} from the mailboxes. Each keeps the settings and, within your quota, the blocks. Groups lose their managers.",
+        number(count, "further address|further addresses")
+    ))
+}
+
+/// Warns of the accounts that have one of the addresses `names`, which may change hands.
+pub fn of_accounts(view: &View<'_>, holder: &Holder, names: &[String]) -> Option<String> {
+    let found =
+        Vec::from_iter(Person::with_addresses(view, holder, names).ok()?.into_iter().map(|it| it.address));
+    (!found.is_empty()).then(|| {
+        format!(
+            "An account in the panel has the address {}. It outlives the mailbox and its holder, but then gets no senders or subjects by mail. If its owner has \
+             left, remove it under People.",
+            found.join(", and another ")
+        )
+    })
 }
 
 /// Warns of the addresses that pass from one person to another, and of those that join a mailbox.
@@ -154,14 +177,18 @@ pub fn of_new_alias(view: &View<'_>, holder: &Holder, main: &str) -> ServiceResu
         own.quarantine_days.0,
         messages(quarantined(view, holder))
     );
-    let shared = format!(
-        "Each user of {} will see the log and the quarantine ({}) of the same name in this domain. First check that \
-         no name is another person's here.",
-        main.domain,
-        number(quarantined(view, holder), "message|messages")
-    );
+    let (has_list, earlier) = (view.queue().list_for(&holder.domain).is_some(), quarantined(view, holder));
+    let shared = match view.queue().mailbox_lists().contains_key(&holder.domain) {
+        true => format!(
+            "Each user of {} will see the log and the quarantine ({}) of the same name in this domain's list. First \
+             check that no name is another person's here.",
+            main.domain,
+            number(earlier, "message|messages")
+        ),
+        false => format!("Only administrators will see the earlier log and {}.", messages(earlier)),
+    };
     let cases = [
-        (view.queue().list_for(&holder.domain).is_some() || quarantined(view, holder) > 0, shared),
+        (has_list || earlier > 0, shared),
         (own.require_sender_tls && !new.require_sender_tls, "Senders no longer have to use TLS.".into()),
         (
             (own.tls, own.tls_min, &own.pins) != (new.tls, new.tls_min, &new.pins),
@@ -194,7 +221,8 @@ pub fn of_ended_alias(view: &View<'_>, holder: &Holder) -> Vec<String> {
             number(count, "mailbox|mailboxes")
         )
     };
-    Vec::from_iter(view.queue().list_for(&holder.domain).map(MailboxList::len).map(text))
+    let list = view.queue().list_for(&holder.domain).map(MailboxList::len).map(text);
+    list.into_iter().chain(of_parting(view, holder)).collect()
 }
 
 /// Warns of a person's removal.

@@ -34,6 +34,8 @@ struct Model {
     mails: Vec<Mail>,
     owner: usize,
     has_alias: bool,
+    /// The step at which the alias last began or ended.
+    alias_changed: usize,
     hides_from_users: bool,
     listed: BTreeSet<Name>,
     /// The mailbox of each further address.
@@ -60,7 +62,7 @@ impl Model {
     fn is_for_user(&self, mail: &Mail) -> bool {
         mail.customer == self.owner
             && !self.hides_from_users
-            && (self.has_alias || !mail.is_to_alias)
+            && (!mail.is_to_alias || self.has_alias && self.alias_changed < mail.step)
             && self.listed.contains(mail.name)
             && self.beginning(mail.name) < Some(mail.step)
     }
@@ -186,7 +188,7 @@ impl World {
     }
 
     fn toggle_alias(&mut self) {
-        self.model.has_alias ^= true;
+        (self.model.has_alias, self.model.alias_changed) = (!self.model.has_alias, self.step);
         let path = format!("{}/domains/{ALIAS}", self.tenant().path);
         self.panel
             .api()
@@ -241,6 +243,8 @@ impl World {
             12 => {
                 self.panel.api().post(&self.mailbox_path(name, "/holder/new"), Value::Null).assert_ok();
                 self.begin(&self.model.addresses(name), self.step);
+                let mailbox = self.model.mailbox(name);
+                self.model.mains.remove(mailbox);
             }
             13 => self.undo(name),
             14 | 15 => self.join(name, other),

@@ -6,6 +6,7 @@ mod journey;
 mod judging;
 mod life_events;
 mod outages;
+mod parting;
 mod people;
 mod quoting;
 mod rights;

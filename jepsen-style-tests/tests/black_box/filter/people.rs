@@ -21,17 +21,17 @@ pub(super) fn clinic(names: &[&str]) -> (Panel, Tenant) {
 }
 
 /// Sends a message through a node that has all changes so far.
-fn send(panel: &Panel, sender: &str, to: &str, text: &str) -> Result<String, String> {
+pub(super) fn send(panel: &Panel, sender: &str, to: &str, text: &str) -> Result<String, String> {
     panel.api().on(1).get("/customers").assert_ok();
     panel.stranger(1).send(sender, to, &letter(to, "Test", text).replace(STRANGER, sender))
 }
 
-fn upload(panel: &Panel, tenant: &Tenant, file: &str) -> Response {
+pub(super) fn upload(panel: &Panel, tenant: &Tenant, file: &str) -> Response {
     let request = Request::new("PUT", &format!("{}/mailboxes?force=true", tenant.domain_path));
     panel.api().send(request.header("If-Match", "*").body("text/csv", file.as_bytes())).assert_ok()
 }
 
-fn warnings(answer: &Response) -> String {
+pub(super) fn warnings(answer: &Response) -> String {
     answer.header("warnings").map_or_else(|| answer.json()["warnings"].to_string(), String::from)
 }
 

@@ -25,9 +25,11 @@ use holdfast_relay::tenancy::filter::digest::{Cursor, Mark, Reader, Round};
 use holdfast_relay::tenancy::filter::settings::{DomainFilter, Exceptions};
 use holdfast_relay::tenancy::filter::{link, place};
 use holdfast_relay::tenancy::mail::Mail;
+use holdfast_relay::tenancy::person::PersonRef;
 use holdfast_relay::tenancy::zone::Zone;
 use holdfast_relay::tenancy::{
-    CustomerId, ServiceError, ServiceResult, Timestamp, View, addresses, beginnings, mailbox_user, outbox,
+    CustomerId, Realm, ServiceError, ServiceResult, Timestamp, View, addresses, beginnings, mailbox_user,
+    outbox,
 };
 
 use super::digest_text::Digest;
@@ -307,6 +309,13 @@ impl Digests<'_> {
         Ok(())
     }
 
+    /// True if somebody else may get the mail for a manager's account.
+    fn has_lost_address(&self, view: &View<'_>, to: &Mailbox) -> ServiceResult<bool> {
+        let key = PersonRef::address_key(&to.to_string(), &Realm::Customer(self.customer.clone()));
+        let account = view.get(&key)?.map(|it| view.get(&it.key())).transpose()?.flatten();
+        Ok(account.is_some_and(|it| it.has_lost_address))
+    }
+
     /// Writes a digest; `None` if the reader has lost the right to it, or is served by another cursor.
     fn mail(
         &self,
@@ -338,8 +347,9 @@ impl Digests<'_> {
         };
         let Ok(to) = Mailbox::parse_international(&address) else { return Ok(None) };
         // Senders and subjects never leave the customer's own domains.
+        let home = Holder { customer: customer.to_string(), domain: to.domain().into() };
         let is_inside =
-            place::is_owned(view, &Holder { customer: customer.to_string(), domain: to.domain().into() })?;
+            place::is_owned(view, &home)? && !(is_for_manager && self.has_lost_address(view, &to)?);
         let (record, mut lines) =
             (Customer::load(view, customer)?.ok_or(ServiceError::NotFound)?, Vec::new());
         let mut manages = BTreeMap::new();

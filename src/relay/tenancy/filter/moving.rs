@@ -1,4 +1,4 @@
-//! Pure. Sets aside, brings back, joins and copies the filter's records at a life event.
+//! Pure. Sets aside, brings back, joins, parts and copies the filter's records at a life event.
 //!
 //! Each function does what fits into a log entry. The caller repeats it until it writes nothing.
 
@@ -50,6 +50,14 @@ impl Found {
 
     fn key(&self) -> String {
         format!("{}{}", place::prefix::<()>(self.kind, &self.holder).as_str(), self.rest)
+    }
+}
+
+impl Mailboxes<Mailboxes<String>> {
+    /// Hashes the names of mailboxes, each with its further addresses.
+    pub fn with_addresses(all: &BTreeMap<&String, Vec<&String>>) -> Self {
+        let hashed = |names: &[&String]| Mailboxes::new(names.iter().map(|it| (*it, it.to_string())));
+        Mailboxes::new(all.iter().map(|(main, names)| (*main, hashed(names))))
     }
 }
 
@@ -141,6 +149,43 @@ pub fn join_some(tx: &mut Transaction<'_>, holder: &Holder, names: &Mailboxes<St
         let value = joined(new.kind, tx.bytes(&new.key()), &new.value)?;
         tx.write(&new.key(), Some(value), None);
     }
+    Ok(())
+}
+
+/// Copies the settings and the blocks of each mailbox in `names` to its further addresses, which part from it.
+pub fn hand_down_some(
+    tx: &mut Transaction<'_>,
+    holder: &Holder,
+    names: &Mailboxes<Mailboxes<String>>,
+) -> ServiceResult<()> {
+    let (records, family, mut writes) = (tx.queue().records(), place::family(tx, holder), Vec::new());
+    for (kind, holder) in family.iter().flat_map(|it| [(Kind::Mailbox, it), (Kind::Sender, it)]) {
+        let (prefix, before) = (place::prefix::<()>(kind, holder), writes.len());
+        for (rest, value) in tx.scan(prefix.as_str(), None) {
+            let main = rest.split('/').next().unwrap_or_default();
+            let Some(further) = names.0.get(main).filter(|_| writes.len() < STEP.0) else { continue };
+            if kind == Kind::Sender && !decode::<SenderEntry>(value)?.blocks() {
+                continue;
+            }
+            for (segment, name) in &further.0 {
+                let key = format!("{}{segment}{}", prefix.as_str(), &rest[main.len()..]);
+                let copy = match kind {
+                    Kind::Mailbox => {
+                        encode_new(&MailboxWithExceptions { name: name.clone(), ..decode(value)? })
+                    }
+                    _ => value.to_vec(),
+                };
+                let present = records.get(&key).map(|it| &it.value[..]);
+                let new = joined(kind, present, &copy)?;
+                writes.extend((present != Some(&new[..])).then_some((key, new)));
+            }
+        }
+        // A refusal would leave the domain without a list.
+        if place::check_quota(tx, kind, holder, (writes.len() - before, RECORDS_MAX / 2), "").is_err() {
+            writes.truncate(before);
+        }
+    }
+    writes.into_iter().for_each(|(key, value)| tx.write(&key, Some(value), None));
     Ok(())
 }
 

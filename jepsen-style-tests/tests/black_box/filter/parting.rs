@@ -1,0 +1,139 @@
+//! What is known of a mailbox outlives its list, and a change of the domain gives its mail to nobody else.
+
+use jepsen_style_tests::panel::filter::STRANGER;
+use jepsen_style_tests::panel::{PATIENCE, Panel, Person, Tenant};
+use jepsen_style_tests::tools::wait_for;
+use serde_json::{Value, json};
+
+use super::people::{clinic, send, upload, warnings};
+use super::{ANN, BOB, assert_has};
+use crate::authentication::said;
+
+const NAMES: [&str; 5] = ["ann", "kim", "kim.ray", "ward", "ward3"];
+
+fn join(panel: &Panel, tenant: &Tenant, name: &str, update: Value) {
+    panel.api().put(&format!("{}/mailboxes/{name}/holder", tenant.domain_path), update).assert_ok();
+}
+
+fn second_domain(panel: &Panel, acme: &Tenant) -> Tenant {
+    let mut old = acme.clone();
+    (old.domain, old.domain_path) = ("old.example".into(), panel.domain(acme, "old.example"));
+    panel.api().patch(&old.domain_path, json!({ "mailbox_login": true })).assert_ok();
+    old
+}
+
+/// Checks that a domain which has just lost its list keeps Kim's block and bar, and the group.
+fn assert_protected(panel: &Panel, tenant: &Tenant) {
+    let address = |name: &str| format!("{name}@{}", tenant.domain);
+    assert_has(&send(panel, STRANGER, &address("kim.ray"), "Hello").unwrap_err(), &["blocked sender"]);
+    let imported = upload(panel, tenant, &NAMES.map(address).join("\n"));
+    assert!(!warnings(&imported).contains("stay joined"));
+    let browser = panel.browser();
+    for name in &NAMES[1..] {
+        let form = browser.open("/login/link").form_with("address").set("address", &address(name));
+        browser.submit(form).assert_ok();
+    }
+    panel.mailbox_user(&address("ann"));
+    panel.nodes.wait_drained(PATIENCE);
+    assert_eq!(
+        Vec::from_iter(NAMES[1..].iter().filter(|it| !panel.mails(&address(it)).is_empty())),
+        [&""; 0]
+    );
+}
+
+#[test]
+fn further_addresses_keep_bars_and_blocks_however_their_list_ends() {
+    for by_operator in [false, true] {
+        let (panel, acme) = clinic(&NAMES);
+        let (api, old, kim) =
+            (panel.api(), second_domain(&panel, &acme), format!("{}/mailboxes/kim", acme.domain_path));
+        api.patch(&old.domain_path, json!({ "alias_of": "acme.example" })).assert_ok();
+        join(&panel, &acme, "kim", json!({ "aliases": ["kim.ray"] }));
+        join(&panel, &acme, "ward", json!({ "aliases": ["ward3"], "managers": ["ann"] }));
+        api.put(&format!("{kim}/filter"), json!({ "rights": { "log_in": false } })).assert_ok();
+        api.post(&format!("{kim}/senders"), json!({ "sender": STRANGER, "action": "block" })).assert_ok();
+
+        let ended = match by_operator {
+            true => said(&panel, "route set old.example --alias-of= --json"),
+            false => warnings(&api.patch(&old.domain_path, json!({ "alias_of": null }))),
+        };
+        assert_has(&ended, &["parts 2 further addresses"]);
+        assert_protected(&panel, &old);
+        match by_operator {
+            true => drop(said(&panel, "mailbox drop acme.example")),
+            false => assert_has(
+                &warnings(&api.delete(&format!("{}/mailboxes", acme.domain_path))),
+                &["parts 2 further addresses"],
+            ),
+        }
+        assert_protected(&panel, &acme);
+
+        // Joined again, the address has no copy left that could outlive its mailbox's block.
+        api.delete(&format!("{}/mailboxes", acme.domain_path)).assert_ok();
+        upload(&panel, &acme, "Email,Aliases\nkim@acme.example,kim.ray@acme.example\n");
+        api.delete(&format!("{kim}/senders/{STRANGER}")).assert_ok();
+        api.delete(&format!("{}/mailboxes", acme.domain_path)).assert_ok();
+        send(&panel, STRANGER, "kim.ray@acme.example", "Hello").unwrap();
+    }
+}
+
+#[test]
+fn a_new_alias_shows_earlier_mail_only_to_the_same_person() {
+    let (panel, acme) = clinic(&["ann", "bob", "dan"]);
+    let (api, old, list) = (panel.api(), second_domain(&panel, &acme), format!("{}/quarantine", acme.path));
+    panel.relay_mailboxes(&old, &["ann", "bob", "dan"]);
+    panel.turn_filter_on(&old);
+    join(&panel, &old, "ann", json!({ "aliases": ["dan"] }));
+    ["ann", "bob", "dan"]
+        .iter()
+        .for_each(|it| drop(panel.quarantine(&format!("{it}@old.example"), "Biopsy")));
+    api.delete(&format!("{}/mailboxes/bob?force=true", old.domain_path)).assert_ok();
+    api.patch(&old.domain_path, json!({ "alias_of": "acme.example" })).assert_ok();
+    let users = [ANN, BOB, "dan@acme.example"].map(|it| panel.mailbox_user(it));
+    let sees = |text| users.each_ref().map(|it| it.open(&list).body.contains(text));
+    assert_eq!(sees("Biopsy"), [true, false, false]);
+    panel.quarantine("dan@old.example", "Roster");
+    assert_eq!(sees("Roster"), [false, false, true]);
+
+    api.patch(&old.domain_path, json!({ "alias_of": null })).assert_ok();
+    panel.quarantine("bob@old.example", "Meanwhile");
+    said(&panel, "route set old.example --alias-of acme.example");
+    assert_eq!(sees("Meanwhile"), [false; 3]);
+}
+
+#[test]
+fn a_new_delimiter_puts_no_earlier_mail_into_a_log() {
+    let (panel, acme) = clinic(&["ann"]);
+    upload(&panel, &acme, "ann@acme.example\n*@acme.example\n");
+    let log = format!("{}/logs", acme.path);
+    send(&panel, "before@far.example", "ann-zoe@acme.example", "Hello").unwrap();
+    panel.api().patch(&acme.domain_path, json!({ "subaddress_delimiter": "+-" })).assert_ok();
+    send(&panel, "after@far.example", "ann-news@acme.example", "Hello").unwrap();
+    let ann = panel.mailbox_user(ANN);
+    wait_for("the log", PATIENCE, || ann.open(&log).text().contains("after@"));
+    assert!(panel.api().get(&log).body.contains("before@") && !ann.open(&log).text().contains("before@"));
+}
+
+#[test]
+fn the_new_holder_of_a_managers_address_learns_no_subjects() {
+    let (panel, acme) = clinic(&["ann", "bob"]);
+    let (api, holder) = (panel.api(), format!("{}/mailboxes/ann/holder", acme.domain_path));
+    let manager = json!({ "address": ANN, "role": "quarantine_manager", "domains": ["acme.example"] });
+    let invited = panel.key(&panel.administrator(&acme), &[]).post(&format!("{}/people", acme.path), manager);
+    Person::accept(panel.browser(), &invited.string("/link"), &acme.path, ANN);
+    api.put(&format!("{}/mailboxes/bob/filter", acme.domain_path), json!({ "rights": { "view": false } }))
+        .assert_ok();
+    let is_told = || {
+        panel.quarantine(BOB, "Biopsy");
+        panel.digest(&acme, ANN).body.contains("Biopsy")
+    };
+    assert!(is_told());
+    assert_has(&warnings(&api.post(&format!("{holder}/new"), Value::Null)), &["An account", ANN]);
+    assert!(!is_told());
+    api.post(&format!("{holder}/same"), Value::Null).assert_ok();
+    assert!(is_told());
+    let mailbox = format!("{}/mailboxes/ann?force=true", acme.domain_path);
+    assert_has(&warnings(&api.delete(&mailbox)), &["An account"]);
+    api.put(&mailbox, Value::Null).assert_ok();
+    assert!(!is_told());
+}
