@@ -147,6 +147,10 @@ impl Drop for Postfix {
             .stderr(Stdio::null())
             .status();
         drop(stop);
+        // The master's children end after it, and hold the port until then.
+        let bound = || std::net::TcpListener::bind(("127.0.0.1", self.port));
+        let is_free = || !bound().is_err_and(|error| error.kind() == std::io::ErrorKind::AddrInUse);
+        crate::tools::waited(std::time::Duration::from_secs(10), is_free);
     }
 }
 

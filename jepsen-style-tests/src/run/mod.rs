@@ -58,10 +58,13 @@ pub fn run(options: &Options, workload: Workload, nemeses: &[Nemesis], folder: &
     let listen = if hosts.is_some() { format!("{}:0", Hosts::OUTSIDE) } else { "127.0.0.1:0".into() };
     let (customer, senders_own) = (Customer::start_at(&listen), Customer::start_at(&listen));
     let has_relays = hosts.is_none() && has(|needs| needs == Needs::Links);
+    // The two spare segments count as free, and must not make up the reserve of a full disk.
+    let reserve = format!("reserve_bytes = \"{}MiB\"", if has(Needs::has_small_disks) { 32 } else { 16 });
+    let edit = |id, text| keep_little(id, text).replace("reserve_bytes = \"16MiB\"", &reserve);
     let mut nodes = match hosts {
-        Some(_) => Nodes::prepare_on_hosts(keep_little),
-        None if has_relays => Nodes::prepare(|id, text| relays::behind(id, &keep_little(id, text))),
-        None => Nodes::prepare(keep_little),
+        Some(_) => Nodes::prepare_on_hosts(edit),
+        None if has_relays => Nodes::prepare(|id, text| relays::behind(id, &edit(id, text))),
+        None => Nodes::prepare(edit),
     };
     if hosts.is_none() {
         nodes.end_with_us();
@@ -220,7 +223,7 @@ impl Stage<'_> {
         for (node, status) in broken.ended.iter().filter(|(_, status)| *status != Some(0)) {
             record.note(What::Ended { node: *node, status: *status });
         }
-        std::thread::sleep(nemesis.lasts(random));
+        broken.keep_up(nemesis.lasts(random));
         record.note(What::Away { nodes: Vec::new() });
         {
             let mut nodes = lock(self.nodes);

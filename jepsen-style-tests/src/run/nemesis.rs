@@ -323,6 +323,8 @@ pub struct Broken {
     pub what: String,
     /// Nodes that were told to end, and their exit status.
     pub ended: Vec<(u64, Option<i32>)>,
+    /// The file that fills a disk.
+    filler: Option<PathBuf>,
 }
 
 /// What there is to break.
@@ -368,7 +370,15 @@ impl Nemesis {
         let began = Cell::new(Instant::now());
         let broken = |nodes: &[u64], down: &[u64], what: String| {
             let (began, ended) = (began.get(), Vec::new());
-            Some(Broken { harm: self.harm, began, nodes: nodes.into(), down: down.into(), what, ended })
+            Some(Broken {
+                harm: self.harm,
+                began,
+                nodes: nodes.into(),
+                down: down.into(),
+                what,
+                ended,
+                filler: None,
+            })
         };
         match self.harm {
             Harm::Kill(whom) => {
@@ -523,10 +533,12 @@ impl Nemesis {
             }
             Harm::FillDisk => {
                 let victim = *random.pick(&all);
-                fill(&filler(nodes, victim)).ok()?;
+                let filler = filler(nodes, victim);
+                fill(&filler).ok()?;
                 // Until the leader has handed over there is no room for anybody.
                 let nodes: &[u64] = if Some(victim) == leader { &all } else { &[victim] };
                 broken(nodes, &[], format!("no room on {victim}"))
+                    .map(|it| Broken { filler: Some(filler), ..it })
             }
             Harm::CustomerAway => {
                 world.customer.set_down(true);
@@ -537,6 +549,16 @@ impl Nemesis {
 }
 
 impl Broken {
+    /// Leaves it broken for `time`. A full disk stays full, whatever its node gives back.
+    pub fn keep_up(&self, time: Duration) {
+        let Some(filler) = &self.filler else { return std::thread::sleep(time) };
+        let until = Instant::now() + time;
+        while Instant::now() < until {
+            std::thread::sleep(ms(100));
+            fill(filler).expect("the file is there");
+        }
+    }
+
     /// Mends it.
     pub fn end(&self, world: &mut World<'_>) {
         match self.harm {
@@ -625,7 +647,7 @@ pub(crate) fn filler(nodes: &Nodes, id: u64) -> PathBuf {
 
 /// Takes all the room there is.
 pub(crate) fn fill(path: &Path) -> std::io::Result<()> {
-    let mut file = std::fs::File::create(path)?;
+    let mut file = std::fs::File::options().create(true).append(true).open(path)?;
     let mut piece = vec![1; 1 << 20];
     // A disk that has this much more room is none that was made to be filled.
     while piece.len() >= 4096 && file.metadata()?.len() < DISK_MIB << 20 {
