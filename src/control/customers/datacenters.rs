@@ -79,16 +79,13 @@ fn steering_fault(line: &SteeringLine) -> Option<&'static str> {
     faults.into_iter().find(|(is_present, _)| *is_present).map(|(_, remark)| remark)
 }
 
-/// Words a lost capability, a problem of another cluster's nodes, or the primary's doubts about the settings.
+/// Words a lost capability, a problem of another cluster's nodes, or conflicts of settings.
 fn service_fault(status: &FleetStatus, name: &str) -> Option<String> {
     let line = status.cluster(name)?;
     Some(match line.unable.first() {
         Some(lost) => format!("cannot {}", lost.words()),
         None if line.primary && status.conflicts > 0 => {
             "has settings in conflict; see `holdfast fleet conflicts`".into()
-        }
-        None if line.primary && !status.awaited.is_empty() => {
-            "may lack the latest settings, and defers unknown recipients".into()
         }
         None if name != status.asked && !line.problems.is_empty() => {
             "has a problem; see `holdfast fleet status`".into()
@@ -143,7 +140,9 @@ impl Service {
             let (name, steering) = (table.roster.name_of(number), self.operations.steering.line(number));
             let behind = homes_ahead_of(&status, name);
             let lag = (!behind.is_empty()).then_some("lacks the latest changes to another's mail");
-            let fault = steering_fault(&steering).or(lag).filter(|_| !needs_attention);
+            let waits = !status.awaited.is_empty() && status.cluster(name).is_some_and(|it| it.primary);
+            let doubt = waits.then_some("may lack the latest settings, and defers unknown recipients");
+            let fault = steering_fault(&steering).or(lag).or(doubt).filter(|_| !needs_attention);
             let fault = service_fault(&status, name).filter(|_| !needs_attention).or(fault.map(String::from));
             let (needs_attention, remark) =
                 (needs_attention || fault.is_some(), fault.or(remark.map(String::from)));

@@ -160,25 +160,32 @@ fn a_domains_next_owner_gets_no_mail_that_a_lone_datacenter_took() {
 }
 
 #[test]
-fn a_node_that_had_no_quorum_waits_for_a_silent_datacenter() {
-    let mut fleet = Fleet::start(&["la", "lv", "ny"]);
+fn two_datacenters_refuse_no_mailbox_that_a_forced_third_has_confirmed() {
+    let fleet = Fleet::start(&["la", "lv", "ny"]);
     let server = Customer::start();
     fleet.route("test.example", server.address());
     load(&fleet, "la", &["ann"]);
     wait_replies(&fleet, "lv", "eve", 550);
 
-    // While only la works, an operator may force ny. Node 1 of lv hears la all the time.
-    fleet.kill("ny");
-    (2..=3).for_each(|id| fleet.nodes_mut("lv").kill(id));
-    std::thread::sleep(std::time::Duration::from_secs(15));
-    fleet.restart("lv");
-    fleet.take_over("la", "ny");
-    load(&fleet, "la", &["ann", "bob"]);
-    wait_replies(&fleet, "lv", "bob", 250);
-    for _ in 0..10 {
-        assert_eq!(replies(&fleet, "lv", "eve"), [Some(451); 3]);
-        std::thread::sleep(std::time::Duration::from_millis(300));
+    // The takeover waits only for the lease of la, so lv has heard ny until just before.
+    [("la", "ny"), ("ny", "la")].iter().for_each(|(from, to)| fleet.cut(from, to));
+    wait_replies(&fleet, "la", "eve", 451);
+    fleet.isolate("ny");
+    fleet.run("ny", "fleet take-over la --force --yes");
+    wait_for("a change", PATIENCE, || {
+        fleet.ask("ny", "route set any.example --to 127.0.0.1:3").status.success()
+    });
+    load(&fleet, "ny", &["ann", "bob"]);
+    for at in ["la", "lv"] {
+        assert_eq!(
+            ["ann", "bob"].map(|name| replies(&fleet, at, name)),
+            [[Some(250); 3], [Some(451); 3]],
+            "{at}"
+        );
     }
-    fleet.restart("ny");
-    wait_replies(&fleet, "lv", "eve", 550);
+    fleet.mend();
+    for at in ["la", "lv", "ny"] {
+        never_refuses(&fleet, at, "bob");
+        wait_replies(&fleet, at, "eve", 550);
+    }
 }

@@ -46,6 +46,8 @@ pub struct ClusterFacts {
     pub bad_jobs: Vec<(u64, String)>,
     /// The other problems of the nodes, each with the nodes that have it.
     pub problems: BTreeMap<String, Vec<u64>>,
+    /// The clusters whose changes of settings may be missing, each with the nodes that wait for it.
+    pub awaited: BTreeMap<String, Vec<u64>>,
     /// The capabilities that all nodes have lost.
     pub unable: Vec<Capability>,
     /// The leader's detours, in words.
@@ -94,13 +96,10 @@ impl ClusterFacts {
                 status.reach.stranded.first().map(|it| format!("mail for {} is stranded", it.domain));
             let expired = status.certificates.iter().filter(|it| it.expiry() == Expiry::Expired);
             let expired = expired.map(|it| format!("its certificate {} has expired", it.setting));
-            let awaited = status.awaited.iter().map(|name| {
-                format!("it may lack changes of {name}, so it answers unknown recipients with 451")
-            });
-            let problems = status.problems().into_iter().chain(refusal).chain(stranded).chain(expired);
-            for problem in problems.chain(awaited) {
+            for problem in status.problems().into_iter().chain(refusal).chain(stranded).chain(expired) {
                 self.problems.entry(problem).or_default().push(*id);
             }
+            status.awaited.iter().for_each(|name| self.awaited.entry(name.clone()).or_default().push(*id));
             self.detours.extend(status.detours_in_words());
             answering.push(status);
         }
@@ -108,9 +107,20 @@ impl ClusterFacts {
     }
 
     /// Words the problems of the cluster `name`, whose report has these `notes`.
-    pub(super) fn all_problems(&self, name: &str, notes: &BTreeMap<String, Vec<u8>>) -> Vec<String> {
+    ///
+    /// It leaves out the wait for the clusters in `named`, which the fleet's status has once for all.
+    pub(super) fn all_problems(
+        &self,
+        name: &str,
+        notes: &BTreeMap<String, Vec<u8>>,
+        named: &[String],
+    ) -> Vec<String> {
+        let waits = self.awaited.iter().filter(|(other, _)| !named.contains(other)).map(|(other, ids)| {
+            (format!("it may lack changes of {other}, so it answers unknown recipients with 451"), ids)
+        });
         let lost = self.unable.iter().map(|it| format!("{name} cannot {}", it.words()));
-        let of_nodes = self.problems.iter().map(|(problem, ids)| {
+        let problems = self.problems.iter().map(|(problem, ids)| (problem.clone(), ids));
+        let of_nodes = problems.chain(waits).map(|(problem, ids)| {
             let noun = if ids.len() > 1 { "each of the nodes" } else { "node" };
             format!(
                 "{noun} {} of {name}: {problem}",
@@ -183,7 +193,7 @@ fn an_expired_certificate_of_any_node_reaches_the_fleet() {
     let json = r#"{"egress": [], "certificates": [{"setting": "[smtp] tls_cert", "path": "", "expires_unix_s": 0}]}"#;
     let facts = ClusterFacts::of(vec![(2, serde_json::from_str(json).ok())]);
     let problem = "node 2 of la: its certificate [smtp] tls_cert has expired";
-    assert_eq!(facts.all_problems("la", &BTreeMap::new()), [problem]);
+    assert_eq!(facts.all_problems("la", &BTreeMap::new(), &[]), [problem]);
 }
 
 #[test]
@@ -191,5 +201,6 @@ fn the_doubt_of_a_follower_reaches_the_fleet() {
     let facts =
         ClusterFacts::of(vec![(3, serde_json::from_str(r#"{"egress": [], "awaited": ["ny"]}"#).ok())]);
     let problem = "node 3 of la: it may lack changes of ny, so it answers unknown recipients with 451";
-    assert_eq!(facts.all_problems("la", &BTreeMap::new()), [problem]);
+    assert_eq!(facts.all_problems("la", &BTreeMap::new(), &[]), [problem]);
+    assert!(facts.all_problems("la", &BTreeMap::new(), &["ny".into()]).is_empty());
 }

@@ -63,8 +63,10 @@ impl Operations {
                 let facts = ClusterFacts::in_notes(&report.notes).unwrap_or_default();
                 status.problems.extend(facts.faults(&line.name, &roster.region));
                 if age_ms < SILENT_MS {
-                    (line.problems, line.unable) =
-                        (facts.all_problems(&line.name, &report.notes), facts.unable.clone());
+                    (line.problems, line.unable) = (
+                        facts.all_problems(&line.name, &report.notes, &status.awaited),
+                        facts.unable.clone(),
+                    );
                     status.problems.extend(line.problems.clone());
                     status.notes.extend(facts.detours.iter().map(|it| format!("{}: {it}", line.name)));
                 }

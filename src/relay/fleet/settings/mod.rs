@@ -15,7 +15,6 @@
 //! | `succession` | makes the heir the primary; notices a restored primary |
 //! | `confirm` | waits for a second datacenter; passes a replica's records to the primary |
 //! | `awaited` | the clusters whose changes this one may lack |
-//! | `unheard` | the clusters that may have been forced while this node was away |
 //! | `merge`, `reunion` | what settings that have diverged become; carrying that out |
 //! | `conflict`, `wording` | a value that lost, for an operator |
 //! | `task` | the loops of one node |
@@ -32,7 +31,6 @@ mod source;
 mod state;
 mod succession;
 mod task;
-mod unheard;
 pub mod word;
 mod wording;
 

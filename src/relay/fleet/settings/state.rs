@@ -11,7 +11,6 @@ use holdfast_core::queue::service_state::StateItems;
 use holdfast_core::queue::shared_settings::position::Position;
 use holdfast_core::queue::tables::last_changes::SettingId;
 
-use super::unheard::Hearing;
 use crate::fleet::Fleet;
 
 /// A full copy that another cluster is fetching.
@@ -31,8 +30,9 @@ pub struct SharedSettings {
     pub(super) fleet: Fleet,
     /// The latest time at which this node knew every confirmed change.
     pub(super) word: Mutex<Option<Instant>>,
+    /// For each other cluster, the last time at which it had a quorum and no change that this node lacks.
     /// No other lock is taken while this one is held.
-    pub(super) hearing: Mutex<Hearing>,
+    pub(super) compared: Mutex<BTreeMap<ClusterNumber, Instant>>,
     /// The reason why this node's last attempt to follow failed.
     pub(super) trouble: Mutex<Option<String>>,
     /// At most one for each other cluster.
@@ -42,7 +42,7 @@ pub struct SharedSettings {
 impl SharedSettings {
     /// Creates the handle. Nothing runs until [`SharedSettings::start`].
     pub fn new(cluster: Cluster, queue: Arc<Mutex<Queue>>, fleet: Fleet) -> Arc<SharedSettings> {
-        let (word, hearing, trouble, copies) = Default::default();
-        Arc::new(SharedSettings { cluster, queue, fleet, word, hearing, trouble, copies })
+        let (word, compared, trouble, copies) = Default::default();
+        Arc::new(SharedSettings { cluster, queue, fleet, word, compared, trouble, copies })
     }
 }

@@ -11,8 +11,9 @@ use holdfast_core::queue::fleet::{ClusterNumber, FleetTable, Primacy};
 use super::follower::Progress;
 use super::messages::{Answer, Ask};
 use super::state::SharedSettings;
-use super::word::{WORD_MAX, knows_more};
+use super::word::{SILENCE_MAX, WORD_MAX, knows_more};
 use super::{awaited, roles};
+use crate::clock;
 use crate::sync::lock;
 
 /// Time after which a primary that knows of no closing has lost its word, with a margin.
@@ -26,8 +27,10 @@ impl SharedSettings {
     /// Makes this cluster the primary in the place of `fleet`'s, whose epoch is closed.
     pub(super) async fn succeed(&self, term: Term, fleet: &FleetTable) -> Result<(), String> {
         let (former, partners) = (fleet.roster.primary, roles::partners(fleet));
+        let mut unaware = Vec::from_iter(fleet.keepers().into_iter().filter(|it| *it != former.cluster));
         for witness in partners.iter().copied().filter(|it| *it != former.cluster) {
             let fetched = self.fetch_final(term, witness, former, true).await;
+            unaware.retain(|it| *it != witness || fetched.is_err());
             // A forced takeover needs no witness, whose changes are merged when it returns.
             if !fleet.is_forced {
                 let name = fleet.roster.name_of(witness);
@@ -49,6 +52,11 @@ impl SharedSettings {
             && !(partners.contains(&former.cluster) && last_changes.await == Ok(Ok(())))
         {
             tokio::time::sleep(WORD_OUTLASTED).await;
+        }
+        // A third cluster refuses unknown recipients until it has missed this one for long enough.
+        let last_heard = self.notes().into_iter().filter(|it| unaware.contains(&it.0)).map(|it| it.1.0).max();
+        if let Some(at) = last_heard.filter(|_| fleet.is_forced) {
+            tokio::time::sleep((at + SILENCE_MAX + WORD_MAX).saturating_duration_since(clock::now())).await;
         }
         let (own, next) = (fleet.own, awaited::term_of_successor(&lock(&self.queue), former));
         self.fleet

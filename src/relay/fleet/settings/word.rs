@@ -7,6 +7,8 @@
 //!
 //! Word lasts `WORD_MAX`. Without it a node defers unknown recipients, and a primary neither
 //! reads nor changes settings for anybody. Word is thus the primary's lease on each of its nodes.
+//!
+//! An operator may force a cluster that is cut off, so word covers no changes of a silent one.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -25,6 +27,9 @@ use crate::sync::lock;
 
 /// Age beyond which word no longer counts.
 pub(super) const WORD_MAX: Duration = Duration::from_secs(2);
+
+/// The silence after which a cluster may have been forced. A forced heir waits that out.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The last note of each other cluster, with the time at which it was asked for.
 pub(super) type Notes = BTreeMap<ClusterNumber, (Instant, Note)>;
@@ -165,8 +170,8 @@ impl SharedSettings {
     pub fn awaited(&self, queue: &Queue) -> Vec<ClusterNumber> {
         let (mut all, recorded) =
             (queue.fleet().map(|it| it.keepers()).unwrap_or_default(), awaited::clusters(queue));
-        let hearing = lock(&self.hearing);
-        all.retain(|it| recorded.contains(it) || !hearing.has_compared(*it));
+        let (compared, now) = (lock(&self.compared), clock::now());
+        all.retain(|it| recorded.contains(it) || compared.get(it).is_none_or(|at| now >= *at + SILENCE_MAX));
         all
     }
 
@@ -189,19 +194,14 @@ impl SharedSettings {
 
     /// Renews this node's word from the latest reports.
     pub(super) fn renew_word(&self, needs_all: bool) {
-        let (notes, has_quorum) = (self.notes(), is_recent(self.cluster.complete_as_of()));
+        let notes = self.notes();
         let found = {
             let queue = lock(&self.queue);
             let history = queue.settings_journal().history();
             // A cluster without a quorum names no primary, and may lack the change that forced another.
-            let working = || notes.iter().filter(|(_, (_, note))| note.primacy.is_some());
-            let compared = working().filter(|(_, (at, note))| {
-                is_recent(Some(*at)) && note.head.is_none_or(|it| history.includes(it))
-            });
-            // A time without a quorum here counts as a break too: the third may have been forced.
-            if has_quorum {
-                lock(&self.hearing).note(working().map(|(_, it)| it.0).max(), compared.map(|it| *it.0));
-            }
+            let is_known = |it: &Note| it.primacy.is_some() && it.head.is_none_or(|it| history.includes(it));
+            let known = notes.iter().filter(|(_, (_, note))| is_known(note));
+            lock(&self.compared).extend(known.map(|(cluster, (at, _))| (*cluster, *at)));
             word_in(&queue, &notes, needs_all)
         };
         let mut word = lock(&self.word);
