@@ -43,11 +43,16 @@ pub(super) fn add_acknowledgement(
 ) {
     add_durable(batch, id, receipt, copies);
     batch.add(&MailEvent::Acknowledged { id, code: reply.code(), text: reply.text() });
-    batch.add(&MailEvent::Envelope {
-        id,
-        greeting: Some(Greeting { helo: &transaction.helo.0, tls: client.tls.as_deref(), author }),
-        recipients: transaction.recipients.iter().map(|recipient| (&recipient.mailbox).into()).collect(),
-    });
+    let owners =
+        Vec::from_iter(transaction.recipients.iter().map(|it| it.owner.as_deref().unwrap_or_default()));
+    batch.add_for(
+        &owners,
+        &MailEvent::Envelope {
+            id,
+            greeting: Some(Greeting { helo: &transaction.helo.0, tls: client.tls.as_deref(), author }),
+            recipients: transaction.recipients.iter().map(|recipient| (&recipient.mailbox).into()).collect(),
+        },
+    );
 }
 
 /// Logs a notice that a change of records has queued, given its envelope and size.

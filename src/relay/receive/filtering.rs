@@ -351,7 +351,7 @@ impl Filtered {
                 size_bytes,
                 unchecked: unchecked.map(Unchecked::words),
             };
-            batch.add(&MailEvent::Judged { id, result });
+            batch.add_for(to.owner.as_deref().as_slice(), &MailEvent::Judged { id, result });
             context.counters.judgements.with_label_values(&[class, action]).inc();
         }
     }
