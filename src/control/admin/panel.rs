@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::named_setting::text_of;
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::tables::mailboxes::ListChange;
@@ -53,8 +52,6 @@ pub(super) async fn invite(
 pub(super) struct Endings {
     /// Aliases, with their main domains.
     aliases: Vec<(Holder, Holder)>,
-    /// Customers' domains whose route may change, with its settings.
-    routes: Vec<(Holder, DomainSettings)>,
     /// Domains whose list may change, with the names that leave it.
     mailboxes: Vec<(String, Vec<String>)>,
 }
@@ -70,7 +67,13 @@ pub(super) async fn prepare(service: &Service, request: &Request) -> Result<Endi
             edits.push((domain, &[], names))
         }
         Request::MailboxChange { domain, change: ListChange::Drop, .. } => edits.push((domain, &[], &[])),
-        Request::RouteUpdate { domain, .. } | Request::RouteSet { domain, .. } => routes.push(domain),
+        Request::RouteUpdate { domain, options } => {
+            if let Ok(domain) = address::domain(domain) {
+                service.before_routing(&domain, options).await?;
+            }
+            routes.push(domain);
+        }
+        Request::RouteSet { domain, .. } => routes.push(domain),
         Request::ConfigApply(change) if !change.dry_run => {
             for (domain, (_, edit)) in &change.mailboxes {
                 let names = edit.as_ref().map(|it| (&it.added[..], &it.removed[..]));
@@ -91,11 +94,7 @@ pub(super) async fn prepare(service: &Service, request: &Request) -> Result<Endi
         mailboxes.push((domain, removed.to_vec()));
     }
     let routes = Vec::from_iter(routes.into_iter().filter_map(|typed| address::domain(typed).ok()));
-    Ok(Endings {
-        aliases: service.aliases_among(routes.iter()),
-        routes: service.routes_among(routes.iter()),
-        mailboxes,
-    })
+    Ok(Endings { aliases: service.aliases_among(routes.iter()), mailboxes })
 }
 
 /// Returns what a customer's domain loses if `patch` begins or ends an alias.
@@ -109,11 +108,6 @@ pub(super) fn alias_warnings(service: &Service, domain: &str, patch: &SettingsPa
 
 /// Takes the steps that follow a request which has succeeded.
 pub(super) async fn finish(service: &Service, endings: &Endings) -> Result<(), OperationError> {
-    service.after_routing(&endings.routes).await.map_err(|why| {
-        OperationError::Incomplete(format!(
-            "the route is changed, but users may see earlier mail that was not theirs ({why}); undo the change and make it again"
-        ))
-    })?;
     for (domain, names) in &endings.mailboxes {
         service.after_dropping(domain).await.map_err(|why| {
             OperationError::Incomplete(format!(

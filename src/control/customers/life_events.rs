@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use holdfast_core::queue::feature_level;
 use holdfast_core::queue::quarantine::Holder;
-use holdfast_core::queue::{DomainSettings, feature_level};
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::addresses::{Description, Links, Regrouping, Stored};
 use holdfast_relay::tenancy::beginnings::{self, Beginning};
@@ -21,6 +21,8 @@ use holdfast_relay::tenancy::{ServiceError, ServiceResult, Transaction, lapsed_l
 
 use super::context::Service;
 use super::list_work::in_background;
+use crate::operations::error::OperationError;
+use crate::operations::settings_patch::SettingsPatch;
 
 /// Attempts at a change of a domain's addresses that keeps losing races.
 const ATTEMPTS_MAX: usize = 8;
@@ -157,28 +159,20 @@ impl Service {
         self.part_addresses(alias, main).await
     }
 
-    /// Returns the settings of those `domains` that are customers'.
-    pub fn routes_among<'a>(
-        &self,
-        domains: impl Iterator<Item = &'a String>,
-    ) -> Vec<(Holder, DomainSettings)> {
-        let with_route = |domain: &String| {
-            let route = self.read(|view| Ok(own_route(view, domain).cloned())).ok()?;
-            Some((self.holder_of(domain).ok()??, route.unwrap_or_default()))
-        };
-        domains.filter_map(with_route).collect()
-    }
-
-    /// Follows an operator's change of routes, which had the settings `before`.
-    pub async fn after_routing(&self, before: &[(Holder, DomainSettings)]) -> ServiceResult<()> {
-        for (holder, was) in before {
-            self.commit(|tx| {
-                let now = own_route(tx, &holder.domain).cloned().unwrap_or_default();
-                beginnings::follow_route(tx, holder, [was, &now], self.beginning_now())
-            })
-            .await?;
+    /// Precedes an operator's `update` of a domain's settings. One that will be refused hides nothing.
+    pub async fn before_routing(&self, domain: &str, update: &SettingsPatch) -> Result<(), OperationError> {
+        if !["alias_of", "subaddress_delimiter"].iter().any(|name| update.named.contains_key(*name)) {
+            return Ok(());
         }
-        Ok(())
+        let now = self.operations.preview_route(domain, update).await?;
+        let Some(holder) = self.holder_of(domain)? else { return Ok(()) };
+        self.commit(|tx| {
+            let was = own_route(tx, domain).cloned().unwrap_or_default();
+            beginnings::follow_route(tx, &holder, [&was, &now], self.beginning_now())
+        })
+        .await
+        .map(drop)
+        .map_err(|why| OperationError::Unavailable(why.to_string()))
     }
 
     /// Precedes a change of a domain's list. Each of the `names` that is not in it yet begins now.

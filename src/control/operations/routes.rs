@@ -215,6 +215,28 @@ impl Operations {
         }
     }
 
+    /// Returns the settings that [`Operations::set_route`] would give `domain` now, or its refusal.
+    pub(crate) async fn preview_route(
+        &self,
+        domain: &str,
+        update: &SettingsPatch,
+    ) -> Result<DomainSettings, OperationError> {
+        self.catch_up(clock::after(READ_TIMEOUT)).await?;
+        let current = lock(&self.queue).routes().get(domain).and_then(|entry| entry.route.clone());
+        self.merge_route(domain, current.as_ref(), update)
+    }
+
+    fn merge_route(
+        &self,
+        domain: &str,
+        current: Option<&DomainSettings>,
+        update: &SettingsPatch,
+    ) -> Result<DomainSettings, OperationError> {
+        let route = update.apply(current).map_err(|why| OperationError::Invalid(why.to_string()))?;
+        let route = super::aliases::complete_one(&lock(&self.queue), domain, route)?;
+        self.check_filter(domain, current, &route).map(|()| route)
+    }
+
     /// Reads, merges and proposes once. `proposed` carries the last proposal between attempts.
     async fn try_set_route(
         &self,
@@ -233,9 +255,7 @@ impl Operations {
             }
             return Ok(set);
         }
-        let route = update.apply(current).map_err(|why| OperationError::Invalid(why.to_string()))?;
-        let route = super::aliases::complete_one(&lock(&self.queue), domain, route)?;
-        self.check_filter(domain, current, &route)?;
+        let route = self.merge_route(domain, current, update)?;
         let (only_if, fence) = match &entry {
             Some(entry) => (Some(entry.made_by), Fence::Any),
             // A replacement does not depend on what was read.

@@ -88,6 +88,8 @@ fn a_new_alias_shows_earlier_mail_only_to_the_same_person() {
         .iter()
         .for_each(|it| drop(panel.quarantine(&format!("{it}@old.example"), "Biopsy")));
     api.delete(&format!("{}/mailboxes/bob?force=true", old.domain_path)).assert_ok();
+    // A refused command hides nothing.
+    said(&panel, "route set old.example --alias-of mistyped.example");
     api.patch(&old.domain_path, json!({ "alias_of": "acme.example" })).assert_ok();
     let users = [ANN, BOB, "dan@acme.example"].map(|it| panel.mailbox_user(it));
     let sees = |text| users.each_ref().map(|it| it.open(&list).body.contains(text));
@@ -99,6 +101,23 @@ fn a_new_alias_shows_earlier_mail_only_to_the_same_person() {
     panel.quarantine("bob@old.example", "Meanwhile");
     said(&panel, "route set old.example --alias-of acme.example");
     assert_eq!(sees("Meanwhile"), [false; 3]);
+}
+
+#[test]
+fn mail_that_is_quarantined_right_after_a_proof_is_in_the_log() {
+    let (panel, acme) = clinic(&["ann"]);
+    let names = ["a.example", "b.example", "c.example", "d.example"];
+    for name in names {
+        let path = format!("{}/domains/{name}", acme.path);
+        panel.api().post(&format!("{}/domains", acme.path), json!({ "name": name })).assert_ok();
+        panel.prove(&path);
+        panel.api().patch(&path, json!({ "alias_of": "acme.example" })).assert_ok();
+        panel.quarantine(&format!("ann@{name}"), "Biopsy");
+    }
+    let (ann, log) = (panel.mailbox_user(ANN), format!("{}/logs", acme.path));
+    wait_for("the log", PATIENCE, || {
+        names.iter().all(|it| ann.open(&log).text().contains(&format!("ann@{it}")))
+    });
 }
 
 #[test]
