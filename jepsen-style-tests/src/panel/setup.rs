@@ -9,6 +9,9 @@ use super::http::Response;
 use super::person::Person;
 use crate::peers::graph::{CLIENT, TENANT};
 
+/// The time after a domain's proof in which the records of refusals and attempts get no owner.
+const NEW_OWNER: std::time::Duration = std::time::Duration::from_millis(300);
+
 /// A customer of the panel. Its paths serve for pages and for the API.
 #[derive(Clone, Debug)]
 pub struct Tenant {
@@ -91,8 +94,7 @@ impl Panel {
         self.nodes.wait_level(ACCOUNTS_LEVEL);
         let tenant = self.customer(name, domain);
         self.relay_mailboxes(&tenant, mailboxes);
-        // Records get no owner in the moment in which their domain gets one.
-        std::thread::sleep(std::time::Duration::from_millis(300));
+        std::thread::sleep(NEW_OWNER);
         tenant
     }
 
@@ -109,6 +111,7 @@ impl Panel {
         let path = format!("{}/domains/{name}", tenant.path);
         self.api().post(&format!("{}/domains", tenant.path), json!({ "name": name })).assert_ok();
         self.prove(&path);
+        std::thread::sleep(NEW_OWNER);
         path
     }
 
@@ -142,8 +145,18 @@ impl Panel {
     }
 
     /// Accepts the invitation of a customer's first administrator, which works once.
+    ///
+    /// The account is confirmed if the domain is proven.
     pub fn administrator(&self, tenant: &Tenant) -> Person {
-        Person::accept(self.browser(), &self.invitation(tenant), &tenant.path, &tenant.administrator)
+        let person =
+            Person::accept(self.browser(), &self.invitation(tenant), &tenant.path, &tenant.administrator);
+        let listed = self.api().get(&format!("{}/people?q={}", tenant.path, person.address)).json();
+        if listed["items"][0]["needs_confirmation"] == true
+            && self.api().get(&tenant.domain_path).json()["proven"] == true
+        {
+            self.confirm(tenant, &person);
+        }
+        person
     }
 
     /// Invites `NAME@people.example` to `scope`, which is `/staff` or a customer's path.

@@ -1,14 +1,19 @@
 //! Lets a customer confirm an account whose invitation our staff have seen.
 //!
 //! Until then the account does not see what those staff may not see. An administrator whose own
-//! account has no such limit confirms it. Without one, a TXT record in the oldest domain does.
+//! account has no such limit confirms it. Without one, a TXT record in the oldest domain does. The
+//! record that proves the first domain serves for a customer's only account.
 
 use data_encoding::HEXLOWER;
+use holdfast_relay::tenancy::activity::ActivityKind;
 use holdfast_relay::tenancy::dns_checks::{DnsRecord, StepState};
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::person::Person;
-use holdfast_relay::tenancy::{Event, Permission, PersonId, Realm, ServiceError, ServiceResult, View};
+use holdfast_relay::tenancy::sso::settings::Sso;
+use holdfast_relay::tenancy::{
+    CustomerId, Event, Permission, PersonId, Realm, ServiceError, ServiceResult, Transaction, View,
+};
 
 use super::caller::Caller;
 use super::domain_dns::find_proof;
@@ -34,10 +39,50 @@ pub(super) fn record(view: &View<'_>, person: &Person) -> ServiceResult<Option<D
     Ok(proof(view, person)?.as_ref().map(DnsRecord::proof))
 }
 
+/// Returns the issuer through which the account logs in, if staff may run it.
+pub(super) fn unconfirmed_issuer(view: &View<'_>, person: &Person) -> ServiceResult<Option<String>> {
+    let sso = Sso::of(view, &person.realm)?.filter(|it| it.withheld.is_some() && person.identity.is_some());
+    Ok(sso.map(|it| it.issuer))
+}
+
+fn confirmed(person: &Person, how: &str) -> Event {
+    Event::new(&person.realm, format!("Confirmed the account of {}{how}", person.address))
+        .about(&person.address)
+}
+
 impl Caller {
     /// True if the caller's word confirms an account.
     pub fn speaks_for_customer(&self) -> bool {
         !self.principal.actor.is_staff && self.principal.withheld.is_none()
+    }
+
+    /// Confirms the customer's only account, if it is in use and the proof that follows is the first.
+    ///
+    /// With two accounts, or with a link that staff may still use, the proof does not say who has which.
+    pub(super) fn confirm_by_first_proof(
+        &self,
+        tx: &mut Transaction<'_>,
+        customer: &CustomerId,
+    ) -> ServiceResult<()> {
+        let people = Person::prefix(&Realm::Customer(customer.clone()));
+        tx.guard(&people);
+        tx.guard(&Domain::prefix(customer));
+        let had_domain = tx.all(&Domain::prefix(customer))?.iter().any(|it| it.proven_at.is_some())
+            || !place::former_domains(tx, customer)?.is_empty()
+            || !tx.queue().holders_of(customer.as_str()).is_empty();
+        match <[Person; 1]>::try_from(tx.all(&people)?) {
+            Ok([only])
+                if !had_domain
+                    && only.is_active()
+                    && only.withheld.is_some()
+                    && unconfirmed_issuer(tx, &only)?.is_none() =>
+            {
+                let event = confirmed(&only, " by the first domain's TXT record");
+                self.record(tx, ActivityKind::Change, event);
+                Person { withheld: None, ..only }.save(tx)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Confirms an account by the caller's word, or else by its TXT record.
@@ -72,9 +117,7 @@ impl Caller {
             let person =
                 Some(find(tx)?).filter(|it| it.key_epoch == before.key_epoch).ok_or(ServiceError::Changed)?;
             let how = if self.speaks_for_customer() { "" } else { " by a TXT record" };
-            let event =
-                Event::new(&person.realm, format!("Confirmed the account of {}{how}", person.address));
-            let event = event.about(&person.address);
+            let event = confirmed(&person, how);
             Person { withheld: None, ..person }.save(tx).map(|()| ((), event))
         })
         .await

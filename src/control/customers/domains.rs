@@ -180,6 +180,7 @@ impl Caller {
                 if !is_free || !ownership::is_free(tx, &checked.name)? {
                     return Err(ownership::needs_assignment(&checked.name));
                 }
+                self.confirm_by_first_proof(tx, &access.customer.id)?;
                 ownership::grant(tx, &mut access.domain)?;
                 self.record(tx, ActivityKind::Change, access.event("Proved the domain by its TXT record"));
             }

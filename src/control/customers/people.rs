@@ -65,6 +65,9 @@ pub struct PersonInfo {
     /// The TXT record that confirms it, if no administrator can. Only a request for one person has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub confirmation_record: Option<DnsRecord>,
+    /// The issuer through which the account logs in, if staff named it. Check it before you confirm the account.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unconfirmed_issuer: Option<String>,
     /// The time of the first invitation.
     pub created_at: Timestamp,
 }
@@ -137,6 +140,7 @@ impl PersonInfo {
             undeliverable,
             needs_confirmation,
             confirmation_record: None,
+            unconfirmed_issuer: None,
             created_at,
         }
     }
@@ -432,7 +436,11 @@ fn version(view: &View<'_>, person: &Person) -> ServiceResult<Version> {
 
 fn versioned(view: &View<'_>, person: Person) -> ServiceResult<Versioned<PersonInfo>> {
     let (version, confirmation_record) = (version(view, &person)?, confirmation::record(view, &person)?);
-    Ok(Versioned { version, value: PersonInfo { confirmation_record, ..PersonInfo::of(person, view) } })
+    let unconfirmed_issuer = confirmation::unconfirmed_issuer(view, &person)?;
+    Ok(Versioned {
+        version,
+        value: PersonInfo { confirmation_record, unconfirmed_issuer, ..PersonInfo::of(person, view) },
+    })
 }
 
 fn event(person: &Person, verb: &str, detail: &str) -> Event {

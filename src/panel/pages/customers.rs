@@ -204,6 +204,8 @@ fn support_access(
                     (form.select("support_access_days", "Let support see the activity, the log and subjects for", &spans))
                     (ui::actions(ui::submit("Allow access")))
                 }))
+            } @else if cx.caller().is_ok_and(|it| it.principal().withheld.is_some()) {
+                p { "Your account can allow it once it is confirmed, under People." }
             }
         }
     }

@@ -221,13 +221,18 @@ async fn show(cx: Context) -> PageResult {
 fn confirmation(cx: &Context, person: &PersonInfo) -> Result<Markup, Failure> {
     let form = cx.form(&format!("{}/confirmation", person_path(cx, person)));
     let body = html! {
-        p { "Our staff have seen this account's invitation. It cannot read mail until your organisation confirms that "
+        p { "Our staff set up this account's login. It cannot read mail until your organisation confirms that "
             "the right person holds it." }
+        @if let Some(issuer) = &person.unconfirmed_issuer {
+            p { "It logs in through " (ui::value(issuer)) ". Confirm it only if that is your organisation's identity provider." }
+        }
         @if cx.caller()?.speaks_for_customer() {
             p { "Ask them first whether they have set up the account themselves." }
         } @else if let Some(record) = &person.confirmation_record {
             p { "Another administrator can confirm it. If there is none, publish this TXT record first." }
             (ui::facts(vec![("Name", ui::value(&record.name)), ("Value", ui::value(&record.value))]))
+        } @else {
+            p { "Prove a domain first. That also confirms the account, if it is your organisation's only one." }
         }
         (form.post(ui::actions(ui::submit("Confirm the account"))))
     };

@@ -41,6 +41,11 @@ pub(super) async fn start(cx: Context) -> PageResult {
     let body = html! {
         @if checks.domain.has_relay || mail.is_trouble() { (status::callout(mail)) }
         @for warning in &checks.warnings { (ui::callout(Tone::Bad, html! { p { (warning) } })) }
+        @if checks.domain.proven && cx.caller()?.principal().withheld.is_some() {
+            (ui::callout(Tone::Warn, html! { p {
+                "Your account reads no mail until your organisation confirms it. An administrator does that under People."
+            } }))
+        }
         (ui::steps(steps)) (traffic.unwrap_or_default())
     };
     let name = &checks.domain.display_name;

@@ -6,14 +6,13 @@ use holdfast_core::queue::Message;
 use holdfast_core::smtp::address::Mailbox;
 
 use super::customer::Customer;
-use super::domain::Domain;
 use super::error::{ServiceError, ServiceResult};
 use super::ids::Realm;
 use super::input;
 use super::kind::Kind;
 use super::mail::Mail;
 use super::outbox::is_open_to_all_staff;
-use super::permission::{Detail, Role};
+use super::permission::Role;
 use super::person::{Inviter, OpenInvitation, PEOPLE_MAX, Person, PersonRef};
 use super::principal::Principal;
 use super::record::Key;
@@ -64,17 +63,8 @@ impl Invited {
     pub fn by(mut self, tx: &mut Transaction<'_>, inviter: &Principal) -> ServiceResult<Invited> {
         let account = inviter.person.as_ref().map(|it| tx.get(&it.key())).transpose()?.flatten();
         self.person.inviter = account.map(|it| Inviter { person: it.reference(), epoch: it.key_epoch });
-        if let Some(customer) = self.person.realm.customer() {
-            // Somebody has to invite the first administrator, before there is any mail.
-            let has_mail = tx.all(&Domain::prefix(customer))?.iter().any(|it| it.proven_at.is_some())
-                || !tx.queue().holders_of(customer.as_str()).is_empty();
-            let of_staff = if inviter.actor.us_person { Detail::Content } else { Detail::Envelope };
-            let withheld = [
-                self.person.withheld,
-                inviter.withheld,
-                (inviter.actor.is_staff && has_mail).then_some(of_staff),
-            ];
-            self.person.withheld = withheld.into_iter().flatten().min();
+        if self.person.realm.customer().is_some() {
+            self.person.withhold(inviter.withheld_from_accounts());
         }
         self.person.save(tx).map(|()| self)
     }

@@ -131,6 +131,11 @@ impl Person {
         Prefix::new(Kind::Person, &format!("{realm}/"))
     }
 
+    /// Withholds `least` from the account, unless more is withheld already.
+    pub fn withhold(&mut self, least: Option<Detail>) {
+        self.withheld = self.withheld.into_iter().chain(least).min();
+    }
+
     /// Returns the key of a person.
     pub fn key(realm: &Realm, id: &PersonId) -> Key<Person> {
         Self::prefix(realm).key(id.as_str())

@@ -26,7 +26,7 @@ use super::session::{Session, Subject};
 use super::sso::settings::Sso;
 use super::view::View;
 
-const UNCONFIRMED: &str = "Our staff sent this account's invitation, so your organisation must confirm the account \
+const UNCONFIRMED: &str = "Our staff set up this account's login, so your organisation must confirm the account \
                            first. An administrator does that under People.";
 
 /// The verified proof of a caller's identity.
@@ -231,6 +231,12 @@ impl Principal {
     /// True if the caller acts as staff.
     pub fn is_staff(&self) -> bool {
         self.realm == Realm::Staff
+    }
+
+    /// Returns the least detail of mail that an account must not see if the caller can get into it.
+    pub fn withheld_from_accounts(&self) -> Option<Detail> {
+        let of_staff = if self.actor.us_person { Detail::Content } else { Detail::Envelope };
+        self.withheld.into_iter().chain(self.actor.is_staff.then_some(of_staff)).min()
     }
 
     /// True if the caller has `permission` anywhere. See [`Principal::may`] for one customer.

@@ -89,6 +89,35 @@ fn a_false_foreign_or_replayed_token_logs_nobody_in() {
 }
 
 #[test]
+fn an_issuer_that_staff_named_gives_them_no_confirmed_account() {
+    let (issuer, panel, acme, _) = start();
+    let first = panel.administrator(&acme);
+    let (admin, people) = (panel.key(&first, &[]), format!("{}/people", acme.path));
+    let join = |name: &str| {
+        let invited = admin
+            .post(&people, json!({ "address": format!("{name}@people.example"), "role": "customer_admin" }));
+        pass(&issuer, &panel.browser(), &invited.string("/link"), name).assert_ok();
+        let person = admin.get(&format!("{people}/{}", invited.string("/person/id"))).json();
+        (person["needs_confirmation"] == true, person["unconfirmed_issuer"].is_string())
+    };
+    assert_eq!(join("bob"), (true, true));
+    admin.patch(&format!("{}/sso", acme.path), json!({})).assert_ok();
+    assert_eq!(join("cy"), (false, false));
+
+    // Nor does the first proof confirm an account that logs in there.
+    let lab = panel.unproven_customer("Lab", "lab.example", false);
+    let mut settings = issuer.settings();
+    settings["issuer_enforces_second_factor"] = true.into();
+    panel.api().patch(&format!("{}/sso", lab.path), settings).assert_ok();
+    pass(&issuer, &panel.browser(), &panel.invitation(&lab), "dan").assert_ok();
+    panel.prove(&lab.domain_path);
+    assert_eq!(
+        panel.api().get(&format!("{}/people", lab.path)).json()["items"][0]["needs_confirmation"],
+        true
+    );
+}
+
+#[test]
 fn our_second_factor_stays_and_one_administrator_keeps_a_password() {
     let (issuer, panel, acme, login) = start();
     let (api, path) = (panel.api(), format!("{}/sso", acme.path));

@@ -313,8 +313,11 @@ impl World {
 fn after_any_life_events_each_role_key_and_link_sees_what_the_model_allows() {
     let (panel, acme) = clinic(&NAMES);
     panel.domain(&acme, ALIAS);
-    let tenants = [acme, panel.unproven_customer("Next", MAIN, false)];
+    let mut tenants = [acme, panel.customer("Next", "next.example")];
     let administrators = tenants.each_ref().map(|it| panel.administrator(it));
+    let next = &mut tenants[1];
+    panel.api().post(&format!("{}/domains", next.path), json!({ "name": MAIN })).assert_ok();
+    (next.domain, next.domain_path) = (MAIN.into(), format!("{}/domains/{MAIN}", next.path));
     let keys = vec![
         (panel.key(&administrators[0], &[]), [0; 3].map(|it| vec![it])),
         (panel.key(&administrators[1], &[]), [1; 3].map(|it| vec![it])),

@@ -72,6 +72,10 @@ fn reports_are_kept_only_while_the_customer_consents() {
     assert_eq!(report("Before", "?report=true"), [false; 2]);
     admin.patch(&filter, consent()).assert_ok();
     assert_eq!([report("Unasked", ""), report("During", "?report=true")], [[false, true], [true; 2]]);
+    let item = panel.quarantine("info@acme.example", "Staff");
+    let by_staff =
+        panel.api().post(&format!("{}/quarantine/{item}/recover?report=true", acme.path), Value::Null);
+    assert!(by_staff.body.contains("No copy was kept") && !has("ham", "Subject: Staff"), "{by_staff}");
     admin.patch(&filter, json!({ "share_reports": false })).assert_ok();
     wait_for("the erasure", PATIENCE, || !has("", "Subject"));
 }

@@ -82,6 +82,42 @@ fn staff_read_mail_only_with_the_mark_and_a_consent_that_they_cannot_give_themse
 }
 
 #[test]
+fn a_first_invitation_gives_staff_no_mail() {
+    let (panel, _) = clinic(&["ann"]);
+    // What happens to a new customer, in its order, and whether its first account then reads mail.
+    let histories = [
+        ("accept prove", true),
+        ("prove accept", false),
+        ("accept assign", false),
+        ("assign accept", false),
+        ("accept invite prove", false),
+        ("accept assign prove-another", false),
+    ];
+    for (n, (history, may_read)) in histories.into_iter().enumerate() {
+        let (tenant, mut first) = (panel.unproven_customer("Lab", &format!("lab{n}.example"), false), None);
+        for step in history.split(' ') {
+            match step {
+                "accept" => {
+                    let link = panel.invitation(&tenant);
+                    first = Some(Person::accept(panel.browser(), &link, &tenant.path, &tenant.administrator));
+                }
+                "invite" => drop(panel.invite(&tenant.path, "second", "customer_admin", &[])),
+                "assign" => drop(
+                    panel.api().post(&format!("{}/assignment", tenant.domain_path), json!({})).assert_ok(),
+                ),
+                "prove" => panel.prove(&tenant.domain_path),
+                _ => drop(panel.domain(&tenant, &format!("other{n}.example"))),
+            }
+        }
+        panel.relay_mailboxes(&tenant, &["ann"]);
+        panel.turn_filter_on(&tenant);
+        let item = panel.quarantine(&format!("ann@{}", tenant.domain), "Biopsy");
+        let page = first.unwrap().browser.open(&format!("{}/quarantine/{item}", tenant.path)).assert_ok();
+        assert_eq!(page.body.contains(SUSPICIOUS), may_read, "{history}");
+    }
+}
+
+#[test]
 fn a_removed_administrator_has_no_way_back() {
     let (panel, acme) = clinic(&["ann"]);
     let (admin, people) = (panel.administrator(&acme), format!("{}/people", acme.path));

@@ -9,7 +9,7 @@ use super::people::path_of;
 #[test]
 fn keys_keep_within_their_limits() {
     let panel = Panel::start();
-    let acme = panel.unproven_customer("Acme Clinic", "acme.example", false);
+    let acme = panel.customer("Acme Clinic", "acme.example");
     let admin = panel.administrator(&acme);
     a_key_is_shown_once_limited_and_revoked(&panel, &acme, &admin);
     a_key_makes_no_stronger_key(&panel, &acme, &admin);

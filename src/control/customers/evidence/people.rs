@@ -144,7 +144,7 @@ impl Facts<'_> {
                 "The service's staff",
                 Configured,
                 format!(
-                    "{limit}: {}, and {support} in support, who need its consent to read logs. In the panel only US persons see senders and subjects, and all need a separate consent to read the text of mail. Staff have seen the invitations from before the first domain was proven, so check that each account below is its owner's.",
+                    "{limit}: {}, and {support} in support, who need its consent to read logs. In the panel only US persons see senders and subjects, and all need a separate consent to read the text of mail. Staff saw the first invitation, so check that each account below is its owner's.",
                     number(superusers, "superuser|superusers")
                 ),
             );

@@ -209,7 +209,10 @@ impl Caller {
             delete,
             allow: lists && recover == RecoverRight::Yes && !class.is_dangerous(),
             block: lists && class != Class::Spoofed && (judgement.is_authenticated || !is_colleague),
-            report: delete && !class.is_dangerous() && self.service.takes_reports(view, item.holder())?,
+            report: delete
+                && self.speaks_for_customer()
+                && !class.is_dangerous()
+                && self.service.takes_reports(view, item.holder())?,
         };
         Ok(QuarantineItem {
             id: item.id.to_string(),

@@ -31,7 +31,7 @@ use crate::operations::quarantine::Item;
 const REQUESTS: Allowance =
     Allowance { purpose: "recovery-requests", uses_max: 30, renewal: Renewal::AllAfter(86_400) };
 
-const NOBODY_TO_ASK: &str = "Nobody was asked, because no administrator of your organisation has an active account \
+const NOBODY_TO_ASK: &str = "Nobody was asked, because no administrator of your organisation has a confirmed account \
                              with us. Tell the person who runs your mail, or ask the sender to write again.";
 /// Why mail for a domain that the customer has lost stays where it is.
 pub const FORMER_DOMAIN: &str =
@@ -161,7 +161,11 @@ impl Caller {
 
     async fn content_to_report(&self, item: &Item) -> ServiceResult<Option<Vec<u8>>> {
         let fits = item.row.size <= REPORT_BYTES_MAX as u64 && !item.judged().class.is_dangerous();
-        match fits && self.read(|view| self.service.takes_reports(view, item.holder()))? {
+        // Staff read reports, so they must not make one.
+        match fits
+            && self.speaks_for_customer()
+            && self.read(|view| self.service.takes_reports(view, item.holder()))?
+        {
             true => Ok(self.service.operations.content_of(item, REPORT_BYTES_MAX).await.ok()),
             false => Ok(None),
         }

@@ -117,6 +117,7 @@ fn admit(
     tx.put_until(&attempt.key(), &Returned { awaits_code: None }, attempt.expires_at)?;
     if attempt.purpose != Purpose::Login {
         invitation::end(tx, &mut person);
+        person.withhold(attempt.sso.withheld);
         record(tx, ActivityKind::Change, &person, client, "Accepted the invitation by single sign-on");
     }
     person.save(tx)?;
@@ -174,11 +175,12 @@ impl Service {
         let identity = self.prove_identity(visit, answer).await?;
         let arrived = self.commit(|tx| {
             let attempt = visit.unused(tx)?;
-            let person = Person { identity: Some(identity.clone()), ..attempt.person(tx, &identity)? };
+            let mut person = Person { identity: Some(identity.clone()), ..attempt.person(tx, &identity)? };
             let (awaits_code, arrival) = match attempt.purpose {
                 Purpose::Link(_) => {
                     let session = caller.and_then(|it| it.principal.session.as_ref()).ok_or_else(over)?;
                     tx.get(&session.key())?.filter(|it| it.subject == person.subject()).ok_or_else(over)?;
+                    person.withhold(attempt.sso.withheld);
                     person.save(tx)?;
                     record(
                         tx,

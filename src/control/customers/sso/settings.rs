@@ -181,9 +181,11 @@ impl Caller {
                     issuer,
                     client_id,
                     is_by_unmarked_staff: actor.is_staff && !actor.us_person,
+                    withheld: self.principal.withheld_from_accounts(),
                     ..Sso::default()
                 };
             }
+            sso.withheld.take_if(|_| self.speaks_for_customer());
             (sso.endpoints, sso.client_secret) =
                 (endpoints, text("client_secret", &update.client_secret, &sso.client_secret)?);
             if let Some(states) =

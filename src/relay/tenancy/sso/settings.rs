@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::tenancy::kind::Kind;
+use crate::tenancy::permission::Detail;
 use crate::tenancy::person::Person;
 use crate::tenancy::session::{self, Subject};
 use crate::tenancy::{
@@ -28,6 +29,9 @@ pub struct Sso {
     pub password_keeper: Option<PersonId>,
     /// True if staff without the mark of a US person named the issuer.
     pub is_by_unmarked_staff: bool,
+    /// What is withheld from accounts that get linked, because staff may run the issuer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withheld: Option<Detail>,
 }
 
 /// The issuer's endpoints.
