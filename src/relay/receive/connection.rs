@@ -523,7 +523,8 @@ impl<'a> SessionLoop<'a> {
                 author: None,
                 remedy: None,
             };
-            refused.journal(self.context, &self.client, Mailbox::parse_international(&address).iter(), reply);
+            let recipient = Mailbox::parse_international(&address);
+            refused.journal(self.context, &self.client, recipient.iter().map(|to| (to, None)), reply);
         }
     }
 }

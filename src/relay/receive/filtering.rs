@@ -149,6 +149,17 @@ impl<'a> Filtering<'a> {
                 policy_of(domain)?.filter(|other| policy.as_ref().is_some_and(|it| it.is_like(other)));
             others.insert(domain, other.ok_or_else(filter_away)?);
         }
+        let has_moved = |domain, owner: &String| {
+            others.get(domain).or(policy.as_ref()).is_some_and(|it| it.holder.customer != *owner)
+        };
+        // The quarantine of a domain's next owner gets no mail of the last.
+        if transaction
+            .recipients
+            .iter()
+            .any(|to| to.owner.as_ref().is_some_and(|it| has_moved(to.mailbox.domain(), it)))
+        {
+            return Err(Reply::new(451, "4.3.0", "Error: the domain has just moved, try again later"));
+        }
         let client = transaction.forwarded_for.or(client.applicant(None).address).map(|it| it.to_canonical());
         Ok(policy
             .map(|policy| Box::new(Filtering { context, transaction, examined, policy, others, client })))

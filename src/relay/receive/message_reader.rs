@@ -689,7 +689,12 @@ impl IncomingMessage {
         }
         let refused = RefusedMail { sender, user, message_id, author, remedy: self.remedy };
         reply.inspect(|reply| {
-            refused.journal(context, client, recipients.iter().map(|to| &to.mailbox), reply)
+            refused.journal(
+                context,
+                client,
+                recipients.iter().map(|to| (&to.mailbox, to.owner.as_deref())),
+                reply,
+            )
         });
     }
 }

@@ -22,11 +22,12 @@ pub(super) struct RefusedMail<'a> {
 }
 
 impl RefusedMail<'_> {
+    /// Journals the refusal of `recipients`, each with the owner for whom it was accepted.
     pub(super) fn journal<'r>(
         &self,
         context: &ListenerContext,
         client: &Client,
-        recipients: impl Iterator<Item = &'r Mailbox>,
+        recipients: impl Iterator<Item = (&'r Mailbox, Option<&'r str>)>,
         reply: &Reply,
     ) {
         let (&RefusedMail { sender, user, message_id, author, remedy }, mut batch) =
@@ -38,18 +39,21 @@ impl RefusedMail<'_> {
             reason = refusal_reason_of_customer(reply);
         }
         let (client, sender, code, text) = (client.name().peer(), sender.into(), reply.code(), reply.text());
-        for recipient in recipients.map(Into::into) {
-            batch.add(&MailEvent::RefusedRecipient {
-                client,
-                sender,
-                recipient,
-                message_id,
-                author,
-                remedy: remedy.map(Remedy::word),
-                reason,
-                code,
-                text,
-            });
+        for (recipient, owner) in recipients.map(|(to, owner)| (to.into(), owner)) {
+            batch.add_for(
+                owner.as_slice(),
+                &MailEvent::RefusedRecipient {
+                    client,
+                    sender,
+                    recipient,
+                    message_id,
+                    author,
+                    remedy: remedy.map(Remedy::word),
+                    reason,
+                    code,
+                    text,
+                },
+            );
         }
         batch.write();
     }

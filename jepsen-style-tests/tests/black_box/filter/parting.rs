@@ -1,7 +1,8 @@
 //! What is known of a mailbox outlives its list, and a change of the domain gives its mail to nobody else.
 
-use jepsen_style_tests::panel::filter::STRANGER;
+use jepsen_style_tests::panel::filter::{STRANGER, letter};
 use jepsen_style_tests::panel::{PATIENCE, Panel, Person, Tenant};
+use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
 use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
 
@@ -118,6 +119,26 @@ fn mail_that_is_quarantined_right_after_a_proof_is_in_the_log() {
     wait_for("the log", PATIENCE, || {
         names.iter().all(|it| ann.open(&log).text().contains(&format!("ann@{it}")))
     });
+}
+
+#[test]
+fn a_domain_that_moves_amid_a_transaction_gives_its_next_owner_nothing() {
+    let (panel, acme) = clinic(&["ann"]);
+    let (next, mut client) = (panel.unproven_customer("Next", "acme.example", false), panel.stranger(1).0);
+    for command in ["MAIL FROM:<before@far.example>".into(), format!("RCPT TO:<{ANN}>"), "DATA".into()] {
+        assert!(client.insist(&(command + "\r\n")).unwrap() < 400, "{}", client.text());
+    }
+    let api = panel.api().on(1);
+    api.post(&format!("{}/assignment", next.domain_path), json!({ "take_over": true })).assert_ok();
+    std::thread::sleep(std::time::Duration::from_millis(300));
+    client.send((letter(ANN, "Biopsy", SUSPICIOUS) + ".\r\n").as_bytes()).unwrap();
+    let reply = client.reply().unwrap();
+    assert!([250, 451].contains(&reply), "{}", client.text());
+    send(&panel, "after@far.example", ANN, "Hello").unwrap();
+    let shown = |tenant: &Tenant, what| api.get(&format!("{}/{what}", tenant.path)).assert_ok().body;
+    wait_for("the log", PATIENCE, || shown(&next, "logs").contains("after@"));
+    assert!(!shown(&next, "logs").contains("before@") && !shown(&next, "quarantine").contains("Biopsy"));
+    assert_eq!(shown(&acme, "quarantine").contains("Biopsy"), reply == 250);
 }
 
 #[test]
