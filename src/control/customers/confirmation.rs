@@ -41,8 +41,17 @@ pub(super) fn record(view: &View<'_>, person: &Person) -> ServiceResult<Option<D
 
 /// Returns the issuer through which the account logs in, if staff may run it.
 pub(super) fn unconfirmed_issuer(view: &View<'_>, person: &Person) -> ServiceResult<Option<String>> {
-    let sso = Sso::of(view, &person.realm)?.filter(|it| it.withheld.is_some() && person.identity.is_some());
+    let sso = Sso::of(view, &person.realm)?.filter(|it| it.may_admit_staff_to(person));
     Ok(sso.map(|it| it.issuer))
+}
+
+/// Lifts the limit of an account, and that of an issuer which it has named.
+fn lift(tx: &mut Transaction<'_>, person: Person) -> ServiceResult<()> {
+    let sso = Sso::of(tx, &person.realm)?.filter(|it| it.is_named_by(&person));
+    if let Some((sso, customer)) = sso.zip(person.realm.customer()) {
+        Sso { withheld: None, named_by: None, ..sso }.save(tx, customer)?;
+    }
+    Person { withheld: None, ..person }.save(tx)
 }
 
 fn confirmed(person: &Person, how: &str) -> Event {
@@ -79,7 +88,7 @@ impl Caller {
             {
                 let event = confirmed(&only, " by the first domain's TXT record");
                 self.record(tx, ActivityKind::Change, event);
-                Person { withheld: None, ..only }.save(tx)
+                lift(tx, only)
             }
             _ => Ok(()),
         }
@@ -118,7 +127,7 @@ impl Caller {
                 Some(find(tx)?).filter(|it| it.key_epoch == before.key_epoch).ok_or(ServiceError::Changed)?;
             let how = if self.speaks_for_customer() { "" } else { " by a TXT record" };
             let event = confirmed(&person, how);
-            Person { withheld: None, ..person }.save(tx).map(|()| ((), event))
+            lift(tx, person).map(|()| ((), event))
         })
         .await
     }

@@ -19,7 +19,7 @@ use holdfast_relay::tenancy::sso::settings::Sso;
 use holdfast_relay::tenancy::suspension::Suspended;
 use holdfast_relay::tenancy::{
     CustomerId, Event, Page, PageRequest, Permission, Realm, Role, ServiceError, ServiceResult, Timestamp,
-    Transaction, Version, Versioned, View, activity, counts, input, warnings,
+    Transaction, Version, Versioned, View, activity, counts, input, roster, warnings,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -475,7 +475,7 @@ fn shut_out_unmarked_staff(tx: &mut Transaction<'_>, customer: &CustomerId) -> S
         contacts::erase(tx, customer);
     }
     if tx.get(&Sso::key(customer))?.is_some_and(|it| it.is_by_unmarked_staff) {
-        Sso::erase(tx, customer)?;
+        roster::end_sso(tx, customer)?;
     }
     SendingCredential::delete_all(tx, customer, |it| it.is_by_unmarked_staff && it.secret_hash.is_some())
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use super::api_key::ApiKey;
 use super::domain::Domain;
 use super::error::{ServiceError, ServiceResult};
-use super::ids::Realm;
+use super::ids::{CustomerId, Realm};
 use super::input;
 use super::invitation::{self, Invited};
 use super::pasted;
@@ -113,6 +113,18 @@ pub fn end_keys(tx: &mut Transaction<'_>, person: &mut Person) -> ServiceResult<
         .filter(|key| key.maker.id == person.id && !key.is_customers)
         .for_each(|key| key.delete(tx));
     Ok(())
+}
+
+/// Turns single sign-on off, and ends the sessions and keys that staff may have got through the issuer.
+pub fn end_sso(tx: &mut Transaction<'_>, customer: &CustomerId) -> ServiceResult<()> {
+    let sso = tx.get(&Sso::key(customer))?.unwrap_or_default();
+    let people = tx.all(&Person::prefix(&Realm::Customer(customer.clone())))?;
+    for mut person in people.into_iter().filter(|it| sso.may_admit_staff_to(it)) {
+        session::end_all(tx, &person.subject(), None);
+        end_keys(tx, &mut person)?;
+        person.save(tx)?;
+    }
+    Sso::erase(tx, customer)
 }
 
 /// Ends password, second factor, sessions and keys, and invites the person again.

@@ -118,6 +118,33 @@ fn an_issuer_that_staff_named_gives_them_no_confirmed_account() {
 }
 
 #[test]
+fn nothing_outlasts_an_issuer_of_staff_and_a_confirmation_covers_ones_own() {
+    let (issuer, panel, _, _) = start();
+    for (by_staff, domain) in [(true, "staff.example"), (false, "own.example")] {
+        let tenant = panel.unproven_customer("Lab", domain, false);
+        let (admin, path) = (panel.administrator(&tenant), format!("{}/sso", tenant.path));
+        let key = panel.key(&admin, &[]);
+        if by_staff { panel.api() } else { &key }.patch(&path, issuer.settings()).assert_ok();
+        let code = &admin.recovery_codes()[0];
+        let form = admin.browser.open("/account/sso").form_with("current_code").set("current_code", code);
+        let link = admin.browser.submit(form.set("current_password", PASSWORD)).link(CONTINUE);
+        admin.browser.open(&issuer.way_back(&link, "dan")).assert_text("is linked");
+        if by_staff {
+            panel.api().delete(&path).assert_ok();
+        }
+        panel.prove(&tenant.domain_path);
+        assert_eq!(
+            [is_logged_in(&admin.browser), key.get(&tenant.domain_path).status == 200],
+            [!by_staff; 2]
+        );
+        assert_ne!(
+            panel.api().get(&format!("{}/people", tenant.path)).json()["items"][0]["needs_confirmation"],
+            true
+        );
+    }
+}
+
+#[test]
 fn our_second_factor_stays_and_one_administrator_keeps_a_password() {
     let (issuer, panel, acme, login) = start();
     let (api, path) = (panel.api(), format!("{}/sso", acme.path));

@@ -6,7 +6,7 @@ use holdfast_relay::tenancy::person::Person;
 use holdfast_relay::tenancy::sso::settings::{Sso, Statement};
 use holdfast_relay::tenancy::{
     CustomerId, Event, Permission, Realm, Role, ServiceError, ServiceResult, Transaction, Version, Versioned,
-    View, input, session,
+    View, input, roster, session,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -177,7 +177,10 @@ impl Caller {
             // Some issuers give each client other subjects.
             if (&issuer, &client_id) != (&sso.issuer, &sso.client_id) {
                 self.end_links(tx, &id)?;
+                let own = self.principal.person.as_ref().filter(|_| self.principal.withheld.is_some());
+                let account = own.map(|it| tx.get(&it.key())).transpose()?.flatten();
                 sso = Sso {
+                    named_by: account.map(|it| (it.id, it.key_epoch)),
                     issuer,
                     client_id,
                     is_by_unmarked_staff: actor.is_staff && !actor.us_person,
@@ -231,6 +234,6 @@ impl Caller {
                 "No administrator could log in afterwards. First invite one who chooses a password.".into(),
             ));
         }
-        Sso::erase(tx, customer)
+        roster::end_sso(tx, customer)
     }
 }

@@ -32,6 +32,9 @@ pub struct Sso {
     /// What is withheld from accounts that get linked, because staff may run the issuer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub withheld: Option<Detail>,
+    /// The unconfirmed account that named the issuer, with its `key_epoch`. Confirming it confirms the issuer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub named_by: Option<(PersonId, u64)>,
 }
 
 /// The issuer's endpoints.
@@ -78,6 +81,16 @@ impl Sso {
     pub fn find(view: &View<'_>, login: &str) -> ServiceResult<(CustomerId, Sso)> {
         let customer = view.get(&login_key(login))?.ok_or(ServiceError::NotFound)?;
         view.get(&Self::key(&customer))?.map(|sso| (customer, sso)).ok_or(ServiceError::NotFound)
+    }
+
+    /// True if the present holder of the account named the issuer while unconfirmed.
+    pub fn is_named_by(&self, person: &Person) -> bool {
+        self.named_by.as_ref().is_some_and(|(id, epoch)| *id == person.id && *epoch == person.key_epoch)
+    }
+
+    /// True if the issuer may let staff into the account, whoever else holds it.
+    pub fn may_admit_staff_to(&self, person: &Person) -> bool {
+        self.withheld.is_some() && person.identity.is_some() && !self.is_named_by(person)
     }
 
     /// Writes the settings.
