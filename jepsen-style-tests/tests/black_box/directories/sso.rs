@@ -104,6 +104,23 @@ fn an_issuer_that_staff_named_gives_them_no_confirmed_account() {
     admin.patch(&format!("{}/sso", acme.path), json!({})).assert_ok();
     assert_eq!(join("cy"), (false, false));
 
+    // Another client id does not make it the account's own issuer.
+    let shop = panel.unproven_customer("Shop", "shop.example", false);
+    let (owner, path) = (panel.key(&panel.administrator(&shop), &[]), format!("{}/sso", shop.path));
+    let mut placeholder = issuer.settings();
+    (placeholder["client_id"], placeholder["issuer_enforces_second_factor"]) = ("later".into(), true.into());
+    panel.api().patch(&path, placeholder).assert_ok();
+    let own = json!({ "client_id": issuer.settings()["client_id"], "client_secret": SECRET, "issuer_enforces_second_factor": true });
+    owner.patch(&path, own).assert_ok();
+    panel.prove(&shop.domain_path);
+    let invitee = json!({ "address": "eve@people.example", "role": "customer_admin" });
+    let invited = owner.post(&format!("{}/people", shop.path), invitee);
+    pass(&issuer, &panel.browser(), &invited.string("/link"), "eve").assert_ok();
+    assert_eq!(
+        owner.get(&format!("{}/people?q=eve", shop.path)).json()["items"][0]["needs_confirmation"],
+        true
+    );
+
     // Nor does the first proof confirm an account that logs in there.
     let lab = panel.unproven_customer("Lab", "lab.example", false);
     let mut settings = issuer.settings();

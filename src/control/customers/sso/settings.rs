@@ -176,9 +176,11 @@ impl Caller {
             let client_id = text("client_id", &update.client_id, &sso.client_id)?;
             // Some issuers give each client other subjects.
             if (&issuer, &client_id) != (&sso.issuer, &sso.client_id) {
-                self.end_links(tx, &id)?;
+                // Read first: the end of the links raises the epoch of an account that staff may be in.
                 let own = self.principal.person.as_ref().filter(|_| self.principal.withheld.is_some());
                 let account = own.map(|it| tx.get(&it.key())).transpose()?.flatten();
+                let account = account.filter(|it| issuer != sso.issuer || sso.is_named_by(it));
+                self.end_links(tx, &id)?;
                 sso = Sso {
                     named_by: account.map(|it| (it.id, it.key_epoch)),
                     issuer,
