@@ -243,6 +243,14 @@ groups:
           summary: "{{ $labels.cluster }} sees a log store that is silent, behind or failing."
           runbook: src/docs/alerts.md#holdfastlogstorefailing
 
+      - alert: HoldfastActivityDropped
+        expr: increase(holdfast_customer_events_total{event="activity_dropped"}[15m]) > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Entries of a customer's activity were dropped before a log store had them."
+          runbook: src/docs/alerts.md#holdfastactivitydropped
+
       - alert: HoldfastDirectoriesOverdue
         expr: max by (cluster) (holdfast_directories_overdue) > 0
         for: 15m

@@ -115,6 +115,7 @@ fn print(ListedDirectory { customer, customer_name, directory }: &ListedDirector
             ListOutcome::Empty => println!("  {domain}: nobody found, so the list stays"),
         }
         list.removed.iter().take(NAMED_MAX).for_each(|address| println!("    - {address}"));
+        list.warnings.iter().for_each(|warning| println!("    {warning}"));
         list.needs_force.iter().for_each(|why| println!("    {why} That needs --force."));
     }
 }

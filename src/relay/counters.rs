@@ -11,6 +11,7 @@ use holdfast_core::smtp::reply::Reply;
 use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, Opts, Registry, TextEncoder};
 
+use crate::tenancy::CustomerEvent;
 use crate::tenancy::sending::denial::Denial;
 
 /// Bounds of the histograms for replies and syncs, in seconds.
@@ -66,6 +67,7 @@ pub struct Counters {
     refusals: IntCounterVec,
     checks: IntCounterVec,
     denials: IntCounterVec,
+    customer_events: IntCounterVec,
     pub(crate) judgements: IntCounterVec,
     pub(crate) callouts: IntCounterVec,
     pub(crate) quarantine_full: IntCounter,
@@ -132,7 +134,13 @@ impl Default for Counters {
         for answer in CALLOUT_ANSWERS {
             callouts.with_label_values(&[answer]);
         }
+        let events = options("customer_events_total", "Events that concern customers' privacy and records.");
+        let customer_events = register(&registry, IntCounterVec::new(events, &["event"]));
+        for event in CustomerEvent::LABELS {
+            customer_events.with_label_values(&[event]);
+        }
         Counters {
+            customer_events,
             denials,
             callouts,
             judgements,
@@ -188,6 +196,11 @@ impl Counters {
     /// Counts the reason why a customer's mail or login was refused.
     pub(crate) fn count_denial(&self, denial: Denial) {
         self.denials.with_label_values(&[denial.label()]).inc();
+    }
+
+    /// Counts an event that this node has committed.
+    pub fn count_customer_event(&self, event: CustomerEvent) {
+        self.customer_events.with_label_values(&[CustomerEvent::LABELS[event as usize]]).inc();
     }
 
     /// Counts a message's results of SPF, DKIM and DMARC.

@@ -130,7 +130,7 @@ impl LogsRequest {
         Ok(match self {
             Self::Tail(cursors) => json!(operations.tail(cursors).await?),
             Self::Acts(cursor) => {
-                Box::pin(service.note_fetched(&cursor)).await;
+                Box::pin(service.note_fetched(name, &cursor)).await;
                 json!(operations.acts_after(cursor).await?)
             }
             Self::Call(report, waits) => {

@@ -152,7 +152,7 @@ impl Service {
                 if effects.is_empty() {
                     return Ok(None);
                 }
-                let Effects { seen, writes, route, mailboxes, mail, log_lines } = effects;
+                let Effects { seen, writes, route, mailboxes, mail, log_lines, counted } = effects;
                 let notice = mail.map(|mail| Notice {
                     sender: self.settings().sender.clone(),
                     recipient: mail.to,
@@ -166,6 +166,9 @@ impl Service {
                 {
                     Ok(committed) => {
                         log_lines.iter().for_each(|line| tracing::info!("{line}"));
+                        counted
+                            .iter()
+                            .for_each(|it| self.operations.delivery.counters().count_customer_event(*it));
                         return Ok(Some(committed));
                     }
                     Err(OperationError::Conflict(_)) => {}

@@ -6,7 +6,7 @@ use holdfast_core::queue::record_change::{ListWrite, RouteWrite};
 use holdfast_core::queue::tables::mailboxes::{ListChange, address};
 use holdfast_core::queue::tables::routes::RouteChange;
 use holdfast_relay::tenancy::directory::feed::Feed;
-use holdfast_relay::tenancy::mailboxes::LastChange;
+use holdfast_relay::tenancy::life_events::LifeEvent;
 use holdfast_relay::tenancy::relay::own_route;
 use holdfast_relay::tenancy::{
     DomainAccess, Permission, ServiceError, ServiceResult, Transaction, alias, sentence,
@@ -92,7 +92,7 @@ impl Caller {
         }
         let only_if = own.map_or(LogIndex(0), |list| list.changed_by);
         tx.change_list(ListWrite { domain: name.clone(), change: ListChange::Drop, only_if });
-        tx.delete(&LastChange::key(&access.domain));
+        LifeEvent::AliasBegins.end_records(tx, &format!("{}/{name}", access.domain.customer));
         // Rewriting the claim stops a concurrent change that removes it or makes it an alias.
         of_main.domain.save(tx).map(|()| settings)
     }

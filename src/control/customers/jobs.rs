@@ -19,6 +19,7 @@ impl Service {
         background.start("sending_records", RunsOn::Primary, self, Self::watch_sending);
         background.start("outbox", RunsOn::Primary, self, Self::empty_outbox);
         background.start("digests", RunsOn::Primary, self, Self::watch_quarantine);
+        background.start("authors", RunsOn::Primary, self, Self::enter_authors);
         background.start("corpus_consent", RunsOn::Node, self, Self::watch_corpus);
         background.start("daily_counts", RunsOn::Primary, self, Self::collect_counts);
         background.start("outage_notices", RunsOn::Primary, self, Self::watch_outages);

@@ -265,14 +265,18 @@ impl Service {
         in_background(plan).await?
     }
 
+    /// False until all nodes are upgraded. The next import or sync after that describes everybody again.
+    pub(super) fn can_regroup(&self) -> ServiceResult<bool> {
+        self.read(|view| Ok(view.queue().level() >= feature_level::HOLDERS))
+    }
+
     /// Carries such a plan out.
     pub(super) async fn regroup(
         &self,
         holder: &Holder,
         (plan, stored): (Regrouping, Stored),
     ) -> ServiceResult<()> {
-        // The next import or sync after the upgrade describes everybody again.
-        if self.read(|view| Ok(view.queue().level()))? < feature_level::HOLDERS {
+        if !self.can_regroup()? {
             return Ok(());
         }
         let Regrouping { links, reassigned, redirected, joined, new_aliases } = plan;
@@ -286,11 +290,17 @@ impl Service {
             self.end_logins(holder, &Vec::from_iter(joined.keys().cloned())).await?;
         }
         let prepare = move || {
-            (Mailboxes::new(joined.iter().map(|(name, main)| (name, main.clone()))), Stored::of(&links))
+            let mains = BTreeSet::from_iter(joined.values().cloned());
+            (
+                Mailboxes::new(joined.iter().map(|(name, main)| (name, main.clone()))),
+                mains,
+                Stored::of(&links),
+            )
         };
-        let (joined, wanted) = in_background(prepare).await?;
+        let (joined, mains, wanted) = in_background(prepare).await?;
         if wanted != stored {
             self.repeat(|tx| moving::join_some(tx, holder, &joined)).await?;
+            self.repeat(|tx| moving::rewind_some(tx, holder, &mains)).await?;
             self.store_links(holder, stored, &wanted).await?;
         }
         Ok(())

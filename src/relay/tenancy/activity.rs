@@ -22,7 +22,7 @@ use super::paging::{Page, PageRequest, SCAN_MAX, cursor};
 use super::record::{decode, to_json};
 use super::secret;
 use super::timestamp::Timestamp;
-use super::transaction::Transaction;
+use super::transaction::{CustomerEvent, Transaction};
 use super::view::View;
 
 /// Time for which an entry is kept, unless its ring overflows.
@@ -353,7 +353,10 @@ pub fn record(
     } else {
         tx.new_token()
     };
-    if displace(tx, ring, &prefix) && actor.kind != ActorKind::Service {
+    let has_dropped = displace(tx, ring, &prefix);
+    tx.effects.counted.extend(has_dropped.then_some(CustomerEvent::ActivityDropped));
+    tx.effects.counted.extend((topic == Topic::StaffReadings).then_some(CustomerEvent::StaffReading));
+    if has_dropped && actor.kind != ActorKind::Service {
         let text = format!("Dropped entries of the kind \"{}\" that no log store had fetched", ring.name);
         record(
             tx,

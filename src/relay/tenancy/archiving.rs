@@ -1,4 +1,4 @@
-//! Pure. How far a log store has fetched the activity. The rest is kept for it.
+//! Pure. How far the log stores have fetched the activity. The rest is kept for them.
 
 use super::ids::CustomerId;
 use super::kind::Kind;
@@ -14,17 +14,32 @@ fn removed_prefix() -> Prefix<()> {
     Prefix::new(Kind::Archiving, "removed/")
 }
 
-/// Returns the time, in microseconds, up to which a store has all entries; `None` if there is no store.
+/// Returns the time, in microseconds, up to which the primary's stores have all entries; `None` if there is no store.
 pub fn fetched_until(view: &View<'_>) -> Option<i64> {
     let has_store = view.scan(&Kind::LogStore.key(""), None).next().is_some();
     has_store.then(|| view.peek(&progress_key()).ok().flatten().unwrap_or(0))
 }
 
-/// Notes that a store has all entries up to `until_us`.
-pub fn note_fetched(tx: &mut Transaction<'_>, until_us: i64) {
-    if fetched_until(tx).is_some_and(|known| known < until_us) {
-        tx.write(progress_key().as_str(), Some(encode_new(&until_us)), None);
+fn store_key(store: &str) -> Key<i64> {
+    Key::new(Kind::Archiving, &format!("store/{store}"))
+}
+
+/// Notes that `store` has all entries up to `until_us`. They wait until the `others` have them too.
+pub fn note_fetched(tx: &mut Transaction<'_>, store: &str, until_us: i64, others: &[String]) {
+    let Some(known) = fetched_until(tx) else { return };
+    let of = |tx: &Transaction<'_>, name: &str| tx.peek(&store_key(name)).ok().flatten().unwrap_or(known);
+    if !others.is_empty() && of(tx, store) < until_us {
+        tx.write(store_key(store).as_str(), Some(encode_new(&until_us)), None);
     }
+    let of_all = others.iter().map(|name| of(tx, name)).fold(until_us, i64::min);
+    if known < of_all {
+        tx.write(progress_key().as_str(), Some(encode_new(&of_all)), None);
+    }
+}
+
+/// Deletes the progress of a store that is gone.
+pub fn forget(tx: &mut Transaction<'_>, store: &str) {
+    tx.delete(&store_key(store));
 }
 
 /// Notes whether entries of a removed customer are left.

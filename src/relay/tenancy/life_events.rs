@@ -4,6 +4,8 @@
 //! and filters are set aside, copied or deleted, and which deletions a warning counts.
 
 use super::kind::Kind;
+use super::record::Key;
+use super::transaction::Transaction;
 
 /// An event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +89,13 @@ impl LifeEvent {
     /// Returns what it does to the records of `kind`.
     pub fn fate(self, kind: Kind) -> Fate {
         row(kind)[self as usize]
+    }
+
+    /// Deletes the records that it ends among those whose key, after its kind, is `path`.
+    pub fn end_records(self, tx: &mut Transaction<'_>, path: &str) {
+        for kind in self.kinds(|fate| fate == Fate::Ends) {
+            tx.delete(&Key::<()>::new(kind, path));
+        }
     }
 
     /// Lists the kinds to which it does what `is_wanted` says.

@@ -5,10 +5,15 @@ use std::collections::BTreeSet;
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::record_change::ListWrite;
 use holdfast_core::queue::tables::mailboxes::ListChange;
+use serde_json::json;
 
 use super::activity::{self, Activity, ActivityKind};
 use super::addresses::{self, Description, Link, Links, Stored};
 use super::beginnings::{self, Beginning};
+use super::filter::authors::{self, Changes};
+use super::filter::senders;
+use super::filter::settings::Exceptions;
+use super::invitation::Invitee;
 use super::kind::Kind;
 use super::tests::Bench;
 use super::*;
@@ -143,16 +148,83 @@ fn the_activity_keeps_what_no_store_has_fetched() {
     (0..400).for_each(|n| refuse(&mut bench, n));
     let all = kept(&bench);
     assert_eq!(all.len(), 400);
-    bench.change(|tx| archiving::note_fetched(tx, all[10].0));
+    bench.change(|tx| archiving::note_fetched(tx, "vault", all[10].0, &["spare".into()]));
+    assert_eq!(archiving::fetched_until(&bench.view()), Some(0));
+    bench.change(|tx| archiving::note_fetched(tx, "spare", all[0].0, &["vault".into()]));
     refuse(&mut bench, 400);
     assert_eq!(kept(&bench).len(), 201);
     bench.change(|tx| activity::erase(tx, &customer));
     assert_eq!((kept(&bench).len(), archiving::removed(&bench.view()).len()), (11, 1));
-    bench.change(|tx| {
-        archiving::note_fetched(tx, i64::MAX);
-    });
+    bench.change(|tx| archiving::note_fetched(tx, "vault", i64::MAX, &[]));
     bench.change(|tx| activity::erase(tx, &customer));
     assert!(kept(&bench).is_empty() && archiving::removed(&bench.view()).is_empty());
+}
+
+#[test]
+fn the_activity_names_the_authors_of_earlier_senders_and_scores() {
+    let mut bench = Bench::new();
+    let customer = bench.customer(false).id;
+    let (holder, realm) = (Holder { customer: customer.to_string(), ..holder() }, Realm::Customer(customer));
+    let (user, administrator) = (Some(ActorKind::Mailbox), Some(ActorKind::Person));
+    let cases = [
+        ("ann", user, "block", [true, true]),
+        ("bob", administrator, "allow", [false, false]),
+        ("cy", None, "allow", [true, true]),
+        ("di", None, "block", [false, true]),
+    ];
+    for (name, kind, action, _) in cases {
+        bench.change(|tx| {
+            let entry = json!({ "sender": "far.example", "action": action, "changed_at": tx.now() });
+            senders::put(tx, &holder, Some(name), &[serde_json::from_value(entry).unwrap()]).unwrap();
+            let own = json!({ "name": name, "filter": { "quarantine_at": 99 } });
+            tx.put(&Exceptions::key(&holder, name), &serde_json::from_value(own).unwrap()).unwrap();
+            for (kind, text) in kind.iter().flat_map(|it| {
+                ["Allowed far.example for", "Changed quarantine_at from 7 to 99 for"].map(|text| (*it, text))
+            }) {
+                let event =
+                    Event::new(&realm, text).in_domain("d.example").about(&format!("{name}@d.example"));
+                activity::record(tx, ActivityKind::Change, &Actor { kind, ..Actor::service() }, None, event);
+            }
+        });
+    }
+    let changes = Changes::read_if_needed(&bench.view(), &realm).unwrap().unwrap();
+    bench.change(|tx| authors::enter_some(tx, &realm, &changes).unwrap());
+    let view = bench.view();
+    assert!(Changes::read_if_needed(&view, &realm).unwrap().is_none());
+    for (name, .., [sender, score]) in cases {
+        assert_eq!(view.all(&senders::list(&holder, Some(name))).unwrap()[0].by_user, Some(sender), "{name}");
+        let own = view.get(&Exceptions::key(&holder, name)).unwrap().unwrap();
+        assert_eq!(own.scores_by_user, Some([score, false]), "{name}");
+    }
+}
+
+#[test]
+fn an_earlier_invitation_ends_with_the_account_that_made_it() {
+    let mut bench = Bench::new();
+    let realm = Realm::Customer(bench.customer(false).id);
+    let mut invite = |name: &str, kind, by: &str| {
+        bench.change(|tx| {
+            let (realm, address, role) = (realm.clone(), format!("{name}@d.example"), Role::CustomerAdmin);
+            let event = Event::new(&realm, format!("Invited {address}")).about(&address);
+            let actor = Actor { kind, name: by.into(), ..Actor::service() };
+            activity::record(tx, ActivityKind::Change, &actor, None, event);
+            let invitee = Invitee { realm, address, role, domains: [].into(), us_person: false };
+            invitation::invite(tx, "address", invitee).unwrap()
+        })
+    };
+    let all = [
+        invite("ann", ActorKind::Operator, "root"),
+        invite("bob", ActorKind::Key, "key \"one of two\""),
+        invite("cy", ActorKind::Person, "ann@d.example"),
+        invite("di", ActorKind::Key, "key \"script\" of ann@d.example"),
+        invite("ed", ActorKind::Person, "gone@d.example"),
+    ];
+    let open = |bench: &Bench| all.each_ref().map(|it| invitation::find(&bench.view(), &it.token).is_ok());
+    let changes = Changes::read_if_needed(&bench.view(), &realm).unwrap().unwrap();
+    bench.change(|tx| authors::enter_some(tx, &realm, &changes).unwrap());
+    assert_eq!(open(&bench), [true, true, true, true, false]);
+    bench.change(|tx| roster::remove(tx, all[0].person.clone()).unwrap());
+    assert_eq!(open(&bench), [false, true, false, false, false]);
 }
 
 #[test]

@@ -119,7 +119,7 @@ pub use permission::{Detail, Permission, Permissions, Role};
 pub use principal::{Credential, DomainAccess, Principal};
 pub use record::{Key, Prefix, encode_new, is_too_new};
 pub use timestamp::Timestamp;
-pub use transaction::{Effects, Transaction};
+pub use transaction::{CustomerEvent, Effects, Transaction};
 pub use version::{Version, Versioned};
 pub use view::View;
 

@@ -16,7 +16,7 @@ use super::mail::Mail;
 use super::permission::{Detail, Role};
 use super::person::Person;
 use super::record::Prefix;
-use super::transaction::Transaction;
+use super::transaction::{CustomerEvent, Transaction};
 use super::view::View;
 
 /// Time after which a mail that could not be queued is given up.
@@ -108,6 +108,7 @@ pub fn tell_administrators(
     if recipients.is_empty() {
         let event = Event::customer(&customer.id, format!("Found nobody to tell: {subject}"));
         activity::record(tx, ActivityKind::Change, &Actor::service(), None, event.under(Topic::Domains));
+        tx.effects.counted.push(CustomerEvent::NobodyTold);
     }
     tell(tx, &recipients, subject, text)
 }

@@ -58,7 +58,7 @@ impl Bench {
         result
     }
 
-    fn customer(&mut self, restricted: bool) -> Customer {
+    pub(super) fn customer(&mut self, restricted: bool) -> Customer {
         self.change(|tx| {
             let (created_at, support_access_until) = (tx.now(), Some(tx.now().plus(60)));
             let customer = Customer {
@@ -85,6 +85,36 @@ impl Bench {
             let cookie = session::begin(tx, &subject, [192, 0, 2, 1].into()).unwrap();
             (invited, Credential::Session(Session::key_of_cookie(&cookie)))
         })
+    }
+}
+
+#[test]
+fn removing_a_person_ends_just_the_kinds_that_the_table_says() {
+    let mut bench = Bench::new();
+    let person = bench.support(false).0.person;
+    let key = api_key::ApiKey {
+        realm: Realm::Staff,
+        id: [1; _].into(),
+        name: "script".into(),
+        secret_hash: String::new(),
+        maker: person.reference(),
+        maker_epoch: 0,
+        is_customers: false,
+        permissions: Permissions::new(),
+        domains: [].into(),
+        networks: Vec::new(),
+        expires_at: bench.view().now().plus(60),
+        created_at: bench.view().now(),
+    };
+    bench.change(|tx| {
+        key.save(tx).unwrap();
+        tx.put(&key.use_key(), &api_key::KeyUse { at: tx.now(), client: [192, 0, 2, 1].into() }).unwrap();
+    });
+    let (_, Effects { writes, .. }) = bench.prepare(|tx| roster::remove(tx, person).unwrap());
+    let deleted = Vec::from_iter(writes.iter().filter(|it| it.value.is_none()).map(|it| Kind::of(&it.key)));
+    for kind in Kind::ALL {
+        let ends = life_events::LifeEvent::PersonRemoved.fate(*kind).deletes();
+        assert_eq!(deleted.contains(&Some(*kind)), ends, "{kind:?}");
     }
 }
 

@@ -40,6 +40,24 @@ pub struct Effects {
     pub mail: Option<Mail>,
     /// Lines for the node's log, once the change is committed.
     pub log_lines: Vec<String>,
+    /// Events for the node's metrics, once the change is committed.
+    pub counted: Vec<CustomerEvent>,
+}
+
+/// An event that operators watch in the metrics.
+#[derive(Clone, Copy, Debug)]
+pub enum CustomerEvent {
+    /// Entries of the activity were dropped before a log store had them.
+    ActivityDropped,
+    /// A mail for a customer's administrators had no recipient.
+    NobodyTold,
+    /// Staff read a quarantined message.
+    StaffReading,
+}
+
+impl CustomerEvent {
+    /// The labels in the metrics, in the order of the variants.
+    pub const LABELS: [&str; 3] = ["activity_dropped", "nobody_told", "staff_reading"];
 }
 
 impl Effects {

@@ -132,7 +132,7 @@ pub fn of_regrouping(holder: &Holder, plan: &Regrouping) -> Vec<String> {
     let joined = warn(
         plan.joined.keys().collect(),
         "address joins|addresses join",
-        "Its user will see the earlier mail. If an address was somebody else's, give it to a new holder first.",
+        "Its user will see the earlier mail. If an address was somebody else's, give it to a new holder.",
     );
     passed.into_iter().chain(joined).collect()
 }

@@ -7,7 +7,10 @@ use jepsen_style_tests::peers::ldap_servers::{ALIAS_ATTRIBUTES, BASE, LdapServer
 use jepsen_style_tests::peers::odd_directory::PASSWORD;
 use serde_json::json;
 
+use jepsen_style_tests::panel::filter::FEATURE_LEVEL;
+
 use super::{fails, list, reply, start, sync};
+use crate::filter::assert_has;
 
 /// `HOLDFAST_PEOPLE` sets the size of the domain.
 #[test]
@@ -44,6 +47,25 @@ fn samba_feeds_people_aliases_groups_and_shared_mailboxes() {
     }
     panel.api().patch(&path, json!({ "password": "wrong" })).assert_ok();
     fails(&panel, &acme, &path, "refuses the account");
+}
+
+#[test]
+fn a_run_names_each_address_that_joins_a_mailbox_in_its_preview_and_afterwards() {
+    let ldif = format!(
+        "dn: cn=ann,{BASE}\nobjectClass: person\nobjectClass: extensibleObject\nsn: p\n\
+         mail: ann@acme.example\nmailAlias: lee\n\n"
+    );
+    let Some(server) = network::is_own().then(|| LdapServer::slapd(&ldif)).flatten() else { return };
+    let (panel, acme) = start(&[]);
+    panel.nodes.wait_level(FEATURE_LEVEL);
+    panel.relay_mailboxes(&acme, &["ann", "lee"]);
+    let path = panel.directory(&acme, server.settings("ldap"));
+    let warning = "1 address joins another mailbox: lee@acme.example. Its user will see the earlier mail";
+    for state in ["preview", "ok"] {
+        assert_has(&sync(&panel, &path, "", state)["lists"][0]["warnings"].to_string(), &[warning]);
+    }
+    panel.api().get(&format!("{}/activity", acme.path)).assert_text(warning);
+    assert!(sync(&panel, &path, "", "ok")["lists"][0]["warnings"].is_null());
 }
 
 #[test]

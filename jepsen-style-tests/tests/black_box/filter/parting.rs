@@ -79,6 +79,32 @@ fn further_addresses_keep_bars_and_blocks_however_their_list_ends() {
 }
 
 #[test]
+fn a_digest_with_its_own_hours_misses_no_mail_of_an_address_that_joins() {
+    let (panel, acme) = clinic(&["ann", "lee", "bob"]);
+    let set_hours = |hours: Value| {
+        let path = format!("{}/mailboxes/ann/filter", acme.domain_path);
+        panel.api().put(&path, json!({ "digest_hours": hours })).assert_ok();
+    };
+    let distant_hour = (std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() / 3600 + 12) % 24;
+    set_hours(json!([distant_hour]));
+    panel.quarantine(ANN, "First");
+    panel.digest(&acme, ANN);
+    // Lee's own digests are off, so Ann's pass her mail by.
+    panel
+        .api()
+        .put(&format!("{}/mailboxes/lee/filter", acme.domain_path), json!({ "digest_hours": [] }))
+        .assert_ok();
+    panel.quarantine("lee@acme.example", "Biopsy");
+    panel.quarantine(ANN, "Second");
+    assert!(!panel.digest(&acme, ANN).body.contains("Biopsy"));
+    set_hours(json!([]));
+    join(&panel, &acme, "ann", json!({ "aliases": ["lee"], "same_person": true }));
+    set_hours(json!([distant_hour]));
+    panel.quarantine(ANN, "Third");
+    assert_has(&panel.digest(&acme, ANN).body, &["Biopsy", "Third"]);
+}
+
+#[test]
 fn a_new_alias_shows_earlier_mail_only_to_the_same_person() {
     let (panel, acme) = clinic(&["ann", "bob", "dan"]);
     let (api, old, list) = (panel.api(), second_domain(&panel, &acme), format!("{}/quarantine", acme.path));

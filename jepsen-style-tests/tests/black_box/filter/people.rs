@@ -316,6 +316,12 @@ fn open_archive(name: &str, seen: [&[&str]; 2]) {
     let browser = panel.browser();
     browser.submit(browser.open(&format!("/q/{token}")).form("Deliver and allow")).assert_ok();
     assert_has(&panel.wait_mail(ANN, 1).body, &[SUSPICIOUS]);
+
+    let is_blocked = || send(&panel, "x@pest.example", ANN, "Hello").is_err_and(|it| it.contains("blocked"));
+    assert!(is_blocked());
+    let filter = format!("{customer}/domains/acme.example/filter");
+    panel.api().patch(&filter, json!({ "users": { "senders": false } })).assert_ok();
+    wait_for("the end of Ann's block", PATIENCE, || !is_blocked());
 }
 
 #[test]

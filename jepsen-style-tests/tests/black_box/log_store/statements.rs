@@ -1,11 +1,13 @@
 //! The evidence's statements on settings and archives follow the world when that changes.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use jepsen_style_tests::panel::{PATIENCE, Panel, Tenant};
 use jepsen_style_tests::run::log_store::{LogStore, shell};
+use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::tools::{faketime, secret, wait_for};
 use serde_json::json;
 
-use super::{answer, evidence_of, relay, start};
+use super::{answer, evidence_of, evidence_of_service, part, relay, start};
 use crate::authentication::said;
 use crate::filter::assert_has;
 
@@ -96,6 +98,71 @@ fn a_node_with_other_settings_shows_in_each_statement_on_all_nodes() {
         &answers(&panel),
         &["Time allowed: not_met", "Versions and settings: not_met", "at rest: not_met: 1 of 3 nodes"],
     );
+}
+
+/// Replaces each `old` in `bytes` by `new`, which has the same length. True if there was one.
+fn replace(bytes: &mut [u8], old: &str, new: &str) -> bool {
+    let places = Vec::from_iter(memchr::memmem::find_iter(bytes, old));
+    places.iter().for_each(|at| bytes[*at..][..old.len()].copy_from_slice(new.as_bytes()));
+    !places.is_empty()
+}
+
+fn length_at(bytes: &[u8], at: usize) -> usize {
+    u32::from_le_bytes(bytes[at..][..4].try_into().unwrap()) as usize
+}
+
+/// No node accepts mail under one label, so this rewrites what the journals have recorded.
+#[test]
+fn a_message_under_one_power_label_is_not_on_two_machines() {
+    let (mut panel, acme, _) = start(&|_, text| text);
+    relay(&panel, &["ann@acme.example"]);
+    let read = |panel: &Panel| answer(&evidence_of(panel, &acme), "Two machines");
+    wait_for("the message", PATIENCE, || read(&panel).starts_with("measured"));
+    let evidence = evidence_of(&panel, &acme);
+    let labels = part(&evidence, "lists", "Copies at acceptance")["rows"][0][1].as_str().unwrap();
+    let one = Vec::from_iter(labels.split('+').map(|_| labels.split('+').next().unwrap())).join("+");
+    panel.nodes.kill_all();
+    for file in std::fs::read_dir(panel.nodes.data(1).join("trace")).unwrap().map(|it| it.unwrap().path()) {
+        let (mut bytes, mut at) = (std::fs::read(&file).unwrap(), 0);
+        while bytes[at..].starts_with(b"\xffHJ1") {
+            let end = at + 25 + length_at(&bytes, at + 8);
+            replace(&mut bytes[at..end], labels, &one);
+            let crc = crc32fast::hash(&bytes[at + 8..end]);
+            bytes[at + 4..at + 8].copy_from_slice(&crc.to_le_bytes());
+            at = end;
+        }
+        std::fs::write(file, bytes).unwrap();
+    }
+    (1..=3).for_each(|id| panel.nodes.start(id));
+    panel.nodes.wait_healthy();
+    assert_has(&read(&panel), &["not_met", "0 of 1 message"]);
+}
+
+#[test]
+fn an_audit_log_that_was_altered_in_a_backup_is_broken() {
+    let mut nodes = Nodes::start_all("127.0.0.1:1");
+    let file = nodes.dir().join("full.backup");
+    let path = file.to_str().unwrap();
+    for command in [&["route", "pause", "test.example", "--because", "arson"][..], &["backup", path]] {
+        assert!(nodes.insist(command).status.success(), "{command:?}");
+    }
+    assert_has(&answer(&evidence_of_service(&nodes), "Audit log"), &["measured", "unbroken"]);
+    let (mut bytes, mut at, mut last) = (std::fs::read(&file).unwrap(), 16, vec![0; 32]);
+    assert!(replace(&mut bytes, "arson", "drill"));
+    while at < bytes.len() {
+        let end = at + 8 + length_at(&bytes, at);
+        last = digest(&SHA256, &[&last, &bytes[at + 8..end]].concat()).as_ref().into();
+        bytes[end..end + 32].copy_from_slice(&last);
+        at = end + 32;
+    }
+    std::fs::write(&file, bytes).unwrap();
+    nodes.kill_all();
+    shell(nodes.dir(), "rm -r data/*; mkdir -m 700 data/node-1 data/node-2 data/node-3");
+    (1..=3).for_each(|id| nodes.start(id));
+    nodes.wait_accepting();
+    let restored = nodes.insist(&["restore", path, "--yes"]);
+    assert!(restored.status.success(), "{restored:?}");
+    assert_has(&answer(&evidence_of_service(&nodes), "Audit log"), &["not_met", "is broken"]);
 }
 
 #[test]

@@ -140,6 +140,7 @@ const CAUSES: &[(&str, u32, &str, &str, &str)] = &[
     ("TraceShortened", 60, "trace_shortened_to_seconds", "0+0", "600000+0"),
     ("CountsFull", 15, "counts_full", "0+0", "1+0"),
     ("LogStoreFailing", 15, "log_stores_failing", "0+0", "1+0"),
+    ("ActivityDropped", 2, "customer_events_total{event='activity_dropped'}", "3+0", "0+1"),
     ("DirectoriesOverdue", 15, "directories_overdue", "0+0", "1+0"),
     ("SettingsDiffer", 60, "settings_checksum{instance='b'}", "100+0", "7+0"),
     ("BackupOld", 26 * 60 + 1, "backup_timestamp_seconds", "0+60", "0+0"),

@@ -1,6 +1,7 @@
 //! Pure. Stores the end of a directory's run, and tells people what needs them.
 
 use holdfast_core::text::thousands;
+use holdfast_relay::tenancy::activity::{self, ActivityKind, Topic};
 use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::directory::feed::Feed;
 use holdfast_relay::tenancy::directory::reading::ReadingCounts;
@@ -10,7 +11,7 @@ use holdfast_relay::tenancy::directory::settings::{Directory, Source};
 use holdfast_relay::tenancy::notices::contacts::Contacts;
 use holdfast_relay::tenancy::notices::notice::Notice;
 use holdfast_relay::tenancy::site::Site;
-use holdfast_relay::tenancy::{ServiceError, ServiceResult, Transaction, View, outbox};
+use holdfast_relay::tenancy::{Actor, Event, ServiceError, ServiceResult, Transaction, View, outbox};
 
 /// Bytes for the added addresses that all results of a run name, and likewise for the removed ones.
 const NAMED_BYTES_MAX: usize = 16 << 10;
@@ -51,6 +52,34 @@ impl Job {
         let is_same = view.get(&self.directory.key())?.as_ref() == Some(&self.directory)
             && Runs::load(view, &self.directory)? == self.runs;
         is_same.then_some(()).ok_or(ServiceError::Changed)
+    }
+
+    /// Returns the directory as the activity names it.
+    pub(super) fn actor(&self) -> Actor {
+        Actor { name: format!("directory \"{}\"", self.directory.name), ..Actor::service() }
+    }
+
+    /// Records that addresses of `domain` change their mailbox. Mails that unless a person has asked for the run.
+    pub(super) fn tell_of_regrouping(
+        &self,
+        tx: &mut Transaction<'_>,
+        domain: &str,
+        warnings: &[String],
+        site: &Site,
+    ) -> ServiceResult<()> {
+        let customer = Customer::load(tx, &self.directory.customer)?.ok_or(ServiceError::Changed)?;
+        for warning in warnings {
+            let event = Event::customer(&customer.id, format!("Found that {warning}")).in_domain(domain);
+            activity::record(tx, ActivityKind::Change, &self.actor(), None, event.under(Topic::Mailboxes));
+        }
+        if warnings.is_empty() || self.runs.request.is_some() {
+            return Ok(());
+        }
+        let subject =
+            format!("The sync of \"{}\" has moved addresses between mailboxes", self.directory.name);
+        let link = format!("{}/customers/{}/domains/{domain}/mailboxes", site.url, customer.id);
+        let text = format!("{}\n\nCheck the mailboxes:\n{link}\n", warnings.join("\n\n"));
+        outbox::tell_administrators(tx, &customer, domain, &subject, &text)
     }
 
     /// True if the stored results are on display, and come from the present settings.
@@ -110,7 +139,8 @@ impl Job {
         finished: &Finished,
     ) -> ServiceResult<(DirectoryState, Vec<String>)> {
         let (mut state, mut news, mut directory) = (DirectoryState::Ok, Vec::new(), self.directory.clone());
-        let has_changes = |it: &FeedResult| it.shown.added_count + it.shown.removed_count > 0;
+        let has_changes =
+            |it: &FeedResult| it.shown.added_count + it.shown.removed_count + it.shown.warnings.len() > 0;
         let share_bytes =
             NAMED_BYTES_MAX / finished.results.iter().filter(|it| has_changes(it)).count().max(1);
         for mut result in finished.results.iter().cloned() {

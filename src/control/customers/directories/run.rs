@@ -20,7 +20,7 @@ use holdfast_relay::tenancy::directory::reading::{Reading, Targets};
 use holdfast_relay::tenancy::directory::result::{FeedResult, ListOutcome, ListResult};
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::mailboxes::{LastChange, MailboxPlan, names_in};
-use holdfast_relay::tenancy::{Actor, Event, ServiceError, ServiceResult, View};
+use holdfast_relay::tenancy::{Event, ServiceError, ServiceResult, Transaction, View, warnings};
 use tokio::sync::Semaphore;
 
 use super::report::{Finished, Job};
@@ -146,27 +146,39 @@ impl Service {
             ))
         })?;
         let feed = facts.feed.clone();
-        let Decision { result, mut entries, lacked } = in_background(move || decide_changes(facts)).await?;
-        if matches!(result.shown.outcome, ListOutcome::Applied | ListOutcome::RemovalsHeld) {
-            let holds_removals = feed.holds_removals && result.shown.outcome != ListOutcome::Applied;
+        let Decision { mut result, mut entries, lacked, previewed: mut changed } =
+            in_background(move || decide_changes(facts)).await?;
+        let (outcome, holder) =
+            (result.shown.outcome, Holder { customer: customer.to_string(), domain: domain.into() });
+        if outcome == ListOutcome::Empty {
+            return Ok((result, lacked));
+        }
+        if outcome != ListOutcome::Preview {
+            let holds_removals = feed.holds_removals && outcome != ListOutcome::Applied;
             if entries.is_empty() && (!feed.is_confirmed || holds_removals != feed.holds_removals) {
                 entries.push(vec![ListChange::Enforce]);
             }
-            let ([added, removed], holder) =
-                (names_in(&entries), Holder { customer: customer.to_string(), domain: domain.into() });
+            let [added, removed] = names_in(&entries);
             self.before_changing(domain, &added, &removed).await?;
             self.store_reading(job, (&feed, holds_removals), version, &plan_of(&result.shown), &entries)
                 .await?;
             self.after_removing(domain, &removed).await?;
-            let addressees = in_background(move || Addressee::tidy(addressees)).await?;
-            let plan = self
-                .plan_regrouping(
-                    &holder,
-                    Description::Source { addressees, names, is_whole: true },
-                    [added, Vec::new()],
-                )
-                .await?;
+            changed = [added, Vec::new()];
+        }
+        let addressees = in_background(move || Addressee::tidy(addressees)).await?;
+        let description = Description::Source { addressees, names, is_whole: true };
+        let plan = self.plan_regrouping(&holder, description, changed).await?;
+        result.shown.warnings = warnings::of_regrouping(&holder, &plan.0);
+        if outcome != ListOutcome::Preview && self.can_regroup()? {
+            let warnings = &result.shown.warnings;
+            // Nobody may have seen a preview of this, as in the first run after an upgrade.
+            let tell = |tx: &mut Transaction<'_>| {
+                job.tell_of_regrouping(tx, domain, warnings, &self.settings().site)
+            };
+            self.commit(tell).await?;
             self.regroup(&holder, plan).await?;
+        } else if outcome != ListOutcome::Preview {
+            result.shown.warnings.clear();
         }
         Ok((result, lacked))
     }
@@ -196,8 +208,7 @@ impl Service {
                 if at + 1 < entries.len() {
                     return Ok(());
                 }
-                let actor =
-                    Actor { name: format!("directory \"{}\"", job.directory.name), ..Actor::service() };
+                let actor = job.actor();
                 let event =
                     Event::customer(customer, plan.summary()).in_domain(domain).under(Topic::Mailboxes);
                 activity::record(tx, ActivityKind::Change, &actor, None, event);

@@ -4,8 +4,10 @@
 //! | --- | --- |
 //! | `settings`, `mailbox` | a domain's settings and its users' rights; one mailbox's exceptions |
 //! | `senders` | allowed and blocked senders |
+//! | `authors` | the job that enters who made older records |
 //! | `reports` | mail that is reported as spam or as not spam, and its corpus |
 
+mod authors;
 pub mod mailbox;
 pub mod reports;
 pub mod senders;

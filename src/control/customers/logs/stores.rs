@@ -38,10 +38,13 @@ pub enum RetentionStep {
 
 impl Service {
     /// Notes how much of the activity a store has, and erases what was kept only for it.
-    pub async fn note_fetched(&self, cursor: &ActsCursor) {
+    pub async fn note_fetched(&self, name: &str, cursor: &ActsCursor) {
         let noted = self.commit(|tx| {
-            if !tx.queue().is_replica() {
-                archiving::note_fetched(tx, cursor.activity_us);
+            let stores = tx.all(&LogStore::all())?.into_iter();
+            let own = stores.filter(|it| it.cluster == self.operations.cluster_id);
+            let (it, others): (Vec<_>, Vec<_>) = own.map(|it| it.name).partition(|it| it == name);
+            if !(tx.queue().is_replica() || it.is_empty()) {
+                archiving::note_fetched(tx, name, cursor.activity_us, &others);
                 archiving::removed(tx).first().into_iter().for_each(|customer| activity::erase(tx, customer));
             }
             Ok(())
@@ -113,6 +116,7 @@ impl Caller {
                 ServiceError::Refused("no store has that name; see `holdfast logs status`".into())
             })?;
             tx.delete(&key);
+            archiving::forget(tx, name);
             Ok(((), Event::new(&Realm::Staff, format!("Forgot the log store {name}"))))
         })
         .await

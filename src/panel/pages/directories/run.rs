@@ -216,6 +216,7 @@ fn lists(lists: &[ListResult]) -> Markup {
             @if list.starts_refusing && list.outcome == ListOutcome::Preview {
                 (ui::callout(Tone::Warn, html! { "This is the first list of " (domain) ". Once you confirm it, mail to every address outside it is refused." }))
             }
+            @for warning in &list.warnings { (ui::callout(Tone::Warn, html! { (warning) })) }
             @if list.added_count + list.removed_count > 0 { (ui::grid(html! {
                 (changes(&format!("{removed} {domain}"), &list.removed, list.removed_count))
                 (changes(&format!("{added} {domain}"), &list.added, list.added_count))

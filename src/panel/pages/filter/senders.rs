@@ -34,7 +34,7 @@ async fn show(cx: Context) -> PageResult {
             span {
                 @if entry.blocks() { (ui::badge(Tone::Bad, "Blocked")) } @else { (ui::badge(Tone::Good, "Allowed")) }
                 " " bdi { (entry.sender) }
-                @if entry.by_user && me.mailbox.is_none() { " " span.small.muted { "by its user; counts only while they may list senders" } }
+                @if entry.by_user == Some(true) && me.mailbox.is_none() { " " span.small.muted { "by its user; counts only while they may list senders" } }
                 @if entry.network.is_some() { " " span.small.muted { "also without proof from " (Vec::from_iter(entry.networks().cloned()).join(", ")) } }
             }
             @if may_change { button type="submit" name="sender" value=(entry.sender) aria-label={ "Remove " (entry.sender) } { "Remove" } }

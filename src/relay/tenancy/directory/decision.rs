@@ -47,6 +47,8 @@ pub struct Decision {
     pub entries: Vec<Vec<ListChange>>,
     /// The names that go only if a second reading lacks them too.
     pub lacked: BTreeSet<String>,
+    /// In a preview, the names that would be added, and those that would be removed.
+    pub previewed: [Vec<String>; 2],
 }
 
 fn objection(difference: &Difference) -> Option<String> {
@@ -96,11 +98,16 @@ pub fn decide_changes(Facts { feed, list, mut found, request, seen, lacked }: Fa
         removed: named(&difference.removed),
         starts_refusing: !is_enforced && found_count > 0 && !found.contains(""),
         needs_force: objection.filter(|_| outcome != ListOutcome::Applied),
+        warnings: Vec::new(),
     };
+    let mut previewed = Default::default();
     let steps = match outcome {
         ListOutcome::Applied => difference.steps(is_enforced),
         ListOutcome::RemovalsHeld => Difference { removed: Vec::new(), ..difference }.steps(is_enforced),
-        ListOutcome::Preview | ListOutcome::Empty => Vec::new(),
+        ListOutcome::Preview | ListOutcome::Empty => {
+            previewed = [difference.added, difference.removed];
+            Vec::new()
+        }
     };
-    Decision { result: FeedResult { shown, removed_hash }, entries: pack(steps), lacked }
+    Decision { result: FeedResult { shown, removed_hash }, entries: pack(steps), lacked, previewed }
 }

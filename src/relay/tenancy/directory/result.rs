@@ -43,6 +43,9 @@ pub struct ListResult {
     pub starts_refusing: bool,
     /// The reason why the removals need `force`.
     pub needs_force: Option<String>,
+    /// The run's effects on who sees earlier mail.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The stored result of a domain's last whole run, which a person may confirm.
@@ -65,11 +68,16 @@ impl FeedResult {
         (self.shown.before, self.shown.starts_refusing) = (first.before, first.starts_refusing);
         self.shown.added_count += first.added_count;
         self.shown.added.splice(..0, first.added);
+        self.shown.warnings.splice(..0, first.warnings);
         self
     }
 
-    /// Cuts the added and the removed addresses to `bytes_max` each.
+    /// Cuts the added and the removed addresses to `bytes_max` each. Longer warnings lose their addresses.
     pub fn shorten(&mut self, bytes_max: usize) {
+        if self.shown.warnings.concat().len() > bytes_max {
+            let start = |text: &String| format!("{}.", text.split(':').next().unwrap_or_default());
+            self.shown.warnings = self.shown.warnings.iter().map(start).collect();
+        }
         for addresses in [&mut self.shown.added, &mut self.shown.removed] {
             let mut bytes = 0;
             addresses.retain(|address| {

@@ -99,6 +99,17 @@ impl Cursor {
         tx.put(&Self::key(holder, self.mailbox.as_deref()), self)
     }
 
+    /// True if it leaves out mail that came after `mark`, or will once its round has ended.
+    pub(super) fn is_past(&self, mark: &Mark) -> bool {
+        self.round.is_some() || (self.since.at, self.since.index) > (mark.at, mark.index)
+    }
+
+    /// Returns it so that its next round names all mail after `mark`, even if that names some twice.
+    pub(super) fn back_to(self, mark: &Mark) -> Cursor {
+        let since = std::cmp::min_by_key(self.since, mark.clone(), |it| (it.at, it.index));
+        Cursor { since, round: None, ..self }
+    }
+
     /// Gives a mailbox its own cursor, where the domain's stands for it, unless it has one.
     pub fn split_off(tx: &mut Transaction<'_>, holder: &Holder, mailbox: &str) -> ServiceResult<()> {
         if tx.get(&Self::key(holder, Some(mailbox)))?.is_some() {

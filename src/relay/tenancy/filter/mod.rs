@@ -8,8 +8,10 @@
 //! | `decision` | people's decisions and requests about quarantined mail |
 //! | `link` | the signed links in digests |
 //! | `moving` | setting records aside, joining and copying them |
+//! | `authors` | who made the records of an earlier version |
 //! | `digest` | how far each digest has come |
 
+pub mod authors;
 pub mod decision;
 pub mod digest;
 pub mod link;

@@ -2,7 +2,7 @@
 //!
 //! Each function does what fits into a log entry. The caller repeats it until it writes nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_core::queue::quarantine::Holder;
 
@@ -127,7 +127,9 @@ fn joined(kind: Kind, present: Option<&[u8]>, coming: &[u8]) -> ServiceResult<Ve
             new.filter = Exceptions { rights: new.filter.rights.within(own), ..new.filter };
             encode_new(&new)
         }
-        (Kind::Digest, Some(present)) => present.into(),
+        (Kind::Digest, Some(present)) => {
+            encode_new(&decode::<Cursor>(present)?.back_to(&decode::<Cursor>(coming)?.since))
+        }
         _ => coming.into(),
     })
 }
@@ -152,14 +154,25 @@ pub fn join_some(tx: &mut Transaction<'_>, holder: &Holder, names: &Mailboxes<St
     Ok(())
 }
 
-/// Copies the settings and the blocks of each mailbox in `names` to its further addresses, which part from it.
+/// Moves the digests of the mailboxes `mains` back to the domain's, which has served their new addresses.
+pub fn rewind_some(tx: &mut Transaction<'_>, holder: &Holder, mains: &BTreeSet<String>) -> ServiceResult<()> {
+    let (since, prefix) = (Cursor::of_domain(tx, holder)?.since, Cursor::prefix(holder));
+    let all = tx.scan(prefix.as_str(), None).filter_map(|(_, value)| decode::<Cursor>(value).ok());
+    let ahead =
+        all.filter(|it| it.mailbox.as_ref().is_some_and(|it| mains.contains(it)) && it.is_past(&since));
+    Vec::from_iter(ahead.take(STEP.0)).into_iter().try_for_each(|it| it.back_to(&since).save(tx, holder))
+}
+
+/// Copies the settings, blocks and digest of each mailbox in `names` to its further addresses, which part from it.
 pub fn hand_down_some(
     tx: &mut Transaction<'_>,
     holder: &Holder,
     names: &Mailboxes<Mailboxes<String>>,
 ) -> ServiceResult<()> {
     let (records, family, mut writes) = (tx.queue().records(), place::family(tx, holder), Vec::new());
-    for (kind, holder) in family.iter().flat_map(|it| [(Kind::Mailbox, it), (Kind::Sender, it)]) {
+    for (kind, holder) in
+        family.iter().flat_map(|it| [Kind::Mailbox, Kind::Sender, Kind::Digest].map(|kind| (kind, it)))
+    {
         let (prefix, before) = (place::prefix::<()>(kind, holder), writes.len());
         for (rest, value) in tx.scan(prefix.as_str(), None) {
             let main = rest.split('/').next().unwrap_or_default();
@@ -173,6 +186,7 @@ pub fn hand_down_some(
                     Kind::Mailbox => {
                         encode_new(&MailboxWithExceptions { name: name.clone(), ..decode(value)? })
                     }
+                    Kind::Digest => encode_new(&Cursor { mailbox: Some(name.clone()), ..decode(value)? }),
                     _ => value.to_vec(),
                 };
                 let present = records.get(&key).map(|it| &it.value[..]);

@@ -69,8 +69,8 @@ pub struct SenderEntry {
     /// The time of its last change.
     pub changed_at: Timestamp,
     /// True if the mailbox's user made it. It then counts only while the user has that right.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub by_user: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by_user: Option<bool>,
 }
 
 /// Returns the list of a mailbox, or of the whole domain.
@@ -207,7 +207,7 @@ pub fn matches(
                 continue;
             }
             let Some(entry) = view.get(&list.key(&name))? else { continue };
-            if entry.by_user && !UserRights::of(view, here, false, mailbox)?.senders {
+            if entry.by_user == Some(true) && !UserRights::of(view, here, false, mailbox)?.senders {
                 continue;
             }
             let is_near = entry.networks().any(|network| has_client(network));
@@ -246,7 +246,7 @@ impl SenderEntry {
             network: all.pop(),
             further_networks: all,
             changed_at,
-            by_user: false,
+            by_user: Some(false),
         })
     }
 

@@ -222,12 +222,8 @@ pub struct MailboxWithExceptions {
     /// The exceptions.
     pub filter: Exceptions,
     /// For `quarantine_at` and `refuse_at`, true if its user chose it. It then counts only while they have that right.
-    #[serde(default, skip_serializing_if = "has_none")]
-    pub scores_by_user: [bool; 2],
-}
-
-fn has_none(flags: &[bool; 2]) -> bool {
-    *flags == [false; 2]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scores_by_user: Option<[bool; 2]>,
 }
 
 impl Exceptions {
@@ -254,12 +250,13 @@ impl Exceptions {
         let Some(own) = view.get(&Self::key(&place::followed(view, holder), mailbox))? else {
             return Ok(Exceptions::default());
         };
-        if has_none(&own.scores_by_user) || UserRights::of(view, holder, false, mailbox)?.thresholds {
+        let by_user = own.scores_by_user.unwrap_or_default();
+        if by_user == [false; 2] || UserRights::of(view, holder, false, mailbox)?.thresholds {
             return Ok(own.filter);
         }
         Ok(Exceptions {
-            quarantine_at: own.filter.quarantine_at.filter(|_| !own.scores_by_user[0]),
-            refuse_at: own.filter.refuse_at.filter(|_| !own.scores_by_user[1]),
+            quarantine_at: own.filter.quarantine_at.filter(|_| !by_user[0]),
+            refuse_at: own.filter.refuse_at.filter(|_| !by_user[1]),
             ..own.filter
         })
     }
@@ -292,9 +289,10 @@ impl Exceptions {
             (more, EXCEPTIONS_MAX),
             "mailboxes with their own settings",
         )?;
-        let (old, flags) = old.map(|it| (it.filter, it.scores_by_user)).unwrap_or_default();
+        let (old, flags) =
+            old.map(|it| (it.filter, it.scores_by_user.unwrap_or_default())).unwrap_or_default();
         let is_same = [old.quarantine_at == self.quarantine_at, old.refuse_at == self.refuse_at];
-        let scores_by_user = [0, 1].map(|n| if is_same[n] { flags[n] } else { by_user });
+        let scores_by_user = Some([0, 1].map(|n| if is_same[n] { flags[n] } else { by_user }));
         tx.put(&key, &MailboxWithExceptions { name: mailbox.into(), filter: self.clone(), scores_by_user })
     }
 }

@@ -1,0 +1,129 @@
+//! Pure. Finds out who made the senders, scores and invitations that an earlier version has stored.
+//!
+//! What a user chose ends with the user's right, and an invitation with its sender's account. The
+//! activity names the author. Where it no longer does, a mailbox's allowance or score counts as its
+//! user's, and a block as an administrator's.
+
+use std::collections::BTreeMap;
+
+use super::place::segment;
+use super::senders::SenderEntry;
+use super::settings::MailboxWithExceptions;
+use crate::tenancy::activity::{self, Activity, ActivityKind, ActorKind};
+use crate::tenancy::error::ServiceResult;
+use crate::tenancy::ids::Realm;
+use crate::tenancy::invitation::{self, INVITATION_S};
+use crate::tenancy::kind::Kind;
+use crate::tenancy::person::{Inviter, OpenInvitation, Person, PersonRef};
+use crate::tenancy::record::Key;
+use crate::tenancy::transaction::Transaction;
+use crate::tenancy::view::View;
+
+/// Most records of one kind in one step.
+const STEP: usize = 200;
+
+/// The changes in a realm's activity, newest first, by the key segment of the mailbox or account concerned.
+pub struct Changes(BTreeMap<String, Vec<Activity>>);
+
+impl Changes {
+    /// Reads them; `None` if the realm has no record without an author.
+    pub fn read_if_needed(view: &View<'_>, realm: &Realm) -> ServiceResult<Option<Changes>> {
+        if [Kind::Sender, Kind::Mailbox].iter().all(|kind| without_author(view, realm, *kind).is_empty())
+            && invited_by_unknown(view, realm)?.is_empty()
+        {
+            return Ok(None);
+        }
+        let (mut all, mut by_name) = (activity::entries_after(view, realm, 0), BTreeMap::<_, Vec<_>>::new());
+        all.sort_by_key(|(us, _)| -us);
+        for (_, entry) in all.into_iter().filter(|(_, it)| it.kind == ActivityKind::Change) {
+            // The entry for a new customer has no subject, and ends with the first administrator.
+            let address = entry.subject.as_deref().or(entry.text.rsplit(' ').next()).unwrap_or_default();
+            by_name.entry(segment_of(address)).or_default().push(entry);
+        }
+        Ok(Some(Changes(by_name)))
+    }
+
+    /// Lists the changes to the mailbox of a record whose key is `KIND/CUSTOMER/DOMAIN/MAILBOX…`.
+    fn of_mailbox<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Activity> {
+        let [domain, mailbox] = [2, 3].map(|at| key.split('/').nth(at));
+        let all = mailbox.and_then(|it| self.0.get(it)).into_iter().flatten();
+        all.filter(move |it| it.domain.as_deref() == domain)
+    }
+
+    /// Returns the realm and the address of the person who has made an invitation, also through a key.
+    fn inviter(&self, person: &Person, open: &OpenInvitation) -> Option<(Realm, &str)> {
+        let names_it = |it: &Activity| {
+            it.subject.as_ref().map_or(it.text.ends_with(&person.address), |to| *to == person.address)
+                && ["Invited", "Reset", "Sent", "Created"].iter().any(|verb| it.text.starts_with(verb))
+        };
+        let mut all = self.0.get(&segment_of(&person.address))?.iter();
+        let actor = &all.find(|it| it.at.plus(INVITATION_S) == open.expires_at && names_it(it))?.actor;
+        let address = match actor.kind {
+            ActorKind::Person => &actor.name,
+            // A key of the organisation has no maker after its quoted name.
+            ActorKind::Key if !actor.name.ends_with('"') => actor.name.rsplit_once(" of ")?.1,
+            _ => return None,
+        };
+        Some((if actor.is_staff { Realm::Staff } else { person.realm.clone() }, address))
+    }
+}
+
+fn segment_of(address: &str) -> String {
+    segment(Some(address.rsplit_once('@').map_or(address, |it| it.0)))
+}
+
+/// Lists some keys of the records of single mailboxes that name no author.
+fn without_author(view: &View<'_>, realm: &Realm, kind: Kind) -> Vec<String> {
+    let (prefix, whole_domain) = (kind.key(&format!("{realm}/")), segment(None));
+    let lacks_it = |(rest, value): &(&str, &[u8])| {
+        rest.split('/').nth(1) != Some(&whole_domain) && memchr::memmem::find(value, b"by_user\":").is_none()
+    };
+    view.scan(&prefix, None).filter(lacks_it).take(STEP).map(|(rest, _)| format!("{prefix}{rest}")).collect()
+}
+
+fn invited_by_unknown(view: &View<'_>, realm: &Realm) -> ServiceResult<Vec<(Person, OpenInvitation)>> {
+    let with_invitation = |person: Person| {
+        let open = person.invitation.clone().filter(|it| view.now() < it.expires_at);
+        open.filter(|_| person.inviter.is_none()).map(|open| (person, open))
+    };
+    Ok(view.all(&Person::prefix(realm))?.into_iter().filter_map(with_invitation).collect())
+}
+
+fn record<T>(key: &str, kind: Kind) -> Key<T> {
+    Key::new(kind, key.split_once('/').unwrap_or_default().1)
+}
+
+/// Enters the authors of some records. The caller repeats it until it writes nothing.
+pub fn enter_some(tx: &mut Transaction<'_>, realm: &Realm, changes: &Changes) -> ServiceResult<()> {
+    let is_users = |it: &Activity| it.actor.kind == ActorKind::Mailbox;
+    for key in without_author(tx, realm, Kind::Sender) {
+        let place = record::<SenderEntry>(&key, Kind::Sender);
+        let Some(entry) = tx.get(&place)? else { continue };
+        let names_it = |text: &str| text.contains(&entry.sender) || text.contains(" senders for ");
+        let made = changes.of_mailbox(&key).find(|it| it.at == entry.changed_at && names_it(&it.text));
+        tx.put(&place, &SenderEntry { by_user: Some(made.map_or(!entry.blocks(), is_users)), ..entry })?;
+    }
+    for key in without_author(tx, realm, Kind::Mailbox) {
+        let place = record::<MailboxWithExceptions>(&key, Kind::Mailbox);
+        let Some(own) = tx.get(&place)? else { continue };
+        let scores = [
+            ("quarantine_at from ", own.filter.quarantine_at.is_some()),
+            ("refuse_at from ", own.filter.refuse_at.is_some()),
+        ];
+        let by_user = scores.map(|(words, is_set)| {
+            is_set && changes.of_mailbox(&key).find(|it| it.text.contains(words)).is_none_or(is_users)
+        });
+        tx.put(&place, &MailboxWithExceptions { scores_by_user: Some(by_user), ..own })?;
+    }
+    for (mut person, open) in invited_by_unknown(tx, realm)? {
+        let Some((realm, address)) = changes.inviter(&person, &open) else { continue };
+        let reference = tx.get(&PersonRef::address_key(address, &realm))?;
+        let account = reference.map(|it| tx.get(&it.key())).transpose()?.flatten();
+        match account.filter(|it| it.created_at.plus(INVITATION_S) <= open.expires_at) {
+            Some(by) => person.inviter = Some(Inviter { person: by.reference(), epoch: by.key_epoch }),
+            None => invitation::end(tx, &mut person),
+        }
+        person.save(tx)?;
+    }
+    Ok(())
+}
