@@ -248,7 +248,7 @@ groups:
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "Entries of a customer's activity were dropped before a log store had them."
+          summary: "Entries of a customer's activity were dropped that a log store had not fetched."
           runbook: src/docs/alerts.md#holdfastactivitydropped
 
       - alert: HoldfastDirectoriesOverdue

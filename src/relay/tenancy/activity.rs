@@ -357,7 +357,7 @@ pub fn record(
     tx.effects.counted.extend(has_dropped.then_some(CustomerEvent::ActivityDropped));
     tx.effects.counted.extend((topic == Topic::StaffReadings).then_some(CustomerEvent::StaffReading));
     if has_dropped && actor.kind != ActorKind::Service {
-        let text = format!("Dropped entries of the kind \"{}\" that no log store had fetched", ring.name);
+        let text = format!("Dropped entries of the kind \"{}\" that a log store had not fetched", ring.name);
         record(
             tx,
             ActivityKind::Look,
@@ -408,6 +408,16 @@ impl Excerpt {
         let scan_max = if is_search { entries.len() } else { SCAN_MAX };
         let entries = entries.into_iter().take(scan_max + 1).map(|(name, bytes)| (name.into(), bytes.into()));
         Ok(Excerpt { entries: entries.collect(), scan_max })
+    }
+
+    /// Copies all changes of a realm.
+    pub fn all_changes(view: &View<'_>, realm: &Realm) -> Excerpt {
+        let rings = RINGS.iter().filter(|ring| ring.kind == ActivityKind::Change);
+        let prefixes = Vec::from_iter(rings.map(|ring| ring.prefix(&realm.to_string())));
+        let all = prefixes.iter().flat_map(|ring| view.scan(ring, None));
+        let mut entries = Vec::from_iter(all.map(|(name, bytes)| (name.to_owned(), bytes.to_vec())));
+        entries.sort();
+        Excerpt { entries, scan_max: usize::MAX }
     }
 
     /// Returns the first `limit` entries that `keep` accepts.

@@ -165,19 +165,29 @@ fn the_activity_names_the_authors_of_earlier_senders_and_scores() {
     let mut bench = Bench::new();
     let customer = bench.customer(false).id;
     let (holder, realm) = (Holder { customer: customer.to_string(), ..holder() }, Realm::Customer(customer));
+    bench.change(|tx| {
+        let claim = domain::claim(tx, realm.customer().unwrap(), "domain", "d.example").unwrap();
+        domain::Domain { proven_at: Some(tx.now()), mailbox_login: true, ..claim }.save(tx).unwrap();
+    });
     let (user, administrator) = (Some(ActorKind::Mailbox), Some(ActorKind::Person));
     let cases = [
         ("ann", user, "block", [true, true]),
         ("bob", administrator, "allow", [false, false]),
         ("cy", None, "allow", [true, true]),
         ("di", None, "block", [false, true]),
+        ("barred", None, "allow", [false, false]),
     ];
     for (name, kind, action, _) in cases {
         bench.change(|tx| {
             let entry = json!({ "sender": "far.example", "action": action, "changed_at": tx.now() });
             senders::put(tx, &holder, Some(name), &[serde_json::from_value(entry).unwrap()]).unwrap();
-            let own = json!({ "name": name, "filter": { "quarantine_at": 99 } });
+            let rights = json!({ "senders": name != "barred", "thresholds": name != "barred" });
+            let own = json!({ "name": name, "filter": { "quarantine_at": 99, "rights": rights } });
             tx.put(&Exceptions::key(&holder, name), &serde_json::from_value(own).unwrap()).unwrap();
+            // Other changes say nothing of who chose the score.
+            let own =
+                Exceptions { digest_hours: Some(vec![9]), ..Exceptions::load(tx, &holder, name).unwrap() };
+            own.save(tx, &holder, name, false).unwrap();
             for (kind, text) in kind.iter().flat_map(|it| {
                 ["Allowed far.example for", "Changed quarantine_at from 7 to 99 for"].map(|text| (*it, text))
             }) {
@@ -187,10 +197,10 @@ fn the_activity_names_the_authors_of_earlier_senders_and_scores() {
             }
         });
     }
-    let changes = Changes::read_if_needed(&bench.view(), &realm).unwrap().unwrap();
+    let changes = Changes::of(&authors::read_if_needed(&bench.view(), &realm).unwrap().unwrap()).unwrap();
     bench.change(|tx| authors::enter_some(tx, &realm, &changes).unwrap());
     let view = bench.view();
-    assert!(Changes::read_if_needed(&view, &realm).unwrap().is_none());
+    assert!(authors::read_if_needed(&view, &realm).unwrap().is_none());
     for (name, .., [sender, score]) in cases {
         assert_eq!(view.all(&senders::list(&holder, Some(name))).unwrap()[0].by_user, Some(sender), "{name}");
         let own = view.get(&Exceptions::key(&holder, name)).unwrap().unwrap();
@@ -220,7 +230,7 @@ fn an_earlier_invitation_ends_with_the_account_that_made_it() {
         invite("ed", ActorKind::Person, "gone@d.example"),
     ];
     let open = |bench: &Bench| all.each_ref().map(|it| invitation::find(&bench.view(), &it.token).is_ok());
-    let changes = Changes::read_if_needed(&bench.view(), &realm).unwrap().unwrap();
+    let changes = Changes::of(&authors::read_if_needed(&bench.view(), &realm).unwrap().unwrap()).unwrap();
     bench.change(|tx| authors::enter_some(tx, &realm, &changes).unwrap());
     assert_eq!(open(&bench), [true, true, true, true, false]);
     bench.change(|tx| roster::remove(tx, all[0].person.clone()).unwrap());

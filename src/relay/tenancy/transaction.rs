@@ -47,7 +47,7 @@ pub struct Effects {
 /// An event that operators watch in the metrics.
 #[derive(Clone, Copy, Debug)]
 pub enum CustomerEvent {
-    /// Entries of the activity were dropped before a log store had them.
+    /// Entries of the activity were dropped that a log store had not fetched.
     ActivityDropped,
     /// A mail for a customer's administrators had no recipient.
     NobodyTold,

@@ -62,7 +62,8 @@ fn a_run_names_each_address_that_joins_a_mailbox_in_its_preview_and_afterwards()
     let path = panel.directory(&acme, server.settings("ldap"));
     let warning = "1 address joins another mailbox: lee@acme.example. Its user will see the earlier mail";
     for state in ["preview", "ok"] {
-        assert_has(&sync(&panel, &path, "", state)["lists"][0]["warnings"].to_string(), &[warning]);
+        let list = sync(&panel, &path, "", state)["lists"][0].to_string();
+        assert_has(&list, &[warning, "lee@acme.example to ann@acme.example"]);
     }
     panel.api().get(&format!("{}/activity", acme.path)).assert_text(warning);
     assert!(sync(&panel, &path, "", "ok")["lists"][0]["warnings"].is_null());

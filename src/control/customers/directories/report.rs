@@ -1,7 +1,6 @@
 //! Pure. Stores the end of a directory's run, and tells people what needs them.
 
 use holdfast_core::text::thousands;
-use holdfast_relay::tenancy::activity::{self, ActivityKind, Topic};
 use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::directory::feed::Feed;
 use holdfast_relay::tenancy::directory::reading::ReadingCounts;
@@ -11,12 +10,14 @@ use holdfast_relay::tenancy::directory::settings::{Directory, Source};
 use holdfast_relay::tenancy::notices::contacts::Contacts;
 use holdfast_relay::tenancy::notices::notice::Notice;
 use holdfast_relay::tenancy::site::Site;
-use holdfast_relay::tenancy::{Actor, Event, ServiceError, ServiceResult, Transaction, View, outbox};
+use holdfast_relay::tenancy::{Actor, ServiceError, ServiceResult, Transaction, View, outbox};
 
 /// Bytes for the added addresses that all results of a run name, and likewise for the removed ones.
 const NAMED_BYTES_MAX: usize = 16 << 10;
 /// Addresses of one domain, and domains, that a mail names.
 const MAILED_MAX: (usize, usize) = (10, 3);
+/// Most moved addresses that a mail names. Each administrator's copy is a record.
+const REGROUPED_MAX: usize = 20;
 
 /// A run to be made: the directory and its record at the start.
 #[derive(Clone)]
@@ -59,27 +60,34 @@ impl Job {
         Actor { name: format!("directory \"{}\"", self.directory.name), ..Actor::service() }
     }
 
-    /// Records that addresses of `domain` change their mailbox. Mails that unless a person has asked for the run.
-    pub(super) fn tell_of_regrouping(
+    /// Mails which addresses a scheduled run has given to other mailboxes. Nobody has seen a preview of that.
+    fn tell_of_regrouping(
         &self,
         tx: &mut Transaction<'_>,
-        domain: &str,
-        warnings: &[String],
+        finished: &Finished,
         site: &Site,
     ) -> ServiceResult<()> {
-        let customer = Customer::load(tx, &self.directory.customer)?.ok_or(ServiceError::Changed)?;
-        for warning in warnings {
-            let event = Event::customer(&customer.id, format!("Found that {warning}")).in_domain(domain);
-            activity::record(tx, ActivityKind::Change, &self.actor(), None, event.under(Topic::Mailboxes));
-        }
-        if warnings.is_empty() || self.runs.request.is_some() {
+        let all = finished.results.iter().map(|it| &it.shown).filter(|it| it.outcome != ListOutcome::Preview);
+        let count: usize = all.clone().map(|it| it.regrouped_count).sum();
+        if count == 0 || self.runs.request.is_some() {
             return Ok(());
         }
-        let subject =
-            format!("The sync of \"{}\" has moved addresses between mailboxes", self.directory.name);
-        let link = format!("{}/customers/{}/domains/{domain}/mailboxes", site.url, customer.id);
-        let text = format!("{}\n\nCheck the mailboxes:\n{link}\n", warnings.join("\n\n"));
-        outbox::tell_administrators(tx, &customer, domain, &subject, &text)
+        let lines = Vec::from_iter(
+            all.flat_map(|it| &it.regrouped).take(REGROUPED_MAX).map(|it| format!("  {it}\n")),
+        );
+        let more = Some(count - lines.len()).filter(|more| *more > 0);
+        let text = format!(
+            "Your directory says that these addresses belong to other mailboxes:\n\n{}{}\n\
+             An address that was a mailbox by itself may bring its earlier mail along. If it was somebody else's, open it \
+             under Mailboxes and press \"Give it to a new holder\".\n\nThe directory:\n{}{}\n",
+            lines.concat(),
+            more.map(|more| format!("  and {} more\n", thousands(more as u64))).unwrap_or_default(),
+            site.url,
+            self.directory.path(),
+        );
+        let customer = Customer::load(tx, &self.directory.customer)?.ok_or(ServiceError::Changed)?;
+        let subject = format!("The sync of \"{}\" has moved addresses", self.directory.name);
+        outbox::tell_administrators(tx, &customer, "", &subject, &text)
     }
 
     /// True if the stored results are on display, and come from the present settings.
@@ -100,7 +108,10 @@ impl Job {
         let (name, mut runs) = (&self.directory.name, self.runs.clone());
         let is_dry = runs.request.take().is_some_and(|request| request.dry_run);
         let (outcome, news) = match end {
-            Ok(finished) => self.store_results(tx, finished)?,
+            Ok(finished) => {
+                self.tell_of_regrouping(tx, finished, site)?;
+                self.store_results(tx, finished)?
+            }
             Err(_) => (DirectoryState::Failed, Vec::new()),
         };
         if !is_dry && Feed::of(tx, &self.directory)?.iter().any(|feed| feed.is_confirmed) {

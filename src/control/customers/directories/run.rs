@@ -20,7 +20,7 @@ use holdfast_relay::tenancy::directory::reading::{Reading, Targets};
 use holdfast_relay::tenancy::directory::result::{FeedResult, ListOutcome, ListResult};
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::mailboxes::{LastChange, MailboxPlan, names_in};
-use holdfast_relay::tenancy::{Event, ServiceError, ServiceResult, Transaction, View, warnings};
+use holdfast_relay::tenancy::{Event, ServiceError, ServiceResult, Transaction, View};
 use tokio::sync::Semaphore;
 
 use super::report::{Finished, Job};
@@ -168,17 +168,25 @@ impl Service {
         let addressees = in_background(move || Addressee::tidy(addressees)).await?;
         let description = Description::Source { addressees, names, is_whole: true };
         let plan = self.plan_regrouping(&holder, description, changed).await?;
-        result.shown.warnings = warnings::of_regrouping(&holder, &plan.0);
-        if outcome != ListOutcome::Preview && self.can_regroup()? {
-            let warnings = &result.shown.warnings;
-            // Nobody may have seen a preview of this, as in the first run after an upgrade.
-            let tell = |tx: &mut Transaction<'_>| {
-                job.tell_of_regrouping(tx, domain, warnings, &self.settings().site)
+        if self.can_regroup()? {
+            result.shown.note_regrouping(&holder, &plan.0);
+        }
+        if outcome != ListOutcome::Preview {
+            let record = |tx: &mut Transaction<'_>| {
+                for warning in &result.shown.warnings {
+                    let event = Event::customer(customer, format!("Found that {warning}")).in_domain(domain);
+                    activity::record(
+                        tx,
+                        ActivityKind::Change,
+                        &job.actor(),
+                        None,
+                        event.under(Topic::Mailboxes),
+                    );
+                }
+                Ok(())
             };
-            self.commit(tell).await?;
+            self.commit(record).await?;
             self.regroup(&holder, plan).await?;
-        } else if outcome != ListOutcome::Preview {
-            result.shown.warnings.clear();
         }
         Ok((result, lacked))
     }

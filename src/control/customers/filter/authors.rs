@@ -13,7 +13,9 @@ use holdfast_relay::tenancy::filter::authors::{self, Changes};
 use holdfast_relay::tenancy::{Realm, ServiceResult};
 
 use crate::customers::context::Service;
+use crate::customers::list_work::in_background;
 
+const RETRY: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two searches of one leader.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(3600);
@@ -29,10 +31,11 @@ impl Service {
             if !(job.leads() && is_upgraded) || self.operations.readiness.intake.awaits_restore() {
                 due = clock::now();
             } else if due <= clock::now() {
-                match Box::pin(self.enter_all_authors()).await {
-                    Ok(()) => due = clock::after(SEARCH_INTERVAL),
-                    Err(why) => job.note(&why),
-                }
+                let is_done = Box::pin(self.enter_all_authors())
+                    .await
+                    .inspect_err(|why| job.note_until(why, RETRY))
+                    .is_ok();
+                due = clock::after(if is_done { SEARCH_INTERVAL } else { RETRY });
             }
         }
     }
@@ -40,11 +43,18 @@ impl Service {
     async fn enter_all_authors(&self) -> ServiceResult<()> {
         self.operations.read_barrier().await?;
         let customers = self.read(|view| view.all(&Customer::index(true)))?;
+        let mut result = Ok(());
         for realm in customers.into_iter().map(Realm::Customer).chain([Realm::Staff]) {
-            if let Some(changes) = self.read(|view| Changes::read_if_needed(view, &realm))? {
-                self.repeat(|tx| authors::enter_some(tx, &realm, &changes)).await?;
-            }
+            result = result.and(self.enter_authors_of(&realm).await);
             tokio::task::yield_now().await;
+        }
+        result
+    }
+
+    async fn enter_authors_of(&self, realm: &Realm) -> ServiceResult<()> {
+        if let Some(excerpt) = self.read(|view| authors::read_if_needed(view, realm))? {
+            let changes = in_background(move || Changes::of(&excerpt)).await??;
+            self.repeat(|tx| authors::enter_some(tx, realm, &changes)).await?;
         }
         Ok(())
     }

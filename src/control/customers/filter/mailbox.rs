@@ -54,6 +54,8 @@ pub struct MailboxFilter {
     pub address: String,
     /// Its exceptions.
     pub own: Versioned<Exceptions>,
+    /// True if one of their scores does not count, because its user has lost the right to set it.
+    pub has_lapsed_score: bool,
     /// Its domain's settings.
     pub domain: Filter,
 }
@@ -129,9 +131,11 @@ impl Caller {
         let scope = self.read(|view| self.scope(view, place, self.unless_own(Permission::FilterView)))?;
         self.look(scope.event("Looked at the filter settings of")).await?;
         self.read(|view| {
+            let own = Exceptions::load(view, &scope.holder, scope.name()?)?;
             Ok(MailboxFilter {
+                has_lapsed_score: own != Exceptions::in_effect(view, &scope.holder, scope.name()?)?,
                 address: mailboxes::address(scope.name()?, &scope.holder.domain),
-                own: view.versioned(Exceptions::load(view, &scope.holder, scope.name()?)?)?,
+                own: view.versioned(own)?,
                 domain: Self::filter_of(view, &scope.access.domain)?,
             })
         })

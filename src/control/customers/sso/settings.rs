@@ -181,12 +181,16 @@ impl Caller {
                 let account = own.map(|it| tx.get(&it.key())).transpose()?.flatten();
                 let account = account.filter(|it| issuer != sso.issuer || sso.is_named_by(it));
                 self.end_links(tx, &id)?;
+                // Staff who run the issuer still do under another client id.
+                let earlier = Some(&sso).filter(|it| it.issuer == issuer && !self.speaks_for_customer());
+                let withheld = earlier.and_then(|it| it.withheld).into_iter();
                 sso = Sso {
                     named_by: account.map(|it| (it.id, it.key_epoch)),
                     issuer,
                     client_id,
-                    is_by_unmarked_staff: actor.is_staff && !actor.us_person,
-                    withheld: self.principal.withheld_from_accounts(),
+                    is_by_unmarked_staff: actor.is_staff && !actor.us_person
+                        || earlier.is_some_and(|it| it.is_by_unmarked_staff),
+                    withheld: withheld.chain(self.principal.withheld_from_accounts()).min(),
                     ..Sso::default()
                 };
             }

@@ -217,6 +217,7 @@ fn lists(lists: &[ListResult]) -> Markup {
                 (ui::callout(Tone::Warn, html! { "This is the first list of " (domain) ". Once you confirm it, mail to every address outside it is refused." }))
             }
             @for warning in &list.warnings { (ui::callout(Tone::Warn, html! { (warning) })) }
+            (changes(&format!("Addresses of {domain} that change their mailbox"), &list.regrouped, list.regrouped_count))
             @if list.added_count + list.removed_count > 0 { (ui::grid(html! {
                 (changes(&format!("{removed} {domain}"), &list.removed, list.removed_count))
                 (changes(&format!("{added} {domain}"), &list.added, list.added_count))

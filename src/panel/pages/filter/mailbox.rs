@@ -20,7 +20,8 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn show(cx: Context) -> PageResult {
-    let MailboxFilter { address, own, domain } = cx.caller()?.mailbox_filter(place(&cx)).await?;
+    let MailboxFilter { address, own, has_lapsed_score, domain } =
+        cx.caller()?.mailbox_filter(place(&cx)).await?;
     let (is_own, sets_scores) =
         (cx.caller()?.principal().mailbox.is_some(), may(&cx, Permission::MailboxFilterChange));
     let (form, usual) = (filled(cx.form(cx.path()).version(&own.version), &json!(own.value)), json!(domain));
@@ -40,6 +41,7 @@ async fn show(cx: Context) -> PageResult {
     } };
     let body = html! {
         @if !domain.on { (ui::callout(Tone::Info, html! { "The domain's filter is off, so no new mail is kept back." })) }
+        @if has_lapsed_score && !is_own { (ui::callout(Tone::Info, html! { "A score that its user chose does not count, because they may no longer set scores. Any other score that you enter counts." })) }
         (form.post(fields))
     };
     let links = html! {

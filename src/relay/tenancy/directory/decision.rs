@@ -14,14 +14,11 @@ use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList, address};
 use holdfast_core::text::thousands;
 
 use super::feed::Feed;
-use super::result::{FeedResult, ListOutcome, ListResult};
+use super::result::{FeedResult, ListOutcome, ListResult, NAMED_MAX};
 use super::runs::RunRequest;
 use crate::import::difference::Difference;
 use crate::tenancy::mailboxes::{mailboxes, pack};
 use crate::tenancy::secret;
-
-/// Most added addresses that a result names, and likewise removed ones.
-const NAMED_MAX: usize = 500;
 
 /// All that the decision for one domain rests on.
 pub struct Facts {
@@ -98,6 +95,8 @@ pub fn decide_changes(Facts { feed, list, mut found, request, seen, lacked }: Fa
         removed: named(&difference.removed),
         starts_refusing: !is_enforced && found_count > 0 && !found.contains(""),
         needs_force: objection.filter(|_| outcome != ListOutcome::Applied),
+        regrouped_count: 0,
+        regrouped: Vec::new(),
         warnings: Vec::new(),
     };
     let mut previewed = Default::default();

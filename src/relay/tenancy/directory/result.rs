@@ -1,10 +1,16 @@
 //! Pure. The result of a run for one domain.
 
+use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::tables::mailboxes::address;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::tenancy::addresses::Regrouping;
 use crate::tenancy::kind::Kind;
-use crate::tenancy::{CustomerId, Key};
+use crate::tenancy::{CustomerId, Key, warnings};
+
+/// Most addresses in each list of a result.
+pub(super) const NAMED_MAX: usize = 500;
 
 /// What a run did to one list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -43,9 +49,28 @@ pub struct ListResult {
     pub starts_refusing: bool,
     /// The reason why the removals need `force`.
     pub needs_force: Option<String>,
+    /// Number of listed addresses that join another mailbox, or pass to one.
+    #[serde(default)]
+    pub regrouped_count: usize,
+    /// The first of them, each followed by `to` and its new mailbox.
+    #[serde(default)]
+    pub regrouped: Vec<String>,
     /// The run's effects on who sees earlier mail.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+}
+
+impl ListResult {
+    /// Notes what `plan` does to the list's addresses.
+    pub fn note_regrouping(&mut self, holder: &Holder, plan: &Regrouping) {
+        let line = |name: &String| {
+            let [old, new] = [name, plan.links.former_mailbox(name)].map(|it| address(it, &holder.domain));
+            format!("{old} to {}", if old == new { "a mailbox of its own" } else { &new })
+        };
+        self.regrouped = plan.joined.keys().chain(&plan.reassigned).take(NAMED_MAX).map(line).collect();
+        self.regrouped_count = plan.joined.len() + plan.reassigned.len();
+        self.warnings = warnings::of_regrouping(holder, plan);
+    }
 }
 
 /// The stored result of a domain's last whole run, which a person may confirm.
@@ -68,17 +93,19 @@ impl FeedResult {
         (self.shown.before, self.shown.starts_refusing) = (first.before, first.starts_refusing);
         self.shown.added_count += first.added_count;
         self.shown.added.splice(..0, first.added);
+        self.shown.regrouped_count += first.regrouped_count;
+        self.shown.regrouped.splice(..0, first.regrouped);
         self.shown.warnings.splice(..0, first.warnings);
         self
     }
 
-    /// Cuts the added and the removed addresses to `bytes_max` each. Longer warnings lose their addresses.
+    /// Cuts each list of addresses to `bytes_max`. Longer warnings lose their addresses.
     pub fn shorten(&mut self, bytes_max: usize) {
         if self.shown.warnings.concat().len() > bytes_max {
             let start = |text: &String| format!("{}.", text.split(':').next().unwrap_or_default());
             self.shown.warnings = self.shown.warnings.iter().map(start).collect();
         }
-        for addresses in [&mut self.shown.added, &mut self.shown.removed] {
+        for addresses in [&mut self.shown.added, &mut self.shown.removed, &mut self.shown.regrouped] {
             let mut bytes = 0;
             addresses.retain(|address| {
                 bytes += address.escape_debug().count().max(address.len()) + 3;

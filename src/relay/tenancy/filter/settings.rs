@@ -289,10 +289,12 @@ impl Exceptions {
             (more, EXCEPTIONS_MAX),
             "mailboxes with their own settings",
         )?;
-        let (old, flags) =
-            old.map(|it| (it.filter, it.scores_by_user.unwrap_or_default())).unwrap_or_default();
+        let (old, flags) = old.map(|it| (it.filter, it.scores_by_user)).unwrap_or_default();
         let is_same = [old.quarantine_at == self.quarantine_at, old.refuse_at == self.refuse_at];
-        let scores_by_user = Some([0, 1].map(|n| if is_same[n] { flags[n] } else { by_user }));
+        // The authors of an earlier version's scores are left to `authors`.
+        let is_kept = is_same[0] && old.quarantine_at.is_some() || is_same[1] && old.refuse_at.is_some();
+        let flags = flags.or((!is_kept).then_some([false; 2]));
+        let scores_by_user = flags.map(|it| [0, 1].map(|n| if is_same[n] { it[n] } else { by_user }));
         tx.put(&key, &MailboxWithExceptions { name: mailbox.into(), filter: self.clone(), scores_by_user })
     }
 }
