@@ -82,6 +82,9 @@ pub(super) enum MailboxCommand {
         /// Undo a removal or --new: its user sees the earlier mail again
         #[arg(long, conflicts_with = "new")]
         same: bool,
+        /// This one address was somebody else's: hide its earlier mail, and change nothing else
+        #[arg(long, conflicts_with_all = ["new", "same"])]
+        hide: bool,
         #[command(flatten)]
         access: Access,
     },
@@ -286,8 +289,9 @@ pub(super) fn run(command: MailboxCommand) -> anyhow::Result<()> {
             }
             Ok(())
         }
-        MailboxCommand::Holder { address, new, same, access } => {
-            holder(address, new.then_some(HolderChange::New).or(same.then_some(HolderChange::Same)), &access)
+        MailboxCommand::Holder { address, new, same, hide, access } => {
+            let changes = [(new, HolderChange::New), (same, HolderChange::Same), (hide, HolderChange::Hide)];
+            holder(address, changes.into_iter().find_map(|(is_chosen, it)| is_chosen.then_some(it)), &access)
         }
         MailboxCommand::Join { address, aliases, same_person, group, managers, access } => {
             let update = HolderUpdate { aliases, managers: group.then_some(managers), same_person };

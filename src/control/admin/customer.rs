@@ -68,6 +68,8 @@ pub enum HolderChange {
     New,
     /// It did not change hands when it last began.
     Same,
+    /// This address of it was somebody else's.
+    Hide,
     /// It has these addresses and managers.
     Addresses(HolderUpdate),
 }
@@ -111,6 +113,7 @@ impl CustomerRequest {
             CustomerRequest::Holder { address, change } => match change.as_ref()? {
                 HolderChange::New => ("mailbox holder --new", address),
                 HolderChange::Same => ("mailbox holder --same", address),
+                HolderChange::Hide => ("mailbox holder --hide", address),
                 HolderChange::Addresses(_) => ("mailbox join", address),
             },
             CustomerRequest::Sso { .. }
@@ -169,6 +172,7 @@ async fn carry_out(caller: &Caller, request: &CustomerRequest) -> ServiceResult<
             let holder = match change {
                 None => caller.mailbox_holder(place).await,
                 Some(HolderChange::New) => caller.give_to_new_holder(place, Some(&any)).await,
+                Some(HolderChange::Hide) => caller.hide_earlier_mail(place, Some(&any)).await,
                 Some(HolderChange::Same) => caller.keep_holder(place, Some(&any)).await,
                 Some(HolderChange::Addresses(update)) => {
                     caller.set_mailbox_holder(place, update, Some(&any)).await

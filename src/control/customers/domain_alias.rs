@@ -60,7 +60,7 @@ impl Caller {
         };
         let only_if = Some(entry.map_or(LogIndex(0), |entry| entry.made_by));
         tx.set_route(RouteWrite { domain: name.clone(), change: RouteChange::Set(wanted.clone()), only_if });
-        Ok((wanted, act))
+        self.note_relay_change(tx, access).map(|()| (wanted, act))
     }
 
     fn follow(

@@ -331,6 +331,9 @@ impl Caller {
             let (settings, changes) = self.write_settings(tx, &access, &update.settings)?;
             acts.extend(changes.iter().map(String::as_str));
             if !acts.is_empty() {
+                // A change of the alias has just written this field.
+                let stored = tx.get(&Domain::key(&claim.customer, &claim.name))?;
+                claim.redirected_at = stored.and_then(|it| it.redirected_at);
                 claim.save(tx)?;
                 // Who may log in is a matter of people.
                 let is_routine = claim.mailbox_login == access.domain.mailbox_login;

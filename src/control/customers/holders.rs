@@ -25,6 +25,8 @@ use super::filter::mailbox::{Place, Scope};
 
 /// Most managers of one group.
 const MANAGERS_MAX: usize = 20;
+/// Time in which a second undo may be a repeat of the first.
+const REPEAT_S: u64 = 86_400;
 
 /// The one who is behind a mailbox.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -39,9 +41,12 @@ pub struct MailboxHolder {
     pub since: Option<Timestamp>,
     /// The addresses that began at that time. The others are older.
     pub newest: Vec<String>,
+    /// The time from which their user would see mail after an undo; null for all earlier mail.
+    #[serde(default)]
+    pub since_if_undone: Option<Timestamp>,
     /// True if a directory decides its further addresses.
     pub is_from_directory: bool,
-    /// What a new holder does not end.
+    /// What a new holder does not end, or what it has lifted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -126,7 +131,10 @@ impl Caller {
             let written =
                 |names: &[String]| Vec::from_iter(names.iter().map(|name| address(name, &holder.domain)));
             let feed = view.get(&Feed::key(&scope.access.customer.id, &holder.domain))?;
+            let earlier = newest.iter().map(|name| beginnings::before(view, &holder, name, Some(beginning)));
+            let earlier = earlier.collect::<ServiceResult<Vec<_>>>()?.into_iter().min();
             let value = MailboxHolder {
+                since_if_undone: earlier.and_then(Beginning::time),
                 address: address(&names[0], &holder.domain),
                 aliases: written(&names[1..]),
                 managers: addresses::managers_of(view, &holder, &names[0])?.as_deref().map(written),
@@ -231,22 +239,56 @@ impl Caller {
     ) -> ServiceResult<Versioned<MailboxHolder>> {
         let Found { holder, names, .. } =
             self.begin_act(place, expected, "Said that somebody new holds").await?;
+        let lifted = self.read(|view| warnings::of_new_holder(view, &holder, &names[0]))?;
         self.service.note_accounts(&holder, &names, true).await?;
         self.service.dismiss_managers(&holder, &names).await?;
         self.service.begin_anew(&holder, &names).await?;
         // It may be the last address of a mailbox that has left the list.
         self.service.change_links(&holder, move |links| links.detached(&names[0])).await?;
+        let mut shown = self.describe_holder(place, Permission::MailboxesChange)?;
+        shown.value.warnings.extend(lifted);
+        Ok(shown)
+    }
+
+    /// Says that the address at `place` was somebody else's. The rest of its mailbox stays as it is.
+    pub async fn hide_earlier_mail(
+        &self,
+        place: Place<'_>,
+        expected: Option<&Version>,
+    ) -> ServiceResult<Versioned<MailboxHolder>> {
+        let name = self.read(|view| {
+            let Found { holder, names, .. } = self.find_holder(view, place, Permission::MailboxesChange)?;
+            let name = name_in(place.mailbox.unwrap_or_default(), &holder.domain).ok();
+            name.filter(|it| names.contains(it)).ok_or(ServiceError::NotFound)
+        })?;
+        let text = format!("Said that somebody else had the address {name} of");
+        let Found { holder, .. } = self.begin_act(place, expected, &text).await?;
+        let names = [name];
+        self.service.note_accounts(&holder, &names, true).await?;
+        self.service.mark(&holder, Some(&names)).await?;
+        self.service.end_logins(&holder, &names).await?;
         self.describe_holder(place, Permission::MailboxesChange)
     }
 
     /// Says that the mailbox did not change hands when it last began. That undoes a removal, or a new holder.
+    ///
+    /// A request without a version that follows an undo may be a repeat, and changes nothing.
     pub async fn keep_holder(
         &self,
         place: Place<'_>,
         expected: Option<&Version>,
     ) -> ServiceResult<Versioned<MailboxHolder>> {
+        let is_repeat = self.read(|view| {
+            let found = self.find_holder(view, place, Permission::MailboxesChange)?;
+            Ok(view.get(&beginnings::undo_key(&found.holder, &found.names[0]))? == Some(found.beginning))
+        })?;
+        if is_repeat && expected.is_none_or(|it| it.0 == "*") {
+            return self.describe_holder(place, Permission::MailboxesChange);
+        }
         let Found { holder, names, beginning, .. } =
             self.begin_act(place, expected, "Said that the same person as before holds").await?;
+        // Somebody else may have logged in meanwhile.
+        self.service.end_logins(&holder, &names).await?;
         for name in &names {
             let step = self.service.repeat(|tx| {
                 moving::bring_back_some(tx, &holder, name, beginning.at_ms);
@@ -256,7 +298,13 @@ impl Caller {
         }
         let aliases = Mailboxes::new(names[1..].iter().map(|name| (name, names[0].clone())));
         self.service.repeat(|tx| moving::join_some(tx, &holder, &aliases)).await?;
-        self.commit(|tx| beginnings::take_back(tx, &holder, &names, beginning)).await?;
+        let undone = self.commit(|tx| {
+            let left = names.iter().map(|name| beginnings::before(tx, &holder, name, Some(beginning)));
+            let left = left.collect::<ServiceResult<Vec<_>>>()?.into_iter().max().unwrap_or_default();
+            tx.put_until(&beginnings::undo_key(&holder, &names[0]), &left, tx.now().plus(REPEAT_S))?;
+            beginnings::take_back(tx, &holder, &names, beginning)
+        });
+        undone.await?;
         self.service.note_accounts(&holder, &names, false).await?;
         self.describe_holder(place, Permission::MailboxesChange)
     }

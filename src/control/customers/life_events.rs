@@ -50,7 +50,7 @@ impl Service {
     }
 
     /// Ends the logins of `names`, and those that have lapsed.
-    async fn end_logins(&self, holder: &Holder, names: &[String]) -> ServiceResult<()> {
+    pub(super) async fn end_logins(&self, holder: &Holder, names: &[String]) -> ServiceResult<()> {
         let names = BTreeSet::from_iter(names.iter().map(String::as_str));
         for Holder { domain, .. } in self.read(|view| Ok(place::family(view, holder)))? {
             self.repeat(|tx| lapsed_logins::end_some(tx, &domain, &names)).await?;
@@ -65,7 +65,7 @@ impl Service {
     }
 
     /// Marks that `names` begin now, or for `None` all mailboxes.
-    async fn mark(&self, holder: &Holder, names: Option<&[String]>) -> ServiceResult<Beginning> {
+    pub(super) async fn mark(&self, holder: &Holder, names: Option<&[String]>) -> ServiceResult<Beginning> {
         let now = self.beginning_now();
         let parts = names.map_or(vec![None], |all| all.chunks(beginnings::NAMES_MAX).map(Some).collect());
         for part in parts {

@@ -11,7 +11,9 @@ use holdfast_core::queue::tables::routes::{Protocol, RouteChange, TlsPolicy};
 use holdfast_core::text::thousands;
 use holdfast_relay::deliver::host::guard::{Blocked, Guard};
 use holdfast_relay::deliver::host::own_addresses;
+use holdfast_relay::tenancy::Transaction;
 use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::domain_status::DomainStatus;
 pub use holdfast_relay::tenancy::domain_status::HELD;
 use holdfast_relay::tenancy::relay::{last_check, own_route, route_version};
@@ -189,6 +191,7 @@ impl Caller {
                 let forced = if is_forced { ". Confirmed although a server refuses mail" } else { "" };
                 let event = access.event(format!("Set the relay to {}{before}{forced}", summary(&route)));
                 self.record(tx, ActivityKind::Change, event);
+                self.note_relay_change(tx, &access)?;
                 let only_if = Some(entry.map_or(LogIndex(0), |entry| entry.made_by));
                 tx.set_route(RouteWrite { domain: name.clone(), change: RouteChange::Set(route), only_if });
             }
@@ -198,6 +201,16 @@ impl Caller {
             Some(why) => Ok(Saved::Stopped(why)),
             None => Ok(Saved::Done(Box::new(self.read(|view| self.relay_of(view, &access(view)?))?))),
         }
+    }
+
+    /// Notes whether somebody who does not speak for the customer has chosen where a domain's mail goes.
+    pub(super) fn note_relay_change(
+        &self,
+        tx: &mut Transaction<'_>,
+        access: &DomainAccess,
+    ) -> ServiceResult<()> {
+        let redirected_at = (!self.speaks_for_customer()).then(|| tx.now());
+        Domain { redirected_at, ..access.domain.clone() }.save(tx)
     }
 
     /// Returns the route that would replace the one of `version`.

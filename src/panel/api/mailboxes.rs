@@ -90,6 +90,9 @@ pub(super) fn routes(routes: &mut Routes) {
         .post(&format!("{holder}/new"), "Give a mailbox to a new holder", new_holder)
         .describe("Its user then sees nothing from before. Adding an address to the list does the same.");
     routes
+        .post(&format!("{holder}/hide"), "Hide the earlier mail of one address", hide_earlier_mail)
+        .describe("For an address that was somebody else's. The rest of its mailbox stays as it is.");
+    routes
         .post(&format!("{holder}/same"), "Undo a change of holder", same_holder)
         .describe("Takes back `since`. To undo a removal, add the address again first.");
 }
@@ -111,6 +114,10 @@ fn any_version(cx: &Context) -> Version {
 
 async fn new_holder(cx: Context, (): (), (): ()) -> Holder {
     tagged(cx.caller()?.give_to_new_holder(place(&cx), Some(&any_version(&cx))).await?)
+}
+
+async fn hide_earlier_mail(cx: Context, (): (), (): ()) -> Holder {
+    tagged(cx.caller()?.hide_earlier_mail(place(&cx), Some(&any_version(&cx))).await?)
 }
 
 async fn same_holder(cx: Context, (): (), (): ()) -> Holder {

@@ -127,7 +127,7 @@ async fn settings(cx: Context) -> PageResult {
             ("Id for the API", ui::value(id)),
             ("Customer since", ui::date(customer.created_at.0)),
             ("Usage", html! { a href=(settings_path(&cx, "/usage")) { "Mailboxes and mail by month" } }),
-            ("Visible to", html! { @if customer.restricted { "Our staff who are US persons" } @else { "All our staff" } }),
+            ("Settings visible to", html! { @if customer.restricted { "Our staff who are US persons" } @else { "Our staff" } }),
         ]))
         @if may_change {
             (form.post(html! {
@@ -221,14 +221,18 @@ fn content_access(
     let form = version.map(|version| cx.form(&settings_path(cx, "/content")).version(version));
     html! {
         p {
-            "None of our staff can open a quarantined message, unless the customer's administrator allows it here. "
-            "Even then they must be US persons, and the administrators get a notice of each reading."
+            "None of our staff can open a quarantined message, unless an administrator of the organisation allows it here. "
+            "Even then they must be US persons, and the administrators get a notice for each message that they read. "
+            "Our superusers who are US persons see senders and subjects without this."
         }
         @if let Some(until) = customer.content_access_until {
             p { (ui::badge(Tone::Warn, "Allowed")) " until " (ui::time(until.0)) }
             @if let Some(form) = &form { (form.post(ui::submit_as("content_access_days", "0", "Stop the reading now"))) }
         } @else {
             p { (ui::badge(Tone::Neutral, "Not allowed")) }
+            @if cx.caller().is_ok_and(|it| it.principal().withheld.is_some()) {
+                p { "Your account can allow it once it is confirmed, under People." }
+            }
             @if let Some(form) = form.as_ref().filter(|_| may_allow) {
                 (form.post(html! {
                     (form.select("content_access_days", "Let our staff read quarantined mail for", &[("1", "1 day"), ("7", "7 days")]))

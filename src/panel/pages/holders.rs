@@ -14,6 +14,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form(&path, save);
     routes.form(&format!("{path}/new"), new_holder);
     routes.form(&format!("{path}/same"), same_holder);
+    routes.form(&format!("{path}/hide"), hide_earlier_mail);
 }
 
 fn own_path(cx: &Context, holder: &MailboxHolder) -> String {
@@ -56,13 +57,24 @@ async fn show(cx: Context) -> PageResult {
             (ui::warnings(&holder.warnings))
             (ui::details("Somebody new has this address…", html! {
                 p { "They will see nothing from before in the panel. The former holder is logged out, the links in their digests end, and "
-                    "their senders and settings are set aside for 30 days. Mail that still waits for your server is delivered "
+                    "their senders, scores and rights are set aside for 30 days. Mail that still waits for your server is delivered "
                     "to the address, whoever has it then." }
                 (act("new", "Give it to a new holder"))
             }))
+            @if !holder.aliases.is_empty() {
+                (ui::details("A further address was somebody else's…", html! {
+                    p { "The user will not see that address's mail from before now. All else stays as it is." }
+                    @for address in &holder.aliases {
+                        @let form = cx.form(&mailbox_page(cx.param("customer"), address, "holder/hide")).version(&version);
+                        (form.post(ui::submit_danger(&format!("Hide the earlier mail to {address}"))))
+                    }
+                }))
+            }
             @if holder.since.is_some() {
                 (ui::details("It is the same person as before…", html! {
-                    p { "This undoes a removal or a new holder. Its user sees the earlier mail to " (holder.newest.join(", ")) ", and gets back "
+                    p { "This undoes a removal or a new holder. Its user is logged out, then sees "
+                        @if let Some(since) = holder.since_if_undone { "the mail from " (ui::time(since.0)) " on" } @else { "all earlier mail" }
+                        " to " (holder.newest.join(", ")) ", and gets back "
                         "the senders and settings that were set aside. Do this only if the address has not changed hands." }
                     (act("same", "Show them the earlier mail"))
                 }))
@@ -104,6 +116,11 @@ async fn save(cx: Context) -> PageResult {
 async fn new_holder(cx: Context) -> PageResult {
     let changed = cx.caller()?.give_to_new_holder(place(&cx), cx.version().as_ref()).await;
     finish(cx, changed, "The mailbox has a new holder.").await
+}
+
+async fn hide_earlier_mail(cx: Context) -> PageResult {
+    let changed = cx.caller()?.hide_earlier_mail(place(&cx), cx.version().as_ref()).await;
+    finish(cx, changed, "The address's earlier mail is hidden from its user.").await
 }
 
 async fn same_holder(cx: Context) -> PageResult {

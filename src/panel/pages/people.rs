@@ -221,7 +221,7 @@ async fn show(cx: Context) -> PageResult {
 fn confirmation(cx: &Context, person: &PersonInfo) -> Result<Markup, Failure> {
     let form = cx.form(&format!("{}/confirmation", person_path(cx, person)));
     let body = html! {
-        p { "Our staff set up this account's login. It cannot read mail until your organisation confirms that "
+        p { "This account's invitation or login went through our staff. It cannot open quarantined mail until your organisation confirms that "
             "the right person holds it." }
         @if let Some(issuer) = &person.unconfirmed_issuer {
             p { "It logs in through " (ui::value(issuer)) ". Confirm it only if that is your organisation's identity provider." }
@@ -229,7 +229,7 @@ fn confirmation(cx: &Context, person: &PersonInfo) -> Result<Markup, Failure> {
         @if cx.caller()?.speaks_for_customer() {
             p { "Ask them first whether they have set up the account themselves." }
         } @else if let Some(record) = &person.confirmation_record {
-            p { "Another administrator can confirm it. If there is none, publish this TXT record first." }
+            p { "Another administrator can confirm it. If there is none, first add this TXT record, beside any other of that name. Many DNS providers want only the part of the name before your domain." }
             (ui::facts(vec![("Name", ui::value(&record.name)), ("Value", ui::value(&record.value))]))
         } @else {
             p { "Prove a domain first. That also confirms the account, if it is your organisation's only one." }

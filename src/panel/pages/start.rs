@@ -26,7 +26,7 @@ pub(super) async fn start(cx: Context) -> PageResult {
         true => Some(flow::domain_card(&cx.caller()?.domain_traffic(customer, name).await?)),
         false => None,
     };
-    let mail = &checks.domain.status;
+    let (mail, is_unconfirmed) = (&checks.domain.status, cx.caller()?.principal().withheld.is_some());
     let steps = vec![
         step("Prove that the domain is yours", &checks.proof, proof(&cx, &checks)),
         relay_step(&cx, &checks),
@@ -41,9 +41,14 @@ pub(super) async fn start(cx: Context) -> PageResult {
     let body = html! {
         @if checks.domain.has_relay || mail.is_trouble() { (status::callout(mail)) }
         @for warning in &checks.warnings { (ui::callout(Tone::Bad, html! { p { (warning) } })) }
-        @if checks.domain.proven && cx.caller()?.principal().withheld.is_some() {
-            (ui::callout(Tone::Warn, html! { p {
-                "Your account reads no mail until your organisation confirms it. An administrator does that under People."
+        @if let Some(me) = cx.caller()?.principal().person.as_ref().filter(|_| is_unconfirmed) {
+            (ui::callout(Tone::Info, html! { p {
+                "Mail flows either way, but your account cannot open quarantined mail until it is confirmed. "
+                @if checks.domain.proven {
+                    a href={ "/customers/" (customer) "/people/" (me.id) } { "See how to confirm it" } "."
+                } @else {
+                    "Proving your first domain does that, if you have not invited anybody yet."
+                }
             } }))
         }
         (ui::steps(steps)) (traffic.unwrap_or_default())

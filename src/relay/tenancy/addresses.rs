@@ -256,6 +256,14 @@ pub struct Regrouping {
     pub new_aliases: Vec<String>,
 }
 
+impl Regrouping {
+    /// Words where the address `name` goes.
+    pub fn line(&self, name: &str, domain: &str) -> String {
+        let [old, new] = [name, self.links.former_mailbox(name)].map(|it| address(it, domain));
+        format!("{old} to {}", if old == new { "a mailbox of its own" } else { &new })
+    }
+}
+
 impl Links {
     fn mailbox_of<'a>(&'a self, name: &'a str, is_listed: IsListed<'_>) -> &'a str {
         match self.by_name.get(name) {

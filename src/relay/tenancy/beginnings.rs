@@ -16,7 +16,7 @@ use super::error::ServiceResult;
 use super::filter::place;
 use super::kind::Kind;
 use super::mailboxes::LastChange;
-use super::record::{Prefix, decode};
+use super::record::{Key, Prefix, decode};
 use super::secret;
 use super::timestamp::Timestamp;
 use super::transaction::Transaction;
@@ -95,6 +95,16 @@ fn hash(name: &str) -> String {
 
 /// Returns the beginning of the address `name`. In an alias, the marks of its main domain count too.
 pub fn of(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<Beginning> {
+    before(view, holder, name, None)
+}
+
+/// Returns the beginning that the address `name` would have without its marks from `limit` on.
+pub fn before(
+    view: &View<'_>,
+    holder: &Holder,
+    name: &str,
+    limit: Option<Beginning>,
+) -> ServiceResult<Beginning> {
     let (hash, mut latest) = (hash(name), Beginning::default());
     for holder in BTreeSet::from([holder.clone(), place::followed(view, holder)]) {
         let prefix = pages(&holder);
@@ -102,7 +112,8 @@ pub fn of(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<Beginni
             if [&*hash, "is_for_all"].iter().any(|it| memchr::memmem::find(bytes, it.as_bytes()).is_some()) {
                 let marks = decode::<Page>(bytes)?.marks.into_iter();
                 let own = marks.filter(|mark| mark.names.contains(&hash) != mark.is_for_all);
-                latest = own.map(|mark| mark.beginning).fold(latest, Ord::max);
+                let times = own.map(|mark| mark.beginning);
+                latest = times.filter(|it| limit.is_none_or(|limit| *it < limit)).fold(latest, Ord::max);
             }
         }
     }
@@ -201,6 +212,11 @@ fn add(tx: &mut Transaction<'_>, holder: &Holder, new: Mark) -> ServiceResult<()
     }
     page.marks.insert(new);
     page.save(tx, holder, &name)
+}
+
+/// Returns the key of a mailbox's beginning after its last undo. A repeated request finds it.
+pub fn undo_key(holder: &Holder, name: &str) -> Key<Beginning> {
+    place::prefix(Kind::FormerHolder, holder).key(&format!("undone/{}", hash(name)))
 }
 
 /// Takes back the marks that `names` got at `beginning`.

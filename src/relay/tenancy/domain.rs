@@ -34,6 +34,9 @@ pub struct Domain {
     pub mailbox_login: bool,
     /// The time at which the customer confirmed that its server takes mail from us alone.
     pub locked_down_at: Option<Timestamp>,
+    /// The time at which staff or an unconfirmed account set its relay, unless the customer has done so since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redirected_at: Option<Timestamp>,
     /// The time of the claim.
     pub created_at: Timestamp,
 }
@@ -105,6 +108,7 @@ pub fn claim(
         proven_at: None,
         mailbox_login: false,
         locked_down_at: None,
+        redirected_at: None,
         created_at: tx.now(),
     };
     domain.save(tx)?;

@@ -2,14 +2,14 @@
 
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::quarantine::{Holder, Position};
-use holdfast_core::queue::tables::mailboxes::{MailboxList, address};
+use holdfast_core::queue::tables::mailboxes::MailboxList;
 use holdfast_core::text::thousands;
 
 use super::addresses::{self, Regrouping};
 use super::api_key::ApiKey;
 use super::error::ServiceResult;
-use super::filter::place;
 use super::filter::settings::{DomainFilter, Exceptions};
+use super::filter::{place, senders};
 use super::ids::CustomerId;
 use super::kind::Kind;
 use super::life_events::{Fate, LifeEvent};
@@ -94,6 +94,15 @@ pub fn of_mailboxes(view: &View<'_>, holder: &Holder, names: Option<&[String]>) 
     (count > 0).then(text).into_iter().chain(rest).collect()
 }
 
+/// Warns of the settings and senders that a mailbox loses with its holder.
+pub fn of_new_holder(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<Vec<String>> {
+    let count = view.names(&senders::list(holder, Some(name))).len();
+    let senders = format!("This sets aside {}.", number(count, nouns(Kind::Sender).unwrap_or_default()));
+    let has_settings = Exceptions::load(view, holder, name)? != Exceptions::default();
+    let settings = "The mailbox's own rights and scores end, and those of the domain apply.";
+    Ok((count > 0).then_some(senders).into_iter().chain(has_settings.then(|| settings.into())).collect())
+}
+
 /// Warns of the end of a list, with which its further addresses part from their mailboxes.
 fn of_parting(view: &View<'_>, holder: &Holder) -> Option<String> {
     let count = addresses::count_further(view, holder).ok().filter(|count| *count > 0)?;
@@ -119,7 +128,7 @@ pub fn of_accounts(view: &View<'_>, holder: &Holder, names: &[String]) -> Option
 /// Warns of the addresses that pass from one person to another, and of those that join a mailbox.
 pub fn of_regrouping(holder: &Holder, plan: &Regrouping) -> Vec<String> {
     let warn = |names: Vec<&String>, nouns, effect| {
-        let shown = Vec::from_iter(names.iter().take(SHOWN_MAX).map(|name| address(name, &holder.domain)));
+        let shown = Vec::from_iter(names.iter().take(SHOWN_MAX).map(|name| plan.line(name, &holder.domain)));
         let (shown, more) = (shown.join(", "), if names.len() > SHOWN_MAX { ", …" } else { "" });
         (!names.is_empty())
             .then(|| format!("{} another mailbox: {shown}{more}. {effect}", number(names.len(), nouns)))
@@ -132,7 +141,8 @@ pub fn of_regrouping(holder: &Holder, plan: &Regrouping) -> Vec<String> {
     let joined = warn(
         plan.joined.keys().collect(),
         "address joins|addresses join",
-        "Its user will see the earlier mail. If an address was somebody else's, give it to a new holder.",
+        "That mailbox's user will see the address's earlier mail and senders. If it was somebody else's, give it to a \
+         new holder beforehand, or afterwards hide its earlier mail on the mailbox's page.",
     );
     passed.into_iter().chain(joined).collect()
 }

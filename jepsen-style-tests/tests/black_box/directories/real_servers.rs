@@ -60,10 +60,10 @@ fn a_run_names_each_address_that_joins_a_mailbox_in_its_preview_and_afterwards()
     panel.nodes.wait_level(FEATURE_LEVEL);
     panel.relay_mailboxes(&acme, &["ann", "lee"]);
     let path = panel.directory(&acme, server.settings("ldap"));
-    let warning = "1 address joins another mailbox: lee@acme.example. Its user will see the earlier mail";
+    let warning = "1 address joins another mailbox: lee@acme.example to ann@acme.example. That mailbox";
     for state in ["preview", "ok"] {
         let list = sync(&panel, &path, "", state)["lists"][0].to_string();
-        assert_has(&list, &[warning, "lee@acme.example to ann@acme.example"]);
+        assert_has(&list, &[warning, r#""regrouped":["lee@acme.example to"#]);
     }
     panel.api().get(&format!("{}/activity", acme.path)).assert_text(warning);
     assert!(sync(&panel, &path, "", "ok")["lists"][0]["warnings"].is_null());

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jepsen_style_tests::panel::filter::{STRANGER, letter};
-use jepsen_style_tests::panel::{Api, Browser, PATIENCE, Panel, Tenant};
+use jepsen_style_tests::panel::{Api, Browser, PATIENCE, Panel, Request, Tenant};
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
 use jepsen_style_tests::random::{Random, suite_seed};
 use jepsen_style_tests::tools::wait_for;
@@ -163,7 +163,11 @@ impl World {
     }
 
     fn undo(&mut self, name: Name) {
-        self.panel.api().post(&self.mailbox_path(name, "/holder/same"), Value::Null).assert_ok();
+        let version =
+            self.panel.api().get(&self.mailbox_path(name, "/holder")).header("etag").unwrap().to_owned();
+        let request = Request::new("POST", &self.mailbox_path(name, "/holder/same"));
+        self.panel.api().send(request.header("If-Match", &version)).assert_ok();
+        self.end_logins(&self.model.addresses(name));
         let (model, names) = (&self.model, self.model.addresses(name));
         let latest = names.iter().map(|it| model.beginning(it)).max().flatten();
         for name in Vec::from_iter(names.into_iter().filter(|it| model.beginning(it) == latest)) {

@@ -66,6 +66,8 @@ fn a_new_holder_gets_nothing_of_the_former_and_a_mistake_can_be_undone() {
     let page = admin.click(&admin.open(&format!("{}/mailboxes", acme.domain_path)), ANN);
     let page =
         admin.submit(page.form("Show them the earlier mail")).assert_text("sees the earlier mail again");
+    assert!(next.open(&list).path.starts_with("/login"));
+    let next = panel.mailbox_user(ANN);
     next.open(&list).assert_text("Biopsy");
     assert_has(&send(&panel, "lab@pest.example", ANN, "Hello").unwrap_err(), &["blocked sender"]);
 
@@ -98,7 +100,10 @@ fn a_persons_addresses_share_one_digest_and_a_groups_goes_to_its_managers() {
         )
     };
     let joined = upload(&panel, &acme, &file("a.lee@acme.example;nurse@acme.example", ""));
-    assert_has(&warnings(&joined), &["2 addresses join another mailbox: a.lee@acme.example, nurse@"]);
+    assert_has(
+        &warnings(&joined),
+        &["2 addresses join another mailbox: a.lee@acme.example to ann@acme.example, nurse@"],
+    );
     let results = ["Result 0", "Result 1", "Result 2", "Result 3"];
     assert_has(
         &panel.digest(&acme, ANN).body,
@@ -169,6 +174,44 @@ fn a_successor_gets_no_earlier_mail_and_a_former_manager_no_later() {
 }
 
 #[test]
+fn a_wrong_join_is_mended_alone_and_a_repeated_undo_goes_no_further_back() {
+    let (panel, acme) = clinic(&["ann", "bob"]);
+    let (api, list) = (panel.api(), format!("{}/quarantine", acme.path));
+    let post = |rest: &str| api.post(&format!("{}/mailboxes/{rest}", acme.domain_path), Value::Null);
+    let seen = || {
+        let page = panel.mailbox_user(ANN).open(&list).text();
+        ["First", "Biopsy", "Second"].map(|it| page.contains(it))
+    };
+    panel.quarantine(ANN, "First");
+    panel.quarantine(BOB, "Biopsy");
+    let block = json!({ "sender": "pest.example", "action": "block" });
+    api.post(&format!("{}/mailboxes/ann/senders", acme.domain_path), block).assert_ok();
+    upload(&panel, &acme, &format!("Email,Aliases\n{ANN},{BOB}\n"));
+    post("bob/holder/hide").assert_ok();
+    assert_eq!(seen(), [true, false, false]);
+    assert!(send(&panel, "x@pest.example", ANN, "Hello").is_err());
+
+    assert_has(&warnings(&post("ann/holder/new")), &["1 allowed or blocked sender"]);
+    panel.quarantine(ANN, "Second");
+    for act in ["new", "same", "same"] {
+        post(&format!("ann/holder/{act}")).assert_ok();
+    }
+    assert_eq!(seen(), [false, false, true]);
+}
+
+#[test]
+fn a_manager_who_may_not_view_gets_no_digest_of_the_group() {
+    let (panel, acme) = clinic(&["ann", "bob", "ward"]);
+    let put = |rest: &str, body| panel.api().put(&format!("{}/mailboxes/{rest}", acme.domain_path), body);
+    put("ann/filter", json!({ "rights": { "view": false } })).assert_ok();
+    put("ward/holder", json!({ "managers": ["ann", "bob"] })).assert_ok();
+    panel.quarantine("ward@acme.example", "Roster");
+    assert_has(&panel.digest(&acme, BOB).body, &["Roster"]);
+    panel.nodes.wait_drained(PATIENCE);
+    assert!(panel.mails(ANN).is_empty());
+}
+
+#[test]
 fn a_domain_that_is_added_again_keeps_its_quarantine_for_the_former_days() {
     let (panel, acme) = clinic(&["ann"]);
     let api = panel.api();
@@ -179,7 +222,7 @@ fn a_domain_that_is_added_again_keeps_its_quarantine_for_the_former_days() {
     panel.domain(&acme, "acme.example");
     panel.relay_mailboxes(&acme, &["ann"]);
     assert_eq!(api.get(&item).string("/expires_at"), end);
-    api.post(&format!("{item}/recover"), Value::Null).assert_ok();
+    panel.key(&panel.administrator(&acme), &[]).post(&format!("{item}/recover"), Value::Null).assert_ok();
     assert_has(&panel.wait_mail(ANN, 0).body, &[SUSPICIOUS]);
 }
 

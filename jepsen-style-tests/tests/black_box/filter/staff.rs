@@ -3,10 +3,11 @@
 use jepsen_style_tests::panel::filter::STRANGER;
 use jepsen_style_tests::panel::{PEOPLE, Person};
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::people::clinic;
 use super::{ANN, Site, assert_has, virus};
+use crate::authentication::said;
 
 #[test]
 fn staff_read_mail_only_with_the_mark_and_a_consent_that_they_cannot_give_themselves() {
@@ -82,6 +83,26 @@ fn staff_read_mail_only_with_the_mark_and_a_consent_that_they_cannot_give_themse
     assert_eq!(counts.map(|it| it.1.parse::<u32>().unwrap()).sum::<u32>(), 2);
     admin.browser.submit(page.form("Stop the reading now")).assert_ok();
     assert_eq!(sees(&staff[3]), 1);
+}
+
+#[test]
+fn staff_cannot_recover_mail_to_a_server_that_they_have_chosen() {
+    let (panel, acme) = clinic(&["ann"]);
+    let (staff, admin) = (panel.api(), panel.key(&panel.administrator(&acme), &[]));
+    let [first, second] = ["Biopsy", "Scan"]
+        .map(|it| format!("{}/quarantine/{}/recover", acme.path, panel.quarantine(ANN, it)));
+    // A message's arrival is known to the second.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    panel.dns.set("other.example", "A", &["127.0.0.1"]);
+    let route =
+        |host| json!({ "hosts": [format!("{host}:{}", panel.server_port())], "tls": "opportunistic" });
+    staff.put(&format!("{}/route", acme.domain_path), route("other.example")).assert_ok();
+    staff.post(&first, Value::Null).assert_status(403).assert_text("who may read the message");
+    admin.put(&format!("{}/route", acme.domain_path), route("relay.example")).assert_ok();
+    staff.post(&first, Value::Null).assert_ok();
+    said(&panel, "route pause acme.example --because move");
+    staff.post(&second, Value::Null).assert_status(403);
+    admin.post(&second, Value::Null).assert_ok();
 }
 
 #[test]

@@ -79,7 +79,7 @@ impl Job {
         let text = format!(
             "Your directory says that these addresses belong to other mailboxes:\n\n{}{}\n\
              An address that was a mailbox by itself may bring its earlier mail along. If it was somebody else's, open it \
-             under Mailboxes and press \"Give it to a new holder\".\n\nThe directory:\n{}{}\n",
+             under Mailboxes and hide its earlier mail.\n\nThe directory:\n{}{}\n",
             lines.concat(),
             more.map(|more| format!("  and {} more\n", thousands(more as u64))).unwrap_or_default(),
             site.url,

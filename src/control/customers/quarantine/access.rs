@@ -6,11 +6,12 @@
 //! | `spoofed` | must ask | recovers | recovers |
 //! | any other | as the mailbox's rights say | recovers | recovers |
 
-use holdfast_core::queue::quarantine::{Class, ItemId, QuarantineAct, Score, Unchecked};
+use holdfast_core::queue::quarantine::{Class, Holder, ItemId, QuarantineAct, Score, Unchecked};
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_relay::filter::reading::{Heading, one_line};
 use holdfast_relay::tenancy::activity::Topic;
-use holdfast_relay::tenancy::domain::Owner;
+use holdfast_relay::tenancy::customer::Customer;
+use holdfast_relay::tenancy::domain::{Domain, Owner};
 use holdfast_relay::tenancy::filter::decision::{Decision, Request};
 use holdfast_relay::tenancy::filter::settings::RecoverRight;
 use holdfast_relay::tenancy::filter::{place, senders};
@@ -166,6 +167,25 @@ impl Caller {
             && !me.beginning(view, domain, &judged.mailbox)?.follows(&item.row))
     }
 
+    /// True if the caller may not read `item`, and its delivery might go to a server that staff have chosen.
+    pub(super) fn could_divert(&self, view: &View<'_>, item: &Item) -> ServiceResult<bool> {
+        let (holder, Some(id)) = (item.holder(), CustomerId::parse(&item.holder().customer)) else {
+            return Ok(false);
+        };
+        let may_read = |it: Customer| self.principal.may(view, &it, Permission::QuarantineRead);
+        if self.speaks_for_customer() || Customer::load(view, &id)?.is_some_and(may_read) {
+            return Ok(false);
+        }
+        // During a pause the relay could be changed after the recovery.
+        let mut is_open = view.queue().pause_covering(&holder.domain).is_some();
+        for Holder { domain, .. } in [holder.clone(), place::followed(view, holder)] {
+            let changed_at =
+                view.get(&Domain::key(&id, &domain))?.and_then(|it| it.redirected_at.max(it.proven_at));
+            is_open |= changed_at > Some(item.received_at());
+        }
+        Ok(is_open)
+    }
+
     /// Returns the caller's right to recover `item`.
     pub(super) fn right_to_recover(&self, view: &View<'_>, item: &Item) -> ServiceResult<RecoverRight> {
         let (me, class) = (&self.principal, item.judged().class);
@@ -174,6 +194,7 @@ impl Caller {
                 RecoverRight::No
             }
             _ if class.is_dangerous() && !me.has(Permission::VirusRecover) => RecoverRight::No,
+            _ if self.could_divert(view, item)? => RecoverRight::No,
             Some(_) if class == Class::Spoofed => RecoverRight::Ask,
             Some(user) => user.rights.recover,
             None => RecoverRight::Yes,

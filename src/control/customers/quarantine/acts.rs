@@ -33,6 +33,8 @@ const REQUESTS: Allowance =
 
 const NOBODY_TO_ASK: &str = "Nobody was asked, because no administrator of your organisation has a confirmed account \
                              with us. Tell the person who runs your mail, or ask the sender to write again.";
+const DIVERTED: &str = "The domain is paused, or its relay may have changed since this message came. So only somebody \
+                        who may read the message can have it delivered.";
 /// Why mail for a domain that the customer has lost stays where it is.
 pub const FORMER_DOMAIN: &str =
     "Its domain is no longer yours, so it cannot be delivered. You can read or delete it.";
@@ -190,6 +192,9 @@ impl Caller {
                 Found::Quarantined(item) => match self.right_to_recover(tx, &item)? {
                     _ if is_recovery && place::is_lost(tx, item.holder())? => {
                         (ItemState::Forbidden, false, FORMER_DOMAIN.into())
+                    }
+                    RecoverRight::No if is_recovery && self.could_divert(tx, &item)? => {
+                        (ItemState::Forbidden, false, DIVERTED.into())
                     }
                     RecoverRight::No if is_recovery => (
                         ItemState::Forbidden,

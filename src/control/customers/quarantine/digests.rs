@@ -3,7 +3,7 @@
 //! | new mail of | is named to |
 //! | --- | --- |
 //! | a listed mailbox that may view its quarantine | that mailbox, for all its addresses and domain aliases |
-//! | a group with managers | each of those |
+//! | a group with managers who may view their own quarantine | each of those |
 //! | anybody else; a former holder; viruses | the quarantine managers, or else the administrators |
 //! | the class `blocked` | nobody |
 //!
@@ -213,10 +213,17 @@ impl Digests<'_> {
     /// Lists those who are told of `item` by a digest of its own mailbox.
     fn users_told(&self, view: &View<'_>, item: &Item) -> ServiceResult<Vec<Reader>> {
         let Some(name) = self.mailbox_told(view, item)? else { return Ok(Vec::new()) };
-        Ok(match addresses::managers_of(view, self.holder, &name)? {
-            Some(managers) => managers.into_iter().map(|it| Reader::Group(name.clone(), it)).collect(),
-            None => vec![Reader::Mailbox(name)],
-        })
+        let Some(managers) = addresses::managers_of(view, self.holder, &name)? else {
+            return Ok(vec![Reader::Mailbox(name)]);
+        };
+        let mut readers = Vec::new();
+        for manager in managers {
+            let own = addresses::mailbox_of(view, self.holder, &manager)?;
+            if mailbox_user::rights_in(view, self.holder, &own)?.is_some_and(|it| it.view) {
+                readers.push(Reader::Group(name.clone(), manager));
+            }
+        }
+        Ok(readers)
     }
 
     /// Lists those who are told of the rest of a domain's mail. The postmaster learns only its number.

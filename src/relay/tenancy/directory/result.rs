@@ -1,7 +1,6 @@
 //! Pure. The result of a run for one domain.
 
 use holdfast_core::queue::quarantine::Holder;
-use holdfast_core::queue::tables::mailboxes::address;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -63,10 +62,7 @@ pub struct ListResult {
 impl ListResult {
     /// Notes what `plan` does to the list's addresses.
     pub fn note_regrouping(&mut self, holder: &Holder, plan: &Regrouping) {
-        let line = |name: &String| {
-            let [old, new] = [name, plan.links.former_mailbox(name)].map(|it| address(it, &holder.domain));
-            format!("{old} to {}", if old == new { "a mailbox of its own" } else { &new })
-        };
+        let line = |name: &String| plan.line(name, &holder.domain);
         self.regrouped = plan.joined.keys().chain(&plan.reassigned).take(NAMED_MAX).map(line).collect();
         self.regrouped_count = plan.joined.len() + plan.reassigned.len();
         self.warnings = warnings::of_regrouping(holder, plan);
