@@ -6,7 +6,9 @@ use holdfast_core::queue::record_change::{ListWrite, RouteWrite};
 use holdfast_core::queue::tables::mailboxes::{ListChange, address};
 use holdfast_core::queue::tables::routes::RouteChange;
 use holdfast_relay::tenancy::directory::feed::Feed;
+use holdfast_relay::tenancy::filter::place::holder_of;
 use holdfast_relay::tenancy::life_events::LifeEvent;
+use holdfast_relay::tenancy::redirection;
 use holdfast_relay::tenancy::relay::own_route;
 use holdfast_relay::tenancy::{
     DomainAccess, Permission, ServiceError, ServiceResult, Transaction, alias, sentence,
@@ -55,12 +57,14 @@ impl Caller {
             }
             None => {
                 alias::detach(name, &mut wanted);
+                let holder = holder_of(&access.domain);
+                redirection::set(tx, &holder, redirection::of(tx, &holder)?)?;
                 "Ended the alias. The domain keeps a copy of the relay, the rights and the senders, and has no list".into()
             }
         };
         let only_if = Some(entry.map_or(LogIndex(0), |entry| entry.made_by));
         tx.set_route(RouteWrite { domain: name.clone(), change: RouteChange::Set(wanted.clone()), only_if });
-        self.note_relay_change(tx, access).map(|()| (wanted, act))
+        self.note_redirection(tx, &access.domain, &wanted).map(|()| (wanted, act))
     }
 
     fn follow(

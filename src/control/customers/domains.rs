@@ -12,6 +12,7 @@ use holdfast_relay::tenancy::domain::{self, Domain};
 use holdfast_relay::tenancy::domain_status::DomainStatus;
 use holdfast_relay::tenancy::filter::place::holder_of;
 use holdfast_relay::tenancy::life_events::LifeEvent;
+use holdfast_relay::tenancy::redirection;
 use holdfast_relay::tenancy::{
     CustomerId, DomainAccess, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp,
     Version, Versioned, View, alias, ownership,
@@ -246,6 +247,10 @@ impl Caller {
                 let event = Event::customer(&owner, "Withdrew the domain").in_domain(&access.domain.name);
                 self.record(tx, ActivityKind::Change, event);
             }
+            // The domain brings its relay along.
+            if redirection::has_earlier_mail(tx, &access.domain)? {
+                access.domain.redirected = Some(self.service.beginning_now());
+            }
             ownership::grant(tx, &mut access.domain)?;
             self.record(tx, ActivityKind::Change, access.event("Assigned the domain without proof"));
             DomainInfo { warnings, ..self.domain_info(tx, &access.domain)? }.with_version(tx, &access.domain)
@@ -333,7 +338,7 @@ impl Caller {
             if !acts.is_empty() {
                 // A change of the alias has just written this field.
                 let stored = tx.get(&Domain::key(&claim.customer, &claim.name))?;
-                claim.redirected_at = stored.and_then(|it| it.redirected_at);
+                claim.redirected = stored.and_then(|it| it.redirected);
                 claim.save(tx)?;
                 // Who may log in is a matter of people.
                 let is_routine = claim.mailbox_login == access.domain.mailbox_login;

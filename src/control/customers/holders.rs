@@ -13,6 +13,7 @@ use holdfast_relay::tenancy::beginnings::{self, Beginning};
 use holdfast_relay::tenancy::directory::feed::Feed;
 use holdfast_relay::tenancy::filter::moving::{self, Mailboxes};
 use holdfast_relay::tenancy::filter::place;
+use holdfast_relay::tenancy::person::Person;
 use holdfast_relay::tenancy::{
     Permission, ServiceError, ServiceResult, Timestamp, Version, Versioned, View, alias, sentence, warnings,
 };
@@ -112,7 +113,7 @@ impl Caller {
         }
         let all = names
             .iter()
-            .map(|name| beginnings::of(view, &holder, name))
+            .map(|name| beginnings::before(view, &holder, name, None))
             .collect::<ServiceResult<Vec<_>>>()?;
         let beginning = all.iter().copied().max().unwrap_or_default();
         let newest = names.iter().zip(all).filter(|(_, it)| *it == beginning && it.time().is_some());
@@ -283,7 +284,12 @@ impl Caller {
             Ok(view.get(&beginnings::undo_key(&found.holder, &found.names[0]))? == Some(found.beginning))
         })?;
         if is_repeat && expected.is_none_or(|it| it.0 == "*") {
-            return self.describe_holder(place, Permission::MailboxesChange);
+            let mut shown = self.note_kept_accounts(place).await?;
+            shown
+                .value
+                .warnings
+                .push("The last change was undone already. Undo an earlier one in the panel.".into());
+            return Ok(shown);
         }
         let Found { holder, names, beginning, .. } =
             self.begin_act(place, expected, "Said that the same person as before holds").await?;
@@ -305,7 +311,22 @@ impl Caller {
             beginnings::take_back(tx, &holder, &names, beginning)
         });
         undone.await?;
-        self.service.note_accounts(&holder, &names, false).await?;
+        self.note_kept_accounts(place).await
+    }
+
+    /// Notes which accounts have had one of the mailbox's addresses since it last began.
+    async fn note_kept_accounts(&self, place: Place<'_>) -> ServiceResult<Versioned<MailboxHolder>> {
+        let (holder, kept) = self.read(|view| {
+            let Found { holder, names, .. } = self.find_holder(view, place, Permission::MailboxesChange)?;
+            let mut kept = Vec::new();
+            for name in names {
+                let began = beginnings::before(view, &holder, &name, None)?.time();
+                let accounts = Person::with_addresses(view, &holder, std::slice::from_ref(&name))?;
+                kept.extend(accounts.iter().all(|it| began <= Some(it.created_at)).then_some(name));
+            }
+            Ok((holder, kept))
+        })?;
+        self.service.note_accounts(&holder, &kept, false).await?;
         self.describe_holder(place, Permission::MailboxesChange)
     }
 }

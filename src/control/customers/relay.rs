@@ -6,16 +6,20 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::DomainSettings;
+use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::record_change::RouteWrite;
 use holdfast_core::queue::tables::routes::{Protocol, RouteChange, TlsPolicy};
 use holdfast_core::text::thousands;
 use holdfast_relay::deliver::host::guard::{Blocked, Guard};
 use holdfast_relay::deliver::host::own_addresses;
+use holdfast_relay::tenancy::Timestamp;
 use holdfast_relay::tenancy::Transaction;
 use holdfast_relay::tenancy::activity::ActivityKind;
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::domain_status::DomainStatus;
 pub use holdfast_relay::tenancy::domain_status::HELD;
+use holdfast_relay::tenancy::filter::place::{self, holder_of};
+use holdfast_relay::tenancy::redirection;
 use holdfast_relay::tenancy::relay::{last_check, own_route, route_version};
 use holdfast_relay::tenancy::{
     DomainAccess, Permission, ServiceError, ServiceResult, Version, Versioned, View, alias, pasted,
@@ -48,6 +52,9 @@ pub struct Relay {
     pub tls: RelayTls,
     /// True if an operator named the servers, so that the limits on addresses do not apply.
     pub set_by_operator: bool,
+    /// The time at which our staff changed it. Mailbox users see no earlier mail until an administrator saves it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redirected_at: Option<Timestamp>,
     /// Whether the domain's mail arrives.
     pub status: DomainStatus,
     /// The last check of these settings. `status` also knows what has happened since.
@@ -191,26 +198,54 @@ impl Caller {
                 let forced = if is_forced { ". Confirmed although a server refuses mail" } else { "" };
                 let event = access.event(format!("Set the relay to {}{before}{forced}", summary(&route)));
                 self.record(tx, ActivityKind::Change, event);
-                self.note_relay_change(tx, &access)?;
+                self.note_redirection(tx, &access.domain, &route)?;
                 let only_if = Some(entry.map_or(LogIndex(0), |entry| entry.made_by));
                 tx.set_route(RouteWrite { domain: name.clone(), change: RouteChange::Set(route), only_if });
             }
             Ok(None)
         });
-        match stopped.await?.0 {
-            Some(why) => Ok(Saved::Stopped(why)),
-            None => Ok(Saved::Done(Box::new(self.read(|view| self.relay_of(view, &access(view)?))?))),
+        if let Some(why) = stopped.await?.0 {
+            return Ok(Saved::Stopped(why));
         }
+        Box::pin(self.confirm_relay(&self.read(access)?)).await?;
+        Ok(Saved::Done(Box::new(self.read(|view| self.relay_of(view, &access(view)?))?)))
     }
 
-    /// Notes whether somebody who does not speak for the customer has chosen where a domain's mail goes.
-    pub(super) fn note_relay_change(
+    /// Notes a redirection if the caller does not speak for the customer, and `new` names another server.
+    pub(super) fn note_redirection(
         &self,
         tx: &mut Transaction<'_>,
-        access: &DomainAccess,
+        claim: &Domain,
+        new: &DomainSettings,
     ) -> ServiceResult<()> {
-        let redirected_at = (!self.speaks_for_customer()).then(|| tx.now());
-        Domain { redirected_at, ..access.domain.clone() }.save(tx)
+        if self.speaks_for_customer() || !redirection::is_one(tx, claim, new)? {
+            return Ok(());
+        }
+        redirection::set(tx, &holder_of(claim), Some(self.service.beginning_now()))
+    }
+
+    /// Ends the redirection of a domain and its aliases, after the logins that staff may have got by it.
+    async fn confirm_relay(&self, access: &DomainAccess) -> ServiceResult<()> {
+        let holder = holder_of(&access.domain);
+        let state = |view: &View<'_>| {
+            let of = |it: Holder| Ok((redirection::of(view, &it)?, it));
+            place::family(view, &holder).into_iter().map(of).collect::<ServiceResult<Vec<_>>>()
+        };
+        let seen = self.read(state)?;
+        if !self.speaks_for_customer() || seen.iter().all(|it| it.0.is_none()) {
+            return Ok(());
+        }
+        let list = self.read(|view| Ok(view.queue().list_for(&holder.domain).cloned()))?;
+        let names = Vec::from_iter(list.iter().flat_map(|it| it.names()).map(String::from));
+        self.service.end_logins(&holder, &names).await?;
+        self.change(|tx| {
+            if state(tx)? != seen {
+                return Err(ServiceError::Changed);
+            }
+            seen.iter().try_for_each(|(_, holder)| redirection::set(tx, holder, None))?;
+            Ok(((), access.event("Confirmed the relay that staff had set")))
+        })
+        .await
     }
 
     /// Returns the route that would replace the one of `version`.
@@ -246,6 +281,14 @@ impl Caller {
         merge(current, hosts.to_vec(), tls)
     }
 
+    fn redirected_at(&self, view: &View<'_>, access: &DomainAccess) -> ServiceResult<Option<Timestamp>> {
+        let mut latest = None;
+        for holder in place::family(view, &holder_of(&access.domain)).iter().filter(|_| access.is_owner()) {
+            latest = latest.max(redirection::of(view, holder)?);
+        }
+        Ok(latest.and_then(|it| it.time()))
+    }
+
     fn relay_of(&self, view: &View<'_>, access: &DomainAccess) -> ServiceResult<Versioned<Relay>> {
         let (state, name) = (relay_state(view, access), &access.domain.name);
         let (route, check) = match state {
@@ -257,6 +300,7 @@ impl Caller {
             hosts: route.iter().flat_map(|route| &route.hosts).map(relay_host::text).collect(),
             tls: route.and_then(|route| RelayTls::parse(route.tls.word())).unwrap_or(RelayTls::Verify),
             set_by_operator: route.is_some_and(|route| !route.guarded),
+            redirected_at: self.redirected_at(view, access)?,
             status: self.status_of(view, &access.domain, self.service.faults())?,
             check: check.map(RelayReport::of),
         };

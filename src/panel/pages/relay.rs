@@ -66,6 +66,10 @@ async fn page(cx: Context, is_stopped: bool) -> PageResult {
                 (status::callout(&relay.status))
                 (last_check(&cx, &relay, may_change))
             }
+            @if let Some(at) = relay.redirected_at { (ui::callout(Tone::Warn, html! { p {
+                "Our staff or an unconfirmed account changed where this mail goes, on " (ui::time(at.0)) ". Mailbox users see no "
+                "earlier mail until a confirmed administrator checks the relay and saves it. That logs them out once."
+            } })) }
             (ui::card("Where to relay", settings))
         }
     });

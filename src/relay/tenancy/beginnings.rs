@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::settings::Delimiter;
-use holdfast_core::queue::{DomainSettings, Message};
 use serde::{Deserialize, Serialize};
 
 use super::activity::RETENTION_DAYS;
@@ -16,9 +16,10 @@ use super::error::ServiceResult;
 use super::filter::place;
 use super::kind::Kind;
 use super::mailboxes::LastChange;
+pub use super::moment::Beginning;
 use super::record::{Key, Prefix, decode};
+use super::redirection;
 use super::secret;
-use super::timestamp::Timestamp;
 use super::transaction::Transaction;
 use super::view::View;
 
@@ -30,27 +31,6 @@ const MARK_NAMES: usize = 6;
 const PAGES_MAX: usize = 1000;
 /// The name that stands for all addresses that left the list before it had marks, or were no subaddresses yet.
 const UNKNOWN_DEPARTURES: &str = "\n";
-
-/// A moment in a mailbox's life. The default is before all mail.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Beginning {
-    /// The time, in Unix milliseconds.
-    pub at_ms: u64,
-    /// The first log entry after it. A message's arrival is known only to the second.
-    pub index: u64,
-}
-
-impl Beginning {
-    /// True if `message` came before it.
-    pub fn follows(self, message: &Message) -> bool {
-        (message.envelope.arrival_unix_s, message.accepted.1.0) < (self.at_ms / 1000, self.index)
-    }
-
-    /// Returns its time; `None` if the mailbox is older than all marks.
-    pub fn time(self) -> Option<Timestamp> {
-        (self.at_ms > 0).then_some(Timestamp(self.at_ms / 1000))
-    }
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Mark {
@@ -93,12 +73,14 @@ fn hash(name: &str) -> String {
     secret::hash(name)[..12].into()
 }
 
-/// Returns the beginning of the address `name`. In an alias, the marks of its main domain count too.
+/// Returns the moment from which the user of the address `name` sees its mail.
 pub fn of(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<Beginning> {
-    before(view, holder, name, None)
+    Ok(before(view, holder, name, None)?.max(redirection::of(view, holder)?.unwrap_or_default()))
 }
 
 /// Returns the beginning that the address `name` would have without its marks from `limit` on.
+///
+/// In an alias, the marks of its main domain count too.
 pub fn before(
     view: &View<'_>,
     holder: &Holder,

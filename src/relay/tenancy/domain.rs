@@ -10,6 +10,7 @@ use super::error::{ServiceError, ServiceResult, sentence};
 use super::ids::CustomerId;
 use super::input;
 use super::kind::Kind;
+use super::moment::Beginning;
 use super::pasted;
 use super::record::{Key, Prefix};
 use super::timestamp::Timestamp;
@@ -34,9 +35,9 @@ pub struct Domain {
     pub mailbox_login: bool,
     /// The time at which the customer confirmed that its server takes mail from us alone.
     pub locked_down_at: Option<Timestamp>,
-    /// The time at which staff or an unconfirmed account set its relay, unless the customer has done so since.
+    /// The last [redirection](super::redirection) that the customer has not confirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub redirected_at: Option<Timestamp>,
+    pub redirected: Option<Beginning>,
     /// The time of the claim.
     pub created_at: Timestamp,
 }
@@ -108,7 +109,7 @@ pub fn claim(
         proven_at: None,
         mailbox_login: false,
         locked_down_at: None,
-        redirected_at: None,
+        redirected: None,
         created_at: tx.now(),
     };
     domain.save(tx)?;

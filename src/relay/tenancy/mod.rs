@@ -16,6 +16,7 @@
 //! | `ownership`, `dns_checks` | who gets a domain; its TXT and MX records |
 //! | `mailboxes` | the plan for a change to a mailbox list |
 //! | `addresses`, `beginnings`, `mailbox_user` | a person's addresses; since when they are theirs; their reach |
+//! | `moment`, `redirection` | the type of such a beginning; relays that staff have chosen |
 //! | `life_events`, `warnings` | what an event does to each kind of record; that in words |
 //! | `alias` | domains that follow another |
 //! | `directory` | directories that feed lists; what a reading changes |
@@ -74,6 +75,7 @@ pub mod mail;
 pub mod mailbox_user;
 pub mod mailboxes;
 pub(crate) mod merging;
+mod moment;
 pub mod notices;
 pub mod outbox;
 pub mod ownership;
@@ -88,6 +90,7 @@ pub mod person;
 mod principal;
 mod record;
 pub mod recovery_codes;
+pub mod redirection;
 pub mod relay;
 pub mod relay_advice;
 pub mod relay_host;

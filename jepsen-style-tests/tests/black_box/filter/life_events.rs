@@ -43,6 +43,8 @@ struct Model {
     /// The steps at which an address has begun, for each customer.
     beginnings: BTreeMap<(usize, Name), Vec<usize>>,
     former_owners: BTreeSet<usize>,
+    /// The step at which staff last gave the domain back to an owner, with a relay of their choice.
+    redirected: usize,
 }
 
 impl Model {
@@ -63,6 +65,7 @@ impl Model {
         mail.customer == self.owner
             && !self.hides_from_users
             && (!mail.is_to_alias || self.has_alias && self.alias_changed < mail.step)
+            && self.redirected < mail.step
             && self.listed.contains(mail.name)
             && self.beginning(mail.name) < Some(mail.step)
     }
@@ -220,6 +223,7 @@ impl World {
             .assert_ok();
         if self.model.former_owners.contains(&self.model.owner) {
             self.begin(&NAMES, self.step);
+            self.model.redirected = self.step;
         }
         // A former owner's mailboxes begin with the next second.
         std::thread::sleep(Duration::from_secs(1));

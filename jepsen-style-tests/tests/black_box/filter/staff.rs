@@ -86,19 +86,21 @@ fn staff_read_mail_only_with_the_mark_and_a_consent_that_they_cannot_give_themse
 }
 
 #[test]
-fn staff_cannot_recover_mail_to_a_server_that_they_have_chosen() {
+fn a_server_that_staff_have_chosen_gets_them_no_earlier_mail() {
     let (panel, acme) = clinic(&["ann"]);
     let (staff, admin) = (panel.api(), panel.key(&panel.administrator(&acme), &[]));
     let [first, second] = ["Biopsy", "Scan"]
         .map(|it| format!("{}/quarantine/{}/recover", acme.path, panel.quarantine(ANN, it)));
-    // A message's arrival is known to the second.
-    std::thread::sleep(std::time::Duration::from_secs(1));
     panel.dns.set("other.example", "A", &["127.0.0.1"]);
     let route =
         |host| json!({ "hosts": [format!("{host}:{}", panel.server_port())], "tls": "opportunistic" });
     staff.put(&format!("{}/route", acme.domain_path), route("other.example")).assert_ok();
     staff.post(&first, Value::Null).assert_status(403).assert_text("who may read the message");
+    let (list, intruder) = (format!("{}/quarantine", acme.path), panel.mailbox_user(ANN));
+    assert!(!intruder.open(&list).assert_ok().body.contains("Biopsy"));
     admin.put(&format!("{}/route", acme.domain_path), route("relay.example")).assert_ok();
+    assert!(intruder.open(&list).path.starts_with("/login"));
+    panel.mailbox_user(ANN).open(&list).assert_text("Biopsy");
     staff.post(&first, Value::Null).assert_ok();
     said(&panel, "route pause acme.example --because move");
     staff.post(&second, Value::Null).assert_status(403);

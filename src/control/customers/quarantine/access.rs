@@ -6,15 +6,16 @@
 //! | `spoofed` | must ask | recovers | recovers |
 //! | any other | as the mailbox's rights say | recovers | recovers |
 
-use holdfast_core::queue::quarantine::{Class, Holder, ItemId, QuarantineAct, Score, Unchecked};
+use holdfast_core::queue::quarantine::{Class, ItemId, QuarantineAct, Score, Unchecked};
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_relay::filter::reading::{Heading, one_line};
 use holdfast_relay::tenancy::activity::Topic;
 use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::domain::{Domain, Owner};
+use holdfast_relay::tenancy::domain::Owner;
 use holdfast_relay::tenancy::filter::decision::{Decision, Request};
 use holdfast_relay::tenancy::filter::settings::RecoverRight;
 use holdfast_relay::tenancy::filter::{place, senders};
+use holdfast_relay::tenancy::redirection;
 use holdfast_relay::tenancy::{CustomerId, Event, Permission, ServiceResult, Timestamp, View, beginnings};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -177,13 +178,8 @@ impl Caller {
             return Ok(false);
         }
         // During a pause the relay could be changed after the recovery.
-        let mut is_open = view.queue().pause_covering(&holder.domain).is_some();
-        for Holder { domain, .. } in [holder.clone(), place::followed(view, holder)] {
-            let changed_at =
-                view.get(&Domain::key(&id, &domain))?.and_then(|it| it.redirected_at.max(it.proven_at));
-            is_open |= changed_at > Some(item.received_at());
-        }
-        Ok(is_open)
+        Ok(view.queue().pause_covering(&holder.domain).is_some()
+            || redirection::of(view, holder)?.is_some_and(|it| it.follows(&item.row)))
     }
 
     /// Returns the caller's right to recover `item`.
@@ -213,7 +209,7 @@ impl Caller {
             (self.right_to_recover(view, item)?, self.principal.has(Permission::QuarantineRecover));
         let of_former_domain = place::is_lost(view, item.holder())?;
         let for_former_holder =
-            beginnings::of(view, item.holder(), &item.judged().mailbox)?.follows(&item.row);
+            beginnings::before(view, item.holder(), &item.judged().mailbox, None)?.follows(&item.row);
         let lists = delete
             && !of_former_domain
             && !for_former_holder

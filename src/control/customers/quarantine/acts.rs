@@ -33,7 +33,7 @@ const REQUESTS: Allowance =
 
 const NOBODY_TO_ASK: &str = "Nobody was asked, because no administrator of your organisation has a confirmed account \
                              with us. Tell the person who runs your mail, or ask the sender to write again.";
-const DIVERTED: &str = "The domain is paused, or its relay may have changed since this message came. So only somebody \
+const DIVERTED: &str = "The domain is paused, or our staff have changed its relay since this message came. So only somebody \
                         who may read the message can have it delivered.";
 /// Why mail for a domain that the customer has lost stays where it is.
 pub const FORMER_DOMAIN: &str =

@@ -29,7 +29,7 @@ use holdfast_relay::tenancy::person::PersonRef;
 use holdfast_relay::tenancy::zone::Zone;
 use holdfast_relay::tenancy::{
     CustomerId, Realm, ServiceError, ServiceResult, Timestamp, View, addresses, beginnings, mailbox_user,
-    outbox,
+    outbox, redirection,
 };
 
 use super::digest_text::Digest;
@@ -360,7 +360,8 @@ impl Digests<'_> {
         let (record, mut lines) =
             (Customer::load(view, customer)?.ok_or(ServiceError::NotFound)?, Vec::new());
         let mut manages = BTreeMap::new();
-        for line @ (item, _) in items.iter().filter(|_| is_inside) {
+        let redirected = redirection::of(view, &home)?.unwrap_or_default();
+        for line @ (item, _) in items.iter().filter(|(item, _)| is_inside && !redirected.follows(&item.row)) {
             let domain = &item.holder().domain;
             if is_for_manager && !manages.contains_key(domain) {
                 manages.insert(domain, outbox::managers(view, &record, domain)?.contains(&to));
