@@ -2,6 +2,7 @@
 
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::DomainSettings;
+use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::record_change::{ListWrite, RouteWrite};
 use holdfast_core::queue::tables::mailboxes::{ListChange, address};
 use holdfast_core::queue::tables::routes::RouteChange;
@@ -50,15 +51,24 @@ impl Caller {
         if entry.is_some_and(|entry| entry.route.is_none()) {
             return Err(ServiceError::Refused(HELD.into()));
         }
+        // The domain keeps a redirection that it had through its main domain.
+        let holder = holder_of(&access.domain);
+        let redirected = redirection::of(tx, &holder)?;
+        redirection::set(tx, &holder, redirected)?;
         let act = match wanted.alias_of.clone() {
             Some(main) => {
                 wanted = self.follow(tx, access, &main)?;
+                let has_own_server = own_route(tx, name)
+                    .is_some_and(|it| it.hosts.iter().any(|it| !wanted.hosts.contains(it)));
+                // Its users become those of the main domain, and staff may have got their login links.
+                if redirected.is_some() || has_own_server && !self.speaks_for_customer() {
+                    let main = Holder { domain: main.clone(), ..holder };
+                    redirection::set(tx, &main, Some(self.service.beginning_now()))?;
+                }
                 format!("Made the domain an alias of {main}")
             }
             None => {
                 alias::detach(name, &mut wanted);
-                let holder = holder_of(&access.domain);
-                redirection::set(tx, &holder, redirection::of(tx, &holder)?)?;
                 "Ended the alias. The domain keeps a copy of the relay, the rights and the senders, and has no list".into()
             }
         };

@@ -221,6 +221,7 @@ impl Caller {
         if self.speaks_for_customer() || !redirection::is_one(tx, claim, new)? {
             return Ok(());
         }
+        redirection::require_delivered(tx, &holder_of(claim))?;
         redirection::set(tx, &holder_of(claim), Some(self.service.beginning_now()))
     }
 

@@ -38,6 +38,9 @@ pub struct Domain {
     /// The last [redirection](super::redirection) that the customer has not confirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redirected: Option<Beginning>,
+    /// The last recovery of its mail by somebody who might redirect it, and may not read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unread_recovery_at: Option<Timestamp>,
     /// The time of the claim.
     pub created_at: Timestamp,
 }
@@ -110,6 +113,7 @@ pub fn claim(
         mailbox_login: false,
         locked_down_at: None,
         redirected: None,
+        unread_recovery_at: None,
         created_at: tx.now(),
     };
     domain.save(tx)?;

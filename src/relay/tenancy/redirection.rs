@@ -1,19 +1,23 @@
 //! Pure. Relays that staff have chosen, who could then get login links and recovered mail.
 //!
 //! From such a change until the customer saves the relay, mailbox users and links reach no earlier
-//! mail, and only those who may read that mail can recover it.
+//! mail, and only those who may read that mail can recover it. Nor does mail that others have
+//! recovered before follow such a change.
 
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::quarantine::Holder;
 
 use super::domain::Domain;
-use super::error::ServiceResult;
+use super::error::{ServiceError, ServiceResult};
 use super::filter::place;
 use super::ids::CustomerId;
 use super::moment::Beginning;
 use super::relay::own_route;
 use super::transaction::Transaction;
 use super::view::View;
+
+/// Time in which a recovered message has surely begun to wait.
+const RECOVERY_S: u64 = 60;
 
 fn claim(view: &View<'_>, holder: &Holder) -> ServiceResult<Option<Domain>> {
     CustomerId::parse(&holder.customer).map_or(Ok(None), |id| view.get(&Domain::key(&id, &holder.domain)))
@@ -43,4 +47,26 @@ pub fn has_earlier_mail(view: &View<'_>, claim: &Domain) -> ServiceResult<bool> 
 pub fn set(tx: &mut Transaction<'_>, holder: &Holder, redirected: Option<Beginning>) -> ServiceResult<()> {
     let changed = claim(tx, holder)?.filter(|it| it.redirected != redirected);
     changed.map_or(Ok(()), |it| Domain { redirected, ..it }.save(tx))
+}
+
+/// Notes that somebody recovers mail of a domain without the right to read it.
+pub fn note_unread_recovery(tx: &mut Transaction<'_>, holder: &Holder) -> ServiceResult<()> {
+    let unread_recovery_at = Some(tx.now());
+    claim(tx, holder)?.map_or(Ok(()), |it| Domain { unread_recovery_at, ..it }.save(tx))
+}
+
+/// Refuses a redirection while such mail of the domain or its aliases may still wait.
+pub fn require_delivered(view: &View<'_>, holder: &Holder) -> ServiceResult<()> {
+    for holder in place::family(view, holder) {
+        let Some(at) = claim(view, &holder)?.and_then(|it| it.unread_recovery_at) else { continue };
+        let oldest_s = view.waiting(&holder.domain).and_then(|it| it.oldest_unix_s);
+        if oldest_s.unwrap_or(view.now().0) <= at.plus(RECOVERY_S).0 {
+            return Err(ServiceError::Refused(
+                "Mail that our staff have recovered from the quarantine may still wait. Until it is delivered, and for \
+                 a minute at least, only a confirmed administrator of the customer can name another server."
+                    .into(),
+            ));
+        }
+    }
+    Ok(())
 }

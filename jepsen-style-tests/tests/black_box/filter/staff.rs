@@ -101,10 +101,26 @@ fn a_server_that_staff_have_chosen_gets_them_no_earlier_mail() {
     admin.put(&format!("{}/route", acme.domain_path), route("relay.example")).assert_ok();
     assert!(intruder.open(&list).path.starts_with("/login"));
     panel.mailbox_user(ANN).open(&list).assert_text("Biopsy");
-    staff.post(&first, Value::Null).assert_ok();
+    admin.post(&first, Value::Null).assert_ok();
     said(&panel, "route pause acme.example --because move");
-    staff.post(&second, Value::Null).assert_status(403);
-    admin.post(&second, Value::Null).assert_ok();
+    staff.post(&second, Value::Null).assert_ok();
+    staff.put(&format!("{}/route", acme.domain_path), route("other.example")).assert_text("may still wait");
+}
+
+#[test]
+fn a_login_at_a_domain_of_staff_gains_no_earlier_mail_when_that_becomes_an_alias() {
+    let (panel, acme) = clinic(&["ann"]);
+    panel.quarantine(ANN, "Biopsy");
+    let (staff, own) = (panel.api(), panel.domain(&acme, "own.example"));
+    panel.dns.set("other.example", "A", &["127.0.0.1"]);
+    let route =
+        json!({ "hosts": [format!("other.example:{}", panel.server_port())], "tls": "opportunistic" });
+    staff.put(&format!("{own}/route"), route).assert_ok();
+    staff.post(&format!("{own}/mailboxes?force=true"), json!({ "addresses": ["ann"] })).assert_ok();
+    staff.patch(&own, json!({ "mailbox_login": true })).assert_ok();
+    let intruder = panel.mailbox_user("ann@own.example");
+    staff.patch(&own, json!({ "alias_of": "acme.example" })).assert_ok();
+    assert!(!intruder.open(&format!("{}/quarantine", acme.path)).body.contains("Biopsy"));
 }
 
 #[test]

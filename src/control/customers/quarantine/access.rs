@@ -168,18 +168,17 @@ impl Caller {
             && !me.beginning(view, domain, &judged.mailbox)?.follows(&item.row))
     }
 
-    /// True if the caller may not read `item`, and its delivery might go to a server that staff have chosen.
-    pub(super) fn could_divert(&self, view: &View<'_>, item: &Item) -> ServiceResult<bool> {
-        let (holder, Some(id)) = (item.holder(), CustomerId::parse(&item.holder().customer)) else {
-            return Ok(false);
-        };
+    /// True if the caller is staff or an unconfirmed account, and may not read `item`.
+    pub(super) fn acts_unread(&self, view: &View<'_>, item: &Item) -> ServiceResult<bool> {
+        let Some(id) = CustomerId::parse(&item.holder().customer) else { return Ok(false) };
         let may_read = |it: Customer| self.principal.may(view, &it, Permission::QuarantineRead);
-        if self.speaks_for_customer() || Customer::load(view, &id)?.is_some_and(may_read) {
-            return Ok(false);
-        }
-        // During a pause the relay could be changed after the recovery.
-        Ok(view.queue().pause_covering(&holder.domain).is_some()
-            || redirection::of(view, holder)?.is_some_and(|it| it.follows(&item.row)))
+        Ok(!(self.speaks_for_customer() || Customer::load(view, &id)?.is_some_and(may_read)))
+    }
+
+    /// True if such a caller's recovery would send `item` to a server that staff have chosen.
+    pub(super) fn could_divert(&self, view: &View<'_>, item: &Item) -> ServiceResult<bool> {
+        Ok(self.acts_unread(view, item)?
+            && redirection::of(view, item.holder())?.is_some_and(|it| it.follows(&item.row)))
     }
 
     /// Returns the caller's right to recover `item`.

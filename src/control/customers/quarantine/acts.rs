@@ -16,7 +16,7 @@ use holdfast_relay::tenancy::filter::senders::{self, SenderAction, SenderEntry};
 use holdfast_relay::tenancy::filter::settings::RecoverRight;
 use holdfast_relay::tenancy::unicode::readable;
 use holdfast_relay::tenancy::{
-    CustomerId, Permission, ServiceError, ServiceResult, Transaction, View, addresses, outbox,
+    CustomerId, Permission, ServiceError, ServiceResult, Transaction, View, addresses, outbox, redirection,
 };
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -33,7 +33,7 @@ const REQUESTS: Allowance =
 
 const NOBODY_TO_ASK: &str = "Nobody was asked, because no administrator of your organisation has a confirmed account \
                              with us. Tell the person who runs your mail, or ask the sender to write again.";
-const DIVERTED: &str = "The domain is paused, or our staff have changed its relay since this message came. So only somebody \
+const DIVERTED: &str = "Our staff have changed the relay since this message came. So only somebody \
                         who may read the message can have it delivered.";
 /// Why mail for a domain that the customer has lost stays where it is.
 pub const FORMER_DOMAIN: &str =
@@ -209,6 +209,9 @@ impl Caller {
                         let verb =
                             label.map_or(verb.into(), |it| format!("{verb} and reported as {}", it.words()));
                         self.record(tx, ActivityKind::Change, event(customer, &item, &verb));
+                        if is_recovery && self.acts_unread(tx, &item)? {
+                            redirection::note_unread_recovery(tx, item.holder())?;
+                        }
                         decisions.push(self.decision(tx, &item, choice.act));
                         let mut detail = String::from(if is_recovery {
                             "The message is on its way."
