@@ -17,6 +17,7 @@ use serde::Serialize;
 use super::caller::Caller;
 use super::directories::info::standing;
 use super::domain_dns::{NO_ANSWER, find_mx, find_proof};
+use super::domain_settings::ShownSettings;
 use super::domains::DomainInfo;
 
 /// The state of a domain's setup.
@@ -70,7 +71,13 @@ impl Caller {
                     StepCheck::new(Blocked, "After step 1, give us the addresses that exist."),
                 ),
             };
-            Ok((view.version(&claim)?, info, steps, directory_warning(view, &claim)?, claim))
+            Ok((
+                ShownSettings::of(view, &claim).version(view, &claim)?,
+                info,
+                steps,
+                directory_warning(view, &claim)?,
+                claim,
+            ))
         })?;
         let (config, ours, name) =
             (self.service.operations.delivery.config(), self.service.mx_hosts()?, &claim.name);

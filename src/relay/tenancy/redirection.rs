@@ -4,6 +4,8 @@
 //! mail, and only those who may read that mail can recover it. Nor does mail that others have
 //! recovered before follow such a change.
 
+use std::collections::BTreeSet;
+
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::quarantine::Holder;
 
@@ -29,10 +31,12 @@ pub fn of(view: &View<'_>, holder: &Holder) -> ServiceResult<Option<Beginning>> 
     Ok(own.into_iter().chain(main).filter_map(|it| it.redirected).max())
 }
 
-/// True if the route `new` names a further server, and the customer may have earlier mail of the domain.
+/// True if the route `new` has other servers, and the customer may have earlier mail of the domain.
+///
+/// A server that goes counts too: the logins that it got would outlast it.
 pub fn is_one(view: &View<'_>, claim: &Domain, new: &DomainSettings) -> ServiceResult<bool> {
     match own_route(view, &claim.name) {
-        Some(old) => Ok(new.hosts.iter().any(|it| !old.hosts.contains(it))),
+        Some(old) => Ok(BTreeSet::from_iter(&old.hosts) != BTreeSet::from_iter(&new.hosts)),
         None => has_earlier_mail(view, claim),
     }
 }

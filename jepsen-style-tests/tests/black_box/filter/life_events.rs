@@ -45,6 +45,8 @@ struct Model {
     former_owners: BTreeSet<usize>,
     /// The step at which staff last gave the domain back to an owner, with a relay of their choice.
     redirected: usize,
+    /// True if the former alias has kept such a relay.
+    is_alias_redirected: bool,
 }
 
 impl Model {
@@ -196,6 +198,10 @@ impl World {
 
     fn toggle_alias(&mut self) {
         (self.model.has_alias, self.model.alias_changed) = (!self.model.has_alias, self.step);
+        self.model.is_alias_redirected |= !self.model.has_alias && self.model.redirected > 0;
+        if self.model.has_alias && self.model.is_alias_redirected {
+            self.model.redirected = self.step;
+        }
         let path = format!("{}/domains/{ALIAS}", self.tenant().path);
         self.panel
             .api()

@@ -113,12 +113,15 @@ fn a_login_at_a_domain_of_staff_gains_no_earlier_mail_when_that_becomes_an_alias
     panel.quarantine(ANN, "Biopsy");
     let (staff, own) = (panel.api(), panel.domain(&acme, "own.example"));
     panel.dns.set("other.example", "A", &["127.0.0.1"]);
-    let route =
-        json!({ "hosts": [format!("other.example:{}", panel.server_port())], "tls": "opportunistic" });
-    staff.put(&format!("{own}/route"), route).assert_ok();
+    let set_hosts = |hosts: &[&str]| {
+        let hosts = Vec::from_iter(hosts.iter().map(|it| format!("{it}:{}", panel.server_port())));
+        staff.put(&format!("{own}/route"), json!({ "hosts": hosts, "tls": "opportunistic" })).assert_ok();
+    };
+    set_hosts(&["other.example", "relay.example"]);
     staff.post(&format!("{own}/mailboxes?force=true"), json!({ "addresses": ["ann"] })).assert_ok();
     staff.patch(&own, json!({ "mailbox_login": true })).assert_ok();
     let intruder = panel.mailbox_user("ann@own.example");
+    set_hosts(&["relay.example"]);
     staff.patch(&own, json!({ "alias_of": "acme.example" })).assert_ok();
     assert!(!intruder.open(&format!("{}/quarantine", acme.path)).body.contains("Biopsy"));
 }
