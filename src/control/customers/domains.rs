@@ -313,6 +313,9 @@ impl Caller {
             true => self.prepare_alias((customer, domain), main.as_deref(), expected).await?,
             false => Vec::new(),
         };
+        let claim =
+            self.read(|view| self.principal.domain(view, customer, domain, Permission::DomainChange))?.domain;
+        let servers = self.servers_of(&claim.name)?;
         let updated = self.commit(|tx| {
             let access = self.principal.domain(tx, customer, domain, Permission::DomainChange)?;
             ShownSettings::of(tx, &access.domain).version(tx, &access.domain)?.check(expected)?;
@@ -358,6 +361,7 @@ impl Caller {
         if !update.settings.0.contains_key("alias_of") {
             return Ok(updated);
         }
+        Box::pin(self.end_logins_by_former_servers(&claim, servers)).await?;
         self.service.after_dropping(&updated.value.name).await?;
         // The status follows an alias only once that is committed.
         let committed = self.read(|view| {

@@ -183,6 +183,7 @@ impl Caller {
             Some(planned) => Some(Box::pin(planned.run(&self.service.operations)).await),
             None => None,
         };
+        let before = self.servers_of(name)?;
         let stopped = self.commit(|tx| {
             let (access, route) = (access(tx)?, new_route(tx)?);
             let waiting = waiting_for_change(tx, name, &route)?;
@@ -207,6 +208,7 @@ impl Caller {
         if let Some(why) = stopped.await?.0 {
             return Ok(Saved::Stopped(why));
         }
+        Box::pin(self.end_logins_by_former_servers(&self.read(access)?.domain, before)).await?;
         Box::pin(self.confirm_relay(&self.read(access)?)).await?;
         Ok(Saved::Done(Box::new(self.read(|view| self.relay_of(view, &access(view)?))?)))
     }
@@ -225,6 +227,30 @@ impl Caller {
         redirection::set(tx, &holder_of(claim), Some(self.service.beginning_now()))
     }
 
+    /// Lists the servers of a domain. Checks no permission.
+    pub(super) fn servers_of(&self, domain: &str) -> ServiceResult<Vec<(String, u16)>> {
+        self.read(|view| Ok(own_route(view, domain).map(|it| it.hosts.clone()).unwrap_or_default()))
+    }
+
+    /// Logs a domain's users out if the customer has dropped one of the servers `before`, which got their login links.
+    pub(super) async fn end_logins_by_former_servers(
+        &self,
+        claim: &Domain,
+        before: Vec<(String, u16)>,
+    ) -> ServiceResult<()> {
+        let now = self.servers_of(&claim.name)?;
+        match self.speaks_for_customer() && before.iter().any(|it| !now.contains(it)) {
+            true => self.end_all_logins(&holder_of(claim)).await,
+            false => Ok(()),
+        }
+    }
+
+    async fn end_all_logins(&self, holder: &Holder) -> ServiceResult<()> {
+        let list = self.read(|view| Ok(view.queue().list_for(&holder.domain).cloned()))?;
+        let names = Vec::from_iter(list.iter().flat_map(|it| it.names()).map(String::from));
+        self.service.end_logins(holder, &names).await
+    }
+
     /// Ends the redirection of a domain and its aliases, after the logins that staff may have got by it.
     async fn confirm_relay(&self, access: &DomainAccess) -> ServiceResult<()> {
         let holder = holder_of(&access.domain);
@@ -236,9 +262,7 @@ impl Caller {
         if !self.speaks_for_customer() || seen.iter().all(|it| it.0.is_none()) {
             return Ok(());
         }
-        let list = self.read(|view| Ok(view.queue().list_for(&holder.domain).cloned()))?;
-        let names = Vec::from_iter(list.iter().flat_map(|it| it.names()).map(String::from));
-        self.service.end_logins(&holder, &names).await?;
+        self.end_all_logins(&holder).await?;
         self.change(|tx| {
             if state(tx)? != seen {
                 return Err(ServiceError::Changed);

@@ -67,7 +67,7 @@ pub fn require_delivered(view: &View<'_>, holder: &Holder) -> ServiceResult<()> 
         if oldest_s.unwrap_or(view.now().0) <= at.plus(RECOVERY_S).0 {
             return Err(ServiceError::Refused(
                 "Mail that our staff have recovered from the quarantine may still wait. Until it is delivered, and for \
-                 a minute at least, only a confirmed administrator of the customer can name another server."
+                 a minute at least, only a confirmed administrator of the customer can change the servers."
                     .into(),
             ));
         }

@@ -111,19 +111,25 @@ fn a_server_that_staff_have_chosen_gets_them_no_earlier_mail() {
 fn a_login_at_a_domain_of_staff_gains_no_earlier_mail_when_that_becomes_an_alias() {
     let (panel, acme) = clinic(&["ann"]);
     panel.quarantine(ANN, "Biopsy");
-    let (staff, own) = (panel.api(), panel.domain(&acme, "own.example"));
     panel.dns.set("other.example", "A", &["127.0.0.1"]);
-    let set_hosts = |hosts: &[&str]| {
+    let (staff, admin) = (panel.api(), panel.key(&panel.administrator(&acme), &[]));
+    let route = |hosts: &[&str]| {
         let hosts = Vec::from_iter(hosts.iter().map(|it| format!("{it}:{}", panel.server_port())));
-        staff.put(&format!("{own}/route"), json!({ "hosts": hosts, "tls": "opportunistic" })).assert_ok();
+        json!({ "hosts": hosts, "tls": "opportunistic" })
     };
-    set_hosts(&["other.example", "relay.example"]);
-    staff.post(&format!("{own}/mailboxes?force=true"), json!({ "addresses": ["ann"] })).assert_ok();
-    staff.patch(&own, json!({ "mailbox_login": true })).assert_ok();
-    let intruder = panel.mailbox_user("ann@own.example");
-    set_hosts(&["relay.example"]);
-    staff.patch(&own, json!({ "alias_of": "acme.example" })).assert_ok();
-    assert!(!intruder.open(&format!("{}/quarantine", acme.path)).body.contains("Biopsy"));
+    // Staff come last, because their redirection would cover the other cases.
+    for (name, api, drops_first) in [("one", &admin, true), ("two", &admin, false), ("own", &staff, true)] {
+        let own = panel.domain(&acme, &format!("{name}.example"));
+        staff.put(&format!("{own}/route"), route(&["other.example", "relay.example"])).assert_ok();
+        staff.post(&format!("{own}/mailboxes?force=true"), json!({ "addresses": ["ann"] })).assert_ok();
+        staff.patch(&own, json!({ "mailbox_login": true })).assert_ok();
+        let intruder = panel.mailbox_user(&format!("ann@{name}.example"));
+        if drops_first {
+            api.put(&format!("{own}/route"), route(&["relay.example"])).assert_ok();
+        }
+        api.patch(&own, json!({ "alias_of": "acme.example" })).assert_ok();
+        assert!(!intruder.open(&format!("{}/quarantine", acme.path)).body.contains("Biopsy"), "{name}");
+    }
 }
 
 #[test]
