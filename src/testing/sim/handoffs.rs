@@ -294,7 +294,8 @@ fn p10_a_failure_is_told_once_whatever_becomes_of_its_leader() {
     schedule(15, |world| {
         let (mut settled, mut again) = (0, 0);
         for _ in 0..16 {
-            let refusals = [Saying::Refused, Saying::Refused];
+            // A refusal does not count while a new leader tries pipelining, so the customer may be asked more often.
+            let refusals = [Saying::Refused; 5];
             if let Some(Past { message, leader, .. }) = past_dot(world, &refusals, |_, _, _| ())? {
                 lock(&world.ledger).hold.release(0);
                 let soon = world.chance.ms(1, 30);
@@ -305,7 +306,7 @@ fn p10_a_failure_is_told_once_whatever_becomes_of_its_leader() {
                 let mut is_asked_again = false;
                 while ends(world, message).1 == 0 && world.now() < until {
                     is_asked_again |= lock(&world.ledger).hold.held(1).is_some();
-                    lock(&world.ledger).hold.release(1);
+                    (1..refusals.len()).for_each(|number| lock(&world.ledger).hold.release(number));
                     world.go_on(ms(10))?;
                 }
                 world.go_on(seconds(3))?;
