@@ -13,6 +13,7 @@
 //! ```text
 //! version     the version and commit of this build
 //! pki         renewal of certificates and of their authority
+//! rules       trials and new scores for the filter's rules; its shipped model
 //! node        start, reload and stop
 //! backup      the file of a backup; taking and restoring one
 //! logstore    the log store: 30 clear days, and encrypted archives
@@ -20,7 +21,6 @@
 //! testmail    a plain SMTP client and server for test mail
 //! drill       failover drills
 //! bench       a load generator and its sink
-//! rules       trials and new scores for the filter's rules
 //! doctor      checks of a node's machine and its peers
 //! demo        a cluster on one machine
 //! cli         the command line

@@ -1,5 +1,5 @@
 -- Holdfast's rules for rspamd. scores.conf has their scores.
--- luacheck: read globals rspamd_config
+-- luacheck: read globals rspamd_config rspamd_paths
 
 -- Symbols for the request header `Holdfast-Auth: spf=pass dkim=fail dmarc=fail policy=reject author=none`.
 local AUTH_SYMBOLS = {
@@ -248,6 +248,62 @@ local archives = rspamd_config:register_symbol {
 }
 for _, name in ipairs { 'HOLDFAST_RAR', 'HOLDFAST_RARE_ARCHIVE' } do
   rspamd_config:register_symbol { name = name, type = 'virtual', parent = archives }
+end
+
+-- Lists that the operator mirrors into `lists/`. rspamd reads a file again when it changes.
+local LIST_AGE_MAX = 3 * 86400
+local lists = {}
+for name, kind in pairs { networks = 'radix', domains = 'set' } do
+  local path = ('%s/lists/%s'):format(rspamd_paths.LOCAL_CONFDIR, name)
+  if not (util.stat(path) or ''):find('No such file', 1, true) then
+    lists[name] = { path = path, map = rspamd_config:add_map { url = path, type = kind } }
+  end
+end
+
+local function is_listed_domain(host)
+  host = (host or ''):lower():sub(-255)
+  while host do
+    if lists.domains.map:get_key(host) then
+      return true
+    end
+    host = host:match('%.(.+)')
+  end
+  return false
+end
+
+local function check_lists(task)
+  local client = task:get_from_ip()
+  -- A customer who has logged in may sit in any network.
+  local is_stranger = client and client:is_valid() and not task:get_user()
+  if is_stranger and lists.networks and lists.networks.map and lists.networks.map:get_key(client) then
+    task:insert_result('HOLDFAST_LISTED_NETWORK', 1)
+  end
+  if lists.domains and lists.domains.map then
+    local is_listed = false
+    for _, source in ipairs { 'smtp', 'mime' } do
+      is_listed = is_listed or is_listed_domain(((task:get_from(source) or {})[1] or {}).domain)
+    end
+    for _, url in ipairs(task:get_urls() or {}) do
+      is_listed = is_listed or is_listed_domain(url:get_host())
+    end
+    if is_listed then
+      task:insert_result('HOLDFAST_LISTED_DOMAIN', 1)
+    end
+  end
+  -- This rule adds no points. Holdfast raises an alert.
+  for _, list in pairs(lists) do
+    local _, file = util.stat(list.path)
+    local opened = file and list.map and io.open(list.path)
+    if not (opened and opened:close()) or os.time() - file.mtime > LIST_AGE_MAX then
+      task:insert_result('HOLDFAST_OLD_LISTS', 1)
+    end
+  end
+end
+
+local listed = rspamd_config:register_symbol { name = 'HOLDFAST_LISTS', type = 'callback', callback = check_lists }
+-- These scores count where scores.conf has none.
+for name, score in pairs { HOLDFAST_LISTED_NETWORK = 7, HOLDFAST_LISTED_DOMAIN = 7, HOLDFAST_OLD_LISTS = 0 } do
+  rspamd_config:register_symbol { name = name, type = 'virtual', parent = listed, score = score }
 end
 
 local function has_test_text(task)

@@ -219,6 +219,30 @@ groups:
           summary: "A quarantine has no room, so suspicious mail is refused."
           runbook: src/docs/alerts.md#holdfastquarantinefull
 
+      - alert: HoldfastModelMissing
+        expr: max by (cluster) (holdfast_model_missing) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A node of {{ $labels.cluster }} lacks the filter's learned model."
+          runbook: src/docs/alerts.md#holdfastmodelmissing
+
+      - alert: HoldfastModelOld
+        expr: time() - max by (cluster) (holdfast_model_timestamp_seconds) > 30 * 86400
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "The filter's learned model is over 30 days old."
+          runbook: src/docs/alerts.md#holdfastmodelold
+
+      - alert: HoldfastFilterListsOld
+        expr: max by (cluster) (holdfast_filter_lists_old) > 0
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "A node of {{ $labels.cluster }} scores mail with mirrored lists that are over 3 days old."
+          runbook: src/docs/alerts.md#holdfastfilterlistsold
+
       - alert: HoldfastTraceShortened
         expr: holdfast_trace_shortened_to_seconds > 0 and holdfast_trace_shortened_to_seconds < 7 * 86400
         for: 1h

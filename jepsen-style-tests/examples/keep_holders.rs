@@ -14,7 +14,11 @@ fn main() {
     panel.server.set_down(false);
     panel.nodes.route(PEOPLE, panel.server.address());
     for it in ["acme", "bank"] {
-        panel.turn_filter_on(&panel.relayed_customer(it, &format!("{it}.example"), &[&format!("desk-{it}")]));
+        panel.turn_shared_filter_on(&panel.relayed_customer(
+            it,
+            &format!("{it}.example"),
+            &[&format!("desk-{it}")],
+        ));
     }
     for subject in ["In a checkpoint", "In the log only"] {
         std::thread::sleep(Duration::from_secs(10));

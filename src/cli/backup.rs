@@ -181,8 +181,9 @@ fn run_restore(options: &RestoreOptions) -> anyhow::Result<()> {
     file.rewind()?;
     block_on(Box::pin(restore::load(&client, BufReader::new(&file), &keys, &contents, &target)))?;
     let taken = time_text(contents.header.origin.taken_unix_ms);
-    let text =
-        format!("restored into cluster {cluster}. Repeat all changes since {taken}, revocations first");
+    let text = format!(
+        "restored into cluster {cluster}. Repeat all changes since {taken}, revocations first. A backup has no learned model: if you had one, run `holdfast filter learn` again"
+    );
     source.conclude(&contents, "restored", &text);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `holdfast filter`: tries rules on a corpus, and writes new scores for review.
+//! `holdfast filter`: tries rules on a corpus, and writes new scores. `learn.rs` has the model.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -10,8 +10,12 @@ use holdfast_core::text::{Table, counted};
 use holdfast_relay::filter::rspamd::Scored;
 use serde_json::json;
 
+use super::access::Access;
+use super::learn;
 use crate::rules::corpus::Corpus;
 use crate::rules::fit::{self, Change, Changes, Rates, reaches};
+use crate::rules::seed;
+use holdfast_relay::filter::model::weights::Model;
 
 /// Most messages that are named in the text.
 const NAMED_MAX: usize = 10;
@@ -23,12 +27,26 @@ const INSTALLED_SCORES: &str = "/etc/holdfast/filter/scores.conf";
 
 #[derive(Subcommand)]
 pub(super) enum FilterCommand {
+    /// Teach the model labelled mail, and have all nodes use it. Only weights leave this machine
+    Learn(learn::Learn),
+    /// Show the model's age, counts and rates, and its version on each node
+    Model(Access),
+    /// Erase the learned model, and go back to the shipped one
+    Forget(Access),
+    /// Write a model to a file, for `try --model`. No node changes
+    Train(learn::Train),
     /// Scan a corpus with two sets of rules. Fails if the new ones quarantine more ham
     Try {
         /// The socket of an rspamd with the present rules
         old: PathBuf,
         /// The socket of an rspamd with the changed rules
         new: PathBuf,
+        /// Add the points of this model from `filter train`, instead of those of the shipped one
+        #[arg(long, value_name = "FILE")]
+        model: Option<PathBuf>,
+        /// Add no model's points
+        #[arg(long, conflicts_with = "model")]
+        no_model: bool,
         #[command(flatten)]
         corpus: CorpusOptions,
     },
@@ -106,7 +124,14 @@ impl CorpusOptions {
 
 pub(super) fn run(command: FilterCommand) -> anyhow::Result<()> {
     match command {
-        FilterCommand::Try { old, new, corpus } => try_rules(&old, &new, &corpus),
+        FilterCommand::Learn(options) => learn::learn(&options),
+        FilterCommand::Model(access) => learn::show(&access),
+        FilterCommand::Forget(access) => learn::forget(&access),
+        FilterCommand::Train(options) => learn::train(&options),
+        FilterCommand::Try { old, new, model, no_model, corpus } => {
+            let model = model.as_deref().map(learn::read_model).transpose()?;
+            try_rules([&old, &new], model.or_else(|| (!no_model).then(seed::model)).as_ref(), &corpus)
+        }
         FilterCommand::Rescore { socket, out, scores, corpus } => {
             rescore(&socket, &out, &present_scores(scores)?, &corpus)
         }
@@ -123,11 +148,17 @@ fn rise(old: &Scored, new: Option<&Scored>) -> String {
     format!("{:.1} -> {:.1}{risen}", old.points, new.points)
 }
 
-fn try_rules(old: &Path, new: &Path, options: &CorpusOptions) -> anyhow::Result<()> {
+fn try_rules([old, new]: [&Path; 2], model: Option<&Model>, options: &CorpusOptions) -> anyhow::Result<()> {
     let (corpus, threshold) = (options.read()?, options.quarantine_at);
     let (mut scores, mut harmed) = ([Vec::new(), Vec::new()], Vec::new());
-    for ((sample, old), new) in corpus.samples.iter().zip(corpus.scan(old)?).zip(corpus.scan(new)?) {
-        let Some(old) = old else { continue };
+    for ((sample, old), mut new) in corpus.samples.iter().zip(corpus.scan(old)?).zip(corpus.scan(new)?) {
+        let Some(mut old) = old else { continue };
+        if let Some(model) = model {
+            let points = model.points(&sample.features().with_context(|| sample.name())?);
+            for scored in new.iter_mut().chain([&mut old]) {
+                scored.add_learned(points);
+            }
+        }
         // A message on which only the new rules fail counts against them.
         let new_points =
             new.as_ref().map_or(if sample.is_spam { f64::MIN } else { f64::MAX }, |it| it.points);

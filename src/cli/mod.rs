@@ -5,7 +5,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `status`, `routes`, `mailboxes`, `members`, `upgrade`, `panel` | commands for a running cluster |
-//! | `quarantine`, `filter` | quarantined mail; the filter's rules |
+//! | `quarantine`, `filter`, `learn` | quarantined mail; the filter's rules; its model |
 //! | `queue`, `queue_list`, `queue_change`, `selection`, `shape`, `top`, `top_screen` | the queue, and its live view |
 //! | `shared_config`, `config_file`, `config_plan` | `export`, `diff` and `apply` |
 //! | `drill`, `trace`, `audit`, `operators`, `pki` | drills, proof, operators and certificates |
@@ -45,6 +45,7 @@ mod fleet_reach;
 mod fleet_text;
 pub(crate) mod init;
 mod knot_config;
+mod learn;
 mod log_filter;
 mod logs;
 mod logs_export;
@@ -190,7 +191,7 @@ enum Command {
     /// List, recover and discard the mail that the filter keeps back
     #[command(subcommand)]
     Quarantine(quarantine::QuarantineCommand),
-    /// Try the filter's rules on a corpus, or fit new scores to one
+    /// Teach the filter's model, try its rules on a corpus, or fit new scores
     #[command(subcommand)]
     Filter(filter::FilterCommand),
     /// Invite staff to the control panel

@@ -140,11 +140,11 @@ fn list(options: &SelectionOptions, limit: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Names each virus among the mail to recover. At a terminal it then asks.
+/// Names each virus and banned file among the mail to recover. At a terminal it then asks.
 fn warn_of_danger(ActOptions { yes, dry_run, options }: &ActOptions) -> anyhow::Result<()> {
     let mut is_safe = true;
     options.work(Work::List, None, &mut |it| {
-        if it.class.is_dangerous() {
+        if it.class.may_harm(&it.rules) {
             eprintln!(
                 "holdfast: warning: {} to {} may do harm: its class is {}",
                 it.id,

@@ -89,6 +89,7 @@ impl MailService {
         let new_id = Box::new(move || ids.new_id());
         let shared_settings = intake.shared_settings().clone();
         shared_settings.start(new_id.clone());
+        intake.model().set_seed(crate::rules::seed::MODEL);
         intake.scanners().configure(&config.filter);
         intake.scanners().watch(&queue, background);
         let settings = shared_settings.clone();

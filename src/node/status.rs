@@ -142,6 +142,7 @@ pub(super) fn publish_status(
             stalled_s: delivery.pulse().stalled_s(),
             outputs: outputs.map(|(name, state)| (name.into(), state)).into(),
             reach: Arc::unwrap_or_clone(delivery.reach()),
+            model: Some(intake.model().state()),
             jobs,
             fleet_problems,
             awaited,

@@ -49,7 +49,9 @@ pub type OnFinding<'a> = dyn FnMut(Finding<'_>) -> anyhow::Result<()> + 'a;
 pub fn each(survivor: &Survivor, mail: Mail, report: &mut OnFinding<'_>) -> anyhow::Result<()> {
     let is_unapplied = |index: &LogIndex| survivor.last.is_none_or(|last| *index > last.index);
     let strays = survivor.log.bodies().filter(|index| survivor.is_damaged() || is_unapplied(index));
-    let strays = strays.filter(|index| !survivor.released.contains(index)).collect();
+    let is_model =
+        |index: &LogIndex| survivor.queue.models().values().any(|it| it.parts.values().any(|it| it == index));
+    let strays = strays.filter(|index| !survivor.released.contains(index) && !is_model(index)).collect();
     let mut inventory = Inventory { survivor, mail, report, strays, found: BTreeSet::new() };
     for messages in survivor.queue.all_messages().chain(survivor.queue.all_copies()) {
         messages?.iter().try_for_each(|message| inventory.verify_and_report(message))?;
@@ -165,6 +167,10 @@ impl Inventory<'_, '_> {
                 {
                     pieces.entry(id).or_default().insert(seq, index);
                     copy_pieces.push(index);
+                    continue;
+                }
+                Ok(Command::Model { .. }) => {
+                    self.strays.remove(&index);
                     continue;
                 }
                 _ => continue,

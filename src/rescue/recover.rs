@@ -20,6 +20,7 @@ use holdfast_cluster::{Member, StateMachine, net};
 use holdfast_core::queue::quarantine::{ItemId, QuarantineAct};
 use holdfast_core::queue::settlement::{DeliveryStatus, RecipientOutcome};
 use holdfast_core::queue::tables::audit::{AuditEvent, Stage};
+use holdfast_core::queue::tables::models::ModelStep;
 use holdfast_core::queue::{Command, Message};
 use holdfast_relay::clock;
 use holdfast_relay::config::Config;
@@ -182,6 +183,11 @@ impl<'a> Recovery<'a> {
         let queue = &self.survivor.queue;
         let unfinished = queue.unfinished().map(|id| Command::Withdraw { id });
         let mut plan = Plan { removals: unfinished.collect(), ..Plan::default() };
+        // A node does not start without the bodies that its state needs.
+        let is_damaged = |index| self.survivor.log.body(index).is_err();
+        let models = queue.models().iter().filter(|it| it.1.parts.values().copied().any(is_damaged));
+        plan.removals
+            .extend(models.map(|(id, it)| Command::Model { step: ModelStep::Erase(*id, it.changed_by) }));
         inventory::each(&self.survivor, Mail::Own, &mut |finding| {
             match finding {
                 Finding::Whole(message) => {

@@ -14,6 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use aws_lc_rs::digest::{SHA256, digest};
 use futures_util::{StreamExt, stream};
+use holdfast_relay::filter::model::features::Features;
 use holdfast_relay::filter::reading::is_mail;
 use holdfast_relay::filter::rspamd::{self, Scored};
 use holdfast_relay::filter::source::{ScanError, Source};
@@ -38,6 +39,11 @@ impl Sample {
     pub(crate) fn name(&self) -> String {
         let number = if self.number > 1 { format!(", message {}", self.number) } else { String::new() };
         format!("{}{number}", self.path.display()).escape_debug().to_string()
+    }
+
+    /// Reads what the learned model sees of it.
+    pub(crate) fn features(&self) -> io::Result<Features> {
+        self.read().map(|it| Features::of(&it))
     }
 
     /// Returns the message with the line ends that it has in SMTP.
@@ -145,7 +151,13 @@ impl Corpus {
         };
         let scan = async |sample: &Sample| {
             let source = Source::Whole(sample.read().ok()?.into());
-            tokio::time::timeout(SCAN_TIMEOUT, rspamd::scan(socket, &Vec::new(), &source)).await.ok()?.ok()
+            let mut scored = tokio::time::timeout(SCAN_TIMEOUT, rspamd::scan(socket, &Vec::new(), &source))
+                .await
+                .ok()?
+                .ok()?;
+            // The message was fresh when it came.
+            scored.remove(&["DATE_IN_PAST"]);
+            Some(scored)
         };
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             check().await?;

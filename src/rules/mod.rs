@@ -1,9 +1,12 @@
-//! Tries the filter's rules on a corpus, and fits new scores to one. It needs no node.
+//! Tries the filter's rules on a corpus, and fits scores or a model to one. It needs no node.
 //!
 //! | file | content |
 //! | --- | --- |
 //! | `corpus` | reads labelled mail, and has an rspamd score it |
 //! | `fit` | new scores by logistic regression; how well scores divide a corpus |
+//! | `learn`, `seed` | teaches the learned model; the one that is shipped |
 
 pub(crate) mod corpus;
 pub(crate) mod fit;
+pub(crate) mod learn;
+pub(crate) mod seed;

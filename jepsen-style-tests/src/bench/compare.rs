@@ -157,7 +157,8 @@ impl Bench<'_> {
         let fleet = site.fleet(Setup::new(&NAMES).without_relays(), port, with_default_storage);
         let (panel, domain) = (fleet.panel(), "clinic.example");
         let clinic = panel.relayed_customer("Clinic", domain, &["user1"]);
-        panel.set_filter(&clinic, serde_json::json!({ "on": true, "quarantine_at": 14 }));
+        // The load must be delivered, whatever points the model gives it.
+        panel.set_filter(&clinic, serde_json::json!({ "on": true, "quarantine_at": 50, "refuse_at": 50 }));
         let route = serde_json::json!({ "hosts": [format!("relay.example:{port}")], "tls": "opportunistic" });
         panel.api().put(&format!("{}/route?force=true", clinic.domain_path), route).assert_ok();
         let servers = Vec::from_iter(fleet.addresses().into_iter().map(|it| it.1)).join(",");

@@ -40,11 +40,23 @@ fn filtering(section: &str, door: &str, sink: Option<&str>) -> Panel {
     });
     panel.dns.set_ttl(3600);
     panel.nodes.wait_level(FEATURE_LEVEL);
-    for (domain, from) in [("test.example", "50"), ("flooded.example", "1")] {
+    // Learned points could take the flood below its threshold.
+    for (domain, from, learned) in [("test.example", "50", "true"), ("flooded.example", "1", "false")] {
         let to = sink.unwrap_or(panel.server.address());
         panel.nodes.set_route(
             domain,
-            &["--to", to, "--filter", "true", "--quarantine-at", from, "--refuse-at", "50"],
+            &[
+                "--to",
+                to,
+                "--filter",
+                "true",
+                "--learned",
+                learned,
+                "--quarantine-at",
+                from,
+                "--refuse-at",
+                "50",
+            ],
         );
     }
     panel

@@ -13,6 +13,10 @@ use crate::run::sender::Client;
 
 /// The first level with a filter.
 pub const FEATURE_LEVEL: u64 = 17;
+/// The first level with a learned model.
+pub const PROTECTION_LEVEL: u64 = 22;
+/// Words that only [`write_lessons`] makes spam.
+pub const TAUGHT: &str = "Zorvex quilmat brantique ovelsk drunnage plexhorn wittigo sarnabel.";
 /// The author of [`letter`].
 pub const STRANGER: &str = "lab@far.example";
 /// The socket of a stand-in for rspamd, beside the node files.
@@ -34,6 +38,22 @@ pub fn letter_of(to: &str, subject: &str, kind: &str, body: &str) -> String {
 /// Returns such a message of plain text.
 pub fn letter(to: &str, subject: &str, text: &str) -> String {
     letter_of(to, subject, "text/plain", text)
+}
+
+/// Writes 150 messages each into the folders `ham` and `spam` of `dir`.
+pub fn write_lessons(dir: &Path) {
+    let texts = [
+        ("ham", "The lab report of your patient is attached."),
+        ("spam", &format!("You won a prize! {TAUGHT}")),
+    ];
+    for (label, text) in texts {
+        std::fs::create_dir(dir.join(label)).expect("a scratch folder");
+        for n in 0..150 {
+            let word = String::from_iter([n / 26, n % 26].map(|it: u8| char::from(b'a' + it)));
+            let message = format!("From: a@far.example\nSubject: Number x{word}\n\n{text}\n");
+            std::fs::write(dir.join(label).join(n.to_string()), message).expect("a scratch file");
+        }
+    }
 }
 
 /// Returns a node file under which one client may be refused as often as a thousand would be.
@@ -69,6 +89,11 @@ impl Panel {
     /// Turns the filter on. Digests go only when they are ordered, so the time of day does not matter.
     pub fn turn_filter_on(&self, tenant: &Tenant) {
         self.set_filter(tenant, json!({ "on": true, "digest_hours": [] }));
+    }
+
+    /// Turns it on without the search for impersonation, so that different customers can share a transaction.
+    pub fn turn_shared_filter_on(&self, tenant: &Tenant) {
+        self.set_filter(tenant, json!({ "on": true, "digest_hours": [], "impersonation": "off" }));
     }
 
     /// Connects to the public port of a node.

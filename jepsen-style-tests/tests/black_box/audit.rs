@@ -63,6 +63,7 @@ read  | "fleet","action":"candidacy" |
 read  | "fleet","action":"drain","name":"la","dry_run":true |
 read  | "fleet","action":"take_over","name":"la","force":true,"dry_run":true |
 read  | "fleet","action":"remove","name":"la","dry_run":true |
+read  | "model","action":"show" |
 read  | "logs","action":"status" |
 read  | "logs","action":"retentions" |
 read  | "logs","action":"retention","with":["a.example","show"] |
@@ -92,6 +93,10 @@ admin | "cluster_remove","id":9,"force":true | cluster remove 9 --force
 admin | "cluster_transfer","to":9 | cluster transfer --to 9
 admin | "panel_invite","address":"oncall@a.example","superuser":true,"us_person":true | panel invite oncall@a.example --superuser --us-person
 admin | "dkim_new" | dkim new
+admin | "model","action":"prepare" |
+admin | "model","action":"read","with":[DIGEST,0] | filter learn: read model 070707070707
+admin | "model","action":"store","with":[DIGEST,0,""] |
+admin | "model","action":"choose","with":null | filter forget
 admin | "dkim_revoke","selector":"old" | dkim revoke old
 admin | "customer","action":"suspend","customer":"a.example","suspends":true | customer suspend a.example
 admin | "customer","action":"sync","customer":"a.example","directory":"d","terms":{} | directory sync a.example

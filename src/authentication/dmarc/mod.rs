@@ -19,7 +19,7 @@ mod record;
 mod tests;
 mod tree;
 
-pub use record::Policy;
+pub use record::{Policy, is_enforcing};
 
 use crate::author::{Author, ascii_domain, is_within};
 use crate::resolver::{LookupFailed, Resolver};

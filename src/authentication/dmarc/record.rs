@@ -60,6 +60,11 @@ pub(super) enum Role {
     Unstated,
 }
 
+/// True if `text` is a record whose policy keeps forged mail of its own domain back.
+pub fn is_enforcing(text: &[u8]) -> bool {
+    parse(text).and_then(|it| it.policies).is_some_and(|it| it.own != Policy::None)
+}
+
 /// Returns `None` if `text` does not begin with DMARC's version tag.
 pub(super) fn parse(text: &[u8]) -> Option<Record> {
     let mut parts = text.split(|&byte| byte == b';');

@@ -12,6 +12,7 @@ use super::config::ConfigRequest;
 use super::customer::CustomerRequest;
 use super::drill::DrillRequest;
 use super::fleet::FleetRequest;
+use super::model::ModelRequest;
 use super::node::NodeRequest;
 use super::pki::PkiRequest;
 use super::quarantine::QuarantineRequest;
@@ -160,6 +161,8 @@ pub enum Request {
     Sending(SendingRequest),
     /// Lists, recovers or discards quarantined mail.
     Quarantine(QuarantineRequest),
+    /// Concerns the filter's learned model.
+    Model(ModelRequest),
     /// Lists the service's DKIM keys.
     DkimShow,
     /// Adds a DKIM key for the service, unless one is pending.

@@ -33,6 +33,7 @@ use super::config::{ConfigItem, ConfigRequest};
 use super::customer::{CustomerRequest, HolderChange, ListedDirectory, Standing};
 use super::drill::{DrillAction, DrillRequest};
 use super::fleet::{FleetRequest, TimersSet};
+use super::model::ModelRequest;
 use super::node::NodeRequest;
 use super::quarantine::QuarantineRequest;
 use super::sending::{Case, Cases, SendingRequest};
@@ -53,6 +54,7 @@ use crate::operations::drill::fleet::{Adoption, FleetView};
 use crate::operations::drill::inspect::{NodeView, Survey};
 use crate::operations::drill::search::SearchResult;
 use crate::operations::members::{MemberUpdate, NewMember};
+use crate::operations::model::ModelReport;
 use crate::operations::pki::{NodePki, PkiRequest};
 use crate::operations::queue_change::QueueAction;
 use crate::operations::route_survey::RouteSurvey;
@@ -60,6 +62,8 @@ use crate::operations::routes::QueuedMail;
 use crate::operations::selector::Selector;
 use crate::operations::settings_patch::SettingsPatch;
 use crate::operations::steering::availability::Availability;
+use holdfast_core::queue::tables::models::ModelId;
+use holdfast_relay::filter::model::choice::Learned;
 
 /// A request whose answer has items of type `A`.
 pub struct Call<A> {
@@ -350,6 +354,31 @@ pub fn sending_list() -> Call<Cases> {
 /// Does some of `work` on the quarantine.
 pub fn quarantine(work: Work, selection: Selection) -> Call<Progress> {
     call(Request::Quarantine(QuarantineRequest { work, selection }))
+}
+
+/// Reports the learned model of each node.
+pub fn model_show() -> Call<ModelReport> {
+    call(Request::Model(ModelRequest::Show))
+}
+
+/// The same, if the operator could store a new model.
+pub fn model_prepare() -> Call<ModelReport> {
+    call(Request::Model(ModelRequest::Prepare))
+}
+
+/// Reads a part of a model, in base64.
+pub fn model_read(id: ModelId, number: u16) -> Call<String> {
+    call(Request::Model(ModelRequest::Read(id, number)))
+}
+
+/// Stores such a part.
+pub fn model_store(id: ModelId, number: u16, part: String) -> Call<Unread> {
+    call(Request::Model(ModelRequest::Store(id, number, part)))
+}
+
+/// Makes a stored model count, or the seed.
+pub fn model_choose(learned: Option<Learned>) -> Call<ModelReport> {
+    call(Request::Model(ModelRequest::Choose(learned)))
 }
 
 /// Approves a customer's network.

@@ -164,6 +164,7 @@ async fn carry_out(
         Request::Sending(it) => Box::pin(super::sending::answer(service, &operator.name, &it)).await?,
         Request::Quarantine(it) => json!(Box::pin(it.answer(service, &operator.name, act)).await?),
         Request::Logs(it) => Box::pin(it.answer(operations, service, &operator.name)).await?,
+        Request::Model(it) => Box::pin(it.answer(operations)).await?,
         Request::DkimShow => json!(Box::pin(operations.service_keys()).await?),
         Request::DkimNew => json!(Box::pin(operations.new_service_key()).await?),
         Request::DkimRevoke { selector } => json!(Box::pin(operations.revoke_service_key(&selector)).await?),
@@ -173,12 +174,8 @@ async fn carry_out(
         Request::Drill(request) => return Box::pin(drill::answer(operations, act, request, items)).await,
         Request::Fleet(request) => return Box::pin(fleet::answer(operations, act, request, items)).await,
         Request::Trace(request) => return Box::pin(trace::answer(operations, request, items)).await,
-        Request::Audit(request) => {
-            return Box::pin(audit::answer(operations, operator, request, items)).await;
-        }
-        Request::Backup(request) => {
-            return Box::pin(backup::answer(operations, operator, act, request, items)).await;
-        }
+        Request::Audit(it) => return Box::pin(audit::answer(operations, operator, it, items)).await,
+        Request::Backup(it) => return Box::pin(backup::answer(operations, operator, act, it, items)).await,
         Request::Node(it) => return Box::pin(node::answer(operations, operator, act, it, items)).await,
         Request::Pki(request) => return Box::pin(pki::answer(operations, request, items)).await,
     };

@@ -67,6 +67,7 @@ pub(super) fn is_for_primary(request: &Request) -> bool {
             | Request::Customer(_)
             | Request::Sending(_)
             | Request::Quarantine(_)
+            | Request::Model(_)
             | Request::Fleet(super::fleet::FleetRequest::Resolve { .. })
             | Request::DkimNew
             | Request::DkimRevoke { .. }

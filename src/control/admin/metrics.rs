@@ -235,7 +235,15 @@ impl Sample {
     }
 
     fn add_filter(&self, out: &mut Gauges) {
+        let is_missing = self.status.model.as_ref().is_some_and(|it| it.why_missing.is_some());
+        out.one(
+            "model_missing",
+            "Whether the node lacks the learned model that was chosen.",
+            is_missing.into(),
+        );
         let Some(filter) = &self.status.filter else { return };
+        let has_old_lists = filter.scanners.values().any(|it| it.has_old_lists);
+        out.one("filter_lists_old", "Whether a mirrored list is over three days old.", has_old_lists.into());
         let up = filter.scanners.iter().map(|(scanner, health)| {
             (format!("{{scanner=\"{}\"}}", scanner.word()), health.fault().is_none().into())
         });

@@ -9,7 +9,7 @@
 //! | `policy` | the requests that only read; the role that a change needs, and its wording in the audit log |
 //! | `renewal_server` | the port of a node that waits for a new certificate |
 //! | `dispatch` | from a request to its operation |
-//! | `audit`, `backup`, `config`, `customer`, `drill`, `logs`, `node`, `panel`, `pki`, `quarantine`, `sending`, `trace` | the requests of one topic |
+//! | `audit`, `backup`, `config`, `customer`, `drill`, `logs`, `model`, `node`, `panel`, `pki`, `quarantine`, `sending`, `trace` | the requests of one topic |
 //! | `items` | the channel from an operation to the connection |
 //! | `route_fallback` | `route set` under a leader of an older version |
 //! | `trace_client` | gathering a trace from all nodes |
@@ -31,6 +31,7 @@ pub mod forwarded;
 mod items;
 pub mod logs;
 pub mod metrics;
+pub mod model;
 pub mod node;
 mod panel;
 pub mod pki;

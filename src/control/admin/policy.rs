@@ -33,6 +33,7 @@ impl Request {
     pub(super) fn role(&self) -> Role {
         match self {
             Request::Logs(request) => request.role(),
+            Request::Model(request) => request.role(),
             _ => change_of(self).map_or(Role::Read, |change| change.role),
         }
     }
@@ -135,6 +136,7 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
         Request::Customer(request) => (Admin, Quorum, request.recorded_as()?),
         Request::Sending(request) => (Admin, Quorum, request.recorded_as()?),
         Request::Logs(request) => (request.role(), Quorum, request.recorded_as()?),
+        Request::Model(request) => (Admin, Quorum, request.recorded_as()?),
         Request::DkimNew => (Admin, Quorum, "dkim new".into()),
         Request::DkimRevoke { selector } => {
             (Admin, Quorum, format!("dkim revoke {}", selector.escape_debug()))

@@ -55,6 +55,8 @@ pub enum Topic {
     Census,
     /// A step of a connection to a host, from any cluster.
     Tunnel,
+    /// A question about the learned model, from any cluster.
+    Model,
 }
 
 /// A call or an answer.

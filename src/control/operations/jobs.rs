@@ -21,6 +21,8 @@ impl Operations {
         background.start("fleet_contact", RunsOn::Leader, self, Self::keep_contact);
         background.start("stranded_mail", RunsOn::Node, self, Self::watch_for_stranded_mail);
         background.start("drill_cleanup", RunsOn::Node, self, Self::clean_up_drills);
+        background.start("model_loading", RunsOn::Node, self, Self::follow_model);
+        background.start("model_parts", RunsOn::Leader, self, Self::keep_model);
         self.steer().await;
     }
 }

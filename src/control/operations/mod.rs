@@ -13,6 +13,7 @@
 //! | `route_end` | end the route of a domain that a customer gives up |
 //! | `mailboxes` | read and change the lists of valid recipients |
 //! | `dkim` | the keys that sign the service's own mail |
+//! | `model` | the filter's learned model |
 //! | `records` | commit changes of records; the read barrier |
 //! | `quarantine` | read quarantined mail |
 //! | `queue`, `queue_change`, `selector` | list messages; hold, release, retry, return or remove them; select them |
@@ -64,6 +65,7 @@ pub mod log_stores;
 pub mod looks;
 pub mod mailboxes;
 pub mod members;
+pub mod model;
 pub mod node_file_facts;
 pub mod node_status;
 pub mod outgoing;

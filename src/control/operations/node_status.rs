@@ -10,6 +10,7 @@ use holdfast_relay::background::JobState;
 use holdfast_relay::cause::plain;
 use holdfast_relay::config::filter::Scanner;
 use holdfast_relay::deliver::reach::Reach;
+use holdfast_relay::filter::model::in_use::ModelState;
 use holdfast_relay::filter::scanners::Health;
 use holdfast_relay::output_state::OutputState;
 use holdfast_relay::receive::not_accepting::NotAccepting;
@@ -101,6 +102,9 @@ pub struct NodeStatus {
     /// The filter; `None` while no domain is filtered and nothing is quarantined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<FilterStatus>,
+    /// The filter's learned model.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<ModelState>,
 }
 
 /// A node's scanners, and the quarantine as it has it.
@@ -218,8 +222,12 @@ impl NodeStatus {
             .iter()
             .flat_map(|it| &it.scanners)
             .filter_map(|(scanner, health)| health.problem(*scanner));
+        let model = self.model.iter().flat_map(|it| &it.why_missing).map(|why| {
+            format!("it lacks the learned model, because {why}; run `holdfast filter learn` or `holdfast filter forget`")
+        });
         stalled
             .into_iter()
+            .chain(model)
             .chain(outputs)
             .chain(scanners)
             .chain(others)

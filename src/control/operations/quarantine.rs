@@ -3,12 +3,16 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use holdfast_core::queue::quarantine::Cause;
+use holdfast_core::queue::quarantine::protection::BannedExtensions;
 use holdfast_core::queue::quarantine::{Entry, Holder, ItemId, Judged, Judgement, Position};
 use holdfast_core::queue::{DomainSettings, Message, MessageId, Queue};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::clock;
 use holdfast_relay::filter::excerpt::Excerpt;
+use holdfast_relay::filter::policy::filtered;
 use holdfast_relay::filter::reading::{Heading, Reading};
+use holdfast_relay::filter::source::Source;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::filter::decision::Decision;
 use holdfast_relay::tenancy::filter::place;
@@ -29,6 +33,17 @@ pub(crate) struct Item {
 }
 
 impl Item {
+    /// True if it has a file that its domain bans, whatever its class.
+    pub(crate) fn has_banned_file(&self) -> bool {
+        self.judgement().causes().any(|it| it == Cause::BannedFile)
+    }
+
+    /// Words the finding of our own checks that gave it its class, or else any other.
+    pub(crate) fn warning(&self) -> Option<&'static str> {
+        let judgement = self.judgement();
+        judgement.cause_of(self.judged().class).or(judgement.causes().next()).map(Cause::words)
+    }
+
     /// Finds an item.
     pub(crate) fn find(queue: &Queue, id: ItemId) -> Option<Item> {
         Item::of(queue, id, queue.row(id.message)?)
@@ -166,7 +181,19 @@ impl Operations {
             }
             Some(Reading::of_excerpt(excerpt))
         };
-        holdfast_cluster::blocking(read).await.map_err(interrupted)?.ok_or_else(unreadable)
+        let mut reading =
+            holdfast_cluster::blocking(read).await.map_err(interrupted)?.ok_or_else(unreadable)?;
+        let own =
+            filtered(&lock(&self.queue), item.to().domain()).and_then(|it| it.1.banned_extensions.clone());
+        // The domain's list may have changed since.
+        for banned in own.into_iter().chain([BannedExtensions::recommended()]) {
+            if item.has_banned_file() && reading.banned_files.is_empty() {
+                let source = Source::Pieces(self.cluster.clone(), item.row.bodies.clone(), item.row.size);
+                let found = self.readiness.intake.scanners().banned_files(&source, banned).await;
+                reading.banned_files = found.unwrap_or_default();
+            }
+        }
+        Ok(reading)
     }
 
     /// Lists all holders, or those that can have mail for `domain`.

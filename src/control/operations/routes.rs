@@ -232,7 +232,8 @@ impl Operations {
         current: Option<&DomainSettings>,
         update: &SettingsPatch,
     ) -> Result<DomainSettings, OperationError> {
-        let route = update.apply(current).map_err(|why| OperationError::Invalid(why.to_string()))?;
+        let protected = update.with_protection(current, lock(&self.queue).tags());
+        let route = protected.apply(current).map_err(|why| OperationError::Invalid(why.to_string()))?;
         let route = super::aliases::complete_one(&lock(&self.queue), domain, route)?;
         self.check_filter(domain, current, &route).map(|()| route)
     }

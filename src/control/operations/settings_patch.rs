@@ -7,6 +7,7 @@ use std::num::NonZeroU32;
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::named_setting::NamedValues;
 use holdfast_core::queue::tables::routes::{Protocol, RouteLimits, TlsMin, TlsPolicy};
+use holdfast_core::queue::tagged::Tags;
 use holdfast_relay::config::check::LIFETIME_MAX_MS;
 use holdfast_relay::tenancy::alias;
 use holdfast_relay::tls::certificate::parse_key_digest;
@@ -142,6 +143,21 @@ pub enum InvalidRoute {
 }
 
 impl SettingsPatch {
+    /// Returns it with the recommended protection, if it turns the filter on. Settings that it names win.
+    pub(super) fn with_protection(&self, current: Option<&DomainSettings>, known: &Tags) -> SettingsPatch {
+        let mut patch = self.clone();
+        // The same replacement must give the same settings again.
+        let is_due = |it: &DomainSettings| !it.filter || self.replace && it.banned_extensions.is_some();
+        if self.named.get("filter") == Some(&true.into()) && current.is_none_or(is_due) {
+            let kept = current.filter(|_| !self.replace).cloned().unwrap_or_default();
+            let protected = kept.before_filter_is_on(known);
+            for setting in DomainSettings::NAMED.iter().filter(|it| it.get(&protected) != it.get(&kept)) {
+                patch.named.entry(setting.name.into()).or_insert(setting.get(&protected));
+            }
+        }
+        patch
+    }
+
     /// Returns `current` with the named options changed.
     ///
     /// # Errors

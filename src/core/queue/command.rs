@@ -16,6 +16,7 @@ use super::shared_settings::step::SettingsStep;
 use super::tables::audit::AuditEvent;
 use super::tables::greylist::GreylistKey;
 use super::tables::mailboxes::ListChange;
+use super::tables::models::ModelStep;
 use super::tables::revocations::Revocation;
 use super::tables::routes;
 use super::tables::sending::Refusal;
@@ -169,6 +170,11 @@ pub enum Command {
         /// Their way out.
         act: QuarantineAct,
     },
+    /// Stores a part of a learned model, or erases a model. Needs [`feature_level::PROTECTION`].
+    Model {
+        /// The step.
+        step: ModelStep,
+    },
 }
 
 impl Command {
@@ -198,6 +204,7 @@ impl Command {
             Command::Settings { step } => step.required_level(),
             Command::Refusals { .. } => feature_level::SENDING,
             Command::Quarantine { .. } => feature_level::FILTER,
+            Command::Model { .. } => feature_level::PROTECTION,
             Command::Configure { change } => {
                 let routes = change.routes.values().map(|(_, change)| routes::required_level(change));
                 routes.fold(feature_level::CONFIGURE, u8::max)

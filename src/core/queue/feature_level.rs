@@ -29,13 +29,14 @@
 //! | 19 | more such records: directories and single sign-on |
 //! | 20 | the last change of each setting of a fleet, and the steps of a merge |
 //! | 21 | records that older nodes would ignore: the addresses and beginnings of mailboxes |
+//! | 22 | the filter's learned model; the classes `impersonation` and `bulk`; protected names |
 //!
 //! A new field of a domain's settings or of an envelope needs a tag, and no level.
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 21;
+pub const NEWEST: u8 = 22;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -91,6 +92,8 @@ pub const LOG_STORES: u8 = DIRECTORIES;
 pub const MERGES: u8 = 20;
 /// The level that mailboxes with several addresses, groups and new holders need.
 pub const HOLDERS: u8 = 21;
+/// The level that a learned model, protected names and the classes of impersonation and bulk mail need.
+pub const PROTECTION: u8 = 22;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

@@ -29,7 +29,7 @@ use holdfast_cluster::LogIndex;
 use super::feature_level;
 use super::fleet::Custody;
 use super::outgoing::Outgoing;
-use super::quarantine::judgement::{Holder, Judged, Judgement};
+use super::quarantine::judgement::{Class, Holder, Judged, Judgement};
 use super::tables::row_codec::{decode_row, encode_row, row_level};
 use super::tagged::{Tag, tagged};
 use crate::smtp::address::{Mailbox, ReversePath};
@@ -340,8 +340,10 @@ bincode::impl_borrow_decode!(Envelope);
 impl Envelope {
     /// Returns the lowest feature level that can express the envelope.
     pub fn required_level(&self) -> u8 {
-        if self.judgement().is_some() {
-            return feature_level::FILTER;
+        if let Some(judgement) = self.judgement() {
+            let is_newer =
+                judgement.recipients.iter().any(|it| matches!(it.class, Class::Impersonation | Class::Bulk));
+            return if is_newer { feature_level::PROTECTION } else { feature_level::FILTER };
         }
         if self.outgoing().is_some() {
             return feature_level::SENDING;

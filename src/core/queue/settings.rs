@@ -9,11 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use super::named_setting::{NamedSetting, NamedValues, quoted, settings};
 use super::quarantine::options::{Days, IfAway, Profile, QuarantineAt, RefuseAt, UsuallyOn, VirusAction};
+use super::quarantine::protection::{BannedExtensions, Treatment};
 use super::route_options::{AddressFamily, Protocol, RouteLimits, TlsMin, TlsPolicy};
 use super::tagged::{Tag, Tags};
 
 /// The tag of `filter`. Members that know it also know [`DmarcAction::Quarantine`].
 pub const FILTER_TAG: Tag = Tag(16);
+/// The last tag of the settings that [`DomainSettings::with_protection`] changes, or that came with them.
+pub const PROTECTION_TAG: Tag = Tag(32);
 
 settings! {
     /// A domain's route, and all other settings that decide about its mail.
@@ -82,6 +85,19 @@ settings! {
         /// The domain whose relay, mailbox list and settings this one follows. Addresses are not
         /// rewritten, so the mail server must know both. An empty value ends that.
         27 alias_of: Option<String> => Some("Alias of"),
+        /// Adds the points of the learned model to the score. They never refuse mail.
+        28 learned: bool => None,
+        /// The treatment of mail with a protected name, or from a look-alike of a known domain.
+        /// Unless this is off, mail that poses as the service's own is quarantined.
+        29 impersonation: Treatment => None,
+        /// The files whose mail is kept back for administrators, whatever its sender and score.
+        /// Besides extensions it takes `macros` and `encrypted-archive`. With `null`, a program adds 9 points.
+        30 banned_extensions: Option<BannedExtensions> => None,
+        /// The treatment of newsletters and advertising from proven senders.
+        31 bulk: Treatment => None,
+        /// Quarantines mail from outside that claims one of the customer's own domains without
+        /// SPF or DKIM, whatever their DMARC policy says.
+        32 protect_own_domains: bool => None,
     }
 }
 
@@ -117,7 +133,7 @@ pub enum Delimiter {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DmarcAction {
-    /// Default: record the results for a customer's domain, and check nothing for others
+    /// Automatic: record the results for a customer's domain, and check nothing for others
     #[default]
     Auto,
     /// Check nothing
@@ -174,6 +190,39 @@ impl DomainSettings {
             if self.dmarc == DmarcAction::Quarantine {
                 self.dmarc = DmarcAction::Record;
             }
+        }
+    }
+
+    /// Returns these settings with the recommended protection wherever they have none.
+    pub fn with_protection(&self) -> DomainSettings {
+        let marked = |own| if own == Treatment::Off { Treatment::Mark } else { own };
+        DomainSettings {
+            dmarc: if self.dmarc == DmarcAction::Follow { self.dmarc } else { DmarcAction::Quarantine },
+            learned: true,
+            impersonation: marked(self.impersonation),
+            banned_extensions: self
+                .banned_extensions
+                .clone()
+                .or_else(|| Some(BannedExtensions::recommended())),
+            bulk: marked(self.bulk),
+            ..self.clone()
+        }
+    }
+
+    /// True if a protection is on that goes by the results of SPF and DKIM.
+    pub fn needs_sender_checks(&self) -> bool {
+        self.filter && (self.protect_own_domains || [self.impersonation, self.bulk] != [Treatment::Off; 2])
+    }
+
+    /// Returns the settings from which a request that turns the filter on begins.
+    pub fn before_filter_is_on(&self, known: &Tags) -> DomainSettings {
+        if self.filter || !known.contains(&PROTECTION_TAG) {
+            return self.clone();
+        }
+        let protected = self.with_protection();
+        DomainSettings {
+            dmarc: if self.dmarc == DmarcAction::Off { self.dmarc } else { protected.dmarc },
+            ..protected
         }
     }
 

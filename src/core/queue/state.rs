@@ -19,6 +19,7 @@ use super::tables::RowTables;
 use super::tables::audit::AuditLog;
 use super::tables::greylist::{GreylistDecision, GreylistKeys};
 use super::tables::mailboxes::{self, MailboxList, MailboxLookup};
+use super::tables::models::{ModelId, StoredModel};
 use super::tables::pauses::{Pauses, RoutePause};
 use super::tables::records::Records;
 use super::tables::revocations::Revocations;
@@ -233,6 +234,11 @@ impl Queue {
     /// Returns the audit log.
     pub fn audit_log(&self) -> &AuditLog {
         &self.row_tables.audit
+    }
+
+    /// Returns the learned models that the log has, whole or in part.
+    pub fn models(&self) -> &std::collections::BTreeMap<ModelId, StoredModel> {
+        &self.row_tables.models.all
     }
 
     /// Returns the revoked operators.

@@ -24,6 +24,7 @@ use super::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
 use super::shared_settings::effects::Journalled;
 use super::state::Queue;
 use super::tables::RowTables;
+use super::tables::models::{ModelStep, Models};
 use super::tables::records::{HEADROOM_BYTES, TABLE_BYTES_MAX};
 use super::tables::restore_state::RestoreState;
 use super::tables::routes::{self, RouteChange, Routes};
@@ -465,6 +466,7 @@ impl StateMachine for Queue {
         match Command::decode(command) {
             Ok(Command::Records { change }) => self.change_result(change.id).is_some(),
             Ok(Command::Fleet { change }) => change.body_owner().is_none_or(|id| self.has_row(id)),
+            Ok(Command::Model { step }) => matches!(step, ModelStep::Erase(..)),
             _ => true,
         }
     }
@@ -505,12 +507,16 @@ impl StateMachine for Queue {
                 None => self.raise(level.max(feature_level::TAGS), tags),
             },
             Ok(command) if !self.allows(&command) => {
-                erase.extend(command.envelope().map(|_| at.index));
+                let has_body = command.envelope().is_some() || matches!(command, Command::Model { .. });
+                erase.extend(has_body.then_some(at.index));
                 CommandResult::LevelTooLow
             }
             Ok(Command::Records { change }) => self.change_records(at, *change, &mut erase),
             Ok(Command::Hold { recipients, is_held }) => self.hold(recipients, is_held)?,
             Ok(Command::Quarantine { items, act }) => self.leave_quarantine(items, act, &mut erase)?,
+            Ok(Command::Model { step }) => {
+                self.row_tables.models.step((at.index, self.tables.now), step, &mut erase)
+            }
             Ok(Command::Configure { change }) => self.configure(at, change),
             Ok(Command::Fleet { change }) => self.apply_fleet(at, change, &mut erase)?,
             Ok(Command::Settings { step }) => self.settings_step(at, step),
@@ -568,6 +574,7 @@ impl StateMachine for Queue {
             Ok(Command::Fleet { change }) => {
                 !self.no_room || change.body_owner().is_none_or(|id| self.has_row(id))
             }
+            Ok(Command::Model { step }) => !self.no_room || matches!(step, ModelStep::Erase(..)),
             Ok(command) => self.row_tables.admits(command, self.no_room),
             Err(_) => true,
         };
@@ -610,6 +617,9 @@ impl StateMachine for Queue {
             }
             _ => {}
         }
+        if self.row_tables.models.bodies().contains(&body) {
+            return vec!["the filter's learned model".into()];
+        }
         let mut owners = Vec::new();
         for (id, pieces) in &self.tables.pieces {
             if pieces.bodies().any(|index| index == body) {
@@ -629,7 +639,7 @@ impl StateMachine for Queue {
 
     fn row_owner(&self, row: &[u8]) -> Option<(Vec<LogIndex>, String)> {
         if let Some(owner) = RowTables::describe_row(row) {
-            return Some((Vec::new(), owner));
+            return Some((Models::bodies_of_row(row), owner));
         }
         let Message { id, bodies, .. } = Message::from_row(row).ok()?;
         Some((bodies, format!("message {id}")))

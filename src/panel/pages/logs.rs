@@ -174,7 +174,7 @@ fn allow_button(cx: &Context, item: &LogItem) -> Option<Markup> {
     ];
     Some(cx.form(&path).post(html! {
         @for (name, value) in fields { (ui::hidden(name, value)) }
-        @if remedy == Remedy::Forged { p.small { "The sender's domain says that this is not its mail. Allow it only if you know better." } }
+        @if remedy == Remedy::Forged { p.small { "Its sender seems to be forged. Allow it only if you know better." } }
         (ui::submit_as("action", "allow", label))
         @if let Some(network) = &network { " " span.small.muted { "also without proof from " (network) } }
     }))

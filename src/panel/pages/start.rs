@@ -8,6 +8,7 @@ use super::domains::{DOMAIN, below, may, place};
 use crate::prelude::*;
 use crate::{flow, status};
 use holdfast_control::customers::domains::DomainUpdate;
+use holdfast_control::customers::filter::settings::FilterUpdate;
 use holdfast_control::customers::start::DomainChecks;
 
 /// Interval of reloads while the page waits for a DNS record. It leaves time to copy a value.
@@ -16,6 +17,7 @@ const REFRESH_S: u64 = 30;
 pub(super) fn routes(routes: &mut Routes) {
     routes.page(&format!("{DOMAIN}/start"), start);
     routes.form(&format!("{DOMAIN}/proof"), prove);
+    routes.form(&format!("{DOMAIN}/start/filter"), choose_filter);
     routes.form(&format!("{DOMAIN}/lockdown"), confirm_lockdown);
 }
 
@@ -27,6 +29,7 @@ pub(super) async fn start(cx: Context) -> PageResult {
         false => None,
     };
     let (mail, is_unconfirmed) = (&checks.domain.status, cx.caller()?.principal().withheld.is_some());
+    let open_choice = cx.caller()?.open_filter_choice(customer, name)?;
     let steps = vec![
         step("Prove that the domain is yours", &checks.proof, proof(&cx, &checks)),
         relay_step(&cx, &checks),
@@ -51,10 +54,14 @@ pub(super) async fn start(cx: Context) -> PageResult {
                 }
             } }))
         }
+        @if let Some(filter) = &open_choice { (filter_choice(&cx, &filter.version)) }
         (ui::steps(steps)) (traffic.unwrap_or_default())
     };
     let name = &checks.domain.display_name;
     let screen = Screen::new("Start", body).tab("Start").lead(match checks.done {
+        5 if open_choice.is_some() => {
+            format!("All five steps are done, and mail for {name} flows through us unfiltered.")
+        }
         5 => format!("All five steps are done. Mail for {name} flows through us."),
         done => format!("{done} of 5 steps done for {name}."),
     });
@@ -62,6 +69,30 @@ pub(super) async fn start(cx: Context) -> PageResult {
     let is_page = ["", "/start"].iter().any(|page| cx.path() == below(&cx, page));
     let waits = matches!(awaited.state, StepState::Open | StepState::Problem) && is_page;
     if waits { screen.refresh(REFRESH_S).ok() } else { screen.ok() }
+}
+
+fn filter_choice(cx: &Context, version: &Version) -> Markup {
+    let body = html! {
+        p { "The filter keeps back unwanted and dangerous mail, and tells your people what it has kept. "
+            "Without it, mail passes through and no scanner sees it. You can change this at any time under Filter." }
+        (cx.form(&below(cx, "/start/filter")).version(version).post(ui::actions(html! {
+            button.primary type="submit" name="on" value="true" { "Turn the filter on" }
+            (ui::submit_as("on", "false", "Pass mail through"))
+        })))
+    };
+    ui::card("Shall we filter this mail?", body)
+}
+
+async fn choose_filter(cx: Context) -> PageResult {
+    let (customer, name) = place(&cx);
+    let Ok(is_on) = cx.field("on").parse::<bool>() else { return start(cx).await };
+    let update = FilterUpdate { on: Some(is_on), ..FilterUpdate::default() };
+    let notice = if is_on { "The filter is on." } else { "Your mail passes through unfiltered." };
+    match cx.caller()?.update_filter(customer, name, &update, cx.version().as_ref()).await {
+        Ok(_) => return Reply::redirect(below(&cx, "/start")).notice(notice).ok(),
+        Err(error) => cx.reject(error)?,
+    }
+    start(cx).await
 }
 
 pub(super) fn step(title: &str, check: &StepCheck, body: Markup) -> ui::Step {

@@ -6,7 +6,7 @@
 //! | `multipart/encrypted` | always |
 //! | a first line that begins a PGP message, plain or in base64 | always |
 //!
-//! The result only chooses a mark. Encrypted mail is scored too, so feigning it gains nothing.
+//! The result chooses a mark. Encrypted mail is scored too, so feigning it gains nothing.
 //!
 //! The same pass finds attached RAR archives, for a node whose rspamd does not report them.
 

@@ -6,23 +6,32 @@
 //! | --- | --- | --- |
 //! | a virus | `virus` | as the domain's `viruses` says |
 //! | a blocked sender | `blocked` | refuse |
+//! | a file that the domain bans | `banned` | quarantine |
 //! | the message breaks a scanner | `unscannable` | quarantine |
 //! | an allowed sender | `allowed` | deliver |
 //! | DMARC fails under an enforcing policy | `spoofed` | as the domain's `dmarc` says |
-//! | a score from `refuse_at` | `spam`, or that of the highest rule | refuse |
+//! | From claims our domain, or a protected one, without proof | `spoofed` | quarantine |
+//! | impersonation, if the domain quarantines it | `impersonation` | quarantine |
+//! | a score from `refuse_at`, without learned points | `spam`, or that of the highest rule | refuse |
 //! | a score from `quarantine_at` | the same | quarantine |
 //! | beyond clamd's limits | `bad-mime` | quarantine |
+//! | impersonation | `impersonation` | deliver |
+//! | bulk mail | `bulk` | as the domain or the mailbox says |
 //! | otherwise | `clean` | deliver |
 //!
 //! Mail that the scanners have not wholly seen is `unchecked` instead of `allowed` or `clean`.
 //!
 //! One reply answers for all recipients, so a refusal needs them all. Otherwise a wish to refuse
-//! becomes quarantine. Without a quarantine all but a virus is delivered, with its class.
+//! becomes quarantine. Without a quarantine all but a virus or a banned file is delivered, with its
+//! class. A full quarantine refuses nothing for learned points, or for being bulk mail.
+
+use std::collections::BTreeSet;
 
 use holdfast_authentication::dmarc::Policy;
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::quarantine::options::VirusAction;
-use holdfast_core::queue::quarantine::{Class, RULES_MAX, Score, Unchecked};
+use holdfast_core::queue::quarantine::protection::Treatment;
+use holdfast_core::queue::quarantine::{Cause, Class, RULES_MAX, Score, Unchecked};
 use holdfast_core::queue::settings::DmarcAction;
 
 use super::clamd::Finding;
@@ -97,12 +106,25 @@ pub struct Scans {
     pub is_encrypted: bool,
     /// True for an archive that clamd passes over without a word.
     pub has_closed_archive: bool,
+    /// The part of the score that the learned model gave.
+    pub learned: f64,
+    /// True if it has a file that the domain bans.
+    pub has_banned_file: bool,
 }
 
 impl Scans {
     /// Returns the score.
     pub fn score(&self) -> Option<Score> {
         if let Answer::Result(scored) = &self.spam { Some(Score::of(scored.points)) } else { None }
+    }
+
+    /// Returns the score without learned points.
+    fn score_by_rules(&self) -> Option<Score> {
+        if let Answer::Result(scored) = &self.spam {
+            Some(Score::of(scored.points - self.learned))
+        } else {
+            None
+        }
     }
 
     fn matched(&self) -> &[Rule] {
@@ -114,11 +136,14 @@ impl Scans {
         if let Answer::Result(Finding::Virus(name)) = &self.virus { Some(name) } else { None }
     }
 
-    /// Returns the names to store: the virus, then the rules that added most.
-    pub fn rules(&self) -> Vec<String> {
+    /// Returns the names to store: the virus, `causes`, then the rules that added most.
+    pub fn rules(&self, causes: impl Iterator<Item = Cause>) -> Vec<String> {
         let only = self.matched().len() == 1;
-        let adding = self.matched().iter().filter(|rule| rule.points > 0.0 || only).map(|rule| &rule.name);
-        self.virus().into_iter().chain(adding).take(RULES_MAX).cloned().collect()
+        let adding = self.matched().iter().filter(|rule| rule.points > 0.0 || only).map(|rule| &*rule.name);
+        let causes = BTreeSet::from_iter(causes.chain(self.has_banned_file.then_some(Cause::BannedFile)));
+        let names =
+            self.virus().map(String::as_str).into_iter().chain(causes.into_iter().map(|it| it.rule()));
+        names.chain(adding).take(RULES_MAX).map(String::from).collect()
     }
 
     /// True if a scanner gave no result.
@@ -194,6 +219,12 @@ pub struct Wishes {
     pub quarantine_at: Score,
     /// The score from which mail is refused.
     pub refuse_at: Score,
+    /// The way in which the sender poses as somebody whom its domain knows.
+    pub pose: Option<Cause>,
+    /// The treatment of impersonation.
+    pub impersonation: Treatment,
+    /// The treatment of this message as bulk mail; off if it is none.
+    pub bulk: Treatment,
 }
 
 /// All that is the same for the recipients of a message.
@@ -214,21 +245,35 @@ impl Case<'_> {
         let (Case { scans, settings, .. }, score) = (self, self.scans.score());
         // A sender that is refused by mistake must be able to report it (RFC 5321 §4.5.1).
         let refuse = if wishes.mailbox == "postmaster" { Action::Quarantine } else { Action::Refuse };
+        let (by_rules, if_room) =
+            (scans.score_by_rules(), if self.has_room { Action::Quarantine } else { Action::Deliver });
         match (settings.dmarc, self.failed_policy) {
             _ if scans.virus().is_some() => match settings.viruses {
                 VirusAction::Refuse => (Class::Virus, Action::Refuse),
                 VirusAction::Quarantine => (Class::Virus, Action::Quarantine),
             },
             _ if wishes.is_blocked => (Class::Blocked, refuse),
+            _ if scans.has_banned_file => (Class::Banned, Action::Quarantine),
             _ if scans.is_unscannable() => (Class::Unscannable, Action::Quarantine),
             _ if wishes.is_allowed => (scans.or_unchecked(Class::Allowed), Action::Deliver),
             (DmarcAction::Follow, Some(Policy::Reject)) => (Class::Spoofed, refuse),
             (DmarcAction::Follow | DmarcAction::Quarantine, Some(Policy::Reject | Policy::Quarantine)) => {
                 (Class::Spoofed, Action::Quarantine)
             }
-            _ if score >= Some(wishes.refuse_at) => (scans.class_of_score(), refuse),
-            _ if score >= Some(wishes.quarantine_at) => (scans.class_of_score(), Action::Quarantine),
+            _ if wishes.pose.is_some_and(Cause::is_forgery) => (Class::Spoofed, Action::Quarantine),
+            _ if wishes.pose.is_some() && wishes.impersonation == Treatment::Quarantine => {
+                (Class::Impersonation, Action::Quarantine)
+            }
+            _ if by_rules >= Some(wishes.refuse_at) => (scans.class_of_score(), refuse),
+            _ if score.min(by_rules) >= Some(wishes.quarantine_at) => {
+                (scans.class_of_score(), Action::Quarantine)
+            }
+            _ if score >= Some(wishes.quarantine_at) && self.has_room => (Class::Spam, Action::Quarantine),
             _ if scans.is_beyond_limits() => (Class::BadMime, Action::Quarantine),
+            _ if score >= Some(wishes.quarantine_at) => (Class::Spam, Action::Deliver),
+            _ if wishes.pose.is_some() => (Class::Impersonation, Action::Deliver),
+            _ if wishes.bulk == Treatment::Quarantine => (Class::Bulk, if_room),
+            _ if wishes.bulk == Treatment::Mark => (Class::Bulk, Action::Deliver),
             _ => (scans.or_unchecked(Class::Clean), Action::Deliver),
         }
     }
@@ -240,7 +285,7 @@ impl Case<'_> {
             (self.settings.quarantine.0, |action| wished.iter().filter(|it| it.1 == action).count());
         let keeps = is_on && self.has_room;
         let is_refused = count(Action::Refuse) == wished.len()
-            || !keeps && self.scans.virus().is_some()
+            || !keeps && (self.scans.virus().is_some() || self.scans.has_banned_file)
             || is_on && !self.has_room && count(Action::Deliver) == 0;
         let granted = wished.iter().map(|(class, wish)| match (class, wish) {
             _ if is_refused => (*class, Action::Refuse),

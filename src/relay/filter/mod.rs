@@ -8,17 +8,23 @@
 //! | `policy` | those settings, and the room in the quarantine, as the queue has them |
 //! | `scanners`, `slots` | this node's scanners, their health and time limits; the bound on scans at once |
 //! | `rspamd`, `clamd`, `source` | the two protocols; the bytes that they send |
+//! | `own_checks`, `model` | the checks of content that run in this process; the learned model |
+//! | `attachments`, `impersonation` | files that a domain bans; senders that pose as somebody known |
 //! | `encrypted` | recognises S/MIME and PGP, and RAR archives |
 //! | `reading`, `excerpt` | a stranger's message as plain text; the parts of a large one that are read |
 //! | `html`, `charset` | the words of HTML; from bytes to text |
 //! | `upkeep` | the leader carries out decisions, and erases what is too old |
 
+pub mod attachments;
 mod charset;
 pub mod clamd;
 pub mod encrypted;
 pub mod excerpt;
 mod html;
+pub mod impersonation;
 pub mod judge;
+pub mod model;
+mod own_checks;
 pub mod policy;
 pub mod reading;
 pub mod rspamd;

@@ -2,14 +2,18 @@
 
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::quarantine::options::Profile;
+use holdfast_core::queue::quarantine::protection::Treatment;
 use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::queue::{DomainSettings, Queue};
 use holdfast_core::smtp::address::Mailbox;
 
+use super::impersonation::Known;
 use super::judge::Wishes;
+use crate::tenancy::domain::Domain;
+use crate::tenancy::filter::protected;
 use crate::tenancy::filter::senders::{self, Origin};
 use crate::tenancy::filter::settings::Exceptions;
-use crate::tenancy::{ServiceResult, View, addresses, ownership};
+use crate::tenancy::{CustomerId, ServiceResult, View, addresses, ownership};
 
 /// A domain's share of the quarantine, and what each of its mailboxes adds.
 const SHARE_BYTES: (u64, u64) = (1 << 30, 10 << 20);
@@ -74,9 +78,28 @@ impl DomainPolicy {
     pub(crate) fn is_like(&self, other: &DomainPolicy) -> bool {
         let shared = |it: &DomainSettings| {
             let dmarc = if it.dmarc == DmarcAction::Auto { DmarcAction::Record } else { it.dmarc };
-            (it.filter_profile, it.quarantine, it.viruses, it.if_away, it.unchecked_header, dmarc)
+            (it.filter_profile, it.quarantine, it.viruses, it.if_away, it.unchecked_header, dmarc, it.learned)
         };
         shared(&self.settings) == shared(&other.settings)
+            && self.settings.banned_extensions == other.settings.banned_extensions
+            // A judgement lists its causes for all recipients.
+            && (self.holder.customer == other.holder.customer || !self.checks_poses() && !other.checks_poses())
+    }
+
+    /// True if it checks whether senders pose as somebody whom it knows.
+    pub(crate) fn checks_poses(&self) -> bool {
+        self.settings.impersonation != Treatment::Off || self.settings.protect_own_domains
+    }
+
+    /// Reads whom it knows, except the service. Its names and partners are still to be decoded.
+    pub(crate) fn known(&self, view: &View<'_>) -> (Known, protected::Stored) {
+        let own = match CustomerId::parse(&self.holder.customer) {
+            Some(customer) => view.names(&Domain::prefix(&customer)),
+            None => vec![self.holder.domain.trim_start_matches('.').into()],
+        };
+        let (is_on, protects_own) =
+            (self.settings.impersonation != Treatment::Off, self.settings.protect_own_domains);
+        (Known { is_on, protects_own, own, ..Known::default() }, protected::Stored::read(view, &self.holder))
     }
 
     /// Reads the settings of `recipient` for a message of `origin`.
@@ -95,6 +118,9 @@ impl DomainPolicy {
             is_allowed: matches.iter().any(|it| !it.entry.blocks()),
             quarantine_at: own.quarantine_at.unwrap_or(self.settings.quarantine_at).0,
             refuse_at: own.refuse_at.unwrap_or(self.settings.refuse_at).0,
+            pose: None,
+            impersonation: self.settings.impersonation,
+            bulk: own.bulk.unwrap_or(self.settings.bulk),
             mailbox,
         })
     }

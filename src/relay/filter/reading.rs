@@ -27,6 +27,8 @@ const TEXT_BYTES_MAX: usize = 2 << 20;
 const NAMED_MAX: usize = 20;
 /// Bytes of a header field that are decoded.
 const FIELD_BYTES_MAX: usize = 4000;
+/// Bytes of From that are searched for a name. A longer field has no author.
+const SHOWN_BYTES_MAX: usize = 16 << 10;
 /// Most characters of a subject, a name or a link.
 const LINE_CHARS_MAX: usize = 200;
 const TEXT_CHARS_MAX: usize = 50_000;
@@ -59,7 +61,7 @@ pub fn one_line(text: &str, chars_max: usize) -> String {
 }
 
 /// Splits an entity into its header fields and its body.
-fn split(entity: &[u8]) -> (&[u8], &[u8]) {
+pub(super) fn split(entity: &[u8]) -> (&[u8], &[u8]) {
     header::end(entity).map_or((entity, &[]), |end| (&entity[..end.fields_bytes], &entity[end.body_offset..]))
 }
 
@@ -84,6 +86,9 @@ pub struct Names {
     named: Vec<Mailbox>,
     /// `List-Id` and `List-Post`, in lower case.
     list: String,
+    reply_to: Vec<Mailbox>,
+    /// True if it offers to unsubscribe, and is no list to which people post.
+    pub is_bulk: bool,
 }
 
 impl Names {
@@ -102,7 +107,20 @@ impl Names {
         let list = list
             .map(|it| String::from_utf8_lossy(&it[..it.len().min(FIELD_BYTES_MAX)]).to_lowercase())
             .collect();
-        Names { author, named, list }
+        let reply_to =
+            header.values("Reply-To").flat_map(author::addresses).take(NAMED_MAX).filter_map(parse).collect();
+        let is_bulk = header.has("List-Unsubscribe") && !header.has("List-Post");
+        Names { author, named, list, reply_to, is_bulk }
+    }
+
+    /// Returns the first addresses in From.
+    pub(super) fn named(&self) -> &[Mailbox] {
+        &self.named
+    }
+
+    /// Returns the first addresses in Reply-To.
+    pub(super) fn reply_to(&self) -> &[Mailbox] {
+        &self.reply_to
     }
 
     /// True if the envelope `sender` is the named list's own, and not that of a service for many lists.
@@ -124,6 +142,17 @@ impl Names {
             ..Origin::default()
         }
     }
+}
+
+/// Returns all that From shows, decoded. Mail programs differ in which part they take for the name.
+pub(super) fn shown_author(start: &[u8]) -> String {
+    let header = Header::parse(split(start).0);
+    let words =
+        header.values("From").flat_map(|it| it.split(u8::is_ascii_whitespace)).filter(|it| !it.is_empty());
+    let line = Vec::from_iter(words.flat_map(|it| it.iter().chain(b" ")).take(SHOWN_BYTES_MAX).copied());
+    let field = format!("Subject:{}\r\nMIME-Version: 1.0\r\n\r\n", charset::field(&line));
+    let parsed = MessageParser::new().parse_headers(field.as_bytes());
+    one_line(parsed.as_ref().and_then(|it| it.subject()).unwrap_or_default(), SHOWN_BYTES_MAX)
 }
 
 /// True if a file begins with a mail header, also after the `From ` line of an mbox.
@@ -167,6 +196,9 @@ pub struct Reading {
     pub links: Vec<String>,
     /// The names of its attachments.
     pub attachments: Vec<String>,
+    /// The files that its domain bans, if it is kept back for them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub banned_files: Vec<String>,
     /// True if the message goes on beyond what is shown.
     pub is_cut: bool,
     #[serde(skip)]
@@ -216,7 +248,8 @@ impl Reading {
         let (main, sub) = kind.map_or(("text", "plain"), |it| (it.ctype(), it.subtype().unwrap_or_default()));
         match (main, kind.and_then(|it| it.attribute("boundary")), name) {
             ("multipart", Some(boundary), _) => {
-                let texts = parts(body, boundary).into_iter().map(|part| self.walk(part, depth + 1));
+                let texts =
+                    parts_up_to(body, boundary, ITEMS_MAX).into_iter().map(|part| self.walk(part, depth + 1));
                 let mut texts = Vec::from_iter(texts.filter(|text| !text.trim().is_empty()));
                 // Mail programs show the last alternative, which need not say what the first does.
                 if sub == "alternative" { texts.pop().unwrap_or_default() } else { texts.join("\n\n") }
@@ -261,12 +294,14 @@ impl Reading {
 }
 
 /// Cuts a multipart body at its boundary (RFC 2046 §5.1.1). The last part may lack its end.
-fn parts<'a>(body: &'a [u8], boundary: &str) -> Vec<&'a [u8]> {
+///
+/// Beyond `parts_max`, the last part has all the rest.
+pub(super) fn parts_up_to<'a>(body: &'a [u8], boundary: &str, parts_max: usize) -> Vec<&'a [u8]> {
     let (delimiter, mut parts, mut start) = (format!("--{boundary}"), Vec::new(), None);
     for at in memmem::find_iter(body, &delimiter).filter(|at| *at == 0 || body[at - 1] == b'\n') {
         let rest = &body[at + delimiter.len()..];
         let line = &rest[..memchr::memchr(b'\n', rest).map_or(rest.len(), |end| end + 1)];
-        if matches!(line.trim_ascii(), b"" | b"--") && parts.len() <= ITEMS_MAX {
+        if matches!(line.trim_ascii(), b"" | b"--") && parts.len() <= parts_max {
             parts.extend(start.and_then(|start| body.get(start..at)));
             start = line.trim_ascii().is_empty().then_some(at + delimiter.len() + line.len());
         }

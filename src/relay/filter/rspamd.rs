@@ -11,6 +11,7 @@ use hyper::body::Frame;
 use hyper::header::HeaderValue;
 use serde::Deserialize;
 
+use super::model::weights;
 use super::source::{ScanError, Source, connect, name};
 use crate::http::client::exchange;
 
@@ -19,6 +20,15 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// The text that every rspamd takes for spam, under the rule of this name.
 const GTUBE: (&str, &str) = ("XJS*C4JDBQADN1.NSBN3*2IDNEN*GTUBE-STANDARD-ANTI-UBE-TEST-EMAIL*C.34X", "GTUBE");
 const NO_RESULT: ScanError = ScanError::Nonsense("gives an answer that is no result");
+
+/// The beginnings of the names of the rules that a domain's own list of files replaces.
+pub const RULES_ON_FILES: [&str; 5] = [
+    "HOLDFAST_BANNED_ATTACHMENT",
+    "MIME_BAD_EXTENSION",
+    "MIME_DOUBLE_BAD_EXTENSION",
+    "MIME_BAD_ATTACHMENT",
+    "MIME_EXE_",
+];
 
 /// What rspamd is told beside the message: names of request headers with their values.
 pub type Facts = Vec<(&'static str, String)>;
@@ -30,6 +40,33 @@ pub struct Scored {
     pub points: f64,
     /// The rules that matched, by their points, highest first.
     pub rules: Vec<Rule>,
+}
+
+impl Scored {
+    /// True if a rule matched whose name begins with one of `starts`.
+    pub fn has(&self, starts: &[&str]) -> bool {
+        self.rules.iter().any(|rule| starts.iter().any(|it| rule.name.starts_with(it)))
+    }
+
+    /// Takes out those rules, with their points.
+    pub fn remove(&mut self, starts: &[&str]) {
+        let removed = self.rules.extract_if(.., |rule| starts.iter().any(|it| rule.name.starts_with(it)));
+        self.points -= removed.map(|it| it.points).sum::<f64>();
+    }
+
+    /// Adds a learned model's `points` as a rule, and returns what it has added.
+    ///
+    /// They change nothing about a test text, and offset no points for a file or a listed sender.
+    pub fn add_learned(&mut self, points: f64) -> f64 {
+        let has_facts = self.has(&RULES_ON_FILES) || self.has(&["HOLDFAST_LISTED_"]);
+        if self.has(&[GTUBE.1, "HOLDFAST_QUARANTINE_TEST"]) || points < 0.0 && has_facts {
+            return 0.0;
+        }
+        let at = self.rules.partition_point(|it| it.points >= points);
+        self.rules.insert(at, Rule { name: weights::RULE.into(), points, weight: 0.0 });
+        self.points += points;
+        points
+    }
 }
 
 /// A rule that matched. Its options are not read, because they quote the message.

@@ -19,12 +19,16 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::quarantine::options::{IfAway, Profile};
+use holdfast_core::queue::quarantine::protection::BannedExtensions;
 use holdfast_core::text::short_duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::{timeout, timeout_at};
 
 use super::clamd::Signatures;
 use super::judge::{Answer, Scans};
+use super::model::weights::Model;
+use super::own_checks::{OwnChecks, Wanted};
+use super::rspamd::RULES_ON_FILES;
 use super::slots::Slots;
 use super::source::{ScanError, Source};
 use super::{clamd, encrypted, rspamd};
@@ -50,6 +54,8 @@ const TRIAL_AFTER_PROBES: u32 = 60;
 /// The rules of `holdfast.lua` for RAR, and for the archives that no clamd opens.
 const RAR_RULE: &str = "HOLDFAST_RAR";
 const RARE_ARCHIVE_RULE: &str = "HOLDFAST_RARE_ARCHIVE";
+/// The rule of `holdfast.lua` for a mirrored list that is over three days old, or unreadable.
+const OLD_LISTS_RULE: &str = "HOLDFAST_OLD_LISTS";
 /// Age of the virus signatures from which they are a problem. New ones are published daily.
 pub const SIGNATURES_AGE_MAX_S: u64 = 3 * 86_400;
 
@@ -69,6 +75,9 @@ pub struct Health {
     pub signatures_unix_s: Option<u64>,
     /// True if clamd looks into RAR archives.
     pub opens_rar: bool,
+    /// True if rspamd scored the last message with a mirrored list that is out of date.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_old_lists: bool,
 }
 
 impl Health {
@@ -93,6 +102,11 @@ impl Health {
                 scanner.unit()
             ));
         }
+        if self.has_old_lists {
+            return Some(
+                "its mirrored lists are over 3 days old, or unreadable; see the job that fetches them".into(),
+            );
+        }
         let age_s = Some(clock::unix_s().saturating_sub(self.signatures_unix_s?))
             .filter(|it| *it > SIGNATURES_AGE_MAX_S)?;
         Some(format!(
@@ -109,6 +123,10 @@ pub(crate) struct Order<'a> {
     pub(crate) client: Option<IpAddr>,
     pub(crate) facts: rspamd::Facts,
     pub(crate) source: &'a Source,
+    /// The model whose points count.
+    pub(crate) model: Option<Arc<Model>>,
+    /// The files that the domain bans.
+    pub(crate) banned: Option<BannedExtensions>,
 }
 
 /// The scanners. They outlast a reload.
@@ -118,6 +136,7 @@ pub struct Scanners {
     /// Those that a filtered domain needs, once they have been tried.
     health: Mutex<BTreeMap<Scanner, Health>>,
     slots: Slots,
+    own_checks: OwnChecks,
 }
 
 impl Scanners {
@@ -173,16 +192,38 @@ impl Scanners {
         }
         let ([scorer, antivirus], sockets) = (self.needed(order.profile), self.section());
         let (Order { facts, source, .. }, sockets) = (&order, &*sockets);
-        let (spam, virus) = tokio::join!(
+        let (has_rar, is_encrypted) = (detector.has_rar(), detector.finish());
+        let wanted = Wanted { model: order.model.clone(), banned: order.banned.clone(), is_encrypted };
+        let (spam, virus, own) = tokio::join!(
             self.ask(scorer, sockets, limit, |socket| Box::pin(rspamd::scan(socket, facts, source))),
             self.ask(antivirus, sockets, limit, |socket| Box::pin(clamd::scan(socket, source))),
+            timeout_at(limit.0.into(), self.own_checks.run(source, wanted)),
         );
-        let (spam, virus) = (spam?, virus?);
+        let (mut spam, virus, own) = (spam?, virus?, own.ok()??);
+        let (mut learned, mut has_banned_file) = (0.0, !own.banned_files.is_empty());
+        if let Answer::Result(scored) = &mut spam {
+            if let Some(banned) = &order.banned {
+                // rspamd may read a malformed message in another way, as a mail program might.
+                has_banned_file |= banned.has_all_programs() && scored.has(&RULES_ON_FILES[..1]);
+                scored.remove(&RULES_ON_FILES);
+            }
+            learned = own.points.map_or(0.0, |it| scored.add_learned(it));
+            let mut all = lock(&self.health);
+            if let Some(health) = scorer.and_then(|it| all.get_mut(&it)) {
+                health.has_old_lists = scored.has(&[OLD_LISTS_RULE]);
+            }
+        }
         let has = |name: &str| matches!(&spam, Answer::Result(scored) if scored.rules.iter().any(|it| it.name == name));
         let opens_rar = lock(&self.health).get(&Scanner::Clamd).is_some_and(|it| it.opens_rar);
-        let has_closed_archive = antivirus.is_some()
-            && (has(RARE_ARCHIVE_RULE) || !opens_rar && (detector.has_rar() || has(RAR_RULE)));
-        Some(Scans { spam, virus, is_encrypted: detector.finish(), has_closed_archive })
+        let has_closed_archive =
+            antivirus.is_some() && (has(RARE_ARCHIVE_RULE) || !opens_rar && (has_rar || has(RAR_RULE)));
+        Some(Scans { spam, virus, is_encrypted, has_closed_archive, learned, has_banned_file })
+    }
+
+    /// Names the `banned` files of a message. Returns `None` if it cannot be read.
+    pub async fn banned_files(&self, source: &Source, banned: BannedExtensions) -> Option<Vec<String>> {
+        let wanted = Wanted { banned: Some(banned), ..Wanted::default() };
+        Some(self.own_checks.run(source, wanted).await?.banned_files)
     }
 
     async fn ask<'a, T>(

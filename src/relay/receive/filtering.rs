@@ -11,7 +11,8 @@ use holdfast_authentication::verdict::Verdict;
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::message::{Envelope, HOLDERS_TAG, RecipientState};
 use holdfast_core::queue::quarantine::options::IfAway;
-use holdfast_core::queue::quarantine::{Class, Holder, Judged, Judgement, Unchecked, charge};
+use holdfast_core::queue::quarantine::protection::Treatment;
+use holdfast_core::queue::quarantine::{Cause, Class, Holder, Judged, Judgement, Unchecked, charge};
 use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
 use holdfast_core::smtp::reply::Reply;
@@ -25,6 +26,7 @@ use super::policy::recipient_policy::RejectReason;
 use super::reject_replies::filter_away;
 use super::transaction::Transaction;
 use crate::clock;
+use crate::filter::impersonation::Known;
 use crate::filter::judge::{Action, Case, Scans, Wishes};
 use crate::filter::policy::{self, DomainPolicy};
 use crate::filter::scanners::Order;
@@ -101,6 +103,16 @@ pub(super) struct Filtering<'a> {
     /// Those of the other recipients' domains, which are like it.
     others: BTreeMap<&'a str, DomainPolicy>,
     client: Option<IpAddr>,
+}
+
+/// How a message's sender poses as somebody whom its recipients' domains know.
+#[derive(Default)]
+struct Poses<'a> {
+    causes: BTreeMap<&'a Holder, Cause>,
+    /// True if From claims one of their own domains without proof.
+    claims_own: bool,
+    /// Set if it may be kept back only because DNS has failed.
+    deferral: Option<Reply>,
 }
 
 /// A judged message.
@@ -196,7 +208,10 @@ impl<'a> Filtering<'a> {
         source: &Source,
     ) -> Result<Filtered, Reply> {
         let (&Filtering { context, client, .. }, DomainPolicy { holder, settings }) = (self, &self.policy);
+        let is_outgoing = matches!(self.examined, Some(Examined::Outgoing(_)));
         let order = Order {
+            model: if settings.learned && !is_outgoing { context.intake.current_model().await } else { None },
+            banned: settings.banned_extensions.clone().filter(|_| !is_outgoing),
             profile: settings.filter_profile,
             domain: &holder.domain,
             client,
@@ -212,8 +227,7 @@ impl<'a> Filtering<'a> {
         if scans.is_away() && settings.if_away == IfAway::Wait {
             return Err(filter_away());
         }
-        let is_outgoing = matches!(self.examined, Some(Examined::Outgoing(_)));
-        let (wishes, remedy) = self.wishes(source).ok_or_else(filter_away)?;
+        let (wishes, remedy) = self.wishes(source)?;
         let holders = BTreeMap::from_iter(
             self.others.iter().map(|(domain, it)| (domain.to_string(), it.holder.clone())),
         );
@@ -249,10 +263,12 @@ impl<'a> Filtering<'a> {
             mailbox: wishes.mailbox,
             recovered_after_ms: None,
         };
+        let poses = wishes.iter().filter_map(|it| it.pose);
+        let rules = scans.rules(poses.chain(self.is_forged().then_some(Cause::Forged)));
         let judgement = Judgement {
             holder: holder.clone(),
             score: scans.score(),
-            rules: scans.rules(),
+            rules,
             unchecked: scans.unchecked(),
             marks_encrypted: settings.unchecked_header.0,
             is_authenticated: self.findings().is_some_and(Findings::is_authenticated),
@@ -261,7 +277,11 @@ impl<'a> Filtering<'a> {
         let refusal = refusal.map(|(class, _)| self.refusal(id, *class, &scans, is_full));
         Ok(Filtered {
             holders,
-            remedy: if is_outgoing || scans.virus().is_some() || scans.is_unscannable() {
+            remedy: if is_outgoing
+                || scans.virus().is_some()
+                || scans.is_unscannable()
+                || scans.has_banned_file
+            {
                 Remedy::None
             } else {
                 remedy
@@ -274,21 +294,62 @@ impl<'a> Filtering<'a> {
         })
     }
 
+    /// True if the message fails DMARC under an enforcing policy.
+    fn is_forged(&self) -> bool {
+        self.findings().and_then(Findings::failed_policy) > Some(Policy::None)
+    }
+
+    /// Finds, for each domain, how the sender of incoming mail poses as somebody whom it knows.
+    fn poses(&self, start: &[u8], names: &reading::Names) -> Option<Poses<'_>> {
+        let mut poses = Poses::default();
+        let Some((findings, inspector)) = self.findings().zip(self.context.inspector.as_ref()) else {
+            return Some(poses);
+        };
+        for policy in self.others.values().chain([&self.policy]).filter(|it| it.checks_poses()) {
+            let (known, stored) = read(self.context, |view| Ok(policy.known(view)))?;
+            let protected = stored.decode().ok()?;
+            let known = Known { service: inspector.domain().into(), protected, ..known };
+            let cause = known.check(start, names, findings.is_authenticated());
+            // A mere mark is not worth a delay.
+            let keeps = |it: Cause| it.is_forgery() || policy.settings.impersonation == Treatment::Quarantine;
+            if cause.is_some_and(keeps) && cause != known.check(start, names, true) {
+                poses.deferral = findings.why_undecided();
+            }
+            poses.causes.extend(cause.map(|cause| (&policy.holder, cause)));
+            poses.claims_own |=
+                !findings.is_authenticated() && names.author.iter().any(|it| known.is_own(it));
+        }
+        Some(poses)
+    }
+
     /// Reads each recipient's settings. Also returns the allowance that would cover the message.
-    fn wishes(&self, source: &Source) -> Option<(Vec<Wishes>, Remedy)> {
-        let (names, findings) = (reading::Names::of(&source.parts().next()?.ok()?), self.findings());
+    fn wishes(&self, source: &Source) -> Result<(Vec<Wishes>, Remedy), Reply> {
+        let start = source.parts().next().and_then(Result::ok).ok_or_else(filter_away)?;
+        let (names, findings) = (reading::Names::of(&start), self.findings());
+        let Poses { causes: poses, claims_own, deferral } =
+            self.poses(&start, &names).ok_or_else(filter_away)?;
         let sender = self.transaction.sender.0.as_ref();
         let origin = Origin {
             passes_spf: sender.is_some() && findings.is_some_and(|it| it.verdicts()[0] == Verdict::Pass),
             is_authenticated: findings.is_some_and(Findings::is_authenticated),
+            is_forged: self.is_forged() || claims_own || poses.values().any(|it| it.is_forgery()),
             ..names.origin(sender, self.client)
         };
         // One lock for each recipient, because Raft waits for the queue.
         let wishes = self.transaction.recipients.iter().map(|to| {
             let policy = self.others.get(to.mailbox.domain()).unwrap_or(&self.policy);
-            read(self.context, |view| policy.wishes(view, &to.mailbox, &origin))
+            let pose = poses.get(&policy.holder).copied();
+            let origin = Origin { is_impostor: pose.is_some(), ..origin };
+            let own = read(self.context, |view| policy.wishes(view, &to.mailbox, &origin))?;
+            let bulk = if names.is_bulk && origin.is_authenticated { own.bulk } else { Treatment::Off };
+            Some(Wishes { pose, bulk, ..own })
         });
-        let wishes: Vec<Wishes> = wishes.collect::<Option<_>>()?;
+        let wishes: Vec<Wishes> = wishes.collect::<Option<_>>().ok_or_else(filter_away)?;
+        if let Some(deferral) =
+            deferral.filter(|_| wishes.iter().any(|it| it.pose.is_some() && !it.is_allowed))
+        {
+            return Err(deferral);
+        }
         let remedy = match origin {
             // The journal keeps only one of the addresses, so no button could find the block.
             Origin { named, author, .. }
@@ -296,16 +357,17 @@ impl<'a> Filtering<'a> {
             {
                 Remedy::None
             }
+            _ if !poses.is_empty() && origin.is_authenticated => Remedy::None,
             Origin { is_authenticated: true, .. } => Remedy::Author,
             Origin { sender: Some(sender), passes_spf: true, .. } if names.has_list_of(sender) => {
                 Remedy::List
             }
             // The journal has the proxy's address.
             _ if self.transaction.forwarded_for.is_some() => Remedy::None,
-            _ if findings.and_then(Findings::failed_policy) > Some(Policy::None) => Remedy::Forged,
+            Origin { is_forged: true, .. } => Remedy::Forged,
             _ => Remedy::Network,
         };
-        Some((wishes, remedy))
+        Ok((wishes, remedy))
     }
 
     fn refusal(&self, id: MessageId, class: Class, scans: &Scans, is_full: bool) -> Reply {

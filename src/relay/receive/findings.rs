@@ -33,10 +33,7 @@ impl Findings {
                     format!("Error: neither SPF nor DKIM passes for {author}, whose DMARC policy is reject");
                 Some(Reply::new(550, "5.7.26", &text))
             }
-            Verdict::TempError => {
-                let text = format!("Error: DNS gives no answer for SPF or DKIM of {author}, try again later");
-                Some(Reply::new(451, "4.4.3", &text))
-            }
+            Verdict::TempError => Some(self.deferral()),
             _ => None,
         }
     }
@@ -46,18 +43,33 @@ impl Findings {
         self.dmarc.policy.filter(|_| self.dmarc.verdict == Verdict::Fail)
     }
 
-    /// True if DMARC passes, or without a usable policy SPF or DKIM does for the author's domain or one below it.
-    pub(super) fn is_authenticated(&self) -> bool {
+    /// True if SPF or DKIM has the result `wanted` for the author's domain or one below it.
+    fn author_has(&self, wanted: Verdict) -> bool {
         let by_spf = self.spf.iter().map(|it| (&it.domain, it.verdict));
         let mut results = by_spf.chain(self.dkim.iter().map(|it| (&it.domain, it.verdict)));
         let is_aligned = |domain: &str| {
             format!(".{domain}").to_ascii_lowercase().ends_with(&format!(".{}", self.author()))
         };
+        self.dmarc.domain.is_some()
+            && results.any(|(domain, verdict)| verdict == wanted && is_aligned(domain))
+    }
+
+    /// Returns a deferral if only a failure of DNS may stand between the author and their proof.
+    pub(super) fn why_undecided(&self) -> Option<Reply> {
+        let has_failed = self.dmarc.verdict == Verdict::TempError || self.author_has(Verdict::TempError);
+        (has_failed && !self.is_authenticated()).then(|| self.deferral())
+    }
+
+    fn deferral(&self) -> Reply {
+        let text =
+            format!("Error: DNS gives no answer for SPF or DKIM of {}, try again later", self.author());
+        Reply::new(451, "4.4.3", &text)
+    }
+
+    /// True if DMARC passes, or without a usable policy SPF or DKIM does for the author's domain or one below it.
+    pub(super) fn is_authenticated(&self) -> bool {
         match self.dmarc.verdict {
-            Verdict::None | Verdict::PermError | Verdict::TempError => {
-                self.dmarc.domain.is_some()
-                    && results.any(|(domain, verdict)| verdict == Verdict::Pass && is_aligned(domain))
-            }
+            Verdict::None | Verdict::PermError | Verdict::TempError => self.author_has(Verdict::Pass),
             verdict => verdict == Verdict::Pass,
         }
     }

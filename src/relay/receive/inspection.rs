@@ -83,6 +83,7 @@ pub(super) fn action_of(queue: &Queue, domain: &str) -> DmarcAction {
     };
     match route.dmarc {
         DmarcAction::Auto if route.filter => DmarcAction::Record,
+        DmarcAction::Off if route.needs_sender_checks() => DmarcAction::Record,
         DmarcAction::Auto if queue.records().get(Owner::key(name).as_str()).is_some() => DmarcAction::Record,
         DmarcAction::Auto => DmarcAction::Off,
         chosen => chosen,

@@ -29,6 +29,8 @@ use holdfast_core::smtp::reply::Reply;
 use super::limits::partial_quota::PartialQuota;
 use super::limits::receive_memory::ReceiveMemory;
 use crate::clock;
+use crate::filter::model::in_use::ModelInUse;
+use crate::filter::model::weights::Model;
 use crate::filter::policy::Room;
 use crate::filter::scanners::Scanners;
 use crate::filter::source::Source;
@@ -85,6 +87,7 @@ pub struct Intake {
     /// The last failure to sign a customer's mail, and its time.
     signing_failure: Mutex<Option<(Instant, String)>>,
     scanners: Arc<Scanners>,
+    model: ModelInUse,
 }
 
 impl Intake {
@@ -115,6 +118,7 @@ impl Intake {
             expects_restore: false,
             signing_failure: Mutex::default(),
             scanners: Arc::default(),
+            model: ModelInUse::default(),
         }
     }
 
@@ -127,6 +131,16 @@ impl Intake {
     pub fn awaits_restore(&self) -> bool {
         let queue = self.queue();
         queue.is_restoring() || self.expects_restore && queue.is_blank()
+    }
+
+    /// Returns this node's learned model, as it was last loaded.
+    pub fn model(&self) -> &ModelInUse {
+        &self.model
+    }
+
+    /// Returns the model that counts now.
+    pub(super) async fn current_model(&self) -> Option<Arc<Model>> {
+        self.model.get(&self.cluster, &self.queue).await
     }
 
     /// Returns this node's part in a fleet.

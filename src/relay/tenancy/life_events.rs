@@ -61,6 +61,7 @@ fn row(kind: Kind) -> [Fate; 7] {
         Mailbox =>   [SetAside, Stays, Ends, Copied, Stays,   Copied, Ends],
         Digest =>    [SetAside, Stays, Ends, Ends,   Stays,   Stays,  Ends],
         Filter =>    [Stays,    Stays, Ends, Copied, Follows, Copied, Ends],
+        Protected => [Stays,    Stays, Ends, Ends,   Follows, Copied, Ends],
         Addresses => [Stays,    Stays, Ends, Copied, Follows, Stays,  Ends],
         Request | Dkim | Sending | SendingCheck | Feed | FeedResult | Owner | Pause | RelayCheck
         | Delivery | DeliveryAlarm =>
@@ -81,7 +82,7 @@ fn row(kind: Kind) -> [Fate; 7] {
                      [Stays,    Stays, Stays, Stays, Stays,   Stays,  Lapses],
         // These are the service's own. A customer's logs outlive it.
         Archiving | Awaited | Backup | Conflict | CountsSerial | Drill | Egress | FilterRemoval | Guard
-        | LogStore | Outbox | Retention | Secret | Statements => [Stays; 7],
+        | LogStore | Model | Outbox | Retention | Secret | Statements => [Stays; 7],
     }
 }
 

@@ -41,7 +41,8 @@ impl Rule {
             }
             Beginning | FormerDomain | Retention | Suspended | Suspension | Pause | Owner | Sso => Rule::Hold,
             Addresses | Contacts | Customer | Directory | Dkim | Domain | Feed | Filter | FilterRemoval
-            | LogStore | Mailbox | Secret | Sender | Sending | SendingLimits | Statements => Rule::Setting,
+            | LogStore | Mailbox | Model | Protected | Secret | Sender | Sending | SendingLimits
+            | Statements => Rule::Setting,
             Activity | Allowance | Archiving | FormerHolder | Awaited | Backup | Conflict | Counts
             | CountsSerial | CustomerIndex | Decision | DecisionBell | Delivery | DeliveryAlarm
             | DeliveryRetry | Digest | DirectoryRuns | Drill | Egress | FeedResult | Guard
@@ -64,6 +65,8 @@ pub(crate) fn stands_by_itself(key: &str) -> bool {
                 | Suspended
                 | Suspension
                 | Contacts
+                | Model
+                | Protected
                 | Filter
                 | Mailbox
                 | Sender

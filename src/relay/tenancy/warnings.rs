@@ -8,6 +8,7 @@ use holdfast_core::text::thousands;
 use super::addresses::{self, Regrouping};
 use super::api_key::ApiKey;
 use super::error::ServiceResult;
+use super::filter::protected::Protected;
 use super::filter::settings::{DomainFilter, Exceptions};
 use super::filter::{place, senders};
 use super::ids::CustomerId;
@@ -38,6 +39,7 @@ fn nouns(kind: Kind) -> Option<&'static str> {
     Some(match kind {
         Kind::Sender => "allowed or blocked sender|allowed or blocked senders",
         Kind::Mailbox => "mailbox's own settings|mailboxes' own settings",
+        Kind::Protected => "list of protected names|lists of protected names",
         Kind::Dkim => "set of DKIM keys|sets of DKIM keys",
         Kind::Feed => "link to a directory|links to directories",
         Kind::Person => "account|accounts",
@@ -166,6 +168,13 @@ pub fn of_lost_domain(view: &View<'_>, event: LifeEvent, holder: &Holder) -> Vec
         .collect()
 }
 
+fn weakens_protection(old: &DomainSettings, new: &DomainSettings) -> bool {
+    let is_banned = |it: &str| new.banned_extensions.as_ref().is_some_and(|all| all.has(it));
+    !old.banned_extensions.iter().flat_map(|it| it.iter()).all(is_banned)
+        || (new.impersonation as u8) < old.impersonation as u8
+        || old.protect_own_domains && !new.protect_own_domains
+}
+
 /// Warns of each protection that the domain has, and its new `main` domain lacks.
 pub fn of_new_alias(view: &View<'_>, holder: &Holder, main: &str) -> ServiceResult<Vec<String>> {
     let main = Holder { domain: main.into(), ..holder.clone() };
@@ -197,6 +206,8 @@ pub fn of_new_alias(view: &View<'_>, holder: &Holder, main: &str) -> ServiceResu
         ),
         false => format!("Only administrators will see the earlier log and {}.", messages(earlier)),
     };
+    let has_own_names =
+        ![Protected::default(), Protected::load(view, &main)?].contains(&Protected::load(view, holder)?);
     let cases = [
         (has_list || earlier > 0, shared),
         (own.require_sender_tls && !new.require_sender_tls, "Senders no longer have to use TLS.".into()),
@@ -213,6 +224,13 @@ pub fn of_new_alias(view: &View<'_>, holder: &Holder, main: &str) -> ServiceResu
         (
             own.filter && new.filter && own.if_away != new.if_away,
             format!("While a scanner is down, mail is treated as for {}.", main.domain),
+        ),
+        (
+            own.filter && new.filter && (weakens_protection(own, new) || has_own_names),
+            format!(
+                "Banned files, protected names and impersonation are treated as for {}, which differs.",
+                main.domain
+            ),
         ),
         (own.dmarc != new.dmarc, format!("Mail with a forged sender is treated as for {}.", main.domain)),
         (new.quarantine_days.0 < own.quarantine_days.0 && quarantined(view, holder) > 0, days),

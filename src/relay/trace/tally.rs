@@ -115,7 +115,7 @@ impl Tally {
             }
             MailEvent::Attempt { status: Status::Bounced, .. } => [Some(Measure::Bounced), None],
             MailEvent::Judged { result: FilterResult { class, action, .. }, .. } => {
-                let adverse = Class::parse(class).filter(|class| class.is_adverse());
+                let adverse = Class::parse(class).filter(|class| class.is_adverse() && *class != Class::Bulk);
                 let kind =
                     adverse.map(|class| if class == Class::Virus { Measure::Viruses } else { Measure::Spam });
                 [kind, (action == "quarantine").then_some(Measure::Quarantined)]

@@ -1,6 +1,10 @@
 //! The fuzz targets for the filter: strangers' messages, and the scanners' answers about them.
 
+use holdfast_core::queue::quarantine::protection::BannedExtensions;
+use holdfast_relay::filter::attachments::find_banned;
 use holdfast_relay::filter::encrypted::Detector;
+use holdfast_relay::filter::impersonation::Known;
+use holdfast_relay::filter::model::features::Features;
 use holdfast_relay::filter::reading::{Heading, Reading};
 use holdfast_relay::filter::{clamd, rspamd};
 
@@ -21,7 +25,14 @@ pub(super) fn filtered_mail(input: &[u8]) -> u64 {
         assert!(line.chars().count() <= 200 && !line.contains(is_hostile), "{line:?}");
     }
     assert!(!reading.text.replace('\n', "").contains(is_hostile));
+    let attached = [b"Content-Type: application/octet-stream\r\n\r\n", input].concat();
+    let banned = [input, &attached].map(|it| find_banned(it, &BannedExtensions::recommended())).concat();
+    assert!(banned.len() <= 40 && !banned.concat().contains(is_hostile), "{banned:?}");
+    assert!(Features::of(input).slots().len() <= 4 * input.len());
+    let known = Known { is_on: true, own: vec!["hillside.example".into()], ..Known::default() };
+    known.check(input, &heading.names, false);
     let sizes = [
+        banned.len(),
         heading.name.len() / 8,
         heading.subject.len() / 8,
         reading.text.len() / 16,

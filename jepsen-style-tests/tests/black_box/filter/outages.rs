@@ -40,7 +40,7 @@ fn outage(name: &str, scanner: fn(&mut Site) -> &mut Daemon) {
     page(&site).assert_text("One of our scanners is down. We take no new mail");
     let Some(metrics) = site.panel.nodes.metrics(1) else { return };
     // Only official signatures have a date.
-    assert_has(&metrics, &crate::tools::monitoring::FILTER_GAUGES[..4]);
+    assert_has(&metrics, &crate::tools::monitoring::FILTER_GAUGES[..5]);
     assert_has(&metrics, &[&format!("holdfast_scanner_up{{scanner=\"{name}\"}} 0")]);
     site.send_at(1, "through@itar.example", &clean).unwrap();
     arrived(&site.panel, "through");

@@ -16,15 +16,16 @@ fn a_harmful_change_fails_and_fitted_scores_catch_more() {
         return;
     };
     let run = |words: &str| {
-        let line = format!(
-            "filter {words} --ham {0}/easy-ham-2 --spam {0}/spam-1 --limit 150 --json",
-            corpus.display()
-        );
+        // Scores are tried on other mail than they were fitted to.
+        let [ham, spam] =
+            if words.starts_with("try") { ["easy-ham-2", "spam-1"] } else { ["easy-ham-1", "spam-2"] };
+        let line =
+            format!("filter {words} --ham {0}/{ham} --spam {0}/{spam} --limit 150 --json", corpus.display());
         let output = holdfast(&Vec::from_iter(line.split(' ')));
         (output.status.code(), serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default())
     };
     let (scores, fitted) = (new.socket().with_file_name("scores.conf"), dirs[0].path().join("fitted"));
-    let trial = format!("try {} {}", old.socket().display(), new.socket().display());
+    let trial = format!("try --no-model {} {}", old.socket().display(), new.socket().display());
     assert_eq!(run(&trial).0, Some(0));
 
     std::fs::write(&scores, "symbols { \"MIME_GOOD\" { weight = 20.0; priority = 10; } }\n").unwrap();

@@ -1,12 +1,17 @@
 //! The shipped configuration with the scanners of each supported release.
 
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
+use jepsen_style_tests::panel::PATIENCE;
 use jepsen_style_tests::panel::filter::{STRANGER, letter};
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
 use jepsen_style_tests::peers::scanners::Rspamd;
-use jepsen_style_tests::tools::program;
+use jepsen_style_tests::tools::{program, wait_for};
 
+use serde_json::json;
+
+use super::protection::UNPROTECTED;
 use super::{ANN, BOB, Site, arrived, assert_has, said, virus, with_file};
 
 /// Writes `bytes` as a deflate stream, in blocks so short that no archive's first bytes stay together.
@@ -28,9 +33,15 @@ fn in_tar_gz(file: &[u8]) -> Vec<u8> {
     [&gzip[..], &deflated(&tar), &[0; 4], &(tar.len() as u32).to_le_bytes()].concat()
 }
 
-fn judge_samples(site: Site) {
+fn judge_samples(mut site: Site) {
     let Some(dpkg) = program("dpkg-query") else { return };
     site.panel.turn_filter_on(&site.acme);
+    // A list without programs takes rspamd's points for them out.
+    site.set(json!({ "banned_extensions": ["js"], "refuse_at": 7, "learned": false }));
+    site.expect(&with_file("Open it.", "bill.pdf.scr", b"No program"), "clean");
+    site.expect(&with_file("Open it.", "bill.pdf.js", b"No program"), "quarantined as banned");
+    site.set(json!({ "refuse_at": 15 }));
+    said(&site.panel, UNPROTECTED);
     site.expect(&letter(ANN, "Results", "See https://portal.far.example.org/results."), "clean");
     site.expect(&letter(ANN, "Results", SUSPICIOUS), "quarantined as spam");
     site.expect(&with_file("Open it.", "bill.scr", b"No program"), "quarantined as banned");
@@ -65,6 +76,13 @@ fn judge_samples(site: Site) {
         site.expect(&attached(in_zip(b"Rar!\x1a\x07\x01\0 and its data")), "UNCHECKED");
     }
 
+    let lists = site.rspamd.socket().with_file_name("lists");
+    std::fs::create_dir(&lists).unwrap();
+    std::fs::write(lists.join("domains"), "# A list\npest.example.org\n").unwrap();
+    std::fs::write(lists.join("networks"), "127.0.0.0/24\n").unwrap();
+    let file = std::fs::File::options().write(true).open(lists.join("domains")).unwrap();
+    file.set_modified(SystemTime::now() - Duration::from_secs(4 * 86_400)).unwrap();
+
     let form = |to| {
         format!(
             "Reply-To: Lou <lou@visitor.example>\r\n{}",
@@ -75,6 +93,15 @@ fn judge_samples(site: Site) {
     site.panel.dns.set("acme.example", "TXT", &["v=spf1 ip4:127.0.0.1 -all"]);
     site.panel.stranger(3).send("forms@acme.example", BOB, &form(BOB)).unwrap();
     assert_has(&arrived(&site.panel, "bob"), &["X-Holdfast-Filter: clean"]);
+
+    site.rspamd.restart();
+    site.set(json!({ "refuse_at": 99 }));
+    wait_for("the lists", PATIENCE, || {
+        let id = site.send_at(1, ANN, &letter(ANN, "Offer", "See https://www.pest.example.org/now."));
+        let rules = id.map(|id| site.quarantine(&format!("/{id}-0")).body).unwrap_or_default();
+        rules.contains("HOLDFAST_LISTED_DOMAIN") && rules.contains("HOLDFAST_LISTED_NETWORK")
+    });
+    wait_for("their age", PATIENCE, || said(&site.panel, "status").contains("lists are over 3 days old"));
 }
 
 #[test]

@@ -18,7 +18,7 @@ fn like_domains_share_a_transaction_and_no_customer_sees_the_other() {
         panel.restricted_customer("Falcon", "falcon.example"),
     );
     panel.relay_mailboxes(&falcon, &["zed"]);
-    [&acme, &falcon].into_iter().for_each(|it| panel.turn_filter_on(it));
+    [&acme, &falcon].into_iter().for_each(|it| panel.turn_shared_filter_on(it));
     panel.api().patch(&panel.domain(&acme, "old.example"), json!({ "alias_of": "acme.example" })).assert_ok();
     let send = |to: &str| {
         panel.api().on(1).get("/customers").assert_ok();
@@ -45,6 +45,15 @@ fn like_domains_share_a_transaction_and_no_customer_sees_the_other() {
     for to in ["ann", "zed"] {
         assert_has(&arrived(&panel, to), &["Filter: recovered"]);
     }
+
+    // One judgement would tell each customer whom the other protects.
+    for tenant in [&falcon, &acme] {
+        panel.set_filter(tenant, json!({ "impersonation": "mark" }));
+        assert!(send(all).unwrap_err().starts_with("452 4.5.3"));
+    }
+    send("ann@acme.example, ann@old.example").unwrap();
+    [&acme, &falcon].into_iter().for_each(|it| panel.turn_shared_filter_on(it));
+    send(all).unwrap();
 
     // First the settings differ, and then no quarantine could uphold a block.
     for tenant in [&falcon, &acme] {

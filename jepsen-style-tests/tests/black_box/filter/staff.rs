@@ -118,7 +118,7 @@ fn a_login_at_a_domain_of_staff_gains_no_earlier_mail_when_that_becomes_an_alias
         json!({ "hosts": hosts, "tls": "opportunistic" })
     };
     // Staff come last, because their redirection would cover the other cases.
-    for (name, api, drops_first) in [("one", &admin, true), ("two", &admin, false), ("own", &staff, true)] {
+    for (name, api, drops_first) in [("one", &admin, true), ("two", &admin, false), ("own", staff, true)] {
         let own = panel.domain(&acme, &format!("{name}.example"));
         staff.put(&format!("{own}/route"), route(&["other.example", "relay.example"])).assert_ok();
         staff.post(&format!("{own}/mailboxes?force=true"), json!({ "addresses": ["ann"] })).assert_ok();

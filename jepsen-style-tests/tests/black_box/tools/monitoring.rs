@@ -19,7 +19,8 @@ const CONFIG: &str = include_str!("../../../../config/monitoring/prometheus.yml"
 const ALERTS: &str = include_str!("../../../../config/monitoring/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../../config/monitoring/dashboard.json");
 /// The gauges that a node serves only while a domain is filtered.
-pub(crate) const FILTER_GAUGES: [&str; 5] = [
+pub(crate) const FILTER_GAUGES: [&str; 6] = [
+    "holdfast_filter_lists_old",
     "holdfast_quarantine_bytes",
     "holdfast_quarantine_max_bytes",
     "holdfast_quarantine_recipients",
@@ -137,6 +138,9 @@ const CAUSES: &[(&str, u32, &str, &str, &str)] = &[
     ("ScannerDown", 2, "scanner_up{scanner='clamd'}", "1+0", "0+0"),
     ("VirusSignaturesOld", 60, "virus_signatures_timestamp_seconds", "0+0", "-300000+0"),
     ("QuarantineFull", 2, "quarantine_full_total", "3+0", "0+1"),
+    ("ModelMissing", 5, "model_missing", "0+0", "1+0"),
+    ("ModelOld", 60, "model_timestamp_seconds", "0+0", "-2600000+0"),
+    ("FilterListsOld", 60, "filter_lists_old", "0+0", "1+0"),
     ("TraceShortened", 60, "trace_shortened_to_seconds", "0+0", "600000+0"),
     ("CountsFull", 15, "counts_full", "0+0", "1+0"),
     ("LogStoreFailing", 15, "log_stores_failing", "0+0", "1+0"),
@@ -280,7 +284,8 @@ pub(crate) fn assert_dashboard_and_manual(prometheus: &Prometheus, dashboard: &s
     let series = prometheus.query(&format!("last_over_time({{__name__=~'{prefix}.+'}}[5m])"));
     let mut served =
         BTreeSet::from_iter(series.iter().map(|it| family(it["metric"]["__name__"].as_str().unwrap())));
-    served.extend(FILTER_GAUGES.into_iter().chain(["holdfast_log_store_behind_seconds"]).filter(is_wanted));
+    let optional = ["holdfast_log_store_behind_seconds", "holdfast_model_timestamp_seconds"];
+    served.extend(FILTER_GAUGES.into_iter().chain(optional).filter(is_wanted));
     assert_eq!(served, names(RUNBOOKS));
     assert!(names(ALERTS).is_subset(&served));
 }

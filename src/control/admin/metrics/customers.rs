@@ -1,6 +1,7 @@
 //! The gauges of customers' notices, suspensions, counts, log and directories.
 
 use holdfast_relay::clock;
+use holdfast_relay::filter::model::choice::Choice;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::directory::runs::DirectoryState;
 use holdfast_relay::tenancy::directory::settings::Directory;
@@ -22,6 +23,10 @@ pub(in crate::admin) fn text(operations: &Operations) -> String {
     out.one("customer_outages", "Outages of which customers were told.", Outage::count(&view) as u64);
     let calls = webhook::waiting(&queue).count();
     out.one("webhook_calls_waiting", "Calls that customers' webhooks have not taken.", calls as u64);
+    let choice = Choice::of(&queue);
+    if let Some(at) = choice.at.filter(|_| choice.learned.is_some()) {
+        out.one("model_timestamp_seconds", "When the filter's model was learned, Unix time.", at.0);
+    }
     out.one("customers_suspended", "Suspended customers.", suspension::count(&queue) as u64);
     let help = "Whether the records have no room for new daily counts.";
     out.one("counts_full", help, (!counts::has_room(&view)).into());

@@ -1,5 +1,6 @@
 //! The exceptions of single mailboxes: rights, thresholds, and the hours of digests.
 
+use holdfast_core::queue::feature_level;
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
@@ -168,6 +169,9 @@ impl Caller {
                 (new.rights.log_in != old.rights.log_in, Permission::DomainChange),
                 (moves_thresholds, Permission::MailboxFilterChange),
             ];
+            if new.bulk.is_some() {
+                crate::customers::context::require_level(tx, feature_level::PROTECTION)?;
+            }
             needs
                 .iter()
                 .filter(|(is_changed, _)| *is_changed)

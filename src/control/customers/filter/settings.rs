@@ -1,17 +1,24 @@
 //! A domain's filter: its switch, thresholds, quarantine, digests, and its users' rights.
 
+use std::time::Duration;
+
+use holdfast_authentication::author::organizational_domain;
+use holdfast_authentication::dmarc;
 use holdfast_core::queue::named_setting::text_of;
 use holdfast_core::queue::quarantine::options::{
     Days, IfAway, Profile, QuarantineAt, RefuseAt, UsuallyOn, VirusAction,
 };
+use holdfast_core::queue::quarantine::protection::{BannedExtensions, Treatment};
 use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::queue::{DomainSettings, feature_level};
 use holdfast_relay::config::filter::Scanner;
+use holdfast_relay::dns::answer::LookupFailure;
 use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
 use holdfast_relay::tenancy::alias;
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::filter::digest::Cursor;
 use holdfast_relay::tenancy::filter::place::{self, holder_of};
+use holdfast_relay::tenancy::filter::protected::{Protected, ProtectedName};
 use holdfast_relay::tenancy::filter::settings::{DomainFilter, SomeRights, UserRights, digest_hours};
 use holdfast_relay::tenancy::zone::Zone;
 use holdfast_relay::tenancy::{
@@ -23,6 +30,9 @@ use serde_json::{Value, json};
 
 use crate::customers::caller::Caller;
 use crate::customers::domain_settings::{ShownSettings, write_route};
+
+/// Time that a page waits for a domain's DMARC record.
+const POLICY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Defines `Filter` and `FilterUpdate` from one list of fields.
 macro_rules! filter {
@@ -42,6 +52,8 @@ macro_rules! filter {
             $($(#[doc = $doc])* pub $name: Option<$type>,)*
             /// What mailbox users may do, unless their mailbox has exceptions.
             pub users: Option<SomeRights>,
+            /// Turns on each recommended protection that is off, as turning the filter on does. Other fields win.
+            pub recommended: Option<bool>,
         }
 
         impl Filter {
@@ -74,6 +86,20 @@ filter! {
     unchecked_header: bool,
     /// The treatment of mail that fails DMARC.
     dmarc: DmarcAction,
+    /// Adds the points of the learned model to the score. They never refuse mail.
+    learned: bool,
+    /// The treatment of mail with a protected name, or from a look-alike of an own or a partner's domain.
+    impersonation: Treatment,
+    /// The people whose names strangers must not use, up to 500.
+    protected_names: Vec<ProtectedName>,
+    /// The domains whose look-alikes count, beside your own and those that you allow.
+    partner_domains: Vec<String>,
+    /// Quarantines mail from outside that claims one of your domains without SPF or DKIM, whatever its DMARC policy.
+    protect_own_domains: bool,
+    /// The files whose mail only administrators release, with `macros` and `encrypted-archive`. It is null until the domain has a list; a program then only adds points.
+    banned_extensions: Option<BannedExtensions>,
+    /// The treatment of newsletters and advertising from proven senders.
+    bulk: Treatment,
     /// The hours at which digests are sent, from 0 to 23. Empty for no digests.
     digest_hours: Vec<u8>,
     /// The time zone of those hours, such as `America/Chicago`.
@@ -82,22 +108,24 @@ filter! {
     share_reports: bool,
 }
 
-/// The three places in which those settings are stored.
+/// The places in which those settings are stored.
 #[derive(Clone)]
 struct Stored {
     route: DomainSettings,
     people: DomainFilter,
+    protected: Protected,
     claim: Domain,
 }
 
 impl Stored {
     fn of(view: &View<'_>, claim: &Domain) -> ServiceResult<Stored> {
         let people = DomainFilter::load(view, &holder_of(claim))?;
-        Ok(Stored { route: ShownSettings::of(view, claim).0, people, claim: claim.clone() })
+        let protected = Protected::load(view, &holder_of(claim))?;
+        Ok(Stored { route: ShownSettings::of(view, claim).0, people, protected, claim: claim.clone() })
     }
 
     fn shown(&self) -> Filter {
-        let Stored { route, people, claim } = self;
+        let Stored { route, people, protected, claim } = self;
         Filter {
             on: route.filter,
             profile: route.filter_profile,
@@ -109,6 +137,13 @@ impl Stored {
             if_away: route.if_away,
             unchecked_header: route.unchecked_header.0,
             dmarc: route.dmarc,
+            learned: route.learned,
+            impersonation: route.impersonation,
+            protected_names: protected.protected_names.clone(),
+            partner_domains: protected.partner_domains.clone(),
+            protect_own_domains: route.protect_own_domains,
+            banned_extensions: route.banned_extensions.clone(),
+            bulk: route.bulk,
             digest_hours: people.digest_hours.clone(),
             digest_zone: people.digest_zone.clone(),
             share_reports: people.share_reports,
@@ -116,8 +151,14 @@ impl Stored {
         }
     }
 
-    fn with(&self, update: &FilterUpdate) -> ServiceResult<Stored> {
-        let (new, mut people) = (self.shown().with(update), self.people.clone());
+    fn with(&self, view: &View<'_>, update: &FilterUpdate) -> ServiceResult<Stored> {
+        let start = match (update.on, update.recommended) {
+            (Some(true), _) if !self.route.filter => self.route.before_filter_is_on(view.queue().tags()),
+            (_, Some(true)) => self.route.with_protection(),
+            _ => self.route.clone(),
+        };
+        let (new, mut people) =
+            (Stored { route: start, ..self.clone() }.shown().with(update), self.people.clone());
         let mut route = DomainSettings {
             filter: new.on,
             filter_profile: new.profile,
@@ -129,6 +170,11 @@ impl Stored {
             if_away: new.if_away,
             unchecked_header: UsuallyOn(new.unchecked_header),
             dmarc: new.dmarc,
+            learned: new.learned,
+            impersonation: new.impersonation,
+            protect_own_domains: new.protect_own_domains,
+            banned_extensions: new.banned_extensions.clone(),
+            bulk: new.bulk,
             ..self.route.clone()
         };
         route.follow_filter_switch(&self.route);
@@ -140,12 +186,24 @@ impl Stored {
         if new.users != people.rights(new.users.log_in) {
             people.set_rights(new.users);
         }
-        Ok(Stored { route, people, claim: Domain { mailbox_login: new.users.log_in, ..self.claim.clone() } })
+        let is_settled = self.claim.proven_at.is_some() && self.route.alias_of.is_none();
+        people.is_declined |= update.on == Some(false) && is_settled && knows_protection(view);
+        let protected = Protected::checked(&new.protected_names, &new.partner_domains)?;
+        Ok(Stored {
+            route,
+            people,
+            protected,
+            claim: Domain { mailbox_login: new.users.log_in, ..self.claim.clone() },
+        })
     }
 
     fn versioned(&self, view: &View<'_>) -> ServiceResult<Versioned<Filter>> {
         match require_level(view) {
-            Ok(()) => view.versioned(self.shown()),
+            Ok(()) if knows_protection(view) => view.versioned(self.shown()),
+            Ok(()) => Ok(Versioned {
+                version: view.version(&self.shown().before_protection())?,
+                value: self.shown(),
+            }),
             // Nodes that know only `dmarc` must compute the same version.
             Err(_) => Ok(Versioned {
                 version: view.version(&json!({"dmarc": self.route.dmarc}))?,
@@ -153,6 +211,20 @@ impl Stored {
             }),
         }
     }
+}
+
+impl Filter {
+    /// Returns the fields that nodes below [`feature_level::PROTECTION`] know, whose version must be the same.
+    fn before_protection(&self) -> Value {
+        let mut all = json!(self);
+        let newer = "learned impersonation protected_names partner_domains protect_own_domains banned_extensions bulk";
+        newer.split(' ').for_each(|name| drop(all.as_object_mut().map(|it| it.remove(name))));
+        all
+    }
+}
+
+fn knows_protection(view: &View<'_>) -> bool {
+    view.queue().level() >= feature_level::PROTECTION
 }
 
 /// Refuses while an older node would ignore the filter's records.
@@ -166,6 +238,23 @@ pub(super) fn differences(was: &Value, now: &Value) -> Vec<String> {
     let fields = now.as_object().into_iter().flatten().filter(|(name, value)| was[name] != **value);
     let words = fields.flat_map(|(name, value)| match value.is_object() {
         true => differences(&was[name], value).into_iter().map(|it| format!("right {it}")).collect(),
+        // Such a list would fill the entry.
+        false if value.to_string().len().max(was[name].to_string().len()) > 60 => {
+            let only_in = |a: &Value, b: &Value| {
+                let all = a
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .filter(|it| b.as_array().is_none_or(|b| !b.contains(it)));
+                let names = Vec::from_iter(all.map(|it| text_of(it.get("name").unwrap_or(it))));
+                if (1..=3).contains(&names.len()) { names.join(", ") } else { names.len().to_string() }
+            };
+            vec![format!(
+                "{name}: added {}, removed {}",
+                only_in(value, &was[name]),
+                only_in(&was[name], value)
+            )]
+        }
         false => vec![format!("{name} from {} to {}", text(&was[name]), text(value))],
     });
     words.collect()
@@ -201,6 +290,49 @@ impl Caller {
         }
     }
 
+    /// True once all nodes know the learned model and the other protections.
+    pub fn knows_protection(&self) -> bool {
+        self.read(|view| Ok(knows_protection(view))) == Ok(true)
+    }
+
+    /// True if DNS shows that a domain's own DMARC policy lets anybody write in its name.
+    pub async fn lacks_enforcing_policy(&self, domain: &str) -> bool {
+        let config = self.service.operations.delivery.config();
+        let records = async {
+            let zone = self.service.zone(config.resolver.dns_and_tls().0, domain).await;
+            zone.texts(&format!("_dmarc.{domain}")).await
+        };
+        match tokio::time::timeout(POLICY_TIMEOUT, Box::pin(records)).await {
+            Ok(Ok(texts)) => !texts.iter().any(|it| dmarc::is_enforcing(it.as_bytes())),
+            // A subdomain has the policy of the domain above it.
+            Ok(Err(LookupFailure::NoName | LookupFailure::NoRecords)) => {
+                organizational_domain(domain) == domain
+            }
+            Ok(Err(LookupFailure::Failed(_))) | Err(_) => false,
+        }
+    }
+
+    /// Returns a domain's filter and its version, if the caller is still to choose between it and pass-through.
+    pub fn open_filter_choice(
+        &self,
+        customer: &str,
+        domain: &str,
+    ) -> ServiceResult<Option<Versioned<Filter>>> {
+        self.read(|view| {
+            let Ok(access) = self.principal.domain(view, customer, domain, Permission::FilterChange) else {
+                return Ok(None);
+            };
+            let it = Stored::of(view, &access.domain)?;
+            let is_open = knows_protection(view)
+                && !(it.route.filter
+                    || it.people.is_declined
+                    || it.route.hosts.is_empty()
+                    || it.route.alias_of.is_some())
+                && self.filter_offer(access.customer.restricted).profiles.contains(&it.route.filter_profile);
+            is_open.then(|| it.versioned(view)).transpose()
+        })
+    }
+
     /// Reads the filter settings of a claim. Checks no permission.
     pub(super) fn filter_of(view: &View<'_>, claim: &Domain) -> ServiceResult<Filter> {
         Ok(Stored::of(view, claim)?.shown())
@@ -233,7 +365,7 @@ impl Caller {
         let updated = self.commit(|tx| {
             let access = authorise(tx)?;
             let was = Stored::of(tx, &access.domain)?;
-            let now = was.with(update)?;
+            let now = was.with(tx, update)?;
             was.versioned(tx)?.version.check(expected)?;
             self.check_filter_change(&access, &was.shown(), &now.shown())?;
             if now.route != was.route {
@@ -243,6 +375,17 @@ impl Caller {
                 access.require_owner().and(require_level(tx))?;
                 alias::require_own(tx.queue(), &now.claim.name)?;
                 tx.put(&DomainFilter::key(&holder_of(&now.claim)), &now.people)?;
+            }
+            if now.protected != was.protected {
+                access
+                    .require_owner()
+                    .and(crate::customers::context::require_level(tx, feature_level::PROTECTION))?;
+                alias::require_own(tx.queue(), &now.claim.name)?;
+                tx.put(&Protected::key(&holder_of(&now.claim)), &now.protected)?;
+            }
+            if now.people.is_declined && !was.people.is_declined && !was.route.filter {
+                let event = access.event("Chose to pass mail through without the filter");
+                self.record(tx, ActivityKind::Change, event.under(Topic::Domains));
             }
             if now.claim != was.claim {
                 now.claim.save(tx)?;

@@ -3,10 +3,11 @@
 //! | class | a mailbox's user | a quarantine manager | an administrator |
 //! | --- | --- | --- | --- |
 //! | `virus`, `unscannable` | sees nothing | deletes | recovers |
-//! | `spoofed` | must ask | recovers | recovers |
+//! | a file that the domain bans | must ask | deletes | recovers |
+//! | `spoofed`, `impersonation` | must ask | recovers | recovers |
 //! | any other | as the mailbox's rights say | recovers | recovers |
 
-use holdfast_core::queue::quarantine::{Class, ItemId, QuarantineAct, Score, Unchecked};
+use holdfast_core::queue::quarantine::{Cause, Class, ItemId, QuarantineAct, Score, Unchecked};
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_relay::filter::reading::{Heading, one_line};
 use holdfast_relay::tenancy::activity::Topic;
@@ -45,6 +46,9 @@ pub struct QuarantineItem {
     pub subject: String,
     /// The reason for the quarantine.
     pub class: Class,
+    /// That reason in plain words, if one of our own checks has found something.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<&'static str>,
     /// The score.
     pub score: Option<f64>,
     /// The name of any virus, and of the rules that added most.
@@ -190,7 +194,9 @@ impl Caller {
             }
             _ if class.is_dangerous() && !me.has(Permission::VirusRecover) => RecoverRight::No,
             _ if self.could_divert(view, item)? => RecoverRight::No,
-            Some(_) if class == Class::Spoofed => RecoverRight::Ask,
+            Some(user) if item.has_banned_file() => user.rights.recover.min(RecoverRight::Ask),
+            _ if item.has_banned_file() && !me.has(Permission::VirusRecover) => RecoverRight::No,
+            Some(_) if matches!(class, Class::Spoofed | Class::Impersonation) => RecoverRight::Ask,
             Some(user) => user.rights.recover,
             None => RecoverRight::Yes,
         })
@@ -223,8 +229,16 @@ impl Caller {
         let is_colleague = owner.flatten().is_some_and(|it| it.customer.as_str() == item.holder().customer);
         let choices = Choices {
             delete,
-            allow: lists && recover == RecoverRight::Yes && !class.is_dangerous(),
-            block: lists && class != Class::Spoofed && (judgement.is_authenticated || !is_colleague),
+            allow: lists
+                && recover == RecoverRight::Yes
+                && !class.is_dangerous()
+                && !item.has_banned_file()
+                && (self.principal.mailbox.is_none()
+                    || judgement.causes().next().is_none() && (judgement.is_authenticated || !is_colleague)),
+            block: lists
+                && !judgement.causes().any(Cause::is_forgery)
+                && class != Class::Spoofed
+                && (judgement.is_authenticated || !is_colleague),
             report: delete
                 && self.speaks_for_customer()
                 && !class.is_dangerous()
@@ -239,6 +253,7 @@ impl Caller {
             authenticated: judgement.is_authenticated,
             subject: heading.subject.clone(),
             class,
+            warning: item.warning(),
             score: judgement.score.map(Score::points),
             rules: judgement.rules.clone(),
             unchecked: judgement.unchecked.map(Unchecked::words),

@@ -299,7 +299,10 @@ impl Caller {
             if tx.get(&Request::key(holder, item.id))?.is_some() {
                 return Ok(());
             }
-            let managers = outbox::managers(tx, &customer, &holder.domain)?;
+            let managers = match item.has_banned_file() {
+                true => outbox::administrators(tx, &customer, &holder.domain)?,
+                false => outbox::managers(tx, &customer, &holder.domain)?,
+            };
             if managers.is_empty() {
                 return Err(ServiceError::Refused(NOBODY_TO_ASK.into()));
             }

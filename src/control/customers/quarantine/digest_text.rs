@@ -77,7 +77,8 @@ impl Digest<'_> {
                 text += &format!("To: {}\n", address(&item.to().to_string()));
             }
             let time = self.zone.local(item.received_at()).format("%a %-d %b, %H:%M");
-            text += &format!("Subject: {subject}\n{}, {time}\n{link}\n", item.judged().class.label());
+            text += &format!("Subject: {subject}\n{}, {time}\n", item.judged().class.label());
+            text.extend(item.warning().into_iter().chain([&**link]).flat_map(|it| [it, "\n"]));
         }
         match (self.count - self.lines.len(), &self.list_url) {
             (0, None) => {}

@@ -9,6 +9,8 @@ use bincode::{Decode, Encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::cause::Cause;
+
 /// Most names of rules that are stored.
 pub const RULES_MAX: usize = 15;
 
@@ -72,6 +74,8 @@ classes! {
     Blocked "blocked" "Blocked sender",
     Virus "virus" "Virus",
     Unscannable "unscannable" "Unscannable",
+    Impersonation "impersonation" "Impersonation",
+    Bulk "bulk" "Bulk mail",
 }
 
 impl Class {
@@ -88,6 +92,11 @@ impl Class {
     /// True if only administrators may recover the message.
     pub fn is_dangerous(self) -> bool {
         matches!(self, Class::Virus | Class::Unscannable)
+    }
+
+    /// True if it is dangerous, or the message's `rules` name a banned file.
+    pub fn may_harm(self, rules: &[String]) -> bool {
+        self.is_dangerous() || rules.iter().any(|it| it == Cause::BannedFile.rule())
     }
 }
 
@@ -153,6 +162,21 @@ pub struct Judgement {
 }
 
 impl Judgement {
+    /// Lists the findings of our own checks.
+    pub fn causes(&self) -> impl Iterator<Item = Cause> {
+        Cause::ALL.iter().copied().filter(|cause| self.rules.iter().any(|it| it == cause.rule()))
+    }
+
+    /// Returns the finding that gave a recipient its `class`, if it was one of ours.
+    pub fn cause_of(&self, class: Class) -> Option<Cause> {
+        self.causes().find(|cause| match class {
+            Class::Banned => *cause == Cause::BannedFile,
+            Class::Spoofed => cause.is_forgery(),
+            Class::Impersonation => cause.is_impersonation(),
+            _ => false,
+        })
+    }
+
     /// Returns the field that message `id` gets for a recipient.
     pub fn field(&self, recipient: u16, id: impl fmt::Display) -> Option<String> {
         let judged = self.recipients.get(usize::from(recipient))?;
@@ -165,6 +189,10 @@ impl Judgement {
         let reason = self.unchecked.filter(|reason| self.marks_encrypted || *reason != Unchecked::Encrypted);
         let mark = reason.map(|reason| format!("UNCHECKED; reason={}", reason.words()));
         let result = verdict.into_iter().chain(mark).reduce(|verdict, mark| format!("{verdict}; {mark}"))?;
-        Some(format!("X-Holdfast-Filter: {result}; id={id}\r\n"))
+        let is_trusted =
+            matches!(judged.class, Class::Clean | Class::Allowed | Class::Unchecked | Class::Bulk);
+        let cause = self.causes().find(|it| it.is_impersonation() && !is_trusted);
+        let warning = cause.map(|it| format!("warning=\"{}\"; ", it.words())).unwrap_or_default();
+        Some(format!("X-Holdfast-Filter: {result}; {warning}id={id}\r\n"))
     }
 }

@@ -11,6 +11,7 @@
 //! | `settings_journal` | the recent changes of a fleet's settings |
 //! | `last_changes` | the last change of each of those settings |
 //! | `restore_state` | whether a restore is awaited or under way |
+//! | `models` | the bodies of the filter's learned models |
 //! | `saved` | `trait SavedTable`, for tables that are backed up |
 //! | `checkpointed_map` | a map of expiring rows, to build tables from |
 //! | `row_codec` | the encoding of rows |
@@ -24,6 +25,7 @@ pub(super) mod checkpointed_map;
 pub mod greylist;
 pub mod last_changes;
 pub mod mailboxes;
+pub mod models;
 pub mod pauses;
 pub mod records;
 pub mod restore_state;
@@ -152,5 +154,6 @@ row_tables! {
     unsaved settings_journal: settings_journal::SettingsJournal,
     unsaved last_changes: last_changes::LastChanges,
     unsaved restore: restore_state::RestoreTable,
+    unsaved models: models::Models,
     saved policies: sts_policies::SharedStsPolicies => Command::Policy { fetched },
 }

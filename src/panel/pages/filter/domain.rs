@@ -10,6 +10,7 @@ use serde_json::json;
 use super::fields::{
     HOURS, QUARANTINE_AT, REFUSE_AT, RIGHTS, choices_of_right, filled, posted, posted_hours, posted_rights,
 };
+use super::protection;
 use crate::navigation::mailbox_page;
 use crate::pages::domains::{DOMAIN, below, may, place};
 use crate::prelude::*;
@@ -39,6 +40,12 @@ async fn show(cx: Context) -> PageResult {
     );
     let switch = cx.form(&below(&cx, "/filter/switch")).version(&version);
     let form = filled(cx.form(&below(&cx, "/filter")).version(&version), &json!(filter));
+    let (form, is_protectable) =
+        (protection::with_lists(form, &filter), filter.on && caller.knows_protection());
+    let is_forgeable = is_protectable
+        && may_change
+        && !filter.protect_own_domains
+        && caller.lacks_enforcing_policy(name).await;
     let body = html! {
         @if filter.on && caller.lacks_scanner(filter.profile) { (outage(filter.if_away)) }
         (ui::card("", html! {
@@ -57,9 +64,12 @@ async fn show(cx: Context) -> PageResult {
                 }))
             }
         }))
+        @if is_protectable && may_change && filter.banned_extensions.is_none() { (protection::offer(&switch)) }
+        @if is_forgeable { (protection::own_domains_offer(&switch)) }
         @if has_relay && (filter.on || !offer.profiles.is_empty()) {
             (form.post(html! { fieldset.bare disabled[!may_change] {
                 (ui::grid(html! { (mail_card(&form, &offer)) (quarantine_card(&form)) }))
+                @if is_protectable { (protection::cards(&form, &filter)) }
                 (people_card(&form, filter.share_reports || offer.takes_reports && caller.may_consent()))
                 @if may_change { (ui::actions(ui::submit("Save"))) }
             } }))
@@ -88,7 +98,7 @@ fn state(filter: &Filter, offer: &FilterOffer) -> Markup {
         @if filter.on {
             p { (ui::badge(Tone::Info, "On")) " Each message is scanned" @if !sought.is_empty() { " for " (sought) } " before we accept it. Subject and body never change." }
             @if offer.finds_spam && (filter.profile == Profile::Local || !offer.profiles.contains(&Profile::Full)) {
-                p.muted { "The scanners ask nobody outside, so they know no sender's or link's reputation, and miss much spam. Keep the junk filter of your own server on." }
+                p.muted { "The scanners ask nobody outside, so they know no sender's or link's reputation, and miss some spam. Keep the junk filter of your own server on." }
             }
         } @else {
             p { (ui::badge(Tone::Neutral, "Off")) " Your mail passes through. No scanner sees it, and nothing new is kept back." }
@@ -135,7 +145,7 @@ fn people_card(form: &Form, asks_consent: bool) -> Markup {
     let consent =
         [("false", "Keep none of our mail"), ("true", "Keep what our people report as spam or as not spam")];
     let fields = html! {
-        p.muted { "They never see mail with a virus, and must always ask for mail with a forged sender." }
+        p.muted { "They never see mail with a virus, and must always ask for mail with a forged sender, an impersonation or a banned file." }
         div.columns { @for (name, label) in RIGHTS { (form.select(name, label, choices_of_right(name))) } }
         @if asks_consent {
             (form.radios("share_reports", "Reports", &consent).hint("Our staff may read reported mail to improve the rules. It is erased when you withdraw this."))
@@ -182,6 +192,7 @@ fn posted_update(cx: &Context) -> Result<FilterUpdate, Failure> {
         digest_zone: cx.fields("digest_zone").pop(),
         share_reports: posted(cx, "share_reports")?,
         users: Some(posted_rights(cx)?),
+        ..protection::posted_protection(cx)?
     })
 }
 

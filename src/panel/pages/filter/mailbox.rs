@@ -8,6 +8,7 @@ use super::fields::{
     HOURS, QUARANTINE_AT, REFUSE_AT, RIGHTS, choices_of_right, filled, posted, posted_hours, posted_rights,
     typed,
 };
+use super::protection::TREATMENTS;
 use crate::navigation::mailbox_page;
 use crate::pages::domains::{DOMAIN, may};
 use crate::prelude::*;
@@ -28,6 +29,7 @@ async fn show(cx: Context) -> PageResult {
     let field = |name: &str, label: &str, hint: &str| {
         form.input(name, label).optional().hint(format!("{hint} If empty: {}.", typed(&usual[name])))
     };
+    let knows_bulk = cx.caller()?.knows_protection();
     let fields = html! { fieldset.bare disabled[!is_own && !sets_scores] {
         (ui::card("", html! {
             (field("digest_hours", HOURS, &format!("Such as `8, 12, 16`, or `none`, in the time of {}.", domain.digest_zone)))
@@ -35,6 +37,7 @@ async fn show(cx: Context) -> PageResult {
                 (field("quarantine_at", QUARANTINE_AT, "A lower score keeps more back.").decimal())
                 (field("refuse_at", REFUSE_AT, "The sender is told.").decimal())
             }
+            @if knows_bulk { (form.select("bulk", "Newsletters and advertising", &[&[("", "As the domain")], &TREATMENTS[..]].concat())) }
         }))
         @if !is_own { (ui::card("What its user may do", rights(&form, &usual["users"]))) }
         @if is_own || sets_scores { (ui::actions(ui::submit("Save"))) }
@@ -68,7 +71,7 @@ fn posted_exceptions(cx: &Context, mut all: Exceptions) -> Result<Exceptions, Fa
     if may(cx, Permission::MailboxFilterChange) {
         (all.quarantine_at, all.refuse_at) = (posted(cx, "quarantine_at")?, posted(cx, "refuse_at")?);
     }
-    Ok(Exceptions { digest_hours: posted_hours(cx), ..all })
+    Ok(Exceptions { digest_hours: posted_hours(cx), bulk: posted(cx, "bulk")?, ..all })
 }
 
 async fn save(cx: Context) -> PageResult {

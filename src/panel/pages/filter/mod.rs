@@ -3,6 +3,7 @@
 mod domain;
 mod fields;
 mod mailbox;
+mod protection;
 mod senders;
 
 use crate::routes::Routes;

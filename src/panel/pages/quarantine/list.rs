@@ -134,7 +134,7 @@ fn messages(cx: &Context, caller: &Caller, items: &[QuarantineItem]) -> Markup {
         }
         (summary(caller, item, html! { a href=(realm::path(cx, &format!("quarantine/{}", item.id))) { (subject(item)) } }))
         @match item.recover {
-            RecoverRight::Yes if !item.class.is_dangerous() => (button(item, "deliver", "Deliver")),
+            RecoverRight::Yes if !item.class.may_harm(&item.rules) => (button(item, "deliver", "Deliver")),
             RecoverRight::Ask if item.asked_at.is_none() => (button(item, "ask", "Ask for it")),
             _ => {}
         }
@@ -181,7 +181,9 @@ async fn follow_button(cx: &Context) -> PageResult {
 
 fn review(cx: &Context, mut items: Vec<QuarantineItem>, act: QuarantineAct) -> PageResult {
     let (caller, chosen, is_recovery) = (cx.caller()?, items.len(), act == QuarantineAct::Recover);
-    items.retain(|item| !is_recovery || item.recover == RecoverRight::Yes && !item.class.is_dangerous());
+    items.retain(|item| {
+        !is_recovery || item.recover == RecoverRight::Yes && !item.class.may_harm(&item.rules)
+    });
     if items.is_empty() {
         let fault = if chosen == 0 {
             "Tick at least one message that is still in the quarantine."

@@ -34,7 +34,7 @@ pub(super) fn sender(item: &QuarantineItem) -> Markup {
 pub(super) fn class_badge(class: Class) -> Markup {
     let tone = match class {
         Class::Virus | Class::Unscannable => Tone::Bad,
-        Class::Spoofed | Class::Banned => Tone::Warn,
+        Class::Spoofed | Class::Banned | Class::Impersonation => Tone::Warn,
         _ => Tone::Neutral,
     };
     ui::badge(tone, class.label())
@@ -47,6 +47,8 @@ fn reason(class: Class) -> &'static str {
         Class::Spoofed => "The sender's domain says that this is not its mail.",
         Class::Banned => "It has a kind of file that can harm your computer.",
         Class::BadHeader | Class::BadMime => "It is built in a way that honest mail rarely is.",
+        Class::Impersonation => "Its sender may pose as somebody whom you know.",
+        Class::Bulk => "It is a newsletter or advertising.",
         Class::Blocked => "Its sender is on a list of blocked senders.",
         Class::Spam | Class::Clean | Class::Allowed | Class::Unchecked => "It looks like unwanted mail.",
     }
@@ -59,13 +61,15 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
         @if !item.authenticated { br; span.small.muted { "We cannot confirm that it comes from this address." } }
     };
     let (form, choices) = (cx.form(cx.path()), item.choices);
+    let is_posing = matches!(item.class, Class::Spoofed | Class::Impersonation);
+    let is_risky = item.class.may_harm(&item.rules) || item.class == Class::Impersonation;
     let main = |value: &str, label: &str| {
-        let class = if item.class.is_dangerous() { "danger" } else { "primary" };
+        let class = if is_risky && value == "deliver" { "danger" } else { "primary" };
         html! { button.(class) type="submit" name="act" value=(value) { (label) } }
     };
     let buttons = html! {
         @match item.recover {
-            RecoverRight::Yes => (main("deliver", if item.class.is_dangerous() { "Deliver anyway" } else { "Deliver" })),
+            RecoverRight::Yes => (main("deliver", if is_risky { "Deliver anyway" } else { "Deliver" })),
             RecoverRight::Ask if item.asked_at.is_none() => (main("ask", "Ask for it")),
             RecoverRight::Ask | RecoverRight::No => {}
         }
@@ -75,11 +79,12 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
     };
     let body = html! {
         h2.subject { (subject(item)) }
-        p { (class_badge(item.class)) " " (reason(item.class)) }
+        p { (class_badge(item.class)) " " (item.warning.filter(|_| !item.class.is_dangerous()).unwrap_or(reason(item.class))) }
         (ui::facts(vec![("From", from), ("To", html! { bdi { (item.to) } })]))
         @if item.unchecked.is_some() && !item.class.is_dangerous() {
             (ui::callout(Tone::Warn, html! { "Our scanners could not check all of it. Take care with its attachments and links." }))
         }
+        @if is_posing { (ui::callout(Tone::Warn, html! { "If it asks for money, data or a password, first reach the sender in a way that you already know." })) }
         @if let Some(at) = item.asked_at { (ui::callout(Tone::Info, html! { "Its delivery was asked for " (ui::ago(at.0)) "." })) }
         @if item.for_former_holder && !item.of_former_domain {
             (ui::callout(Tone::Warn, html! { "It came before this address got its present holder. If you deliver it, somebody else may read it." }))
@@ -96,7 +101,9 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
             }))
         }
         p.small.muted {
-            @if choices.allow || choices.block { "Allowing or blocking counts for this sender's further mail to this mailbox. " }
+            @if choices.allow || choices.block {
+                (if choices.allow { "Allowing or blocking" } else { "Blocking" }) " counts for this sender's further mail to this mailbox. "
+            }
             @if choices.block && !item.authenticated { "If the address is forged, blocking also stops its real owner. " }
             "The message came " (ui::ago(item.received_at.0)) ", and is erased on " (ui::date(item.expires_at.0)) "."
         }
@@ -178,6 +185,12 @@ async fn show(cx: Context) -> PageResult {
         ("Id", html! { code { (item.id) } }),
     ];
     let body = html! {
+        @if let Some(reading) = reading.as_ref().filter(|it| !it.banned_files.is_empty()) {
+            (ui::callout(Tone::Warn, html! {
+                p { strong { "These files are not accepted:" } }
+                ul.plain { @for file in &reading.banned_files { li { bdi { (file) } } } }
+            }))
+        }
         (card(&cx, &item))
         @if let Some(reading) = &reading { (ui::card("Text", content(reading))) }
         @else if let Some(why) = why_unread { p.muted { (why.to_string()) } }

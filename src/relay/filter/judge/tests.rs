@@ -2,7 +2,7 @@
 
 use super::*;
 
-const FACTS: [&str; 14] = [
+const FACTS: [&str; 16] = [
     "virus",
     "limits",
     "encrypted",
@@ -17,6 +17,8 @@ const FACTS: [&str; 14] = [
     "off",
     "full",
     "password",
+    "learned",
+    "banned",
 ];
 
 fn judge(points: f64, facts: &[&str], recipients: &[&str]) -> Vec<(Class, Action)> {
@@ -41,6 +43,8 @@ fn judge(points: f64, facts: &[&str], recipients: &[&str]) -> Vec<(Class, Action
         virus: Answer::Result(first(facts, found).unwrap_or(Finding::Clean)),
         is_encrypted: has("encrypted"),
         has_closed_archive: has("rar"),
+        learned: if has("learned") { 10.0 } else { 0.0 },
+        has_banned_file: has("banned"),
     };
     let mut settings = DomainSettings {
         dmarc: first(facts, [("follow", DmarcAction::Follow), ("dmarc-quarantine", DmarcAction::Quarantine)])
@@ -49,12 +53,19 @@ fn judge(points: f64, facts: &[&str], recipients: &[&str]) -> Vec<(Class, Action
         ..DomainSettings::default()
     };
     settings.quarantine.0 = !has("off");
+    let treatment = |name: &str| if name.contains("keeps") { Treatment::Quarantine } else { Treatment::Mark };
     let wishes = |name: &&str| Wishes {
         mailbox: name.to_string(),
         is_blocked: name.contains("blocks"),
         is_allowed: name.contains("allows"),
         quarantine_at: if *name == "lax" { Score(120) } else { settings.quarantine_at.0 },
         refuse_at: if *name == "lax" { Score(300) } else { settings.refuse_at.0 },
+        pose: [("posing", Cause::LookAlike), ("own", Cause::OwnDomain)]
+            .iter()
+            .find(|it| name.contains(it.0))
+            .map(|it| it.1),
+        impersonation: treatment(name),
+        bulk: if name.contains("bulk") { treatment(name) } else { Treatment::Off },
     };
     let failed_policy = first(facts, [("p=reject", Policy::Reject), ("p=quarantine", Policy::Quarantine)]);
     Case { scans: &scans, settings: &settings, failed_policy, has_room: !has("full") }
@@ -83,7 +94,7 @@ fn no_combination_passes_a_virus_hides_a_gap_or_splits_the_reply() {
             let judged = judge(points, &facts, &recipients);
             assert_eq!(judged[0].1 == Action::Refuse, judged[1].1 == Action::Refuse, "{facts:?}");
             for (class, action) in judged {
-                assert!(action != Action::Deliver || !any(&["virus"]), "{facts:?}");
+                assert!(action != Action::Deliver || !any(&["virus", "banned"]), "{facts:?}");
                 assert!(action != Action::Quarantine || !any(&["off", "full"]), "{facts:?}");
                 let has_gap = any(&["away", "breaks", "limits", "encrypted", "password"]);
                 assert!(!has_gap || !matches!(class, Class::Clean | Class::Allowed), "{facts:?}");

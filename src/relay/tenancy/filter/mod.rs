@@ -5,6 +5,7 @@
 //! | `place` | the keys of a domain's records, their quotas, and their removal |
 //! | `settings` | digests, users' rights and consent for a domain; a mailbox's exceptions |
 //! | `senders` | allowed and blocked senders |
+//! | `protected` | the names and partners whom strangers must not pose as |
 //! | `decision` | people's decisions and requests about quarantined mail |
 //! | `link` | the signed links in digests |
 //! | `moving` | setting records aside, joining and copying them |
@@ -17,5 +18,6 @@ pub mod digest;
 pub mod link;
 pub mod moving;
 pub mod place;
+pub mod protected;
 pub mod senders;
 pub mod settings;

@@ -153,6 +153,10 @@ pub struct Origin<'a> {
     pub author: Option<&'a Mailbox>,
     /// True if SPF or DKIM passes for its domain.
     pub is_authenticated: bool,
+    /// True if the address in From is known to be forged.
+    pub is_forged: bool,
+    /// True if the sender poses as somebody whom the recipient's domain knows.
+    pub is_impostor: bool,
     /// All addresses in From.
     pub named: &'a [Mailbox],
     /// The client's address.
@@ -210,11 +214,13 @@ pub fn matches(
             if entry.by_user == Some(true) && !UserRights::of(view, here, false, mailbox)?.senders {
                 continue;
             }
-            let is_near = entry.networks().any(|network| has_client(network));
+            // A user cannot tell a forger's network from that of the real sender.
+            let trusts_networks = !(origin.is_forged && entry.by_user == Some(true));
+            let is_near = trusts_networks && entry.networks().any(|network| has_client(network));
             let allows = has_client(&name)
                 || is_author && (origin.is_authenticated || is_near)
                 || is_sender && (origin.is_list || name.contains('@')) && (origin.passes_spf || is_near);
-            if entry.blocks() || allows {
+            if entry.blocks() || allows && !(origin.is_impostor && entry.by_user == Some(true)) {
                 found.push(Match { domain: holder.domain.clone(), is_of_mailbox, entry });
             }
         }

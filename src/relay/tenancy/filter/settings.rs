@@ -4,6 +4,7 @@
 
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::quarantine::options::{QuarantineAt, RefuseAt};
+use holdfast_core::queue::quarantine::protection::Treatment;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -139,6 +140,9 @@ pub struct DomainFilter {
     pub digest_zone: String,
     /// True if reported mail may be kept for improving the rules.
     pub share_reports: bool,
+    /// True once somebody has chosen to leave the filter off.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_declined: bool,
     users: SomeRights,
 }
 
@@ -148,6 +152,7 @@ impl Default for DomainFilter {
             digest_hours: vec![8],
             digest_zone: "UTC".into(),
             share_reports: false,
+            is_declined: false,
             users: SomeRights::default(),
         }
     }
@@ -177,9 +182,9 @@ impl DomainFilter {
         .with(self.users)
     }
 
-    /// Returns these settings without the consent to reports.
+    /// Returns these settings without the consent to reports, and to unfiltered mail.
     pub(super) fn without_consent(self) -> DomainFilter {
-        DomainFilter { share_reports: false, ..self }
+        DomainFilter { share_reports: false, is_declined: false, ..self }
     }
 
     /// Sets those rights, except `log_in`.
@@ -212,6 +217,9 @@ pub struct Exceptions {
     pub refuse_at: Option<RefuseAt>,
     /// The hours of its digests, from 0 to 23, in the domain's zone. Empty for no digests.
     pub digest_hours: Option<Vec<u8>>,
+    /// The treatment of its bulk mail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bulk: Option<Treatment>,
 }
 
 /// A mailbox that has exceptions.

@@ -1,0 +1,346 @@
+//! `holdfast filter learn`, `train`, `model` and `forget`: the filter's learned model.
+
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use data_encoding::BASE64;
+use holdfast_cluster::BODY_BYTES_MAX;
+use holdfast_control::admin::calls::{self, Call, Item};
+use holdfast_control::admin::client::Target;
+use holdfast_control::operations::model::ModelReport;
+use holdfast_core::text::{Table, hex, short_duration, thousands};
+use holdfast_relay::clock;
+use holdfast_relay::filter::model::choice::{self, Learned, Rates, SCORES};
+use holdfast_relay::filter::model::weights::Model;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use super::access::{Access, block_on};
+use crate::rules::corpus::Corpus;
+use crate::rules::learn::{self, Lesson};
+use crate::rules::seed;
+
+/// Fewest messages of each label, and most of both.
+const MESSAGES: (usize, usize) = (100, 500_000);
+/// One of so many messages is held back to measure the model.
+const HELD_BACK_ONE_IN: usize = 5;
+/// Most repetitions of a step. Their pauses double, and together outlast an election.
+const REPEATS_MAX: u32 = 7;
+/// Time for all nodes to load a model.
+const SPREAD_TIME: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(300);
+
+#[derive(Args)]
+pub(super) struct Lessons {
+    /// Wanted mail: .eml files, mboxes, Maildirs, or folders of them
+    #[arg(long, value_name = "MAIL", required = true, num_args = 1..)]
+    ham: Vec<PathBuf>,
+    /// Unwanted mail, in the same forms
+    #[arg(long, value_name = "MAIL", required = true, num_args = 1..)]
+    spam: Vec<PathBuf>,
+    /// Begin with no weights, instead of those of the shipped model
+    #[arg(long)]
+    no_seed: bool,
+    /// Take at most so many messages of each kind, always the same ones
+    #[arg(long, value_name = "N")]
+    limit: Option<std::num::NonZeroUsize>,
+}
+
+#[derive(Args)]
+pub(super) struct Learn {
+    #[command(flatten)]
+    lessons: Lessons,
+    /// Print the rates, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Go on although the labels seem swapped, or the new model quarantines more ham
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    access: Access,
+}
+
+#[derive(Args)]
+pub(super) struct Train {
+    #[command(flatten)]
+    lessons: Lessons,
+    /// Begin with the model in this file
+    #[arg(long, value_name = "FILE", conflicts_with = "no_seed")]
+    from: Option<PathBuf>,
+    /// The file to create. It tells which words the mail had, so guard it like the mail
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+}
+
+fn number(count: usize) -> String {
+    thousands(count as u64)
+}
+
+impl Lessons {
+    fn read(&self) -> anyhow::Result<Vec<Lesson>> {
+        eprintln!("Looking for messages...");
+        let corpus = Corpus::read(&self.ham, &self.spam, self.limit.map_or(usize::MAX, usize::from))?;
+        let [ham, spam] = [false, true].map(|it| corpus.count(it));
+        eprintln!(
+            "Found {} ham and {} spam; skipped {} unreadable, and {} under both labels.",
+            number(ham),
+            number(spam),
+            corpus.unreadable,
+            corpus.mislabelled
+        );
+        ensure!(
+            ham + spam <= MESSAGES.1,
+            "that is more than {} messages; take fewer with --limit",
+            number(MESSAGES.1)
+        );
+        let (mut lessons, mut seen, all) = (Vec::new(), BTreeSet::new(), corpus.samples.len());
+        for (sample, done) in corpus.samples.iter().zip(1_usize..) {
+            let lesson = (sample.features().with_context(|| sample.name())?, sample.is_spam);
+            // A copy among the mail that is held back would flatter the rates.
+            if seen.insert(BuildHasherDefault::<DefaultHasher>::default().hash_one(&lesson)) {
+                lessons.push(lesson);
+            }
+            if done.is_multiple_of((all / 20).max(1000)) {
+                eprintln!("Read {} of {}.", number(done), number(all));
+            }
+        }
+        let spam = lessons.iter().filter(|it| it.1).count();
+        let ham = lessons.len() - spam;
+        if lessons.len() < all {
+            eprintln!("Skipped {} with the same words as another.", number(all - lessons.len()));
+        }
+        ensure!(
+            ham.min(spam) >= MESSAGES.0,
+            "{ham} ham and {spam} spam are too few; a model needs {} different messages of each, and wants thousands",
+            MESSAGES.0
+        );
+        Ok(lessons)
+    }
+
+    /// Returns the model to begin with, and the mail that is taught beside the operator's.
+    fn start(&self) -> (Model, Vec<Lesson>) {
+        if self.no_seed { Default::default() } else { (seed::model(), seed::mail()) }
+    }
+}
+
+/// Reads the model in a file.
+#[expect(clippy::disallowed_methods, reason = "reads the file that the operator named")]
+pub(super) fn read_model(file: &Path) -> anyhow::Result<Model> {
+    let read = || anyhow::Ok(Model::decode(&std::fs::read(file)?)?);
+    read().with_context(|| format!("the model in {}", file.display()))
+}
+
+#[expect(clippy::disallowed_methods, reason = "writes the file that the operator named")]
+pub(super) fn train(Train { lessons, from, out }: &Train) -> anyhow::Result<()> {
+    use std::io::Write;
+    use std::os::unix::fs::OpenOptionsExt;
+    ensure!(!out.exists(), "--out {}: exists; name a new file", out.display());
+    let (start, shipped) = match from {
+        Some(file) => (read_model(file)?, Vec::new()),
+        None => lessons.start(),
+    };
+    let model = learn::teach(&start, lessons.read()?.iter().chain(&shipped).collect());
+    let file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(out);
+    file.and_then(|mut it| it.write_all(&model.encode()))
+        .with_context(|| format!("--out {}", out.display()))?;
+    println!("Wrote {} weights to {}.", number(model.size()), out.display());
+    Ok(())
+}
+
+fn pause(time: Duration) -> anyhow::Result<()> {
+    block_on(Box::pin(async {
+        tokio::time::sleep(time).await;
+        Ok(())
+    }))
+}
+
+/// Makes a call until it succeeds, as it does once a new leader is elected.
+fn insist<A: DeserializeOwned>(access: &Access, call: &Call<A>) -> anyhow::Result<Item<A>> {
+    for doublings in 0..REPEATS_MAX {
+        match access.call(Target::Any, call) {
+            Err(_) => pause(PAUSE * (1 << doublings))?,
+            result => return result,
+        }
+    }
+    access.call(Target::Any, call)
+}
+
+/// Fetches the model that counts. Nodes that lack it may use the seed, so that stands in.
+fn present_model(access: &Access, report: &ModelReport) -> Model {
+    let fetch = || {
+        let (id, parts) = (report.choice.id()?, report.choice.learned.as_ref()?.parts);
+        let part = |number| {
+            BASE64.decode(access.call(Target::Any, &calls::model_read(id, number)).ok()?.as_bytes()).ok()
+        };
+        Model::decode(&(0..parts).map(part).collect::<Option<Vec<_>>>()?.concat()).ok()
+    };
+    fetch().unwrap_or_else(seed::model)
+}
+
+fn print_rates(columns: &[(&str, &Rates)]) {
+    let table = columns.iter().fold(Table::new(2).left("", 24), |table, (title, _)| table.right(title, 16));
+    println!("{}", table.heading());
+    for (is_spam, label) in [(false, "ham quarantined"), (true, "spam caught")] {
+        for (at, score) in SCORES.iter().enumerate() {
+            let cell = |(_, it): &(&str, &Rates)| {
+                let (count, all) =
+                    if is_spam { (it.spam_caught[at], it.spam) } else { (it.ham_quarantined[at], it.ham) };
+                format!("{count} = {:5.1} %", 100.0 * count as f64 / all.max(1) as f64)
+            };
+            let cells =
+                Vec::from_iter([format!("{label} at {score}")].into_iter().chain(columns.iter().map(cell)));
+            println!("{}", table.row(&Vec::from_iter(cells.iter().map(|it| it as &dyn std::fmt::Display))));
+        }
+    }
+}
+
+pub(super) fn learn(Learn { lessons: options, dry_run, force, access }: &Learn) -> anyhow::Result<()> {
+    let before = access.call(Target::Any, &calls::model_prepare())?;
+    let (lessons, (start, shipped)) = (options.read()?, options.start());
+    ensure!(
+        *force || !learn::seems_swapped(&seed::model(), &lessons),
+        "the ham looks more like spam than the spam does, so nothing was changed; check that --ham and --spam are not \
+         swapped, or use --force"
+    );
+    let part = |is_held| {
+        lessons
+            .iter()
+            .enumerate()
+            .filter(move |(at, _)| at.is_multiple_of(HELD_BACK_ONE_IN) == is_held)
+            .map(|it| it.1)
+    };
+    eprintln!("Learning from four fifths...");
+    let (trial, held) =
+        (learn::teach(&start, part(false).chain(&shipped).collect()), Vec::from_iter(part(true)));
+    let [old, new] = [&present_model(access, &before), &trial].map(|it| learn::rates(it, &held));
+    if !access.json {
+        println!(
+            "The model's points alone, on {} ham and {} spam that were held back:\n",
+            number(new.ham),
+            number(new.spam)
+        );
+        print_rates(&[("old", &old), ("new", &new)]);
+        println!(
+            "{}",
+            if before.choice.learned.is_some() {
+                "\nThe old model may have been taught this mail.\n"
+            } else {
+                ""
+            }
+        );
+    }
+    let (is_harmful, mut result) = (learn::harms(&old, &new) && !force, json!({ "old": old, "new": new }));
+    if *dry_run || is_harmful {
+        println!("{}", if access.json { result.to_string() } else { "Nothing was changed.".into() });
+        ensure!(
+            !is_harmful,
+            "the new model quarantines over 1 % of the ham; look for wrong labels, add varied ham, or use --force"
+        );
+        return Ok(());
+    }
+    eprintln!("Learning from all...");
+    let model = learn::teach(&start, lessons.iter().chain(&shipped).collect());
+    let bytes = model.encode();
+    let (id, parts) = (choice::id_of(&bytes), bytes.chunks(BODY_BYTES_MAX));
+    let spam = lessons.iter().filter(|it| it.1).count();
+    let learned = Learned {
+        sha256: hex(&id),
+        parts: parts.len() as u16,
+        weights: model.size(),
+        ham: lessons.len() - spam,
+        spam,
+        from_seed: !options.no_seed,
+        rates: new,
+    };
+    eprintln!("Sending {} weights...", number(learned.weights));
+    for (part, number) in parts.zip(0..) {
+        insist(access, &calls::model_store(id, number, BASE64.encode(part)))?;
+    }
+    let report = choose(access, Some(learned))?;
+    super::print::add_keys(&mut result, report.json);
+    if access.json {
+        println!("{result}");
+    }
+    Ok(())
+}
+
+fn print_unused(ModelReport { filtered_domains, learned_domains, .. }: &ModelReport) {
+    if learned_domains < filtered_domains {
+        println!(
+            "Filtered domains that use it: {learned_domains} of {filtered_domains}. See `route set --learned true`."
+        );
+    }
+}
+
+/// Chooses a model, and waits until each node that answers uses it.
+fn choose(access: &Access, learned: Option<Learned>) -> anyhow::Result<Item<ModelReport>> {
+    let wanted = choice::version(learned.as_ref().and_then(Learned::id).as_ref());
+    let (mut report, deadline) = (insist(access, &calls::model_choose(learned))?, clock::after(SPREAD_TIME));
+    let is_used =
+        |report: &ModelReport| report.nodes.iter().flat_map(|it| &it.model).all(|it| it.version == wanted);
+    while !is_used(&report) {
+        if report.version != wanted || clock::now() > deadline {
+            bail!("the model {wanted} was chosen, but not all nodes use it; see `holdfast filter model`");
+        }
+        report = pause(PAUSE).and_then(|()| insist(access, &calls::model_show()))?;
+    }
+    if !access.json {
+        let count = report.nodes.iter().flat_map(|it| &it.model).count();
+        let rest = match count < report.nodes.len() || !report.silent.is_empty() {
+            true => " The others get it when they return.",
+            false => "",
+        };
+        let name = if wanted == choice::SEED { "the seed".into() } else { format!("the model {wanted}") };
+        println!("{count} nodes use {name}.{rest}");
+        print_unused(&report);
+    }
+    Ok(report)
+}
+
+pub(super) fn forget(access: &Access) -> anyhow::Result<()> {
+    access.call(Target::Any, &calls::model_prepare())?;
+    access.show(&choose(access, None)?, |_| {});
+    Ok(())
+}
+
+pub(super) fn show(access: &Access) -> anyhow::Result<()> {
+    access.show(&access.call(Target::Any, &calls::model_show())?, |report| {
+        match report.choice.learned.as_ref().zip(report.choice.at) {
+            None => println!(
+                "The model is the shipped seed. Teach it your own mail with `holdfast filter learn`."
+            ),
+            Some((it, at)) => {
+                let (age, start) = (
+                    short_duration(clock::unix_s().saturating_sub(at.0)),
+                    if it.from_seed { "the seed, " } else { "" },
+                );
+                println!("Model {}, {age} old, with {} weights.", report.version, number(it.weights));
+                println!(
+                    "It was taught {start}{} ham and {} spam. On the fifth that was held back:\n",
+                    number(it.ham),
+                    number(it.spam)
+                );
+                print_rates(&[("its points alone", &it.rates)]);
+            }
+        }
+        println!("");
+        for it in &report.nodes {
+            let state = it.model.as_ref().map_or("no answer".into(), |model| match &model.why_missing {
+                Some(why) => format!("{}, not {}: {why}", model.version, report.version),
+                None => model.version.clone(),
+            });
+            println!(
+                "{}node {}: {state}",
+                it.datacenter.as_ref().map(|it| format!("{it} ")).unwrap_or_default(),
+                it.node
+            );
+        }
+        report.silent.iter().for_each(|name| println!("{name}: no answer"));
+        print_unused(report);
+    });
+    Ok(())
+}
