@@ -56,6 +56,11 @@ pub(super) struct Endings {
     mailboxes: Vec<(String, Vec<String>)>,
 }
 
+async fn before_servers(service: &Service, typed: &str, new: &[(String, u16)]) -> Result<(), OperationError> {
+    let Ok(domain) = address::domain(typed) else { return Ok(()) };
+    service.before_servers(&domain, new).await.map_err(|why| OperationError::Unavailable(why.to_string()))
+}
+
 /// Takes the steps that must precede `request`.
 pub(super) async fn prepare(service: &Service, request: &Request) -> Result<Endings, OperationError> {
     let (mut edits, mut routes) = (Vec::<(_, &[String], &[String])>::new(), Vec::new());
@@ -73,7 +78,11 @@ pub(super) async fn prepare(service: &Service, request: &Request) -> Result<Endi
             }
             routes.push(domain);
         }
-        Request::RouteSet { domain, .. } => routes.push(domain),
+        Request::RouteSet { domain, to, .. } => {
+            before_servers(service, domain, to).await?;
+            routes.push(domain);
+        }
+        Request::RouteRemove { domain, .. } => before_servers(service, domain, &[]).await?,
         Request::ConfigApply(change) if !change.dry_run => {
             for (domain, (_, edit)) in &change.mailboxes {
                 let names = edit.as_ref().map(|it| (&it.added[..], &it.removed[..]));

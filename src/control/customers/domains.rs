@@ -285,7 +285,14 @@ impl Caller {
         }
         // The change itself refuses a wrong main domain.
         let change = DomainChange { event: DomainEvent::Alias, alias_of: main.map(String::from) };
-        Ok(self.domain_warnings(customer, domain, &change).unwrap_or_default().warnings)
+        let warned = self.domain_warnings(customer, domain, &change);
+        if let Some(main) = main.filter(|_| may_end && warned.is_ok() && self.speaks_for_customer()) {
+            let main =
+                self.read(|view| self.principal.domain(view, customer, main, Permission::DomainChange));
+            let servers = main.map_or(Ok(Vec::new()), |it| self.service.servers_of(&it.domain.name))?;
+            Box::pin(self.service.before_servers(&access.domain.name, &servers)).await?;
+        }
+        Ok(warned.unwrap_or_default().warnings)
     }
 
     /// Changes a domain's settings.
@@ -315,7 +322,7 @@ impl Caller {
         };
         let claim =
             self.read(|view| self.principal.domain(view, customer, domain, Permission::DomainChange))?.domain;
-        let servers = self.servers_of(&claim.name)?;
+        let servers = self.service.servers_of(&claim.name)?;
         let updated = self.commit(|tx| {
             let access = self.principal.domain(tx, customer, domain, Permission::DomainChange)?;
             ShownSettings::of(tx, &access.domain).version(tx, &access.domain)?.check(expected)?;
@@ -361,7 +368,7 @@ impl Caller {
         if !update.settings.0.contains_key("alias_of") {
             return Ok(updated);
         }
-        Box::pin(self.end_logins_by_former_servers(&claim, servers)).await?;
+        Box::pin(self.after_servers(&claim, &servers)).await?;
         self.service.after_dropping(&updated.value.name).await?;
         // The status follows an alias only once that is committed.
         let committed = self.read(|view| {

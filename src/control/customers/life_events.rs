@@ -58,6 +58,26 @@ impl Service {
         Ok(())
     }
 
+    /// Logs out all mailbox users of a domain and its aliases.
+    pub(super) async fn end_all_logins(&self, holder: &Holder) -> ServiceResult<()> {
+        let list = self.read(|view| Ok(view.queue().list_for(&holder.domain).cloned()))?;
+        let names = Vec::from_iter(list.iter().flat_map(|it| it.names()).map(String::from));
+        self.end_logins(holder, &names).await
+    }
+
+    pub(super) fn servers_of(&self, domain: &str) -> ServiceResult<Vec<(String, u16)>> {
+        self.read(|view| Ok(own_route(view, domain).map(|it| it.hosts.clone()).unwrap_or_default()))
+    }
+
+    /// Precedes a change of a domain's servers to `new`. If one goes, the logins end whose links it got.
+    pub async fn before_servers(&self, domain: &str, new: &[(String, u16)]) -> ServiceResult<()> {
+        let drops_one = self.servers_of(domain)?.iter().any(|it| !new.contains(it));
+        match self.holder_of(domain)?.filter(|_| drops_one) {
+            Some(holder) => self.end_all_logins(&holder).await,
+            None => Ok(()),
+        }
+    }
+
     /// Returns a beginning that follows all mail so far.
     pub(super) fn beginning_now(&self) -> Beginning {
         let index = *self.operations.cluster.applied().borrow();
@@ -161,6 +181,12 @@ impl Service {
 
     /// Precedes an operator's `update` of a domain's settings. One that will be refused hides nothing.
     pub async fn before_routing(&self, domain: &str, update: &SettingsPatch) -> Result<(), OperationError> {
+        let unavailable = |why: ServiceError| OperationError::Unavailable(why.to_string());
+        if self.holder_of(domain)?.is_some()
+            && let Ok(new) = self.operations.preview_route(domain, update).await
+        {
+            self.before_servers(domain, &new.hosts).await.map_err(unavailable)?;
+        }
         if !["alias_of", "subaddress_delimiter"].iter().any(|name| update.named.contains_key(*name)) {
             return Ok(());
         }
@@ -172,7 +198,7 @@ impl Service {
         })
         .await
         .map(drop)
-        .map_err(|why| OperationError::Unavailable(why.to_string()))
+        .map_err(unavailable)
     }
 
     /// Precedes a change of a domain's list. Each of the `names` that is not in it yet begins now.

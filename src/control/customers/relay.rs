@@ -183,12 +183,20 @@ impl Caller {
             Some(planned) => Some(Box::pin(planned.run(&self.service.operations)).await),
             None => None,
         };
-        let before = self.servers_of(name)?;
+        let stop = |view: &View<'_>, route: &DomainSettings| {
+            let waiting = waiting_for_change(view, name, route)?;
+            Ok::<_, ServiceError>(
+                check.as_ref().filter(|_| !saving.force).and_then(|it| objection(it, waiting)),
+            )
+        };
+        let before = self.service.servers_of(name)?;
+        if self.speaks_for_customer() && self.read(|view| stop(view, &new_route(view)?))?.is_none() {
+            Box::pin(self.service.before_servers(name, &hosts)).await?;
+        }
         let stopped = self.commit(|tx| {
             let (access, route) = (access(tx)?, new_route(tx)?);
             let waiting = waiting_for_change(tx, name, &route)?;
-            if let Some(why) = check.as_ref().filter(|_| !saving.force).and_then(|it| objection(it, waiting))
-            {
+            if let Some(why) = stop(tx, &route)? {
                 return Ok(Some(why));
             }
             check.as_ref().map(|check| check.store(tx, &access, Some(&route))).transpose()?;
@@ -208,7 +216,7 @@ impl Caller {
         if let Some(why) = stopped.await?.0 {
             return Ok(Saved::Stopped(why));
         }
-        Box::pin(self.end_logins_by_former_servers(&self.read(access)?.domain, before)).await?;
+        Box::pin(self.after_servers(&self.read(access)?.domain, &before)).await?;
         Box::pin(self.confirm_relay(&self.read(access)?)).await?;
         Ok(Saved::Done(Box::new(self.read(|view| self.relay_of(view, &access(view)?))?)))
     }
@@ -227,28 +235,14 @@ impl Caller {
         redirection::set(tx, &holder_of(claim), Some(self.service.beginning_now()))
     }
 
-    /// Lists the servers of a domain. Checks no permission.
-    pub(super) fn servers_of(&self, domain: &str) -> ServiceResult<Vec<(String, u16)>> {
-        self.read(|view| Ok(own_route(view, domain).map(|it| it.hosts.clone()).unwrap_or_default()))
-    }
-
-    /// Logs a domain's users out if the customer has dropped one of the servers `before`, which got their login links.
-    pub(super) async fn end_logins_by_former_servers(
-        &self,
-        claim: &Domain,
-        before: Vec<(String, u16)>,
-    ) -> ServiceResult<()> {
-        let now = self.servers_of(&claim.name)?;
-        match self.speaks_for_customer() && before.iter().any(|it| !now.contains(it)) {
-            true => self.end_all_logins(&holder_of(claim)).await,
+    /// Repeats `before_servers` after the change, for logins that came meanwhile.
+    pub(super) async fn after_servers(&self, claim: &Domain, before: &[(String, u16)]) -> ServiceResult<()> {
+        let now = self.service.servers_of(&claim.name)?;
+        let has_dropped = claim.proven_at.is_some() && before.iter().any(|it| !now.contains(it));
+        match has_dropped && self.speaks_for_customer() {
+            true => self.service.end_all_logins(&holder_of(claim)).await,
             false => Ok(()),
         }
-    }
-
-    async fn end_all_logins(&self, holder: &Holder) -> ServiceResult<()> {
-        let list = self.read(|view| Ok(view.queue().list_for(&holder.domain).cloned()))?;
-        let names = Vec::from_iter(list.iter().flat_map(|it| it.names()).map(String::from));
-        self.service.end_logins(holder, &names).await
     }
 
     /// Ends the redirection of a domain and its aliases, after the logins that staff may have got by it.
@@ -262,7 +256,7 @@ impl Caller {
         if !self.speaks_for_customer() || seen.iter().all(|it| it.0.is_none()) {
             return Ok(());
         }
-        self.end_all_logins(&holder).await?;
+        self.service.end_all_logins(&holder).await?;
         self.change(|tx| {
             if state(tx)? != seen {
                 return Err(ServiceError::Changed);
@@ -307,9 +301,13 @@ impl Caller {
     }
 
     fn redirected_at(&self, view: &View<'_>, access: &DomainAccess) -> ServiceResult<Option<Timestamp>> {
+        // The work for a mere claim must not depend on the aliases of the domain's owner.
+        if !access.is_owner() {
+            return Ok(None);
+        }
         let mut latest = None;
-        for holder in place::family(view, &holder_of(&access.domain)).iter().filter(|_| access.is_owner()) {
-            latest = latest.max(redirection::of(view, holder)?);
+        for holder in place::family(view, &holder_of(&access.domain)) {
+            latest = latest.max(redirection::of(view, &holder)?);
         }
         Ok(latest.and_then(|it| it.time()))
     }

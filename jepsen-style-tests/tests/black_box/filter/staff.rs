@@ -118,14 +118,21 @@ fn a_login_at_a_domain_of_staff_gains_no_earlier_mail_when_that_becomes_an_alias
         json!({ "hosts": hosts, "tls": "opportunistic" })
     };
     // Staff come last, because their redirection would cover the other cases.
-    for (name, api, drops_first) in [("one", &admin, true), ("two", &admin, false), ("own", staff, true)] {
+    for name in ["one", "two", "cli", "removed", "own"] {
+        let api = if name == "own" { staff } else { &admin };
         let own = panel.domain(&acme, &format!("{name}.example"));
         staff.put(&format!("{own}/route"), route(&["other.example", "relay.example"])).assert_ok();
         staff.post(&format!("{own}/mailboxes?force=true"), json!({ "addresses": ["ann"] })).assert_ok();
         staff.patch(&own, json!({ "mailbox_login": true })).assert_ok();
         let intruder = panel.mailbox_user(&format!("ann@{name}.example"));
-        if drops_first {
-            api.put(&format!("{own}/route"), route(&["relay.example"])).assert_ok();
+        let domain = format!("{name}.example");
+        if name == "removed" {
+            panel.nodes.insist(&["route", "remove", &domain]);
+        }
+        match name {
+            "two" => {}
+            "one" | "own" => drop(api.put(&format!("{own}/route"), route(&["relay.example"])).assert_ok()),
+            _ => panel.nodes.set_route(&domain, &["--to", &format!("relay.example:{}", panel.server_port())]),
         }
         api.patch(&own, json!({ "alias_of": "acme.example" })).assert_ok();
         assert!(!intruder.open(&format!("{}/quarantine", acme.path)).body.contains("Biopsy"), "{name}");

@@ -25,6 +25,16 @@ struct World {
     staff: [(Person, Api); 2],
 }
 
+/// One read of the records, as a node logs it.
+#[derive(Debug)]
+struct Work {
+    /// The reader, and the number of records.
+    count: String,
+    /// The lines up to it, from which a failure's request can be told.
+    #[expect(dead_code, reason = "a failure prints it")]
+    context: Vec<String>,
+}
+
 #[test]
 fn a_restricted_customer_is_absent_for_unmarked_staff() {
     let worlds =
@@ -40,7 +50,8 @@ fn a_restricted_customer_is_absent_for_unmarked_staff() {
         assert!(shown > 40);
     }
     let [with, without] = worlds.each_ref().map(World::work_for_unmarked_staff);
-    assert_eq!(with.iter().zip(&without).enumerate().find(|(_, (a, b))| a != b), None);
+    let unequal = Vec::from_iter(with.iter().zip(&without).filter(|(a, b)| a.count != b.count).take(10));
+    assert!(unequal.is_empty(), "{unequal:#?}");
     assert!(with.len() == without.len() && with.len() > 300, "{} and {} reads", with.len(), without.len());
 
     // The control: the same comparison shows a marked person the difference.
@@ -244,9 +255,14 @@ impl World {
     }
 
     /// Returns the number of records that each read for unmarked staff touched, in order.
-    fn work_for_unmarked_staff(&self) -> Vec<String> {
+    fn work_for_unmarked_staff(&self) -> Vec<Work> {
         let log = self.panel.nodes.stderr(1);
-        let lines = log.lines().filter(|line| line.contains(" touched "));
-        lines.filter_map(|line| Some(line.split_once("unmarked-")?.1.into())).collect()
+        let lines = Vec::from_iter(log.lines().map(String::from));
+        let reads = lines.iter().enumerate().filter(|(_, line)| line.contains(" touched "));
+        let work = |(at, line): (usize, &String)| {
+            let context = lines[at.saturating_sub(20)..=at].to_vec();
+            Some(Work { count: line.split_once("unmarked-")?.1.into(), context })
+        };
+        reads.filter_map(work).collect()
     }
 }
