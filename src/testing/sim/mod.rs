@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | `host`, `world`, `chance` | machines, network, time and randomness |
 //! | `relay`, `clients`, `customers`, `record_writers`, `submitters`, `judged_mail`, `sites` | the processes and their addresses |
-//! | `nemesis`, `schedules`, `handoffs`, `outgoing`, `quarantine`, `hold` | random faults and fixed scenarios |
+//! | `nemesis`, `schedules`, `handoffs`, `outgoing`, `quarantine`, `models`, `hold` | random faults and fixed scenarios |
 //! | `mail`, `watch`, `succession`, `judge` | the evidence and its checks |
 //! | `fleet`, `datacenters` | three clusters under the faults of datacenters; their evidence |
 //! | `cost` | the instructions that accepting a message takes |
@@ -23,6 +23,7 @@ mod host;
 mod judge;
 mod judged_mail;
 mod mail;
+mod models;
 mod nemesis;
 mod outgoing;
 mod quarantine;

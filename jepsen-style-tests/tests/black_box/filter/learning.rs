@@ -82,6 +82,23 @@ fn p3_all_nodes_give_equal_points_until_the_model_is_erased() {
 }
 
 #[test]
+fn a_customers_1000_false_reports_change_no_score() {
+    let (panel, acme) = clinic(&["ann"]);
+    panel.nodes.wait_level(PROTECTION_LEVEL);
+    let (admin, filter) =
+        (panel.key(&panel.administrator(&acme), &[]), format!("{}/filter", acme.domain_path));
+    admin.patch(&filter, json!({ "share_reports": true })).assert_ok();
+    let before = score(&panel, 1);
+    for n in 0..1000 {
+        let message = letter(ANN, "Wittigo", &format!("{TAUGHT} {n}"));
+        admin.post(&format!("{filter}/reports"), json!({ "label": "spam", "message": message })).assert_ok();
+    }
+    assert!(files_contain(&panel.nodes.dir().join("corpus"), format!("{TAUGHT} 999").as_bytes()));
+    assert_eq!([1, 2, 3].map(|node| score(&panel, node)), [before; 3]);
+    assert_eq!(report(&panel.nodes)["version"], "seed");
+}
+
+#[test]
 fn bad_lessons_change_nothing() {
     let nodes = Nodes::start_all("127.0.0.1:1");
     nodes.wait_level(PROTECTION_LEVEL);
@@ -150,23 +167,26 @@ fn a_damaged_model_is_not_exported_and_keeps_no_survivor_from_starting() {
 }
 
 #[test]
-fn a_fleet_learns_at_once_and_a_datacenter_that_was_away_fetches_the_model() {
+fn a_fleet_learns_at_once_and_keeps_its_model_through_an_absence_and_a_takeover() {
     let mut fleet = Fleet::start_with(Setup::new(&["la", "lv", "ny"]));
     write_lessons(fleet.nodes("lv").dir());
     fleet.kill("ny");
     let output = learn(fleet.nodes("lv"), ["ham", "spam"], &[]);
     assert_has(&text(&output), &["6 nodes use the model", "The others get it when they return"]);
+    let users = |fleet: &Fleet, at: &str| {
+        let report = report(fleet.nodes(at));
+        assert_ne!(report["version"], "seed");
+        let nodes = report["nodes"].as_array().unwrap();
+        nodes.iter().filter(|it| it["model"]["version"] == report["version"]).count()
+    };
     fleet.restart("ny");
-    wait_for("all nine", PATIENCE, || {
-        let report = report(fleet.nodes("la"));
-        report["nodes"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .filter(|it| it["model"]["version"] == report["version"])
-            .count()
-            == 9
-    });
+    wait_for("all nine", PATIENCE, || users(&fleet, "la") == 9);
+    fleet.wait_well();
+    fleet.kill("la");
+    fleet.take_over("ny", "la");
+    wait_for("the survivors", PATIENCE, || users(&fleet, "ny") == 6);
+    fleet.restart("la");
+    fleet.wait_well();
     assert_has(&fleet.run("ny", "filter forget"), &["9 nodes use the seed"]);
     let has_model = |name: &str| files_contain(&fleet.nodes(name).dir().join("data"), MODEL);
     wait_for("the erasure", PATIENCE, || !fleet.names().iter().any(|it| has_model(it)));
