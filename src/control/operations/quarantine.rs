@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use holdfast_core::queue::quarantine::Cause;
 use holdfast_core::queue::quarantine::protection::BannedExtensions;
+use holdfast_core::queue::quarantine::{Cause, Class};
 use holdfast_core::queue::quarantine::{Entry, Holder, ItemId, Judged, Judgement, Position};
 use holdfast_core::queue::{DomainSettings, Message, MessageId, Queue};
 use holdfast_core::smtp::address::Mailbox;
@@ -36,6 +36,15 @@ impl Item {
     /// True if it has a file that its domain bans, whatever its class.
     pub(crate) fn has_banned_file(&self) -> bool {
         self.judgement().causes().any(|it| it == Cause::BannedFile)
+    }
+
+    /// True if it is kept as forged or as impersonation, or might be but for a block.
+    pub(crate) fn is_kept_as_posing(&self) -> bool {
+        match self.judged().class {
+            Class::Spoofed | Class::Impersonation => true,
+            Class::Blocked => self.judgement().causes().any(|it| it.is_forgery() || it.is_impersonation()),
+            _ => false,
+        }
     }
 
     /// Words the finding of our own checks that gave it its class, or else any other.

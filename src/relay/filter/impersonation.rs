@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_authentication::author::{is_within, organizational_domain};
+use holdfast_authentication::author::{addresses, is_within, organizational_domain};
 use holdfast_core::queue::quarantine::Cause;
 use holdfast_core::smtp::address::Mailbox;
 use unicode_normalization::UnicodeNormalization;
@@ -128,15 +128,18 @@ impl Known {
 
     fn shows_person(&self, start: &[u8], names: &Names, is_authenticated: bool) -> bool {
         let is_ours = |it: &Mailbox| self.is_own(it) || self.is_service(it);
-        if names.named().iter().any(is_ours) && !names.author.as_ref().is_some_and(is_ours) {
+        let shown = shown_author(start);
+        let mut decoded = addresses(shown.as_bytes()).filter_map(|it| Mailbox::parse_international(&it).ok());
+        if !names.author.as_ref().is_some_and(is_ours)
+            && (names.named().iter().any(is_ours) || decoded.any(|it| is_ours(&it)))
+        {
             return true;
         }
         if self.protected.protected_names.is_empty() {
             return false;
         }
         let domain = format!("@{}", names.author.as_ref().map_or("", Mailbox::domain));
-        let shown = shown_author(start).to_lowercase().replace(&domain.to_lowercase(), " ");
-        let shown = Shown::of(&shown);
+        let shown = Shown::of(&shown.to_lowercase().replace(&domain.to_lowercase(), " "));
         let named =
             Vec::from_iter(self.protected.protected_names.iter().filter(|it| shows(&shown, &it.name)));
         let is_theirs =
@@ -208,6 +211,7 @@ mod tests {
             ("Okoye, Miriam <x@far.example>", Some(Cause::ProtectedName)),
             ("x@far.example\r\nFrom: Miriam Okoye", Some(Cause::ProtectedName)),
             ("\"boss@acme.example\" <x@far.example>", Some(Cause::ProtectedName)),
+            ("=?utf-8?q?boss=40acme.example?= <x@far.example>", Some(Cause::ProtectedName)),
             (&format!("{}Ann Lee <x@far.example>", " ".repeat(5000)), Some(Cause::ProtectedName)),
             ("A n n L e e <x@far.example>", Some(Cause::ProtectedName)),
             ("Pedro De La Cruz <x@far.example>", None),

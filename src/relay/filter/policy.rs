@@ -91,6 +91,12 @@ impl DomainPolicy {
         self.settings.impersonation != Treatment::Off || self.settings.protect_own_domains
     }
 
+    /// False for a domain that has none of the protections of feature level 22, and so is judged as before.
+    pub(crate) fn has_protection(&self) -> bool {
+        let settings = &self.settings;
+        settings.learned || settings.banned_extensions.is_some() || settings.needs_sender_checks()
+    }
+
     /// Reads whom it knows, except the service. Its names and partners are still to be decoded.
     pub(crate) fn known(&self, view: &View<'_>) -> (Known, protected::Stored) {
         let own = match CustomerId::parse(&self.holder.customer) {

@@ -339,7 +339,8 @@ impl<'a> Filtering<'a> {
         let wishes = self.transaction.recipients.iter().map(|to| {
             let policy = self.others.get(to.mailbox.domain()).unwrap_or(&self.policy);
             let pose = poses.get(&policy.holder).copied();
-            let origin = Origin { is_impostor: pose.is_some(), ..origin };
+            let is_forged = origin.is_forged && policy.has_protection();
+            let origin = Origin { is_impostor: pose.is_some(), is_forged, ..origin };
             let own = read(self.context, |view| policy.wishes(view, &to.mailbox, &origin))?;
             let bulk = if names.is_bulk && origin.is_authenticated { own.bulk } else { Treatment::Off };
             Some(Wishes { pose, bulk, ..own })

@@ -2,7 +2,7 @@
 
 use jepsen_style_tests::panel::filter::{PROTECTION_LEVEL, STRANGER, letter};
 use jepsen_style_tests::panel::smarthost::OURS;
-use jepsen_style_tests::panel::{Panel, Tenant};
+use jepsen_style_tests::panel::{Browser, Panel, Tenant};
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
 use serde_json::{Value, json};
 
@@ -76,6 +76,45 @@ fn forgeries_are_kept_back_and_no_user_can_allow_one() {
     let form = ann.click(&ann.open("/"), "Senders").form("Allow");
     ann.submit(form.set("sender", "desk@bank.example").with("network", "127.0.0.1")).assert_ok();
     assert_eq!(class(&fate(&panel, &acme, STRANGER, &forged)), "kept as spam");
+}
+
+/// Lets Ann trust this client's network for a sender whom anybody can forge from there.
+fn allow_forger(panel: &Panel) -> Browser {
+    panel.dns.set("_dmarc.bank.example", "TXT", &["v=DMARC1; p=reject"]);
+    let ann = panel.mailbox_user(ANN);
+    let form = ann.click(&ann.open("/"), "Senders").form("Allow");
+    ann.submit(form.set("sender", "desk@bank.example").with("network", "127.0.0.1")).assert_ok();
+    ann
+}
+
+#[test]
+fn an_administrators_allowance_does_not_adopt_a_users_network() {
+    let (panel, acme) = clinic();
+    allow_forger(&panel);
+    let allowance = json!({ "sender": "desk@bank.example", "action": "allow", "network": "192.0.2.0/24" });
+    panel.api().post(&format!("{}/mailboxes/ann/senders", acme.domain_path), allowance).assert_ok();
+    assert_eq!(class(&fate(&panel, &acme, STRANGER, &from("desk@bank.example"))), "kept as spoofed");
+}
+
+#[test]
+fn a_domain_without_the_protections_keeps_its_users_networks() {
+    let (panel, acme) = clinic();
+    said(&panel, UNPROTECTED);
+    panel.set_filter(&acme, json!({ "dmarc": "follow" }));
+    allow_forger(&panel);
+    assert_eq!(class(&fate(&panel, &acme, STRANGER, &from("desk@bank.example"))), "allowed");
+}
+
+#[test]
+fn a_users_block_does_not_let_her_release_a_forgery() {
+    let (panel, acme) = clinic();
+    let ann = allow_forger(&panel);
+    let form = ann.click(&ann.open("/"), "Senders").form("Block");
+    ann.submit(form.set("sender", "desk@bank.example")).assert_ok();
+    panel.api().on(1).get("/customers").assert_ok();
+    let id = panel.stranger(1).send(STRANGER, &format!("{ANN}, {BOB}"), &from("desk@bank.example")).unwrap();
+    let page = ann.open(&format!("{}/quarantine/{id}-0", acme.path));
+    page.assert_text("Blocked sender").assert_text("Ask for it");
 }
 
 #[test]

@@ -103,8 +103,8 @@ impl Caller {
             let list = senders::list(&scope.holder, scope.mailbox.as_deref());
             let entry = |sender: &String| {
                 let earlier = tx.peek(&list.key(sender))?.filter(|_| !drops_networks);
-                let entry = SenderEntry::new(sender, action, network.as_deref(), earlier, tx.now())?;
-                Ok(SenderEntry { by_user: Some(self.principal.mailbox.is_some()), ..entry })
+                let by_user = self.principal.mailbox.is_some();
+                SenderEntry::new(sender, action, network.as_deref(), earlier, tx.now(), by_user)
             };
             let entries = names.iter().map(entry).collect::<ServiceResult<Vec<_>>>()?;
             senders::put(tx, &scope.holder, scope.mailbox.as_deref(), &entries)?;

@@ -196,7 +196,7 @@ impl Caller {
             _ if self.could_divert(view, item)? => RecoverRight::No,
             Some(user) if item.has_banned_file() => user.rights.recover.min(RecoverRight::Ask),
             _ if item.has_banned_file() && !me.has(Permission::VirusRecover) => RecoverRight::No,
-            Some(_) if matches!(class, Class::Spoofed | Class::Impersonation) => RecoverRight::Ask,
+            Some(_) if item.is_kept_as_posing() => RecoverRight::Ask,
             Some(user) => user.rights.recover,
             None => RecoverRight::Yes,
         })

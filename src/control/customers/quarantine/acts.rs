@@ -261,8 +261,8 @@ impl Caller {
         let place =
             network.as_ref().map(|it| format!(", for mail from the network {it}")).unwrap_or_default();
         let earlier = tx.get(&senders::list(holder, Some(mailbox)).key(&sender))?;
-        let entry = SenderEntry::new(&sender, action, network.as_deref(), earlier, tx.now());
-        let entry = entry.map(|it| SenderEntry { by_user: Some(self.principal.mailbox.is_some()), ..it });
+        let by_user = self.principal.mailbox.is_some();
+        let entry = SenderEntry::new(&sender, action, network.as_deref(), earlier, tx.now(), by_user);
         match entry.and_then(|entry| senders::put(tx, holder, Some(mailbox), &[entry])) {
             // A full list must not keep anybody from their mail.
             Err(ServiceError::Refused(why)) => return Ok(format!(" Its sender was not added. {why}")),

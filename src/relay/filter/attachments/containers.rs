@@ -10,7 +10,7 @@ use rawzip::extra_fields::ExtraFieldId;
 use rawzip::{CompressionMethod, ZipArchive};
 
 use super::bytes::{Reader, until_nul, utf16};
-use super::search::{File, HEAD_BYTES, Open, Search};
+use super::search::{File, HEAD_BYTES, Open, Quote, Search};
 
 /// The bytes that a deflate block counts for. Even an empty one has its tables built.
 const BLOCK_BYTES: usize = 512;
@@ -22,6 +22,8 @@ const LOCAL_HEADER: &[u8] = b"PK\x03\x04";
 const TITLE: u64 = 0x0001_8010;
 const DATA: u64 = 0x0006_800f;
 const PROPERTIES: u64 = 0x0006_9005;
+/// The level, id and length before an attribute's value.
+const ATTRIBUTE_HEAD_BYTES: usize = 9;
 
 /// Adds as much of a deflate stream to the file `name` in `out` as the search needs. True at the stream's end.
 fn unpack(search: &mut Search<'_>, name: &str, packed: &mut Reader<'_>, out: &mut Vec<u8>) -> Option<bool> {
@@ -46,14 +48,14 @@ fn unpack(search: &mut Search<'_>, name: &str, packed: &mut Reader<'_>, out: &mu
     }
 }
 
-/// Checks the names of ZIP files that no directory lists, because some programs open them too. Fails if there is one.
-fn zip_without_directory(search: &mut Search<'_>, bytes: &[u8]) -> Option<()> {
+/// Checks the names of ZIP files that no directory lists, because some programs open them too. True if there is one.
+fn check_unlisted(search: &mut Search<'_>, bytes: &[u8]) -> Option<bool> {
     for at in memmem::find_iter(bytes, LOCAL_HEADER) {
         let mut header = Reader(bytes.get(at + 26..).unwrap_or_default());
         let name = header.number(2).zip(header.take(2)).and_then(|(length, _)| header.take(length.min(1024)));
         search.count_file().and(search.check_listed(&until_nul(name.unwrap_or_default())))?;
     }
-    memmem::find(bytes, LOCAL_HEADER).is_none().then_some(())
+    Some(memmem::find(bytes, LOCAL_HEADER).is_some())
 }
 
 /// True if there are more headers outside the listed `files` than these have.
@@ -68,7 +70,9 @@ fn has_unlisted_files(bytes: &[u8], mut files: Vec<(u64, u64)>) -> bool {
 }
 
 pub(super) fn zip(search: &mut Search<'_>, bytes: &[u8], open: Open<'_>) -> Option<()> {
-    let Ok(archive) = ZipArchive::from_slice(bytes) else { return zip_without_directory(search, bytes) };
+    let Ok(archive) = ZipArchive::from_slice(bytes) else {
+        return (!check_unlisted(search, bytes)? || search.quote == Quote::Cut).then_some(());
+    };
     let mut files = Vec::new();
     for header in archive.entries() {
         search.count_file()?;
@@ -107,7 +111,7 @@ pub(super) fn zip(search: &mut Search<'_>, bytes: &[u8], open: Open<'_>) -> Opti
             _ => search.check_listed(name)?,
         }
     }
-    if has_unlisted_files(bytes, files) { zip_without_directory(search, bytes) } else { Some(()) }
+    (!has_unlisted_files(bytes, files) || !check_unlisted(search, bytes)?).then_some(())
 }
 
 /// Reads the header of one member of a gzip file (RFC 1952), and checks its name.
@@ -191,8 +195,12 @@ pub(super) fn tnef(search: &mut Search<'_>, bytes: &[u8], open: Open<'_>) -> Opt
     // Some programs add a line break.
     while reader.0.len() > 2 {
         search.count_file()?;
+        let is_cut = search.quote == Quote::Cut;
+        if is_cut && reader.0.len() < ATTRIBUTE_HEAD_BYTES {
+            break;
+        }
         let (id, length) = reader.take(1).and(reader.number(4)).zip(reader.number(4))?;
-        let value = reader.take(length)?;
+        let value = reader.take(if is_cut { length.min(reader.0.len() as u64) } else { length })?;
         reader.take(2);
         match id {
             TITLE => {

@@ -19,7 +19,7 @@ pub(super) const HEAD_BYTES: usize = 36 << 10;
 /// The kinds that are opened.
 const CONTAINERS: [&str; 6] = ["zip", "gz", "tar", "tnef", "rar", "7z"];
 /// The offset and the bytes that mark a kind, and its usual extension.
-const MARKS: [(usize, &[u8], &str); 22] = [
+const MARKS: [(usize, &[u8], &str); 23] = [
     (0, b"PK\x03\x04", "zip"),
     (0, b"PK\x07\x08PK", "zip"),
     (0, b"\x1f\x8b\x08", "gz"),
@@ -39,7 +39,8 @@ const MARKS: [(usize, &[u8], &str); 22] = [
     (0, b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", "ole"),
     (4, b"1AY&SY", "bz2"),
     (7, b"**ACE**", "ace"),
-    (257, b"ustar", "tar"),
+    (257, b"ustar\0", "tar"),
+    (257, b"ustar  \0", "tar"),
     (0x8001, b"CD001", "iso"),
     (0x8001, b"BEA01", "iso"),
 ];
@@ -58,7 +59,7 @@ pub(super) type Open<'a> = &'a mut dyn FnMut(&mut Search<'_>, File<'_>);
 pub(super) enum Quote {
     No,
     Whole,
-    /// The bounce has only its start, so an archive in it is damaged as a matter of course.
+    /// The bounce has only its start, so a file in it lacks its end as a matter of course.
     Cut,
 }
 
@@ -95,7 +96,9 @@ fn kind_by_content(head: &[u8]) -> Option<&'static str> {
     // A text may begin with these letters too, but has no NUL.
     let is_program = head.starts_with(b"MZ") && head.iter().take(64).any(|it| *it == 0);
     let has = |(at, mark, _): &&(usize, &[u8], &str)| head.get(*at..).is_some_and(|it| it.starts_with(mark));
-    let by_mark = MARKS.iter().find(has).map(|it| it.2);
+    // A text may have any mark that is printable.
+    let is_binary = |mark: &[u8]| !mark.iter().all(u8::is_ascii_graphic) || head.contains(&0);
+    let by_mark = MARKS.iter().filter(has).find(|it| is_binary(it.1)).map(|it| it.2);
     is_program.then_some("exe").or(by_mark).or_else(|| has_tar_checksum(head).then_some("tar"))
 }
 
@@ -217,8 +220,7 @@ impl<'a> Search<'a> {
     /// Runs `read` within the container `name`, and notes if that fails or is too deep.
     pub(super) fn within(&mut self, name: &str, read: &mut dyn FnMut(&mut Search<'_>) -> Option<()>) {
         self.path.push(one_line(name, NAME_CHARS_MAX));
-        let is_excused = |it: &Search<'_>| it.quote == Quote::Cut && it.bytes_left.min(it.files_left) > 0;
-        if self.path.len() > DEPTH_MAX || read(self).is_none() && !is_excused(self) {
+        if self.path.len() > DEPTH_MAX || read(self).is_none() {
             self.note_unsearched();
         }
         self.path.pop();

@@ -80,6 +80,17 @@ fn a_file_counts_by_its_name_and_by_its_first_bytes() {
 }
 
 #[test]
+fn a_text_is_no_archive_whatever_stands_where_a_mark_would() {
+    for (at, word) in [(256, "mustard"), (7, "**ACE**"), (0, "conectix"), (0x8001, "CD001")] {
+        assert_eq!(
+            found("a.txt", format!("{}{word}{}", " ".repeat(at), " and more".repeat(99)).as_bytes()),
+            ""
+        );
+    }
+    assert_eq!(found("a.pdf", &[&[0; 256][..], b"mustard", &[7; 900]].concat()), "");
+}
+
+#[test]
 fn each_way_to_name_a_part_counts() {
     for message in [
         "Content-Type: text/plain; name=run.js\r\nContent-Disposition: attachment; filename=a.txt\r\n\r\nx",
@@ -145,16 +156,41 @@ fn archives_count_as_each_program_reads_them() {
     assert_eq!(found_with("", &uuencoded), "a.pdf, which is a renamed .exe file");
 }
 
+/// Searches a message of the subtype `kind` that quotes `file`, and has `end` after it.
+fn found_in_bounce(file: &[u8], kind: &str, end: &str) -> String {
+    let quoted = multipart("b", &[part("a.docx", file)]).replace("--b--\r\n", end);
+    let parts = ["\r\nNo such user".into(), format!("Content-Type: message/rfc822\r\n\r\n{quoted}")];
+    found_with("", &multipart("a", &parts).replacen("mixed", kind, 1))
+}
+
 #[test]
 fn an_archive_that_a_bounce_has_cut_counts_only_by_its_names() {
-    let bounce = |name, kind: &str, end: &str| {
-        let quoted = multipart("b", &[part("a.docx", &zip(&[(name, b"x")])[..50])]).replace("--b--\r\n", end);
-        let parts = ["\r\nNo such user".into(), format!("Content-Type: message/rfc822\r\n\r\n{quoted}")];
-        found_with("", &multipart("a", &parts).replacen("mixed", kind, 1))
-    };
-    assert_eq!(["a.xml", "run.js"].map(|name| bounce(name, "report", "")), ["", "run.js in a.docx"]);
+    let cut = |name| zip(&[(name, b"x")])[..50].to_vec();
+    let results = ["a.xml", "run.js"].map(|name| found_in_bounce(&cut(name), "report", ""));
+    assert_eq!(results, ["", "run.js in a.docx"]);
     for (kind, end) in [("mixed", ""), ("report", "--b--\r\n")] {
-        assert_eq!(bounce("a.xml", kind, end), format!("a.docx, {UNSEARCHED}"));
+        assert_eq!(found_in_bounce(&cut("a.xml"), kind, end), format!("a.docx, {UNSEARCHED}"));
+    }
+    let winmail = |name| tnef(&[(0x1_8010, b"A\0"), (0x6_800f, &zip(&[(name, b"x")]))]);
+    for end in 6..80 {
+        assert_eq!(found_in_bounce(&winmail("a.xml")[..end], "report", ""), "", "{end}");
+    }
+    assert_eq!(found_in_bounce(&winmail("run.js")[..80], "report", ""), "run.js in A in a.docx");
+}
+
+#[test]
+fn a_feigned_bounce_excuses_no_other_damage() {
+    let mut spoiled = zip(&[("a", b"x"), ("setup.img", b"x")]);
+    // The first file's data begins with a kind of block that does not exist.
+    spoiled[31] = 0xff;
+    let script = tar_entry('0', "run.js", b"x");
+    for file in [
+        spoiled,
+        zip(&[("inner.zip", b"x")])[..50].to_vec(),
+        [tar_entry('1', "link", b"x"), script.clone()].concat(),
+        gzip(&script)[..30].to_vec(),
+    ] {
+        assert_eq!(found_in_bounce(&file, "report", ""), format!("a.docx, {UNSEARCHED}"));
     }
 }
 

@@ -229,14 +229,16 @@ pub fn matches(
 }
 
 impl SenderEntry {
-    /// Makes an entry. An allowance keeps the networks of the `earlier` one.
+    /// Makes an entry. An allowance keeps the networks of the `earlier` one, but an administrator's keeps no user's.
     pub fn new(
         sender: &str,
         action: SenderAction,
         network: Option<&str>,
         earlier: Option<SenderEntry>,
         changed_at: Timestamp,
+        by_user: bool,
     ) -> ServiceResult<SenderEntry> {
+        let earlier = earlier.filter(|it| by_user || it.by_user != Some(true));
         let kept = earlier.iter().filter(|_| action == SenderAction::Allow).flat_map(SenderEntry::networks);
         let mut all = Vec::from_iter(
             kept.map(String::as_str).filter(|it| Some(*it) != network).chain(network).map(String::from),
@@ -252,7 +254,7 @@ impl SenderEntry {
             network: all.pop(),
             further_networks: all,
             changed_at,
-            by_user: Some(false),
+            by_user: Some(by_user),
         })
     }
 
