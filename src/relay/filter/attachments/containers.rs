@@ -48,14 +48,16 @@ fn unpack(search: &mut Search<'_>, name: &str, packed: &mut Reader<'_>, out: &mu
     }
 }
 
-/// Checks the names of ZIP files that no directory lists, because some programs open them too. True if there is one.
-fn check_unlisted(search: &mut Search<'_>, bytes: &[u8]) -> Option<bool> {
+/// Checks the names of ZIP files that no directory lists, because some programs open them too.
+///
+/// Fails if there is one, unless a bounce has cut the directory off.
+fn zip_without_directory(search: &mut Search<'_>, bytes: &[u8]) -> Option<()> {
     for at in memmem::find_iter(bytes, LOCAL_HEADER) {
         let mut header = Reader(bytes.get(at + 26..).unwrap_or_default());
         let name = header.number(2).zip(header.take(2)).and_then(|(length, _)| header.take(length.min(1024)));
         search.count_file().and(search.check_listed(&until_nul(name.unwrap_or_default())))?;
     }
-    Some(memmem::find(bytes, LOCAL_HEADER).is_some())
+    (search.quote == Quote::Cut || memmem::find(bytes, LOCAL_HEADER).is_none()).then_some(())
 }
 
 /// True if there are more headers outside the listed `files` than these have.
@@ -70,9 +72,7 @@ fn has_unlisted_files(bytes: &[u8], mut files: Vec<(u64, u64)>) -> bool {
 }
 
 pub(super) fn zip(search: &mut Search<'_>, bytes: &[u8], open: Open<'_>) -> Option<()> {
-    let Ok(archive) = ZipArchive::from_slice(bytes) else {
-        return (!check_unlisted(search, bytes)? || search.quote == Quote::Cut).then_some(());
-    };
+    let Ok(archive) = ZipArchive::from_slice(bytes) else { return zip_without_directory(search, bytes) };
     let mut files = Vec::new();
     for header in archive.entries() {
         search.count_file()?;
@@ -111,7 +111,7 @@ pub(super) fn zip(search: &mut Search<'_>, bytes: &[u8], open: Open<'_>) -> Opti
             _ => search.check_listed(name)?,
         }
     }
-    (!has_unlisted_files(bytes, files) || !check_unlisted(search, bytes)?).then_some(())
+    if has_unlisted_files(bytes, files) { zip_without_directory(search, bytes) } else { Some(()) }
 }
 
 /// Reads the header of one member of a gzip file (RFC 1952), and checks its name.

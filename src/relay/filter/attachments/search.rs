@@ -93,8 +93,9 @@ fn has_tar_checksum(head: &[u8]) -> bool {
 
 /// Returns the usual extension of a file with this start.
 fn kind_by_content(head: &[u8]) -> Option<&'static str> {
-    // A text may begin with these letters too, but has no NUL.
-    let is_program = head.starts_with(b"MZ") && head.iter().take(64).any(|it| *it == 0);
+    // A text may begin with these letters too, but has no NUL. So may a tar, which has no offset of a program's header.
+    let is_tar = || has_tar_checksum(head) && head[60..64] == [0; 4];
+    let is_program = head.starts_with(b"MZ") && head.iter().take(64).any(|it| *it == 0) && !is_tar();
     let has = |(at, mark, _): &&(usize, &[u8], &str)| head.get(*at..).is_some_and(|it| it.starts_with(mark));
     // A text may have any mark that is printable.
     let is_binary = |mark: &[u8]| !mark.iter().all(u8::is_ascii_graphic) || head.contains(&0);
@@ -102,12 +103,14 @@ fn kind_by_content(head: &[u8]) -> Option<&'static str> {
     is_program.then_some("exe").or(by_mark).or_else(|| has_tar_checksum(head).then_some("tar"))
 }
 
-/// Lists the kinds of container that a file is. Other bytes may precede a ZIP archive, and a message has no mark.
+/// Lists the kinds of container that a file is.
+///
+/// Other bytes may precede a ZIP archive, and a message has no mark. A tar begins with a name, which can feign any mark.
 fn containers_of(file: &File<'_>) -> Vec<&'static str> {
     let by_name = ["zip", "eml"].into_iter().find(|it| extension(file.name).eq_ignore_ascii_case(it));
-    let by_content =
-        kind_by_content(file.content).filter(|it| CONTAINERS.contains(it) && Some(*it) != by_name);
-    by_content.into_iter().chain(by_name).collect()
+    let by_content = kind_by_content(file.content).filter(|it| CONTAINERS.contains(it));
+    let by_checksum = has_tar_checksum(file.content).then_some("tar").filter(|it| Some(*it) != by_content);
+    by_content.filter(|it| Some(*it) != by_name).into_iter().chain(by_checksum).chain(by_name).collect()
 }
 
 impl<'a> Search<'a> {

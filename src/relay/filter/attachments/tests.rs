@@ -49,6 +49,12 @@ fn tar_entry(kind: char, name: &str, content: &[u8]) -> Vec<u8> {
     [header.as_bytes(), content, &vec![0; content.len().next_multiple_of(512) - content.len()]].concat()
 }
 
+fn with_checksum(mut entry: Vec<u8>) -> Vec<u8> {
+    let sum = entry[..512].iter().copied().map(u32::from).sum::<u32>() + 8 * 32;
+    entry[148..154].copy_from_slice(format!("{sum:06o}").as_bytes());
+    entry
+}
+
 fn gzip(content: &[u8]) -> Vec<u8> {
     [&b"\x1f\x8b\x08\0\0\0\0\0\0\x03"[..], &compress_to_vec(content, 1), &[0; 8]].concat()
 }
@@ -145,9 +151,15 @@ fn archives_count_as_each_program_reads_them() {
     }
     let mut oldest = tar_entry('0', "run.js", b"x");
     oldest[257..262].fill(0);
-    let sum = oldest[..512].iter().copied().map(u32::from).sum::<u32>() + 8 * 32;
-    oldest[148..154].copy_from_slice(format!("{sum:06o}").as_bytes());
-    assert_eq!(found("a", &oldest), "run.js in a");
+    assert_eq!(found("a", &with_checksum(oldest)), "run.js in a");
+    for name in [&b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1"[..], b"MZ-report"] {
+        let mut first = tar_entry('0', "", b"x");
+        first[..name.len()].copy_from_slice(name);
+        assert_eq!(
+            found("a", &[with_checksum(first), tar_entry('0', "run.js", b"x")].concat()),
+            "run.js in a"
+        );
+    }
     assert_eq!(found("a.js::$DATA", b"x"), "a.js::$DATA");
     let mut two_names = zip(&[("a.txt", b"x")]);
     two_names[30..35].copy_from_slice(b"ab.js");
@@ -171,6 +183,9 @@ fn an_archive_that_a_bounce_has_cut_counts_only_by_its_names() {
     for (kind, end) in [("mixed", ""), ("report", "--b--\r\n")] {
         assert_eq!(found_in_bounce(&cut("a.xml"), kind, end), format!("a.docx, {UNSEARCHED}"));
     }
+    // The directory of a stored file within it is then the last one.
+    let with_chart = [cut("chart.xlsx"), zip(&[("sheet.xml", b"x")])].concat();
+    assert_eq!(found_in_bounce(&with_chart, "report", ""), "");
     let winmail = |name| tnef(&[(0x1_8010, b"A\0"), (0x6_800f, &zip(&[(name, b"x")]))]);
     for end in 6..80 {
         assert_eq!(found_in_bounce(&winmail("a.xml")[..end], "report", ""), "", "{end}");
