@@ -98,10 +98,12 @@ pub fn run(options: &Options) -> Result<(), String> {
     let (dir, milter) = (tempfile::tempdir().map_err(|why| why.to_string())?, free_port());
     let (rspamd, clamd) =
         Rspamd::start_with_milter(dir.path(), milter).zip(Clamd::start(dir.path())).ok_or("no scanners")?;
-    let doors = [(); 2].map(|()| format!("[::1]:{}", free_port()));
+    let doors = [(); 3].map(|()| format!("[::1]:{}", free_port()));
     let scoring = filtering(&section(rspamd.socket(), "".as_ref()), &doors[0], None);
     let sink = &scoring.server;
     let both = filtering(&section(rspamd.socket(), clamd.socket()), &doors[1], Some(sink.address()));
+    let unlearned = filtering(&section(rspamd.socket(), "".as_ref()), &doors[2], Some(sink.address()));
+    unlearned.nodes.set_route("test.example", &["--learned", "false"]);
     let (plain, earlier) =
         (plain_cluster(binary(), sink), options.before.clone().map(|it| plain_cluster(it, sink)));
     let owned = Panel::start_with(&with_default_storage);
@@ -156,6 +158,12 @@ pub fn run(options: &Options) -> Result<(), String> {
             ..off
         },
         on,
+        Case {
+            title: "rspamd, without the learned model",
+            connect: &|id| unlearned.stranger(id),
+            nodes: Some(&unlearned.nodes),
+            ..on
+        },
         Case { title: "rspamd and clamd", connect: &|id| both.stranger(id), nodes: Some(&both.nodes), ..on },
         Case {
             title: "Postfix with that rspamd as a milter",
