@@ -251,6 +251,14 @@ groups:
           summary: "The journal of {{ $labels.instance }} reaches back less than a week."
           runbook: src/docs/alerts.md#holdfasttraceshortened
 
+      - alert: HoldfastCapacityLow
+        expr: max by (cluster, bound) (holdfast_capacity_used / holdfast_capacity_max) >= 0.8
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }} uses {{ $value | humanizePercentage }} of its {{ $labels.bound }}."
+          runbook: src/docs/alerts.md#holdfastcapacitylow
+
       - alert: HoldfastCountsFull
         expr: max by (cluster) (holdfast_counts_full) > 0
         for: 15m

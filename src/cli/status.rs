@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use holdfast_control::admin::answers::status::{Node, Status};
 use holdfast_control::admin::calls::{self, Item};
 use holdfast_control::admin::client::Target;
+use holdfast_control::operations::capacity::Capacity;
 use holdfast_control::operations::fleet_health::FleetHealth;
 use holdfast_core::text::{Table, counted, or_dash, short_duration};
 use holdfast_relay::clock;
@@ -59,7 +60,20 @@ fn print(status: &Status) {
     print_versions(&status.nodes);
     print_queue(status);
     print_filter(&status.nodes);
+    print_capacity(&status.capacity);
     status.fleet.iter().for_each(|fleet| println!("{}", fleet_line(fleet)));
+}
+
+/// Prints the shared bounds that are in use.
+fn print_capacity(all: &[Capacity]) {
+    let table = Table::new(1).left("room for", 14).right("used", 12).right("of", 12).right("full", 6);
+    for (number, it) in all.iter().filter(|it| it.used > 0).enumerate() {
+        if number == 0 {
+            println!("{}", table.heading());
+        }
+        let [used, max] = it.amounts();
+        println!("{}", table.row(&[&it.label(), &used, &max, &format!("{} %", it.percent())]));
+    }
 }
 
 /// Prints the quarantine, the scanners and their judgements, if the filter is in use.

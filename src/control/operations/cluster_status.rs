@@ -18,6 +18,7 @@ use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::capacity::Capacity;
 use super::context::Operations;
 use super::drill::inspect::name_nodes;
 use super::fleet_health::FleetHealth;
@@ -62,6 +63,8 @@ pub struct ClusterStatus {
     pub warnings: Vec<String>,
     /// The queue.
     pub queue: QueueStatus,
+    /// The bounds that its customers share.
+    pub capacity: Vec<Capacity>,
     /// The running pauses, by name.
     pub pauses: BTreeMap<String, RoutePause>,
     /// The cluster's place in its fleet, if it is in one.
@@ -186,6 +189,7 @@ impl Operations {
         });
         let fleet = FleetHealth::of(&lock(&self.queue));
         let none_accepts = !members.iter().any(MemberStatus::is_accepting);
+        let capacity = self.capacity();
         ClusterStatus {
             cluster_id: self.cluster_id.clone(),
             config_hash: facts.config_hash(&self.cluster.members()),
@@ -194,7 +198,10 @@ impl Operations {
             term: report.term,
             why_not: why_not.or(none_accepts.then_some(NotAccepting::NoNodeAccepts)),
             feature_level,
-            problems: problems(&members),
+            problems: problems(&members)
+                .into_iter()
+                .chain(capacity.iter().filter_map(Capacity::problem))
+                .collect(),
             stranded,
             warnings: warnings(&members, &facts)
                 .into_iter()
@@ -202,7 +209,9 @@ impl Operations {
                 .chain(self.unused_logins())
                 .chain(self.log_stores().failures())
                 .chain(self.fleet_drift())
+                .chain(capacity.iter().filter_map(Capacity::warning))
                 .collect(),
+            capacity,
             members,
             queue,
             fleet,

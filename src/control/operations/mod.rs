@@ -22,7 +22,7 @@
 //! | `audit_recorder`, `audit_spool`, `audit_chain` | record acts; keep records without a quorum; verify them |
 //! | `succession` | which node leads next |
 //! | `node_status`, `node_file_facts` | the status that each node publishes |
-//! | `cluster_status` | the status of the whole cluster |
+//! | `cluster_status`, `capacity` | the status of the whole cluster; the bounds that its customers share |
 //! | `fleet_health` | what a fleet means for this cluster's mail; the wait for keepers |
 //! | `primary`, `fleet_call` | the way to the fleet's primary; calls to another cluster |
 //! | `fleet_mail`, `fleet_mail_answers`, `fleet_hosts` | the other clusters' waiting mail; their addresses and settings |
@@ -44,6 +44,7 @@ pub mod audit_recorder;
 mod audit_spool;
 pub mod backup;
 pub mod capability;
+pub mod capacity;
 pub mod census;
 pub mod cluster_status;
 pub(crate) mod context;

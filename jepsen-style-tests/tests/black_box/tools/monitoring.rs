@@ -142,6 +142,7 @@ const CAUSES: &[(&str, u32, &str, &str, &str)] = &[
     ("ModelOld", 60, "model_timestamp_seconds", "0+0", "-2600000+0"),
     ("FilterListsOld", 60, "filter_lists_old", "0+0", "1+0"),
     ("TraceShortened", 60, "trace_shortened_to_seconds", "0+0", "600000+0"),
+    ("CapacityLow", 15, "capacity_used{bound='addresses'}", "79+0", "80+0"),
     ("CountsFull", 15, "counts_full", "0+0", "1+0"),
     ("LogStoreFailing", 15, "log_stores_failing", "0+0", "1+0"),
     ("ActivityDropped", 2, "customer_events_total{event='activity_dropped'}", "3+0", "0+1"),
@@ -167,7 +168,8 @@ const CAUSES: &[(&str, u32, &str, &str, &str)] = &[
 ];
 
 /// The series with which the alerts compare their causes.
-const REFERENCES: [(&str, &str); 8] = [
+const REFERENCES: [(&str, &str); 9] = [
+    ("capacity_max{bound='addresses'}", "100+0"),
     ("fleet_keeper_owed_messages{datacenter='la',keeper='lv'}", "0+0"),
     ("disk_reserve_bytes", "100+0"),
     ("queue_messages_max", "100+0"),

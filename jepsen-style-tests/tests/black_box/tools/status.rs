@@ -1,14 +1,41 @@
-//! `holdfast status` counts every acknowledged message, or says that its view is stale.
+//! `holdfast status` counts every acknowledged message, or says that its view is stale. It shows the shared bounds.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::checkers::judge;
+use jepsen_style_tests::panel::DIRECTORIES_LEVEL;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+use super::{NOWHERE, TIMEOUT, pipe, run, said};
+
+#[test]
+fn a_shared_bound_is_shown_and_warns_and_then_fails_the_check() {
+    let nodes = Nodes::start_all(NOWHERE);
+    nodes.wait_level(DIRECTORIES_LEVEL);
+    for (count, words, is_good) in [
+        (1599, "79 %", true),
+        (1600, "warning: the room for pauses is 80 % full: 1,600 of 2,000", true),
+        (1980, "PROBLEM: the room for pauses is full", false),
+    ] {
+        let pauses = String::from_iter((0..count).map(|n| format!("\"d{n}.example\" = \"test\"\n")));
+        let others = "[mailboxes]\n\"test.example\" = [\"ann\", \"bob\"]\n";
+        let file = format!("[routes.\"test.example\"]\nto = [\"{NOWHERE}\"]\n[pauses]\n{pauses}{others}");
+        let applied = pipe(&nodes, "apply - --yes", &file);
+        assert!(applied.status.success(), "{}", said(&applied));
+        let checked = nodes.ask(&["status", "--check"]);
+        let text = said(&checked);
+        assert!(text.contains(words) && text.contains("the room for") == (count >= 1600), "{text:.2000}");
+        assert_eq!(checked.status.success(), is_good);
+    }
+    let is_row =
+        |line: &str| Vec::from_iter(line.split_whitespace()) == ["addresses", "2", "1,000,000", "0", "%"];
+    assert!(run(&nodes, "status").lines().any(is_row));
+    nodes.wait_level(DIRECTORIES_LEVEL);
+    assert!(nodes.metrics(1).is_none_or(|it| it.contains("holdfast_capacity_used{bound=\"pauses\"} 1980\n")));
+}
 
 /// The last commit reaches the disk only with the next write, so a restarted node lacks it at
 /// first. Slow syncs lengthen the time between an election and the new leader's first commit.

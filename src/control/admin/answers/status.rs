@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::pause::Pause;
 use super::shape::WaitingDomain;
 use crate::operations::capability::Inabilities;
+use crate::operations::capacity::Capacity;
 use crate::operations::cluster_status::{ClusterStatus, MemberStatus};
 use crate::operations::fleet_health::FleetHealth;
 use crate::operations::node_status::{AtRest, FilterStatus, NodeActivity, Scrub};
@@ -58,6 +59,9 @@ pub struct Status {
     pub pauses: Vec<Pause>,
     /// The queue.
     pub queue: QueueSize,
+    /// The bounds that the customers share; absent from an earlier version.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub capacity: Vec<Capacity>,
     /// The cluster's place in its fleet; absent outside one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fleet: Option<FleetHealth>,
@@ -230,6 +234,7 @@ impl From<&ClusterStatus> for Status {
             warnings: status.warnings.clone(),
             pauses: status.pauses.iter().map(|(name, pause)| Pause::new(name, pause)).collect(),
             fleet: status.fleet.clone(),
+            capacity: status.capacity.clone(),
             queue: QueueSize {
                 messages: queue.totals.messages,
                 bytes: queue.totals.bytes,

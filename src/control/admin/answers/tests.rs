@@ -137,6 +137,7 @@ fn the_status_keeps_its_json() {
         problems: Vec::new(),
         stranded: Vec::new(),
         warnings: vec!["w".into()],
+        capacity: Vec::new(),
         fleet: None,
         queue: QueueStatus {
             totals: Totals { messages: 1, bytes: 2, deferred: 3 },

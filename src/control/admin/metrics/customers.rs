@@ -1,4 +1,4 @@
-//! The gauges of customers' notices, suspensions, counts, log and directories.
+//! The gauges of customers' shared bounds, notices, suspensions, counts, log and directories.
 
 use holdfast_relay::clock;
 use holdfast_relay::filter::model::choice::Choice;
@@ -12,10 +12,12 @@ use holdfast_relay::tenancy::{View, counts, suspension};
 use super::Gauges;
 use crate::customers::directories::info::standing;
 use crate::operations::Operations;
+use crate::operations::capacity::Capacity;
 
 /// Returns the gauges in the exposition format.
 pub(in crate::admin) fn text(operations: &Operations) -> String {
     let mut out = Gauges::default();
+    capacity(operations, &mut out);
     directories(operations, &mut out);
     log_stores(operations, &mut out);
     let queue = lock(&operations.queue);
@@ -33,6 +35,15 @@ pub(in crate::admin) fn text(operations: &Operations) -> String {
     let help = "How far back the journal reaches, if its size limit cuts that short; otherwise 0.";
     out.one("trace_shortened_to_seconds", help, operations.journal.shortened_to_s().map_or(0, |s| s.max(1)));
     out.0
+}
+
+fn capacity(operations: &Operations, out: &mut Gauges) {
+    let all = operations.capacity();
+    let series = |amount: fn(&Capacity) -> u64| {
+        all.iter().map(|it| (format!("{{bound=\"{}\"}}", it.name), amount(it) as f64)).collect()
+    };
+    out.family("capacity_used", "The use of a bound that all customers share.", series(|it| it.used));
+    out.family("capacity_max", "That bound.", series(|it| it.max));
 }
 
 fn log_stores(operations: &Operations, out: &mut Gauges) {

@@ -1,0 +1,107 @@
+//! The bounds that all customers of a cluster share, and how much of each is used.
+
+use holdfast_core::queue::tables::mailboxes::{MAILBOXES_MAX, MailboxList};
+use holdfast_core::queue::tables::pauses::PAUSES_MAX;
+use holdfast_core::queue::tables::records::TABLE_BYTES_MAX;
+use holdfast_core::queue::tables::revocations::REVOCATIONS_MAX;
+use holdfast_core::text::thousands;
+use holdfast_relay::sync::lock;
+use serde::{Deserialize, Serialize};
+
+use super::context::Operations;
+
+/// The use from which the status warns. The alert has the same figure.
+const WARNING_PERCENT: u64 = 80;
+/// The use from which a bound counts as reached. A change is refused whole, so 100 is rare.
+const FULL_PERCENT: u64 = 99;
+/// The bounds that only ever warn: mail and the panel work beyond them, and room may be long in coming.
+const WARNING_ONLY: [&str; 2] = ["quarantine_bytes", "revocations"];
+/// The end of the name of a bound that counts bytes.
+const BYTES: &str = "_bytes";
+
+/// One shared bound.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Capacity {
+    /// What it counts.
+    pub name: String,
+    /// The present count.
+    pub used: u64,
+    /// The bound.
+    pub max: u64,
+}
+
+impl Capacity {
+    /// Returns the share that is used, rounded down.
+    pub fn percent(&self) -> u64 {
+        (self.used.saturating_mul(100) / self.max.max(1)).min(100)
+    }
+
+    /// Returns its name for people.
+    pub fn label(&self) -> String {
+        self.name.trim_end_matches(BYTES).replace('_', " ")
+    }
+
+    /// Words the count and the bound.
+    pub fn amounts(&self) -> [String; 2] {
+        [self.used, self.max].map(|amount| match self.name.ends_with(BYTES) {
+            true => format!("{} MiB", thousands(amount.div_ceil(1 << 20))),
+            false => thousands(amount),
+        })
+    }
+
+    fn remark(&self, state: &str) -> String {
+        let [used, max] = self.amounts();
+        format!("the room for {} is {state}: {used} of {max}; see \"Capacity\" in the manual", self.label())
+    }
+
+    fn is_problem(&self) -> bool {
+        self.percent() >= FULL_PERCENT && !WARNING_ONLY.contains(&self.name.as_str())
+    }
+
+    /// Words a warning if it is nearly full, and no problem.
+    pub(super) fn warning(&self) -> Option<String> {
+        let percent = self.percent();
+        (percent >= WARNING_PERCENT && !self.is_problem()).then(|| self.remark(&format!("{percent} % full")))
+    }
+
+    /// Words a problem once it is full.
+    pub(super) fn problem(&self) -> Option<String> {
+        self.is_problem().then(|| self.remark("full"))
+    }
+}
+
+impl Operations {
+    /// Lists the shared bounds, as this node has them.
+    pub fn capacity(&self) -> Vec<Capacity> {
+        let quarantine_bytes = lock(&self.queue).quarantine_usage(None).bytes;
+        let quarantine = self.facts.get().config.as_ref().map(|config| Capacity {
+            name: "quarantine_bytes".into(),
+            used: quarantine_bytes,
+            max: self
+                .readiness
+                .intake
+                .quarantine_room(config.quarantine.max_bytes.0)
+                .bound_bytes(quarantine_bytes),
+        });
+        let queue = lock(&self.queue);
+        let tables = [
+            ("panel_records_bytes", queue.records().bytes(), TABLE_BYTES_MAX),
+            ("addresses", queue.mailbox_lists().values().map(MailboxList::len).sum(), MAILBOXES_MAX),
+            ("pauses", queue.pauses().size(), PAUSES_MAX),
+            ("revocations", queue.revocations().all().len(), REVOCATIONS_MAX),
+        ];
+        let tables = tables.map(|(name, used, max)| Capacity {
+            name: name.into(),
+            used: used as u64,
+            max: max as u64,
+        });
+        tables.into_iter().chain(quarantine).collect()
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_quarantine_beyond_its_bound_only_warns() {
+    let full = Capacity { name: "quarantine_bytes".into(), used: 2, max: 1 };
+    assert!(full.problem().is_none() && full.warning().is_some_and(|it| it.contains("100 % full")));
+}
