@@ -55,6 +55,8 @@ enum Command {
     Log(bench::log::Options),
     /// Fill a quarantine, and measure what its size costs
     Quarantine(bench::quarantine::Options),
+    /// Add customers step by step, and measure at each step what their number costs
+    Tenants(bench::tenants::Options),
     /// Fill a queue step by step, and measure at each step what its length costs
     Scale(bench::scale::Options),
     /// Measure a fleet of nine nodes against its targets; needs namespaces and tap devices
@@ -199,6 +201,7 @@ fn main() -> ExitCode {
         | Command::Filter(_)
         | Command::Log(_)
         | Command::Quarantine(_)
+        | Command::Tenants(_)
         | Command::Scale(_)
             if !build() =>
         {
@@ -219,6 +222,9 @@ fn main() -> ExitCode {
         }
         Command::Authentication(options) => {
             bench::authentication::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
+        }
+        Command::Tenants(options) => {
+            bench::tenants::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
         }
         Command::Scale(options) => {
             bench::scale::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)

@@ -5,6 +5,7 @@
 //! | `compare`, `cases`, `plot` | Holdfast beside other systems, by turns |
 //! | `authentication`, `filter`, `turns` | the cost of checking and signing; of scanning; their method |
 //! | `scale`, `quarantine`, `log` | the cost of a long queue; of a full quarantine; of full journals |
+//! | `tenants` | the cost of many customers |
 //! | `cluster`, `load` | three nodes in a given directory; the load generator |
 //! | `stores` | NATS and etcd, with their clients |
 //! | `disk`, `distance`, `meter` | a file system with a journal; a far server; CPU, memory and medians |
@@ -23,4 +24,5 @@ mod plot;
 pub mod quarantine;
 pub mod scale;
 mod stores;
+pub mod tenants;
 mod turns;

@@ -1,0 +1,172 @@
+//! Customers of skewed sizes, who are set up through the API and get mail through SMTP.
+//!
+//! A customer's number decides all about it, and each hundred are alike.
+
+use std::net::TcpListener;
+use std::ops::Range;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use serde_json::json;
+
+use crate::panel::filter::{STRANGER, letter};
+use crate::panel::{Api, PEOPLE, Panel, Request, Response};
+use crate::peers::odd_directory::OddDirectory;
+use crate::peers::odd_scanner::SUSPICIOUS;
+use crate::tools::lock;
+
+/// The customers that are set up at once, each from a network of its own.
+const WORKERS: u64 = 24;
+/// Of a hundred customers, so many have so many people. The mean is 50.
+const SIZES: [(usize, u64); 5] = [(1, 1500), (4, 300), (15, 80), (30, 25), (50, 7)];
+/// The further addresses of a person.
+const ALIASES: u64 = 3;
+/// The customer whose people the healthy directory server has.
+pub(super) const SYNCED: u64 = 9;
+
+/// A customer that was set up.
+pub(super) struct Customer {
+    pub(super) number: u64,
+    /// `/customers/ID`.
+    pub(super) path: String,
+    /// The path of its directory, if it has one.
+    pub(super) directory: Option<String>,
+}
+
+impl Customer {
+    pub(super) fn domain(&self) -> String {
+        format!("c{}.example", self.number)
+    }
+
+    pub(super) fn domain_path(&self) -> String {
+        format!("{}/domains/{}", self.path, self.domain())
+    }
+
+    pub(super) fn people(&self) -> u64 {
+        let mut sizes = SIZES.iter().flat_map(|(count, people)| std::iter::repeat_n(*people, *count));
+        sizes.nth(self.number as usize % 100).unwrap_or_default()
+    }
+
+    /// True if the server of its directory never answers. That is so for a tenth of them.
+    pub(super) fn has_silent_directory(&self) -> bool {
+        self.number % 100 == 99
+    }
+}
+
+/// The servers of the directories.
+pub(super) struct Directories {
+    healthy: OddDirectory,
+    /// It takes connections, and nobody reads them.
+    silent: TcpListener,
+}
+
+impl Directories {
+    pub(super) fn start() -> Directories {
+        let healthy = OddDirectory::start();
+        healthy.set(Vec::from_iter((0..10).map(|n| format!("p{n}@staff.c{SYNCED}.example"))));
+        Directories { healthy, silent: TcpListener::bind("127.0.0.1:0").expect("a free port") }
+    }
+
+    pub(super) fn ports(&self) -> [u16; 2] {
+        [self.healthy.port, self.silent.local_addr().expect("it is bound").port()]
+    }
+}
+
+fn succeeded(response: Response) -> Result<Response, String> {
+    if response.status < 300 { Ok(response) } else { Err(response.to_string()) }
+}
+
+/// Gives a customer a domain that it has claimed, with its mail server.
+fn assign(panel: &Panel, api: &Api, path: &str) -> Result<(), String> {
+    let hosts = [format!("relay.example:{}", panel.server_port())];
+    succeeded(api.post(&format!("{path}/assignment"), json!({})))?;
+    succeeded(api.put(&format!("{path}/route"), json!({ "hosts": hosts, "tls": "opportunistic" }))).map(drop)
+}
+
+/// Adds its people, a blocked sender for every fifth, and four of their own for every twentieth.
+fn add_people(api: &Api, customer: &Customer) -> Result<(), String> {
+    let (domain, path) = (customer.domain(), customer.domain_path());
+    let row = |n: u64| {
+        let aliases = Vec::from_iter((0..ALIASES).map(|alias| format!("p{n}.{alias}@{domain}")));
+        format!("p{n}@{domain},{}\n", aliases.join(";"))
+    };
+    let file = format!("Email,Aliases\n{}", String::from_iter((0..customer.people()).map(row)));
+    let upload = Request::new("PUT", &format!("{path}/mailboxes?force=true")).header("If-Match", "*");
+    succeeded(api.send(upload.body("text/csv", file.as_bytes())))?;
+    succeeded(api.patch(&format!("{path}/filter"), json!({ "on": true, "digest_hours": [] })))?;
+    for n in (0..customer.people()).step_by(5) {
+        let block = json!({ "sender": format!("offers{n}.example"), "action": "block" });
+        for list in [path.clone(), format!("{path}/mailboxes/p{}", n / 20 * 20)] {
+            succeeded(api.post(&format!("{list}/senders"), block.clone()))?;
+        }
+    }
+    Ok(())
+}
+
+/// Adds a directory that feeds a further domain. Returns its path.
+fn add_directory(panel: &Panel, api: &Api, customer: &Customer, all: &Directories) -> Result<String, String> {
+    let domain = format!("staff.{}", customer.domain());
+    succeeded(api.post(&format!("{}/domains", customer.path), json!({ "name": domain })))?;
+    assign(panel, api, &format!("{}/domains/{domain}", customer.path))?;
+    let (mut settings, port) =
+        (all.healthy.settings(), all.ports()[usize::from(customer.has_silent_directory())]);
+    settings["server"] = json!(format!("ldaps://relay.example:{port}"));
+    settings["domains"] = json!([domain]);
+    let list = format!("{}/directories", customer.path);
+    Ok(format!("{list}/{}", succeeded(api.post(&list, settings))?.string("/id")))
+}
+
+fn add_customer(panel: &Panel, api: &Api, number: u64, all: &Directories) -> Result<Customer, String> {
+    let body = json!({
+        "name": format!("Clinic {number:05}"),
+        "domain": format!("c{number}.example"),
+        "administrator": format!("admin.c{number}@{PEOPLE}"),
+    });
+    let path = format!("/customers/{}", succeeded(api.post("/customers", body))?.string("/id"));
+    let mut customer = Customer { number, path, directory: None };
+    assign(panel, api, &customer.domain_path())?;
+    add_people(api, &customer)?;
+    if number % 10 == 9 {
+        customer.directory = Some(add_directory(panel, api, &customer, all)?);
+    }
+    // This read lets node 1 catch up, so that it knows the mailboxes.
+    succeeded(api.get(&customer.path))?;
+    let mut client = panel.stranger(1);
+    for to in (0..customer.people()).step_by(2).map(|n| format!("p{n}@{}", customer.domain())) {
+        client.send(STRANGER, &to, &letter(&to, "An offer", SUSPICIOUS))?;
+    }
+    Ok(customer)
+}
+
+/// Adds the customers of these numbers to `customers`, in order.
+///
+/// # Errors
+/// The first refusal, after which no further customer is begun.
+pub(super) fn grow(
+    panel: &Panel,
+    directories: &Directories,
+    numbers: Range<u64>,
+    customers: &mut Vec<Customer>,
+) -> Result<(), String> {
+    let (next, added, refusal) = (AtomicU64::new(numbers.start), Mutex::new(Vec::new()), Mutex::new(None));
+    let work = |api: Api| {
+        while lock(&refusal).is_none() {
+            let number = next.fetch_add(1, Ordering::Relaxed);
+            if number >= numbers.end {
+                break;
+            }
+            match add_customer(panel, &api, number, directories) {
+                Ok(customer) => lock(&added).push(customer),
+                Err(why) => _ = lock(&refusal).get_or_insert(format!("customer {number}: {why}")),
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        for api in (1..=WORKERS).map(|n| panel.api().from(&format!("127.0.9.{n}"))) {
+            scope.spawn(|| work(api));
+        }
+    });
+    customers.append(&mut lock(&added));
+    customers.sort_by_key(|it| it.number);
+    lock(&refusal).take().map_or(Ok(()), Err)
+}
