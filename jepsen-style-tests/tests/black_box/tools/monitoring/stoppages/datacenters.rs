@@ -54,6 +54,8 @@ fn p1_mail_leaves_a_firewalled_datacenter_through_another() {
     fleet.wait_well();
     let refused = "127.0.0.14, 127.0.0.15, 127.0.0.16";
     assert_refused(&fleet, "la", "fleet open lv", &format!("Have them admit {refused}"));
+    // A new datacenter describes itself after a second. Until then it is listed as not checked.
+    wait_said(&fleet, "la", "route check clinic.example", "from lv (");
     assert_refused(&fleet, "la", "route check clinic.example", &format!("from lv ({refused}"));
     fleet.run("la", "fleet open lv --force");
     fleet.wait_takes("lv", "ann@clinic.example");
