@@ -113,11 +113,12 @@ fn directories(panel: &Panel, customers: &[Customer]) -> Figures {
     vec![("A directory's sync, s", alone), ("The same beside up to eight silent ones, s", beside)]
 }
 
-fn digests(panel: &Panel, largest: &Customer) -> Figures {
-    let order = format!("{}/filter/digests", largest.domain_path());
+/// Orders the digests of a customer who has had none, because a digest lists only new mail.
+fn digests(panel: &Panel, newcomer: &Customer) -> Figures {
+    let order = format!("{}/filter/digests", newcomer.domain_path());
     panel.server.drain();
     let answer = seconds(|| drop(panel.api().post(&order, Value::Null).assert_ok()));
-    let all = largest.people().div_ceil(2) as usize;
+    let all = newcomer.people().div_ceil(2) as usize;
     let arrival = seconds(|| wait_for("the digests", 10 * PATIENCE, || panel.server.count() >= all));
     vec![
         ("Answer to *Send digests now*, ms", 1000.0 * answer),
@@ -171,14 +172,14 @@ pub fn run(options: &Options) -> Result<(), String> {
     for (from, to) in [0].iter().chain(&options.steps).zip(&options.steps) {
         let filling = seconds(|| result = grow(&panel, &servers, *from..*to, &mut customers));
         eprintln!("{} customers after {filling:.0} s", customers.len());
-        let Some(largest) = customers.first() else { break };
+        let Some(newcomer) = customers.iter().find(|it| it.number >= *from) else { break };
         wait_idle(&pids(&panel));
         let column = [
             size(&panel, &customers),
             relaying(&panel, &sink, options.messages)?,
             pages(&panel, &customers),
             directories(&panel, &customers),
-            digests(&panel, largest),
+            digests(&panel, newcomer),
             upkeep(&mut panel),
         ];
         eprintln!("{:.2?}", column.concat());
