@@ -48,6 +48,7 @@ impl PanelSettings {
             sender: Mailbox::parse(config.panel_sender()).ok().context("[panel] sender is not an address")?,
             mx: config.panel.mx.clone(),
             max_message_bytes: config.smtp.max_message_bytes.0,
+            routing_needs_consent: config.panel.routing_needs_consent,
             offer: SendingOffer::of(config),
         };
         let listener = ListenerSettings { tls, proxy_from: parse_networks(&config.panel.proxy_from) };

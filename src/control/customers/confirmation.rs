@@ -6,7 +6,7 @@
 
 use data_encoding::HEXLOWER;
 use holdfast_relay::tenancy::activity::ActivityKind;
-use holdfast_relay::tenancy::dns_checks::{DnsRecord, StepState};
+use holdfast_relay::tenancy::dns_checks::DnsRecord;
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::person::Person;
@@ -16,7 +16,6 @@ use holdfast_relay::tenancy::{
 };
 
 use super::caller::Caller;
-use super::domain_dns::find_proof;
 
 /// Returns the customer's oldest proven domain, with the token that confirms just this account.
 ///
@@ -115,12 +114,7 @@ impl Caller {
         }
         if !self.speaks_for_customer() {
             let claim = claim.ok_or_else(|| ServiceError::Refused("Prove a domain first.".into()))?;
-            let config = self.service.operations.delivery.config();
-            let zone = self.service.zone(config.resolver.dns_and_tls().0, &claim.name).await;
-            let finding = Box::pin(find_proof(&zone, &claim)).await;
-            if finding.state != StepState::Found {
-                return Err(ServiceError::Refused(finding.detail));
-            }
+            self.require_txt_record(&claim).await?;
         }
         self.change(|tx| {
             let person =

@@ -50,6 +50,8 @@ pub struct ServiceSettings {
     pub mx: Vec<String>,
     /// `[smtp] max_message_bytes`, which customers must know.
     pub max_message_bytes: u64,
+    /// `[panel] routing_needs_consent`.
+    pub routing_needs_consent: bool,
     /// The service's part in outgoing mail; `None` without a listener for customers.
     pub offer: Option<SendingOffer>,
 }

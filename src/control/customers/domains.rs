@@ -157,6 +157,14 @@ impl Caller {
         .await
     }
 
+    /// Refuses unless the TXT record of `claim` is published. The refusal says what was found instead.
+    pub(super) async fn require_txt_record(&self, claim: &Domain) -> ServiceResult<()> {
+        let config = self.service.operations.delivery.config();
+        let zone = self.service.zone(config.resolver.dns_and_tls().0, &claim.name).await;
+        let finding = Box::pin(find_proof(&zone, claim)).await;
+        (finding.state == StepState::Found).then_some(()).ok_or(ServiceError::Refused(finding.detail))
+    }
+
     /// Proves a claim by its TXT record. A refusal says what was found instead.
     pub async fn prove_domain(&self, customer: &str, domain: &str) -> ServiceResult<Versioned<DomainInfo>> {
         let checked =
@@ -164,12 +172,7 @@ impl Caller {
         if checked.proven_at.is_some() {
             return self.domain_for(customer, domain, Permission::DomainChange).await;
         }
-        let config = self.service.operations.delivery.config();
-        let zone = self.service.zone(config.resolver.dns_and_tls().0, &checked.name).await;
-        let finding = Box::pin(find_proof(&zone, &checked)).await;
-        if finding.state != StepState::Found {
-            return Err(ServiceError::Refused(finding.detail));
-        }
+        self.require_txt_record(&checked).await?;
         let is_free = self.read(|view| ownership::is_free(view, &checked.name))?
             && !self.service.operations.has_mail_of_earlier_route(&checked.name).await?;
         let proven = self.commit(|tx| {
@@ -228,6 +231,14 @@ impl Caller {
     ) -> ServiceResult<Versioned<DomainInfo>> {
         let (before, former) =
             self.read(|view| self.check_assignment(view, (customer, domain), take_over))?;
+        let needs_record = self.routing_needs_consent() && !before.is_owner();
+        if needs_record {
+            self.require_txt_record(&before.domain).await.map_err(|why| {
+                ServiceError::Refused(format!(
+                    "This service assigns a domain only with its TXT record. {why}"
+                ))
+            })?;
+        }
         if let Some(former) = &former {
             self.service.end_lapsed_logins(&before.domain.name).await?;
             let holder = holder_of(&before.domain);
@@ -239,7 +250,7 @@ impl Caller {
             if access.is_owner() {
                 return self.versioned_info(tx, &access.domain);
             }
-            if owner != former {
+            if owner != former || access.domain.proof_token != before.domain.proof_token {
                 return Err(ServiceError::Changed);
             }
             let warnings = warnings::of_assignment(tx, &access)?;
@@ -252,7 +263,8 @@ impl Caller {
                 access.domain.redirected = Some(self.service.beginning_now());
             }
             ownership::grant(tx, &mut access.domain)?;
-            self.record(tx, ActivityKind::Change, access.event("Assigned the domain without proof"));
+            let how = if needs_record { "after a check of its TXT record" } else { "without proof" };
+            self.record(tx, ActivityKind::Change, access.event(format!("Assigned the domain {how}")));
             DomainInfo { warnings, ..self.domain_info(tx, &access.domain)? }.with_version(tx, &access.domain)
         });
         Ok(assigned.await?.0)
@@ -267,10 +279,11 @@ impl Caller {
     ) -> ServiceResult<Vec<String>> {
         let access = self.read(|view| {
             let access = self.principal.domain(view, customer, domain, Permission::DomainChange)?;
-            ShownSettings::of(view, &access.domain)
-                .version(view, &access.domain)?
-                .check(expected)
-                .map(|()| access)
+            let shown = ShownSettings::of(view, &access.domain);
+            if shown.0.alias_of.as_deref() != main {
+                self.require_may_route(view, &access)?;
+            }
+            shown.version(view, &access.domain)?.check(expected).map(|()| access)
         })?;
         if !access.is_owner() {
             return Ok(Vec::new());

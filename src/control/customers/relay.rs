@@ -22,7 +22,7 @@ use holdfast_relay::tenancy::filter::place::{self, holder_of};
 use holdfast_relay::tenancy::redirection;
 use holdfast_relay::tenancy::relay::{last_check, own_route, route_version};
 use holdfast_relay::tenancy::{
-    DomainAccess, Permission, ServiceError, ServiceResult, Version, Versioned, View, alias, pasted,
+    Detail, DomainAccess, Permission, ServiceError, ServiceResult, Version, Versioned, View, alias, pasted,
     relay_host,
 };
 use schemars::JsonSchema;
@@ -173,6 +173,7 @@ impl Caller {
         let new_route = |view: &View<'_>| self.new_route(view, name, &hosts, change.tls, version);
         let planned = self.commit(|tx| {
             let (access, route) = (access(tx)?, new_route(tx)?);
+            self.require_may_route(tx, &access)?;
             let is_at_stake = waiting_for_change(tx, name, &route)? > 0;
             match (is_at_stake || saving.always_checks).then(|| self.plan_check(tx, &access, &route)) {
                 Some(Err(ServiceError::TooMany(_))) if saving.force || !is_at_stake => Ok(None),
@@ -195,6 +196,7 @@ impl Caller {
         }
         let stopped = self.commit(|tx| {
             let (access, route) = (access(tx)?, new_route(tx)?);
+            self.require_may_route(tx, &access)?;
             let waiting = waiting_for_change(tx, name, &route)?;
             if let Some(why) = stop(tx, &route)? {
                 return Ok(Some(why));
@@ -219,6 +221,28 @@ impl Caller {
         Box::pin(self.after_servers(&self.read(access)?.domain, &before)).await?;
         Box::pin(self.confirm_relay(&self.read(access)?)).await?;
         Ok(Saved::Done(Box::new(self.read(|view| self.relay_of(view, &access(view)?))?)))
+    }
+
+    /// True if those who change a relay must be allowed to read its mail.
+    pub fn routing_needs_consent(&self) -> bool {
+        self.service.settings().routing_needs_consent
+    }
+
+    /// Refuses a change of relay or alias that needs the customer's consent, and lacks it.
+    pub(super) fn require_may_route(&self, view: &View<'_>, access: &DomainAccess) -> ServiceResult<()> {
+        let may_route = !self.routing_needs_consent()
+            || self.speaks_for_customer()
+            || self.principal.sees(view, &access.customer, Detail::Content);
+        let refusal = match self.principal.withheld {
+            Some(_) => {
+                "Your organisation must confirm your account before you can change where its mail goes. See People."
+            }
+            None => {
+                "Only the customer changes where its mail goes. Staff who may read quarantined mail can do so while \
+                     its administrator allows reading, under Settings."
+            }
+        };
+        may_route.then_some(()).ok_or_else(|| ServiceError::Forbidden(refusal.into()))
     }
 
     /// Notes a redirection if the caller does not speak for the customer, and `new` names another server.

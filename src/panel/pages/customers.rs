@@ -225,6 +225,11 @@ fn content_access(
             "Even then they must be US persons, and the administrators get a notice for each message that they read. "
             "Our superusers who are US persons see senders and subjects without this."
         }
+        @if cx.caller().is_ok_and(|it| it.routing_needs_consent()) {
+            p { "While you allow reading, those superusers can also change where your mail goes." }
+        } @else {
+            p { "Our superusers can change where your mail goes without this. Your activity shows each such change." }
+        }
         @if let Some(until) = customer.content_access_until {
             p { (ui::badge(Tone::Warn, "Allowed")) " until " (ui::time(until.0)) }
             @if let Some(form) = &form { (form.post(ui::submit_as("content_access_days", "0", "Stop the reading now"))) }

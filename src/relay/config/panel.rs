@@ -36,6 +36,8 @@ pub struct PanelSection {
     pub private_networks: Vec<String>,
     /// Further ports that relays within `private_networks` may use.
     pub extra_ports: Vec<u16>,
+    /// True if staff need a customer's consent to change its relay, and a TXT record to assign a domain.
+    pub routing_needs_consent: bool,
     /// Load balancers, whose connections begin with a PROXY header.
     pub proxy_from: Vec<String>,
     /// Concurrent connections in total.
@@ -60,6 +62,7 @@ impl Default for PanelSection {
             microsoft_smarthost: String::new(),
             private_networks: Vec::new(),
             extra_ports: Vec::new(),
+            routing_needs_consent: false,
             proxy_from: Vec::new(),
             max_connections: 1000,
             max_connections_per_client: 100,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_core::queue::record_change::RecordWrite;
+use holdfast_core::queue::shared_settings::copy::SettingsCopy;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -10,7 +11,7 @@ use super::addresses::Links;
 use super::beginnings;
 use super::customer::Customer;
 use super::dkim_keys::{DkimKeys, KeyState};
-use super::domain::Owner;
+use super::domain::{Domain, Owner};
 use super::kind::Kind;
 use super::permission::Role;
 use super::person::Person;
@@ -111,6 +112,7 @@ pub(crate) fn domain_of(key: &str) -> Option<&str> {
 pub(crate) fn join(key: &str, ours: &[u8], theirs: &[u8]) -> (Vec<u8>, Option<Vec<u8>>) {
     let joined = match Kind::of(key) {
         Some(Kind::Retention) => join_as(ours, theirs, longer_retention),
+        Some(Kind::Customer) => join_as(ours, theirs, shorter_consents),
         Some(Kind::Person) => join_as(ours, theirs, fewer_rights),
         Some(Kind::Dkim) => join_as(ours, theirs, without_revoked_keys),
         Some(Kind::Addresses) => join_as(ours, theirs, Links::join),
@@ -145,6 +147,14 @@ fn longer_retention(a: &mut Retention, b: &mut Retention) -> Retention {
         left_at: a.left_at.or(b.left_at),
         exported_at: a.exported_at.max(b.exported_at),
         destroyed_at: a.destroyed_at.and(b.destroyed_at),
+    }
+}
+
+fn shorter_consents(a: &mut Customer, b: &mut Customer) -> Customer {
+    Customer {
+        support_access_until: a.support_access_until.min(b.support_access_until),
+        content_access_until: a.content_access_until.min(b.content_access_until),
+        ..a.clone()
     }
 }
 
@@ -211,4 +221,37 @@ pub(crate) fn end_outdated_sessions(
         }
     }
     merged.retain(|key, _| key.rsplit_once('/').is_none_or(|(prefix, _)| !prefixes.contains(prefix)));
+}
+
+/// Keeps each [redirection](super::redirection) that only one of the `sides` has, even if the other has ended it.
+///
+/// The merged settings may have the server that staff chose, or a login that they got by it.
+pub(crate) fn keep_redirections(sides: [&BTreeMap<String, RecordWrite>; 2], merged: &mut SettingsCopy) {
+    let is_disputed = |key: &&String| {
+        let [ours, theirs] = sides.map(|side| side.get(*key).map(|it| &it.value));
+        Kind::of(key) == Some(Kind::Domain) && ours != theirs
+    };
+    for key in Vec::from_iter(merged.records.keys().filter(is_disputed).cloned()) {
+        let claims = sides.map(|side| decode::<Domain>(side.get(&key)?.value.as_deref()?).ok());
+        for claim in claims.iter().flatten() {
+            // The users of an alias are those of its main domain.
+            let main = merged.routes.get(&claim.name).and_then(|route| route.as_ref()?.alias_of.as_ref());
+            for name in main.into_iter().chain([&claim.name]) {
+                if let Some(write) = merged.records.get_mut(Domain::key(&claim.customer, name).as_str()) {
+                    write.value = write.value.take().map(|old| with_redirection(&old, claim).unwrap_or(old));
+                }
+            }
+        }
+    }
+}
+
+/// Returns the claim `stored` with the redirection of `other`; `None` if that changes nothing.
+fn with_redirection(stored: &[u8], other: &Domain) -> Option<Vec<u8>> {
+    let old: Domain = decode(stored).ok()?;
+    let new = Domain {
+        redirected: old.redirected.max(other.redirected),
+        unread_recovery_at: old.unread_recovery_at.max(other.unread_recovery_at),
+        ..old.clone()
+    };
+    (new != old).then(|| encode(&new, Some(stored)).ok())?
 }

@@ -1,7 +1,7 @@
 //! What our staff see of a customer's mail, and what is left when nobody can be told.
 
 use jepsen_style_tests::panel::filter::STRANGER;
-use jepsen_style_tests::panel::{PEOPLE, Person};
+use jepsen_style_tests::panel::{Api, PEOPLE, Panel, Person};
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
 use serde_json::{Value, json};
 
@@ -77,7 +77,10 @@ fn staff_read_mail_only_with_the_mark_and_a_consent_that_they_cannot_give_themse
     let told = [1, 2].map(|index| panel.wait_mail(&admin.address, index).body).concat();
     assert!(staff[2..].iter().all(|it| told.contains(&it.address)) && !told.contains("Biopsy"), "{told}");
     let evidence = panel.api().get(&format!("{}/evidence", acme.path)).body;
-    assert_has(&evidence, &["Our staff read 2 quarantined messages", "1 address can log in"]);
+    assert_has(
+        &evidence,
+        &["Our staff read 2 quarantined messages", "1 address can log in", "0 of 3 nodes need the customer"],
+    );
     let metrics = String::from_iter((1..=3).filter_map(|id| panel.nodes.metrics(id)));
     let counts = metrics.lines().filter_map(|it| it.split_once("{event=\"staff_reading\"} "));
     assert_eq!(counts.map(|it| it.1.parse::<u32>().unwrap()).sum::<u32>(), 2);
@@ -105,6 +108,54 @@ fn a_server_that_staff_have_chosen_gets_them_no_earlier_mail() {
     said(&panel, "route pause acme.example --because move");
     staff.post(&second, Value::Null).assert_ok();
     staff.put(&format!("{}/route", acme.domain_path), route("other.example")).assert_text("may still wait");
+}
+
+#[test]
+fn where_routing_needs_consent_staff_have_no_way_to_a_customers_new_mail() {
+    let panel = Panel::start_with_every_feature(&|_, text| {
+        text.replace("[panel]\n", "[panel]\nrouting_needs_consent = true\n")
+    });
+    let [acme, rival] = ["acme", "rival"].map(|name| panel.customer(name, &format!("{name}.example")));
+    let (second, admin) = (panel.domain(&acme, "second.example"), panel.administrator(&acme));
+    let (staff, own) = (panel.api(), panel.key(&admin, &[]));
+    let relay =
+        json!({ "hosts": [format!("relay.example:{}", panel.server_port())], "tls": "opportunistic" });
+    let set_relay = |api: &Api| api.put(&format!("{}/route", acme.domain_path), relay.clone());
+    let set_alias = |api: &Api, main: Value| api.patch(&second, json!({ "alias_of": main }));
+    set_relay(staff).assert_status(403).assert_text("Only the customer");
+    set_relay(&own).assert_ok();
+    set_alias(staff, json!("acme.example")).assert_status(403);
+    set_alias(&own, json!("acme.example")).assert_ok();
+    set_alias(staff, Value::Null).assert_status(403);
+    set_alias(&own, Value::Null).assert_ok();
+
+    let invitee = json!({ "address": format!("mine@{PEOPLE}"), "role": "customer_admin" });
+    let link = staff.post(&format!("{}/people", acme.path), invitee).assert_ok().string("/link");
+    let invited = Person::accept(panel.browser(), &link, &acme.path, &format!("mine@{PEOPLE}"));
+    set_relay(&panel.key(&invited, &[])).assert_status(403).assert_text("must confirm your account");
+
+    // Neither a customer's domain nor one that customers write to goes to another without its record.
+    for name in ["acme.example", "hospital.example"] {
+        let claim = staff.post(&format!("{}/domains", rival.path), json!({ "name": name })).assert_ok();
+        let assign =
+            || staff.post(&format!("{}/domains/{name}/assignment", rival.path), json!({ "take_over": true }));
+        assign().assert_text("only with its TXT record");
+        if name == "hospital.example" {
+            panel.dns.set(
+                &claim.string("/proof_record/name"),
+                "TXT",
+                &[&claim.string("/proof_record/value")],
+            );
+            assert_eq!(assign().assert_ok().json()["proven"], true);
+        }
+    }
+
+    let settings =
+        admin.browser.open(&format!("{}/settings", acme.path)).assert_text("can also change where");
+    admin.browser.submit(settings.form("Allow reading")).assert_ok();
+    set_relay(staff).assert_ok();
+    set_relay(&panel.key(&panel.staff("unmarked", &["--superuser"]), &[])).assert_status(403);
+    staff.get(&format!("{}/evidence", acme.path)).assert_text("3 of 3 nodes need the customer");
 }
 
 #[test]

@@ -149,6 +149,9 @@ impl Facts<'_> {
                 ),
             );
         }
+        let (mark, nodes) = self
+            .of_all_nodes(|it| it.settings.lines().any(|line| line == "panel.routing_needs_consent = true"));
+        it.answer("Redirection by staff", mark, format!("{nodes} need the customer's consent before staff change where its mail goes, and a TXT record before they assign a domain. At any other node a superuser can get new and waiting mail in that way, and the activity shows it."));
         let is_restricted = self
             .customer
             .as_ref()

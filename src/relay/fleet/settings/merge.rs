@@ -113,6 +113,7 @@ pub(super) fn merge(ours: &Branch, theirs: &Branch) -> (SettingsCopy, Vec<Record
     merging::end_outdated_sessions([&a.records, &b.records], &mut merged.records);
     merged.routes.extend(names(&a.routes, &b.routes).filter_map(|it| Some((it.into(), merge.route(it)?))));
     merge.end_stray_aliases(&mut merged);
+    merging::keep_redirections([&a.records, &b.records], &mut merged);
     merged.lists.extend(names(&a.lists, &b.lists).filter_map(|it| Some((it.into(), merge.list(it)?))));
     for name in names(&a.pauses, &b.pauses) {
         let side = merge.pause(name);

@@ -37,6 +37,7 @@ RELOADABLE = (
     "panel.name",
     "panel.private_networks",
     "panel.proxy_from",
+    "panel.routing_needs_consent",
     "panel.sender",
     "panel.smarthost",
     "panel.support",

@@ -431,3 +431,60 @@ fn a_route_that_demands_tls_wins() {
     });
     assert_eq!((lv.meet(&mut la).len(), lv.get(Item::Route)), (1, 2));
 }
+
+fn stored(site: &Site, key: &str) -> serde_json::Value {
+    serde_json::from_slice(&site.queue.records().get(key).unwrap().value).unwrap()
+}
+
+/// The other side may have the server that staff chose, or a login that they got by it.
+#[test]
+fn a_redirection_of_either_side_stays_whatever_the_other_has_done() {
+    let at = crate::tenancy::Timestamp(1);
+    let claim = |name: &str, mailbox_login: bool, is_redirected: bool| {
+        let claim = json!({ "customer": "c", "name": name, "proof_token": "", "proven_at": at, "created_at": at,
+            "mailbox_login": mailbox_login, "redirected": is_redirected.then_some(json!({ "at_ms": 5, "index": 6 })),
+            "unread_recovery_at": is_redirected.then_some(at) });
+        record(&format!("domain/c/{name}"), Some(claim))
+    };
+    for (history, staff_at) in
+        ["edited", "confirmed", "aliased"].into_iter().flat_map(|it| [(it, 0), (it, 1)])
+    {
+        let [mut la, mut lv, _] = fleet();
+        la.change(claim(DOMAIN, false, false));
+        la.change(claim("b.example", false, history == "confirmed"));
+        la.set(Item::Route, 1);
+        la.meet(&mut lv);
+        lv.force();
+        let sides = [&mut la, &mut lv];
+        if history != "confirmed" {
+            sides[staff_at].change(claim("b.example", false, true));
+        }
+        let alias = RouteChange::Set(DomainSettings { alias_of: Some(DOMAIN.into()), ..Default::default() });
+        sides[staff_at].set(Item::Key, 1);
+        sides[1 - staff_at].change(match history {
+            "aliased" => SettingsChange { routes: vec![("b.example".into(), alias)], ..Default::default() },
+            _ => claim("b.example", true, false),
+        });
+        lv.meet(&mut la);
+        let [main, own] = [DOMAIN, "b.example"].map(|name| stored(&la, &format!("domain/c/{name}")));
+        assert!(own["redirected"]["index"] == 6 && !own["unread_recovery_at"].is_null(), "{history}: {own}");
+        assert_eq!(main["redirected"].is_null(), history != "aliased", "{history}: {main}");
+    }
+}
+
+#[test]
+fn a_new_name_brings_back_no_consent_that_the_other_side_has_ended() {
+    let at = crate::tenancy::Timestamp(1);
+    let customer = |name, until: Option<_>| {
+        let customer = json!({ "id": "c", "name": name, "restricted": false, "created_at": at,
+            "support_access_until": until, "content_access_until": until });
+        record("customer/open/c", Some(customer))
+    };
+    let [mut la, mut lv, _] = fleet();
+    lv.force();
+    la.change(customer("Old", None));
+    lv.change(customer("New", Some(at)));
+    assert_eq!(lv.meet(&mut la).len(), 1);
+    let merged = stored(&la, "customer/open/c");
+    assert!(merged["support_access_until"].is_null() && merged["content_access_until"].is_null(), "{merged}");
+}
