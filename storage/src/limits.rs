@@ -35,7 +35,8 @@ pub const WRITER_QUEUE_MAX: usize = if SMALL { 2 } else { 4096 };
 /// What one round of erasing overwrites at the most, so that it does not ride on somebody's fdatasync.
 pub const ERASE_ROUND_BYTES_MAX: u64 = 8 << 20;
 
-/// Segments of which less than this is live are emptied, percent: what is held stays below twice what is live.
+/// Segments of which less than this is live are emptied, percent: what is held stays below twice what is live,
+/// except for a bounded number of segments that wait for a busy writer.
 pub const MOVE_BELOW_PERCENT: u64 = 60;
 
 /// What one round of moving live records copies at the most: with ten rounds a second, 10 MiB/s.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::clock;
 use crate::disk::DiskFile;
 use crate::error::ReadError;
 use crate::limits::{BODY_BYTES_MAX, MOVE_ROUND_BYTES, SEARCH_RECORDS_MAX};
@@ -64,10 +65,10 @@ impl Compaction {
         inner: &LogShared,
         tried: &BTreeSet<SegmentId>,
     ) -> std::io::Result<Option<Compaction>> {
-        let percent = inner.options.move_below_percent;
         let room = inner.room_to_move();
         let (segment, file, end) = {
             let state = inner.state();
+            let percent = state.compacted_percent(inner.options.move_below_percent, room, clock::now());
             let Some(id) = state.sparse_segment(percent, tried, room) else { return Ok(None) };
             let file = state.segments[&id].file.clone();
             // Reading cannot find all records of a damaged segment.

@@ -112,6 +112,11 @@ crate::columns!(RowPlace { location: Location, crc: u32, checkpoint: u64 });
 /// A live body: its ticket, and its location once it is written.
 pub(crate) type LiveBody = (Ticket, Option<Location>);
 
+/// Segments of which less than this is live are emptied even while the writer is busy, percent.
+const BUSY_MOVE_BELOW_PERCENT: u64 = 5;
+/// Most sparse segments that wait for a busy writer.
+const WAITING_SEGMENTS_MAX: usize = 64;
+
 /// Overhead of a record in bytes: header, encryption and alignment.
 const RECORD_BYTES: u64 = (HEADER_BYTES + ENCRYPTION_OVERHEAD + 8) as u64;
 
@@ -459,6 +464,19 @@ impl LogState {
             .map(|(id, _)| *id)
     }
 
+    /// Returns the `percent` for [`LogState::sparse_segment`], which is lower while the writer is busy.
+    ///
+    /// Copies land among the new entries. At a high rate those outweigh them, so the same records would be
+    /// copied again and again. The `room` on the disk and the number of sparse segments bound the wait.
+    pub(crate) fn compacted_percent(&self, percent: u64, room: u64, now: Instant) -> u64 {
+        let sparse =
+            || self.segments.values().filter(|it| it.needed_bytes() * 100 < u64::from(it.end) * percent);
+        let can_wait = (self.load.is_busy(now) || self.load.is_streaming(now))
+            && sparse().count() <= WAITING_SEGMENTS_MAX
+            && sparse().map(|it| u64::from(it.end)).sum::<u64>() <= room / 4;
+        if can_wait { percent.min(BUSY_MOVE_BELOW_PERCENT) } else { percent }
+    }
+
     /// The last entry that is kept in a segment of another at-rest key. Entries stand in the order of their segments.
     pub(crate) fn other_key_upto(&self) -> Option<LogIndex> {
         let last =
@@ -582,6 +600,25 @@ mod tests {
             (0..live).for_each(|_| state.add_live(SegmentId(1), body_bytes));
             let sparse = state.sparse_segment(60, &BTreeSet::new(), u64::MAX);
             assert_eq!(sparse.is_some(), live < 60, "{live} % live, in bodies of {body_bytes} bytes");
+        }
+    }
+
+    #[test]
+    fn compaction_waits_for_a_busy_writer_only_while_little_space_is_at_stake() {
+        let (file, now) = (SimDisk::new(1).create("segment-000000").unwrap(), crate::clock::now());
+        for (is_busy, count, room, percent) in [
+            (true, 64, 256_000, 5),
+            (false, 64, 256_000, 60),
+            (true, 65, u64::MAX, 60),
+            (true, 64, 255_000, 60),
+        ] {
+            let mut state = LogState::default();
+            let sparse = |id| (SegmentId(id), Segment { end: 1000, ..Segment::new(0, file.clone()) });
+            state.segments.extend((1..=count).map(sparse));
+            if is_busy {
+                state.load = WriteLoad::heavy(now);
+            }
+            assert_eq!(state.compacted_percent(60, room, now), percent, "{count} segments, room for {room}");
         }
     }
 
