@@ -22,6 +22,8 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 pub const ACCOUNTS_LEVEL: u64 = 18;
 /// The first level with directories and single sign-on.
 pub const DIRECTORIES_LEVEL: u64 = 19;
+/// The first level with partitions of the records, and a packed history.
+pub const PARTITIONS_LEVEL: u64 = 23;
 const FEATURE_LEVEL: u64 = 10;
 
 /// A running cluster with the panel.

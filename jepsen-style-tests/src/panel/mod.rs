@@ -32,7 +32,7 @@ pub use api::Api;
 pub use browser::Browser;
 pub use chromium::Chromium;
 pub(crate) use cluster::Surroundings;
-pub use cluster::{ACCOUNTS_LEVEL, DIRECTORIES_LEVEL, PATIENCE, PEOPLE, Panel};
+pub use cluster::{ACCOUNTS_LEVEL, DIRECTORIES_LEVEL, PARTITIONS_LEVEL, PATIENCE, PEOPLE, Panel};
 pub use form::Form;
 pub use http::{Endpoint, HOST, ORIGIN, Request, Response};
 pub use mail::Mail;

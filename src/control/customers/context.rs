@@ -131,6 +131,11 @@ impl Service {
 
     /// Runs `read` on this node's records while the queue is locked.
     pub(super) fn read<T>(&self, read: impl FnOnce(&View<'_>) -> ServiceResult<T>) -> ServiceResult<T> {
+        self.view(read)
+    }
+
+    /// Does the same for a reading that cannot fail.
+    pub(super) fn view<T>(&self, read: impl FnOnce(&View<'_>) -> T) -> T {
         let (elsewhere, queue) = (self.elsewhere.get(), lock(&self.operations.queue));
         read(&View::new(&queue, clock::wall()).with(&elsewhere))
     }

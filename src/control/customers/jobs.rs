@@ -22,6 +22,7 @@ impl Service {
         background.start("authors", RunsOn::Primary, self, Self::enter_authors);
         background.start("corpus_consent", RunsOn::Node, self, Self::watch_corpus);
         background.start("daily_counts", RunsOn::Primary, self, Self::collect_counts);
+        background.start("history", RunsOn::Primary, self, Self::keep_history);
         background.start("outage_notices", RunsOn::Primary, self, Self::watch_outages);
         background.start("webhooks", RunsOn::Primary, self, Self::call_webhooks);
         background.start("pause_expiry", RunsOn::Primary, self, Self::end_pauses);

@@ -26,6 +26,7 @@
 //! | `sending/` | outgoing mail: DKIM keys, DNS checks, credentials, limits, suspensions |
 //! | `logs/`, `waiting` | what became of a message; what waits, and the customer's pause |
 //! | `counts`, `usage` | a domain's mail over time; a customer's by month |
+//! | `history` | the task that keeps activity and counts small |
 //! | `notices/` | contacts, and the tasks that tell them |
 //! | `jobs` | the list of background jobs |
 //! | `logo` | the service's logo |
@@ -54,6 +55,7 @@ pub mod egress;
 pub mod evidence;
 pub mod filter;
 mod health;
+mod history;
 pub mod holders;
 mod jobs;
 pub mod keys;

@@ -1,8 +1,8 @@
 //! The bounds that all customers of a cluster share, and how much of each is used.
 
-use holdfast_core::queue::tables::mailboxes::{MAILBOXES_MAX, MailboxList};
+use holdfast_core::queue::feature_level;
 use holdfast_core::queue::tables::pauses::PAUSES_MAX;
-use holdfast_core::queue::tables::records::TABLE_BYTES_MAX;
+use holdfast_core::queue::tables::record_partitions::Partition;
 use holdfast_core::queue::tables::revocations::REVOCATIONS_MAX;
 use holdfast_core::text::thousands;
 use holdfast_relay::sync::lock;
@@ -84,18 +84,25 @@ impl Operations {
                 .bound_bytes(quarantine_bytes),
         });
         let queue = lock(&self.queue);
-        let tables = [
-            ("panel_records_bytes", queue.records().bytes(), TABLE_BYTES_MAX),
-            ("addresses", queue.mailbox_lists().values().map(MailboxList::len).sum(), MAILBOXES_MAX),
-            ("pauses", queue.pauses().size(), PAUSES_MAX),
-            ("revocations", queue.revocations().all().len(), REVOCATIONS_MAX),
+        let partitions = [
+            ("history_bytes", Partition::History),
+            ("logins_bytes", Partition::Logins),
+            ("releases_bytes", Partition::Releases),
         ];
-        let tables = tables.map(|(name, used, max)| Capacity {
+        let partitions = partitions.into_iter().filter(|_| queue.level() >= feature_level::PARTITIONS);
+        let records = [("panel_records_bytes", Partition::Settings)].into_iter().chain(partitions);
+        let others = [
+            ("addresses", queue.address_usage()),
+            ("pauses", (queue.pauses().size(), PAUSES_MAX)),
+            ("revocations", (queue.revocations().all().len(), REVOCATIONS_MAX)),
+        ];
+        let tables = records.map(|(name, it)| (name, queue.record_usage(it))).chain(others);
+        let tables = tables.map(|(name, (used, max))| Capacity {
             name: name.into(),
             used: used as u64,
             max: max as u64,
         });
-        tables.into_iter().chain(quarantine).collect()
+        tables.chain(quarantine).collect()
     }
 }
 

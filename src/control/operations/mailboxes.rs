@@ -4,7 +4,7 @@ use holdfast_cluster::{Fence, LogIndex};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::command::Command;
 use holdfast_core::queue::feature_level;
-use holdfast_core::queue::tables::mailboxes::{ListChange, MAILBOXES_MAX, MailboxList};
+use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList};
 use holdfast_relay::sync::lock;
 
 use super::context::{Operations, postmaster_of};
@@ -80,7 +80,8 @@ impl Operations {
             ))),
             Some(CommandResult::NoRoom) => Err(OperationError::Refused(format!(
                 "no room: too few nodes have any on their disks, or all lists together have \
-                 {MAILBOXES_MAX} mailboxes; what was added before stays"
+                 {} mailboxes; what was added before stays",
+                lock(&self.queue).address_usage().1
             ))),
             Some(CommandResult::LevelTooLow) => Err(too_low),
             result => Err(OperationError::Refused(format!("not done: {result:?}"))),

@@ -10,7 +10,7 @@ use holdfast_cluster::{COMMAND_BYTES_MAX, Fence, LogIndex};
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::config_change::ConfigChange;
-use holdfast_core::queue::tables::mailboxes::{MAILBOXES_MAX, MailboxList};
+use holdfast_core::queue::tables::mailboxes::MailboxList;
 use holdfast_core::queue::tables::pauses::{PAUSES_MAX, REASON_BYTES_MAX, RoutePause};
 use holdfast_core::queue::tables::routes::RouteChange;
 use holdfast_core::queue::{Command, Queue, RouteEntry, drill_domain, feature_level};
@@ -253,8 +253,9 @@ impl Operations {
                 Err(OperationError::Conflict("a route or list was changed meanwhile: run it again".into()))
             }
             Some(CommandResult::NoRoom) => Err(OperationError::Refused(format!(
-                "no room: the disks are full, or there would be more than {MAILBOXES_MAX} mailboxes or {PAUSES_MAX} \
-                 pauses, counting those of the last two hours"
+                "no room: the disks are full, or there would be more than {} mailboxes or {PAUSES_MAX} \
+                 pauses, counting those of the last two hours",
+                lock(&self.queue).address_usage().1
             ))),
             result => Err(OperationError::Refused(format!("not done: {result:?}"))),
         }

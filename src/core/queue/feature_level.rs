@@ -30,13 +30,14 @@
 //! | 20 | the last change of each setting of a fleet, and the steps of a merge |
 //! | 21 | records that older nodes would ignore: the addresses and beginnings of mailboxes |
 //! | 22 | the filter's learned model; the classes `impersonation` and `bulk`; protected names |
+//! | 23 | partitions of the records; blocks of the activity, compressed counts; more addresses |
 //!
 //! A new field of a domain's settings or of an envelope needs a tag, and no level.
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 22;
+pub const NEWEST: u8 = 23;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -94,6 +95,8 @@ pub const MERGES: u8 = 20;
 pub const HOLDERS: u8 = 21;
 /// The level that a learned model, protected names and the classes of impersonation and bulk mail need.
 pub const PROTECTION: u8 = 22;
+/// The level from which the records have partitions, the history is compressed, and lists hold more addresses.
+pub const PARTITIONS: u8 = 23;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

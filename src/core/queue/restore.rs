@@ -18,7 +18,6 @@ use super::changes::Change;
 use super::restore_step::RestoreStep;
 use super::service_state::{StateItem, StateItems, StatePart};
 use super::state::Queue;
-use super::tables::records::{HEADROOM_BYTES, TABLE_BYTES_MAX};
 use super::tables::restore_state::{BackupId, RestoreProgress, RestoreState};
 use super::tables::routes::RouteChange;
 use super::tables::small_tables::SmallTables;
@@ -146,7 +145,7 @@ impl Queue {
                 }
             }
         }
-        room(tables.records.fits(&records, TABLE_BYTES_MAX + 2 * HEADROOM_BYTES))?;
+        room(tables.records.fits(&records, self.tables.level()))?;
         tables.records.write(at, now, records);
         progress.audit_end = tables.audit.insert_restored(progress.audit_end, audit);
         Ok(())

@@ -21,6 +21,7 @@ use super::tables::greylist::{GreylistDecision, GreylistKeys};
 use super::tables::mailboxes::{self, MailboxList, MailboxLookup};
 use super::tables::models::{ModelId, StoredModel};
 use super::tables::pauses::{Pauses, RoutePause};
+use super::tables::record_partitions::Partition;
 use super::tables::records::Records;
 use super::tables::revocations::Revocations;
 use super::tables::routes::{self, RouteEntry};
@@ -209,6 +210,18 @@ impl Queue {
     /// The table of records.
     pub fn records(&self) -> &Records {
         &self.row_tables.records
+    }
+
+    /// Returns the bytes of records that count against a partition's bound, and that bound.
+    ///
+    /// Below [`PARTITIONS`](super::feature_level::PARTITIONS) these are all records, and their one bound.
+    pub fn record_usage(&self, partition: Partition) -> (usize, usize) {
+        self.records().usage(partition, self.level())
+    }
+
+    /// Returns the number of addresses in all lists, and its bound.
+    pub fn address_usage(&self) -> (usize, usize) {
+        self.row_tables.mailboxes.usage()
     }
 
     /// Returns the result of a recent change of records.

@@ -25,7 +25,7 @@ use super::shared_settings::effects::Journalled;
 use super::state::Queue;
 use super::tables::RowTables;
 use super::tables::models::{ModelStep, Models};
-use super::tables::records::{HEADROOM_BYTES, TABLE_BYTES_MAX};
+use super::tables::records::HEADROOM_BYTES;
 use super::tables::restore_state::RestoreState;
 use super::tables::routes::{self, RouteChange, Routes};
 use super::tables::small_tables::SmallTables;
@@ -370,7 +370,7 @@ impl Queue {
             return Some(CommandResult::Conflict);
         }
         let lists = &self.row_tables.mailboxes;
-        let has_room = self.records().has_room(&change.writes, TABLE_BYTES_MAX)
+        let has_room = self.records().is_within_bounds(&change.writes, self.level())
             && change.added_mailboxes().is_none_or(|(domain, names)| lists.has_room(domain, &names));
         (!has_room).then_some(CommandResult::NoRoom)
     }
@@ -414,6 +414,7 @@ impl Queue {
         }
         self.tables.raised_to = self.tables.raised_to.max(level);
         self.tables.tags.extend(tags);
+        self.row_tables.mailboxes.follow_level(self.tables.raised_to);
         if level >= feature_level::LEDGER {
             let accepted = self.totals().messages as u64;
             self.tables.ledger.get_or_insert(Ledger { accepted, ..Ledger::default() });
@@ -667,6 +668,7 @@ impl StateMachine for Queue {
             let messages = MessageStore::load(all.as_ref(), 0, &counts.0)?;
             let copies = MessageStore::load(all.as_ref(), COPY_ROWS_FROM, &counts.1)?;
             let mut row_tables = RowTables::load(all.as_deref())?;
+            row_tables.mailboxes.follow_level(tables.raised_to);
             if let Some(entries) = routes {
                 row_tables.routes = Routes::without_rows(entries);
             }

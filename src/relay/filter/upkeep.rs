@@ -17,6 +17,7 @@ use bytes::Bytes;
 use holdfast_cluster::{Cluster, Fence, LogIndex, Term};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::quarantine::{Holder, ITEMS_MAX, ItemId, Position, QuarantineAct};
+use holdfast_core::queue::tables::recent_keys::SeenChanges;
 use holdfast_core::queue::{Command, Message, Queue};
 
 use crate::background::{Background, BackgroundJob, ROUND_MAX, RunsOn};
@@ -27,6 +28,7 @@ use crate::maillog::MailLog;
 use crate::sync::lock;
 use crate::tenancy::filter::decision::Decision;
 use crate::tenancy::filter::place;
+use crate::tenancy::kind::Kind;
 use crate::tenancy::{ServiceError, View};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -34,6 +36,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const ALL_DECISIONS_PAUSE: Duration = Duration::from_secs(10);
 /// Pause after a pass over all holders that found nothing to discard.
 const EXPIRY_PAUSE: Duration = Duration::from_secs(2);
+/// Least pause for each holder after either pass, so that many holders take no larger share of the time.
+const PAUSE_PER_HOLDER: Duration = Duration::from_millis(3);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time for a decision of the last moment to reach the home.
 const GRACE_MS: u64 = 60_000;
@@ -71,19 +75,24 @@ impl Upkeep {
 
     async fn follow_decisions(self: Arc<Self>, job: BackgroundJob) {
         let (mut heard, mut all_due) = (BTreeMap::<String, LogIndex>::new(), clock::now());
+        let mut seen = SeenChanges::default();
         loop {
             job.rest(POLL_INTERVAL).await;
             let Some(term) = self.term(&job) else { continue };
+            let rung = View::new(&lock(&self.queue), clock::wall()).changed(&mut seen, &[Kind::DecisionBell]);
+            if rung.is_some_and(|it| it.is_empty()) && clock::now() < all_due {
+                continue;
+            }
             let bells =
                 BTreeMap::from_iter(Decision::bells(&lock(&self.queue)).map(|(it, at)| (it.to_owned(), at)));
             let last = |customer: &String| heard.get(customer).copied().unwrap_or_default();
             let rung = bells.iter().filter(|(customer, at)| last(customer) != **at);
             let mut due = BTreeMap::from_iter(rung.map(|(customer, _)| (customer.clone(), last(customer))));
             if clock::now() >= all_due {
-                all_due = clock::after(ALL_DECISIONS_PAUSE);
                 let holders =
                     std::iter::successors(self.next_holder(&Holder::default()), |it| self.next_holder(it));
                 due.extend(holders.map(|holder| (holder.customer, LogIndex(0))));
+                all_due = clock::after(ALL_DECISIONS_PAUSE.max(PAUSE_PER_HOLDER * due.len() as u32));
             }
             heard = bells;
             for (customer, after) in due {
@@ -115,9 +124,9 @@ impl Upkeep {
 
     async fn expire(self: Arc<Self>, job: BackgroundJob) {
         loop {
-            let (mut holder, mut is_busy) = (Holder::default(), false);
+            let (mut holder, mut is_busy, mut count) = (Holder::default(), false, 0);
             while let Some((term, next)) = self.term(&job).zip(self.next_holder(&holder)) {
-                holder = next;
+                (holder, count) = (next, count + 1);
                 if let Some((items, by)) = self.due(&holder) {
                     is_busy |= self.take_out(&job, term, &items, QuarantineAct::Discard, by).await;
                 }
@@ -126,7 +135,7 @@ impl Upkeep {
             if is_busy {
                 job.begin_round(ROUND_MAX);
             } else {
-                job.rest(EXPIRY_PAUSE).await;
+                job.rest(EXPIRY_PAUSE.max(PAUSE_PER_HOLDER * count)).await;
             }
         }
     }

@@ -2,24 +2,29 @@
 //!
 //! A log is a few bounded rings, one for each [`Topic`], so routine edits, looks and refusals never
 //! push out changes to relays, people or keys. Entries are named by inverted time, newest first.
-//! They are written without a read and conflict with nothing.
+//! They are written without a read and conflict with nothing. After an hour they are
+//! [packed](super::history) into [blocks](super::activity_block).
 //!
 //! Staff have a second log that only US persons read. It takes all that marked staff do, except
 //! changes to people: when they log in, and what they ask for, may concern restricted customers.
 
+use std::cmp::Reverse;
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 
-use holdfast_core::queue::tables::records::TABLE_BYTES_MAX;
+use holdfast_core::queue::feature_level;
+use holdfast_core::queue::tables::record_partitions::Partition;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::activity_block::{Entries, Head, Merged, inverted, time_of};
 use super::archiving;
 use super::error::ServiceResult;
 use super::ids::{CustomerId, Realm};
 use super::input::is_unprintable;
 use super::kind::Kind;
 use super::paging::{Page, PageRequest, SCAN_MAX, cursor};
-use super::record::{decode, to_json};
+use super::record::{Prefix, decode, to_json};
 use super::secret;
 use super::timestamp::Timestamp;
 use super::transaction::{CustomerEvent, Transaction};
@@ -28,7 +33,7 @@ use super::view::View;
 /// Time for which an entry is kept, unless its ring overflows.
 pub const RETENTION_DAYS: u64 = 400;
 /// Time within which the same look or refusal is recorded once.
-const REPEAT_US: i64 = 3_600_000_000;
+pub(super) const REPEAT_US: i64 = 3_600_000_000;
 /// Most characters in the text of an entry. The rest is cut.
 const TEXT_CHARS_MAX: usize = 400;
 /// The log of staff matters that only US persons read.
@@ -108,8 +113,94 @@ impl Ring {
         &RINGS[topic as usize]
     }
 
-    fn prefix(&self, log: &str) -> String {
-        Kind::Activity.key(&format!("{log}/{}/", self.name))
+    fn in_log(&self, log: &str) -> RingId {
+        RingId { log: log.into(), number: self.topic as usize }
+    }
+}
+
+/// One ring of one log.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RingId {
+    pub(super) log: String,
+    number: usize,
+}
+
+impl RingId {
+    /// Returns the ring of a single entry or a block; `None` for one of a newer version.
+    pub(super) fn of(key: &str) -> Option<RingId> {
+        let mut parts = key.split('/').skip(1);
+        let (log, name) = parts.next().zip(parts.next())?;
+        RINGS.iter().find(|ring| ring.name == name).map(|ring| ring.in_log(log))
+    }
+
+    /// Returns the realm whose activity it belongs to.
+    pub fn realm(&self) -> Realm {
+        let is_of_staff = self.log == MARKED_LOG || self.log == Realm::Staff.to_string();
+        CustomerId::parse(&self.log).filter(|_| !is_of_staff).map_or(Realm::Staff, Realm::Customer)
+    }
+
+    /// Returns the beginning of the keys of its single entries, or of its blocks.
+    pub(super) fn prefix(&self, kind: Kind) -> String {
+        kind.key(&format!("{}/{}/", self.log, RINGS[self.number].name))
+    }
+
+    pub(super) fn entries_max(&self) -> usize {
+        RINGS[self.number].entries_max
+    }
+
+    /// Records that it has lost entries which a log store had not fetched.
+    pub(super) fn note_dropped(&self, tx: &mut Transaction<'_>) {
+        let name = RINGS[self.number].name;
+        let text = format!("Dropped entries of the kind \"{name}\" that a log store had not fetched");
+        let event = Event::new(&self.realm(), text).under(Topic::Quarantine);
+        tx.effects.counted.push(CustomerEvent::ActivityDropped);
+        record(tx, ActivityKind::Look, &Actor::service(), None, event);
+    }
+
+    /// Copies the blocks that may have entries within `times_us`.
+    fn blocks(&self, view: &View<'_>, times_us: &RangeInclusive<i64>) -> Vec<Vec<u8>> {
+        let is_apart = |head: Head| head.newest_us < *times_us.start() || head.oldest_us > *times_us.end();
+        let prefix = self.prefix(Kind::ActivityBlock);
+        view.scan(&prefix, None)
+            .filter(|it| !Head::of(it.1).is_ok_and(is_apart))
+            .map(|it| it.1.into())
+            .collect()
+    }
+
+    /// Returns the time before which entries may be missing. Within a block it errs toward later.
+    fn complete_since(&self, view: &View<'_>) -> ServiceResult<Option<Timestamp>> {
+        let [single, packed] = [Kind::Activity, Kind::ActivityBlock].map(|kind| self.prefix(kind));
+        let time = |us: i64| Some(Timestamp(us as u64 / 1_000_000));
+        let (mut count, mut since) = (0, None);
+        for (name, _) in view.scan(&single, None).take(self.entries_max()) {
+            (count, since) = (count + 1, time_of(name).and_then(time));
+        }
+        let mut heads =
+            view.scan(&packed, None).map(|it| Head::of(it.1)).collect::<ServiceResult<Vec<_>>>()?;
+        heads.sort_by_key(|head| Reverse(head.newest_us));
+        for head in heads {
+            count += head.count;
+            if count > self.entries_max() {
+                return Ok(since.or(time(head.newest_us)));
+            }
+            since = time(head.oldest_us);
+            if head.is_cut {
+                return Ok(since);
+            }
+        }
+        Ok(since.filter(|_| count == self.entries_max()))
+    }
+
+    /// Lists its entries within `times_us`, newest first, each with its time. It skips what it cannot read.
+    pub fn entries(&self, view: &View<'_>, times_us: RangeInclusive<i64>) -> Vec<(i64, Activity)> {
+        let (prefix, blocks) = (self.prefix(Kind::Activity), self.blocks(view, &times_us));
+        let later = view.scan(&prefix, None).take_while(|(name, _)| time_of(name) >= Some(*times_us.start()));
+        let single = later.map(|(name, json)| (name.into(), json.into())).collect();
+        let readable = blocks.iter().map(Vec::as_slice).filter(|it| Head::of(it).is_ok());
+        let entry = |(name, json): (String, Vec<u8>)| {
+            Some((time_of(&name).filter(|us| times_us.contains(us))?, decode(&json).ok()?))
+        };
+        Merged::new(single, readable).into_iter().flatten().flatten().filter_map(entry).collect()
     }
 }
 
@@ -129,10 +220,8 @@ pub struct Reach {
 pub fn reach(view: &View<'_>, realm: &Realm, us_person: bool) -> ServiceResult<Vec<Reach>> {
     let of_ring = |ring: &Ring| {
         let mut complete_since = None;
-        for prefix in logs_of(realm, us_person).iter().map(|log| ring.prefix(log)) {
-            if let Some((_, oldest)) = view.scan(&prefix, None).nth(ring.entries_max - 1) {
-                complete_since = complete_since.max(Some(decode::<Activity>(oldest)?.at));
-            }
+        for log in logs_of(realm, us_person) {
+            complete_since = complete_since.max(ring.in_log(&log).complete_since(view)?);
         }
         Ok(Reach { topic: ring.topic, entries_max: ring.entries_max, complete_since })
     };
@@ -299,14 +388,6 @@ impl Event {
     }
 }
 
-fn inverted(unix_us: i64) -> String {
-    format!("{:016x}", i64::MAX - unix_us.max(0))
-}
-
-fn time_of(name: &str) -> Option<i64> {
-    Some(i64::MAX - i64::from_str_radix(name.get(..16)?, 16).ok()?)
-}
-
 fn one_line(text: &str) -> String {
     let mut line: String = text.chars().take(TEXT_CHARS_MAX).collect();
     if line.len() < text.len() {
@@ -315,12 +396,19 @@ fn one_line(text: &str) -> String {
     line.replace(is_unprintable, " ")
 }
 
-/// Deletes the entries for which a ring has no room. Returns true if a log store has missed one.
+/// Returns the most entries beyond its bound that a ring keeps for a log store that is away.
+pub(super) fn unfetched_max(view: &View<'_>) -> usize {
+    let (used, max) = view.queue().record_usage(Partition::History);
+    // Without partitions, logins need the same room.
+    let percent = if view.queue().level() >= feature_level::PARTITIONS { 80 } else { 50 };
+    if used < max / 100 * percent { UNFETCHED_MAX } else { 0 }
+}
+
+/// Deletes the single entries for which a ring has no room. Returns true if a log store has missed one.
 fn displace(tx: &mut Transaction<'_>, ring: &Ring, prefix: &str) -> bool {
     let fetched = archiving::fetched_until(tx).map(inverted);
     let is_unfetched = |name: &str| fetched.as_ref().is_some_and(|it| name < it.as_str());
-    // Logins need the same table.
-    let kept_max = if tx.queue().records().bytes() < TABLE_BYTES_MAX / 2 { UNFETCHED_MAX } else { 0 };
+    let kept_max = unfetched_max(tx);
     let overflow = tx.scan(prefix, None).skip(ring.entries_max - 1).enumerate();
     let overflow = overflow.skip_while(|(at, (name, _))| *at < kept_max && is_unfetched(name));
     let names = Vec::from_iter(overflow.take(DISPLACED_MAX).map(|(_, (name, _))| name.to_owned()));
@@ -341,7 +429,7 @@ pub fn record(
     let is_marked = realm == Realm::Staff && actor.us_person && !changes_person;
     let log = if is_marked { MARKED_LOG.into() } else { realm.to_string() };
     let (ring, text, now_us) = (Ring::of(kind, actor, topic), one_line(&text), tx.wall.timestamp_micros());
-    let prefix = ring.prefix(&log);
+    let prefix = ring.in_log(&log).prefix(Kind::Activity);
     let tag = if matches!(kind, ActivityKind::Look | ActivityKind::Refusal) {
         let tag = secret::hash(&to_json(&(actor, &domain, &subject, &text)).to_string());
         let horizon = inverted(now_us - REPEAT_US);
@@ -354,17 +442,11 @@ pub fn record(
         tx.new_token()
     };
     let has_dropped = displace(tx, ring, &prefix);
-    tx.effects.counted.extend(has_dropped.then_some(CustomerEvent::ActivityDropped));
     tx.effects.counted.extend((topic == Topic::StaffReadings).then_some(CustomerEvent::StaffReading));
-    if has_dropped && actor.kind != ActorKind::Service {
-        let text = format!("Dropped entries of the kind \"{}\" that a log store had not fetched", ring.name);
-        record(
-            tx,
-            ActivityKind::Look,
-            &Actor::service(),
-            None,
-            Event::new(&realm, text).under(Topic::Quarantine),
-        );
+    match (has_dropped, actor.kind) {
+        (false, _) => {}
+        (true, ActorKind::Service) => tx.effects.counted.push(CustomerEvent::ActivityDropped),
+        (true, _) => ring.in_log(&log).note_dropped(tx),
     }
     // Several entries of one change keep their order.
     let key = format!("{prefix}{}{}", inverted(now_us + tx.effects.log_lines.len() as i64), &tag[..16]);
@@ -382,7 +464,10 @@ pub fn record(
 
 /// A stretch of a log, newest first. It is a copy, so that decoding does not hold up the queue.
 pub struct Excerpt {
-    entries: Vec<(String, Vec<u8>)>,
+    single: Entries,
+    blocks: Vec<Vec<u8>>,
+    /// The name after which it begins.
+    after: Option<String>,
     scan_max: usize,
 }
 
@@ -398,26 +483,32 @@ impl Excerpt {
         let logs = logs_of(realm, us_person);
         let rings = RINGS.iter().filter(|ring| kind.is_none_or(|kind| kind == ring.kind));
         let rings = rings.filter(|ring| topic.is_none_or(|topic| topic == ring.topic));
-        let prefixes: Vec<String> = rings.flat_map(|ring| logs.iter().map(|log| ring.prefix(log))).collect();
-        let after = request.position()?;
-        let mut entries: Vec<_> =
-            prefixes.iter().flat_map(|ring| view.scan(ring, after.as_deref())).collect();
-        entries.sort_by_key(|(name, _)| *name);
+        let rings = Vec::from_iter(rings.flat_map(|ring| logs.iter().map(|log| ring.in_log(log))));
         // A search covers the whole log, which the rings bound, so routine entries hide no others.
         let is_search = request.q.as_ref().is_some_and(|text| !text.is_empty());
-        let scan_max = if is_search { entries.len() } else { SCAN_MAX };
-        let entries = entries.into_iter().take(scan_max + 1).map(|(name, bytes)| (name.into(), bytes.into()));
-        Ok(Excerpt { entries: entries.collect(), scan_max })
+        Ok(Excerpt::of(view, &rings, request.position()?, if is_search { usize::MAX } else { SCAN_MAX }))
+    }
+
+    fn of(view: &View<'_>, rings: &[RingId], after: Option<String>, scan_max: usize) -> Excerpt {
+        let prefixes = Vec::from_iter(rings.iter().map(|ring| ring.prefix(Kind::Activity)));
+        let mut single = Vec::from_iter(prefixes.iter().flat_map(|ring| view.scan(ring, after.as_deref())));
+        single.sort_by_key(|(name, _)| *name);
+        single.truncate(scan_max.saturating_add(1));
+        let single = single.into_iter().map(|(name, json)| (name.into(), json.into())).collect();
+        let times_us = 0..=after.as_deref().and_then(time_of).unwrap_or(i64::MAX);
+        let blocks = rings.iter().flat_map(|ring| ring.blocks(view, &times_us)).collect();
+        Excerpt { single, blocks, after, scan_max }
     }
 
     /// Copies all changes of a realm.
     pub fn all_changes(view: &View<'_>, realm: &Realm) -> Excerpt {
         let rings = RINGS.iter().filter(|ring| ring.kind == ActivityKind::Change);
-        let prefixes = Vec::from_iter(rings.map(|ring| ring.prefix(&realm.to_string())));
-        let all = prefixes.iter().flat_map(|ring| view.scan(ring, None));
-        let mut entries = Vec::from_iter(all.map(|(name, bytes)| (name.to_owned(), bytes.to_vec())));
-        entries.sort();
-        Excerpt { entries, scan_max: usize::MAX }
+        Excerpt::of(
+            view,
+            &Vec::from_iter(rings.map(|ring| ring.in_log(&realm.to_string()))),
+            None,
+            usize::MAX,
+        )
     }
 
     /// Returns the first `limit` entries that `keep` accepts.
@@ -431,38 +522,59 @@ impl Excerpt {
         limit: usize,
         show: &dyn Fn(i64, Activity) -> Option<Activity>,
     ) -> ServiceResult<Page<Activity>> {
-        let mut items = Vec::new();
-        for (at, (name, bytes)) in self.entries.iter().enumerate() {
-            let entry = show(time_of(name).unwrap_or(0), decode(bytes)?);
+        let (mut items, mut last) = (Vec::new(), None);
+        let all = Merged::new(self.single.clone(), self.blocks.iter().map(Vec::as_slice))?;
+        let later = all.filter(|it| !it.as_ref().is_ok_and(|(name, _)| Some(name) <= self.after.as_ref()));
+        for (at, stored) in later.enumerate() {
+            let (name, json) = stored?;
+            let entry = show(time_of(&name).unwrap_or(0), decode(&json)?);
             if at == self.scan_max || (entry.is_some() && items.len() == limit) {
-                return Ok(Page { items, next: Some(cursor(&self.entries[at.saturating_sub(1)].0)) });
+                return Ok(Page { items, next: Some(cursor(&last.unwrap_or(name))) });
             }
             items.extend(entry);
+            last = Some(name);
         }
         Ok(Page { items, next: None })
     }
 }
 
+/// Keeps the packing of a log apart from its erasure, which would miss a new block.
+pub(super) fn guard_blocks(tx: &mut Transaction<'_>, log: &str) {
+    tx.guard(&Prefix::<()>::new(Kind::ActivityBlock, &format!("{log}/")));
+}
+
+/// Counts the entries in the blocks of a log.
+pub(super) fn count_packed(view: &View<'_>, log: &str) -> usize {
+    let prefix = Kind::ActivityBlock.key(&format!("{log}/"));
+    view.scan(&prefix, None).filter_map(|(_, block)| Head::of(block).ok()).map(|head| head.count).sum()
+}
+
 /// Deletes the entries of a removed customer. Those that a log store has yet to fetch stay until then.
 pub fn erase(tx: &mut Transaction<'_>, customer: &CustomerId) {
-    let (prefix, fetched) = (Kind::Activity.key(&format!("{customer}/")), archiving::fetched_until(tx));
-    let is_fetched =
-        |name: &String| fetched.is_none() || name.rsplit('/').next().and_then(time_of) <= fetched;
-    let (gone, staying): (Vec<_>, Vec<_>) = tx.names_under(&prefix).into_iter().partition(is_fetched);
-    gone.iter().take(ERASED_MAX).for_each(|name| tx.write(&format!("{prefix}{name}"), None, None));
+    let [single, packed] =
+        [Kind::Activity, Kind::ActivityBlock].map(|kind| kind.key(&format!("{customer}/")));
+    let newest_us = |name: &str| name.rsplit('/').next().and_then(time_of);
+    let single =
+        tx.names_under(&single).into_iter().map(|name| (format!("{single}{name}"), newest_us(&name)));
+    let blocks = tx.scan(&packed, None);
+    let blocks =
+        blocks.map(|(name, block)| (format!("{packed}{name}"), Head::of(block).ok().map(|it| it.newest_us)));
+    let fetched = archiving::fetched_until(tx);
+    let (gone, staying): (Vec<_>, Vec<_>) =
+        blocks.chain(single).partition(|(_, newest_us)| fetched.is_none() || *newest_us <= fetched);
+    gone.iter().take(ERASED_MAX).for_each(|(key, _)| tx.write(key, None, None));
+    if !gone.is_empty() {
+        guard_blocks(tx, customer.as_str());
+    }
     archiving::note_removed(tx, customer, !staying.is_empty() || gone.len() > ERASED_MAX);
+}
+
+/// Lists the rings of a realm.
+fn rings(realm: &Realm) -> Vec<RingId> {
+    logs_of(realm, true).iter().flat_map(|log| RINGS.iter().map(|ring| ring.in_log(log))).collect()
 }
 
 /// Lists a realm's entries from after `after_us`, each with its time in microseconds.
 pub fn entries_after(view: &View<'_>, realm: &Realm, after_us: i64) -> Vec<(i64, Activity)> {
-    let mut all = Vec::new();
-    for prefix in logs_of(realm, true).iter().flat_map(|log| RINGS.iter().map(|ring| ring.prefix(log))) {
-        let timed = view.scan(&prefix, None).filter_map(|(name, bytes)| Some((time_of(name)?, bytes)));
-        all.extend(
-            timed
-                .take_while(|(us, _)| *us > after_us)
-                .filter_map(|(us, bytes)| Some((us, decode(bytes).ok()?))),
-        );
-    }
-    all
+    rings(realm).iter().flat_map(|ring| ring.entries(view, after_us.saturating_add(1)..=i64::MAX)).collect()
 }

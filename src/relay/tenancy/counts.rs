@@ -12,9 +12,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use chrono::Datelike;
+use chrono::{Datelike, NaiveDate};
+use holdfast_core::queue::feature_level;
 use holdfast_core::queue::quarantine::Holder;
-use holdfast_core::queue::tables::records::TABLE_BYTES_MAX;
+use holdfast_core::queue::tables::record_partitions::Partition;
 use serde::{Deserialize, Serialize};
 
 use super::addresses;
@@ -38,8 +39,10 @@ pub const KEPT_HOURS: u64 = 24;
 const UNKNOWN_DAYS: u64 = 31;
 /// The most refused unknown addresses that are kept, and as many of the latest.
 const UNKNOWN_MAX: usize = 15;
-/// Size of the table of records from which no new counts begin, so that they never crowd out settings.
-const TABLE_BYTES_COUNTED_MAX: usize = TABLE_BYTES_MAX / 4 * 3;
+/// Use of the history's partition from which no new counts begin. The activity gives way before that.
+const COUNTED_PERCENT_MAX: usize = 95;
+/// The same without partitions, so that counts never crowd out settings.
+const SHARED_PERCENT_MAX: usize = 75;
 
 macro_rules! measures {
     ($($name:ident $label:literal,)*) => {
@@ -207,6 +210,12 @@ impl Month {
         time.date_time().format("%Y-%m").to_string()
     }
 
+    /// Returns the time until which the month `name` is kept; `None` if that is no month's name.
+    pub(super) fn end(name: &str) -> Option<Timestamp> {
+        let first = NaiveDate::parse_from_str(&format!("{name}-01"), "%F").ok()?;
+        Some(Timestamp::from(first.and_hms_opt(0, 0, 0)?.and_utc()).plus((32 + KEPT_DAYS) * DAY_S))
+    }
+
     /// Returns the list of a customer's domains in the month `name`.
     pub fn prefix(customer: &CustomerId, name: &str) -> Prefix<Month> {
         Prefix::new(Kind::Counts, &format!("{customer}/{name}/"))
@@ -236,7 +245,9 @@ impl Month {
 
 /// True if the table of records has room for further counts.
 pub fn has_room(view: &View<'_>) -> bool {
-    view.queue().records().bytes() < TABLE_BYTES_COUNTED_MAX
+    let (used, max) = view.queue().record_usage(Partition::History);
+    let has_partitions = view.queue().level() >= feature_level::PARTITIONS;
+    used < max / 100 * if has_partitions { COUNTED_PERCENT_MAX } else { SHARED_PERCENT_MAX }
 }
 
 /// Returns the counts of the UTC days from `first` to `last`, which are days since 1970.

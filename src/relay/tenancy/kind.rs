@@ -46,6 +46,7 @@ macro_rules! kinds {
 
 kinds! {
     Activity "activity" saved,
+    ActivityBlock "activity-block" saved,
     Address "address" saved,
     Addresses "addresses" saved,
     Allowance "allowance" unsaved,

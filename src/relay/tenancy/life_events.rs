@@ -74,8 +74,8 @@ fn row(kind: Kind) -> [Fate; 7] {
                      [Stays,    Ends,  Stays, Stays, Stays,   Stays,  Ends],
         PasswordLink | InvitationBounce | SentForms | SsoAttempt =>
                      [Stays,    Lapses, Stays, Stays, Stays,  Stays,  Lapses],
-        Activity | Contacts | Counts | Credential | CredentialIndex | Customer | CustomerIndex | Directory
-        | DirectoryRuns | Outage | PlansTold | SendingLimits | Sso | SsoLogin | Suspended | Suspension =>
+        Activity | ActivityBlock | Contacts | Counts | Credential | CredentialIndex | Customer | CustomerIndex
+        | Directory | DirectoryRuns | Outage | PlansTold | SendingLimits | Sso | SsoLogin | Suspended | Suspension =>
                      [Stays,    Stays, Stays, Stays, Stays,   Stays,  Ends],
         Allowance | Beginning | Decision | DecisionBell | DeliveryRetry | FormerDomain | FormerHolder
         | RelayAllowance | SendingRemoval | TestMail | TestMailWay | Webhook | WebhookResult =>

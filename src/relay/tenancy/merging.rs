@@ -7,6 +7,7 @@ use holdfast_core::queue::shared_settings::copy::SettingsCopy;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::activity_block;
 use super::addresses::Links;
 use super::beginnings;
 use super::customer::Customer;
@@ -44,8 +45,8 @@ impl Rule {
             Addresses | Contacts | Customer | Directory | Dkim | Domain | Feed | Filter | FilterRemoval
             | LogStore | Mailbox | Model | Protected | Secret | Sender | Sending | SendingLimits
             | Statements => Rule::Setting,
-            Activity | Allowance | Archiving | FormerHolder | Awaited | Backup | Conflict | Counts
-            | CountsSerial | CustomerIndex | Decision | DecisionBell | Delivery | DeliveryAlarm
+            Activity | ActivityBlock | Allowance | Archiving | FormerHolder | Awaited | Backup | Conflict
+            | Counts | CountsSerial | CustomerIndex | Decision | DecisionBell | Delivery | DeliveryAlarm
             | DeliveryRetry | Digest | DirectoryRuns | Drill | Egress | FeedResult | Guard
             | InvitationBounce | KeyUse | ListChange | LoginLink | Outage | Outbox | PasswordLink
             | PlansTold | RelayAllowance | RelayCheck | Request | SendingCheck | SendingRemoval
@@ -112,6 +113,7 @@ pub(crate) fn domain_of(key: &str) -> Option<&str> {
 pub(crate) fn join(key: &str, ours: &[u8], theirs: &[u8]) -> (Vec<u8>, Option<Vec<u8>>) {
     let joined = match Kind::of(key) {
         Some(Kind::Retention) => join_as(ours, theirs, longer_retention),
+        Some(Kind::ActivityBlock) => activity_block::join(ours, theirs).map(|block| (block, None)),
         Some(Kind::Customer) => join_as(ours, theirs, shorter_consents),
         Some(Kind::Person) => join_as(ours, theirs, fewer_rights),
         Some(Kind::Dkim) => join_as(ours, theirs, without_revoked_keys),

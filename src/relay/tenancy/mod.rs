@@ -27,6 +27,7 @@
 //! | `lapsed_logins`, `sent_forms` | logins that must not come back; forms that must not count twice |
 //! | `throttle`, `allowance` | bounds on guesses and on mail |
 //! | `activity`, `archiving` | the record of changes, looks, logins and refusals; the part that no store has |
+//! | `activity_block`, `history` | older entries in compressed form; the steps that keep the history small |
 //! | `relay`, `relay_host`, `relay_advice` | a relay's last check; typed hosts; failures in plain words |
 //! | `test_mail` | test mails and their way |
 //! | `evidence`, `domain_status` | what last happened to a domain's mail; the one status that follows |
@@ -43,6 +44,7 @@
 //! | `mail`, `outbox` | the mail that belongs to a change; mail to all administrators |
 
 pub mod activity;
+mod activity_block;
 pub mod addresses;
 pub mod alias;
 pub mod allow_rules;
@@ -64,6 +66,7 @@ mod error;
 pub mod evidence;
 pub mod filter;
 pub mod flow;
+pub mod history;
 mod ids;
 pub mod input;
 pub mod invitation;
@@ -126,6 +129,8 @@ pub use transaction::{CustomerEvent, Effects, Transaction};
 pub use version::{Version, Versioned};
 pub use view::View;
 
+#[cfg(test)]
+mod history_tests;
 #[cfg(test)]
 mod life_tests;
 #[cfg(test)]

@@ -5,6 +5,8 @@
 //! * A rewrite keeps the top-level fields that this version does not know.
 //! * A record with a new field that restricts somebody carries `needs: N`. A version whose
 //!   `MODEL_VERSION` is lower refuses to read or rewrite it.
+//!
+//! A value that begins with the byte 1 continues with the raw deflate of its JSON.
 
 use std::marker::PhantomData;
 
@@ -17,6 +19,10 @@ use super::kind::Kind;
 
 /// The highest `needs` that this version understands.
 const MODEL_VERSION: u64 = 1;
+/// The first byte of a compressed value.
+const COMPRESSED: u8 = 1;
+/// Most bytes to which a value is inflated.
+const INFLATED_BYTES_MAX: usize = 4 << 20;
 
 /// The key of a record that holds a `T`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,7 +63,27 @@ impl<T> Prefix<T> {
     }
 }
 
+pub(super) fn deflate(bytes: &[u8]) -> Vec<u8> {
+    miniz_oxide::deflate::compress_to_vec(bytes, 6)
+}
+
+pub(super) fn inflate(bytes: &[u8]) -> ServiceResult<Vec<u8>> {
+    miniz_oxide::inflate::decompress_to_vec_with_limit(bytes, INFLATED_BYTES_MAX)
+        .or(Err(ServiceError::Unreadable))
+}
+
+/// Compresses a value. Only nodes that know `feature_level::PARTITIONS` can read it then.
+pub(super) fn compress(json: &[u8]) -> Vec<u8> {
+    [&[COMPRESSED], &deflate(json)[..]].concat()
+}
+
+pub(super) fn is_compressed(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&COMPRESSED)
+}
+
 fn parse(bytes: &[u8]) -> ServiceResult<Value> {
+    let inflated = is_compressed(bytes).then(|| inflate(&bytes[1..])).transpose()?;
+    let bytes = inflated.as_deref().unwrap_or(bytes);
     let value: Value = serde_json::from_slice(bytes).map_err(|_| ServiceError::Unreadable)?;
     match value.get("needs").and_then(Value::as_u64) {
         Some(needs) if needs > MODEL_VERSION => Err(ServiceError::Unreadable),

@@ -19,7 +19,7 @@ use super::*;
 pub(super) struct Bench {
     queue: Queue,
     steps: u64,
-    now_s: u64,
+    pub(super) now_s: u64,
 }
 
 impl Bench {
@@ -29,7 +29,7 @@ impl Bench {
         bench
     }
 
-    fn apply(&mut self, command: &Command) -> Option<CommandResult> {
+    pub(super) fn apply(&mut self, command: &Command) -> Option<CommandResult> {
         self.steps += 1;
         let at = LogPosition { term: Term(1), index: LogIndex(self.steps) };
         CommandResult::decode(&self.queue.apply(at, &command.encode(), 0).unwrap().outcome)
@@ -39,14 +39,14 @@ impl Bench {
         View::new(&self.queue, DateTime::from_timestamp(self.now_s as i64, self.steps as u32 * 1000).unwrap())
     }
 
-    fn prepare<T>(&mut self, step: impl FnOnce(&mut Transaction<'_>) -> T) -> (T, Effects) {
+    pub(super) fn prepare<T>(&mut self, step: impl FnOnce(&mut Transaction<'_>) -> T) -> (T, Effects) {
         self.steps += 1;
         let seed = secret::keyed_hash(b"", "test", &self.steps.to_be_bytes());
         let mut tx = Transaction::new(self.view(), seed).unwrap();
         (step(&mut tx), tx.finish())
     }
 
-    fn commit(&mut self, Effects { seen, writes, route, mailboxes, .. }: Effects) -> bool {
+    pub(super) fn commit(&mut self, Effects { seen, writes, route, mailboxes, .. }: Effects) -> bool {
         let change =
             RecordsCommand { id: MessageId(self.steps.into()), seen, writes, route, mailboxes, notice: None };
         matches!(self.apply(&Command::Records { change: change.into() }), Some(CommandResult::Recorded(_)))
@@ -75,7 +75,7 @@ impl Bench {
     }
 
     /// Invites a member of support and logs them in.
-    fn support(&mut self, us_person: bool) -> (Invited, Credential) {
+    pub(super) fn support(&mut self, us_person: bool) -> (Invited, Credential) {
         self.change(|tx| {
             let address = "support@example.org".into();
             let invitee =

@@ -10,11 +10,14 @@ use data_encoding::HEXLOWER;
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::record_change::RecordWrite;
+use holdfast_core::queue::tables::recent_keys::SeenChanges;
+use holdfast_core::queue::tables::record_partitions::Partition;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::elsewhere::{Elsewhere, NOTHING_ELSEWHERE, Waiting};
 use super::error::ServiceResult;
+use super::kind::Kind;
 use super::paging::{Page, PageRequest, SCAN_MAX, cursor};
 use super::record::{Key, Prefix, decode, to_json};
 use super::secret::{self, ClusterSecret};
@@ -23,6 +26,8 @@ use super::version::{Version, Versioned};
 
 /// Records after which a page ends early, counting those that its filter reads.
 const TOUCHED_MAX: usize = 5 * SCAN_MAX;
+/// The use of a partition from which the rest is kept for customers who have little. The alert begins there too.
+const CROWDED_PERCENT: usize = 80;
 
 /// The records of one node, and the time.
 pub struct View<'a> {
@@ -116,6 +121,32 @@ impl<'a> View<'a> {
             self.touched.update(|touched| touched + 1);
             (&key[prefix.len()..], &record.value[..])
         })
+    }
+
+    /// True if the record exists. Decodes nothing.
+    pub fn has<T>(&self, key: &Key<T>) -> bool {
+        self.bytes(key.as_str()).is_some()
+    }
+
+    /// True if a list has no committed record.
+    pub fn is_empty<T>(&self, prefix: &Prefix<T>) -> bool {
+        self.scan(prefix.as_str(), None).next().is_none()
+    }
+
+    /// Returns the keys of `kinds` that changed after `seen`, without the kind; `None` if any may have.
+    pub fn changed(&self, seen: &mut SeenChanges, kinds: &[Kind]) -> Option<Vec<String>> {
+        let keys = self
+            .queue
+            .records()
+            .changed(seen)?
+            .filter(|key| Kind::of(key).is_some_and(|it| kinds.contains(&it)));
+        Some(keys.filter_map(|key| Some(key.split_once('/')?.1.into())).collect())
+    }
+
+    /// True if a partition is so full that only customers with few records of it may add more.
+    pub(super) fn is_crowded(&self, partition: Partition) -> bool {
+        let (used, max) = self.queue.record_usage(partition);
+        used > max / 100 * CROWDED_PERCENT
     }
 
     /// Returns the names in a list that a quota bounds, in order. Reads no value.

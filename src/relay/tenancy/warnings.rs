@@ -5,6 +5,7 @@ use holdfast_core::queue::quarantine::{Holder, Position};
 use holdfast_core::queue::tables::mailboxes::MailboxList;
 use holdfast_core::text::thousands;
 
+use super::activity;
 use super::addresses::{self, Regrouping};
 use super::api_key::ApiKey;
 use super::error::ServiceResult;
@@ -56,7 +57,8 @@ fn deletions(view: &View<'_>, event: LifeEvent, path: &str) -> Option<String> {
     let count = |kind: Kind| {
         let key = kind.key(path);
         let count = view.scan(&format!("{key}/"), None).count()
-            + usize::from(view.queue().records().get(&key).is_some());
+            + usize::from(view.queue().records().get(&key).is_some())
+            + if kind == Kind::Activity { activity::count_packed(view, path) } else { 0 };
         nouns(kind).filter(|_| count > 0).map(|nouns| number(count, nouns))
     };
     let counts = Vec::from_iter(event.kinds(|fate| fate == Fate::Ends).into_iter().filter_map(count));

@@ -159,3 +159,24 @@ fn fuzzed_replies_stop_no_node() {
     assert!(server.binds() >= replies);
     assert_unharmed(&mut panel);
 }
+
+#[test]
+fn silent_servers_hold_up_no_other_directory() {
+    let (server, silent) = (OddDirectory::start(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let port = silent.local_addr().unwrap().port();
+    server.set(people(0..20));
+    let (panel, acme) = start(&[server.port, port]);
+    let (healthy, mut waiting) = (panel.synced_directory(&acme, server.settings()), Vec::new());
+    for domain in (0..8).map(|n| format!("silent{n}.example")) {
+        let mut settings = server.settings();
+        (settings["server"], settings["domains"]) =
+            (json!(format!("ldaps://relay.example:{port}")), json!([domain]));
+        waiting.push(panel.directory(&panel.customer("Silent", &domain), settings));
+    }
+    waiting
+        .iter()
+        .for_each(|path| drop(panel.api().post(&format!("{path}/sync?wait=0"), json!(null)).assert_ok()));
+    let _connections = Vec::from_iter(silent.incoming().take(waiting.len()));
+    sync(&panel, &healthy, "", "ok");
+    assert!(waiting.iter().all(|path| panel.api().get(path).json()["last_run"].is_null()));
+}

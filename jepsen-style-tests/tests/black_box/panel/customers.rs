@@ -131,3 +131,17 @@ fn removal_ends_sessions_keys_and_invitations(panel: &Panel) {
     assert_is_dead(panel, &invitation);
     root.open("/staff/activity").assert_text("Removed the customer \"Leaving\"");
 }
+
+#[test]
+fn one_search_finds_a_customer_behind_two_thousand_others() {
+    let panel = Panel::start();
+    let create = |name: String| {
+        let domain = format!("{}.example", name.to_lowercase());
+        let new = json!({ "name": name, "domain": domain, "administrator": "it@people.example" });
+        panel.api().post("/customers", new).assert_ok();
+    };
+    (0..2010).for_each(|n| create(format!("Clinic{n}")));
+    create("Zenith".into());
+    let found = panel.api().get("/customers?q=zenith").json();
+    assert_eq!((&found["items"][0]["name"], &found["next"]), (&json!("Zenith"), &json!(null)));
+}

@@ -12,6 +12,7 @@ mod domains;
 mod egress;
 mod every_route;
 mod first_day;
+mod history;
 mod http;
 mod keys;
 mod log;

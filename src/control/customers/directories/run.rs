@@ -21,7 +21,7 @@ use holdfast_relay::tenancy::directory::result::{FeedResult, ListOutcome, ListRe
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::mailboxes::{LastChange, MailboxPlan, names_in};
 use holdfast_relay::tenancy::{Event, ServiceError, ServiceResult, Transaction, View};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::report::{Finished, Job};
 use crate::customers::context::Service;
@@ -31,6 +31,8 @@ use crate::directory::process;
 
 /// Time between two readings. An object that is moved meanwhile can be missing from one.
 const SECOND_READING_S: u64 = 60;
+/// Most addresses of a directory whose next reading is expected to be small.
+const SMALL_ADDRESSES_MAX: usize = 10_000;
 
 type Names = BTreeSet<String>;
 
@@ -75,23 +77,23 @@ impl Service {
 
     async fn read_and_apply(&self, job: &Job, readers: &Semaphore) -> ServiceResult<Finished> {
         let (mut results, mut lacking) = (BTreeMap::new(), BTreeMap::new());
-        // A permit also bounds the readings in memory.
-        let permit = readers.acquire().await;
-        let mut reading = self.read_directory(job).await?;
+        let last_counts = job.runs.last.as_ref().and_then(|it| it.read.as_ref());
+        let is_large = last_counts.is_some_and(|it| it.addresses > SMALL_ADDRESSES_MAX);
+        let (mut reading, permit) = self.read_directory(job, is_large, readers).await?;
         for Feed { domain, .. } in self.read(|view| Feed::of(view, &job.directory))? {
             let (result, lacked) = self.apply_reading(job, &domain, &mut reading, None).await?;
             lacking.extend((!lacked.is_empty()).then(|| (domain.clone(), lacked)));
             results.insert(domain, result);
         }
         let Reading { counts, used_old_key, .. } = reading;
+        let is_large = permit.is_some();
         drop(permit);
         if !lacking.is_empty() {
             let (first_s, latest) = (clock::unix_s(), clock::after(Duration::from_secs(SECOND_READING_S)));
             while clock::unix_s() <= first_s + SECOND_READING_S && clock::now() < latest {
                 tokio::time::sleep(Duration::from_millis(250)).await;
             }
-            let _permit = readers.acquire().await;
-            let mut reading = self.read_directory(job).await?;
+            let (mut reading, _permit) = self.read_directory(job, is_large, readers).await?;
             for (domain, lacked) in lacking {
                 let (second, _) = self.apply_reading(job, &domain, &mut reading, Some(lacked)).await?;
                 results.entry(domain).and_modify(|first| *first = second.after(first.shown.clone()));
@@ -100,7 +102,12 @@ impl Service {
         Ok(Finished { counts, used_old_key, results: results.into_values().collect() })
     }
 
-    async fn read_directory(&self, job: &Job) -> ServiceResult<Reading> {
+    async fn read_directory<'a>(
+        &self,
+        job: &Job,
+        is_large: bool,
+        readers: &'a Semaphore,
+    ) -> ServiceResult<(Reading, Option<SemaphorePermit<'a>>)> {
         let targets = self.read(|view| {
             let mut targets = Targets::new();
             for Feed { domain, .. } in Feed::of(view, &job.directory)? {
@@ -113,7 +120,8 @@ impl Service {
         let order = order.map_err(|(Unreachable::Forbidden(why) | Unreachable::Unknown(why))| {
             ServiceError::Refused(why)
         })?;
-        let reading = process::read(&order).await.map_err(ServiceError::Refused)?;
+        let (reading, permit) =
+            process::read(&order, is_large, readers).await.map_err(ServiceError::Refused)?;
         Err(ServiceError::Refused(match (reading.counts.addresses, reading.counts.foreign) {
             (0, 0) => {
                 "We found nobody with an address. Check where we search, and what our account may read."
@@ -122,7 +130,7 @@ impl Service {
             (0, foreign) => format!(
                 "We found nobody of the chosen domains, but {foreign} of others. Check the choice of domains."
             ),
-            _ => return Ok(reading),
+            _ => return Ok((reading, permit)),
         }))
     }
 

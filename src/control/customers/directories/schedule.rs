@@ -1,85 +1,150 @@
 //! The primary's leader starts the runs that are due, and discards those that are outdated.
+//!
+//! A customer has at most one run. Runs that wait for a silent server fill only a part of all places:
+//!
+//! | a run starts if it is | and fewer run than |
+//! | --- | --- |
+//! | asked for | [`RUNS_MAX`] |
+//! | scheduled | [`SCHEDULED_MAX`] |
+//! | scheduled after a failure | [`AFTER_FAILURE_MAX`] |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::queue::tables::recent_keys::SeenChanges;
 use holdfast_relay::background::{BackgroundJob, ChildTask};
+use holdfast_relay::clock;
+use holdfast_relay::tenancy::directory::feed::Feed;
 use holdfast_relay::tenancy::directory::runs::Runs;
 use holdfast_relay::tenancy::directory::settings::Directory;
 use holdfast_relay::tenancy::kind::Kind;
-use holdfast_relay::tenancy::{CustomerId, ServiceResult, View};
+use holdfast_relay::tenancy::{CustomerId, ServiceResult, Timestamp, View};
 use tokio::sync::Semaphore;
 
-use super::info::standing;
 use super::report::Job;
 use crate::customers::context::Service;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Polls after which the schedule is read although no record has changed.
-const POLLS_PER_LOOK: u64 = 20;
 /// Pause before a run that could not be stored is repeated.
 const REPEAT_PAUSE: Duration = Duration::from_secs(5);
-/// Most readings at once. Each customer has at most one run, so that its slow servers hold up nobody.
-const READERS_MAX: usize = 4;
+/// Most readings of large directories at once.
+const LARGE_READERS_MAX: usize = 4;
 /// Most runs, including those that wait for a reader or for their second reading.
-const RUNS_MAX: usize = 64;
+const RUNS_MAX: usize = 96;
+const SCHEDULED_MAX: usize = 80;
+const AFTER_FAILURE_MAX: usize = 40;
 
-/// Returns the last log entry that wrote any directory or run. Decodes nothing.
-fn last_change(view: &View<'_>) -> ServiceResult<Option<u64>> {
-    let of_kind =
-        |kind: Kind| view.queue().records().range(&kind.key(""), None).map(|(_, it)| it.changed_by.0).max();
-    Ok(of_kind(Kind::Directory).max(of_kind(Kind::DirectoryRuns)))
+/// Why a run is made. The most urgent comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    Request,
+    Schedule,
+    Failure,
+}
+
+impl Cause {
+    fn running_max(self) -> usize {
+        [RUNS_MAX, SCHEDULED_MAX, AFTER_FAILURE_MAX][self as usize]
+    }
+}
+
+/// The time and the cause of a run.
+type Start = (Timestamp, Cause);
+
+/// Returns the next run of a customer's directories: of those that are due, one that was asked for.
+fn next_run(view: &View<'_>, customer: &CustomerId) -> ServiceResult<Option<(Start, Job)>> {
+    let mut all = Vec::new();
+    for directory in view.all(&Directory::prefix(customer))? {
+        let runs = Runs::load(view, &directory)?;
+        let is_confirmed = Feed::of(view, &directory)?.iter().any(|feed| feed.is_confirmed);
+        let cause = if runs.failures > 0 { Cause::Failure } else { Cause::Schedule };
+        let start = match runs.request {
+            Some(_) => Some((Timestamp(0), Cause::Request)),
+            None => runs.next_at(&directory, is_confirmed).map(|at| (at, cause)),
+        };
+        all.extend(start.map(|start| (start, Job { directory, runs })));
+    }
+    Ok(all.into_iter().min_by_key(|(start, job)| (*start, job.runs.request.as_ref().map(|it| it.at))))
+}
+
+/// The next run of each customer, which follows the changes of records.
+#[derive(Default)]
+struct Schedule {
+    seen: SeenChanges,
+    starts: BTreeMap<CustomerId, Start>,
+    /// The customers whose records must be read again.
+    stale: BTreeSet<CustomerId>,
+}
+
+impl Schedule {
+    fn note_changes(&mut self, view: &View<'_>) {
+        let kinds = [Kind::Directory, Kind::DirectoryRuns, Kind::Feed];
+        let names = view.changed(&mut self.seen, &kinds).unwrap_or_else(|| {
+            self.stale.extend(self.starts.keys().cloned());
+            view.names(&Directory::all())
+        });
+        self.stale.extend(names.iter().filter_map(|name| CustomerId::parse(name.split('/').next()?)));
+    }
+
+    /// Lists the customers with a due run: those that people wait for, then the longest due.
+    fn due(&self, now: Timestamp) -> Vec<(Cause, Timestamp, &CustomerId)> {
+        let all = self.starts.iter().filter(|(_, (at, _))| *at <= now);
+        let mut due = Vec::from_iter(all.map(|(customer, (at, cause))| (*cause, *at, customer)));
+        due.sort();
+        due
+    }
 }
 
 impl Service {
     /// Runs directories whenever this node leads the primary. Never ends.
     pub(crate) async fn sync_directories(self: Arc<Self>, own: BackgroundJob) {
         let mut running = BTreeMap::<CustomerId, (Job, ChildTask)>::new();
-        let (readers, mut seen) = (Arc::new(Semaphore::new(READERS_MAX)), None);
-        for poll in 0_u64.. {
+        let (readers, mut schedule) = (Arc::new(Semaphore::new(LARGE_READERS_MAX)), Schedule::default());
+        loop {
             own.rest(POLL_INTERVAL).await;
-            let leads = own.leads();
-            let is_over = |job: &Job| !leads || self.read(|view| job.require_current(view)).is_err();
-            for (_, (_, task)) in running.extract_if(.., |_, (job, task)| task.is_finished() || is_over(job))
-            {
-                drop(task);
-                seen = None;
-            }
-            let changed = self.read(last_change).ok().flatten().filter(|_| leads);
-            let is_same = std::mem::replace(&mut seen, changed) == changed;
-            if changed.is_none() || is_same && !poll.is_multiple_of(POLLS_PER_LOOK) {
+            if !own.leads() {
+                (running, schedule) = Default::default();
                 continue;
             }
-            for job in self.due_jobs(&own).await {
-                if running.len() < RUNS_MAX && !running.contains_key(&job.directory.customer) {
-                    let task =
-                        own.start_child(Box::pin(self.clone().run_or_pause(job.clone(), readers.clone())));
-                    running.insert(job.directory.customer.clone(), (job, task));
+            running.retain(|_, (_, task)| !task.is_finished());
+            for customer in self.update_schedule(&mut schedule, &own).await {
+                let is_over = |(job, _): &(Job, _)| self.read(|view| job.require_current(view)).is_err();
+                if running.get(&customer).is_some_and(is_over) {
+                    running.remove(&customer);
+                }
+            }
+            let now = Timestamp::from(clock::wall());
+            for (cause, _, customer) in schedule.due(now) {
+                if running.len() < cause.running_max()
+                    && !running.contains_key(customer)
+                    && let Ok(Some(((at, _), job))) = self.read(|view| next_run(view, customer))
+                    && at <= now
+                {
+                    let run = Box::pin(self.clone().run_or_pause(job.clone(), readers.clone()));
+                    running.insert(customer.clone(), (job, own.start_child(run)));
                 }
             }
         }
     }
 
-    /// Lists the runs that are due: those that people wait for, then the longest due.
-    async fn due_jobs(&self, own: &BackgroundJob) -> Vec<Job> {
-        let mut jobs = Vec::new();
-        for name in self.read(|view| Ok(view.names(&Directory::all()))).unwrap_or_default() {
+    /// Reads the customers whose directories have changed, and returns them.
+    async fn update_schedule(&self, schedule: &mut Schedule, own: &BackgroundJob) -> BTreeSet<CustomerId> {
+        self.view(|view| schedule.note_changes(view));
+        let changed = std::mem::take(&mut schedule.stale);
+        for customer in &changed {
+            schedule.starts.remove(customer);
             // One lock for each, because Raft waits for the queue.
-            let due = self.read(|view| match view.get(&Directory::all().key(&name))? {
-                Some(directory) if standing(view, &directory)?.1 => {
-                    Ok(Some(Job { runs: Runs::load(view, &directory)?, directory }))
+            match self.read(|view| next_run(view, customer)) {
+                Ok(next) => schedule.starts.extend(next.map(|(start, _)| (customer.clone(), start))),
+                Err(why) => {
+                    own.note(&why);
+                    schedule.stale.insert(customer.clone());
                 }
-                _ => Ok(None),
-            });
-            if let Err(why) = &due {
-                own.note_until(why, POLL_INTERVAL * POLLS_PER_LOOK as u32);
             }
-            jobs.extend(due.ok().flatten());
             tokio::task::yield_now().await;
         }
-        jobs.sort_by_key(|job| (job.runs.request.is_none(), job.runs.next_at(&job.directory, true)));
-        jobs
+        changed
     }
 
     async fn run_or_pause(self: Arc<Self>, job: Job, readers: Arc<Semaphore>) {

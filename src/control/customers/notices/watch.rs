@@ -4,37 +4,57 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::queue::tables::recent_keys::SeenChanges;
 use holdfast_relay::background::{BackgroundJob, ChildTask};
 use holdfast_relay::cause::plain;
 use holdfast_relay::tenancy::customer::Customer;
+use holdfast_relay::tenancy::domain_status::Faults;
+use holdfast_relay::tenancy::kind::Kind;
 use holdfast_relay::tenancy::notices::contacts::Contacts;
 use holdfast_relay::tenancy::notices::outage::{self, Sighting, Surroundings};
 use holdfast_relay::tenancy::notices::{notice, webhook};
-use holdfast_relay::tenancy::{CustomerId, ServiceResult};
+use holdfast_relay::tenancy::{CustomerId, ServiceResult, View};
 
 use crate::customers::context::Service;
 
-/// Pause between two looks at all customers with contacts.
+/// Pause between two looks for outages.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 const CALL_INTERVAL: Duration = Duration::from_millis(500);
 /// Most calls at once. Each customer has at most one.
 const CALLS_MAX: usize = 64;
 
+/// Lists the customers that may have an outage, or have not heard of a plan.
+fn customers_due(view: &View<'_>, seen: &mut SeenChanges, faults: Faults) -> Vec<String> {
+    let changed = view.changed(seen, &[Kind::Contacts, Kind::Egress]);
+    // Only the names of contacts are customers' ids. A change of our addresses concerns all.
+    let changed = changed.filter(|names| names.iter().all(|name| view.has(&Contacts::prefix().key(name))));
+    match changed.zip(outage::suspected_customers(view, faults)) {
+        Some((changed, suspected)) => changed.into_iter().chain(suspected).collect(),
+        None => view.names(&Contacts::prefix()),
+    }
+}
+
 impl Service {
     /// Sends the notices that are due, whenever this node leads the primary. Never ends.
     pub(crate) async fn watch_outages(self: Arc<Self>, job: BackgroundJob) {
+        let (mut seen, mut due) = (SeenChanges::default(), BTreeSet::new());
         loop {
             job.rest(WATCH_INTERVAL).await;
-            let customers =
-                job.leads().then(|| self.read(|view| Ok(view.names(&Contacts::prefix()))).ok()).flatten();
-            let Some(customers) = customers.filter(|all| !all.is_empty()) else { continue };
-            if self.catch_up().await.is_err() {
+            if !job.leads() {
+                seen = SeenChanges::default();
                 continue;
             }
-            for id in customers.iter().filter_map(|id| CustomerId::parse(id)) {
-                if let Err(why) = self.look_after(&id).await {
+            if self.view(|view| view.is_empty(&Contacts::prefix())) || self.catch_up().await.is_err() {
+                continue;
+            }
+            let faults = self.faults();
+            due.extend(self.view(|view| customers_due(view, &mut seen, faults)));
+            for id in std::mem::take(&mut due) {
+                let Some(customer) = CustomerId::parse(&id) else { continue };
+                if let Err(why) = self.look_after(&customer).await {
                     tracing::debug!("a customer's notices wait for the next round: {why}");
                     job.note(&why);
+                    due.insert(id);
                 }
                 tokio::task::yield_now().await;
             }

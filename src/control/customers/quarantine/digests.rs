@@ -1,4 +1,4 @@
-//! The primary's leader sends the digests, and deletes the records of removed domains.
+//! Sends the digests of one domain.
 //!
 //! | new mail of | is named to |
 //! | --- | --- |
@@ -9,16 +9,11 @@
 //!
 //! A round reads its mail anew at each leader, and goes on after the last reader in its cursor.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use futures_util::{StreamExt, stream};
 use holdfast_core::queue::quarantine::{Class, Entry, Holder, ItemId};
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::clock;
 use holdfast_relay::filter::reading::Heading;
 use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::filter::digest::{Cursor, Mark, Reader, Round};
@@ -36,14 +31,10 @@ use super::digest_text::Digest;
 use crate::customers::context::Service;
 use crate::operations::quarantine::{Item, Walk};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Time between the moments at which an hour can begin in some zone.
-const QUARTER_S: u64 = 900;
-/// Seconds after which digests that failed are tried again.
-const RETRY_S: u64 = 10;
+/// Time by which a check may lie in the future before it counts as that of a wrong clock.
+const CLOCK_SLACK_S: u64 = 900;
 /// Most messages that one digest lists.
 const LINES_MAX: usize = 50;
-const DOMAINS_AT_ONCE: usize = 8;
 /// Rows that are read in one step.
 const ROWS_PER_STEP: usize = 500;
 
@@ -68,53 +59,8 @@ struct Digests<'a> {
 }
 
 impl Service {
-    /// Does that work whenever this node leads the primary. Never ends.
-    pub(crate) async fn watch_quarantine(self: Arc<Self>, job: BackgroundJob) {
-        // For each holder, the time of its next look, and the orders at its last.
-        let mut schedule: BTreeMap<Holder, (u64, u64)> = BTreeMap::new();
-        loop {
-            job.rest(POLL_INTERVAL).await;
-            let (now_s, leads) = (clock::unix_s(), job.leads());
-            schedule.retain(|_, (due_s, _)| leads && (now_s + 1..=now_s + QUARTER_S).contains(due_s));
-            if !leads {
-                continue;
-            }
-            let with_orders = |holder: Holder| {
-                let cursor = self.read(|view| Cursor::of_domain(view, &holder));
-                Some((cursor.inspect_err(|why| job.note(why)).ok()?.orders, holder))
-            };
-            let main = |holder| self.read(|view| Ok(place::followed(view, &holder))).ok();
-            let mains = BTreeSet::from_iter(self.operations.holders(None).into_iter().filter_map(main));
-            let mut due = Vec::from_iter(mains.into_iter().filter_map(with_orders));
-            due.retain(|(orders, holder)| schedule.get(holder).is_none_or(|(_, seen)| seen != orders));
-            let (service, job) = (&*self, &job);
-            let send = |(orders, holder): (u64, Holder)| async move {
-                let sent = Box::pin(service.send_digests(&holder)).await;
-                let sent = sent.inspect_err(|why| tracing::warn!("the digests of a domain are late: {why}"));
-                if let Err(why) = &sent {
-                    job.note_until(why, Duration::from_secs(RETRY_S));
-                }
-                (
-                    holder,
-                    (
-                        sent.map_or(clock::unix_s() + RETRY_S, |()| (now_s + 1).next_multiple_of(QUARTER_S)),
-                        orders,
-                    ),
-                )
-            };
-            schedule.extend(
-                stream::iter(due).map(send).buffer_unordered(DOMAINS_AT_ONCE).collect::<Vec<_>>().await,
-            );
-            for holder in self.read(|view| Ok(place::lost(view))).unwrap_or_default() {
-                // The next round repeats a step that fails.
-                if let Err(why) = self.commit(|tx| place::clean_up(tx, &holder)).await {
-                    job.note(&why);
-                }
-            }
-        }
-    }
-
-    async fn send_digests(&self, holder: &Holder) -> ServiceResult<()> {
+    /// Sends the digests of a main domain that are due.
+    pub(super) async fn send_digests(&self, holder: &Holder) -> ServiceResult<()> {
         let Some(customer) = CustomerId::parse(&holder.customer) else { return Ok(()) };
         self.operations.read_barrier().await?;
         if !self.read(|view| place::is_owned(view, holder))? {
@@ -175,8 +121,8 @@ impl Digests<'_> {
         })?;
         let stroke = self.zone.last_stroke(own_hours.as_ref().unwrap_or(&self.settings.digest_hours), now);
         // A check in the future was made by a wrong clock.
-        let stroke =
-            stroke.filter(|stroke| *stroke > cursor.checked_at || cursor.checked_at > now.plus(QUARTER_S));
+        let stroke = stroke
+            .filter(|stroke| *stroke > cursor.checked_at || cursor.checked_at > now.plus(CLOCK_SLACK_S));
         let is_ordered = orders != cursor.orders_seen && own_hours.is_none_or(|hours| !hours.is_empty());
         if cursor.round.is_none() && !is_ordered && stroke.is_none() {
             return Ok(false);

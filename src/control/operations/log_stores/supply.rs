@@ -1,6 +1,6 @@
 //! All that a store fetches from a node: its journal, its uptime, the audit log and the activity.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +8,9 @@ use std::time::Duration;
 use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::{Realm, View, activity, archiving};
+use holdfast_relay::tenancy::history::Walk;
+use holdfast_relay::tenancy::kind::Kind;
+use holdfast_relay::tenancy::{Realm, View, archiving};
 use holdfast_relay::trace::rows::follower::Tail;
 use holdfast_relay::trace::rows::row::SERVICE;
 use holdfast_relay::trace::rows::tail::Cursor;
@@ -142,16 +143,21 @@ impl Operations {
 
     /// Adds the oldest entries between two times. Returns the time of the last.
     fn add_activity(&self, after_us: i64, until_us: i64, rows: &mut Vec<ActRow>) -> i64 {
-        let mut customers =
-            View::new(&lock(&self.queue), clock::wall()).all(&Customer::index(true)).unwrap_or_default();
-        customers.extend(archiving::removed(&View::new(&lock(&self.queue), clock::wall())));
+        let mut rings = BTreeSet::new();
+        // Each step and each ring takes a lock of its own, because Raft waits for the queue. Entries move
+        // from single records into blocks, so this order misses none.
+        for mut walk in [Kind::Activity, Kind::ActivityBlock].map(Walk::over) {
+            while !walk.is_over() {
+                walk.find_news(&View::new(&lock(&self.queue), clock::wall()), after_us, &mut rings);
+            }
+        }
         let mut by_time = BTreeMap::<_, Vec<_>>::new();
-        for realm in customers.into_iter().map(Realm::Customer).chain([Realm::Staff]) {
-            // One lock for each, because Raft waits for the queue.
-            let entries =
-                activity::entries_after(&View::new(&lock(&self.queue), clock::wall()), &realm, after_us);
+        for ring in rings {
+            let last_us = by_time.keys().next_back().filter(|_| by_time.len() == ACTS_MAX).copied();
+            let (realm, times_us) = (ring.realm(), after_us + 1..=last_us.unwrap_or(until_us));
+            let entries = ring.entries(&View::new(&lock(&self.queue), clock::wall()), times_us);
             let owner = if realm == Realm::Staff { SERVICE.into() } else { realm.to_string() };
-            for (us, mut entry) in entries.into_iter().filter(|it| it.0 <= until_us) {
+            for (us, mut entry) in entries {
                 entry.client.take_if(|_| entry.actor.is_staff && realm != Realm::Staff);
                 let (time, place) = (Time(us as u64 / 1000), format!("activity/{us}"));
                 by_time.entry(us).or_default().push(ActRow {

@@ -217,6 +217,8 @@ impl Queue {
         }
         self.announce_owners(&records);
         self.row_tables.records.write(at.index, now, records);
+        // The primary's level may have risen before this cluster's.
+        self.row_tables.mailboxes.follow_level(feature_level::NEWEST);
         let mut ordinal = 0_u16;
         for (domain, changes) in lists {
             for change in changes {
@@ -234,6 +236,7 @@ impl Queue {
                 }
             }
         }
+        self.row_tables.mailboxes.follow_level(self.tables.raised_to);
         for (name, change) in routes {
             self.change_route(at, name, change, None);
         }

@@ -15,7 +15,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
-use std::ops::{Bound, Range};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
@@ -32,8 +32,10 @@ use crate::smtp::address::Mailbox;
 
 /// The table's first row key.
 const ROWS_FROM: u128 = 1 << 127;
-/// Most mailboxes in all lists. Each takes about 60 bytes of memory on every node.
+/// Most mailboxes that one list is sure to hold. Below [`feature_level::PARTITIONS`], the most in all lists.
 pub const MAILBOXES_MAX: usize = 1_000_000;
+/// Most mailboxes in all lists. Each takes 50 to 120 bytes of memory on every node, more in a small list.
+pub const ALL_MAILBOXES_MAX: usize = 4_000_000;
 /// Most mailboxes in one command, so that it fits into a log entry.
 pub const CHANGE_MAX: usize = 4000;
 /// Most names in a bucket, so that it fits into a row. The largest list has about 3900 per bucket.
@@ -46,6 +48,8 @@ const HEAD: u16 = 256;
 pub const EDITS_MAX: usize = 1 << 16;
 /// Rows that are read in one step.
 const READ_BATCH: usize = 16;
+/// Bytes at which a chunk of a snapshot ends. Its last row may exceed them.
+const CHUNK_BYTES: usize = 64 << 10;
 
 const _: () = assert!(CHANGE_MAX * (NAME_BYTES_MAX + 4) < COMMAND_BYTES_MAX);
 const _: () = assert!(BUCKET_MAX * (NAME_BYTES_MAX + 4) < COMMAND_BYTES_MAX);
@@ -95,8 +99,8 @@ pub struct MailboxList {
     pub changed_by: LogIndex,
     /// True if unlisted mailboxes are rejected.
     pub is_enforced: bool,
-    /// Names by bucket. None is empty.
-    buckets: BTreeMap<u8, Arc<BTreeSet<Box<str>>>>,
+    /// Sorted names by bucket. None is empty, and in a small list most have one name.
+    buckets: BTreeMap<u8, Arc<Vec<Box<str>>>>,
 }
 
 /// All lists.
@@ -105,6 +109,8 @@ pub(crate) struct Mailboxes {
     lists: BTreeMap<String, MailboxList>,
     /// Number of names in all lists.
     count: usize,
+    /// True if [`ALL_MAILBOXES_MAX`] is the bound.
+    is_enlarged: bool,
     /// Parts changed, and row keys deleted, since the last checkpoint.
     dirty: BTreeSet<(String, u16)>,
     gone: BTreeSet<u128>,
@@ -147,6 +153,11 @@ fn bucket_of(name: &str) -> u8 {
     crc32fast::hash(name.as_bytes()) as u8
 }
 
+/// Returns the place of `name` in a bucket, or the place where it would stand.
+fn position(bucket: &[Box<str>], name: &str) -> Result<usize, usize> {
+    bucket.binary_search_by(|other| (**other).cmp(name))
+}
+
 impl MailboxList {
     fn begin(by: LogIndex) -> MailboxList {
         MailboxList { begun_by: by, changed_by: by, is_enforced: false, buckets: BTreeMap::new() }
@@ -173,8 +184,10 @@ impl MailboxList {
 
     /// The names above `after` in sorted order, merged from the buckets as they are consumed.
     pub fn sorted_names<'a>(&'a self, after: Option<&str>) -> impl Iterator<Item = &'a str> + use<'a> {
-        let bounds = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let mut rests: Vec<_> = self.buckets.values().map(|bucket| bucket.range::<str, _>(bounds)).collect();
+        let rest = |bucket: &'a Arc<Vec<Box<str>>>| {
+            bucket[bucket.partition_point(|it| Some(&**it) <= after)..].iter()
+        };
+        let mut rests: Vec<_> = self.buckets.values().map(rest).collect();
         let mut heads: BinaryHeap<_> =
             rests.iter_mut().enumerate().filter_map(|(at, rest)| Some(Reverse((rest.next()?, at)))).collect();
         std::iter::from_fn(move || {
@@ -186,7 +199,7 @@ impl MailboxList {
 
     /// True if the list has exactly this normalized name.
     pub fn has(&self, name: &str) -> bool {
-        self.buckets.get(&bucket_of(name)).is_some_and(|bucket| bucket.contains(name))
+        self.buckets.get(&bucket_of(name)).is_some_and(|bucket| position(bucket, name).is_ok())
     }
 
     /// True for a listed mailbox, and always for the postmaster (RFC 5321 §4.5.1).
@@ -216,6 +229,16 @@ impl MailboxList {
 impl Mailboxes {
     pub(crate) fn lists(&self) -> &BTreeMap<String, MailboxList> {
         &self.lists
+    }
+
+    /// Sets the bound to that of the feature level `level`.
+    pub(crate) fn follow_level(&mut self, level: u8) {
+        self.is_enlarged = level >= feature_level::PARTITIONS;
+    }
+
+    /// Returns the number of names in all lists, and its bound.
+    pub(crate) fn usage(&self) -> (usize, usize) {
+        (self.count, if self.is_enlarged { ALL_MAILBOXES_MAX } else { MAILBOXES_MAX })
     }
 
     /// Looks the local part of `mailbox` up in the list of `domain`.
@@ -263,7 +286,11 @@ impl Mailboxes {
                     let number = bucket_of(&name);
                     self.gone.remove(&list.key(number.into()));
                     let bucket = Arc::make_mut(list.buckets.entry(number).or_default());
-                    if bucket.insert(name.into()) {
+                    if let Err(at) = position(bucket, &name) {
+                        if bucket.len() == bucket.capacity() {
+                            bucket.reserve_exact(1 + bucket.len() / 8);
+                        }
+                        bucket.insert(at, name.into());
                         self.count += 1;
                         self.dirty.insert((domain.clone(), number.into()));
                     }
@@ -273,9 +300,8 @@ impl Mailboxes {
                 for name in names {
                     let number = bucket_of(&name);
                     let Some(bucket) = list.buckets.get_mut(&number) else { continue };
-                    if !Arc::make_mut(bucket).remove(&*name) {
-                        continue;
-                    }
+                    let Ok(at) = position(bucket, &name) else { continue };
+                    Arc::make_mut(bucket).remove(at);
                     self.count -= 1;
                     if bucket.is_empty() {
                         list.buckets.remove(&number);
@@ -298,7 +324,7 @@ impl Mailboxes {
     pub(crate) fn has_room_for_all(&self, edits: &[(&str, &ListEdit)]) -> bool {
         let added: usize = edits.iter().map(|(_, edit)| edit.added.len()).sum();
         edits.len() <= EDITS_MAX
-            && self.count + added <= MAILBOXES_MAX
+            && self.count + added <= self.usage().1
             && edits.iter().all(|(domain, edit)| self.has_room(domain, &edit.added))
     }
 
@@ -344,7 +370,7 @@ impl Mailboxes {
             |bucket: u8| list.and_then(|list| list.buckets.get(&bucket)).map_or(0, |names| names.len());
         let fits =
             (0..=u8::MAX).zip(coming).all(|(bucket, more)| more == 0 || here(bucket) + more <= BUCKET_MAX);
-        fits && self.count + names.len() <= MAILBOXES_MAX
+        fits && self.count + names.len() <= self.usage().1
             && names.iter().all(|name| name.len() <= NAME_BYTES_MAX)
     }
 
@@ -358,7 +384,9 @@ impl Mailboxes {
             Row::Bucket(domain, names) => {
                 let number = u8::try_from(key as u16).map_err(|_| "a shelf under the key of a head")?;
                 self.count += names.len();
-                let names = names.into_iter().map(Box::from).collect();
+                let mut names = Vec::from_iter(names.into_iter().map(Box::from));
+                names.sort();
+                names.shrink_to_fit();
                 let list = self.lists.entry(domain).or_insert_with(|| MailboxList::begin(begun_by));
                 list.buckets.insert(number, Arc::new(names));
             }
@@ -392,12 +420,18 @@ impl Table for Mailboxes {
     }
 
     fn snapshot(&self) -> impl Iterator<Item = SnapshotChunk> + Send + use<> {
-        self.lists.clone().into_iter().flat_map(|(domain, list)| {
-            let parts: Vec<u16> = list.parts().collect();
-            parts.into_iter().map(move |part| SnapshotChunk {
-                rows: list.row(&domain, part).into_iter().collect(),
-                bodies: Vec::new(),
-            })
+        let mut rows = self.lists.clone().into_iter().flat_map(|(domain, list)| {
+            Vec::from_iter(list.parts()).into_iter().filter_map(move |part| list.row(&domain, part))
+        });
+        std::iter::from_fn(move || {
+            let (mut chunk, mut bytes) = (Vec::new(), 0);
+            while bytes < CHUNK_BYTES
+                && let Some(row) = rows.next()
+            {
+                bytes += size_of_val(&row) + row.1.len();
+                chunk.push(row);
+            }
+            (!chunk.is_empty()).then_some(SnapshotChunk { rows: chunk, bodies: Vec::new() })
         })
     }
 
@@ -505,7 +539,11 @@ mod tests {
         }
         assert_eq!((more(&mut w), w.0.count), (CommandResult::NoRoom, MAILBOXES_MAX));
         assert!(w.0.delta().0.iter().all(|(_, row)| row.len() < COMMAND_BYTES_MAX - 16));
-        w.change("d", ListChange::Drop);
+        w.0.follow_level(feature_level::PARTITIONS);
+        assert_eq!(w.change("further", ListChange::Add(names(&["a"]))), CommandResult::Done);
+        w.0.count += ALL_MAILBOXES_MAX - MAILBOXES_MAX - 1;
+        assert_eq!(w.change("further", ListChange::Add(names(&["b"]))), CommandResult::NoRoom);
+        w = World::default();
         let bucket = bucket_of("a");
         let same: Vec<String> = (0..)
             .map(|n| n.to_string())

@@ -7,6 +7,7 @@
 //! | `table` | `trait Table`, for tables that are checkpointed row by row |
 //! | `mailboxes`, `greylist`, `audit`, `revocations`, `sts_policies` | one such table each |
 //! | `records`, `change_results`, `traffic` | such tables that the state machine changes itself |
+//! | `record_partitions`, `recent_keys` | the bounds of the records; those that changed last |
 //! | `sending` | customers' outgoing recipients, reached limits and refusals |
 //! | `settings_journal` | the recent changes of a fleet's settings |
 //! | `last_changes` | the last change of each of those settings |
@@ -27,6 +28,8 @@ pub mod last_changes;
 pub mod mailboxes;
 pub mod models;
 pub mod pauses;
+pub mod recent_keys;
+pub mod record_partitions;
 pub mod records;
 pub mod restore_state;
 pub mod revocations;

@@ -1,6 +1,7 @@
 //! Pure. The table of records: opaque values under text keys, one checkpoint row each.
 //!
-//! The table is in memory. At its bound, headroom keeps logging in and revoking possible:
+//! The table is in memory, and bounded by [partitions](super::record_partitions). Below their feature
+//! level, and on full disks, it has one bound. Headroom then keeps logging in and revoking possible:
 //!
 //! | a change that | may exceed the bound by |
 //! | --- | --- |
@@ -16,6 +17,9 @@ use std::sync::Arc;
 
 use holdfast_cluster::{LogIndex, RowSource, SnapshotChunk};
 
+use super::recent_keys::{RecentKeys, SeenChanges};
+pub use super::record_partitions::HEADROOM_BYTES;
+use super::record_partitions::{self, Growth, Partition};
 use super::row_codec::{decode_row, encode_row};
 use super::table::{RowChanges, Table, read_rows};
 use crate::queue::answer::CommandResult;
@@ -27,10 +31,8 @@ use crate::queue::record_change::RecordWrite;
 const ROWS_FROM: u128 = 217 << 120;
 /// The byte after a row's level, which tells it from the rows of other tables.
 const TAG: u8 = b'R';
-/// Most bytes of all records, as [`Records::bytes`] counts them.
+/// Most bytes of all records without partitions, as [`Records::bytes`] counts them.
 pub const TABLE_BYTES_MAX: usize = 256 << 20;
-/// The step by which essential changes may exceed a bound.
-pub const HEADROOM_BYTES: usize = 2 << 20;
 /// Estimated memory of a record beyond its key and value.
 const OVERHEAD_BYTES: usize = 200;
 /// Most records deleted at one tick, so that the queue's lock is held briefly.
@@ -73,13 +75,16 @@ impl Record {
 pub struct Records {
     entries: BTreeMap<Arc<str>, Record>,
     expiry: BTreeSet<(ClusterTime, Arc<str>)>,
-    bytes: usize,
+    /// The bytes of each partition.
+    bytes: [usize; 4],
+    recent: RecentKeys,
     /// Keys changed, and row keys deleted, since the last checkpoint.
     dirty: BTreeSet<Arc<str>>,
     gone: Vec<u128>,
 }
 
-fn size(key: &str, value: &[u8]) -> usize {
+/// Returns the bytes that a record counts.
+pub fn size(key: &str, value: &[u8]) -> usize {
     key.len() + value.len() + OVERHEAD_BYTES
 }
 
@@ -108,13 +113,48 @@ impl Records {
 
     /// Estimated memory of all records.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes.iter().sum()
+    }
+
+    /// Returns the bytes that count against a partition's bound at the feature level `level`, and that bound.
+    pub(crate) fn usage(&self, partition: Partition, level: u8) -> (usize, usize) {
+        match level {
+            ..feature_level::PARTITIONS => (self.bytes(), TABLE_BYTES_MAX),
+            _ => (self.bytes[partition as usize], partition.bytes_max()),
+        }
+    }
+
+    /// Returns the keys that were written or deleted after `seen`, and moves it on.
+    ///
+    /// `None` means that any record may have changed.
+    pub fn changed(&self, seen: &mut SeenChanges) -> Option<impl Iterator<Item = &str> + use<'_>> {
+        self.recent.after(seen)
+    }
+
+    fn growth(&self, writes: &[RecordWrite]) -> [Growth; 4] {
+        let mut all = [Growth::default(); 4];
+        for (key, write) in BTreeMap::from_iter(writes.iter().map(|write| (&*write.key, write))) {
+            let (old, own) = (self.get(key), &mut all[Partition::of(key) as usize]);
+            own.removed_bytes += old.map_or(0, |record| size(key, &record.value));
+            own.added_bytes += write.value.as_ref().map_or(0, |value| size(key, value));
+            own.creates |= old.is_none() && write.value.is_some();
+            own.deletes |= old.is_some() && write.value.is_none();
+        }
+        all
+    }
+
+    /// True if `writes` keep the table within its bounds at the feature level `level`.
+    pub(crate) fn is_within_bounds(&self, writes: &[RecordWrite], level: u8) -> bool {
+        match level {
+            ..feature_level::PARTITIONS => self.has_room(writes, TABLE_BYTES_MAX),
+            _ => record_partitions::have_room(self.bytes, self.growth(writes)),
+        }
     }
 
     /// True if `writes` keep the table within `bytes_max` and their headroom.
     pub(crate) fn has_room(&self, writes: &[RecordWrite], bytes_max: usize) -> bool {
         let last: BTreeMap<&str, &RecordWrite> = writes.iter().map(|write| (&*write.key, write)).collect();
-        let (mut bytes, mut headroom) = (self.bytes, 0);
+        let (mut bytes, mut headroom) = (self.bytes(), 0);
         for (key, write) in last {
             let old = self.get(key).map_or(0, |record| size(key, &record.value));
             bytes = bytes - old + write.value.as_ref().map_or(0, |value| size(key, value));
@@ -124,13 +164,18 @@ impl Records {
                 _ => 0,
             });
         }
-        bytes <= self.bytes.max(bytes_max + headroom)
+        bytes <= self.bytes().max(bytes_max + headroom)
     }
 
-    /// True if `writes` keep the table within `bytes_max`, even if they replace nothing.
-    pub(crate) fn fits(&self, writes: &[RecordWrite], bytes_max: usize) -> bool {
+    /// True if a backup's `writes` stay within the bounds and all headroom at the feature level `level`.
+    pub(crate) fn fits(&self, writes: &[RecordWrite], level: u8) -> bool {
+        if level >= feature_level::PARTITIONS {
+            let mut all = Partition::ALL.iter().zip(self.bytes).zip(self.growth(writes));
+            return all
+                .all(|((it, bytes), own)| bytes + own.added_bytes <= it.bytes_max() + 4 * HEADROOM_BYTES);
+        }
         let added = writes.iter().map(|write| size(&write.key, write.value.as_deref().unwrap_or_default()));
-        self.bytes + added.sum::<usize>() <= bytes_max
+        self.bytes() + added.sum::<usize>() <= TABLE_BYTES_MAX + 2 * HEADROOM_BYTES
     }
 
     /// Returns writes that make all records again, each with the time that it has left at `now`.
@@ -153,21 +198,21 @@ impl Records {
     /// Applies the writes of log entry `at`, whose conditions the caller has checked.
     pub(crate) fn write(&mut self, at: LogIndex, now: ClusterTime, writes: Vec<RecordWrite>) {
         for (position, RecordWrite { key, value, ttl_ms }) in (0u128..).zip(writes) {
-            let old_row = self.remove(&key);
+            let (old_row, key) = (self.remove(&key), Arc::<str>::from(key));
+            self.recent.push(key.clone());
             let Some(value) = value else {
                 self.gone.extend(old_row);
                 continue;
             };
             let row_key = old_row.unwrap_or(ROWS_FROM | u128::from(at.0) << 32 | position);
             let expires_at = ttl_ms.map(|ttl_ms| ClusterTime(now.0.saturating_add(ttl_ms)));
-            let key: Arc<str> = key.into();
             self.dirty.insert(key.clone());
             self.insert(key, Record { changed_by: at, value: value.into(), expires_at, row_key });
         }
     }
 
     fn insert(&mut self, key: Arc<str>, record: Record) {
-        self.bytes += size(&key, &record.value);
+        self.bytes[Partition::of(&key) as usize] += size(&key, &record.value);
         self.expiry.extend(record.expires_at.map(|end| (end, key.clone())));
         self.entries.insert(key, record);
     }
@@ -175,7 +220,7 @@ impl Records {
     /// Removes a record from memory and returns its row key.
     fn remove(&mut self, key: &str) -> Option<u128> {
         let (key, record) = self.entries.remove_entry(key)?;
-        self.bytes -= size(&key, &record.value);
+        self.bytes[Partition::of(&key) as usize] -= size(&key, &record.value);
         self.dirty.remove(&key);
         if let Some(end) = record.expires_at {
             self.expiry.remove(&(end, key));
@@ -192,7 +237,7 @@ impl Records {
             rebuilt.insert(key.clone(), record.clone());
         }
         assert_eq!((self.bytes, &self.expiry), (rebuilt.bytes, &rebuilt.expiry));
-        assert!(self.bytes <= TABLE_BYTES_MAX + 2 * HEADROOM_BYTES);
+        assert!(self.fits(&[], feature_level::NEWEST));
     }
 }
 
@@ -214,6 +259,7 @@ impl Table for Records {
             let Some((_, key)) = self.expiry.first().filter(|(end, _)| *end <= now).cloned() else { break };
             let row_key = self.remove(&key);
             self.gone.extend(row_key);
+            self.recent.push(key);
         }
     }
 

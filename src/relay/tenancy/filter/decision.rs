@@ -8,6 +8,7 @@ use holdfast_cluster::LogIndex;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::quarantine::options::Days;
 use holdfast_core::queue::quarantine::{Holder, ItemId, QuarantineAct};
+use holdfast_core::queue::tables::record_partitions::Partition;
 use serde::{Deserialize, Serialize};
 
 use super::place;
@@ -17,7 +18,7 @@ use crate::tenancy::record::{Key, Prefix, decode};
 use crate::tenancy::timestamp::Timestamp;
 use crate::tenancy::transaction::Transaction;
 
-/// Most decisions of one customer. New ones displace those that are carried out.
+/// Most decisions of one customer. New ones displace those that are carried out: all of them in a crowded partition.
 const DECISIONS_MAX: usize = 2000;
 /// Most open requests of one customer.
 const REQUESTS_MAX: usize = 2000;
@@ -61,10 +62,12 @@ impl Decision {
         all: &[(ItemId, Decision)],
     ) -> ServiceResult<()> {
         let (prefix, queue) = (Self::prefix(customer), tx.queue());
-        let excess = (tx.scan(prefix.as_str(), None).count() + all.len()).saturating_sub(DECISIONS_MAX);
+        let count = tx.scan(prefix.as_str(), None).count() + all.len();
+        let kept_max = if tx.is_crowded(Partition::Releases) { 0 } else { DECISIONS_MAX };
         let old = tx.scan(prefix.as_str(), None).filter_map(|(name, _)| ItemId::parse(name));
-        let done = Vec::from_iter(old.filter(|item| queue.quarantined_row(*item).is_none()).take(excess));
-        if done.len() < excess {
+        let done = old.filter(|item| queue.quarantined_row(*item).is_none());
+        let done = Vec::from_iter(done.take(count.saturating_sub(kept_max)));
+        if count - done.len() > DECISIONS_MAX {
             return Err(ServiceError::TooMany(5));
         }
         done.into_iter().for_each(|item| tx.write(Self::key(customer, item).as_str(), None, None));

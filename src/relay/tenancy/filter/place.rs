@@ -5,6 +5,7 @@
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::quarantine::options::Days;
+use holdfast_core::queue::tables::record_partitions::Partition;
 use holdfast_core::text::thousands;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,8 @@ use crate::tenancy::view::View;
 
 /// Most records that one change deletes, so that it fits into a log entry.
 const DELETIONS_MAX: usize = 500;
+/// Most records of one kind that a customer may reach while their partition is crowded.
+const CROWDED_MAX: usize = 500;
 
 /// Returns the holder that a claim is once it is proven.
 pub fn holder_of(claim: &Domain) -> Holder {
@@ -62,11 +65,19 @@ pub(super) fn check_quota(
     (more, max): (usize, usize),
     items: &str,
 ) -> ServiceResult<()> {
-    let fits =
-        more == 0 || view.scan(&kind.key(&format!("{}/", holder.customer)), None).count() + more <= max;
-    let refusal =
-        || format!("An organisation can have {} {items}. Remove some first.", thousands(max as u64));
-    fits.then_some(()).ok_or_else(|| ServiceError::Refused(refusal()))
+    let prefix = kind.key(&format!("{}/", holder.customer));
+    let count = if more == 0 { 0 } else { view.scan(&prefix, None).count() + more };
+    let refusal = if count > max {
+        format!("An organisation can have {} {items}. Remove some first.", thousands(max as u64))
+    } else if count > CROWDED_MAX && view.is_crowded(Partition::of(&prefix)) {
+        format!(
+            "The service is short of room, so for now an organisation can have {CROWDED_MAX} {items}. Remove some, or \
+             tell support."
+        )
+    } else {
+        return Ok(());
+    };
+    Err(ServiceError::Refused(refusal))
 }
 
 /// The mark of a quarantine whose customer was removed. A missing owner alone never erases mail.

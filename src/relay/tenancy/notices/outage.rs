@@ -19,7 +19,7 @@ use super::contacts::Contacts;
 use super::notice::{News, Notice, Report};
 use crate::tenancy::counts::DAY_S;
 use crate::tenancy::customer::Customer;
-use crate::tenancy::domain::Domain;
+use crate::tenancy::domain::{Domain, Owner};
 use crate::tenancy::domain_status::{DomainStatus, Faults, MailState};
 use crate::tenancy::kind::Kind;
 use crate::tenancy::record::to_json;
@@ -168,9 +168,22 @@ impl Outage {
     }
 }
 
+fn concerns_all(faults: Faults) -> bool {
+    faults.accepts_no_mail || faults.lacks_scanner.contains(&true)
+}
+
+/// Lists the customers that may have [`suspects`]; `None` if all may. Its work follows the troubled domains.
+pub fn suspected_customers(view: &View<'_>, faults: Faults) -> Option<BTreeSet<String>> {
+    let (queue, prefix) = (view.queue(), Kind::Outage.key(""));
+    let domains = view.elsewhere().domains(queue).into_iter().chain(evidence::alarmed(queue));
+    let owners = domains.filter_map(|name| Some(view.peek(&Owner::key(name)).ok()??.customer.to_string()));
+    let known = view.scan(&prefix, None).filter_map(|(name, _)| Some(name.split_once('/')?.0.to_owned()));
+    (!concerns_all(faults)).then(|| owners.chain(known).collect())
+}
+
 /// Lists the domains of a customer that have an outage, or may be beginning one. Decodes few records.
 pub fn suspects(view: &View<'_>, customer: &CustomerId, faults: Faults) -> ServiceResult<BTreeSet<String>> {
-    let has_fault = faults.accepts_no_mail || faults.lacks_scanner.contains(&true);
+    let has_fault = concerns_all(faults);
     let mut names = view.names(&Domain::prefix(customer));
     names.retain(|name| has_fault || view.waiting(name).is_some() || evidence::has_alarm(view.queue(), name));
     Ok(view.all(&Outage::prefix(customer))?.into_iter().flat_map(|it| it.domains).chain(names).collect())
