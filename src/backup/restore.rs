@@ -10,6 +10,7 @@ use holdfast_control::admin::calls;
 use holdfast_control::admin::client::{AdminClient, NoNodeAnswered, RequestFailed, Target};
 use holdfast_control::admin::reason::Reason;
 use holdfast_control::operations::backup::{Authorities, RestoreTarget};
+use holdfast_core::queue::feature_level::PARTITIONS;
 use holdfast_relay::clock;
 use holdfast_storage::Keyring;
 
@@ -46,7 +47,12 @@ async fn insist(client: &AdminClient, request: BackupRequest) -> anyhow::Result<
 /// Asks whether the cluster can take the backup. Changes nothing.
 pub(crate) async fn check(client: &AdminClient, contents: &Contents) -> anyhow::Result<RestoreTarget> {
     let request = BackupRequest::Check { backup: contents.id, tags: contents.tags.clone() };
-    insist(client, request).await?.context("the node's answer is empty")
+    let target = insist(client, request).await?.context("the node's answer is empty")?;
+    anyhow::ensure!(
+        contents.header.origin.feature_level < PARTITIONS || target.feature_level >= PARTITIONS,
+        "this backup needs feature level {PARTITIONS}: upgrade all nodes first; nothing was changed"
+    );
+    Ok(target)
 }
 
 /// Returns an authority in `trusted` that had been replaced when a backup noted `noted`.

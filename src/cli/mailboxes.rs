@@ -12,7 +12,7 @@ use holdfast_control::admin::calls;
 use holdfast_control::admin::client::Target;
 use holdfast_control::admin::customer::HolderChange;
 use holdfast_control::customers::holders::HolderUpdate;
-use holdfast_core::queue::tables::mailboxes::{ALL_MAILBOXES_MAX, ListChange, MAILBOXES_MAX, address};
+use holdfast_core::queue::tables::mailboxes::{ListChange, MAILBOXES_MAX, address};
 use holdfast_relay::import::address::{self as typed, ListEntry};
 use holdfast_relay::import::difference::Difference;
 use holdfast_relay::import::mailbox_list::{self, FILE_BYTES_MAX, ImportOptions};
@@ -173,10 +173,14 @@ fn apply(
     }
     let mut there = 0;
     access.call_each(Target::Leader, &calls::mailbox_lists(), &mut |list| there += list.mailboxes)?;
-    let is_too_long = difference.before + difference.added.len() > MAILBOXES_MAX;
-    if is_too_long || there + difference.added.len() > ALL_MAILBOXES_MAX {
+    let (coming, mut all_max) = (difference.added.len(), MAILBOXES_MAX);
+    if there + coming > all_max {
+        let bounds = access.call(Target::Leader, &calls::status())?.typed.capacity;
+        all_max = bounds.iter().find(|it| it.name == "addresses").map_or(all_max, |it| it.max as usize);
+    }
+    if difference.before + coming > MAILBOXES_MAX || there + coming > all_max {
         bail!(
-            "nothing was changed: {there} mailboxes are there, and one list has {MAILBOXES_MAX} at the most and all lists {ALL_MAILBOXES_MAX}, also while old ones give way to new ones; \
+            "nothing was changed: {there} mailboxes are there, and one list has {MAILBOXES_MAX} at the most and all lists {all_max}, also while old ones give way to new ones; \
              `holdfast mailbox drop {}` makes room",
             present.domain
         );

@@ -1,8 +1,8 @@
 //! Lets a customer confirm an account whose invitation our staff have seen.
 //!
 //! Until then the account does not see what those staff may not see. An administrator whose own
-//! account has no such limit confirms it. Without one, a TXT record in the oldest domain does. The
-//! record that proves the first domain serves for a customer's only account.
+//! account has no such limit confirms it. Otherwise a TXT record in the confirming domain does. The
+//! record that first proves that domain serves for a customer's only account.
 
 use data_encoding::HEXLOWER;
 use holdfast_relay::tenancy::activity::ActivityKind;
@@ -12,25 +12,22 @@ use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::person::Person;
 use holdfast_relay::tenancy::sso::settings::Sso;
 use holdfast_relay::tenancy::{
-    CustomerId, Event, Permission, PersonId, Realm, ServiceError, ServiceResult, Transaction, View,
+    Event, Permission, PersonId, Realm, ServiceError, ServiceResult, Transaction, View, confirming_domain,
 };
 
 use super::caller::Caller;
 
-/// Returns the customer's oldest proven domain, with the token that confirms just this account.
-///
-/// Domains that it has lost lately count. Otherwise staff could add their own, and remove the others.
+/// Returns the customer's confirming domain, with the token that confirms just this account.
 fn proof(view: &View<'_>, person: &Person) -> ServiceResult<Option<Domain>> {
     let Some(customer) = person.realm.customer().filter(|_| person.withheld.is_some()) else {
         return Ok(None);
     };
     let mut proven = view.all(&Domain::prefix(customer))?;
     proven.retain(|it| it.proven_at.is_some());
-    let present = proven.iter().filter_map(|it| Some((it.proven_at?, it.name.clone())));
-    let oldest = present.chain(place::former_domains(view, customer)?).min();
     let hash = view.keyed_hash("account", format!("{}/{}", person.id, person.key_epoch).as_bytes())?;
     let proof_token = HEXLOWER.encode(&hash[..20]);
-    Ok(oldest.zip(proven.pop()).map(|((_, name), any)| Domain { name, proof_token, ..any }))
+    let confirming = confirming_domain::of(view, customer)?;
+    Ok(confirming.zip(proven.pop()).map(|(it, any)| Domain { name: it.name, proof_token, ..any }))
 }
 
 /// Returns the TXT record that confirms the account, if it needs that.
@@ -64,18 +61,20 @@ impl Caller {
         !self.principal.actor.is_staff && self.principal.withheld.is_none()
     }
 
-    /// Confirms the customer's only account, if it is in use and the proof that follows is the first.
+    /// Confirms the customer's only account, if it is in use and the proof of `claim` is the first of its confirming domain.
     ///
     /// With two accounts, or with a link that staff may still use, the proof does not say who has which.
     pub(super) fn confirm_by_first_proof(
         &self,
         tx: &mut Transaction<'_>,
-        customer: &CustomerId,
+        claim: &Domain,
     ) -> ServiceResult<()> {
+        let customer = &claim.customer;
         let people = Person::prefix(&Realm::Customer(customer.clone()));
         tx.guard(&people);
         tx.guard(&Domain::prefix(customer));
         let had_domain = tx.all(&Domain::prefix(customer))?.iter().any(|it| it.proven_at.is_some())
+            || confirming_domain::of(tx, customer)?.is_some_and(|it| it.was_proven || it.name != claim.name)
             || !place::former_domains(tx, customer)?.is_empty()
             || !tx.queue().holders_of(customer.as_str()).is_empty();
         match <[Person; 1]>::try_from(tx.all(&people)?) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_core::queue::feature_level;
 use holdfast_relay::tenancy::api_key::ApiKey;
-use holdfast_relay::tenancy::customer::Customer;
+use holdfast_relay::tenancy::customer::{ConfirmingDomain, Customer};
 use holdfast_relay::tenancy::directory::settings::Directory;
 use holdfast_relay::tenancy::domain::{self, Domain};
 use holdfast_relay::tenancy::domain_status::{Faults, MailState};
@@ -250,6 +250,10 @@ impl Caller {
                 restricted: new.restricted,
                 support_access_until: None,
                 content_access_until: None,
+                confirming_domain: Some(ConfirmingDomain {
+                    name: domain::parse_claim("domain", &new.domain)?,
+                    was_proven: false,
+                }),
                 created_at: tx.now(),
             };
             customer.save(tx)?;

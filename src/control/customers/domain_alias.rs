@@ -47,7 +47,7 @@ impl Caller {
         self.principal
             .require(Permission::RouteChange)
             .and(self.principal.require(Permission::MailboxesChange))?;
-        self.require_may_route(tx, access)?;
+        self.require_may_route(tx, &access.customer)?;
         let (name, entry) = (&access.domain.name, tx.queue().routes().get(&access.domain.name));
         if entry.is_some_and(|entry| entry.route.is_none()) {
             return Err(ServiceError::Refused(HELD.into()));

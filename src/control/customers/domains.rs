@@ -15,7 +15,7 @@ use holdfast_relay::tenancy::life_events::LifeEvent;
 use holdfast_relay::tenancy::redirection;
 use holdfast_relay::tenancy::{
     CustomerId, DomainAccess, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp,
-    Version, Versioned, View, alias, ownership,
+    Version, Versioned, View, alias, confirming_domain, ownership,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -184,8 +184,11 @@ impl Caller {
                 if !is_free || !ownership::is_free(tx, &checked.name)? {
                     return Err(ownership::needs_assignment(&checked.name));
                 }
-                self.confirm_by_first_proof(tx, &access.customer.id)?;
+                self.confirm_by_first_proof(tx, &access.domain)?;
                 ownership::grant(tx, &mut access.domain)?;
+                if self.speaks_for_customer() {
+                    confirming_domain::follow_proof(tx, &access.domain)?;
+                }
                 self.record(tx, ActivityKind::Change, access.event("Proved the domain by its TXT record"));
             }
             self.versioned_info(tx, &access.domain)
@@ -281,7 +284,7 @@ impl Caller {
             let access = self.principal.domain(view, customer, domain, Permission::DomainChange)?;
             let shown = ShownSettings::of(view, &access.domain);
             if shown.0.alias_of.as_deref() != main {
-                self.require_may_route(view, &access)?;
+                self.require_may_route(view, &access.customer)?;
             }
             shown.version(view, &access.domain)?.check(expected).map(|()| access)
         })?;
@@ -425,7 +428,7 @@ impl Caller {
             }
             let warnings = warnings::of_removal(tx, &access);
             if access.is_owner() {
-                ownership::release(tx, &access.domain);
+                ownership::release(tx, &access.domain)?;
                 // Without a route, the removal of none makes the commit fail if one appears.
                 let none = RouteWrite {
                     domain: name.clone(),
@@ -440,6 +443,7 @@ impl Caller {
                 tx.change_list(ListWrite { domain: name.clone(), change: ListChange::Drop, only_if });
             }
             tx.delete(&Domain::key(&access.customer.id, name));
+            confirming_domain::follow_removal(tx, &access.domain, self.speaks_for_customer())?;
             let topic = if access.is_owner() { Topic::Access } else { Topic::Domains };
             self.record(
                 tx,

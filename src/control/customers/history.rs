@@ -1,4 +1,5 @@
-//! The primary's leader packs the activity, compresses past months, and keeps the history within its bound.
+//! The primary's leader packs the activity, compresses past months, and keeps the history within
+//! its bound.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +9,10 @@ use holdfast_relay::background::{BackgroundJob, ROUND_MAX};
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::activity::RingId;
 use holdfast_relay::tenancy::counts::HOUR_S;
-use holdfast_relay::tenancy::history::{self, Blocks, Rewrite, SingleEntries, StoredRing, Walk};
+use holdfast_relay::tenancy::history::{self, Blocks, SingleEntries, Walk};
 use holdfast_relay::tenancy::kind::Kind;
+use holdfast_relay::tenancy::packing::StoredRing;
+use holdfast_relay::tenancy::rewrite::Rewrite;
 use holdfast_relay::tenancy::{ServiceError, ServiceResult, View};
 
 use super::context::Service;

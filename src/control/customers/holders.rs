@@ -182,7 +182,9 @@ impl Caller {
         let is_from_directory =
             self.describe_holder(place, Permission::MailboxesChange)?.value.is_from_directory;
         let (holder, addressee, managers) = self.read(|view| {
-            let Found { holder, names, .. } = self.find_holder(view, place, Permission::MailboxesChange)?;
+            let Found { holder, names, scope, .. } =
+                self.find_holder(view, place, Permission::MailboxesChange)?;
+            self.require_may_route(view, &scope.access.customer)?;
             let mut aliases = listed_names(view, &holder, "aliases", &update.aliases, ALIASES_MAX)?;
             aliases.remove(&names[0]);
             if is_from_directory && !aliases.iter().eq(&names[1..]) {

@@ -15,6 +15,7 @@ use holdfast_relay::deliver::host::own_addresses;
 use holdfast_relay::tenancy::Timestamp;
 use holdfast_relay::tenancy::Transaction;
 use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::domain_status::DomainStatus;
 pub use holdfast_relay::tenancy::domain_status::HELD;
@@ -173,7 +174,7 @@ impl Caller {
         let new_route = |view: &View<'_>| self.new_route(view, name, &hosts, change.tls, version);
         let planned = self.commit(|tx| {
             let (access, route) = (access(tx)?, new_route(tx)?);
-            self.require_may_route(tx, &access)?;
+            self.require_may_route(tx, &access.customer)?;
             let is_at_stake = waiting_for_change(tx, name, &route)? > 0;
             match (is_at_stake || saving.always_checks).then(|| self.plan_check(tx, &access, &route)) {
                 Some(Err(ServiceError::TooMany(_))) if saving.force || !is_at_stake => Ok(None),
@@ -196,7 +197,7 @@ impl Caller {
         }
         let stopped = self.commit(|tx| {
             let (access, route) = (access(tx)?, new_route(tx)?);
-            self.require_may_route(tx, &access)?;
+            self.require_may_route(tx, &access.customer)?;
             let waiting = waiting_for_change(tx, name, &route)?;
             if let Some(why) = stop(tx, &route)? {
                 return Ok(Some(why));
@@ -228,21 +229,29 @@ impl Caller {
         self.service.settings().routing_needs_consent
     }
 
-    /// Refuses a change of relay or alias that needs the customer's consent, and lacks it.
-    pub(super) fn require_may_route(&self, view: &View<'_>, access: &DomainAccess) -> ServiceResult<()> {
+    /// Refuses a change of where mail goes, or of whose it is, that needs the customer's consent and lacks it.
+    pub(super) fn require_may_route(&self, view: &View<'_>, customer: &Customer) -> ServiceResult<()> {
         let may_route = !self.routing_needs_consent()
             || self.speaks_for_customer()
-            || self.principal.sees(view, &access.customer, Detail::Content);
+            || self.principal.sees(view, customer, Detail::Content);
         let refusal = match self.principal.withheld {
             Some(_) => {
-                "Your organisation must confirm your account before you can change where its mail goes. See People."
+                "Your organisation must confirm your account before you can change where its mail goes or who \
+                 reads it. An administrator does that under People."
             }
             None => {
-                "Only the customer changes where its mail goes. Staff who may read quarantined mail can do so while \
-                     its administrator allows reading, under Settings."
+                "Only the customer changes where its mail goes or who reads it. Superusers who are US persons can \
+                 do so while its administrator allows reading, under Settings."
             }
         };
         may_route.then_some(()).ok_or_else(|| ServiceError::Forbidden(refusal.into()))
+    }
+
+    /// Returns that refusal for a page, which shows it in place of a form.
+    pub fn why_not_route(&self, customer: &str) -> Option<String> {
+        let check =
+            |view: &View<'_>| self.require_may_route(view, &self.principal.visible_customer(view, customer)?);
+        self.routing_needs_consent().then(|| self.read(check).err())?.map(|why| why.to_string())
     }
 
     /// Notes a redirection if the caller does not speak for the customer, and `new` names another server.

@@ -94,6 +94,9 @@ pub struct RestoreTarget {
     pub loaded_parts: u64,
     /// True if an unfinished restore of another backup would be dropped.
     pub drops_other: bool,
+    /// The cluster's feature level; 0 from a node that knows no partitions.
+    #[serde(default)]
+    pub feature_level: u8,
 }
 
 /// The record of the newest backup that reached a disk whole.
@@ -199,7 +202,13 @@ impl Operations {
             RestoreState::Loading(progress) if progress.backup == backup => (progress.parts, false),
             state => (0, matches!(state, RestoreState::Loading(_))),
         };
-        Ok(RestoreTarget { cluster: self.cluster_id.clone(), authorities, loaded_parts, drops_other })
+        Ok(RestoreTarget {
+            cluster: self.cluster_id.clone(),
+            authorities,
+            loaded_parts,
+            drops_other,
+            feature_level: queue.level(),
+        })
     }
 
     /// Begins the restore of `backup`, or goes on with it.

@@ -51,7 +51,8 @@ pub(super) fn routes(routes: &mut Routes) {
         .post(&format!("{one}/proof"), "Prove a domain", prove)
         .describe("Publish `proof_record` first. A 409 says what was found instead.");
     routes.post(&format!("{one}/assignment"), "Assign a domain without proof", assign).describe(
-        "For superusers who are US persons. The domain keeps its route, its mailboxes and its users' rights.",
+        "For superusers who are US persons. The domain keeps its route, its mailboxes and its users' rights. \
+         A service may require `proof_record` to be published all the same.",
     );
 }
 

@@ -226,7 +226,7 @@ fn content_access(
             "Our superusers who are US persons see senders and subjects without this."
         }
         @if cx.caller().is_ok_and(|it| it.routing_needs_consent()) {
-            p { "While you allow reading, those superusers can also change where your mail goes." }
+            p { "While you allow reading, those superusers can also change where your mail goes. Such a change stays until you undo it." }
         } @else {
             p { "Our superusers can change where your mail goes without this. Your activity shows each such change." }
         }
@@ -251,7 +251,7 @@ fn content_access(
 async fn set_content_access(cx: Context) -> PageResult {
     let days = cx.field("content_access_days").parse().unwrap_or(u32::MAX);
     let notice = if days == 0 {
-        "Our staff can no longer read your mail."
+        "Our staff can no longer open quarantined mail. If they have changed a relay, it stays as they set it: check your activity."
     } else {
         "Our staff can now read quarantined mail."
     };

@@ -154,7 +154,8 @@ async fn settings(cx: Context) -> PageResult {
             })))
         }
         @if !domain.proven && caller.may_assign_domains() {
-            (ui::card("Assign without proof", assignment.post(html! {
+            (ui::card(if caller.routing_needs_consent() { "Assign the domain" } else { "Assign without proof" }, assignment.post(html! {
+                @if caller.routing_needs_consent() { p { "Its TXT record must be published first." } }
                 p { "Make sure first that " (domain.display_name)
                     @if domain.display_name != domain.name { " (" code { (domain.name) } ")" }
                     " belongs to this customer. The customer gets its "

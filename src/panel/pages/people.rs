@@ -229,7 +229,7 @@ fn confirmation(cx: &Context, person: &PersonInfo) -> Result<Markup, Failure> {
         @if cx.caller()?.speaks_for_customer() {
             p { "Ask them first whether they have set up the account themselves." }
         } @else if let Some(record) = &person.confirmation_record {
-            p { "Another administrator can confirm it. If there is none, first add this TXT record, beside any other of that name. Many DNS providers want only the part of the name before your domain." }
+            p { "Another administrator can confirm it. Otherwise, first add this TXT record, beside any other of that name. Many DNS providers want only the part of the name before your domain." }
             (ui::facts(vec![("Name", ui::value(&record.name)), ("Value", ui::value(&record.value))]))
         } @else {
             p { "Prove a domain first. That also confirms the account, if it is your organisation's only one." }

@@ -58,7 +58,10 @@ async fn page(cx: Context, is_stopped: bool) -> PageResult {
     let body = held.or_else(|| obstacle(&cx, relay.state)).unwrap_or_else(|| {
         let settings = match &main {
             Some(main) => html! { (super::domains::alias_note(&cx, main, "/relay")) (facts(&relay)) },
-            None if may_change => form(&cx, &relay, &version, is_stopped),
+            None if may_change => match caller.why_not_route(customer) {
+                Some(why) => html! { p { (why) } @if relay.state == RelayState::Active { (facts(&relay)) } },
+                None => form(&cx, &relay, &version, is_stopped),
+            },
             None => facts(&relay),
         };
         html! {

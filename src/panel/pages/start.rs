@@ -46,8 +46,14 @@ pub(super) async fn start(cx: Context) -> PageResult {
         @for warning in &checks.warnings { (ui::callout(Tone::Bad, html! { p { (warning) } })) }
         @if let Some(me) = cx.caller()?.principal().person.as_ref().filter(|_| is_unconfirmed) {
             (ui::callout(Tone::Info, html! { p {
-                "Mail flows either way, but your account cannot open quarantined mail until it is confirmed. "
-                @if checks.domain.proven {
+                @if cx.caller()?.routing_needs_consent() {
+                    "Your account cannot name your mail server or open quarantined mail until it is confirmed. "
+                } @else {
+                    "Mail flows either way, but your account cannot open quarantined mail until it is confirmed. "
+                }
+                @if !cx.caller()?.may(customer, Permission::PeopleManage) {
+                    "Ask your administrator to do that."
+                } @else if checks.domain.proven {
                     a href={ "/customers/" (customer) "/people/" (me.id) } { "See how to confirm it" } "."
                 } @else {
                     "Proving your first domain does that, if you have not invited anybody yet."
@@ -135,7 +141,7 @@ fn proof(cx: &Context, checks: &DomainChecks) -> Markup {
         @if may(cx, Permission::DomainChange) {
             (cx.form(&below(cx, "/proof")).post(ui::actions(html! {
                 (ui::submit("Prove domain"))
-                @if cx.caller().is_ok_and(|caller| caller.may_assign_domains()) {
+                @if cx.caller().is_ok_and(|caller| caller.may_assign_domains() && !caller.routing_needs_consent()) {
                     (ui::link_button(&below(cx, "/settings"), "Assign without proof…"))
                 }
             })))

@@ -75,7 +75,7 @@ impl Upkeep {
 
     async fn follow_decisions(self: Arc<Self>, job: BackgroundJob) {
         let (mut heard, mut all_due) = (BTreeMap::<String, LogIndex>::new(), clock::now());
-        let mut seen = SeenChanges::default();
+        let (mut seen, mut pause) = (SeenChanges::default(), ALL_DECISIONS_PAUSE);
         loop {
             job.rest(POLL_INTERVAL).await;
             let Some(term) = self.term(&job) else { continue };
@@ -92,11 +92,12 @@ impl Upkeep {
                 let holders =
                     std::iter::successors(self.next_holder(&Holder::default()), |it| self.next_holder(it));
                 due.extend(holders.map(|holder| (holder.customer, LogIndex(0))));
-                all_due = clock::after(ALL_DECISIONS_PAUSE.max(PAUSE_PER_HOLDER * due.len() as u32));
+                pause = ALL_DECISIONS_PAUSE.max(PAUSE_PER_HOLDER * due.len() as u32);
+                all_due = clock::after(pause);
             }
             heard = bells;
             for (customer, after) in due {
-                if !self.carry_out(&job, term, &customer, after).await {
+                if !self.carry_out(&job, term, &customer, after, pause).await {
                     all_due = all_due.min(clock::after(10 * POLL_INTERVAL));
                 }
                 tokio::task::yield_now().await;
@@ -105,12 +106,21 @@ impl Upkeep {
     }
 
     /// Carries out a customer's decisions after entry `after`. Returns false if some must be tried again.
-    async fn carry_out(&self, job: &BackgroundJob, term: Term, customer: &str, after: LogIndex) -> bool {
+    ///
+    /// An unreadable one is met again after `pause`.
+    async fn carry_out(
+        &self,
+        job: &BackgroundJob,
+        term: Term,
+        customer: &str,
+        after: LogIndex,
+        pause: Duration,
+    ) -> bool {
         let mut groups: BTreeMap<_, Vec<ItemId>> = BTreeMap::new();
         for (item, decision) in Decision::at_home(&lock(&self.queue), customer, after) {
             match decision {
                 Ok(decision) => groups.entry((decision.act, decision.by)).or_default().push(item),
-                Err(why) => job.fail_until(&format!("the decision about {item}: {why}"), ALL_DECISIONS_PAUSE),
+                Err(why) => job.fail_until(&format!("the decision about {item}: {why}"), pause),
             }
         }
         let mut is_done = true;

@@ -148,6 +148,11 @@ impl RingId {
         RINGS[self.number].entries_max
     }
 
+    /// True for the ring into which [`RingId::note_dropped`] writes.
+    pub(super) fn takes_notices(&self) -> bool {
+        self.number == Topic::QuarantineLooks as usize
+    }
+
     /// Records that it has lost entries which a log store had not fetched.
     pub(super) fn note_dropped(&self, tx: &mut Transaction<'_>) {
         let name = RINGS[self.number].name;

@@ -7,7 +7,8 @@
 //! | 8, 8 | the times of the newest and of the oldest, in Unix microseconds |
 //! | the rest | raw deflate of a line for each entry: its name, a tab and its JSON |
 //!
-//! Numbers are big-endian. An entry keeps the name that it had as a record, so a copy of it is recognized.
+//! Numbers are big-endian. An entry keeps the name that it had as a record, so a copy of it is
+//! recognized.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ pub(super) fn inverted(unix_us: i64) -> String {
 
 /// Returns the time in an entry's name.
 pub(super) fn time_of(name: &str) -> Option<i64> {
-    Some(i64::MAX - i64::from_str_radix(name.get(..16)?, 16).ok()?)
+    i64::MAX.checked_sub(i64::from_str_radix(name.get(..16)?, 16).ok()?)
 }
 
 /// What is known of a block without unpacking it.

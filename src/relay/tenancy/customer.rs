@@ -30,8 +30,20 @@ pub struct Customer {
     /// The end of its consent that marked staff read the text of quarantined mail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content_access_until: Option<Timestamp>,
+    /// See [`confirming_domain`](super::confirming_domain).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confirming_domain: Option<ConfirmingDomain>,
     /// The time of creation.
     pub created_at: Timestamp,
+}
+
+/// The domain whose TXT record confirms a customer's accounts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfirmingDomain {
+    /// The name.
+    pub name: String,
+    /// True if the customer owns it, or has owned it.
+    pub was_proven: bool,
 }
 
 impl Customer {

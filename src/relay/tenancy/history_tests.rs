@@ -12,8 +12,10 @@ use super::counts::{self, Counts, DAY_S, DomainTally, HOUR_S, Measure};
 use super::filter::decision::Decision;
 use super::filter::digest::Cursor;
 use super::filter::senders::{self, SenderAction, SenderEntry};
-use super::history::{Blocks, Rewrite, SingleEntries, StoredRing, Walk};
+use super::history::{Blocks, SingleEntries, Walk};
 use super::kind::Kind;
+use super::packing::StoredRing;
+use super::rewrite::Rewrite;
 use super::session::{self, Subject};
 use super::tests::Bench;
 use super::*;
@@ -195,6 +197,34 @@ fn an_entry_that_both_sides_of_a_merge_have_packed_is_read_once() {
     let times = merged.map(|it| activity_block::time_of(&it.unwrap().0).unwrap());
     assert!(times.eq((1..10).rev()));
     assert!((0..joined.len()).all(|end| activity_block::unpack(&joined[..end]).is_err()));
+}
+
+/// Each side has packed its own entries of the same days, and one comes back with single ones.
+#[test]
+fn after_a_merge_the_ring_keeps_the_newest_entries_of_both_sides() {
+    let (mut sides, realm) = ([upgraded(), upgraded(), upgraded()], realm(1));
+    for (number, bench) in sides.iter_mut().enumerate() {
+        bench.now_s += number as u64 * 10;
+        for _ in 0..30 {
+            record(bench, &realm, ActivityKind::Change, 40);
+            bench.now_s += DAY_S;
+        }
+    }
+    sides[..2].iter_mut().for_each(tidy_later);
+    let mut expected = Vec::from_iter(sides.iter().flat_map(|it| read(it, &realm, 500)));
+    expected.sort_by_key(|it| std::cmp::Reverse(it.at));
+    expected.truncate(2000);
+    let [mut merged, others @ ..] = sides;
+    for view in others.iter().map(Bench::view) {
+        let records = Vec::from_iter(view.queue().records().range("activity", None));
+        for some in records.chunks(400) {
+            merged
+                .change(|tx| some.iter().for_each(|(key, it)| tx.write(key, Some(it.value.to_vec()), None)));
+        }
+    }
+    tidy_later(&mut merged);
+    assert!(read(&merged, &realm, 500) == expected);
+    assert_eq!(complete_since(&merged, &realm, Topic::Access), expected.last().map(|it| it.at));
 }
 
 #[test]

@@ -34,6 +34,11 @@ pub fn rights_in(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<
     claim.map(|claim| UserRights::of(view, &holder_of(&claim), claim.mailbox_login, name)).transpose()
 }
 
+/// True for a name that many servers read as an address elsewhere, such as `me%far.example`. It gets no link.
+pub fn may_be_passed_on(name: &str) -> bool {
+    name.contains(['%', '!', '@'])
+}
+
 impl MailboxUser {
     /// Finds the one who gets the mail for `address`. With `is_login` they must be allowed to log in.
     pub fn find(
@@ -72,7 +77,8 @@ impl MailboxUser {
         let mailbox = addresses::mailbox_of(view, holder, name)?;
         // A barred person stays so when their main address leaves the list.
         let linked = addresses::linked_mailbox(view, holder, name)?;
-        Ok(addresses::is_listed(view, holder, name)
+        Ok(!may_be_passed_on(name)
+            && addresses::is_listed(view, holder, name)
             && rights_in(view, holder, &mailbox)?.is_some_and(|it| it.log_in)
             && (linked == mailbox || rights_in(view, holder, &linked)?.is_some_and(|it| it.log_in))
             && addresses::managers_of(view, holder, &mailbox)?.is_none())

@@ -153,7 +153,9 @@ fn longer_retention(a: &mut Retention, b: &mut Retention) -> Retention {
 }
 
 fn shorter_consents(a: &mut Customer, b: &mut Customer) -> Customer {
+    let confirming = b.confirming_domain.iter().chain(&a.confirming_domain).max_by_key(|it| it.was_proven);
     Customer {
+        confirming_domain: confirming.cloned(),
         support_access_until: a.support_access_until.min(b.support_access_until),
         content_access_until: a.content_access_until.min(b.content_access_until),
         ..a.clone()

@@ -14,6 +14,7 @@
 //! | `customer`, `domain`, `person`, `invitation`, `api_key`, `session` | records and their rules |
 //! | `customer_search` | the customers that a search means |
 //! | `ownership`, `dns_checks` | who gets a domain; its TXT and MX records |
+//! | `confirming_domain` | the domain whose TXT record confirms accounts |
 //! | `mailboxes` | the plan for a change to a mailbox list |
 //! | `addresses`, `beginnings`, `mailbox_user` | a person's addresses; since when they are theirs; their reach |
 //! | `moment`, `redirection` | the type of such a beginning; relays that staff have chosen |
@@ -27,7 +28,8 @@
 //! | `lapsed_logins`, `sent_forms` | logins that must not come back; forms that must not count twice |
 //! | `throttle`, `allowance` | bounds on guesses and on mail |
 //! | `activity`, `archiving` | the record of changes, looks, logins and refusals; the part that no store has |
-//! | `activity_block`, `history` | older entries in compressed form; the steps that keep the history small |
+//! | `activity_block`, `packing` | older entries in compressed form; the steps that make and trim such blocks |
+//! | `history`, `rewrite` | the walks that find what to pack or drop; writes that were planned without the lock |
 //! | `relay`, `relay_host`, `relay_advice` | a relay's last check; typed hosts; failures in plain words |
 //! | `test_mail` | test mails and their way |
 //! | `evidence`, `domain_status` | what last happened to a domain's mail; the one status that follows |
@@ -52,6 +54,7 @@ pub mod allowance;
 pub mod api_key;
 pub mod archiving;
 pub mod beginnings;
+pub mod confirming_domain;
 pub mod counts;
 pub mod customer;
 mod customer_search;
@@ -82,6 +85,7 @@ mod moment;
 pub mod notices;
 pub mod outbox;
 pub mod ownership;
+pub mod packing;
 pub mod paging;
 pub mod password;
 pub mod password_link;
@@ -98,6 +102,7 @@ pub mod relay;
 pub mod relay_advice;
 pub mod relay_host;
 pub mod retention;
+pub mod rewrite;
 pub mod roster;
 pub mod secret;
 pub mod sending;

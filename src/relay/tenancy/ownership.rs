@@ -17,7 +17,7 @@ use super::filter::place;
 use super::ids::CustomerId;
 use super::transaction::Transaction;
 use super::view::View;
-use super::{evidence, mailboxes, pause, relay, sending};
+use super::{confirming_domain, evidence, mailboxes, pause, relay, sending};
 
 /// Returns the refusal of a correct proof. It does not say who holds the domain.
 pub fn needs_assignment(name: &str) -> ServiceError {
@@ -62,10 +62,11 @@ pub fn grant(tx: &mut Transaction<'_>, claim: &mut Domain) -> ServiceResult<()> 
     if let Some(owner) = tx.get(&Owner::key(&claim.name))?
         && let Some(old) = tx.get(&Domain::key(&owner.customer, &claim.name))?
     {
-        release(tx, &old);
+        release(tx, &old)?;
         let proof_token = tx.new_token();
         Domain { proof_token, proven_at: None, locked_down_at: None, ..old }.save(tx)?;
     }
+    confirming_domain::keep(tx, claim)?;
     claim.proven_at = Some(tx.now());
     let holder = place::holder_of(claim);
     // Its addresses may have changed hands meanwhile.
@@ -79,7 +80,8 @@ pub fn grant(tx: &mut Transaction<'_>, claim: &mut Domain) -> ServiceResult<()> 
 }
 
 /// Deletes the records that belong to the ownership of a proven claim.
-pub fn release(tx: &mut Transaction<'_>, claim: &Domain) {
+pub fn release(tx: &mut Transaction<'_>, claim: &Domain) -> ServiceResult<()> {
+    confirming_domain::keep(tx, claim)?;
     tx.delete(&Owner::key(&claim.name));
     tx.delete(&mailboxes::LastChange::key(claim));
     relay::forget(tx, &claim.customer, &claim.name);
@@ -88,4 +90,5 @@ pub fn release(tx: &mut Transaction<'_>, claim: &Domain) {
     place::forget(tx, claim);
     pause::forget(tx, &claim.name);
     Feed::end(tx, &claim.customer, &claim.name);
+    Ok(())
 }

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use chrono::{DateTime, Utc};
 use data_encoding::HEXLOWER;
 use holdfast_cluster::LogIndex;
-use holdfast_core::queue::Queue;
 use holdfast_core::queue::record_change::RecordWrite;
 use holdfast_core::queue::tables::recent_keys::SeenChanges;
 use holdfast_core::queue::tables::record_partitions::Partition;
+use holdfast_core::queue::{Queue, feature_level};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -146,7 +146,7 @@ impl<'a> View<'a> {
     /// True if a partition is so full that only customers with few records of it may add more.
     pub(super) fn is_crowded(&self, partition: Partition) -> bool {
         let (used, max) = self.queue.record_usage(partition);
-        used > max / 100 * CROWDED_PERCENT
+        self.queue.level() >= feature_level::PARTITIONS && used > max / 100 * CROWDED_PERCENT
     }
 
     /// Returns the names in a list that a quota bounds, in order. Reads no value.

@@ -134,6 +134,13 @@ fn where_routing_needs_consent_staff_have_no_way_to_a_customers_new_mail() {
     let invited = Person::accept(panel.browser(), &link, &acme.path, &format!("mine@{PEOPLE}"));
     set_relay(&panel.key(&invited, &[])).assert_status(403).assert_text("must confirm your account");
 
+    invited.browser.open(&format!("{}/relay", acme.domain_path)).assert_text("must confirm your account");
+    staff
+        .post(&format!("{}/mailboxes?force=true", acme.domain_path), json!({ "addresses": ["ann", "me"] }))
+        .assert_ok();
+    let join = json!({ "aliases": ["ann"], "same_person": true });
+    staff.put(&format!("{}/mailboxes/me/holder", acme.domain_path), join).assert_status(403);
+
     // Neither a customer's domain nor one that customers write to goes to another without its record.
     for name in ["acme.example", "hospital.example"] {
         let claim = staff.post(&format!("{}/domains", rival.path), json!({ "name": name })).assert_ok();
@@ -223,6 +230,36 @@ fn a_first_invitation_gives_staff_no_mail() {
         let item = panel.quarantine(&format!("ann@{}", tenant.domain), "Biopsy");
         let page = first.unwrap().browser.open(&format!("{}/quarantine/{item}", tenant.path)).assert_ok();
         assert_eq!(page.body.contains(SUSPICIOUS), may_read, "{history}");
+    }
+}
+
+#[test]
+fn staff_cannot_make_a_domain_of_their_own_confirm_accounts() {
+    let panel = Panel::start_with_every_feature(&|_, text| text);
+    let staff = panel.api();
+    let histories =
+        ["plant prove", "prove plant remove", "prove plant remove claim remove", "prove plant assign"];
+    for (n, history) in histories.into_iter().enumerate() {
+        let tenant = panel.unproven_customer("Lab", &format!("lab{n}.example"), false);
+        let claim =
+            |path: &str| staff.post(&format!("{path}/domains"), json!({ "name": tenant.domain })).assert_ok();
+        for step in history.split(' ') {
+            match step {
+                "plant" => drop(panel.domain(&tenant, &format!("a-staff{n}.example"))),
+                "prove" => panel.prove(&tenant.domain_path),
+                "remove" => drop(staff.delete(&format!("{}?force=true", tenant.domain_path)).assert_ok()),
+                "claim" => drop(claim(&tenant.path)),
+                _ => {
+                    let other = panel.unproven_customer("Other", "other.example", false).path;
+                    claim(&other);
+                    let assignment = format!("{other}/domains/{}/assignment", tenant.domain);
+                    staff.post(&assignment, json!({ "take_over": true })).assert_ok();
+                }
+            }
+        }
+        let id = panel.invite(&tenant.path, &format!("mine{n}"), "customer_admin", &[]).string("/person/id");
+        let name = staff.get(&format!("{}/people/{id}", tenant.path)).string("/confirmation_record/name");
+        assert!(name.ends_with(&tenant.domain), "{history}: {name}");
     }
 }
 

@@ -196,6 +196,7 @@ impl Caller {
         }
         self.change(|tx| {
             self.for_directories(tx, customer, Permission::MailboxesChange)?;
+            self.require_may_route(tx, &self.principal.visible_customer(tx, customer)?)?;
             require_level(tx, feature_level::DIRECTORIES)?;
             tx.reserve(&Directory::prefix(&new.customer), DIRECTORIES_MAX, "directories")?;
             let directory = Directory { id: tx.new_id(), ..new.clone() };
@@ -215,6 +216,7 @@ impl Caller {
         let new = settings.applied_to(old.clone())?;
         self.refuse_forbidden(&new.source).await?;
         self.change(|tx| {
+            self.require_may_route(tx, &self.principal.visible_customer(tx, place.0)?)?;
             if self.find_directory(tx, place, Permission::MailboxesChange)? != old {
                 return Err(ServiceError::Changed);
             }

@@ -31,8 +31,6 @@ use crate::directory::process;
 
 /// Time between two readings. An object that is moved meanwhile can be missing from one.
 const SECOND_READING_S: u64 = 60;
-/// Most addresses of a directory whose next reading is expected to be small.
-const SMALL_ADDRESSES_MAX: usize = 10_000;
 
 type Names = BTreeSet<String>;
 
@@ -77,9 +75,7 @@ impl Service {
 
     async fn read_and_apply(&self, job: &Job, readers: &Semaphore) -> ServiceResult<Finished> {
         let (mut results, mut lacking) = (BTreeMap::new(), BTreeMap::new());
-        let last_counts = job.runs.last.as_ref().and_then(|it| it.read.as_ref());
-        let is_large = last_counts.is_some_and(|it| it.addresses > SMALL_ADDRESSES_MAX);
-        let (mut reading, permit) = self.read_directory(job, is_large, readers).await?;
+        let (mut reading, permit) = self.read_directory(job, job.runs.is_large(), readers).await?;
         for Feed { domain, .. } in self.read(|view| Feed::of(view, &job.directory))? {
             let (result, lacked) = self.apply_reading(job, &domain, &mut reading, None).await?;
             lacking.extend((!lacked.is_empty()).then(|| (domain.clone(), lacked)));

@@ -1,12 +1,13 @@
 //! The primary's leader starts the runs that are due, and discards those that are outdated.
 //!
-//! A customer has at most one run. Runs that wait for a silent server fill only a part of all places:
+//! A customer has at most one run. Runs that may take long fill only a part of the [`RUNS_MAX`]
+//! places:
 //!
-//! | a run starts if it is | and fewer run than |
+//! | runs that nobody has asked for | at most |
 //! | --- | --- |
-//! | asked for | [`RUNS_MAX`] |
-//! | scheduled | [`SCHEDULED_MAX`] |
-//! | scheduled after a failure | [`AFTER_FAILURE_MAX`] |
+//! | all | [`SCHEDULED_MAX`] |
+//! | after a failure | [`AFTER_FAILURE_MAX`] |
+//! | of large directories | [`LARGE_MAX`] |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,23 +35,39 @@ const LARGE_READERS_MAX: usize = 4;
 const RUNS_MAX: usize = 96;
 const SCHEDULED_MAX: usize = 80;
 const AFTER_FAILURE_MAX: usize = 40;
+const LARGE_MAX: usize = 16;
 
-/// Why a run is made. The most urgent comes first.
+/// The kind of a run, which decides on its places.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Cause {
-    Request,
-    Schedule,
-    Failure,
+enum Class {
+    Requested,
+    Ordinary,
+    AfterFailure,
+    Large,
 }
 
-impl Cause {
-    fn running_max(self) -> usize {
-        [RUNS_MAX, SCHEDULED_MAX, AFTER_FAILURE_MAX][self as usize]
+impl Class {
+    fn of(runs: &Runs) -> Class {
+        match runs.request {
+            Some(_) => Class::Requested,
+            None if runs.failures > 0 => Class::AfterFailure,
+            None if runs.is_large() => Class::Large,
+            None => Class::Ordinary,
+        }
+    }
+
+    /// True if such a run may start beside those that are `running`, counted by class.
+    fn has_room(self, running: [usize; 4]) -> bool {
+        let all: usize = running.iter().sum();
+        let own_max = [RUNS_MAX, SCHEDULED_MAX, AFTER_FAILURE_MAX, LARGE_MAX][self as usize];
+        all < RUNS_MAX
+            && running[self as usize] < own_max
+            && (self == Class::Requested || all - running[Class::Requested as usize] < SCHEDULED_MAX)
     }
 }
 
-/// The time and the cause of a run.
-type Start = (Timestamp, Cause);
+/// The time and the class of a run. A requested run has the time 0, and so comes first.
+type Start = (Timestamp, Class);
 
 /// Returns the next run of a customer's directories: of those that are due, one that was asked for.
 fn next_run(view: &View<'_>, customer: &CustomerId) -> ServiceResult<Option<(Start, Job)>> {
@@ -58,12 +75,8 @@ fn next_run(view: &View<'_>, customer: &CustomerId) -> ServiceResult<Option<(Sta
     for directory in view.all(&Directory::prefix(customer))? {
         let runs = Runs::load(view, &directory)?;
         let is_confirmed = Feed::of(view, &directory)?.iter().any(|feed| feed.is_confirmed);
-        let cause = if runs.failures > 0 { Cause::Failure } else { Cause::Schedule };
-        let start = match runs.request {
-            Some(_) => Some((Timestamp(0), Cause::Request)),
-            None => runs.next_at(&directory, is_confirmed).map(|at| (at, cause)),
-        };
-        all.extend(start.map(|start| (start, Job { directory, runs })));
+        let at = runs.request.as_ref().map(|_| Timestamp(0)).or(runs.next_at(&directory, is_confirmed));
+        all.extend(at.map(|at| ((at, Class::of(&runs)), Job { directory, runs })));
     }
     Ok(all.into_iter().min_by_key(|(start, job)| (*start, job.runs.request.as_ref().map(|it| it.at))))
 }
@@ -88,9 +101,9 @@ impl Schedule {
     }
 
     /// Lists the customers with a due run: those that people wait for, then the longest due.
-    fn due(&self, now: Timestamp) -> Vec<(Cause, Timestamp, &CustomerId)> {
+    fn due(&self, now: Timestamp) -> Vec<(Start, &CustomerId)> {
         let all = self.starts.iter().filter(|(_, (at, _))| *at <= now);
-        let mut due = Vec::from_iter(all.map(|(customer, (at, cause))| (*cause, *at, customer)));
+        let mut due = Vec::from_iter(all.map(|(customer, start)| (*start, customer)));
         due.sort();
         due
     }
@@ -114,13 +127,15 @@ impl Service {
                     running.remove(&customer);
                 }
             }
-            let now = Timestamp::from(clock::wall());
-            for (cause, _, customer) in schedule.due(now) {
-                if running.len() < cause.running_max()
+            let (now, mut counts) = (Timestamp::from(clock::wall()), [0; 4]);
+            running.values().for_each(|(job, _)| counts[Class::of(&job.runs) as usize] += 1);
+            for ((_, class), customer) in schedule.due(now) {
+                if class.has_room(counts)
                     && !running.contains_key(customer)
                     && let Ok(Some(((at, _), job))) = self.read(|view| next_run(view, customer))
                     && at <= now
                 {
+                    counts[class as usize] += 1;
                     let run = Box::pin(self.clone().run_or_pause(job.clone(), readers.clone()));
                     running.insert(customer.clone(), (job, own.start_child(run)));
                 }
@@ -153,4 +168,15 @@ impl Service {
             tokio::time::sleep(REPEAT_PAUSE).await;
         }
     }
+}
+
+#[cfg(test)]
+#[test]
+fn slow_classes_of_runs_leave_places_for_the_others() {
+    use Class::{AfterFailure, Large, Ordinary, Requested};
+    let with_room = |running| [Requested, Ordinary, AfterFailure, Large].map(|it| it.has_room(running));
+    assert_eq!(with_room([0, 0, AFTER_FAILURE_MAX, LARGE_MAX]), [true, true, false, false]);
+    assert_eq!(with_room([9, SCHEDULED_MAX - 1, 0, 0]), [true; 4]);
+    assert_eq!(with_room([0, SCHEDULED_MAX, 0, 0]), [true, false, false, false]);
+    assert_eq!(with_room([RUNS_MAX - 1, 1, 0, 0]), [false; 4]);
 }

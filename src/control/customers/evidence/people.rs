@@ -59,6 +59,12 @@ impl Facts<'_> {
         Ok(keys)
     }
 
+    fn redirection(&self, it: &mut Section) {
+        let (mark, nodes) = self
+            .of_all_nodes(|it| it.settings.lines().any(|line| line == "panel.routing_needs_consent = true"));
+        it.answer("Redirection by staff", mark, format!("{nodes} need the customer's consent before staff change where its mail goes, and a TXT record before they assign a domain. At any other node a superuser can get new and waiting mail in that way, and the activity shows it."));
+    }
+
     pub(super) fn access(&self) -> ServiceResult<Section> {
         let mut it = Section::new("Who has access?", "HIPAA 164.312(a), (d); NIST 3.1.1, 3.5.3");
         let people = self.read(|view| view.all(&Person::prefix(&self.realm())))?;
@@ -149,9 +155,7 @@ impl Facts<'_> {
                 ),
             );
         }
-        let (mark, nodes) = self
-            .of_all_nodes(|it| it.settings.lines().any(|line| line == "panel.routing_needs_consent = true"));
-        it.answer("Redirection by staff", mark, format!("{nodes} need the customer's consent before staff change where its mail goes, and a TXT record before they assign a domain. At any other node a superuser can get new and waiting mail in that way, and the activity shows it."));
+        self.redirection(&mut it);
         let is_restricted = self
             .customer
             .as_ref()

@@ -1,7 +1,9 @@
-//! The primary's leader starts each domain's digests when they may be due, and deletes the records of removed domains.
+//! The primary's leader starts each domain's digests when they may be due, and deletes the records
+//! of removed domains.
 //!
-//! It looks at all domains with quarantined mail every quarter of an hour, and in between only at those
-//! whose administrators ask for digests. These have places of their own, so they wait for no other domain.
+//! It looks at all domains with quarantined mail every quarter of an hour, and in between only at
+//! those whose administrators ask for digests. These have places of their own, so they wait for no
+//! other domain.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -91,7 +93,9 @@ impl Service {
                 self.update_digest_schedule(schedule, job);
                 update_at = clock::after(POLL_INTERVAL);
             }
-            while let Some(holder) = schedule.next(&running).filter(|_| job.leads()) {
+            while job.leads()
+                && let Some(holder) = schedule.next(&running)
+            {
                 running.insert(holder.clone());
                 work.push(async move { (Box::pin(self.send_digests(&holder)).await, holder) });
             }

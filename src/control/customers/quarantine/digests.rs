@@ -150,6 +150,7 @@ impl Digests<'_> {
         let (holder, judged) = (item.holder(), item.judged());
         let name = addresses::mailbox_of(view, holder, &judged.mailbox)?;
         let is_told = !judged.class.is_dangerous()
+            && !mailbox_user::may_be_passed_on(&name)
             && addresses::is_listed(view, holder, &name)
             && mailbox_user::rights_in(view, holder, &name)?.is_some_and(|it| it.view)
             && !beginnings::of(view, holder, &judged.mailbox)?.follows(&item.row);
@@ -163,7 +164,7 @@ impl Digests<'_> {
             return Ok(vec![Reader::Mailbox(name)]);
         };
         let mut readers = Vec::new();
-        for manager in managers {
+        for manager in managers.into_iter().filter(|it| !mailbox_user::may_be_passed_on(it)) {
             let own = addresses::mailbox_of(view, self.holder, &manager)?;
             if mailbox_user::rights_in(view, self.holder, &own)?.is_some_and(|it| it.view) {
                 readers.push(Reader::Group(name.clone(), manager));

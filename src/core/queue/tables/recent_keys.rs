@@ -1,4 +1,5 @@
-//! Pure. The keys of the records that changed last, so that a job can follow changes without reading all records.
+//! Pure. The keys of the records that changed last, so that a job can follow changes without
+//! reading all records.
 //!
 //! Each node keeps its own in memory. They are not stored, and no command reads them.
 

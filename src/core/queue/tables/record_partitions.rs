@@ -1,4 +1,5 @@
-//! Pure. The partitions of the table of records. Each has its own bound, so none can crowd out another.
+//! Pure. The partitions of the table of records. Each has its own bound, so none can crowd out
+//! another.
 //!
 //! | a change that | may exceed a partition's bound by |
 //! | --- | --- |

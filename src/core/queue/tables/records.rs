@@ -1,7 +1,8 @@
 //! Pure. The table of records: opaque values under text keys, one checkpoint row each.
 //!
-//! The table is in memory, and bounded by [partitions](super::record_partitions). Below their feature
-//! level, and on full disks, it has one bound. Headroom then keeps logging in and revoking possible:
+//! The table is in memory, and bounded by [partitions](super::record_partitions). Below their
+//! feature level, and on full disks, it has one bound. Headroom then keeps logging in and revoking
+//! possible:
 //!
 //! | a change that | may exceed the bound by |
 //! | --- | --- |

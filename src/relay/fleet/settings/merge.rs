@@ -211,6 +211,8 @@ impl<'a> Merge<'a> {
         match Rule::of(key) {
             // It has expired on one side. The time of a cluster that was off has stood still.
             _ if has_lifetime && !was_written && !was_deleted => (OURS, false),
+            // The other side has dropped an old block, to which this one has added new entries.
+            _ if was_written && Kind::of(key) == Some(Kind::ActivityBlock) => (holder, false),
             Rule::Hold => (holder, true),
             Rule::Access if !was_written => (1 - holder, true),
             Rule::Access | Rule::Setting | Rule::Bookkeeping => {

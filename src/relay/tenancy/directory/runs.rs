@@ -16,6 +16,8 @@ pub const FAILURES_TOLD: u32 = 3;
 const RETRY_S: u64 = 900;
 /// Delay from which a due run counts as overdue.
 const OVERDUE_S: u64 = 1800;
+/// Most addresses of a directory that does not count as large.
+const SMALL_ADDRESSES_MAX: usize = 10_000;
 
 /// A person's request for a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,6 +108,14 @@ impl Runs {
     /// Reads it.
     pub fn load(view: &View<'_>, directory: &Directory) -> ServiceResult<Runs> {
         Ok(view.get(&Self::key(directory))?.unwrap_or_default())
+    }
+
+    /// True if the last run has found many addresses.
+    pub fn is_large(&self) -> bool {
+        self.last
+            .as_ref()
+            .and_then(|it| it.read.as_ref())
+            .is_some_and(|it| it.addresses > SMALL_ADDRESSES_MAX)
     }
 
     /// Returns the time of the next run. Only a directory with a confirmed feed has a schedule.

@@ -130,7 +130,7 @@ impl Request {
         item: ItemId,
         end: Timestamp,
     ) -> ServiceResult<()> {
-        place::check_quota(tx, Kind::Request, holder, (1, REQUESTS_MAX), "open requests")?;
+        place::check_addition(tx, Kind::Request, holder, (1, REQUESTS_MAX), "open requests")?;
         tx.put_until(&Self::key(holder, item), &Request { at: tx.now() }, end)
     }
 }

@@ -65,19 +65,28 @@ pub(super) fn check_quota(
     (more, max): (usize, usize),
     items: &str,
 ) -> ServiceResult<()> {
-    let prefix = kind.key(&format!("{}/", holder.customer));
-    let count = if more == 0 { 0 } else { view.scan(&prefix, None).count() + more };
-    let refusal = if count > max {
-        format!("An organisation can have {} {items}. Remove some first.", thousands(max as u64))
-    } else if count > CROWDED_MAX && view.is_crowded(Partition::of(&prefix)) {
-        format!(
-            "The service is short of room, so for now an organisation can have {CROWDED_MAX} {items}. Remove some, or \
-             tell support."
-        )
-    } else {
-        return Ok(());
-    };
-    Err(ServiceError::Refused(refusal))
+    let fits =
+        more == 0 || view.scan(&kind.key(&format!("{}/", holder.customer)), None).count() + more <= max;
+    let refusal =
+        || format!("An organisation can have {} {items}. Remove some first.", thousands(max as u64));
+    fits.then_some(()).ok_or_else(|| ServiceError::Refused(refusal()))
+}
+
+/// Checks the same for records that a person adds. In a crowded partition the quota is lower.
+///
+/// Life events keep the full quota, because they would lose what does not fit.
+pub(super) fn check_addition(
+    view: &View<'_>,
+    kind: Kind,
+    holder: &Holder,
+    (more, max): (usize, usize),
+    items: &str,
+) -> ServiceResult<()> {
+    if !view.is_crowded(Partition::of(&kind.key(""))) {
+        return check_quota(view, kind, holder, (more, max), items);
+    }
+    check_quota(view, kind, holder, (more, CROWDED_MAX), items)
+        .map_err(|why| ServiceError::Refused(format!("The service is short of room for now. {why}")))
 }
 
 /// The mark of a quarantine whose customer was removed. A missing owner alone never erases mail.

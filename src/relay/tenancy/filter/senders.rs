@@ -136,7 +136,7 @@ pub fn put(
     if present.len() + more > LIST_MAX {
         return Err(ServiceError::Refused(format!("A list can have {LIST_MAX} senders. Remove some first.")));
     }
-    place::check_quota(tx, Kind::Sender, holder, (more, CUSTOMER_MAX), "allowed and blocked senders")?;
+    place::check_addition(tx, Kind::Sender, holder, (more, CUSTOMER_MAX), "allowed and blocked senders")?;
     entries.into_iter().try_for_each(|(sender, entry)| tx.put(&list.key(sender), entry))
 }
 

@@ -290,7 +290,7 @@ impl Exceptions {
             return Ok(());
         }
         let more = usize::from(old.is_none());
-        place::check_quota(
+        place::check_addition(
             tx,
             Kind::Mailbox,
             holder,

@@ -65,6 +65,7 @@ impl Bench {
                 restricted,
                 support_access_until,
                 content_access_until: None,
+                confirming_domain: None,
                 created_at,
             };
             customer.save(tx).unwrap();

@@ -488,3 +488,15 @@ fn a_new_name_brings_back_no_consent_that_the_other_side_has_ended() {
     let merged = stored(&la, "customer/open/c");
     assert!(merged["support_access_until"].is_null() && merged["content_access_until"].is_null(), "{merged}");
 }
+
+#[test]
+fn a_block_of_the_activity_that_one_side_has_added_to_outlives_its_deletion() {
+    let ([mut la, mut lv, _], key) = (fleet(), "activity-block/c/login/1");
+    la.change(record(key, Some(json!("old"))));
+    la.meet(&mut lv);
+    lv.force();
+    la.change(record(key, Some(json!("old and new"))));
+    lv.change(record(key, None));
+    assert!(lv.meet(&mut la).is_empty());
+    assert_eq!(stored(&lv, key), "old and new");
+}
