@@ -25,6 +25,13 @@ pub(super) enum CustomerCommand {
         #[command(flatten)]
         access: Access,
     },
+    /// Make a domain the one whose TXT record confirms its customer's accounts
+    ConfirmingDomain {
+        /// A proven domain. Make sure first that the customer controls it, and not your staff
+        domain: String,
+        #[command(flatten)]
+        access: Access,
+    },
     /// Show a customer's single sign-on
     Sso {
         /// The customer's id, or one of its proven domains
@@ -52,6 +59,12 @@ pub(super) fn run(command: CustomerCommand) -> anyhow::Result<()> {
     match command {
         CustomerCommand::Suspend { customer, access } => suspend(customer, true, &access),
         CustomerCommand::Resume { customer, access } => suspend(customer, false, &access),
+        CustomerCommand::ConfirmingDomain { domain, access } => {
+            access.show(&access.call(Target::Any, &calls::customer_confirming_domain(domain))?, |it| {
+                println!("A TXT record in {} now confirms the accounts of its customer.", it.domain);
+            });
+            Ok(())
+        }
         CustomerCommand::Sso { customer, allow_passwords, access } => {
             access
                 .show(&access.call(Target::Any, &calls::customer_sso(customer, allow_passwords))?, print_sso);

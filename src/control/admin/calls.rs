@@ -30,7 +30,7 @@ use super::api::Request;
 use super::audit::AuditRequest;
 use super::backup::BackupRequest;
 use super::config::{ConfigItem, ConfigRequest};
-use super::customer::{CustomerRequest, HolderChange, ListedDirectory, Standing};
+use super::customer::{ConfirmingDomain, CustomerRequest, HolderChange, ListedDirectory, Standing};
 use super::drill::{DrillAction, DrillRequest};
 use super::fleet::{FleetRequest, TimersSet};
 use super::model::ModelRequest;
@@ -318,6 +318,11 @@ pub fn node_resume() -> Call<Resumed> {
 /// Suspends a customer, or lifts that.
 pub fn customer_suspend(customer: String, suspends: bool) -> Call<Standing> {
     call(Request::Customer(CustomerRequest::Suspend { customer, suspends }))
+}
+
+/// Makes a proven domain its customer's confirming domain.
+pub fn customer_confirming_domain(domain: String) -> Call<ConfirmingDomain> {
+    call(Request::Customer(CustomerRequest::ConfirmingDomain { domain }))
 }
 
 /// Tells who is behind a customer's mailbox, after any `change`.

@@ -25,6 +25,11 @@ pub enum CustomerRequest {
         /// False to lift the suspension.
         suspends: bool,
     },
+    /// Makes a proven domain its customer's confirming domain.
+    ConfirmingDomain {
+        /// The domain.
+        domain: String,
+    },
     /// Lists the directories of one customer, or of all.
     Directories {
         /// The customer's id, or a domain that it owns.
@@ -85,6 +90,15 @@ pub struct Standing {
     pub suspended_since: Option<Timestamp>,
 }
 
+/// A customer's confirming domain.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ConfirmingDomain {
+    /// The customer's id.
+    pub customer: String,
+    /// The domain.
+    pub domain: String,
+}
+
 /// A directory with its customer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ListedDirectory {
@@ -103,6 +117,7 @@ impl CustomerRequest {
         let (command, customer) = match self {
             CustomerRequest::Suspend { customer, suspends: true } => ("customer suspend", customer),
             CustomerRequest::Suspend { customer, .. } => ("customer resume", customer),
+            CustomerRequest::ConfirmingDomain { domain } => ("customer confirming-domain", domain),
             CustomerRequest::Sync { customer, terms, .. } if terms.force => {
                 ("directory sync --force", customer)
             }
@@ -130,6 +145,13 @@ async fn carry_out(caller: &Caller, request: &CustomerRequest) -> ServiceResult<
             let info = caller.set_suspended(caller.customer_named(customer)?.as_str(), *suspends).await?;
             let (customer, name) = (info.id.to_string(), info.name);
             Ok(json!(Standing { customer, name, suspended_since: info.suspended_since }))
+        }
+        CustomerRequest::ConfirmingDomain { domain } => {
+            let customer = caller.customer_named(domain)?.to_string();
+            Ok(json!(ConfirmingDomain {
+                domain: caller.set_confirming_domain(&customer, domain).await?,
+                customer
+            }))
         }
         CustomerRequest::Directories { customer } => {
             let (named, mut all) =

@@ -92,6 +92,25 @@ impl Caller {
         }
     }
 
+    /// Returns the name of a customer's confirming domain.
+    pub fn confirming_domain(&self, customer: &str) -> ServiceResult<Option<String>> {
+        self.read(|view| {
+            let id = self.principal.visible_customer(view, customer)?.id;
+            Ok(confirming_domain::of(view, &id)?.map(|it| it.name))
+        })
+    }
+
+    /// Makes a proven domain its customer's confirming domain. Only operators' requests lead here.
+    pub(crate) async fn set_confirming_domain(&self, customer: &str, domain: &str) -> ServiceResult<String> {
+        self.change(|tx| {
+            let access = self.principal.domain(tx, customer, domain, Permission::CustomersManage)?;
+            access.require_owner()?;
+            confirming_domain::set(tx, &access.customer.id, Some(access.domain.name.clone()))?;
+            Ok((access.domain.name.clone(), access.event("Made the domain the one that confirms accounts")))
+        })
+        .await
+    }
+
     /// Confirms an account by the caller's word, or else by its TXT record.
     pub async fn confirm_person(&self, customer: &str, id: &str) -> ServiceResult<()> {
         let find = |view: &View<'_>| {

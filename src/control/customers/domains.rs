@@ -149,7 +149,11 @@ impl Caller {
     pub async fn claim_domain(&self, customer: &str, name: &str) -> ServiceResult<DomainInfo> {
         self.change(|tx| {
             let id = self.principal.customer(tx, customer, Permission::DomainsManage)?.id;
-            let claim = domain::claim(tx, &id, "name", name)?;
+            let claim = Domain {
+                added_by_customer: self.speaks_for_customer(),
+                ..domain::claim(tx, &id, "name", name)?
+            };
+            claim.save(tx)?;
             let event =
                 Event::customer(&id, format!("Added the domain {}", claim.name)).in_domain(&claim.name);
             Ok((self.domain_info(tx, &claim)?, event.under(Topic::Domains)))

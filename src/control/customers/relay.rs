@@ -14,7 +14,7 @@ use holdfast_relay::deliver::host::guard::{Blocked, Guard};
 use holdfast_relay::deliver::host::own_addresses;
 use holdfast_relay::tenancy::Timestamp;
 use holdfast_relay::tenancy::Transaction;
-use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::activity::{ActivityKind, ActorKind};
 use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::domain_status::DomainStatus;
@@ -233,6 +233,7 @@ impl Caller {
     pub(super) fn require_may_route(&self, view: &View<'_>, customer: &Customer) -> ServiceResult<()> {
         let may_route = !self.routing_needs_consent()
             || self.speaks_for_customer()
+            || self.principal.actor.kind == ActorKind::Operator
             || self.principal.sees(view, customer, Detail::Content);
         let refusal = match self.principal.withheld {
             Some(_) => {

@@ -230,6 +230,9 @@ fn content_access(
         } @else {
             p { "Our superusers can change where your mail goes without this. Your activity shows each such change." }
         }
+        @if let Some(domain) = cx.caller().ok().and_then(|it| it.confirming_domain(cx.param("customer")).ok()?) {
+            p { "Whoever controls the DNS of " strong { (domain) } " can confirm an account, and so give this consent. Tell us if that domain is not yours." }
+        }
         @if let Some(until) = customer.content_access_until {
             p { (ui::badge(Tone::Warn, "Allowed")) " until " (ui::time(until.0)) }
             @if let Some(form) = &form { (form.post(ui::submit_as("content_access_days", "0", "Stop the reading now"))) }

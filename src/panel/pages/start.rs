@@ -56,7 +56,7 @@ pub(super) async fn start(cx: Context) -> PageResult {
                 } @else if checks.domain.proven {
                     a href={ "/customers/" (customer) "/people/" (me.id) } { "See how to confirm it" } "."
                 } @else {
-                    "Proving your first domain does that, if you have not invited anybody yet."
+                    "Proving the domain that we set up for you does that, if you have not invited anybody yet. If that domain is wrong, remove it first."
                 }
             } }))
         }

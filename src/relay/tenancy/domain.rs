@@ -41,6 +41,9 @@ pub struct Domain {
     /// The last recovery of its mail by somebody who might redirect it, and may not read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unread_recovery_at: Option<Timestamp>,
+    /// True if a confirmed account of the customer made the claim, and not staff.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub added_by_customer: bool,
     /// The time of the claim.
     pub created_at: Timestamp,
 }
@@ -114,6 +117,7 @@ pub fn claim(
         locked_down_at: None,
         redirected: None,
         unread_recovery_at: None,
+        added_by_customer: false,
         created_at: tx.now(),
     };
     domain.save(tx)?;

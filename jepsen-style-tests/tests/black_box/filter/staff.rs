@@ -264,6 +264,25 @@ fn staff_cannot_make_a_domain_of_their_own_confirm_accounts() {
 }
 
 #[test]
+fn only_a_domain_that_the_customer_added_or_an_operator_named_becomes_the_confirming_one() {
+    let (panel, acme) = clinic(&["ann"]);
+    let admin = panel.administrator(&acme);
+    let (own, settings) = (panel.key(&admin, &[]), format!("{}/settings", acme.path));
+    let confirms =
+        |name: &str| drop(admin.browser.open(&settings).assert_text(&format!("DNS of {name} can")));
+    panel.domain(&acme, "staff.example");
+    own.post(&format!("{}/domains", acme.path), json!({ "name": "new.example" })).assert_ok();
+    panel.prove(&format!("{}/domains/new.example", acme.path));
+    confirms("acme.example");
+    for name in ["acme", "new"] {
+        own.delete(&format!("{}/domains/{name}.example?force=true", acme.path)).assert_ok();
+        confirms("new.example");
+    }
+    assert_has(&said(&panel, "customer confirming-domain staff.example"), &["now confirms"]);
+    confirms("staff.example");
+}
+
+#[test]
 fn a_removed_administrator_has_no_way_back() {
     let (panel, acme) = clinic(&["ann"]);
     let (admin, people) = (panel.administrator(&acme), format!("{}/people", acme.path));
