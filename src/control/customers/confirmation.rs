@@ -12,7 +12,8 @@ use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::person::Person;
 use holdfast_relay::tenancy::sso::settings::Sso;
 use holdfast_relay::tenancy::{
-    Event, Permission, PersonId, Realm, ServiceError, ServiceResult, Transaction, View, confirming_domain,
+    Event, Permission, PersonId, Realm, ServiceError, ServiceResult, Transaction, Version, View,
+    confirming_domain,
 };
 
 use super::caller::Caller;
@@ -28,6 +29,12 @@ fn proof(view: &View<'_>, person: &Person) -> ServiceResult<Option<Domain>> {
     let proof_token = HEXLOWER.encode(&hash[..20]);
     let confirming = confirming_domain::of(view, customer)?;
     Ok(confirming.zip(proven.pop()).map(|(it, any)| Domain { name: it.name, proof_token, ..any }))
+}
+
+/// Returns an account's version. It changes with each reset, after which somebody else may hold the account.
+pub(super) fn version(view: &View<'_>, person: &Person) -> ServiceResult<Version> {
+    let rights = (&person.id, person.role, &person.domains, person.us_person);
+    if person.key_epoch == 0 { view.version(&rights) } else { view.version(&(rights, person.key_epoch)) }
 }
 
 /// Returns the TXT record that confirms the account, if it needs that.
@@ -111,8 +118,13 @@ impl Caller {
         .await
     }
 
-    /// Confirms an account by the caller's word, or else by its TXT record.
-    pub async fn confirm_person(&self, customer: &str, id: &str) -> ServiceResult<()> {
+    /// Confirms an account by the caller's word, or else by its TXT record, if it has any version `expected`.
+    pub async fn confirm_person(
+        &self,
+        customer: &str,
+        id: &str,
+        expected: Option<&Version>,
+    ) -> ServiceResult<()> {
         let find = |view: &View<'_>| {
             let realm =
                 Realm::Customer(self.principal.customer(view, customer, Permission::PeopleManage)?.id);
@@ -137,6 +149,9 @@ impl Caller {
         self.change(|tx| {
             let person =
                 Some(find(tx)?).filter(|it| it.key_epoch == before.key_epoch).ok_or(ServiceError::Changed)?;
+            if expected.is_some() {
+                version(tx, &person)?.check(expected)?;
+            }
             let how = if self.speaks_for_customer() { "" } else { " by a TXT record" };
             let event = confirmed(&person, how);
             lift(tx, person).map(|()| ((), event))

@@ -253,6 +253,7 @@ impl Caller {
                 confirming_domain: Some(ConfirmingDomain {
                     name: domain::parse_claim("domain", &new.domain)?,
                     was_proven: false,
+                    first_proven: None,
                 }),
                 created_at: tx.now(),
             };

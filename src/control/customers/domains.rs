@@ -189,6 +189,7 @@ impl Caller {
                     return Err(ownership::needs_assignment(&checked.name));
                 }
                 self.confirm_by_first_proof(tx, &access.domain)?;
+                access.domain.added_by_customer &= self.speaks_for_customer();
                 ownership::grant(tx, &mut access.domain)?;
                 if self.speaks_for_customer() {
                     confirming_domain::follow_proof(tx, &access.domain)?;
@@ -265,6 +266,7 @@ impl Caller {
                 let event = Event::customer(&owner, "Withdrew the domain").in_domain(&access.domain.name);
                 self.record(tx, ActivityKind::Change, event);
             }
+            access.domain.added_by_customer = false;
             // The domain brings its relay along.
             if redirection::has_earlier_mail(tx, &access.domain)? {
                 access.domain.redirected = Some(self.service.beginning_now());

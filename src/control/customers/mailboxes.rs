@@ -251,9 +251,7 @@ impl Caller {
         if !planned.addressees.is_empty() {
             let groups = planned.addressees.iter().filter(|it| it.is_group).count();
             let several = planned.addressees.iter().filter(|it| !it.aliases.is_empty()).count();
-            if several > 0 {
-                self.read(|view| self.require_may_route(view, &current.access.customer))?;
-            }
+            self.read(|view| self.require_may_route(view, &current.access.customer))?;
             planned.plan.addressees = Some(Addressees { with_aliases: several, groups });
             let (addressees, names) = (planned.addressees.clone(), planned.names().clone());
             let description = Description::Source { addressees, names, is_whole };

@@ -22,7 +22,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::caller::Caller;
-use super::confirmation;
+use super::confirmation::{self, version};
 use super::warnings::Warnings;
 
 /// Invitations that one realm may have mailed.
@@ -428,10 +428,6 @@ fn check_role(
         _ => return roster::check_domains(view, realm, domains),
     };
     Err(ServiceError::invalid(field, fault))
-}
-
-fn version(view: &View<'_>, person: &Person) -> ServiceResult<Version> {
-    view.version(&(&person.id, person.role, &person.domains, person.us_person))
 }
 
 fn versioned(view: &View<'_>, person: Person) -> ServiceResult<Versioned<PersonInfo>> {

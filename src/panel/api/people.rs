@@ -62,7 +62,8 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.get(&format!("{one}/warnings"), "Preview the removal of a person", warnings);
     routes.post(&format!("{one}/confirmation"), "Confirm an account", confirm).describe(
         "Lets an account that our staff have invited see mail. Unless a confirmed administrator asks, \
-         its `confirmation_record` must be published.",
+         its `confirmation_record` must be published. Send the ETag that you saw before you asked its holder \
+         as `If-Match`, so that a reset in between stops the request.",
     );
 }
 
@@ -98,5 +99,5 @@ async fn warnings(cx: Context, (): (), (): ()) -> ApiResult<Json<Warnings>> {
 }
 
 async fn confirm(cx: Context, (): (), (): ()) -> ApiResult<()> {
-    Ok(cx.caller()?.confirm_person(cx.param("customer"), cx.param("person")).await?)
+    Ok(cx.caller()?.confirm_person(cx.param("customer"), cx.param("person"), cx.version().as_ref()).await?)
 }

@@ -1,6 +1,6 @@
 //! Pages for the people of a customer and of the staff.
 
-use holdfast_relay::tenancy::{Permission, Role, Versioned};
+use holdfast_relay::tenancy::{Permission, Role, Version, Versioned};
 
 use super::login::code_field;
 use crate::prelude::*;
@@ -212,14 +212,14 @@ async fn show(cx: Context) -> PageResult {
     };
     Screen::new(
         &person.address,
-        html! { (ui::card("", ui::facts(facts))) (confirmation(&cx, &person)?) (rights) },
+        html! { (ui::card("", ui::facts(facts))) (confirmation(&cx, &person, &version)?) (rights) },
     )
     .actions(actions)
     .ok()
 }
 
-fn confirmation(cx: &Context, person: &PersonInfo) -> Result<Markup, Failure> {
-    let form = cx.form(&format!("{}/confirmation", person_path(cx, person)));
+fn confirmation(cx: &Context, person: &PersonInfo, version: &Version) -> Result<Markup, Failure> {
+    let form = cx.form(&format!("{}/confirmation", person_path(cx, person))).version(version);
     let body = html! {
         p { "This account's invitation or login went through our staff. It cannot open quarantined mail until your organisation confirms that "
             "the right person holds it." }
@@ -227,12 +227,12 @@ fn confirmation(cx: &Context, person: &PersonInfo) -> Result<Markup, Failure> {
             p { "It logs in through " (ui::value(issuer)) ". Confirm it only if that is your organisation's identity provider." }
         }
         @if cx.caller()?.speaks_for_customer() {
-            p { "Ask them first whether they have set up the account themselves." }
+            p { "With this page open, ask them whether they have set up the account themselves, and can still log in." }
         } @else if let Some(record) = &person.confirmation_record {
             p { "Another administrator can confirm it. Otherwise, first add this TXT record, beside any other of that name. Many DNS providers want only the part of the name before your domain." }
             (ui::facts(vec![("Name", ui::value(&record.name)), ("Value", ui::value(&record.value))]))
         } @else {
-            p { "Prove a domain first. That also confirms the account, if it is your organisation's only one." }
+            p { "Prove the domain that we set up for you first. That also confirms the account, if it is your organisation's only one." }
         }
         (form.post(ui::actions(ui::submit("Confirm the account"))))
     };
@@ -242,7 +242,7 @@ fn confirmation(cx: &Context, person: &PersonInfo) -> Result<Markup, Failure> {
 }
 
 async fn confirm(cx: Context) -> PageResult {
-    match cx.caller()?.confirm_person(cx.param("customer"), cx.param("person")).await {
+    match cx.caller()?.confirm_person(cx.param("customer"), cx.param("person"), cx.version().as_ref()).await {
         Ok(()) => return Reply::redirect(path(&cx, "people")).notice("The account is confirmed.").ok(),
         Err(error) => cx.reject(error)?,
     }

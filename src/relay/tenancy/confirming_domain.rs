@@ -4,7 +4,7 @@
 //! | event | the confirming domain |
 //! | --- | --- |
 //! | the customer is created | is the one that it is created with |
-//! | it is removed before any proof | is the oldest proven domain, or the next to be proven |
+//! | it is removed before any proof | is the first domain that was or will be proven |
 //! | a confirmed account removes it | is the oldest proven domain that such an account added, if any |
 //! | it is removed otherwise, or assigned away | stays |
 //! | while it is not the customer's, such an account proves a domain that one added | is that |
@@ -42,12 +42,20 @@ pub fn of(view: &View<'_>, customer: &CustomerId) -> ServiceResult<Option<Confir
     }
     let oldest =
         proven(view, customer, |_| true)?.into_iter().chain(place::former_domains(view, customer)?).min();
-    Ok(oldest.map(|(_, name)| ConfirmingDomain { name, was_proven: true }))
+    Ok(oldest.map(|(_, name)| ConfirmingDomain { name, was_proven: true, first_proven: None }))
 }
 
 /// Stores a proven domain as the confirming one, or none.
 pub fn set(tx: &mut Transaction<'_>, customer: &CustomerId, name: Option<String>) -> ServiceResult<()> {
-    let confirming_domain = name.map(|name| ConfirmingDomain { name, was_proven: true });
+    let confirming_domain = name.map(|name| ConfirmingDomain { name, was_proven: true, first_proven: None });
+    store(tx, customer, confirming_domain)
+}
+
+fn store(
+    tx: &mut Transaction<'_>,
+    customer: &CustomerId,
+    confirming_domain: Option<ConfirmingDomain>,
+) -> ServiceResult<()> {
     let changed = Customer::load(tx, customer)?.filter(|it| it.confirming_domain != confirming_domain);
     changed.map_or(Ok(()), |it| Customer { confirming_domain, ..it }.save(tx))
 }
@@ -55,7 +63,10 @@ pub fn set(tx: &mut Transaction<'_>, customer: &CustomerId, name: Option<String>
 /// Precedes the beginning and the end of an ownership. It stores the confirming domain, so that this stays.
 pub(super) fn keep(tx: &mut Transaction<'_>, claim: &Domain) -> ServiceResult<()> {
     match of(tx, &claim.customer)? {
-        Some(other) if other.name != claim.name && !other.was_proven => Ok(()),
+        Some(other) if other.name != claim.name && !other.was_proven => {
+            let first_proven = other.first_proven.or(Some(claim.name.clone()));
+            store(tx, &claim.customer, Some(ConfirmingDomain { first_proven, ..other }))
+        }
         present => set(tx, &claim.customer, Some(present.map_or(claim.name.clone(), |it| it.name))),
     }
 }
@@ -73,10 +84,12 @@ pub fn follow_proof(tx: &mut Transaction<'_>, claim: &Domain) -> ServiceResult<(
 /// Follows the removal of `claim`. `is_by_customer` is true if the one who removed it speaks for the customer.
 pub fn follow_removal(tx: &mut Transaction<'_>, claim: &Domain, is_by_customer: bool) -> ServiceResult<()> {
     let Some(present) = of(tx, &claim.customer)?.filter(|it| it.name == claim.name) else { return Ok(()) };
-    let may_follow: fn(&Domain) -> bool =
-        if present.was_proven { |it| it.added_by_customer } else { |_| true };
-    let next = proven(tx, &claim.customer, may_follow)?.into_iter().min().map(|(_, name)| name);
-    match !present.was_proven || is_by_customer && next.is_some() {
+    if !present.was_proven {
+        return set(tx, &claim.customer, present.first_proven);
+    }
+    let next =
+        proven(tx, &claim.customer, |it| it.added_by_customer)?.into_iter().min().map(|(_, name)| name);
+    match is_by_customer && next.is_some() {
         true => set(tx, &claim.customer, next),
         false => Ok(()),
     }

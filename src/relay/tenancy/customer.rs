@@ -44,6 +44,9 @@ pub struct ConfirmingDomain {
     pub name: String,
     /// True if the customer owns it, or has owned it.
     pub was_proven: bool,
+    /// Until then, the first other domain that was proven. It takes the place of one that is removed unproven.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_proven: Option<String>,
 }
 
 impl Customer {

@@ -41,7 +41,7 @@ pub struct Domain {
     /// The last recovery of its mail by somebody who might redirect it, and may not read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unread_recovery_at: Option<Timestamp>,
-    /// True if a confirmed account of the customer made the claim, and not staff.
+    /// True if a confirmed account of the customer made the claim, and any proof of it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub added_by_customer: bool,
     /// The time of the claim.

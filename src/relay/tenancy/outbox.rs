@@ -80,6 +80,15 @@ pub fn administrators(view: &View<'_>, customer: &Customer, domain: &str) -> Ser
     people(view, customer, domain, &ADMINISTRATORS, |_| true)
 }
 
+/// True if one of the [`administrators`] has an account that staff cannot have kept for themselves.
+pub fn has_confirmed_administrator(
+    view: &View<'_>,
+    customer: &Customer,
+    domain: &str,
+) -> ServiceResult<bool> {
+    Ok(!people(view, customer, domain, &ADMINISTRATORS, |it| it.withheld.is_none())?.is_empty())
+}
+
 /// Returns the one who is told if no person can be: the postmaster of `domain`, or of another that we relay.
 pub fn postmaster(view: &View<'_>, customer: &Customer, domain: &str) -> ServiceResult<Option<Mailbox>> {
     let mut names = view.names(&Domain::prefix(&customer.id));

@@ -271,8 +271,11 @@ fn only_a_domain_that_the_customer_added_or_an_operator_named_becomes_the_confir
     let confirms =
         |name: &str| drop(admin.browser.open(&settings).assert_text(&format!("DNS of {name} can")));
     panel.domain(&acme, "staff.example");
-    own.post(&format!("{}/domains", acme.path), json!({ "name": "new.example" })).assert_ok();
-    panel.prove(&format!("{}/domains/new.example", acme.path));
+    let [_, claim] = ["typo.example", "new.example"]
+        .map(|name| own.post(&format!("{}/domains", acme.path), json!({ "name": name })).assert_ok());
+    panel.prove(&format!("{}/domains/typo.example", acme.path));
+    panel.dns.set(&claim.string("/proof_record/name"), "TXT", &[&claim.string("/proof_record/value")]);
+    own.post(&format!("{}/domains/new.example/proof", acme.path), Value::Null).assert_ok();
     confirms("acme.example");
     for name in ["acme", "new"] {
         own.delete(&format!("{}/domains/{name}.example?force=true", acme.path)).assert_ok();
@@ -280,6 +283,30 @@ fn only_a_domain_that_the_customer_added_or_an_operator_named_becomes_the_confir
     }
     assert_has(&said(&panel, "customer confirming-domain staff.example"), &["now confirms"]);
     confirms("staff.example");
+}
+
+#[test]
+fn staff_cannot_take_the_place_of_an_administrator_unseen() {
+    let (panel, acme) = clinic(&["ann"]);
+    let (staff, admin, people) = (panel.api(), panel.administrator(&acme), format!("{}/people", acme.path));
+    let (address, item) = (format!("bob@{PEOPLE}"), panel.quarantine(ANN, "Biopsy"));
+    let accept = |link: String| Person::accept(panel.browser(), &link, &acme.path, &address);
+    let invited = staff.post(&people, json!({ "address": address, "role": "customer_admin" })).assert_ok();
+    let account = format!("{people}/{}", invited.string("/person/id"));
+    accept(invited.string("/link"));
+    let confirmation = admin.browser.open(&account).form("Confirm the account");
+    accept(staff.post(&format!("{account}/reset"), json!({})).assert_ok().string("/link"));
+    admin.browser.submit(confirmation);
+    assert_eq!(staff.get(&account).json()["needs_confirmation"], true, "it was reset after the check");
+
+    panel.allow_reading(&acme, &admin);
+    let id = staff.get(&format!("{people}?q={}", admin.address)).string("/items/0/id");
+    let demotion = json!({ "role": "quarantine_manager", "domains": ["acme.example"] });
+    staff.patch(&format!("{people}/{id}"), demotion).assert_ok();
+    staff
+        .get(&format!("{}/quarantine/{item}/text", acme.path))
+        .assert_status(403)
+        .assert_text("could be told");
 }
 
 #[test]

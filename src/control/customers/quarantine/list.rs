@@ -183,7 +183,7 @@ impl Caller {
         let announced = self.commit(|tx| {
             let customer = self.principal.customer(tx, customer.as_str(), Permission::QuarantineRead)?;
             let administrators = outbox::administrators(tx, &customer, &item.holder().domain)?;
-            if administrators.is_empty() {
+            if !outbox::has_confirmed_administrator(tx, &customer, &item.holder().domain)? {
                 return Err(ServiceError::Forbidden(
                     "No administrator of the customer could be told of this reading.".into(),
                 ));
