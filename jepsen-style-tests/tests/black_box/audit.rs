@@ -99,6 +99,7 @@ admin | "model","action":"store","with":[DIGEST,0,""] |
 admin | "model","action":"choose","with":null | filter forget
 admin | "dkim_revoke","selector":"old" | dkim revoke old
 admin | "customer","action":"suspend","customer":"a.example","suspends":true | customer suspend a.example
+admin | "customer","action":"confirming_domain","domain":"a.example" | customer confirming-domain a.example
 admin | "customer","action":"sync","customer":"a.example","directory":"d","terms":{} | directory sync a.example
 admin | "customer","action":"sso","customer":"a.example","allows_passwords":true | customer sso --allow-passwords a.example
 admin | "customer","action":"holder","address":"a@a.example","change":"new" | mailbox holder --new *@a.example
