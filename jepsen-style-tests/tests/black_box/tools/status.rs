@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::checkers::judge;
-use jepsen_style_tests::panel::DIRECTORIES_LEVEL;
+use jepsen_style_tests::panel::PARTITIONS_LEVEL;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
@@ -14,7 +14,7 @@ use super::{NOWHERE, TIMEOUT, pipe, run, said};
 #[test]
 fn a_shared_bound_is_shown_and_warns_and_then_fails_the_check() {
     let nodes = Nodes::start_all(NOWHERE);
-    nodes.wait_level(DIRECTORIES_LEVEL);
+    nodes.wait_level(PARTITIONS_LEVEL);
     for (count, words, is_good) in [
         (1599, "79 %", true),
         (1600, "warning: the room for pauses is 80 % full: 1,600 of 2,000", true),
@@ -31,9 +31,10 @@ fn a_shared_bound_is_shown_and_warns_and_then_fails_the_check() {
         assert_eq!(checked.status.success(), is_good);
     }
     let is_row =
-        |line: &str| Vec::from_iter(line.split_whitespace()) == ["addresses", "2", "1,000,000", "0", "%"];
-    assert!(run(&nodes, "status").lines().any(is_row));
-    nodes.wait_level(DIRECTORIES_LEVEL);
+        |line: &str| Vec::from_iter(line.split_whitespace()) == ["addresses", "2", "4,000,000", "0", "%"];
+    let status = run(&nodes, "status");
+    assert!(status.lines().any(is_row), "{status:.2000}");
+    nodes.wait_level(PARTITIONS_LEVEL);
     assert!(nodes.metrics(1).is_none_or(|it| it.contains("holdfast_capacity_used{bound=\"pauses\"} 1980\n")));
 }
 
