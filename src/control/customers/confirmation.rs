@@ -147,10 +147,16 @@ impl Caller {
             self.require_txt_record(&claim).await?;
         }
         self.change(|tx| {
-            let person =
-                Some(find(tx)?).filter(|it| it.key_epoch == before.key_epoch).ok_or(ServiceError::Changed)?;
-            if expected.is_some() {
-                version(tx, &person)?.check(expected)?;
+            let person = find(tx)?;
+            // A conflict would offer the new version, and a second press would confirm another holder.
+            if person.key_epoch != before.key_epoch
+                || expected.is_some() && version(tx, &person)?.check(expected).is_err()
+            {
+                return Err(ServiceError::Refused(
+                    "This account was changed or reset since you opened the page, so somebody else may hold it \
+                     now. Ask its owner again, and then open the page anew."
+                        .into(),
+                ));
             }
             let how = if self.speaks_for_customer() { "" } else { " by a TXT record" };
             let event = confirmed(&person, how);

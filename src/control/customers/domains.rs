@@ -432,7 +432,7 @@ impl Caller {
             if access.domain != before.domain || route != route_before {
                 return Err(ServiceError::Changed);
             }
-            let warnings = warnings::of_removal(tx, &access);
+            let warnings = warnings::of_removal(tx, &access, self.speaks_for_customer())?;
             if access.is_owner() {
                 ownership::release(tx, &access.domain)?;
                 // Without a route, the removal of none makes the commit fail if one appears.

@@ -4,7 +4,8 @@ use holdfast_core::queue::quarantine::Holder;
 use holdfast_relay::tenancy::filter::place::{self, holder_of};
 use holdfast_relay::tenancy::life_events::LifeEvent;
 use holdfast_relay::tenancy::{
-    DomainAccess, Permission, ServiceError, ServiceResult, View, input, ownership, warnings,
+    DomainAccess, Permission, ServiceError, ServiceResult, View, confirming_domain, input, ownership,
+    warnings,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -67,11 +68,17 @@ pub(super) fn of_assignment(view: &View<'_>, access: &DomainAccess) -> ServiceRe
 }
 
 /// Returns the warnings of a domain's removal.
-pub(super) fn of_removal(view: &View<'_>, access: &DomainAccess) -> Vec<String> {
-    match access.is_owner() {
-        true => warnings::of_lost_domain(view, LifeEvent::DomainRemoved, &holder_of(&access.domain)),
-        false => Vec::new(),
+pub(super) fn of_removal(
+    view: &View<'_>,
+    access: &DomainAccess,
+    is_by_customer: bool,
+) -> ServiceResult<Vec<String>> {
+    if !access.is_owner() {
+        return Ok(Vec::new());
     }
+    let mut all = warnings::of_lost_domain(view, LifeEvent::DomainRemoved, &holder_of(&access.domain));
+    all.extend(confirming_domain::warning(view, &access.domain, is_by_customer)?);
+    Ok(all)
 }
 
 impl Service {
@@ -93,7 +100,9 @@ impl Caller {
         let warnings = self.read(|view| {
             let access = |domain: &str, permission| self.principal.domain(view, customer, domain, permission);
             match change.event {
-                DomainEvent::Removal => Ok(of_removal(view, &access(domain, Permission::DomainsManage)?)),
+                DomainEvent::Removal => {
+                    of_removal(view, &access(domain, Permission::DomainsManage)?, self.speaks_for_customer())
+                }
                 DomainEvent::Assignment => {
                     let access = access(domain, Permission::CustomersManage)?;
                     self.require_may_assign().and_then(|()| of_assignment(view, &access))

@@ -40,9 +40,13 @@ pub fn of(view: &View<'_>, customer: &CustomerId) -> ServiceResult<Option<Confir
     if let Some(stored) = Customer::load(view, customer)?.and_then(|it| it.confirming_domain) {
         return Ok(Some(stored));
     }
-    let oldest =
-        proven(view, customer, |_| true)?.into_iter().chain(place::former_domains(view, customer)?).min();
-    Ok(oldest.map(|(_, name)| ConfirmingDomain { name, was_proven: true, first_proven: None }))
+    Ok(oldest(view, customer)?.map(|name| ConfirmingDomain { name, was_proven: true, first_proven: None }))
+}
+
+/// Returns the first proven among a customer's present and former domains.
+fn oldest(view: &View<'_>, customer: &CustomerId) -> ServiceResult<Option<String>> {
+    let all = proven(view, customer, |_| true)?.into_iter().chain(place::former_domains(view, customer)?);
+    Ok(all.min().map(|(_, name)| name))
 }
 
 /// Stores a proven domain as the confirming one, or none.
@@ -64,7 +68,8 @@ fn store(
 pub(super) fn keep(tx: &mut Transaction<'_>, claim: &Domain) -> ServiceResult<()> {
     match of(tx, &claim.customer)? {
         Some(other) if other.name != claim.name && !other.was_proven => {
-            let first_proven = other.first_proven.or(Some(claim.name.clone()));
+            let first_proven =
+                other.first_proven.or(oldest(tx, &claim.customer)?).or(Some(claim.name.clone()));
             store(tx, &claim.customer, Some(ConfirmingDomain { first_proven, ..other }))
         }
         present => set(tx, &claim.customer, Some(present.map_or(claim.name.clone(), |it| it.name))),
@@ -87,10 +92,28 @@ pub fn follow_removal(tx: &mut Transaction<'_>, claim: &Domain, is_by_customer: 
     if !present.was_proven {
         return set(tx, &claim.customer, present.first_proven);
     }
-    let next =
-        proven(tx, &claim.customer, |it| it.added_by_customer)?.into_iter().min().map(|(_, name)| name);
-    match is_by_customer && next.is_some() {
-        true => set(tx, &claim.customer, next),
-        false => Ok(()),
+    match successor(tx, claim, is_by_customer)? {
+        Some(next) => set(tx, &claim.customer, Some(next)),
+        None => Ok(()),
     }
+}
+
+/// Returns the domain that takes the place of `removed`, if that is the confirming one.
+fn successor(view: &View<'_>, removed: &Domain, is_by_customer: bool) -> ServiceResult<Option<String>> {
+    let own = proven(view, &removed.customer, |it| it.added_by_customer)?.into_iter();
+    Ok(own.filter(|it| is_by_customer && it.1 != removed.name).min().map(|(_, name)| name))
+}
+
+/// Warns if the proven `claim` would stay the confirming domain after its removal, beside other proven ones.
+pub fn warning(view: &View<'_>, claim: &Domain, is_by_customer: bool) -> ServiceResult<Option<String>> {
+    let stays = of(view, &claim.customer)?.is_some_and(|it| it.name == claim.name)
+        && successor(view, claim, is_by_customer)?.is_none()
+        && proven(view, &claim.customer, |_| true)?.len() > 1;
+    Ok(stays.then(|| {
+        format!(
+            "{} stays your confirming domain: whoever controls its DNS can confirm accounts. If you give it up, ask \
+             support to name another.",
+            claim.name
+        )
+    }))
 }

@@ -153,7 +153,8 @@ fn longer_retention(a: &mut Retention, b: &mut Retention) -> Retention {
 }
 
 fn shorter_consents(a: &mut Customer, b: &mut Customer) -> Customer {
-    let confirming = b.confirming_domain.iter().chain(&a.confirming_domain).max_by_key(|it| it.was_proven);
+    let both = b.confirming_domain.iter().chain(&a.confirming_domain);
+    let confirming = both.max_by_key(|it| (it.was_proven, it.first_proven.is_some()));
     Customer {
         confirming_domain: confirming.cloned(),
         support_access_until: a.support_access_until.min(b.support_access_until),

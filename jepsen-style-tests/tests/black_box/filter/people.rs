@@ -212,6 +212,23 @@ fn a_manager_who_may_not_view_gets_no_digest_of_the_group() {
 }
 
 #[test]
+fn a_name_that_a_server_may_pass_on_gets_neither_digest_nor_link() {
+    let routed = ["me%far.example", "far.example!me"];
+    let (panel, acme) = clinic(&["bob", "ward", routed[0], routed[1]]);
+    let managers = json!({ "managers": [routed[0], routed[1], "bob"] });
+    panel.api().put(&format!("{}/mailboxes/ward/holder", acme.domain_path), managers).assert_ok();
+    panel.quarantine("ward@acme.example", "Roster");
+    let (addresses, browser) = (routed.map(|name| format!("{name}@acme.example")), panel.browser());
+    for address in &addresses {
+        browser.submit(browser.open("/login/link").form_with("address").set("address", address)).assert_ok();
+    }
+    panel.mailbox_user(BOB);
+    assert_has(&panel.digest(&acme, BOB).body, &["Roster"]);
+    panel.nodes.wait_drained(PATIENCE);
+    assert!(addresses.iter().all(|address| panel.mails(address).is_empty()));
+}
+
+#[test]
 fn a_domain_that_is_added_again_keeps_its_quarantine_for_the_former_days() {
     let (panel, acme) = clinic(&["ann"]);
     let api = panel.api();

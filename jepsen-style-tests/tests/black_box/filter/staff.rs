@@ -278,7 +278,12 @@ fn only_a_domain_that_the_customer_added_or_an_operator_named_becomes_the_confir
     own.post(&format!("{}/domains/new.example/proof", acme.path), Value::Null).assert_ok();
     confirms("acme.example");
     for name in ["acme", "new"] {
-        own.delete(&format!("{}/domains/{name}.example?force=true", acme.path)).assert_ok();
+        let removed = own.delete(&format!("{}/domains/{name}.example?force=true", acme.path)).assert_ok();
+        assert_eq!(
+            super::people::warnings(&removed).contains("stays your confirming domain"),
+            name == "new",
+            "{removed}"
+        );
         confirms("new.example");
     }
     assert_has(&said(&panel, "customer confirming-domain staff.example"), &["now confirms"]);
@@ -296,7 +301,8 @@ fn staff_cannot_take_the_place_of_an_administrator_unseen() {
     accept(invited.string("/link"));
     let confirmation = admin.browser.open(&account).form("Confirm the account");
     accept(staff.post(&format!("{account}/reset"), json!({})).assert_ok().string("/link"));
-    admin.browser.submit(confirmation);
+    let refused = admin.browser.submit(confirmation).assert_text("Ask its owner again");
+    admin.browser.submit(refused.form("Confirm the account"));
     assert_eq!(staff.get(&account).json()["needs_confirmation"], true, "it was reset after the check");
 
     panel.allow_reading(&acme, &admin);

@@ -490,6 +490,22 @@ fn a_new_name_brings_back_no_consent_that_the_other_side_has_ended() {
 }
 
 #[test]
+fn a_new_name_does_not_forget_which_domain_was_proven_first() {
+    let customer = |name, first_proven: Option<&str>| {
+        let confirming = json!({ "name": "typo.example", "was_proven": false, "first_proven": first_proven });
+        let customer = json!({ "id": "c", "name": name, "restricted": false,
+            "created_at": crate::tenancy::Timestamp(1), "confirming_domain": confirming });
+        record("customer/open/c", Some(customer))
+    };
+    let [mut la, mut lv, _] = fleet();
+    lv.force();
+    la.change(customer("Old", Some("a.example")));
+    lv.change(customer("New", None));
+    lv.meet(&mut la);
+    assert_eq!(stored(&la, "customer/open/c")["confirming_domain"]["first_proven"], "a.example");
+}
+
+#[test]
 fn a_block_of_the_activity_that_one_side_has_added_to_outlives_its_deletion() {
     let ([mut la, mut lv, _], key) = (fleet(), "activity-block/c/login/1");
     la.change(record(key, Some(json!("old"))));
