@@ -27,7 +27,7 @@ const TURN_INTERVAL: Duration = Duration::from_secs(1);
 const SILENT_AFTER: Duration = Duration::from_secs(5);
 /// Most time that one step accounts for. A longer pause proves no health.
 const STEP_MAX: Duration = Duration::from_secs(2);
-/// Time for a node that has just begun to steer to hear the others, before it may decide.
+/// Time for a node that has just begun to steer, or was cut off, to hear the others, before it may decide.
 const LISTEN_FOR: Duration = Duration::from_secs(2);
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -69,6 +69,10 @@ impl Operations {
                 let elapsed = (now >= began + LISTEN_FOR).then(|| STEP_MAX.min(now - last));
                 self.take_turn(&settings, &table, &report, elapsed).await;
                 last = now;
+                // Links return one by one, and the first may make a living cluster seem silent.
+                if table.shares() && self.steering.state().outlook.0.keys().all(|it| *it == table.own) {
+                    began = now;
+                }
             } else {
                 let mut state = self.steering.state();
                 (state.is_on, state.beacon, began) = (false, None, clock::now());
