@@ -12,9 +12,9 @@ use holdfast_relay::trace::rows::row::SERVICE;
 use holdfast_relay::trace::statement::Time;
 use serde_json::{Value, json};
 
+use super::compressing::compress;
 use super::disk;
 use super::sealing::SEAL_AFTER_MS;
-use super::spool::compress;
 use super::store::{Store, now};
 
 /// Size of a piece of an archive, and most compressed bytes of a day's download.

@@ -11,7 +11,7 @@ use holdfast_relay::trace::rows::row::SERVICE;
 use holdfast_relay::trace::statement::Time;
 
 use super::disk;
-use super::layout::{Manifest, Sealed};
+use super::layout::{Manifest, Part, Sealed};
 use super::store::{Store, ask_any, first_clear_day, now};
 
 const SKEW_MAX_MS: u64 = 300_000;
@@ -73,12 +73,10 @@ impl Store {
             }
             // A split may be adding late rows, so only the parts of this moment go.
             let open = self.spool.live().generation;
-            let unsealed = layout.unsealed(&owner, open, &layout.sealed(&owner)?)?;
-            for part in layout.parts(&owner, open)?.iter().filter(|it| {
-                old.contains(&it.newest.date()) && unsealed.iter().all(|other| other.rows != it.rows)
-            }) {
-                disk::remove(&part.figures()).and(disk::remove(&part.rows))?;
-            }
+            let (sealed, (parts, hidden)) = (layout.sealed(&owner)?, layout.parts_and_hidden(&owner, open)?);
+            let all = hidden.iter().chain(&parts);
+            all.filter(|it| old.contains(&it.newest.date()) && it.is_in(&sealed))
+                .try_for_each(Part::remove)?;
             old.iter().for_each(|date| drop(std::fs::remove_dir(layout.clear(&owner).join(date))));
         }
         let destroyed = Vec::from_iter(permit.0.customers.keys().filter(|it| permit.destroys(it)).cloned());

@@ -4,6 +4,8 @@
 //! | --- | --- | --- |
 //! | `state.json`, `spool/GENERATION` | store | the last split, and the rounds since |
 //! | `clear/OWNER/DATE/GENERATION-MS.jsonl.zst`, `.json` | store | rows up to `MS`; their figures |
+//! | the same with `GENERATION-MS-FIRST` | store | the joined parts from the generation `FIRST` on |
+//! | `scratch/` | store | such files while they are made; a start removes it |
 //! | `outbox/` | store | a manifest's files on their way |
 //! | `OWNER/DATE.STORE.GENERATION.jsonl.zst.age` | archive | the day's new parts up to that one |
 //! | `summaries/STORE/OWNER/DATE.GENERATION.json` | both | an archive's digest and figures |
@@ -26,6 +28,8 @@ pub(super) const FORMAT: u32 = 1;
 /// A clear file.
 #[derive(Clone)]
 pub(super) struct Part {
+    /// The first of its generations, and the last.
+    pub(super) first: u64,
     pub(super) generation: u64,
     pub(super) newest: Time,
     pub(super) rows: PathBuf,
@@ -34,6 +38,22 @@ pub(super) struct Part {
 impl Part {
     pub(super) fn figures(&self) -> PathBuf {
         self.rows.with_extension("").with_extension("json")
+    }
+
+    pub(super) fn is_joined(&self) -> bool {
+        self.first < self.generation
+    }
+
+    /// True if one of the archives in `sealed`, which are in order, has its rows.
+    pub(super) fn is_in(&self, sealed: &[Sealed]) -> bool {
+        let date = self.newest.date();
+        let of_day =
+            sealed[sealed.partition_point(|it| it.date < date)..].iter().take_while(|it| it.date == date);
+        of_day.map(|it| it.generation).max() >= Some(self.generation)
+    }
+
+    pub(super) fn remove(&self) -> anyhow::Result<()> {
+        disk::remove(&self.figures()).and(disk::remove(&self.rows))
     }
 }
 
@@ -111,6 +131,10 @@ impl Layout {
         format!("{}/{number:08}.json", self.own("manifests"))
     }
 
+    pub(super) fn scratch(&self) -> PathBuf {
+        self.dir.join("scratch")
+    }
+
     pub(super) fn clear(&self, owner: &str) -> PathBuf {
         self.dir.join("clear").join(owner)
     }
@@ -120,11 +144,19 @@ impl Layout {
     }
 
     pub(super) fn part(&self, owner: &str, generation: u64, newest: Time) -> Part {
-        Part {
-            generation,
-            newest,
-            rows: self.clear_day(owner, newest.day()).join(format!("{generation:08}-{}.jsonl.zst", newest.0)),
-        }
+        self.part_from(owner, generation, generation, newest)
+    }
+
+    /// Returns the part that has all rows of `run`, which are some of one day in their order.
+    pub(super) fn joined(&self, owner: &str, run: &[Part]) -> Part {
+        let newest = run.iter().map(|it| it.newest).max().unwrap_or_default();
+        self.part_from(owner, run[0].first, run[run.len() - 1].generation, newest)
+    }
+
+    fn part_from(&self, owner: &str, first: u64, generation: u64, newest: Time) -> Part {
+        let from = if first < generation { format!("-{first}") } else { String::new() };
+        let name = format!("{generation:08}-{}{from}.jsonl.zst", newest.0);
+        Part { first, generation, newest, rows: self.clear_day(owner, newest.day()).join(name) }
     }
 
     pub(super) fn clear_owners(&self) -> anyhow::Result<Vec<String>> {
@@ -133,20 +165,31 @@ impl Layout {
 
     /// Lists an owner's parts by day and generation, without those from the `open` generation on.
     pub(super) fn parts(&self, owner: &str, open: u64) -> anyhow::Result<Vec<Part>> {
-        let (mut parts, dir) = (Vec::new(), self.clear(owner));
-        let parse = |name: &String| {
-            let (generation, ms) = name.strip_suffix(".jsonl.zst")?.split_once('-')?;
-            Some(self.part(owner, generation.parse().ok()?, Time(ms.parse().ok()?)))
-        };
-        for date in disk::names(&dir)? {
-            parts.extend(
-                disk::names(&dir.join(date))?.iter().filter_map(parse).filter(|it| it.generation < open),
-            );
-        }
-        Ok(parts)
+        Ok(self.parts_and_hidden(owner, open)?.0)
     }
 
-    /// Lists an owner's archives.
+    /// Lists the same, and then the parts whose rows are in a joined one.
+    pub(super) fn parts_and_hidden(&self, owner: &str, open: u64) -> anyhow::Result<(Vec<Part>, Vec<Part>)> {
+        let (mut parts, mut hidden, dir) = (Vec::new(), Vec::new(), self.clear(owner));
+        let parse = |name: &String| {
+            let mut numbers = name.strip_suffix(".jsonl.zst")?.splitn(3, '-').map(|it| it.parse().ok());
+            let (generation, ms) = (numbers.next()??, numbers.next()??);
+            Some(self.part_from(owner, numbers.next().unwrap_or(Some(generation))?, generation, Time(ms)))
+        };
+        for date in disk::names(&dir)? {
+            let names = disk::names(&dir.join(date))?;
+            let day = Vec::from_iter(names.iter().filter_map(parse).filter(|it| it.generation < open));
+            let joined =
+                Vec::from_iter(day.iter().filter(|it| it.is_joined()).map(|it| it.first..=it.generation));
+            for part in day {
+                let is_hidden = !part.is_joined() && joined.iter().any(|it| it.contains(&part.generation));
+                if is_hidden { &mut hidden } else { &mut parts }.push(part);
+            }
+        }
+        Ok((parts, hidden))
+    }
+
+    /// Lists an owner's archives by day.
     pub(super) fn sealed(&self, owner: &str) -> anyhow::Result<Vec<Sealed>> {
         let parse = |name: &String| {
             let (date, generation) = name.strip_suffix(".json")?.split_once('.')?;
@@ -161,13 +204,8 @@ impl Layout {
 
     /// Lists those parts that none of the archives in `sealed` has.
     pub(super) fn unsealed(&self, owner: &str, open: u64, sealed: &[Sealed]) -> anyhow::Result<Vec<Part>> {
-        let (sealed, mut parts) = (
-            std::collections::BTreeSet::from_iter(sealed.iter().map(|it| (it.day(), it.generation))),
-            self.parts(owner, open)?,
-        );
-        parts.retain(|it| {
-            sealed.range((it.newest.day(), it.generation)..(it.newest.day() + 1, 0)).next().is_none()
-        });
+        let mut parts = self.parts(owner, open)?;
+        parts.retain(|it| !it.is_in(sealed));
         Ok(parts)
     }
 

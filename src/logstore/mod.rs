@@ -7,6 +7,7 @@
 //! | `settings`, `programs`, `disk` | its file; `age`, `zstd` and `rclone`; durable files |
 //! | `layout` | the names in its directory and in the archive |
 //! | `spool` | fetched rounds, their rows, and the split into clear files |
+//! | `compressing`, `joining` | writing many of those at once; fewer files for an archived day |
 //! | `archive`, `clickhouse` | the two optional servers |
 //! | `store` | the state that its threads share |
 //! | `sealing`, `expiry`, `verify` | making, deleting and checking archives |
@@ -20,8 +21,10 @@
 mod answers;
 mod archive;
 mod clickhouse;
+mod compressing;
 mod disk;
 mod expiry;
+mod joining;
 mod layout;
 pub(crate) mod programs;
 pub(crate) mod run;

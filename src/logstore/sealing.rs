@@ -12,10 +12,10 @@ use holdfast_relay::trace::rows::figures::Figures;
 use holdfast_relay::trace::rows::row::Sorted;
 use holdfast_relay::trace::statement::Time;
 
+use super::compressing::{are_whole, compress};
 use super::disk;
 use super::layout::{FORMAT, Manifest, Part, Sealed, Summary};
 use super::programs::{command, run, wrap};
-use super::spool::compress;
 use super::store::{Store, now};
 
 /// Time after a day's end at which it is archived.
@@ -49,10 +49,11 @@ impl Store {
         let mut joined = disk::create(&plain)?;
         let mut reader = File::open(&plain)?;
         disk::remove(&plain)?;
-        joined.write_all(&compress(&self.gap_rows(owner, day))?)?;
-        let is_whole = |parts: &[Part]| {
-            run(command("zstd", &["-qt"]).args(parts.iter().map(|it| &it.rows)), io::empty()).is_ok()
-        };
+        let gaps = self.gap_rows(owner, day);
+        if !gaps.is_empty() {
+            joined.write_all(&compress(&gaps)?)?;
+        }
+        let is_whole = |parts: &[Part]| are_whole(parts.iter().map(|it| &it.rows));
         let all_whole = is_whole(parts);
         // zstd stops at damage, so damaged parts come last.
         let (good, bad): (Vec<_>, Vec<_>) =

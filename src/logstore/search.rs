@@ -26,6 +26,8 @@ const SEARCH_TIME: Duration = Duration::from_secs(3);
 const INDEX_TIME: Duration = Duration::from_secs(2);
 /// Compressed size up to which one `zstd` reads several parts.
 const GROUP_BYTES: u64 = 256 << 10;
+/// Size from which a piece of rows ends with its message.
+const PIECE_BYTES: usize = 128 << 10;
 const RECORDS_BYTES_MAX: usize = 8 << 20;
 
 type Each<'a> = &'a mut dyn FnMut(Time, &str) -> ControlFlow<()>;
@@ -35,6 +37,26 @@ pub(super) fn read_parts(parts: &[Part]) -> anyhow::Result<String> {
         command("zstd", &["-qdc"]).args(parts.iter().map(|it| &it.rows)),
         std::io::empty(),
     )?)?)
+}
+
+/// Passes on `rows` in pieces, last first, each with the newest time in it and in all that come after.
+///
+/// So a list of the newest mail parses few rows. None of them is after `newest`.
+fn newest_first(newest: Time, rows: &str, each: Each<'_>) {
+    let (mut pieces, mut start, mut end, mut latest, mut id) = (Vec::new(), 0, 0, None, None);
+    for row in rows.split_inclusive('\n') {
+        if end - start >= PIECE_BYTES {
+            let own = Row::id_in(row);
+            if id.replace(own).is_some_and(|before| before != own || own.is_none()) {
+                let time = latest.and_then(|it: &str| Time::try_from(it.to_owned()).ok());
+                pieces.push((time.unwrap_or(newest), &rows[start..end]));
+                (start, id) = (end, None);
+            }
+        }
+        (end, latest) = (end + row.len(), latest.max(Row::time_in(row)));
+    }
+    pieces.push((newest, &rows[start..]));
+    _ = pieces.into_iter().rev().try_for_each(|(time, piece)| each(time, piece));
 }
 
 /// A customer's rows at one moment.
@@ -51,9 +73,10 @@ impl Rows {
         let (mut rest, mut unread) = (&self.parts[..], None);
         for (newest, rows) in &self.recent {
             unread = (clock::now() > self.deadline).then_some(*newest);
-            if unread.is_some() || each(*newest, rows).is_break() {
+            if unread.is_some() || each(*newest, "").is_break() {
                 break;
             }
+            newest_first(*newest, rows, each);
         }
         while let Some(first) = rest.first().filter(|it| each(it.newest, "").is_continue()) {
             if clock::now() > self.deadline {
@@ -66,7 +89,7 @@ impl Rows {
             };
             let group;
             (group, rest) = rest.split_at(rest.iter().take_while(fits).count().max(1));
-            _ = each(first.newest, &read_parts(group)?);
+            newest_first(first.newest, &read_parts(group)?, each);
         }
         Ok(unread)
     }
@@ -193,5 +216,24 @@ impl Store {
         );
         found.iter().for_each(|((node, _), record)| nodes.entry(*node).or_default().1 += record);
         Ok(StoredRecords { nodes, is_cut, gaps: splitter.gaps_on(&(since.day()..=u64::MAX)) })
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn pieces_have_whole_messages_and_no_later_piece_has_a_newer_row() {
+    let time = |n: u64| Time(1_800_000_000_000 + n + n % 7 * 500);
+    let row = |n| format!("{{\"time\":\"{}\",\"id\":\"{}\"}}\n", String::from(time(n)), n / 3);
+    let (rows, mut pieces) = (String::from_iter((0..30_000).map(row)), Vec::new());
+    newest_first(time(40_000), &rows, &mut |bound, piece| {
+        pieces.insert(0, (bound, piece.to_owned()));
+        ControlFlow::Continue(())
+    });
+    assert!(pieces.len() > 5 && String::from_iter(pieces.iter().map(|it| &*it.1)) == rows);
+    let mut count = 0;
+    for (bound, piece) in pieces {
+        count += piece.lines().count() as u64;
+        assert!(count % 3 == 0 && (0..count).all(|n| time(n) <= bound));
+        assert!(count == 30_000 || bound.0 <= time(count).0 + 3000);
     }
 }

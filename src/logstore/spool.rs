@@ -20,7 +20,7 @@ use holdfast_relay::trace::statement::Time;
 use serde::{Deserialize, Serialize};
 
 use super::layout::{FORMAT, Layout};
-use super::{disk, programs};
+use super::{compressing, disk};
 
 /// Time without a round after which no record waits for one.
 const SILENT_MS: u64 = 600_000;
@@ -203,7 +203,7 @@ impl Spool {
                     for part in
                         layout.parts(&owner, u64::MAX)?.iter().filter(|it| it.generation >= generation)
                     {
-                        disk::remove(&part.figures()).and(disk::remove(&part.rows))?;
+                        part.remove()?;
                     }
                 }
             }
@@ -217,14 +217,16 @@ impl Spool {
                 }
                 state.splitter.sweep(sorted);
             });
-            for ((owner, _), recent) in &self.live().recent {
-                let part = layout.part(
-                    owner,
-                    generation,
-                    recent.chunks.iter().map(|it| it.0).max().unwrap_or_default(),
-                );
-                let rows = String::from_iter(recent.chunks.iter().map(|it| &*it.1));
-                disk::write(&part.rows, &compress(rows.as_bytes())?)?;
+            let live = self.live();
+            let parts = live.recent.iter().map(|((owner, _), recent)| {
+                let newest = recent.chunks.iter().map(|it| it.0).max().unwrap_or_default();
+                (layout.part(owner, generation, newest), recent)
+            });
+            let rows = parts
+                .clone()
+                .map(|(part, it)| (part.rows, String::from_iter(it.chunks.iter().map(|it| &*it.1))));
+            compressing::write_all(&layout.scratch().join("splitting"), rows)?;
+            for (part, recent) in parts {
                 disk::write(&part.figures(), &serde_json::to_vec(&recent.figures)?)?;
             }
         }
@@ -239,8 +241,4 @@ impl Spool {
 
 fn checksum(json: &[u8]) -> String {
     format!("{:08x} ", crc32fast::hash(json))
-}
-
-pub(super) fn compress(rows: &[u8]) -> anyhow::Result<Vec<u8>> {
-    programs::run(&mut programs::command("zstd", &["-q", &format!("--stream-size={}", rows.len())]), rows)
 }

@@ -25,9 +25,10 @@ use tokio::runtime::Handle;
 
 use super::archive::Archive;
 use super::clickhouse::ClickHouse;
+use super::compressing::compress;
 use super::layout::{FORMAT, Layout};
 use super::settings::{ClusterAccess, Settings};
-use super::spool::{Spool, State, compress};
+use super::spool::{Spool, State};
 use super::{disk, programs};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -150,6 +151,8 @@ impl Store {
             .with_context(|| format!("dir = {}", dir.display()))?;
         ensure!(_lock.try_lock().is_ok(), "another store runs in {}", dir.display());
         let layout = Layout { dir: dir.clone(), store: name.clone() };
+        // A child of a killed store may still write there, and then the next step removes its own part.
+        drop(disk::remove(&layout.scratch()));
         let begin = || {
             begin(&layout, &archive, cluster)
                 .context("a new store must first look into its archive; check `archive`")

@@ -22,6 +22,8 @@ use super::store::{Store, first_clear_day, now};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause between two looks at the policy, and between two tries of a failed step.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// Least pause between two looks at the policy for each customer in it. A deletion always asks anew.
+const POLICY_PAUSE: Duration = Duration::from_millis(6);
 /// Time after which a round is overdue. It may verify the whole archive.
 const UPKEEP_ROUND_MAX: Duration = Duration::from_secs(12 * 3600);
 /// Longest wait of an export for the nodes' newest records.
@@ -33,7 +35,7 @@ impl Store {
     pub(super) fn keep_up(&self) {
         self.note_verification();
         let (mut due, mut archived, mut expired) = (clock::after(UPKEEP_INTERVAL / 5), None, None);
-        let mut probed = None;
+        let (mut probed, mut joined, mut policy_due) = (None, None, clock::now());
         let job = self.background.register("upkeep", RunsOn::Node);
         loop {
             std::thread::sleep(POLL_INTERVAL);
@@ -49,8 +51,8 @@ impl Store {
             if clock::now() < due {
                 continue;
             }
-            let (policy, hour) =
-                (self.note("policy", self.policy(None)), (now().0 / 3_600_000, self.open_day()));
+            let hour = (now().0 / 3_600_000, self.open_day());
+            let policy = (clock::now() >= policy_due).then(|| self.note("policy", self.policy(None)));
             if probed != Some(hour) {
                 probed = self
                     .note("writing to the archive", self.archive.probe(&self.layout.store))
@@ -61,12 +63,17 @@ impl Store {
                 archived = self.note("archiving", self.archive_days(None)).ok().map(|()| hour);
             }
             drop(self.note("index", self.load_index()));
-            if let Ok(policy) = policy {
+            if let Some(Ok(policy)) = policy {
+                policy_due = clock::after(POLICY_PAUSE * policy.customers.len() as u32);
                 let occasion = Some((hour, archived, policy.customers));
                 if expired != occasion {
                     expired = self.note("expiry", self.expire()).ok().and(occasion);
                 }
                 drop(self.note("manifests", self.anchor(policy.head.number)));
+            }
+            // Once an hour even if it fails, because it reads all directories and nothing depends on it.
+            if joined.replace(hour) != Some(hour) {
+                drop(self.note("joining files", self.join_days()));
             }
             due = clock::after(UPKEEP_INTERVAL);
         }

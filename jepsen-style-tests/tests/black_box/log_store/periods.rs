@@ -103,3 +103,45 @@ fn each_period_ends_on_its_day_and_a_wrong_clock_deletes_nothing() {
     assert_has(&said(&panel, "logs verify"), &[" 0 faults"]);
     assert_has(&said(&panel, "audit"), &["logs destroy", "--hold"]);
 }
+
+#[test]
+fn an_archived_day_keeps_two_files_and_each_row_once() {
+    let Some(library) = faketime() else { return };
+    let (mut panel, acme, _) = start(&|_, text| text);
+    let Some(mut store) = LogStore::prepare("vault", &[&panel.nodes], "") else { return };
+    store.with_clock(&library);
+    restart_with_clocks(&mut panel, library);
+    store.start();
+    let midnight = 24 - (SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() / 3600 % 24) as i64;
+    let go_to = |hour: i64| {
+        set_clocks(&panel, midnight + hour);
+        store.set_clock(midnight + hour);
+        store.wait_working(&panel.nodes);
+    };
+    go_to(2);
+    let mut ids = vec![relay(&panel, &["ann@acme.example"])];
+    let date = search(&panel, &acme, "")["items"][0]["time"].as_str().unwrap()[..10].to_string();
+    let wait_files = |has_them: &dyn Fn(&str) -> bool| {
+        let list = format!("ls store/clear/{}/{date} || true", acme.id);
+        wait_for("the day's files", PATIENCE, || has_them(&store.shell(&list)));
+    };
+    store.wait_working(&panel.nodes);
+    go_to(6);
+    wait_files(&|names| names.lines().count() >= 2);
+    ids.push(relay(&panel, &["ann@acme.example"]));
+    store.wait_working(&panel.nodes);
+    let check = || {
+        let day = panel.api().get(&format!("{}/logs?from={date}&to={date}", acme.path)).json();
+        assert_eq!(day["items"].as_array().unwrap().len(), ids.len(), "{day}");
+        assert_eq!(deliveries(&store.export(&panel.nodes, &acme.id)), ids);
+    };
+    // The journals have dropped that day by then.
+    go_to(9 * 24);
+    wait_files(&|names| names.lines().any(|name| name.matches('-').count() == 2));
+    check();
+    go_to(9 * 24 + 4);
+    wait_files(&|names| names.lines().count() == 2);
+    check();
+    let rows = store.shell(&format!("zstd -dc store/clear/{}/{date}/*.zst", acme.id));
+    assert_eq!(deliveries(&Vec::from_iter(rows.lines().map(|it| serde_json::from_str(it).unwrap()))), ids);
+}

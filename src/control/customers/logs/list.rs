@@ -42,6 +42,8 @@ const WAITING_MAX: usize = 5000;
 const ROUNDS_TIME: Duration = Duration::from_secs(2);
 /// Longest time from a message's first record to its place, and from its place to the writing of its record.
 const SLACK_MS: u64 = 600_000;
+/// The same while clocks agree. It is tried first, because after a burst ten minutes have millions of records.
+const USUAL_SLACK_MS: u64 = 3000;
 /// A time after all mail, which JSON can still spell.
 const END_OF_TIME: Time = Time(1 << 47);
 
@@ -227,6 +229,13 @@ fn arrival(story: &Story) -> Option<Time> {
     story.events.iter().find(|it| is_it(&it.event.step)).map(|it| it.event.time)
 }
 
+/// True if `story` has its beginning, and an outcome for each recipient.
+fn is_whole(story: &Story) -> bool {
+    arrival(story).is_some()
+        && story.began().is_some()
+        && story.recipients.iter().all(|it| it.state != Outcome::Unknown)
+}
+
 /// Lists the recipients of `story` that are wanted.
 fn items_of(story: Story, time: Time, wanted: &Wanted) -> Vec<LogItem> {
     let (id, sender, header) =
@@ -359,11 +368,19 @@ impl Caller {
             }
         }
         if let Some(oldest) = messages.values().min() {
-            let (ids, since) = (messages.keys().cloned().collect(), Time(oldest.0.saturating_sub(SLACK_MS)));
-            let asked = self.statements(scope, Vec::clone(&ids), since, Purpose::List, &clusters);
-            let receipt = Box::pin(stores.complete(asked, ids, since)).await.0;
+            let ids = Vec::from_iter(messages.keys().cloned());
+            let mut tell = async |slack_ms| {
+                let since = Time(oldest.0.saturating_sub(slack_ms));
+                let asked = self.statements(scope, ids.clone(), since, Purpose::List, &clusters);
+                let receipt = Box::pin(stores.complete(asked, ids.clone(), since)).await.0;
+                (stories::of(&receipt), receipt)
+            };
+            let (mut stories, mut receipt) = tell(USUAL_SLACK_MS).await;
+            if stories.len() < ids.len() || !stories.iter().all(is_whole) {
+                (stories, receipt) = tell(SLACK_MS).await;
+            }
             let listed = BTreeSet::from_iter(page.items.iter().filter_map(|item| item.id.as_ref()));
-            for story in stories::of(&receipt).into_iter().filter(|story| !listed.contains(&story.id)) {
+            for story in stories.into_iter().filter(|story| !listed.contains(&story.id)) {
                 // Other nodes only reckon the arrival, so its own place decides on which page a message is.
                 let time =
                     arrival(&story).filter(|_| wanted.outcome.is_none()).or(messages.get(&story.id).copied());

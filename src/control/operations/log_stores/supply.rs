@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_core::queue::Queue;
 use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
@@ -136,43 +137,49 @@ impl Operations {
                 let fetched = archiving::fetched_until(&View::new(&lock(&self.queue), clock::wall()));
                 cursor.activity_us.max(fetched.unwrap_or(i64::MAX).min(now_us - SETTLED_US.1))
             }
-            false => self.add_activity(cursor.activity_us, now_us - SETTLED_US.0, &mut rows),
+            false => {
+                let (queue, after_us) = (self.queue.clone(), cursor.activity_us);
+                let read =
+                    holdfast_cluster::blocking(move || activity(&queue, after_us, now_us - SETTLED_US.0));
+                let (last_us, more) = read.await.map_err(crate::operations::trace::interrupted)?;
+                rows.extend(more);
+                last_us
+            }
         };
         Ok((cursor, rows))
     }
+}
 
-    /// Adds the oldest entries between two times. Returns the time of the last.
-    fn add_activity(&self, after_us: i64, until_us: i64, rows: &mut Vec<ActRow>) -> i64 {
-        let mut rings = BTreeSet::new();
-        // Each step and each ring takes a lock of its own, because Raft waits for the queue. Entries move
-        // from single records into blocks, so this order misses none.
-        for mut walk in [Kind::Activity, Kind::ActivityBlock].map(Walk::over) {
-            while !walk.is_over() {
-                walk.find_news(&View::new(&lock(&self.queue), clock::wall()), after_us, &mut rings);
-            }
+/// Returns the time of the last of the oldest entries between two times, and these. A new store's take seconds.
+fn activity(queue: &Mutex<Queue>, after_us: i64, until_us: i64) -> (i64, Vec<ActRow>) {
+    let mut rings = BTreeSet::new();
+    // Each step and each ring takes a lock of its own, because Raft waits for the queue. Entries move
+    // from single records into blocks, so this order misses none.
+    for mut walk in [Kind::Activity, Kind::ActivityBlock].map(Walk::over) {
+        while !walk.is_over() {
+            walk.find_news(&View::new(&lock(queue), clock::wall()), after_us, &mut rings);
         }
-        let mut by_time = BTreeMap::<_, Vec<_>>::new();
-        for ring in rings {
-            let last_us = by_time.keys().next_back().filter(|_| by_time.len() == ACTS_MAX).copied();
-            let (realm, times_us) = (ring.realm(), after_us + 1..=last_us.unwrap_or(until_us));
-            let entries = ring.entries(&View::new(&lock(&self.queue), clock::wall()), times_us);
-            let owner = if realm == Realm::Staff { SERVICE.into() } else { realm.to_string() };
-            for (us, mut entry) in entries {
-                entry.client.take_if(|_| entry.actor.is_staff && realm != Realm::Staff);
-                let (time, place) = (Time(us as u64 / 1000), format!("activity/{us}"));
-                by_time.entry(us).or_default().push(ActRow {
-                    owner: owner.clone(),
-                    time,
-                    place,
-                    fields: json!({ "record": entry }),
-                });
-                if by_time.len() > ACTS_MAX {
-                    by_time.pop_last();
-                }
-            }
-        }
-        let last_us = by_time.keys().next_back().copied();
-        rows.extend(by_time.into_values().flatten());
-        last_us.unwrap_or(after_us)
     }
+    let mut by_time = BTreeMap::<_, Vec<_>>::new();
+    for ring in rings {
+        let last_us = by_time.keys().next_back().filter(|_| by_time.len() == ACTS_MAX).copied();
+        let (realm, times_us) = (ring.realm(), after_us + 1..=last_us.unwrap_or(until_us));
+        let entries = ring.entries(&View::new(&lock(queue), clock::wall()), times_us);
+        let owner = if realm == Realm::Staff { SERVICE.into() } else { realm.to_string() };
+        for (us, mut entry) in entries {
+            entry.client.take_if(|_| entry.actor.is_staff && realm != Realm::Staff);
+            let (time, place) = (Time(us as u64 / 1000), format!("activity/{us}"));
+            by_time.entry(us).or_default().push(ActRow {
+                owner: owner.clone(),
+                time,
+                place,
+                fields: json!({ "record": entry }),
+            });
+            if by_time.len() > ACTS_MAX {
+                by_time.pop_last();
+            }
+        }
+    }
+    let last_us = by_time.keys().next_back().copied();
+    (last_us.unwrap_or(after_us), by_time.into_values().flatten().collect())
 }

@@ -131,6 +131,11 @@ impl<'a> Row<'a> {
         text_after(row, ",\"id\":\"")
     }
 
+    /// Returns a row's time as it is written, which sorts as times do. Far cheaper than [`Row::parse`].
+    pub fn time_in(row: &str) -> Option<&str> {
+        row.strip_prefix("{\"time\":\"")?.split('"').next()
+    }
+
     /// True if a listing reads this row. Far cheaper than [`Row::parse`].
     pub fn is_listed(row: &str) -> bool {
         let kind =
