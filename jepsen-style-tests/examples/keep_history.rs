@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use jepsen_style_tests::kept::{self, archive, tar};
+use jepsen_style_tests::kept;
 use jepsen_style_tests::panel::{PARTITIONS_LEVEL, PEOPLE, Panel};
 use jepsen_style_tests::peers::zone_server::ZoneServer;
-use jepsen_style_tests::run::nodes::holdfast;
 use jepsen_style_tests::tools::faketime;
 
 fn main() {
@@ -21,13 +20,5 @@ fn main() {
     (1..=3).for_each(|id| panel.nodes.set_clock(id, 2));
     // The leader packs the entries, and a checkpoint stores the blocks.
     std::thread::sleep(Duration::from_secs(20));
-    panel.nodes.kill_all();
-    std::fs::write(panel.nodes.dir().join("version.txt"), holdfast(&["--version"]).stdout)
-        .expect("a scratch file");
-    tar(
-        "czSf",
-        &archive(&name),
-        panel.nodes.dir(),
-        &["--exclude=index", "data", "node-1.toml", "version.txt"],
-    );
+    kept::keep_data(&mut panel.nodes, &name);
 }

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use jepsen_style_tests::kept::{self, archive, tar};
+use jepsen_style_tests::kept;
 use jepsen_style_tests::panel::{PEOPLE, Panel};
 use jepsen_style_tests::peers::zone_server::ZoneServer;
-use jepsen_style_tests::run::nodes::holdfast;
 
 fn main() {
     let name = std::env::args().nth(1).expect("the name of the archive, such as tag-1007");
@@ -24,13 +23,5 @@ fn main() {
         std::thread::sleep(Duration::from_secs(10));
         panel.quarantine("desk-acme@acme.example, desk-bank@bank.example", subject);
     }
-    panel.nodes.kill_all();
-    std::fs::write(panel.nodes.dir().join("version.txt"), holdfast(&["--version"]).stdout)
-        .expect("a scratch file");
-    tar(
-        "czSf",
-        &archive(&name),
-        panel.nodes.dir(),
-        &["--exclude=index", "data", "node-1.toml", "version.txt"],
-    );
+    kept::keep_data(&mut panel.nodes, &name);
 }

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use jepsen_style_tests::kept::{self, archive, tar};
+use jepsen_style_tests::kept;
 use jepsen_style_tests::panel::filter::{PROTECTION_LEVEL, STRANGER, letter, letter_of, write_lessons};
 use jepsen_style_tests::panel::{PEOPLE, Panel};
 use jepsen_style_tests::peers::zone_server::ZoneServer;
-use jepsen_style_tests::run::nodes::holdfast;
 use serde_json::json;
 
 fn main() {
@@ -30,13 +29,5 @@ fn main() {
     // Checkpoints have all before this. The rest is in the log only.
     std::thread::sleep(Duration::from_secs(10));
     send(&letter_of(ann, "Script", "text/plain; name=run.js", "x"));
-    panel.nodes.kill_all();
-    std::fs::write(panel.nodes.dir().join("version.txt"), holdfast(&["--version"]).stdout)
-        .expect("a scratch file");
-    tar(
-        "czSf",
-        &archive(&name),
-        panel.nodes.dir(),
-        &["--exclude=index", "data", "node-1.toml", "version.txt"],
-    );
+    kept::keep_data(&mut panel.nodes, &name);
 }

@@ -148,3 +148,14 @@ pub fn tar(how: &str, archive: &Path, dir: &Path, args: &[&str]) {
     let status = Command::new("tar").arg(how).arg(archive).arg("-C").arg(dir).args(args).status();
     assert!(status.is_ok_and(|status| status.success()), "tar {how} {args:?}");
 }
+
+/// Kills the nodes, and archives their data and the version that wrote it under `name`.
+///
+/// # Panics
+/// If a file cannot be written.
+pub fn keep_data(nodes: &mut Nodes, name: &str) {
+    nodes.kill_all();
+    let version = crate::run::nodes::holdfast(&["--version"]).stdout;
+    std::fs::write(nodes.dir().join("version.txt"), version).expect("a scratch file");
+    tar("czSf", &archive(name), nodes.dir(), &["--exclude=index", "data", "node-1.toml", "version.txt"]);
+}

@@ -48,9 +48,11 @@ async fn insist(client: &AdminClient, request: BackupRequest) -> anyhow::Result<
 pub(crate) async fn check(client: &AdminClient, contents: &Contents) -> anyhow::Result<RestoreTarget> {
     let request = BackupRequest::Check { backup: contents.id, tags: contents.tags.clone() };
     let target = insist(client, request).await?.context("the node's answer is empty")?;
+    // From that level on, records have forms that an older node would misread.
+    let level = contents.header.origin.feature_level;
     anyhow::ensure!(
-        contents.header.origin.feature_level < PARTITIONS || target.feature_level >= PARTITIONS,
-        "this backup needs feature level {PARTITIONS}: upgrade all nodes first; nothing was changed"
+        level < PARTITIONS || target.feature_level >= level,
+        "this backup needs feature level {level}: upgrade all nodes first; nothing was changed"
     );
     Ok(target)
 }

@@ -24,6 +24,8 @@ pub const ACCOUNTS_LEVEL: u64 = 18;
 pub const DIRECTORIES_LEVEL: u64 = 19;
 /// The first level with partitions of the records, and a packed history.
 pub const PARTITIONS_LEVEL: u64 = 23;
+/// The first level with packed lists of senders.
+pub const PACKED_SENDERS_LEVEL: u64 = 24;
 const FEATURE_LEVEL: u64 = 10;
 
 /// A running cluster with the panel.

@@ -32,7 +32,9 @@ pub use api::Api;
 pub use browser::Browser;
 pub use chromium::Chromium;
 pub(crate) use cluster::Surroundings;
-pub use cluster::{ACCOUNTS_LEVEL, DIRECTORIES_LEVEL, PARTITIONS_LEVEL, PATIENCE, PEOPLE, Panel};
+pub use cluster::{
+    ACCOUNTS_LEVEL, DIRECTORIES_LEVEL, PACKED_SENDERS_LEVEL, PARTITIONS_LEVEL, PATIENCE, PEOPLE, Panel,
+};
 pub use form::Form;
 pub use http::{Endpoint, HOST, ORIGIN, Request, Response};
 pub use mail::Mail;

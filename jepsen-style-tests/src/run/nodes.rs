@@ -254,6 +254,16 @@ impl Nodes {
         (1..=3).for_each(|id| self.set_clock(id, 0));
     }
 
+    /// Each node that is started from now on has the machine's clock again.
+    pub fn without_clocks(&mut self) {
+        self.faketime = None;
+    }
+
+    /// Returns how much of a shared bound is used, by its name in `status --json`.
+    pub fn used(&self, bound: &str) -> Option<u64> {
+        self.wait_healthy()["capacity"].as_array()?.iter().find(|it| it["name"] == bound)?["used"].as_u64()
+    }
+
     /// A node's wall clock goes wrong by so many hours within a second.
     ///
     /// # Panics

@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::caller::Caller;
 use super::cluster_health::{CertificateInUse, ClusterNode, Health, Members};
 use super::datacenters::{Datacenter, judge_fleet};
+pub use crate::operations::capacity::Capacity;
 pub use crate::operations::drill::record::{DrillRecord, Verdict};
 pub use crate::operations::steering::availability::Availability;
 use crate::operations::steering::availability::MONTH_S;
@@ -53,6 +54,9 @@ pub struct ClusterOverview {
     /// The fleet's availability in the last 30 days; absent unless it is measured.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub availability: Option<Availability>,
+    /// The bounds that all customers share. Absent for staff who are not US persons, because they count all customers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub capacity: Vec<Capacity>,
 }
 
 impl Caller {
@@ -97,6 +101,13 @@ impl Caller {
             findings.insert(0, "No listed address has passed the latest probes.".into());
             health = Health::NotAccepting;
         }
+        let mut capacity = self.service.operations.capacity();
+        capacity.retain(|_| self.principal.us_person && mail.is_some());
+        for bound in capacity.iter().filter(|it| it.is_short()) {
+            findings
+                .push(format!("The room for {} is running out. See Capacity in the manual.", bound.label()));
+            health = if health == Health::Flowing { Health::Degraded } else { health };
+        }
         Ok(ClusterOverview {
             health,
             findings,
@@ -109,6 +120,7 @@ impl Caller {
             drills,
             datacenters,
             availability,
+            capacity,
         })
     }
 

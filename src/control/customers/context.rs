@@ -10,6 +10,7 @@ use holdfast_relay::clock;
 use holdfast_relay::config::filter::FilterSection;
 use holdfast_relay::reloadable::Reloadable;
 use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::customer_search::CustomerSearch;
 use holdfast_relay::tenancy::elsewhere::Elsewhere;
 use holdfast_relay::tenancy::site::Site;
 use holdfast_relay::tenancy::{Effects, ServiceError, ServiceResult, Transaction, View, sentence};
@@ -64,6 +65,8 @@ pub struct Service {
     pub(super) heavy_work: tokio::sync::Mutex<()>,
     /// Held while evidence is made or a day's log is fetched, which bounds their memory.
     pub(super) reporting: tokio::sync::Mutex<()>,
+    /// Locked before the queue.
+    pub(super) search: std::sync::Mutex<CustomerSearch>,
     settings: Reloadable<ServiceSettings>,
     /// The last poll of [`Service::watch_members`].
     pub(super) last_report: Reloadable<Option<ClusterReport>>,
@@ -85,6 +88,7 @@ impl Service {
             logins: LoginLimits::default(),
             reporting: tokio::sync::Mutex::default(),
             heavy_work: tokio::sync::Mutex::default(),
+            search: std::sync::Mutex::default(),
             settings: Reloadable::new(settings),
             last_report: Reloadable::new(None),
             is_mail_taken_elsewhere: Reloadable::new(false),

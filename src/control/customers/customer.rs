@@ -34,8 +34,6 @@ const SUPPORT_DAYS_MAX: u32 = 30;
 const CONTENT_DAYS_MAX: u32 = 7;
 /// Domains that a list or a message names for one customer.
 const DOMAINS_SHOWN: usize = 3;
-/// Most stretches that one search of customers reads. Each has up to 2,000.
-const STRETCHES_MAX: usize = 25;
 
 /// A customer to create.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -166,18 +164,7 @@ impl Caller {
     /// Lists the customers that the caller sees.
     pub fn customers(&self, request: &PageRequest) -> ServiceResult<Page<CustomerSummary>> {
         self.principal.require(Permission::CustomersView)?;
-        let (limit, mut page) = (request.limit()?, Page { items: Vec::new(), next: request.after.clone() });
-        // A search takes a lock for each stretch, because Raft waits for the queue.
-        for _ in 0..STRETCHES_MAX {
-            let rest =
-                PageRequest { after: page.next, limit: Some(limit - page.items.len()), q: request.q.clone() };
-            let Page { items, next } = self.read(|view| self.principal.customers(view, &rest))?;
-            page.next = next;
-            page.items.extend(items);
-            if page.next.is_none() || page.items.len() == limit {
-                break;
-            }
-        }
+        let page = self.find_customers(request)?;
         let (mut items, faults) = (Vec::new(), self.service.faults());
         for customer in &page.items {
             // One lock for each customer, because Raft waits for the queue.

@@ -20,7 +20,9 @@ use super::context::Service;
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs `work` on another thread, because compressing takes long.
-async fn planned<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ServiceResult<T> {
+pub(super) async fn planned<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> ServiceResult<T> {
     holdfast_cluster::blocking(work).await.map_err(|_| super::list_work::stopping())
 }
 
@@ -65,7 +67,7 @@ impl Service {
         Ok(())
     }
 
-    async fn walk(&self, kind: Kind, mut step: impl FnMut(&mut Walk, &View<'_>)) {
+    pub(super) async fn walk(&self, kind: Kind, mut step: impl FnMut(&mut Walk, &View<'_>)) {
         let mut walk = Walk::over(kind);
         while !walk.is_over() {
             self.view(|view| step(&mut walk, view));
@@ -92,7 +94,7 @@ impl Service {
     }
 
     /// Commits `rewrite`. Returns false if it is empty or outdated; a later round then plans anew.
-    async fn rewrite(&self, job: &BackgroundJob, rewrite: &Rewrite) -> ServiceResult<bool> {
+    pub(super) async fn rewrite(&self, job: &BackgroundJob, rewrite: &Rewrite) -> ServiceResult<bool> {
         if rewrite.is_empty() || !job.leads() {
             return Ok(false);
         }

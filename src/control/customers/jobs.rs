@@ -13,6 +13,7 @@ impl Service {
         if has_panel {
             background.start("member_poll", RunsOn::Node, self, Self::watch_members);
             background.start("member_addresses", RunsOn::Node, self, Self::watch_addresses);
+            background.start("customer_search", RunsOn::Node, self, Self::follow_customers);
         }
         background.start("sending_limits", RunsOn::Primary, self, Self::watch_limits);
         background.start("refusal_notices", RunsOn::Primary, self, Self::watch_refusals);
@@ -23,6 +24,7 @@ impl Service {
         background.start("corpus_consent", RunsOn::Node, self, Self::watch_corpus);
         background.start("daily_counts", RunsOn::Primary, self, Self::collect_counts);
         background.start("history", RunsOn::Primary, self, Self::keep_history);
+        background.start("sender_lists", RunsOn::Primary, self, Self::pack_senders);
         background.start("outage_notices", RunsOn::Primary, self, Self::watch_outages);
         background.start("webhooks", RunsOn::Primary, self, Self::call_webhooks);
         background.start("pause_expiry", RunsOn::Primary, self, Self::end_pauses);

@@ -6,7 +6,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `context`, `caller` | reading and committing; authentication and the recording of activity |
-//! | `customer`, `activity` | customers and their settings; reading the activity |
+//! | `customer`, `search`, `activity` | customers and their settings; finding one; reading the activity |
 //! | `login`, `account`, `people`, `keys` | getting in; one's own account; people and API keys |
 //! | `recovery` | recovery codes, a new second factor, a forgotten password |
 //! | `login_limits` | bounds on guesses, hashes and requests for links |
@@ -26,7 +26,7 @@
 //! | `sending/` | outgoing mail: DKIM keys, DNS checks, credentials, limits, suspensions |
 //! | `logs/`, `waiting` | what became of a message; what waits, and the customer's pause |
 //! | `counts`, `usage` | a domain's mail over time; a customer's by month |
-//! | `history` | the task that keeps activity and counts small |
+//! | `history`, `packing_senders` | the tasks that keep activity, counts and lists of senders small |
 //! | `notices/` | contacts, and the tasks that tell them |
 //! | `jobs` | the list of background jobs |
 //! | `logo` | the service's logo |
@@ -68,12 +68,14 @@ pub mod logs;
 pub mod mailboxes;
 pub mod notices;
 mod outbox;
+mod packing_senders;
 pub mod people;
 pub mod quarantine;
 pub mod recipient_check;
 pub mod recovery;
 pub mod relay;
 pub mod relay_check;
+mod search;
 pub mod sending;
 pub mod sending_offer;
 pub mod sso;

@@ -6,6 +6,7 @@ use holdfast_core::queue::tables::record_partitions::Partition;
 use holdfast_core::queue::tables::revocations::REVOCATIONS_MAX;
 use holdfast_core::text::thousands;
 use holdfast_relay::sync::lock;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::context::Operations;
@@ -20,7 +21,7 @@ const WARNING_ONLY: [&str; 2] = ["quarantine_bytes", "revocations"];
 const BYTES: &str = "_bytes";
 
 /// One shared bound.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Capacity {
     /// What it counts.
     pub name: String,
@@ -58,10 +59,14 @@ impl Capacity {
         self.percent() >= FULL_PERCENT && !WARNING_ONLY.contains(&self.name.as_str())
     }
 
+    /// True from the use at which the status warns.
+    pub fn is_short(&self) -> bool {
+        self.percent() >= WARNING_PERCENT
+    }
+
     /// Words a warning if it is nearly full, and no problem.
     pub(super) fn warning(&self) -> Option<String> {
-        let percent = self.percent();
-        (percent >= WARNING_PERCENT && !self.is_problem()).then(|| self.remark(&format!("{percent} % full")))
+        (self.is_short() && !self.is_problem()).then(|| self.remark(&format!("{} % full", self.percent())))
     }
 
     /// Words a problem once it is full.

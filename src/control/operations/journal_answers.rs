@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use holdfast_core::queue::Queue;
+use holdfast_core::queue::{Queue, feature_level};
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::View;
@@ -37,6 +37,10 @@ impl Ownership for RecordedOwners {
         // The lines of a batch in which a domain changed hands may be about its last owner's mail.
         queue.records().get(key.as_str()).filter(|record| record.changed_by.0 < self.applied_at[0])?;
         Some(View::new(&queue, clock::wall()).peek(&key).ok()??.customer.to_string())
+    }
+
+    fn may_save_counts(&self) -> bool {
+        lock(&self.queue).level() >= feature_level::SAVED_COUNTS
     }
 }
 
@@ -90,8 +94,9 @@ impl Operations {
             Question::Tail(cursors) => Ok(json!(self.tail(cursors).await?)),
             Question::Uptime => Ok(json!(*lock(&self.uptime))),
             Question::Counts(stored) => {
-                let serial = u64::from(clock::random()) << 32 | u64::from(clock::random());
-                Ok(json!(lock(&self.journal.tally).offer(&stored, serial)))
+                let journal = self.journal.clone();
+                let offer = holdfast_cluster::blocking(move || journal.offer_counts(&stored)).await;
+                Ok(json!(offer.map_err(super::trace::interrupted)?))
             }
         }
     }

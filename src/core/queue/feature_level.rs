@@ -31,13 +31,14 @@
 //! | 21 | records that older nodes would ignore: the addresses and beginnings of mailboxes |
 //! | 22 | the filter's learned model; the classes `impersonation` and `bulk`; protected names |
 //! | 23 | partitions of the records; blocks of the activity, compressed counts; more addresses |
+//! | 24 | packed lists of senders; counts that a node saves |
 //!
 //! A new field of a domain's settings or of an envelope needs a tag, and no level.
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 23;
+pub const NEWEST: u8 = 24;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -97,6 +98,10 @@ pub const HOLDERS: u8 = 21;
 pub const PROTECTION: u8 = 22;
 /// The level from which the records have partitions, the history is compressed, and lists hold more addresses.
 pub const PARTITIONS: u8 = 23;
+/// The level from which lists of senders are packed.
+pub const PACKED_SENDERS: u8 = 24;
+/// The level from which a node saves its waiting counts.
+pub const SAVED_COUNTS: u8 = PACKED_SENDERS;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

@@ -15,6 +15,11 @@ pub const KEY_BYTES_MAX: usize = 1024;
 /// Most bytes of a value.
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
 
+/// The beginning of the keys of senders. A list's packed record has its entries' common beginning as its key.
+pub const SENDERS: &str = "sender/";
+/// The value that removes a packed sender. It gets the headroom of a deletion.
+pub const REMOVED: &[u8] = &[5];
+
 /// Sets or deletes a record. The order of fields is part of the log format.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
 pub struct RecordWrite {
@@ -24,6 +29,13 @@ pub struct RecordWrite {
     pub value: Option<Vec<u8>>,
     /// Cluster time after which the record is garbage. It may be deleted later, never sooner.
     pub ttl_ms: Option<u64>,
+}
+
+impl RecordWrite {
+    /// True if it removes a packed sender.
+    pub(crate) fn removes_sender(&self) -> bool {
+        self.key.starts_with(SENDERS) && self.value.as_deref() == Some(REMOVED)
+    }
 }
 
 /// Omits the value, which may be secret.

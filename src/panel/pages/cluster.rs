@@ -1,4 +1,4 @@
-//! The cluster page: one verdict, then the fleet, mail, nodes, certificates and drills.
+//! The cluster page: one verdict, then the fleet, mail, nodes, capacity, certificates and drills.
 
 use holdfast_core::text::short_duration;
 use holdfast_relay::clock;
@@ -7,7 +7,9 @@ use holdfast_relay::tenancy::flow::{Flow, WaitingDomain};
 
 use crate::flow;
 use crate::prelude::*;
-use holdfast_control::customers::cluster::{Availability, ClusterOverview, DrillRecord, Expiry, Verdict};
+use holdfast_control::customers::cluster::{
+    Availability, Capacity, ClusterOverview, DrillRecord, Expiry, Verdict,
+};
 use holdfast_control::customers::cluster_health::{CertificateInUse, ClusterNode, Health};
 use holdfast_control::customers::datacenters::Datacenter;
 
@@ -41,6 +43,7 @@ async fn show(cx: Context) -> PageResult {
         } @else {
             (ui::card("Nodes", nodes(&cluster)))
         }
+        @if !cluster.capacity.is_empty() { (ui::card("Capacity", capacity(&cluster.capacity))) }
         (ui::grid(html! {
             (ui::card("Certificates", certificates(&cluster.certificates)))
             (ui::card("Drills", drills(&cluster.drills)))
@@ -198,6 +201,16 @@ fn node(node: &ClusterNode) -> Markup {
 
 fn list<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+fn capacity(bounds: &[Capacity]) -> Markup {
+    let row = |it: &Capacity| {
+        let ([used, max], share) = (it.amounts(), format!("{} %", it.percent()));
+        let (label, share) =
+            (it.label(), html! { @if it.is_short() { (ui::badge(Tone::Warn, &share)) } @else { (share) } });
+        vec![html! { (label[..1].to_uppercase()) (label[1..]) }, html! { (used) }, html! { (max) }, share]
+    };
+    ui::table("Capacity", &["Room for", "#Used", "#Limit", "#Share"], bounds.iter().map(row).collect())
 }
 
 fn certificates(certificates: &[CertificateInUse]) -> Markup {

@@ -76,8 +76,21 @@ impl Customer {
         }
     }
 
+    /// Lists all customers, restricted or not. Decodes nothing.
+    pub fn ids(view: &View<'_>) -> Vec<CustomerId> {
+        let index = Self::index(true);
+        view.scan(index.as_str(), None)
+            .filter_map(|(name, _)| CustomerId::parse(name.rsplit(' ').next()?))
+            .collect()
+    }
+
+    /// Returns its name in the indexes.
+    pub(super) fn position(&self) -> String {
+        format!("{}{}", sort_name(&self.name), self.id)
+    }
+
     pub(super) fn index_key(&self, with_restricted: bool) -> Key<CustomerId> {
-        Self::index(with_restricted).key(&format!("{}{}", sort_name(&self.name), self.id))
+        Self::index(with_restricted).key(&self.position())
     }
 
     /// Returns the customers of one index whose names sort as `name` does.

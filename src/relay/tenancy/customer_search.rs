@@ -1,51 +1,115 @@
-//! Pure. Decides whether staff mean a customer by what they typed or pasted.
+//! Pure. Finds the customers that staff mean by what they typed or pasted.
 //!
 //! | search | finds the customer |
 //! | --- | --- |
 //! | any text | whose name or domain contains it |
 //! | a whole address | who has a person with it, or has claimed its domain |
 //! | an id, also in a link | who has it, or whose person or API key has it |
+//!
+//! Each node keeps these words in memory, so a search decodes no record and needs no lock on the
+//! queue. Restricted customers have their own list, which a search by unmarked staff never reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use holdfast_core::queue::tables::recent_keys::SeenChanges;
 
 use super::api_key::ApiKey;
+use super::customer::Customer;
 use super::domain::Domain;
-use super::ids::{CustomerId, KeyId, PersonId, Realm};
+use super::error::ServiceResult;
+use super::ids::{CustomerId, Realm};
 use super::input;
-use super::paging::PageRequest;
-use super::person::{Person, PersonRef};
+use super::kind::Kind;
+use super::paging::{Page, PageRequest, SCAN_MAX};
+use super::person::Person;
+use super::unicode::readable;
 use super::view::View;
 
-/// A search, taken apart once for all customers.
-pub(super) struct CustomerSearch {
-    /// True for a name or domain that contains the text.
-    pub(super) matches: Box<dyn Fn(&str) -> bool>,
-    address: Option<String>,
-    id: Option<CustomerId>,
+/// The kinds of records that the words come from. The customer is among the first two parts of their keys.
+const SOURCES: [Kind; 4] = [Kind::Customer, Kind::Domain, Kind::Person, Kind::ApiKey];
+
+/// The words that lead to one customer. Each text has a line for each word.
+struct Words {
+    id: CustomerId,
+    /// Its name and domains, in lower case.
+    names: String,
+    /// The same as people read them, if that differs.
+    readable: Option<String>,
+    /// The ids and addresses that count only as a whole. Its domains follow an `@`.
+    whole: String,
+}
+
+impl Words {
+    fn of(view: &View<'_>, customer: &Customer) -> Words {
+        let (id, realm) = (customer.id.clone(), Realm::Customer(customer.id.clone()));
+        let (domains, people) = (view.names(&Domain::prefix(&id)), view.names(&Person::prefix(&realm)));
+        let addresses = people.iter().filter_map(|it| view.peek(&Person::prefix(&realm).key(it)).ok()?);
+        let mut whole = Vec::from_iter(addresses.map(|person| person.address));
+        whole.extend(domains.iter().map(|name| format!("@{name}")));
+        whole.extend(people.into_iter().chain(view.names(&ApiKey::prefix(&realm))).chain([id.to_string()]));
+        let names = Vec::from_iter([customer.name.to_lowercase()].into_iter().chain(domains));
+        let (readable, names) =
+            (Vec::from_iter(names.iter().map(|it| readable(it))).join("\n"), names.join("\n"));
+        Words { id, readable: (readable != names).then_some(readable), names, whole: whole.join("\n") }
+    }
+}
+
+/// The words of all customers.
+#[derive(Default)]
+pub struct CustomerSearch {
+    seen: SeenChanges,
+    /// The customers whose words must be read again.
+    outdated: BTreeSet<CustomerId>,
+    /// The open customers and the restricted ones, each by its position in the list of customers.
+    lists: [BTreeMap<String, Words>; 2],
+    positions: BTreeMap<CustomerId, String>,
 }
 
 impl CustomerSearch {
-    pub(super) fn new(request: &PageRequest) -> CustomerSearch {
-        let text = request.search();
-        CustomerSearch {
-            matches: Box::new(request.matcher()),
-            address: input::address("q", &text).ok(),
-            id: text.split(|c: char| !c.is_ascii_alphanumeric()).find_map(CustomerId::parse),
+    /// Reads some of what has changed. Returns true if nothing is left.
+    pub fn update(&mut self, view: &View<'_>) -> bool {
+        match view.changed(&mut self.seen, &SOURCES) {
+            Some(keys) => self
+                .outdated
+                .extend(keys.iter().flat_map(|key| key.split('/').take(2)).filter_map(CustomerId::parse)),
+            None => {
+                self.outdated.extend(Customer::ids(view).into_iter().chain(self.positions.keys().cloned()))
+            }
         }
+        let touched_max = view.touched() + SCAN_MAX;
+        while view.touched() < touched_max
+            && let Some(id) = self.outdated.pop_first()
+        {
+            if let Some(position) = self.positions.remove(&id) {
+                self.lists.iter_mut().for_each(|list| drop(list.remove(&position)));
+            }
+            if let Ok(Some(customer)) = Customer::load(view, &id) {
+                let (position, words) = (customer.position(), Words::of(view, &customer));
+                self.lists[usize::from(customer.restricted)].insert(position.clone(), words);
+                self.positions.insert(id, position);
+            }
+        }
+        self.outdated.is_empty()
     }
 
-    /// True if the search names the id, a domain, a person or a key of `customer`.
-    pub(super) fn leads_to(&self, view: &View<'_>, customer: &CustomerId) -> bool {
-        let (realm, has) = (Realm::Customer(customer.clone()), |key: &str| view.bytes(key).is_some());
-        let has_address = |address: &String| {
-            has(PersonRef::address_key(address, &realm).as_str())
-                || address.split_once('@').is_some_and(|(_, name)| has(Domain::key(customer, name).as_str()))
+    /// Returns a page of the customers that `request` means, by name.
+    pub fn find(&self, request: &PageRequest, with_restricted: bool) -> ServiceResult<Page<CustomerId>> {
+        let ((typed, meant), limit) = (request.spellings(), request.limit()?);
+        let address = input::address("q", &typed).ok();
+        let domain = address.as_ref().and_then(|it| Some(it[it.find('@')?..].to_owned()));
+        let id = typed.split(|c: char| !c.is_ascii_alphanumeric()).find_map(CustomerId::parse);
+        let whole = Vec::from_iter(address.into_iter().chain(domain).chain(id.map(|it| it.to_string())));
+        let is_meant = |it: &Words| {
+            it.names.contains(&typed)
+                || it.readable.as_ref().unwrap_or(&it.names).contains(&meant)
+                || whole.iter().any(|word| it.whole.contains(word) && it.whole.lines().any(|own| own == word))
         };
-        let has_id = |id: &CustomerId| {
-            id == customer
-                || PersonId::parse(id.as_str()).is_some_and(|id| has(Person::key(&realm, &id).as_str()))
-                || KeyId::parse(id.as_str()).is_some_and(|id| has(ApiKey::key(&realm, &id).as_str()))
-        };
-        self.address.as_ref().is_some_and(has_address)
-            || self.id.as_ref().is_some_and(has_id)
-            || view.scan(Domain::prefix(customer).as_str(), None).any(|(name, _)| (self.matches)(name))
+        let after = (request.position()?.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let found = self.lists[..=usize::from(with_restricted)].iter().flat_map(|list| {
+            let found = list.range(after.clone()).filter(|(_, words)| is_meant(words)).take(limit + 1);
+            found.map(|(position, words)| (position.clone(), words.id.clone()))
+        });
+        Page::of(found.collect(), request)
     }
 }

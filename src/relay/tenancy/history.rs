@@ -9,6 +9,7 @@ use holdfast_core::queue::tables::records::{Record, size};
 use super::activity::{self, RingId};
 use super::activity_block::Head;
 use super::counts::Month;
+use super::filter::packed_senders::split_key;
 use super::kind::Kind;
 use super::packing::{RETENTION_US, time_in};
 use super::record::{compress, is_compressed};
@@ -59,6 +60,14 @@ impl Walk {
         self.step(view, |key, record| {
             let newest_us = Head::of(&record.value).map(|it| it.newest_us).ok().or_else(|| time_in(key));
             rings.extend((newest_us > Some(after_us)).then(|| RingId::of(key)).flatten());
+            true
+        });
+    }
+
+    /// Takes a step over the senders. Adds the lists that have an entry which is not packed.
+    pub fn find_single_senders(&mut self, view: &View<'_>, lists: &mut BTreeSet<String>) {
+        self.step(view, |key, _| {
+            lists.extend(split_key(key).filter(|(_, name)| !name.is_empty()).map(|(list, _)| list.into()));
             true
         });
     }

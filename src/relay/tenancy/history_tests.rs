@@ -11,9 +11,11 @@ use super::activity_block::{self, Head};
 use super::counts::{self, Counts, DAY_S, DomainTally, HOUR_S, Measure};
 use super::filter::decision::Decision;
 use super::filter::digest::Cursor;
+use super::filter::packed_senders::{self, StoredLists};
 use super::filter::senders::{self, SenderAction, SenderEntry};
 use super::history::{Blocks, SingleEntries, Walk};
 use super::kind::Kind;
+use super::mailboxes::{CUSTOMER_MAILBOXES_MAX, Edit, MailboxPlan, Mode, Source};
 use super::packing::StoredRing;
 use super::rewrite::Rewrite;
 use super::session::{self, Subject};
@@ -264,6 +266,21 @@ fn fill_settings(bench: &mut Bench, bytes: usize, percent: usize) {
 }
 
 #[test]
+fn crowded_lists_keep_their_rest_for_customers_with_few_addresses() {
+    let mut bench = upgraded();
+    let customer = bench.customer(false).id;
+    let claim = bench.change(|tx| domain::claim(tx, &customer, "domain", "a.example")).unwrap();
+    let max = bench.view().queue().address_usage().1;
+    let check = |after| {
+        let edit = Edit::new(Mode::Add, "addresses", Source::Items(vec!["ann".into()]));
+        MailboxPlan { after, ..edit.plan("a.example", None).unwrap().plan }.check_quota(&bench.view(), &claim)
+    };
+    assert!(check(CUSTOMER_MAILBOXES_MAX).is_ok());
+    assert!(!check(max / 100 * 80).unwrap_err().to_string().contains("short of room"));
+    assert!(check(max / 100 * 81).unwrap_err().to_string().contains("limit is 10,000"));
+}
+
+#[test]
 fn p8_full_settings_stop_no_login_release_digest_or_revocation() {
     let (mut bench, holder) =
         (upgraded(), |customer: &str| Holder { customer: customer.into(), domain: "a".into() });
@@ -304,5 +321,12 @@ fn p8_full_settings_stop_no_login_release_digest_or_revocation() {
         Decision::save_all(tx, "small", &[(item, Decision { act, by, at, domain, mailbox })]).unwrap();
         Cursor::default().save(tx, &holder("small")).unwrap();
     });
+    let list = senders::list(&holder("small"), Some("ann"));
+    let (mut stored, key) = (StoredLists::default(), list.key("0.example"));
+    stored.add(&bench.view(), list.as_str().into());
+    let rewrite = stored.plan();
+    bench.change(|tx| rewrite.apply(tx)).unwrap();
+    fill_settings(&mut bench, 1, 101);
+    bench.change(|tx| packed_senders::remove(tx, key.as_str()));
     bench.change(|tx| person.delete(tx));
 }

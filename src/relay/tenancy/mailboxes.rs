@@ -21,6 +21,8 @@ use crate::import::mailbox_list::{self, ImportOptions};
 
 /// Most mailboxes in all domains of one customer.
 pub const CUSTOMER_MAILBOXES_MAX: usize = 200_000;
+/// The same while all lists together are nearly full, so that the rest stays for customers who have few.
+const CROWDED_MAILBOXES_MAX: usize = 10_000;
 /// Added addresses that a plan lists, and likewise removed ones.
 const PLAN_ADDRESSES_MAX: usize = 500;
 /// Addresses that a sentence names.
@@ -356,12 +358,18 @@ impl MailboxPlan {
                 total += view.queue().mailbox_lists().get(&other.name).map_or(0, MailboxList::len);
             }
         }
-        match total <= CUSTOMER_MAILBOXES_MAX {
+        let ((used, max), queue) = (view.queue().address_usage(), view.queue());
+        let all = used - queue.mailbox_lists().get(&claim.name).map_or(0, MailboxList::len) + self.after;
+        let (limit, preface) = match view.would_be_crowded((all, max)) {
+            true => (CROWDED_MAILBOXES_MAX, "The service is short of room for now. "),
+            false => (CUSTOMER_MAILBOXES_MAX, ""),
+        };
+        match total <= limit {
             true => Ok(()),
             false => Err(ServiceError::Refused(format!(
-                "Your domains would have {} together, and the limit is {}. Remove some, or ask support to load the list.",
+                "{preface}Your domains would have {} together, and the limit is {}. Remove some, or ask support to load the list.",
                 mailboxes(total),
-                thousands(CUSTOMER_MAILBOXES_MAX as u64)
+                thousands(limit as u64)
             ))),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_core::queue::record_change::RecordWrite;
+use holdfast_core::queue::record_change::{REMOVED, RecordWrite};
 use holdfast_core::queue::shared_settings::copy::SettingsCopy;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -13,6 +13,7 @@ use super::beginnings;
 use super::customer::Customer;
 use super::dkim_keys::{DkimKeys, KeyState};
 use super::domain::{Domain, Owner};
+use super::filter::packed_senders;
 use super::kind::Kind;
 use super::permission::Role;
 use super::person::Person;
@@ -114,6 +115,7 @@ pub(crate) fn join(key: &str, ours: &[u8], theirs: &[u8]) -> (Vec<u8>, Option<Ve
     let joined = match Kind::of(key) {
         Some(Kind::Retention) => join_as(ours, theirs, longer_retention),
         Some(Kind::ActivityBlock) => activity_block::join(ours, theirs).map(|block| (block, None)),
+        Some(Kind::Sender) if theirs == REMOVED => Some((theirs.into(), Some(ours.into()))),
         Some(Kind::Customer) => join_as(ours, theirs, shorter_consents),
         Some(Kind::Person) => join_as(ours, theirs, fewer_rights),
         Some(Kind::Dkim) => join_as(ours, theirs, without_revoked_keys),
@@ -209,6 +211,31 @@ pub(crate) fn rebuild_indexes(records: &mut BTreeMap<String, RecordWrite>) {
     }
     records.retain(|key, _| Kind::of(key) != Some(Kind::CustomerIndex));
     records.extend(wanted);
+}
+
+/// True if the sender `key` is in its list's record among `records`.
+pub(crate) fn is_packed(key: &str, records: &BTreeMap<String, RecordWrite>) -> bool {
+    let line = |(list, name)| packed_senders::line_of(records.get(list)?.value.as_deref()?, name);
+    packed_senders::split_key(key).and_then(line).is_some()
+}
+
+/// Removes each sender that `side` has deleted while the other side packed it.
+pub(crate) fn keep_removals_of_senders(
+    side: &BTreeMap<String, RecordWrite>,
+    has_changed: &dyn Fn(&str) -> bool,
+    merged: &mut BTreeMap<String, RecordWrite>,
+) {
+    let mut removed = Vec::new();
+    for (list, write) in merged.iter().filter(|(key, _)| Kind::of(key) == Some(Kind::Sender)) {
+        let packed =
+            write.value.as_deref().filter(|_| side.get(list).is_none_or(|it| it.value != write.value));
+        let keys = packed.into_iter().flat_map(packed_senders::names_in).map(|name| format!("{list}{name}"));
+        removed
+            .extend(keys.filter(|key| has_changed(key) && !side.contains_key(key) && !is_packed(key, side)));
+    }
+    for key in removed {
+        merged.entry(key.clone()).or_insert(RecordWrite { key, value: Some(REMOVED.into()), ttl_ms: None });
+    }
 }
 
 /// Logs out each person whose password or second factor differs between the `sides`.

@@ -57,7 +57,7 @@ pub mod beginnings;
 pub mod confirming_domain;
 pub mod counts;
 pub mod customer;
-mod customer_search;
+pub mod customer_search;
 pub mod directory;
 pub mod dkim_keys;
 pub mod dns_checks;
@@ -138,5 +138,7 @@ pub use view::View;
 mod history_tests;
 #[cfg(test)]
 mod life_tests;
+#[cfg(test)]
+mod sender_tests;
 #[cfg(test)]
 mod tests;

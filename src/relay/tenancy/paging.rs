@@ -60,10 +60,16 @@ impl PageRequest {
         self.q.is_none() || self.matcher()(text)
     }
 
-    /// Returns [`PageRequest::matches`] for many texts.
-    pub fn matcher(&self) -> impl Fn(&str) -> bool + use<> {
+    /// Returns the search text, and the address or domain in it as people read that.
+    pub(super) fn spellings(&self) -> (String, String) {
         let typed = self.search();
         let meant = readable(&pasted::name(&typed)).into_owned();
+        (typed, meant)
+    }
+
+    /// Returns [`PageRequest::matches`] for many texts.
+    pub fn matcher(&self) -> impl Fn(&str) -> bool + use<> {
+        let (typed, meant) = self.spellings();
         move |text: &str| {
             let text = text.to_lowercase();
             text.contains(&typed) || readable(&text).contains(&meant)

@@ -10,7 +10,6 @@ use super::activity::{Actor, ActorKind, Event};
 use super::api_key::ApiKey;
 use super::beginnings::{self, Beginning};
 use super::customer::Customer;
-use super::customer_search::CustomerSearch;
 use super::domain::Domain;
 use super::error::ServiceError::{self, NotFound, Unauthenticated};
 use super::error::ServiceResult;
@@ -347,18 +346,12 @@ impl Principal {
         Ok(DomainAccess { customer, domain })
     }
 
-    /// Reads a page of the customers that staff see, by name.
+    /// Reads a page of the customers that staff see, by name. It does not search.
     pub fn customers(&self, view: &View<'_>, request: &PageRequest) -> ServiceResult<Page<Customer>> {
         if !self.is_staff() {
             return Err(NotFound);
         }
-        let (lists_all, search) = (request.search().is_empty(), CustomerSearch::new(request));
-        let matches = |id: &CustomerId| {
-            lists_all
-                || search.leads_to(view, id)
-                || self.visible_customer(view, id.as_str()).is_ok_and(|it| (search.matches)(&it.name))
-        };
-        let page = view.page(&Customer::index(self.us_person), request, &matches)?;
+        let page = view.page(&Customer::index(self.us_person), request, &|_| true)?;
         let items = page.items.iter().map(|id| self.visible_customer(view, id.as_str()));
         Ok(Page { items: items.collect::<ServiceResult<_>>()?, next: page.next })
     }

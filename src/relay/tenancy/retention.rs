@@ -1,12 +1,15 @@
 //! Pure. Decides when a customer's logs may be deleted. The record outlives the customer.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::counts::DAY_S;
+use super::customer::Customer;
 use super::kind::Kind;
+use super::record::decode;
 use super::{CustomerId, Key, Prefix, ServiceError, ServiceResult, Timestamp, Transaction, View};
 
 /// Days for which a store keeps a day searchable, after its end.
@@ -54,6 +57,26 @@ impl Default for Retention {
             exported_at: None,
             destroyed_at: None,
         }
+    }
+}
+
+/// A copy of all customers' ids and retentions, so that decoding does not hold up the queue.
+pub struct Stored(Vec<CustomerId>, Vec<(String, Vec<u8>)>);
+
+impl Stored {
+    /// Copies them.
+    pub fn read(view: &View<'_>) -> Stored {
+        let all = Retention::all();
+        Stored(
+            Customer::ids(view),
+            view.scan(all.as_str(), None).map(|(id, it)| (id.into(), it.into())).collect(),
+        )
+    }
+
+    /// Returns the retention of each present and former customer.
+    pub fn decode(self) -> ServiceResult<BTreeMap<String, Retention>> {
+        let defaults = self.0.iter().map(|id| Ok((id.to_string(), Retention::default())));
+        defaults.chain(self.1.into_iter().map(|(id, it)| Ok((id, decode(&it)?)))).collect()
     }
 }
 

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::activity::{self, ActivityKind, Excerpt};
 use super::customer::Customer;
+use super::customer_search::CustomerSearch;
 use super::domain::Domain;
 use super::invitation::{self, Invited, Invitee};
 use super::kind::Kind;
@@ -245,14 +246,50 @@ fn restricted_customers_cost_unmarked_staff_no_work() {
         let credential = bench.support(us_person).1;
         bench.customer(false);
         let hidden = (0..restricted_count).fold(CustomerId::from([0; 10]), |_, _| bench.customer(true).id);
-        let view = bench.view();
+        let (mut search, view) = (CustomerSearch::default(), bench.view());
+        while !search.update(&bench.view()) {}
         let support = Principal::resolve(&view, &credential).unwrap();
-        let found = [None, Some("clin".into()), Some("nothing".into())]
-            .map(|q| support.customers(&view, &PageRequest { q, ..Default::default() }).unwrap().items);
+        let find = |q: &str| search.find(&PageRequest { q: Some(q.into()), ..Default::default() }, us_person);
+        let found = ["clin", "nothing", hidden.as_str()].map(|q| find(q).unwrap().items);
+        let found = (found, support.customers(&view, &PageRequest::default()).unwrap().items);
         (found, support.visible_customer(&view, hidden.as_str()), view.touched())
     };
     assert_eq!(work(false, 50), work(false, 0));
     assert!(work(true, 50).2 > work(true, 0).2);
+}
+
+#[test]
+fn the_search_follows_each_change_of_a_customer_even_after_it_has_missed_many() {
+    let (mut bench, mut search) = (Bench::new(), CustomerSearch::default());
+    let all = Vec::from_iter((0..3).map(|_| bench.customer(false)));
+    let mut find = |bench: &Bench, q: &str, us_person| {
+        while !search.update(&bench.view()) {}
+        let (mut request, mut found) = (PageRequest { q: Some(q.into()), limit: Some(2), after: None }, 0);
+        loop {
+            let page = search.find(&request, us_person).unwrap();
+            (found, request.after) = (found + page.items.len(), page.next);
+            if request.after.is_none() {
+                return found;
+            }
+        }
+    };
+    assert_eq!(find(&bench, "CLIN", false), 3);
+    let renamed = Customer { name: "Bay".into(), ..all[0].clone() };
+    bench
+        .change(|tx| renamed.save(tx).and(Customer { restricted: true, ..all[1].clone() }.save(tx)))
+        .unwrap();
+    bench.change(|tx| domain::claim(tx, &renamed.id, "domain", "bücher.example")).unwrap();
+    assert_eq!([find(&bench, "clin", false), find(&bench, "clin", true)], [1, 2]);
+    for (q, count) in
+        [("bay", 1), ("büch", 1), ("xn--bch", 1), ("ann@bücher.example", 1), ("ann@cher.example", 0)]
+    {
+        assert_eq!(find(&bench, q, false), count, "{q}");
+    }
+    bench.change(|tx| renamed.delete(tx));
+    for round in 0..20 {
+        bench.change(|tx| (0..1000).for_each(|n| tx.write(&format!("drill/{round}-{n}"), None, None)));
+    }
+    assert_eq!([find(&bench, "bay", true), find(&bench, "clin", true)], [0, 2]);
 }
 
 #[test]

@@ -145,7 +145,11 @@ impl<'a> View<'a> {
 
     /// True if a partition is so full that only customers with few records of it may add more.
     pub(super) fn is_crowded(&self, partition: Partition) -> bool {
-        let (used, max) = self.queue.record_usage(partition);
+        self.would_be_crowded(self.queue.record_usage(partition))
+    }
+
+    /// The same for any use of a shared bound.
+    pub(super) fn would_be_crowded(&self, (used, max): (usize, usize)) -> bool {
         self.queue.level() >= feature_level::PARTITIONS && used > max / 100 * CROWDED_PERCENT
     }
 

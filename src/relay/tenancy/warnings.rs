@@ -9,6 +9,7 @@ use super::activity;
 use super::addresses::{self, Regrouping};
 use super::api_key::ApiKey;
 use super::error::ServiceResult;
+use super::filter::packed_senders;
 use super::filter::protected::Protected;
 use super::filter::settings::{DomainFilter, Exceptions};
 use super::filter::{place, senders};
@@ -56,7 +57,7 @@ fn nouns(kind: Kind) -> Option<&'static str> {
 fn deletions(view: &View<'_>, event: LifeEvent, path: &str) -> Option<String> {
     let count = |kind: Kind| {
         let key = kind.key(path);
-        let count = view.scan(&format!("{key}/"), None).count()
+        let count = packed_senders::scan(view, &format!("{key}/")).count()
             + usize::from(view.queue().records().get(&key).is_some())
             + if kind == Kind::Activity { activity::count_packed(view, path) } else { 0 };
         nouns(kind).filter(|_| count > 0).map(|nouns| number(count, nouns))
@@ -100,7 +101,7 @@ pub fn of_mailboxes(view: &View<'_>, holder: &Holder, names: Option<&[String]>) 
 
 /// Warns of the settings and senders that a mailbox loses with its holder.
 pub fn of_new_holder(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<Vec<String>> {
-    let count = view.names(&senders::list(holder, Some(name))).len();
+    let count = packed_senders::names(view, &senders::list(holder, Some(name))).len();
     let senders = format!("This sets aside {}.", number(count, nouns(Kind::Sender).unwrap_or_default()));
     let has_settings = Exceptions::load(view, holder, name)? != Exceptions::default();
     let settings = "The mailbox's own rights and scores end, and those of the domain apply.";

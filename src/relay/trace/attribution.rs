@@ -14,6 +14,9 @@ pub trait Ownership: Send {
 
     /// Returns the customer who has owned `domain` since before the batch's first line.
     fn owner(&self, domain: &str) -> Option<String>;
+
+    /// True once no earlier version can run here again. It would leave saved counts to be counted twice.
+    fn may_save_counts(&self) -> bool;
 }
 
 /// Returns `records` with the owners of their recipients.

@@ -101,8 +101,18 @@ impl JournalFile {
     }
 }
 
-fn create(path: &Path) -> io::Result<File> {
+pub(super) fn create(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
+/// Fails unless `bytes` more in `dir` leave a quarter above `reserve_bytes` free.
+pub(super) fn require_room(dir: &Path, bytes: usize, reserve_bytes: u64) -> io::Result<()> {
+    let disk = rustix::fs::statvfs(dir.parent().unwrap_or(dir))?;
+    let left = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(bytes as u64);
+    if left < reserve_bytes.saturating_add(reserve_bytes / 4) {
+        return Err(io::Error::new(io::ErrorKind::StorageFull, "free space is near [storage] reserve_bytes"));
+    }
+    Ok(())
 }
 
 /// The writer of a journal's directory.
@@ -271,12 +281,7 @@ impl Files {
     fn write(&mut self, mut records: &str, now: Time) -> io::Result<()> {
         // Without room no file is begun either, so that the next start finds the gap's beginning.
         if !records.is_empty() || !self.unwritten_gaps.is_empty() {
-            let disk = rustix::fs::statvfs(self.dir.parent().unwrap_or(&self.dir))?;
-            let left = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(records.len() as u64);
-            if left < self.reserve_bytes.saturating_add(self.reserve_bytes / 4) {
-                let why = "free space is near [storage] reserve_bytes";
-                return Err(io::Error::new(io::ErrorKind::StorageFull, why));
-            }
+            require_room(&self.dir, records.len(), self.reserve_bytes)?;
         }
         loop {
             self.begin_file_if_due(now)?;

@@ -5,8 +5,8 @@
 
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use holdfast_storage::Keyring;
@@ -16,7 +16,8 @@ use super::feed::{Feed, Part};
 use super::files::{Files, JournalFile};
 use super::frame::Content;
 use super::statement::{Coverage, Gap, GapCause, Time};
-use super::tally::Tally;
+use super::tally::{Offer, Tally};
+use super::tally_file::TallyFile;
 use crate::clock;
 use crate::config::trace::TraceSection;
 use crate::sync::lock;
@@ -39,7 +40,11 @@ pub struct Journal {
     /// Held during a customer's search, so that no operator waits for one.
     pub customers_turn: tokio::sync::Mutex<()>,
     /// Customers' mail that is not in the replicated counts yet.
-    pub tally: Mutex<Tally>,
+    tally: Mutex<Tally>,
+    /// Locked before `tally`.
+    tally_file: Mutex<TallyFile>,
+    /// See [`Ownership::may_save_counts`].
+    saves_counts: AtomicBool,
     /// See [`Journal::shortened_to_s`].
     shortened_to_s: AtomicU64,
 }
@@ -69,6 +74,7 @@ impl Journal {
             files.size_parts = parts;
             (files, String::new())
         };
+        let (tally_file, tally) = TallyFile::open(&data_dir.join("trace"), keys.clone(), reserve_bytes);
         Journal {
             feed: Arc::default(),
             writer: Mutex::new(Writer {
@@ -78,7 +84,9 @@ impl Journal {
             new_retention: Mutex::default(),
             searching: Mutex::default(),
             customers_turn: tokio::sync::Mutex::default(),
-            tally: Mutex::default(),
+            tally: Mutex::new(tally),
+            tally_file: Mutex::new(tally_file),
+            saves_counts: AtomicBool::new(false),
             shortened_to_s: AtomicU64::new(u64::MAX),
         }
     }
@@ -91,7 +99,10 @@ impl Journal {
         let journal = Arc::new(self);
         let weak = Arc::downgrade(&journal);
         std::thread::Builder::new().name("trace".into()).spawn(move || {
-            while weak.upgrade().inspect(|journal| journal.flush()).is_some() {
+            while let Some(journal) = weak.upgrade() {
+                journal.flush();
+                journal.tally_file().save_if_due(&journal.tally);
+                drop(journal);
                 std::thread::sleep(WRITE_INTERVAL);
             }
         })?;
@@ -138,6 +149,7 @@ impl Journal {
                 files.note_gap(Gap { from, to: now, cause: GapCause::Overload });
             }
             if let Some(ownership) = ownership.as_mut().filter(|_| !records.is_empty()) {
+                self.saves_counts.fetch_or(ownership.may_save_counts(), Ordering::Relaxed);
                 *records = attribute(records, &***ownership, &mut lock(&self.tally));
             }
             retention.iter().for_each(|new| files.retention = new.clone());
@@ -152,6 +164,26 @@ impl Journal {
     pub fn close(&self) {
         self.flush();
         lock(&self.writer).parts.iter_mut().for_each(|(files, _)| files.close(clock::wall().into()));
+        let mut file = self.tally_file();
+        file.reserve_bytes = 0;
+        file.save(&self.tally);
+    }
+
+    fn tally_file(&self) -> MutexGuard<'_, TallyFile> {
+        let mut file = lock(&self.tally_file);
+        file.is_in_use |= self.saves_counts.load(Ordering::Relaxed);
+        file
+    }
+
+    /// Returns the counts that this node offers, given the last stored serial of each node. Blocks.
+    pub fn offer_counts(&self, stored: &[u64]) -> Option<Offer> {
+        let (mut file, serial) =
+            (self.tally_file(), u64::from(clock::random()) << 32 | u64::from(clock::random()));
+        let are_new = lock(&self.tally).advance(stored, serial);
+        if are_new {
+            file.save(&self.tally);
+        }
+        lock(&self.tally).offer().filter(|_| !file.is_outdated)
     }
 
     /// Returns a part's files as they are now, and their keys. Blocks.

@@ -8,7 +8,7 @@
 //! | `feed` | the buffer between the mail log and the journal |
 //! | `journal` | the journal's thread, and reading beside it |
 //! | `files`, `frame` | retention, gaps and key changes; the bytes on disk |
-//! | `attribution`, `tally` | the owners of new records; counts of their mail |
+//! | `attribution`, `tally`, `tally_file` | the owners of new records; counts of their mail; those on disk |
 //! | `query`, `search`, `account` | queries; from mail events to a message's steps |
 //! | `scope`, `listing`, `refusal` | what a customer sees; a node's part of its list |
 //! | `statement` | a node's answer, as it is sent and signed |
@@ -41,6 +41,7 @@ pub mod statement;
 pub mod stories;
 pub mod story;
 pub mod tally;
+mod tally_file;
 pub mod uptime;
 pub mod verify;
 pub mod wording;

@@ -1,9 +1,11 @@
 //! Pure. One node's counts of customers' mail, until the primary's leader has replicated them.
 //!
 //! The node offers a part again and again, until the leader names its serial as stored. The leader
-//! stores the serial with the counts, so a part counts once whichever leader dies.
+//! stores the serial with the counts, so a part counts once whichever leader dies. All waiting
+//! counts are divided into parts at once, and saved before the first is offered. So that holds
+//! across a restart too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use holdfast_core::queue::quarantine::Class;
 use serde::{Deserialize, Serialize};
@@ -41,33 +43,81 @@ impl Offer {
 pub struct Tally {
     /// By customer and domain, with a slash between them.
     domains: BTreeMap<String, DomainTally>,
-    offer: Option<Offer>,
-    /// The last name that was offered. Domains take turns.
-    last: String,
+    /// The parts that are not known to be stored, oldest first.
+    offers: VecDeque<Offer>,
+    /// True if it has changed since it was saved.
+    pub(super) has_changed: bool,
     /// Holds the name that is looked up, so that counting allocates nothing.
     name: String,
 }
 
+/// The saved form: the offers with their serials, and the other domains. It has no address.
+type Saved<Name, Hours> = (Vec<(u64, Vec<(Name, Name, Hours)>)>, Vec<(Name, Hours)>);
+
 impl Tally {
-    /// Returns the offer, unless nothing waits. `stored` are the serials of stored offers.
-    pub fn offer(&mut self, stored: &[u64], new_serial: u64) -> Option<Offer> {
-        self.offer.take_if(|offer| stored.contains(&offer.serial));
-        if self.offer.is_none() && !self.domains.is_empty() {
-            let names =
-                self.domains.range(self.last.clone()..).chain(self.domains.range(..self.last.clone()));
-            let mut domains = Vec::new();
-            for name in Vec::from_iter(names.take(OFFERED_MAX).map(|(name, _)| name.clone())) {
-                let (customer, domain) = name.split_once('/').unwrap_or_default();
-                domains
-                    .extend(self.domains.remove(&name).map(|tally| (customer.into(), domain.into(), tally)));
-                self.last = name + "\0";
+    /// Forgets the offers that are stored, given the last stored serial of each node.
+    ///
+    /// If none is left, it makes new ones from `serial` on, and returns true. These must be saved before they are offered.
+    pub(super) fn advance(&mut self, stored: &[u64], serial: u64) -> bool {
+        let done = self.offers.iter().rposition(|it| stored.contains(&it.serial)).map_or(0, |at| at + 1);
+        self.offers.drain(..done);
+        let makes_new = self.offers.is_empty() && !self.domains.is_empty();
+        let all = if makes_new { std::mem::take(&mut self.domains) } else { BTreeMap::new() };
+        for (at, (name, tally)) in all.into_iter().enumerate() {
+            if at % OFFERED_MAX == 0 {
+                self.offers.push_back(Offer { serial: serial.wrapping_add(at as u64), domains: Vec::new() });
             }
-            self.offer = Some(Offer { serial: new_serial, domains });
+            let (customer, domain) = name.split_once('/').unwrap_or_default();
+            self.offers.back_mut().expect("one was begun").domains.push((
+                customer.into(),
+                domain.into(),
+                tally,
+            ));
         }
-        self.offer.clone()
+        self.has_changed |= done > 0 || makes_new;
+        makes_new
+    }
+
+    /// Returns the offer, unless nothing waits.
+    pub(super) fn offer(&self) -> Option<Offer> {
+        self.offers.front().cloned()
+    }
+
+    /// Returns what to save if it has changed: JSON, or `None` if it is empty.
+    pub(super) fn take_changes(&mut self) -> Option<Option<String>> {
+        if !std::mem::take(&mut self.has_changed) {
+            return None;
+        }
+        let offers = self.offers.iter().map(|offer| {
+            (
+                offer.serial,
+                offer.domains.iter().map(|(customer, domain, it)| (customer, domain, &it.hours)).collect(),
+            )
+        });
+        let saved: Saved<_, _> =
+            (offers.collect(), self.domains.iter().map(|(name, it)| (name, &it.hours)).collect());
+        let is_empty = self.offers.is_empty() && self.domains.is_empty();
+        Some(serde_json::to_string(&saved).ok().filter(|_| !is_empty))
+    }
+
+    /// Reads what was saved.
+    pub(super) fn restore(json: &str) -> Option<Tally> {
+        let (offers, domains): Saved<String, _> = serde_json::from_str(json).ok()?;
+        let tally = |hours| DomainTally { hours, ..DomainTally::default() };
+        let offers = offers.into_iter().map(|(serial, domains)| Offer {
+            serial,
+            domains: domains
+                .into_iter()
+                .map(|(customer, domain, hours)| (customer, domain, tally(hours)))
+                .collect(),
+        });
+        let domains = domains.into_iter().map(|(name, hours)| (name, tally(hours))).collect();
+        // It is saved again, because the key may have changed.
+        Some(Tally { domains, offers: offers.collect(), has_changed: true, name: String::new() })
     }
 
     fn of(&mut self, customer: &str, domain: &str) -> Option<&mut DomainTally> {
+        self.has_changed = true;
         self.name.clear();
         self.name.extend([customer, "/", domain]);
         if self.domains.len() < DOMAINS_MAX && !self.domains.contains_key(&self.name) {
@@ -145,18 +195,36 @@ impl Tally {
 mod tests {
     use super::*;
 
+    /// A leader loses answers and commits, and the node restarts from what it has saved last.
     #[test]
-    fn an_offer_stands_until_it_is_stored_and_domains_take_turns() {
-        let mut tally = Tally::default();
-        let count = |tally: &mut Tally, n: usize| {
-            tally.hour_of("c", &format!("{n:02}"), 0).unwrap().add(Measure::Sent, 1)
-        };
-        (0..OFFERED_MAX + 1).for_each(|n| count(&mut tally, n));
-        let first = tally.offer(&[], 1).unwrap();
-        count(&mut tally, 0);
-        assert_eq!(tally.offer(&[9], 2), Some(first));
-        let second = tally.offer(&[1], 3).unwrap();
-        assert_eq!(Vec::from_iter(second.domains.iter().map(|it| &*it.1)), ["25", "00"]);
-        assert_eq!(tally.offer(&[3], 4), None);
+    fn each_saved_count_is_stored_once_whenever_the_node_or_the_leader_dies() {
+        for seed in 0..200u32 {
+            let (mut tally, mut file, mut serials) = (Tally::default(), None, Vec::new());
+            let (mut saved, mut unsaved, mut stored) = (0, 0, 0);
+            for step in 0..400u32 {
+                let random =
+                    if step < 300 { crc32fast::hash(format!("{seed}/{step}").as_bytes()) } else { 7 };
+                let mut saves = random % 8 == 0;
+                match random % 8 {
+                    1 | 2 => {
+                        for domain in 0..random / 8 % 80 {
+                            tally.hour_of("c", &domain.to_string(), 0).unwrap().add(Measure::Sent, 1);
+                            unsaved += 1;
+                        }
+                    }
+                    3 => (tally, unsaved) = (file.as_deref().and_then(Tally::restore).unwrap_or_default(), 0),
+                    4.. => saves = tally.advance(&serials, u64::from(step) << 32),
+                    0 => {}
+                }
+                if saves && let Some(json) = tally.take_changes() {
+                    (file, saved, unsaved) = (json, saved + unsaved, 0);
+                }
+                if let Some(offer) = tally.offer().filter(|it| random % 8 > 5 && serials != [it.serial]) {
+                    stored += offer.domains.iter().map(|it| it.2.hours[&0].get(Measure::Sent)).sum::<u64>();
+                    serials = vec![offer.serial];
+                }
+            }
+            assert_eq!((stored, unsaved), (saved, 0), "seed {seed}");
+        }
     }
 }

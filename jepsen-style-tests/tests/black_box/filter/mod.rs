@@ -7,6 +7,7 @@ mod judging;
 mod learning;
 mod life_events;
 mod outages;
+mod packed_senders;
 mod parting;
 mod people;
 mod protection;

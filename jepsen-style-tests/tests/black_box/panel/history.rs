@@ -10,9 +10,7 @@ use super::log::send;
 use super::notices::{restart_with_clocks, set_clocks};
 
 fn history_bytes(panel: &Panel) -> u64 {
-    let status = panel.nodes.wait_healthy();
-    let history = status["capacity"].as_array().unwrap().iter().find(|it| it["name"] == "history_bytes");
-    history.and_then(|it| it["used"].as_u64()).unwrap()
+    panel.nodes.used("history_bytes").unwrap()
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use jepsen_style_tests::panel::filter::STRANGER;
 use jepsen_style_tests::panel::smarthost::Submitter;
-use jepsen_style_tests::panel::{Api, PATIENCE, Panel};
+use jepsen_style_tests::panel::{Api, PACKED_SENDERS_LEVEL, PATIENCE, Panel};
 use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{faketime, wait_for};
 use serde_json::{Value, json};
@@ -71,6 +71,23 @@ fn a_domain_that_is_set_up_opens_on_its_state_and_counts() {
         let text = browser.open(&format!("{}/{page}", acme.path)).text();
         assert!(text.contains("JST") && !text.contains("UTC"), "{text}");
     }
+}
+
+#[test]
+fn counts_that_wait_are_neither_lost_nor_doubled_when_all_nodes_stop() {
+    let mut panel = Panel::start();
+    let (acme, api) = (panel.relayed_customer("Acme", "acme.example", &["ann"]), panel.api().clone());
+    panel.nodes.wait_level(PACKED_SENDERS_LEVEL);
+    for round in 1..=3 {
+        // The first mail shows that the node counts, and the others come just after the leader has asked.
+        send(&panel, 1, "ann@acme.example").unwrap();
+        wait_figure(&api, &acme.domain_path, "/total/received", 4 * round - 3);
+        (1..=3).for_each(|node| drop(send(&panel, node, "ann@acme.example").unwrap()));
+        (1..=3).for_each(|id| _ = panel.nodes.stop(id));
+        (1..=3).for_each(|id| panel.nodes.start(id));
+        panel.nodes.wait_healthy();
+    }
+    wait_figure(&api, &acme.domain_path, "/total/received", 12);
 }
 
 #[test]

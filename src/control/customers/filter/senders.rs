@@ -3,6 +3,7 @@
 use holdfast_core::queue::named_setting::quoted;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::filter::packed_senders;
 use holdfast_relay::tenancy::filter::senders::{self, LIST_MAX, Match, Origin, SenderAction, SenderEntry};
 use holdfast_relay::tenancy::{Page, PageRequest, Permission, ServiceError, ServiceResult};
 
@@ -59,7 +60,11 @@ impl Caller {
         let scope = self.read(|view| self.scope(view, place, permission))?;
         self.look(scope.event("Looked at the senders of")).await?;
         let list = senders::list(&scope.holder, scope.mailbox.as_deref());
-        self.read(|view| view.page(&list, request, &|entry| request.matches(&entry.sender)))
+        let all = self.read(|view| packed_senders::all(view, &list))?.into_iter();
+        Page::of(
+            all.filter(|it| request.matches(&it.sender)).map(|it| (it.sender.clone(), it)).collect(),
+            request,
+        )
     }
 
     /// Adds senders to a list, or changes their entries.
@@ -102,7 +107,7 @@ impl Caller {
             scope.access.require_owner().and(require_level(tx))?;
             let list = senders::list(&scope.holder, scope.mailbox.as_deref());
             let entry = |sender: &String| {
-                let earlier = tx.peek(&list.key(sender))?.filter(|_| !drops_networks);
+                let earlier = packed_senders::get(tx, &list.key(sender))?.filter(|_| !drops_networks);
                 let by_user = self.principal.mailbox.is_some();
                 SenderEntry::new(sender, action, network.as_deref(), earlier, tx.now(), by_user)
             };
@@ -144,7 +149,10 @@ impl Caller {
                 match self.scope(tx, there, Permission::SendersChange) {
                     _ if !entry.blocks() => {}
                     Ok(scope) if addresses.iter().flatten().any(|it| senders::spelling(it) == *name) => {
-                        tx.delete(&senders::list(&scope.holder, there.mailbox).key(name));
+                        packed_senders::remove(
+                            tx,
+                            senders::list(&scope.holder, there.mailbox).key(name).as_str(),
+                        );
                         self.record(
                             tx,
                             ActivityKind::Change,
@@ -169,10 +177,10 @@ impl Caller {
         self.change(|tx| {
             let scope = self.scope(tx, place, Permission::SendersChange)?;
             let list = senders::list(&scope.holder, scope.mailbox.as_deref());
-            let found =
-                tx.get(&list.key(typed))?.or(tx.get(&list.key(&senders::parse(typed).unwrap_or_default()))?);
+            let get = |name: &str| packed_senders::get(tx, &list.key(name));
+            let found = get(typed)?.or(get(&senders::parse(typed).unwrap_or_default())?);
             let SenderEntry { sender, .. } = found.ok_or(ServiceError::NotFound)?;
-            tx.delete(&list.key(&sender));
+            packed_senders::remove(tx, list.key(&sender).as_str());
             Ok(((), scope.event(&format!("Removed {sender} from the senders of"))))
         })
         .await

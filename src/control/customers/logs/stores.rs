@@ -1,12 +1,10 @@
 //! The replicated side of the log stores: their records, their policy, and operators' orders.
 
-use std::collections::BTreeMap;
-
 use holdfast_core::queue::feature_level;
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::counts::DAY_S;
 use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::retention::{CLEAR_DAYS, Retention};
+use holdfast_relay::tenancy::retention::{self, CLEAR_DAYS, Retention};
 use holdfast_relay::tenancy::{
     CustomerId, Event, Realm, ServiceError, ServiceResult, Transaction, activity, archiving,
 };
@@ -90,17 +88,16 @@ impl Service {
             Ok(store.head)
         });
         let head = enter.await?.0;
-        self.read(|view| {
-            let mut customers = BTreeMap::from_iter(
-                view.all(&Customer::index(true))?.iter().map(|id| (id.to_string(), Retention::default())),
-            );
-            customers.extend(view.names(&Retention::all()).into_iter().zip(view.all(&Retention::all())?));
-            // Another datacenter may know of a legal hold.
-            if !self.operations.shared_settings().awaited(view.queue()).is_empty() {
-                customers.values_mut().for_each(|it| it.held_since = it.held_since.or(Some(view.now())));
-            }
-            Ok(Policy { now: clock::wall().into(), customers, head })
-        })
+        let (stored, is_awaiting, now) = self.view(|view| {
+            let awaited = self.operations.shared_settings().awaited(view.queue());
+            (retention::Stored::read(view), !awaited.is_empty(), view.now())
+        });
+        let mut customers = stored.decode()?;
+        // Another datacenter may know of a legal hold.
+        if is_awaiting {
+            customers.values_mut().for_each(|it| it.held_since = it.held_since.or(Some(now)));
+        }
+        Ok(Policy { now: clock::wall().into(), customers, head })
     }
 }
 

@@ -11,6 +11,7 @@ use holdfast_relay::filter::reading::Heading;
 use holdfast_relay::tenancy::activity::ActivityKind;
 use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
 use holdfast_relay::tenancy::filter::decision::{Decision, Request};
+use holdfast_relay::tenancy::filter::packed_senders;
 use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::filter::senders::{self, SenderAction, SenderEntry};
 use holdfast_relay::tenancy::filter::settings::RecoverRight;
@@ -260,7 +261,7 @@ impl Caller {
             (senders::spelling(author), client.map(|client| Network::around(client.address).cidr()));
         let place =
             network.as_ref().map(|it| format!(", for mail from the network {it}")).unwrap_or_default();
-        let earlier = tx.get(&senders::list(holder, Some(mailbox)).key(&sender))?;
+        let earlier = packed_senders::get(tx, &senders::list(holder, Some(mailbox)).key(&sender))?;
         let by_user = self.principal.mailbox.is_some();
         let entry = SenderEntry::new(&sender, action, network.as_deref(), earlier, tx.now(), by_user);
         match entry.and_then(|entry| senders::put(tx, holder, Some(mailbox), &[entry])) {

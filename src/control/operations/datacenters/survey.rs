@@ -97,6 +97,10 @@ impl Operations {
             status.clusters.push(line);
         }
         status.notes.extend(self.fleet_drift());
+        for bound in self.capacity() {
+            status.problems.extend(bound.problem());
+            status.notes.extend(bound.warning());
+        }
         status.judge();
         Ok(status)
     }

@@ -19,7 +19,7 @@ use holdfast_storage::codec;
 
 use super::change::{SettingsChange, is_local_record};
 use crate::queue::owners::OWNERS;
-use crate::queue::record_change::RecordWrite;
+use crate::queue::record_change::{RecordWrite, SENDERS};
 use crate::queue::service_state::{StateItem, StateItems};
 use crate::queue::settings::DomainSettings;
 use crate::queue::state::Queue;
@@ -153,11 +153,15 @@ impl SettingsCopy {
     /// Returns the changes that turn the settings `own_items` into these. Each fits into a log entry.
     pub fn changes_from(mut self, own_items: StateItems) -> Vec<SettingsChange> {
         let (mut own, mut changes) = (SettingsCopy::default(), Changes::default());
+        let mut senders = Vec::new();
         for item in own_items {
             match item {
                 StateItem::Record(record) => match self.records.get(&record.key) {
                     Some(wanted) if is_as_good(&record, wanted) => drop(self.records.remove(&record.key)),
                     Some(_) => {}
+                    None if record.key.starts_with(SENDERS) => {
+                        senders.push(RecordWrite { key: record.key, value: None, ttl_ms: None })
+                    }
                     None => changes.record(RecordWrite { key: record.key, value: None, ttl_ms: None }),
                 },
                 item => own.add(item),
@@ -171,7 +175,10 @@ impl SettingsCopy {
         );
         let owners =
             Vec::from_iter(routes.iter().map(|(name, _)| self.records.remove(&[OWNERS, name].concat())));
-        self.records.into_values().for_each(|write| changes.record(write));
+        senders.extend(self.records.extract_if(.., |key, _| key.starts_with(SENDERS)).map(|it| it.1));
+        // An entry overrules its packed list. In this order each is as it was or as it will be after any step.
+        senders.sort_by_key(|it| if it.key.ends_with('/') { 1 } else { 2 * u8::from(it.value.is_none()) });
+        self.records.into_values().chain(senders).for_each(|write| changes.record(write));
         for (name, pause) in self.pauses.iter().filter(|(name, pause)| own.pauses.get(*name) != Some(pause)) {
             changes.pause(name, Some(pause.clone()));
         }

@@ -139,7 +139,7 @@ impl Records {
             own.removed_bytes += old.map_or(0, |record| size(key, &record.value));
             own.added_bytes += write.value.as_ref().map_or(0, |value| size(key, value));
             own.creates |= old.is_none() && write.value.is_some();
-            own.deletes |= old.is_some() && write.value.is_none();
+            own.deletes |= old.is_some() && write.value.is_none() || write.removes_sender();
         }
         all
     }
@@ -161,6 +161,7 @@ impl Records {
             bytes = bytes - old + write.value.as_ref().map_or(0, |value| size(key, value));
             headroom = headroom.max(match (&write.value, write.ttl_ms) {
                 (None, _) if old > 0 => 2 * HEADROOM_BYTES,
+                _ if write.removes_sender() => 2 * HEADROOM_BYTES,
                 (Some(_), Some(_)) => HEADROOM_BYTES,
                 _ => 0,
             });

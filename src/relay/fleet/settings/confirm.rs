@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::digest::{SHA256, digest};
-use futures_util::future::{BoxFuture, select_ok};
+use futures_util::future::{BoxFuture, select_ok, try_join_all};
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::fleet::ClusterNumber;
 use holdfast_core::queue::record_change::RecordWrite;
@@ -168,6 +168,18 @@ impl SharedSettings {
             }
         };
         Box::pin(async move { tokio::time::timeout(timeout, confirmed).await.unwrap_or(false) })
+    }
+
+    /// True if every other cluster, lost ones included, follows this one and has all that it has applied.
+    pub fn are_everywhere(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let (head, others) = {
+                let queue = lock(&self.queue);
+                (queue.settings_journal().head(), queue.fleet().map(|it| it.keepers()).unwrap_or_default())
+            };
+            let Some(ask) = head.map(Ask::Confirm) else { return others.is_empty() };
+            try_join_all(others.into_iter().map(|it| self.ask(it, None, &ask))).await.is_ok()
+        })
     }
 
     /// Waits until this node has passed `position`, if there is one. Returns false after `timeout`.

@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_core::queue::DomainSettings;
-use holdfast_core::queue::record_change::RecordWrite;
+use holdfast_core::queue::record_change::{REMOVED, RecordWrite};
 use holdfast_core::queue::shared_settings::change::SettingsChange;
 use holdfast_core::queue::shared_settings::copy::{List, SettingsCopy};
 use holdfast_core::queue::shared_settings::position::{History, Position};
@@ -110,6 +110,10 @@ pub(super) fn merge(ours: &Branch, theirs: &Branch) -> (SettingsCopy, Vec<Record
     keys.sort_by_cached_key(|key| Kind::of(key) != Some(Kind::Owner));
     merged.records.extend(keys.into_iter().filter_map(|key| Some((key.into(), merge.record(key)?))));
     merging::rebuild_indexes(&mut merged.records);
+    for side in &merge.sides {
+        let has_changed = |key: &str| side.has_changed(Setting::Record(key));
+        merging::keep_removals_of_senders(&side.settings.records, &has_changed, &mut merged.records);
+    }
     merging::end_outdated_sessions([&a.records, &b.records], &mut merged.records);
     merged.routes.extend(names(&a.routes, &b.routes).filter_map(|it| Some((it.into(), merge.route(it)?))));
     merge.end_stray_aliases(&mut merged);
@@ -168,7 +172,8 @@ impl<'a> Merge<'a> {
             self.moved.insert(domain, 1 - loser);
         }
         if let Some(other) = other.filter(|_| Rule::of(key) != Rule::Bookkeeping) {
-            let texts = wording::records([&kept, &other].map(|it| it.as_ref()?.value.as_deref()));
+            let shown = [&kept, &other].map(|it| it.as_ref()?.value.as_deref().filter(|it| *it != REMOVED));
+            let texts = wording::records(shown);
             let records = vec![other.unwrap_or(RecordWrite { key: key.into(), value: None, ttl_ms: None })];
             let change = merging::stands_by_itself(key)
                 .then(|| SettingsChange { records, ..SettingsChange::default() });
@@ -213,6 +218,10 @@ impl<'a> Merge<'a> {
             _ if has_lifetime && !was_written && !was_deleted => (OURS, false),
             // The other side has dropped an old block, to which this one has added new entries.
             _ if was_written && Kind::of(key) == Some(Kind::ActivityBlock) => (holder, false),
+            // The other side has only packed the sender, or an earlier removal of it.
+            _ if was_written && self.both(|it| merging::is_packed(key, &it.records)).contains(&true) => {
+                (holder, false)
+            }
             Rule::Hold => (holder, true),
             Rule::Access if !was_written => (1 - holder, true),
             Rule::Access | Rule::Setting | Rule::Bookkeeping => {

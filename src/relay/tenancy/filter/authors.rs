@@ -93,7 +93,10 @@ fn segment_of(address: &str) -> String {
 fn without_author(view: &View<'_>, realm: &Realm, kind: Kind) -> Vec<String> {
     let (prefix, whole_domain) = (kind.key(&format!("{realm}/")), segment(None));
     let lacks_it = |(rest, value): &(&str, &[u8])| {
-        rest.split('/').nth(1) != Some(&whole_domain) && memchr::memmem::find(value, b"by_user\":").is_none()
+        let is_single = value.starts_with(b"{");
+        is_single
+            && rest.split('/').nth(1) != Some(&whole_domain)
+            && memchr::memmem::find(value, b"by_user\":").is_none()
     };
     view.scan(&prefix, None).filter(lacks_it).take(STEP).map(|(rest, _)| format!("{prefix}{rest}")).collect()
 }

@@ -4,7 +4,8 @@
 //! | --- | --- |
 //! | `place` | the keys of a domain's records, their quotas, and their removal |
 //! | `settings` | digests, users' rights and consent for a domain; a mailbox's exceptions |
-//! | `senders` | allowed and blocked senders |
+//! | `senders` | the lists of allowed and blocked senders, and what they match |
+//! | `sender_entry`, `packed_senders` | one entry; the compact form of a list |
 //! | `protected` | the names and partners whom strangers must not pose as |
 //! | `decision` | people's decisions and requests about quarantined mail |
 //! | `link` | the signed links in digests |
@@ -17,7 +18,9 @@ pub mod decision;
 pub mod digest;
 pub mod link;
 pub mod moving;
+pub mod packed_senders;
 pub mod place;
 pub mod protected;
+mod sender_entry;
 pub mod senders;
 pub mod settings;

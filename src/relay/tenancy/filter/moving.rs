@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_core::queue::quarantine::Holder;
 
 use super::digest::Cursor;
+use super::packed_senders::{self, Stored};
 use super::place::{self, segment};
 use super::senders::SenderEntry;
 use super::settings::{DomainFilter, Exceptions, MailboxWithExceptions};
@@ -66,18 +67,19 @@ fn find(
     view: &View<'_>,
     kinds: &[Kind],
     holders: &[Holder],
-    keep: &dyn Fn(Kind, &str, &[u8]) -> bool,
+    keep: &dyn Fn(Kind, &str, Stored<'_>) -> bool,
 ) -> Vec<Found> {
     let (mut found, mut bytes) = (Vec::new(), 0);
     for (&kind, holder) in kinds.iter().flat_map(|kind| holders.iter().map(move |it| (kind, it))) {
         let prefix = place::prefix::<()>(kind, holder);
-        for (rest, value) in view.scan(prefix.as_str(), None).filter(|(rest, value)| keep(kind, rest, value))
-        {
+        let all = packed_senders::scan(view, prefix.as_str()).map(|(rest, value)| (rest.concat(), value));
+        for (rest, value) in all.filter(|(rest, value)| keep(kind, rest, *value)) {
             if found.len() == STEP.0 || bytes > STEP.1 {
                 return found;
             }
+            let value = value.bytes().into_owned();
             bytes += value.len();
-            found.push(Found { kind, holder: holder.clone(), rest: rest.into(), value: value.into() });
+            found.push(Found { kind, holder: holder.clone(), rest, value });
         }
     }
     found
@@ -85,7 +87,8 @@ fn find(
 
 fn of_mailboxes<T>(view: &View<'_>, holder: &Holder, names: &Mailboxes<T>) -> Vec<Found> {
     let kinds = LifeEvent::NewHolder.kinds(|fate| fate == Fate::SetAside);
-    let keep = |_, rest: &str, _: &[u8]| names.0.contains_key(rest.split('/').next().unwrap_or_default());
+    let keep =
+        |_, rest: &str, _: Stored<'_>| names.0.contains_key(rest.split('/').next().unwrap_or_default());
     find(view, &kinds, &place::family(view, holder), &keep)
 }
 
@@ -97,7 +100,7 @@ fn former_prefix(holder: &Holder, segment: &str, at_ms: u64) -> String {
 pub fn set_aside_some(tx: &mut Transaction<'_>, holder: &Holder, names: &Mailboxes<()>, at_ms: u64) {
     let has_room = place::check_quota(tx, Kind::FormerHolder, holder, (STEP.0, RECORDS_MAX), "").is_ok();
     for found in of_mailboxes(tx, holder, names) {
-        tx.write(&found.key(), None, None);
+        packed_senders::remove(tx, &found.key());
         if has_room {
             let key = former_prefix(holder, found.segment(), at_ms) + &found.key();
             tx.write(&key, Some(found.value), Some(SET_ASIDE_MS));
@@ -111,7 +114,7 @@ pub fn bring_back_some(tx: &mut Transaction<'_>, holder: &Holder, name: &str, at
     let some = tx.scan(&prefix, None).take(STEP.0).map(|(key, value)| (key.to_owned(), value.to_vec()));
     for (key, value) in Vec::from_iter(some) {
         tx.write(&format!("{prefix}{key}"), None, None);
-        if tx.bytes(&key).is_none() {
+        if packed_senders::find(tx, &key).is_none() {
             tx.write(&key, Some(value), None);
         }
     }
@@ -138,7 +141,7 @@ fn joined(kind: Kind, present: Option<&[u8]>, coming: &[u8]) -> ServiceResult<Ve
 pub fn join_some(tx: &mut Transaction<'_>, holder: &Holder, names: &Mailboxes<String>) -> ServiceResult<()> {
     for found in of_mailboxes(tx, holder, names) {
         let main = &names.0[found.segment()];
-        tx.write(&found.key(), None, None);
+        packed_senders::remove(tx, &found.key());
         let value = match found.kind {
             Kind::Mailbox => {
                 encode_new(&MailboxWithExceptions { name: main.clone(), ..decode(&found.value)? })
@@ -148,7 +151,8 @@ pub fn join_some(tx: &mut Transaction<'_>, holder: &Holder, names: &Mailboxes<St
         };
         let rest = found.rest.replacen(found.segment(), &segment(Some(main)), 1);
         let new = Found { rest, value, ..found };
-        let value = joined(new.kind, tx.bytes(&new.key()), &new.value)?;
+        let present = packed_senders::find(tx, &new.key()).map(Stored::bytes);
+        let value = joined(new.kind, present.as_deref(), &new.value)?;
         tx.write(&new.key(), Some(value), None);
     }
     Ok(())
@@ -169,17 +173,19 @@ pub fn hand_down_some(
     holder: &Holder,
     names: &Mailboxes<Mailboxes<String>>,
 ) -> ServiceResult<()> {
-    let (records, family, mut writes) = (tx.queue().records(), place::family(tx, holder), Vec::new());
+    let (family, mut writes) = (place::family(tx, holder), Vec::new());
     for (kind, holder) in
         family.iter().flat_map(|it| [Kind::Mailbox, Kind::Sender, Kind::Digest].map(|kind| (kind, it)))
     {
         let (prefix, before) = (place::prefix::<()>(kind, holder), writes.len());
-        for (rest, value) in tx.scan(prefix.as_str(), None) {
+        for (rest, value) in packed_senders::scan(tx, prefix.as_str()) {
+            let rest = rest.concat();
             let main = rest.split('/').next().unwrap_or_default();
             let Some(further) = names.0.get(main).filter(|_| writes.len() < STEP.0) else { continue };
-            if kind == Kind::Sender && !decode::<SenderEntry>(value)?.blocks() {
+            if kind == Kind::Sender && !value.entry()?.blocks() {
                 continue;
             }
+            let value = &*value.bytes();
             for (segment, name) in &further.0 {
                 let key = format!("{}{segment}{}", prefix.as_str(), &rest[main.len()..]);
                 let copy = match kind {
@@ -189,9 +195,9 @@ pub fn hand_down_some(
                     Kind::Digest => encode_new(&Cursor { mailbox: Some(name.clone()), ..decode(value)? }),
                     _ => value.to_vec(),
                 };
-                let present = records.get(&key).map(|it| &it.value[..]);
-                let new = joined(kind, present, &copy)?;
-                writes.extend((present != Some(&new[..])).then_some((key, new)));
+                let present = packed_senders::peek(tx, &key).map(Stored::bytes);
+                let new = joined(kind, present.as_deref(), &copy)?;
+                writes.extend((present.as_deref() != Some(&new[..])).then_some((key, new)));
             }
         }
         // A refusal would leave the domain without a list.
@@ -210,10 +216,10 @@ pub fn copy_some(
     from: &Holder,
     to: &Holder,
 ) -> ServiceResult<()> {
-    let records = tx.queue().records();
-    let change = |kind: Kind, rest: &str, value: &[u8]| {
+    let change = |view: &View<'_>, kind: Kind, rest: &str, value: &[u8]| {
         let key = format!("{}{rest}", place::prefix::<()>(kind, to).as_str());
-        let present = records.get(&key).map(|it| &it.value[..]);
+        let present = packed_senders::peek(view, &key).map(Stored::bytes);
+        let present = present.as_deref();
         let new = match kind {
             // Only a customer gives its own consent.
             Kind::Filter if from.customer != to.customer => {
@@ -224,13 +230,18 @@ pub fn copy_some(
         new.map(|new| (present != Some(&new[..])).then_some((key, new)))
     };
     let kinds = event.kinds(|fate| fate == Fate::Copied);
-    let keep = |kind, rest: &str, value: &[u8]| !matches!(change(kind, rest, value), Ok(None));
+    let keep = |kind, rest: &str, value: Stored<'_>| {
+        let present = packed_senders::peek(tx, &format!("{}{rest}", place::prefix::<()>(kind, to).as_str()));
+        // Each step passes all senders that were copied before, so these are not decoded.
+        let is_copied = kind == Kind::Sender && present.is_some_and(|it| it == value || value.allows());
+        !is_copied && !matches!(change(tx, kind, rest, &value.bytes()), Ok(None))
+    };
     let found = find(tx, &kinds, std::slice::from_ref(from), &keep);
     if found.iter().any(|it| it.kind == Kind::Sender) {
         place::check_quota(tx, Kind::Sender, to, (found.len(), RECORDS_MAX), "allowed and blocked senders")?;
     }
     for Found { kind, rest, value, .. } in found {
-        change(kind, &rest, &value)?.into_iter().for_each(|(key, new)| tx.write(&key, Some(new), None));
+        change(tx, kind, &rest, &value)?.into_iter().for_each(|(key, new)| tx.write(&key, Some(new), None));
     }
     Ok(())
 }

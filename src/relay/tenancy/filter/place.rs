@@ -9,6 +9,7 @@ use holdfast_core::queue::tables::record_partitions::Partition;
 use holdfast_core::text::thousands;
 use serde::{Deserialize, Serialize};
 
+use super::packed_senders;
 use crate::tenancy::domain::{Domain, Owner};
 use crate::tenancy::error::{ServiceError, ServiceResult};
 use crate::tenancy::ids::CustomerId;
@@ -65,8 +66,8 @@ pub(super) fn check_quota(
     (more, max): (usize, usize),
     items: &str,
 ) -> ServiceResult<()> {
-    let fits =
-        more == 0 || view.scan(&kind.key(&format!("{}/", holder.customer)), None).count() + more <= max;
+    let prefix = kind.key(&format!("{}/", holder.customer));
+    let fits = more == 0 || packed_senders::scan(view, &prefix).count() + more <= max;
     let refusal =
         || format!("An organisation can have {} {items}. Remove some first.", thousands(max as u64));
     fits.then_some(()).ok_or_else(|| ServiceError::Refused(refusal()))
@@ -174,7 +175,13 @@ fn delete_some(tx: &mut Transaction<'_>, holder: &Holder) -> bool {
     let (records, kinds) = (tx.queue().records(), LifeEvent::DomainRemoved.kinds(Fate::deletes));
     let all = kinds.into_iter().flat_map(|kind| records.range(prefix::<()>(kind, holder).as_str(), None));
     let keys = Vec::from_iter(all.take(DELETIONS_MAX).map(|(key, _)| key));
-    keys.iter().for_each(|key| tx.write(key, None, None));
+    for key in &keys {
+        // A sender that is packed meanwhile would stay, so its record is read.
+        if Kind::of(key) == Some(Kind::Sender) {
+            tx.bytes(key);
+        }
+        tx.write(key, None, None);
+    }
     keys.len() == DELETIONS_MAX
 }
 

@@ -6,6 +6,7 @@ use holdfast_core::smtp::address::Mailbox;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::packed_senders;
 use super::place::{self, segment};
 use super::senders;
 use crate::tenancy::error::{ServiceError, ServiceResult};
@@ -48,9 +49,8 @@ impl Stored {
     pub fn read(view: &View<'_>, holder: &Holder) -> Stored {
         let main = place::followed(view, holder);
         let list = senders::list(&main, None);
-        let allowed = view.scan(list.as_str(), None).filter(|(name, entry)| {
-            !name.contains('@') && memchr::memmem::find(entry, b"\"action\":\"allow\"").is_some()
-        });
+        let all = packed_senders::scan(view, list.as_str()).map(|([_, name], entry)| (name, entry));
+        let allowed = all.filter(|(name, entry)| !name.contains('@') && entry.allows());
         let domains = allowed.map(|it| it.0).filter(|it| senders::narrow_network(it).is_none());
         Stored(view.bytes(Protected::key(&main).as_str()).map(Vec::from), domains.map(String::from).collect())
     }

@@ -1,6 +1,6 @@
 //! Pure. Allowed and blocked senders, of a domain or of one mailbox.
 //!
-//! Each entry is a record whose key names the sender, so only matching entries are decoded.
+//! Only the entries whose sender matches are decoded.
 //!
 //! | an entry that names | blocks | allows, unless another blocks |
 //! | --- | --- | --- |
@@ -18,10 +18,10 @@ use holdfast_authentication::author::is_within;
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::{Mailbox, is_host_name};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
+use super::packed_senders;
 use super::place::{self, segment};
+pub use super::sender_entry::{SenderAction, SenderEntry};
 use super::settings::UserRights;
 use crate::config::network::Network;
 use crate::tenancy::addresses;
@@ -29,7 +29,6 @@ use crate::tenancy::error::{ServiceError, ServiceResult};
 use crate::tenancy::kind::Kind;
 use crate::tenancy::pasted;
 use crate::tenancy::record::Prefix;
-use crate::tenancy::timestamp::Timestamp;
 use crate::tenancy::transaction::Transaction;
 use crate::tenancy::view::View;
 
@@ -37,41 +36,8 @@ use crate::tenancy::view::View;
 pub const LIST_MAX: usize = 500;
 /// Most entries of all lists of one customer.
 const CUSTOMER_MAX: usize = 20_000;
-/// Most networks of one entry.
-const NETWORKS_MAX: usize = 20;
 /// Most labels of a listed domain.
 const LABELS_MAX: usize = 8;
-
-/// What an entry does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum SenderAction {
-    /// Delivers its mail whatever the score, unless that has a virus.
-    #[serde(alias = "allowed")]
-    Allow,
-    /// Refuses its mail.
-    #[serde(alias = "blocked")]
-    Block,
-}
-
-/// An allowed or blocked sender.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct SenderEntry {
-    /// An address, in which `*` stands for any text before the @; a domain with its subdomains; or a network.
-    pub sender: String,
-    /// What it does.
-    pub action: SenderAction,
-    /// The network from which an allowed sender needs neither SPF nor DKIM.
-    pub network: Option<String>,
-    /// The networks that were named before `network`, and count like it.
-    #[serde(default)]
-    pub further_networks: Vec<String>,
-    /// The time of its last change.
-    pub changed_at: Timestamp,
-    /// True if the mailbox's user made it. It then counts only while the user has that right.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub by_user: Option<bool>,
-}
 
 /// Returns the list of a mailbox, or of the whole domain.
 pub fn list(holder: &Holder, mailbox: Option<&str>) -> Prefix<SenderEntry> {
@@ -131,13 +97,13 @@ pub fn put(
     let (list, entries) =
         (list(holder, mailbox), BTreeMap::from_iter(entries.iter().map(|it| (&it.sender, it))));
     tx.guard(&list);
-    let present = tx.names(&list);
-    let more = entries.keys().filter(|sender| present.binary_search(sender).is_err()).count();
+    let present = packed_senders::names(tx, &list);
+    let more = entries.keys().filter(|sender| present.binary_search(&sender.as_str()).is_err()).count();
     if present.len() + more > LIST_MAX {
         return Err(ServiceError::Refused(format!("A list can have {LIST_MAX} senders. Remove some first.")));
     }
     place::check_addition(tx, Kind::Sender, holder, (more, CUSTOMER_MAX), "allowed and blocked senders")?;
-    entries.into_iter().try_for_each(|(sender, entry)| tx.put(&list.key(sender), entry))
+    entries.into_iter().try_for_each(|(sender, entry)| packed_senders::put(tx, &list.key(sender), entry))
 }
 
 /// The sender of a message, as the lists see it.
@@ -203,21 +169,21 @@ pub fn matches(
     let (main, mut found) = (Some(place::followed(view, holder)).filter(|main| main != holder), Vec::new());
     for (holder, is_of_mailbox) in main.iter().chain([holder]).flat_map(|it| [(it, false), (it, true)]) {
         let list = list(holder, is_of_mailbox.then_some(mailbox));
-        for name in view.names(&list) {
-            let is_covered = |address: &String| covers(&name, address);
+        for name in packed_senders::names(view, &list) {
+            let is_covered = |address: &String| covers(name, address);
             let (is_author, is_sender) =
                 (author.iter().any(is_covered), sender.iter().chain(&of_list).any(is_covered));
-            if !(is_author || is_sender || named.iter().any(is_covered) || has_client(&name)) {
+            if !(is_author || is_sender || named.iter().any(is_covered) || has_client(name)) {
                 continue;
             }
-            let Some(entry) = view.get(&list.key(&name))? else { continue };
+            let Some(entry) = packed_senders::get(view, &list.key(name))? else { continue };
             if entry.by_user == Some(true) && !UserRights::of(view, here, false, mailbox)?.senders {
                 continue;
             }
             // A user cannot tell a forger's network from that of the real sender.
             let trusts_networks = !(origin.is_forged && entry.by_user == Some(true));
             let is_near = trusts_networks && entry.networks().any(|network| has_client(network));
-            let allows = has_client(&name)
+            let allows = has_client(name)
                 || is_author && (origin.is_authenticated || is_near)
                 || is_sender && (origin.is_list || name.contains('@')) && (origin.passes_spf || is_near);
             if entry.blocks() || allows && !(origin.is_impostor && entry.by_user == Some(true)) {
@@ -226,47 +192,6 @@ pub fn matches(
         }
     }
     Ok(found)
-}
-
-impl SenderEntry {
-    /// Makes an entry. An allowance keeps the networks of the `earlier` one, but an administrator's keeps no user's.
-    pub fn new(
-        sender: &str,
-        action: SenderAction,
-        network: Option<&str>,
-        earlier: Option<SenderEntry>,
-        changed_at: Timestamp,
-        by_user: bool,
-    ) -> ServiceResult<SenderEntry> {
-        let earlier = earlier.filter(|it| by_user || it.by_user != Some(true));
-        let kept = earlier.iter().filter(|_| action == SenderAction::Allow).flat_map(SenderEntry::networks);
-        let mut all = Vec::from_iter(
-            kept.map(String::as_str).filter(|it| Some(*it) != network).chain(network).map(String::from),
-        );
-        if all.len() > NETWORKS_MAX {
-            return Err(ServiceError::Refused(format!(
-                "A sender can have {NETWORKS_MAX} networks. Remove {sender}, and allow it again."
-            )));
-        }
-        Ok(SenderEntry {
-            sender: sender.into(),
-            action,
-            network: all.pop(),
-            further_networks: all,
-            changed_at,
-            by_user: Some(by_user),
-        })
-    }
-
-    /// True if it blocks.
-    pub fn blocks(&self) -> bool {
-        self.action == SenderAction::Block
-    }
-
-    /// Lists its networks, oldest first. An older version ends them all by clearing `network`.
-    pub fn networks(&self) -> impl Iterator<Item = &String> {
-        self.network.iter().flat_map(|last| self.further_networks.iter().chain([last]))
-    }
 }
 
 /// The allowance with which the filter would take a message that it has refused.

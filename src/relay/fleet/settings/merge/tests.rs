@@ -506,6 +506,44 @@ fn a_new_name_does_not_forget_which_domain_was_proven_first() {
 }
 
 #[test]
+fn a_change_of_a_sender_outlives_its_packing_on_the_other_side() {
+    const LIST: &str = "sender/c/a.example/-/";
+    let write = |name: &str, value: Option<&[u8]>| {
+        let write = RecordWrite { key: format!("{LIST}{name}"), value: value.map(Vec::from), ttl_ms: None };
+        SettingsChange { records: vec![write], ..SettingsChange::default() }
+    };
+    for is_packer_primary in [true, false] {
+        let [mut la, mut lv, _] = fleet();
+        ["changed", "kept", "removed"].iter().for_each(|name| la.change(write(name, Some(b"{}"))));
+        la.meet(&mut lv);
+        lv.force();
+        let [packer, other] = if is_packer_primary { [&mut lv, &mut la] } else { [&mut la, &mut lv] };
+        packer.change(write("", Some(b"\x04\nchanged\tb\ta\t1\nkept\tb\ta\t1\nremoved\ta\ta\t1")));
+        ["changed", "kept", "removed"].iter().for_each(|name| packer.change(write(name, None)));
+        other.change(write("changed", Some(b"{\"new\":1}")));
+        other.change(write("removed", None));
+        [(packer, REMOVED), (other, b"{}")]
+            .into_iter()
+            .for_each(|(side, it)| side.change(write("both", Some(it))));
+        assert_eq!(lv.meet(&mut la).len(), 1);
+        let value = |name| lv.queue.records().get(&format!("{LIST}{name}")).map(|it| &it.value[..]);
+        let expected = [Some(&b"{\"new\":1}"[..]), None, Some(REMOVED), Some(REMOVED)];
+        assert_eq!(["changed", "kept", "removed", "both"].map(value), expected);
+    }
+}
+
+#[test]
+fn a_list_of_senders_is_written_after_its_new_entries_and_before_the_old_ones_go() {
+    let ([mut la, mut lv, _], key) = (fleet(), |name| format!("sender/c/a.example/-/{name}"));
+    la.change(record(&key("a-packed"), Some(json!(1))));
+    lv.force();
+    ["", "b-new"].into_iter().for_each(|name| lv.change(record(&key(name), Some(json!(1)))));
+    let changes = lv.branch().settings.changes_from(la.queue.shared_settings());
+    let keys = Vec::from_iter(changes.into_iter().flat_map(|it| it.records).map(|it| it.key));
+    assert_eq!(keys, ["b-new", "", "a-packed"].map(key));
+}
+
+#[test]
 fn a_block_of_the_activity_that_one_side_has_added_to_outlives_its_deletion() {
     let ([mut la, mut lv, _], key) = (fleet(), "activity-block/c/login/1");
     la.change(record(key, Some(json!("old"))));
