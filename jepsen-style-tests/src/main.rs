@@ -55,7 +55,7 @@ enum Command {
     Log(bench::log::Options),
     /// Fill a quarantine, and measure what its size costs
     Quarantine(bench::quarantine::Options),
-    /// Add customers step by step, and measure at each step what their number costs
+    /// Fill clusters with more and more customers, and measure what their number and their history cost
     Tenants(bench::tenants::Options),
     /// Fill a queue step by step, and measure at each step what its length costs
     Scale(bench::scale::Options),

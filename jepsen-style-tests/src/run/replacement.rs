@@ -54,10 +54,15 @@ pub(crate) fn lose_disk(data: &Path) -> std::io::Result<()> {
 
 /// Takes the dead node of a machine out, and brings a new one in. Says why if that takes too long.
 pub(crate) fn replace(nodes: &mut Nodes, machine: u64) -> Result<(), String> {
+    replace_within(nodes, machine, PATIENCE)
+}
+
+/// The same, for a cluster whose state takes longer to copy.
+pub(crate) fn replace_within(nodes: &mut Nodes, machine: u64, patience: Duration) -> Result<(), String> {
     let old = id_on(nodes, machine).ok_or("its file names no id")?;
     let operator = (1..=MACHINES).find(|other| *other != machine && nodes.is_running(*other));
     let operator = nodes.config(operator.ok_or("nobody else runs")?);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + patience;
     let mut new = None;
     let mut said = "nobody tells who is a member".to_string();
     while Instant::now() < deadline {

@@ -1,20 +1,25 @@
-//! Adds customers step by step, and measures at each step what their number costs.
+//! Fills a new cluster for each number of customers, and measures what that number and their history cost.
 
+mod history;
 mod population;
 
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime};
 
 use serde_json::Value;
 
-use self::population::{Customer, Directories, SYNCED, grow};
+use self::population::{Customer, Directories, SYNCED, add_customers, fill_quarantine};
 use super::load::Load;
 use super::meter::{cpu_seconds, figure, hardware, median, peak_mib, wait_idle};
 use super::turns::with_default_storage;
 use crate::checkers::history::Outcome;
+use crate::fleet::{Fleet, Setup};
 use crate::panel::{PATIENCE, Panel};
 use crate::peers::tls_server::with_port;
+use crate::run::nodes::Nodes;
+use crate::run::replacement::{lose_disk, replace_within};
 use crate::run::sender::{Client, message};
-use crate::tools::{free_port, wait_for};
+use crate::tools::{faketime, free_port, wait_for};
 
 /// The time over which an idle leader is watched.
 const IDLE: Duration = Duration::from_secs(10);
@@ -22,6 +27,10 @@ const IDLE: Duration = Duration::from_secs(10);
 const SILENT_MAX: usize = 8;
 /// The time in which their runs surely begin.
 const HEAD_START: Duration = Duration::from_secs(2);
+/// The hours by which the quarantined mail is older, so that it came before the hour of its digests.
+const MAIL_AGE_H: i64 = 6;
+/// Longest wait for work that grows with the customers.
+const LONG: Duration = Duration::from_secs(3600);
 
 /// The options of `tenants`.
 #[derive(clap::Args)]
@@ -33,6 +42,9 @@ pub struct Options {
     /// Messages of 4 KiB in each of three turns of relaying
     #[arg(long, default_value_t = 10_000)]
     messages: u64,
+    /// The days of activity and counts that each customer has
+    #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u64).range(40..=400))]
+    days: u64,
 }
 
 /// The rows of one step.
@@ -48,17 +60,14 @@ fn pids(panel: &Panel) -> Vec<u32> {
     (1..=3).filter_map(|id| panel.nodes.pid(id)).collect()
 }
 
-fn size(panel: &Panel, customers: &[Customer]) -> Figures {
+fn size(panel: &Panel) -> Figures {
     let status = panel.nodes.wait_healthy();
-    let used = |name: &str| {
-        let mut bounds = status["capacity"].as_array().into_iter().flatten();
-        bounds.find(|it| it["name"] == name).and_then(|it| it["used"].as_f64()).unwrap_or(f64::NAN)
-    };
+    let used = |name| panel.nodes.used(name).map_or(f64::NAN, |it| it as f64);
     vec![
-        ("Customers", customers.len() as f64),
         ("Addresses", used("addresses")),
         ("Quarantined", status["nodes"][0]["filter"]["quarantined"].as_f64().unwrap_or(f64::NAN)),
         ("Panel records, MiB", used("panel_records_bytes") / f64::from(1 << 20)),
+        ("History, MiB", used("history_bytes") / f64::from(1 << 20)),
     ]
 }
 
@@ -80,10 +89,12 @@ fn pages(panel: &Panel, customers: &[Customer]) -> Figures {
     let open = |path: &String| seconds(|| drop(browser.open(path).assert_ok()));
     let search = format!("/customers?q={}", last.domain());
     let is_found = browser.open(&search).body.contains(&last.path);
+    browser.open(&format!("{}/activity?q=recovered", last.path)).assert_text(history::ENTRY_TEXT);
     let pages = [
         ("Largest customer's page, ms", largest.path.clone()),
         ("Its mailboxes, ms", format!("{}/mailboxes", largest.domain_path())),
         ("Its quarantine, ms", format!("{}/quarantine", largest.path)),
+        ("Its activity, ms", format!("{}/activity", largest.path)),
         ("Staff's list, ms", "/customers".into()),
         ("The month's usage, ms", "/usage".into()),
         ("Staff's search, ms", search),
@@ -113,17 +124,53 @@ fn directories(panel: &Panel, customers: &[Customer]) -> Figures {
     vec![("A directory's sync, s", alone), ("The same beside up to eight silent ones, s", beside)]
 }
 
-/// Orders the digests of a customer who has had none, because a digest lists only new mail.
-fn digests(panel: &Panel, newcomer: &Customer) -> Figures {
-    let order = format!("{}/filter/digests", newcomer.domain_path());
+fn restart(nodes: &mut Nodes) {
+    nodes.kill_all();
+    (1..=3).for_each(|id| nodes.start(id));
+    wait_for("the start", LONG, || nodes.status().is_some_and(|it| it["stale"] == false));
+    nodes.wait_healthy();
+}
+
+/// Adds the history to a backup, and restores that onto empty disks.
+fn restore_older(panel: &mut Panel, customers: &[Customer], days: u64) -> Result<Figures, String> {
+    let file = panel.nodes.dir().join("older.backup").display().to_string();
+    assert!(panel.nodes.insist(&["backup", &file]).status.success());
+    history::add(file.as_ref(), customers, days).map_err(|why| format!("{file}: {why}"))?;
+    let level = panel.nodes.wait_healthy()["feature_level"].as_u64().unwrap_or_default();
+    panel.nodes.kill_all();
+    (1..=3).try_for_each(|id| lose_disk(&panel.nodes.data(id))).map_err(|why| why.to_string())?;
+    restart(&mut panel.nodes);
+    panel.nodes.wait_level(level);
+    let began = Instant::now();
+    let restored = panel.nodes.insist(&["restore", &file, "--yes"]);
+    if !restored.status.success() {
+        return Err(String::from_utf8_lossy(&restored.stderr).into());
+    }
+    Ok(vec![("Restore, s", began.elapsed().as_secs_f64()), ("Its peak memory, MiB", peak_mib(&pids(panel)))])
+}
+
+/// Fills the quarantine under an earlier clock. With the right one, all digests but the first customer's are due.
+fn digests(panel: &mut Panel, customers: &[Customer], faketime: &Path) -> Result<Figures, String> {
+    panel.nodes.with_clocks(faketime.into());
+    (1..=3).for_each(|id| panel.nodes.set_clock(id, -MAIL_AGE_H));
+    restart(&mut panel.nodes);
+    fill_quarantine(panel, customers)?;
+    wait_idle(&pids(panel));
+    panel.nodes.without_clocks();
     panel.server.drain();
+    restart(&mut panel.nodes);
+    let (began, order) = (Instant::now(), format!("{}/filter/digests", customers[0].domain_path()));
+    wait_for("the first digest", LONG, || panel.server.count() > 0);
     let answer = seconds(|| drop(panel.api().post(&order, Value::Null).assert_ok()));
-    let all = newcomer.people().div_ceil(2) as usize;
-    let arrival = seconds(|| wait_for("the digests", 10 * PATIENCE, || panel.server.count() >= all));
-    vec![
-        ("Answer to *Send digests now*, ms", 1000.0 * answer),
-        ("Digests a second", all as f64 / (answer + arrival)),
-    ]
+    let (all, mut count) = (customers.iter().map(|it| it.people().div_ceil(2)).sum::<u64>(), 0);
+    wait_for("the digests", LONG, || {
+        count += panel.server.drain().len() as u64;
+        count >= all
+    });
+    Ok(vec![
+        ("A digest for each quarantined message, s", began.elapsed().as_secs_f64()),
+        ("Answer to *Send digests now* meanwhile, ms", 1000.0 * answer),
+    ])
 }
 
 fn seconds_to_250(address: &str) -> f64 {
@@ -155,11 +202,36 @@ fn upkeep(panel: &mut Panel) -> Figures {
     ]
 }
 
-/// Runs the steps, and prints the table. A step that the cluster refuses is measured as far as it came.
-///
-/// # Errors
-/// That refusal, or a load that did not get through.
-pub fn run(options: &Options) -> Result<(), String> {
+/// Replaces a node, and then adds a second datacenter.
+fn growth(mut nodes: Nodes) -> Result<Figures, String> {
+    nodes.wait_healthy();
+    nodes.kill(3);
+    lose_disk(&nodes.data(3)).map_err(|why| why.to_string())?;
+    let began = Instant::now();
+    replace_within(&mut nodes, 3, LONG)?;
+    let (node, node_mib) =
+        (began.elapsed().as_secs_f64(), peak_mib(&Vec::from_iter((1..=3).filter_map(|id| nodes.pid(id)))));
+    let setup =
+        Setup::new(&["old", "new"]).without_relays().with_edit(|_, id, text| with_default_storage(id, text));
+    let fleet = Fleet::around(nodes, setup);
+    fleet.run("old", "fleet init old");
+    let added = seconds(|| {
+        // The new cluster has no panel, and so its node files differ.
+        fleet.run("old", "fleet add new --force");
+        wait_for("the settings", LONG, || fleet.status("new", "new")["settings"] == "current");
+    });
+    let pids =
+        Vec::from_iter(["old", "new"].iter().flat_map(|it| (1..=3).filter_map(|id| fleet.nodes(it).pid(id))));
+    Ok(vec![
+        ("A new node, s", node),
+        ("Peak memory with it, MiB", node_mib),
+        ("`fleet add`, s", added),
+        ("Peak memory with that, MiB", peak_mib(&pids)),
+    ])
+}
+
+/// Measures a new cluster with `count` customers.
+fn step(count: u64, options: &Options, faketime: &Path) -> Result<Figures, String> {
     let (servers, sink) = (Directories::start(), format!("127.0.0.1:{}", free_port()));
     let mut panel = Panel::start_with_every_feature(&|id, text| {
         let text = servers.ports().iter().fold(text, |text, port| with_port(&text, *port));
@@ -168,27 +240,38 @@ pub fn run(options: &Options) -> Result<(), String> {
     panel.dns.set_ttl(3600);
     panel.nodes.route("bench.test", &sink);
     panel.nodes.route("test.example", panel.server.address());
-    let (mut customers, mut columns, mut result) = (Vec::new(), Vec::new(), Ok(()));
-    for (from, to) in [0].iter().chain(&options.steps).zip(&options.steps) {
-        let filling = seconds(|| result = grow(&panel, &servers, *from..*to, &mut customers));
-        eprintln!("{} customers after {filling:.0} s", customers.len());
-        let Some(newcomer) = customers.iter().find(|it| it.number >= *from) else { break };
-        wait_idle(&pids(&panel));
-        let column = [
-            size(&panel, &customers),
-            relaying(&panel, &sink, options.messages)?,
-            pages(&panel, &customers),
-            directories(&panel, &customers),
-            digests(&panel, newcomer),
-            upkeep(&mut panel),
-        ];
-        eprintln!("{:.2?}", column.concat());
-        columns.push(column.concat());
-        panel.nodes.wait_healthy();
-        if result.is_err() {
-            break;
-        }
-    }
+    let (began, mut figures) = (Instant::now(), Figures::new());
+    let mut note = |more: Figures| {
+        eprintln!("after {:.0?}: {more:.2?}", began.elapsed());
+        figures.extend(more);
+    };
+    let hour = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / 3600 % 24;
+    let customers = add_customers(&panel, &servers, count, hour)?;
+    note(vec![("Customers", count as f64)]);
+    note(restore_older(&mut panel, &customers, options.days)?);
+    note(digests(&mut panel, &customers, faketime)?);
+    panel.superuser().log_in(&panel.superuser().browser).assert_ok();
+    wait_idle(&pids(&panel));
+    note(size(&panel));
+    note(relaying(&panel, &sink, options.messages)?);
+    note(pages(&panel, &customers));
+    note(directories(&panel, &customers));
+    note(upkeep(&mut panel));
+    note(growth(panel.nodes)?);
+    Ok(figures)
+}
+
+/// Runs the steps, and prints the table of those that have ended.
+///
+/// # Errors
+/// A refusal by the cluster, or a load that did not get through.
+pub fn run(options: &Options) -> Result<(), String> {
+    let faketime = faketime().ok_or("it needs libfaketime; install it with `apt install libfaketime`")?;
+    let mut columns = Vec::new();
+    let result = options
+        .steps
+        .iter()
+        .try_for_each(|count| step(*count, options, &faketime).map(|it| columns.push(it)));
     for (row, (title, _)) in columns.first().into_iter().flatten().enumerate() {
         println!("| {title} | {} |", Vec::from_iter(columns.iter().map(|it| figure(it[row].1))).join(" | "));
         if row == 0 {
@@ -196,5 +279,5 @@ pub fn run(options: &Options) -> Result<(), String> {
         }
     }
     println!("\nOn {}.", hardware());
-    result.map_err(|why| format!("the cluster took no more: {why}"))
+    result
 }

@@ -2,8 +2,8 @@
 //!
 //! A customer's number decides all about it, and each hundred are alike.
 
+use std::collections::BTreeMap;
 use std::net::TcpListener;
-use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -84,7 +84,9 @@ fn assign(panel: &Panel, api: &Api, path: &str) -> Result<(), String> {
 }
 
 /// Adds its people, a blocked sender for every fifth, and four of their own for every twentieth.
-fn add_people(api: &Api, customer: &Customer) -> Result<(), String> {
+///
+/// Its digests go at `hour`, but for those of the first customer.
+fn add_people(api: &Api, customer: &Customer, hour: u64) -> Result<(), String> {
     let (domain, path) = (customer.domain(), customer.domain_path());
     let row = |n: u64| {
         let aliases = Vec::from_iter((0..ALIASES).map(|alias| format!("p{n}.{alias}@{domain}")));
@@ -93,7 +95,8 @@ fn add_people(api: &Api, customer: &Customer) -> Result<(), String> {
     let file = format!("Email,Aliases\n{}", String::from_iter((0..customer.people()).map(row)));
     let upload = Request::new("PUT", &format!("{path}/mailboxes?force=true")).header("If-Match", "*");
     succeeded(api.send(upload.body("text/csv", file.as_bytes())))?;
-    succeeded(api.patch(&format!("{path}/filter"), json!({ "on": true, "digest_hours": [] })))?;
+    let hours = Vec::from_iter((customer.number > 0).then_some(hour));
+    succeeded(api.patch(&format!("{path}/filter"), json!({ "on": true, "digest_hours": hours })))?;
     for n in (0..customer.people()).step_by(5) {
         let block = json!({ "sender": format!("offers{n}.example"), "action": "block" });
         for list in [path.clone(), format!("{path}/mailboxes/p{}", n / 20 * 20)] {
@@ -116,7 +119,13 @@ fn add_directory(panel: &Panel, api: &Api, customer: &Customer, all: &Directorie
     Ok(format!("{list}/{}", succeeded(api.post(&list, settings))?.string("/id")))
 }
 
-fn add_customer(panel: &Panel, api: &Api, number: u64, all: &Directories) -> Result<Customer, String> {
+fn add_customer(
+    panel: &Panel,
+    api: &Api,
+    number: u64,
+    all: &Directories,
+    hour: u64,
+) -> Result<Customer, String> {
     let body = json!({
         "name": format!("Clinic {number:05}"),
         "domain": format!("c{number}.example"),
@@ -125,48 +134,59 @@ fn add_customer(panel: &Panel, api: &Api, number: u64, all: &Directories) -> Res
     let path = format!("/customers/{}", succeeded(api.post("/customers", body))?.string("/id"));
     let mut customer = Customer { number, path, directory: None };
     assign(panel, api, &customer.domain_path())?;
-    add_people(api, &customer)?;
+    add_people(api, &customer, hour)?;
     if number % 10 == 9 {
         customer.directory = Some(add_directory(panel, api, &customer, all)?);
-    }
-    // This read lets node 1 catch up, so that it knows the mailboxes.
-    succeeded(api.get(&customer.path))?;
-    let mut client = panel.stranger(1);
-    for to in (0..customer.people()).step_by(2).map(|n| format!("p{n}@{}", customer.domain())) {
-        client.send(STRANGER, &to, &letter(&to, "An offer", SUSPICIOUS))?;
     }
     Ok(customer)
 }
 
-/// Adds the customers of these numbers to `customers`, in order.
+/// Does `work` for the numbers below `count`, and returns the results in order.
 ///
 /// # Errors
-/// The first refusal, after which no further customer is begun.
-pub(super) fn grow(
+/// The first refusal, after which no further number is begun.
+fn for_all<T: Send>(
     panel: &Panel,
-    directories: &Directories,
-    numbers: Range<u64>,
-    customers: &mut Vec<Customer>,
-) -> Result<(), String> {
-    let (next, added, refusal) = (AtomicU64::new(numbers.start), Mutex::new(Vec::new()), Mutex::new(None));
-    let work = |api: Api| {
-        while lock(&refusal).is_none() {
-            let number = next.fetch_add(1, Ordering::Relaxed);
-            if number >= numbers.end {
-                break;
-            }
-            match add_customer(panel, &api, number, directories) {
-                Ok(customer) => lock(&added).push(customer),
+    count: u64,
+    work: impl Fn(&Api, u64) -> Result<T, String> + Sync,
+) -> Result<Vec<T>, String> {
+    let (next, done, refusal) = (AtomicU64::new(0), Mutex::new(BTreeMap::new()), Mutex::new(None));
+    let worker = |api: Api| {
+        while lock(&refusal).is_none()
+            && let number = next.fetch_add(1, Ordering::Relaxed)
+            && number < count
+        {
+            match work(&api, number) {
+                Ok(result) => drop(lock(&done).insert(number, result)),
                 Err(why) => _ = lock(&refusal).get_or_insert(format!("customer {number}: {why}")),
             }
         }
     };
     std::thread::scope(|scope| {
         for api in (1..=WORKERS).map(|n| panel.api().from(&format!("127.0.9.{n}"))) {
-            scope.spawn(|| work(api));
+            scope.spawn(|| worker(api));
         }
     });
-    customers.append(&mut lock(&added));
-    customers.sort_by_key(|it| it.number);
-    lock(&refusal).take().map_or(Ok(()), Err)
+    let all = std::mem::take(&mut *lock(&done)).into_values().collect();
+    lock(&refusal).take().map_or(Ok(all), Err)
+}
+
+/// Adds `count` customers, whose digests go at `hour`.
+pub(super) fn add_customers(
+    panel: &Panel,
+    all: &Directories,
+    count: u64,
+    hour: u64,
+) -> Result<Vec<Customer>, String> {
+    for_all(panel, count, |api, number| add_customer(panel, api, number, all, hour))
+}
+
+/// Has a message quarantined for every second person.
+pub(super) fn fill_quarantine(panel: &Panel, customers: &[Customer]) -> Result<(), String> {
+    let fill = |_: &Api, number: u64| {
+        let (customer, mut client) = (&customers[number as usize], panel.stranger(1));
+        let mut all = (0..customer.people()).step_by(2).map(|n| format!("p{n}@{}", customer.domain()));
+        all.try_for_each(|to| client.send(STRANGER, &to, &letter(&to, "An offer", SUSPICIOUS)).map(drop))
+    };
+    for_all(panel, customers.len() as u64, fill).map(drop)
 }

@@ -82,6 +82,9 @@ fn measuring_the_scale_fills_each_row() {
 
 #[test]
 fn measuring_the_customers_fills_each_row() {
+    if jepsen_style_tests::tools::faketime().is_none() {
+        return;
+    }
     let mut command = Command::new(env!("CARGO_BIN_EXE_jepsen-style-tests"));
     command.args("tenants --steps 10 --messages 200".split(' ')).env("HOLDFAST_BINARY", binary());
     let output = command.output().unwrap();
