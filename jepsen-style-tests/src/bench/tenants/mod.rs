@@ -27,7 +27,7 @@ const IDLE: Duration = Duration::from_secs(10);
 const SILENT_MAX: usize = 8;
 /// The time in which their runs surely begin.
 const HEAD_START: Duration = Duration::from_secs(2);
-/// The hours by which the quarantined mail is older, so that it came before the hour of its digests.
+/// The hours by which the clocks are behind during the filling, so that the quarantined mail came before the hour of its digests.
 const MAIL_AGE_H: i64 = 6;
 /// Longest wait for work that grows with the customers.
 const LONG: Duration = Duration::from_secs(3600);
@@ -149,11 +149,8 @@ fn restore_older(panel: &mut Panel, customers: &[Customer], days: u64) -> Result
     Ok(vec![("Restore, s", began.elapsed().as_secs_f64()), ("Its peak memory, MiB", peak_mib(&pids(panel)))])
 }
 
-/// Fills the quarantine under an earlier clock. With the right one, all digests but the first customer's are due.
-fn digests(panel: &mut Panel, customers: &[Customer], faketime: &Path) -> Result<Figures, String> {
-    panel.nodes.with_clocks(faketime.into());
-    (1..=3).for_each(|id| panel.nodes.set_clock(id, -MAIL_AGE_H));
-    restart(&mut panel.nodes);
+/// Fills the quarantine, and sets the clocks right. Then all digests but the first customer's are due.
+fn digests(panel: &mut Panel, customers: &[Customer]) -> Result<Figures, String> {
     fill_quarantine(panel, customers)?;
     wait_idle(&pids(panel));
     panel.nodes.without_clocks();
@@ -202,31 +199,33 @@ fn upkeep(panel: &mut Panel) -> Figures {
     ]
 }
 
-/// Replaces a node, and then adds a second datacenter.
-fn growth(mut nodes: Nodes) -> Result<Figures, String> {
+/// Adds a second datacenter, and then replaces a node of the first.
+fn growth(nodes: Nodes) -> Result<Figures, String> {
+    const NAMES: [&str; 2] = ["old", "new"];
     nodes.wait_healthy();
-    nodes.kill(3);
-    lose_disk(&nodes.data(3)).map_err(|why| why.to_string())?;
-    let began = Instant::now();
-    replace_within(&mut nodes, 3, LONG)?;
-    let (node, node_mib) =
-        (began.elapsed().as_secs_f64(), peak_mib(&Vec::from_iter((1..=3).filter_map(|id| nodes.pid(id)))));
-    let setup =
-        Setup::new(&["old", "new"]).without_relays().with_edit(|_, id, text| with_default_storage(id, text));
-    let fleet = Fleet::around(nodes, setup);
+    let setup = Setup::new(&NAMES).without_relays().with_edit(|_, id, text| with_default_storage(id, text));
+    let mut fleet = Fleet::around(nodes, setup);
+    let memory = |fleet: &Fleet| {
+        peak_mib(&Vec::from_iter(
+            NAMES.iter().flat_map(|it| (1..=3).filter_map(|id| fleet.nodes(it).pid(id))),
+        ))
+    };
     fleet.run("old", "fleet init old");
     let added = seconds(|| {
         // The new cluster has no panel, and so its node files differ.
         fleet.run("old", "fleet add new --force");
         wait_for("the settings", LONG, || fleet.status("new", "new")["settings"] == "current");
     });
-    let pids =
-        Vec::from_iter(["old", "new"].iter().flat_map(|it| (1..=3).filter_map(|id| fleet.nodes(it).pid(id))));
+    let (added_mib, nodes) = (memory(&fleet), fleet.nodes_mut("old"));
+    nodes.kill(3);
+    lose_disk(&nodes.data(3)).map_err(|why| why.to_string())?;
+    let began = Instant::now();
+    replace_within(nodes, 3, LONG)?;
     Ok(vec![
-        ("A new node, s", node),
-        ("Peak memory with it, MiB", node_mib),
         ("`fleet add`, s", added),
-        ("Peak memory with that, MiB", peak_mib(&pids)),
+        ("Peak memory with it, MiB", added_mib),
+        ("A new node, s", began.elapsed().as_secs_f64()),
+        ("Peak memory with that, MiB", memory(&fleet)),
     ])
 }
 
@@ -240,6 +239,11 @@ fn step(count: u64, options: &Options, faketime: &Path) -> Result<Figures, Strin
     panel.dns.set_ttl(3600);
     panel.nodes.route("bench.test", &sink);
     panel.nodes.route("test.example", panel.server.address());
+    // The second factor needs the right time.
+    panel.api();
+    panel.nodes.with_clocks(faketime.into());
+    (1..=3).for_each(|id| panel.nodes.set_clock(id, -MAIL_AGE_H));
+    restart(&mut panel.nodes);
     let (began, mut figures) = (Instant::now(), Figures::new());
     let mut note = |more: Figures| {
         eprintln!("after {:.0?}: {more:.2?}", began.elapsed());
@@ -249,7 +253,7 @@ fn step(count: u64, options: &Options, faketime: &Path) -> Result<Figures, Strin
     let customers = add_customers(&panel, &servers, count, hour)?;
     note(vec![("Customers", count as f64)]);
     note(restore_older(&mut panel, &customers, options.days)?);
-    note(digests(&mut panel, &customers, faketime)?);
+    note(digests(&mut panel, &customers)?);
     panel.superuser().log_in(&panel.superuser().browser).assert_ok();
     wait_idle(&pids(&panel));
     note(size(&panel));
