@@ -172,6 +172,10 @@ impl Hosts {
     /// # Errors
     /// If a command fails.
     pub fn darken(&self, id: u64) -> Result<(), Unavailable> {
+        // The kernel outlives a power cut here, and would send a killed node's last bytes after the mend.
+        let mut command = Hosts::command(id);
+        command.args(["sh", "-c", "echo 1 >/proc/sys/net/ipv4/tcp_orphan_retries"]);
+        finish("setting tcp_orphan_retries", command)?;
         nft(id, "add rule ip links in iifname eth0 drop ; add rule ip links out oifname eth0 drop")
     }
 
