@@ -13,6 +13,8 @@ use crate::retention::{LogProgress, Retention};
 const CHECKPOINT_ENTRIES: u64 = 20_000;
 /// Command bytes that trigger a checkpoint. Young rows are in memory, and clients set their size.
 const CHECKPOINT_BYTES: u64 = 16 << 20;
+/// Changed rows that trigger a checkpoint. Raft waits while they are encoded and written.
+const CHECKPOINT_ROWS: usize = 20_000;
 /// Interval between checks of the log.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -35,7 +37,8 @@ pub(crate) async fn run(cluster: Cluster, keep_entries: u64, checkpoint_after: D
         };
         let now = clock::now();
         let is_over_limit = log.applied >= requested + CHECKPOINT_ENTRIES
-            || cluster.inner.state_machine.bytes_since_checkpoint() >= CHECKPOINT_BYTES;
+            || cluster.inner.state_machine.bytes_since_checkpoint() >= CHECKPOINT_BYTES
+            || cluster.inner.state_machine.bulk_rows() >= CHECKPOINT_ROWS;
         let due = is_over_limit || log.applied > requested && now >= last_time + checkpoint_after;
         if due {
             (requested, last_time) = (log.applied, now);

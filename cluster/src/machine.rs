@@ -150,6 +150,11 @@ pub trait StateMachine: Send + 'static {
     /// An admitted command was certainly not proposed: what `admit` did for it is undone.
     fn cancel_admitted(&mut self, command: &[u8]);
 
+    /// Counts the changed rows of which one command can make thousands. Many of them bring the next checkpoint forward.
+    fn bulk_rows(&self) -> usize {
+        0
+    }
+
     /// Rows and tables that changed since the last call, and begins to count anew.
     fn delta(&mut self) -> Delta;
 

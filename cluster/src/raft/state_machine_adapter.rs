@@ -100,6 +100,11 @@ impl StateMachineAdapter {
         lock(&self.progress).bytes_since_checkpoint
     }
 
+    /// See [`StateMachine::bulk_rows`].
+    pub(crate) fn bulk_rows(&self) -> usize {
+        lock(&*self.machine).bulk_rows()
+    }
+
     /// Restores `checkpoint`. The returned channel carries the last applied index plus one.
     ///
     /// # Errors

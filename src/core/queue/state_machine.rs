@@ -588,6 +588,10 @@ impl StateMachine for Queue {
         }
     }
 
+    fn bulk_rows(&self) -> usize {
+        self.row_tables.mailboxes.changed_rows()
+    }
+
     fn delta(&mut self) -> Delta {
         let counts = (self.messages.waiting().encode_counts(), self.copies.waiting().encode_counts());
         let tables = checkpoint::encode(&self.tables, self.routes(), counts);

@@ -231,6 +231,11 @@ impl Mailboxes {
         &self.lists
     }
 
+    /// Counts the rows that the next checkpoint writes.
+    pub(crate) fn changed_rows(&self) -> usize {
+        self.dirty.len()
+    }
+
     /// Sets the bound to that of the feature level `level`.
     pub(crate) fn follow_level(&mut self, level: u8) {
         self.is_enlarged = level >= feature_level::PARTITIONS;
@@ -478,6 +483,15 @@ mod tests {
         fn says(&self, text: &str) -> MailboxLookup {
             self.0.lookup(mailbox(text).domain(), &mailbox(text), Delimiter::default)
         }
+    }
+
+    #[test]
+    fn the_rows_of_the_next_checkpoint_are_counted() {
+        let mut w = World::default();
+        w.change("d.example", ListChange::Add((0..1000).map(|n| format!("p{n}")).collect()));
+        let counted = w.0.changed_rows();
+        assert!(counted > 200, "one command changes most of the 256 buckets");
+        assert_eq!((w.0.delta().0.len(), w.0.changed_rows()), (counted, 0));
     }
 
     #[test]
