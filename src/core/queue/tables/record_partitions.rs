@@ -7,6 +7,8 @@
 //! | adds no record to it, and at most [`SMALL_GROWTH_BYTES`] | four times [`HEADROOM_BYTES`] |
 //! | deletes a record other than history | twice [`HEADROOM_BYTES`] |
 
+use crate::queue::feature_level;
+
 /// The step by which essential changes may exceed a bound.
 pub const HEADROOM_BYTES: usize = 2 << 20;
 /// Growth of existing records that counts as small, such as that of an account at its first login.
@@ -40,9 +42,10 @@ impl Partition {
         }
     }
 
-    /// Returns its bound.
-    pub const fn bytes_max(self) -> usize {
+    /// Returns its bound at the feature level `level`.
+    pub const fn bytes_max(self, level: u8) -> usize {
         match self {
+            Self::History if level >= feature_level::LARGER_HISTORY => 768 << 20,
             Self::Settings | Self::History => 512 << 20,
             Self::Logins | Self::Releases => 256 << 20,
         }
@@ -59,12 +62,12 @@ pub(super) struct Growth {
 }
 
 /// True if partitions of `bytes` have room for a change. Both arrays are in the order of [`Partition::ALL`].
-pub(super) fn have_room(bytes: [usize; 4], change: [Growth; 4]) -> bool {
+pub(super) fn have_room(bytes: [usize; 4], change: [Growth; 4], level: u8) -> bool {
     let deletes = Partition::ALL.iter().zip(change).any(|(it, own)| *it != Partition::History && own.deletes);
     Partition::ALL.iter().zip(bytes).zip(change).all(|((partition, bytes), own)| {
         let growth = own.added_bytes.saturating_sub(own.removed_bytes);
         let steps = if !own.creates && growth <= SMALL_GROWTH_BYTES { 4 } else { 2 * usize::from(deletes) };
-        growth == 0 || bytes + growth <= partition.bytes_max() + steps * HEADROOM_BYTES
+        growth == 0 || bytes + growth <= partition.bytes_max(level) + steps * HEADROOM_BYTES
     })
 }
 
@@ -77,13 +80,18 @@ fn a_full_partition_refuses_only_its_own_growth_and_lets_deletions_through() {
     for (full, partition) in Partition::ALL.into_iter().enumerate() {
         let takes = |excess: usize, own: Growth, others: Growth| {
             let (mut bytes, mut change) = ([1000; 4], [others; 4]);
-            (bytes[full], change[full]) = (partition.bytes_max() + excess, own);
-            have_room(bytes, change)
+            (bytes[full], change[full]) = (partition.bytes_max(feature_level::NEWEST) + excess, own);
+            have_room(bytes, change, feature_level::NEWEST)
         };
         assert!(!takes(0, new, new) && takes(9 * HEADROOM_BYTES, Growth::default(), new));
         assert!(takes(0, new, deleted) && !takes(2 * HEADROOM_BYTES, new, deleted));
         assert!(takes(2 * HEADROOM_BYTES, rewritten, new) && !takes(4 * HEADROOM_BYTES, rewritten, new));
     }
     let displaces_history = [new, deleted, Growth::default(), Growth::default()];
-    assert!(!have_room([Partition::Settings.bytes_max(), 1000, 0, 0], displaces_history));
+    assert!(!have_room([512 << 20, 1000, 0, 0], displaces_history, feature_level::NEWEST));
+    let takes_history = |level| have_room([0, 600 << 20, 0, 0], [new; 4], level);
+    assert_eq!(
+        [feature_level::PACKED_SENDERS, feature_level::LARGER_HISTORY].map(takes_history),
+        [false, true]
+    );
 }

@@ -121,7 +121,7 @@ impl Records {
     pub(crate) fn usage(&self, partition: Partition, level: u8) -> (usize, usize) {
         match level {
             ..feature_level::PARTITIONS => (self.bytes(), TABLE_BYTES_MAX),
-            _ => (self.bytes[partition as usize], partition.bytes_max()),
+            _ => (self.bytes[partition as usize], partition.bytes_max(level)),
         }
     }
 
@@ -148,7 +148,7 @@ impl Records {
     pub(crate) fn is_within_bounds(&self, writes: &[RecordWrite], level: u8) -> bool {
         match level {
             ..feature_level::PARTITIONS => self.has_room(writes, TABLE_BYTES_MAX),
-            _ => record_partitions::have_room(self.bytes, self.growth(writes)),
+            _ => record_partitions::have_room(self.bytes, self.growth(writes), level),
         }
     }
 
@@ -173,8 +173,9 @@ impl Records {
     pub(crate) fn fits(&self, writes: &[RecordWrite], level: u8) -> bool {
         if level >= feature_level::PARTITIONS {
             let mut all = Partition::ALL.iter().zip(self.bytes).zip(self.growth(writes));
-            return all
-                .all(|((it, bytes), own)| bytes + own.added_bytes <= it.bytes_max() + 4 * HEADROOM_BYTES);
+            return all.all(|((it, bytes), own)| {
+                bytes + own.added_bytes <= it.bytes_max(level) + 4 * HEADROOM_BYTES
+            });
         }
         let added = writes.iter().map(|write| size(&write.key, write.value.as_deref().unwrap_or_default()));
         self.bytes() + added.sum::<usize>() <= TABLE_BYTES_MAX + 2 * HEADROOM_BYTES
