@@ -11,6 +11,7 @@ use holdfast_control::operations::datacenters::status::{FleetStatus, KeeperLine}
 use holdfast_core::text::thousands;
 use holdfast_relay::clock;
 use holdfast_relay::config::fleet::parse_name;
+use holdfast_relay::fleet::settings::word::SettingsReport;
 use serde_json::json;
 
 use super::access::Access;
@@ -29,6 +30,8 @@ const KEEPS_UP_FOR: Duration = Duration::from_secs(3);
 const LAG_MS_MAX: u64 = 2000;
 /// Time without a new copy after which `fleet add` stops waiting.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+/// The same while a working cluster takes its first copy of the settings, and reports no obstacle.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(1800);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Subcommand)]
@@ -296,6 +299,7 @@ fn add(name: &str, dry_run: bool, force: bool, given: &Access) -> anyhow::Result
 fn wait_for_copies(primary: &Access, name: &str) -> anyhow::Result<(FleetStatus, u64)> {
     let (mut most, mut deadline) = (0, clock::after(STALL_TIMEOUT));
     let (mut lagged_at, mut next_report) = (clock::now(), clock::after(PROGRESS_INTERVAL));
+    let settings_deadline = clock::after(SETTINGS_TIMEOUT);
     loop {
         // A change of leader fails one look.
         let status = ask(primary, &calls::fleet_status()).map(|item| item.typed).unwrap_or_default();
@@ -314,6 +318,10 @@ fn wait_for_copies(primary: &Access, name: &str) -> anyhow::Result<(FleetStatus,
         } else if copies >= needed || clock::now() >= lagged_at + KEEPS_UP_FOR {
             return Ok((status, needed));
         }
+        let is_copying = line.is_working() && line.why_behind.as_deref() == Some(SettingsReport::COPYING);
+        if is_copying && clock::now() < settings_deadline {
+            deadline = clock::after(STALL_TIMEOUT);
+        }
         if copies > most {
             (most, deadline) = (copies, clock::after(STALL_TIMEOUT));
         } else if clock::now() >= deadline {
@@ -321,7 +329,8 @@ fn wait_for_copies(primary: &Access, name: &str) -> anyhow::Result<(FleetStatus,
             bail!("{name} has joined, but does not catch up; mend the cause, then run this again{problems}");
         }
         if clock::now() >= next_report {
-            eprintln!("{name} is catching up: {} of {} copies", thousands(copies), thousands(needed));
+            let rest = if is_copying { "; it still copies the settings" } else { "" };
+            eprintln!("{name} is catching up: {} of {} copies{rest}", thousands(copies), thousands(needed));
             next_report = clock::after(PROGRESS_INTERVAL);
         }
         std::thread::sleep(POLL_INTERVAL);

@@ -10,9 +10,11 @@ use holdfast_relay::clock;
 use super::disk;
 use super::programs::{command, run};
 
-/// Most files for one process, and the size from which a file gets its own.
+/// Most files for one process, and the bytes from which it gets no further one.
 const GROUP_FILES: usize = 256;
-const LARGE_BYTES: usize = 64 << 10;
+const GROUP_BYTES: usize = 4 << 20;
+/// The size from which a file gets its own.
+const LARGE_BYTES: usize = 1 << 20;
 
 pub(super) fn compress(rows: &[u8]) -> anyhow::Result<Vec<u8>> {
     run(&mut command("zstd", &["-q", &format!("--stream-size={}", rows.len())]), rows)
@@ -35,7 +37,7 @@ pub(super) fn write_all(
 }
 
 fn write_through(dir: &Path, files: impl Iterator<Item = (PathBuf, String)>) -> anyhow::Result<()> {
-    let mut group = Vec::new();
+    let (mut group, mut bytes) = (Vec::new(), 0);
     for (path, rows) in files {
         if rows.len() >= LARGE_BYTES {
             disk::write(&path, &compress(rows.as_bytes())?)?;
@@ -44,8 +46,10 @@ fn write_through(dir: &Path, files: impl Iterator<Item = (PathBuf, String)>) -> 
         let plain = dir.join(group.len().to_string());
         disk::write(&plain, rows.as_bytes())?;
         group.push((plain, path));
-        if group.len() == GROUP_FILES {
+        bytes += rows.len();
+        if group.len() == GROUP_FILES || bytes >= GROUP_BYTES {
             write_group(std::mem::take(&mut group))?;
+            bytes = 0;
         }
     }
     if group.is_empty() { Ok(()) } else { write_group(group) }

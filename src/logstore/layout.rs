@@ -12,6 +12,7 @@
 //! | `keys/STORE/OWNER.age`, `.pub` | both | the key, encrypted to the superusers; its public half |
 //! | `manifests/STORE/NUMBER.json` | both | archives that were added or deleted |
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -87,6 +88,9 @@ pub(super) struct Manifest {
     /// The open generation, and the first day that is not wholly archived. A new disk goes on from them.
     pub(super) generation: u64,
     pub(super) open_day: u64,
+    /// The owners whose days could not be archived, each with the day that it has in place of `open_day`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) left_out: BTreeMap<String, u64>,
     pub(super) added: Vec<ArchiveFile>,
     pub(super) deleted: Vec<Sealed>,
     /// The customers whose keys were destroyed.

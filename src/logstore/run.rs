@@ -3,18 +3,19 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use holdfast_control::admin::logs::{Called, LogsRequest};
 use holdfast_control::operations::log_stores::protocol::StoreQuestion;
+use holdfast_control::operations::log_stores::supply::{self, ActRow, ActsCursor};
 use holdfast_relay::background::{ROUND_MAX, RunsOn};
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::trace::rows::follower::{Follower, Tail};
 use holdfast_relay::trace::statement::Time;
 use tokio::sync::Semaphore;
-use tokio::task::{LocalSet, spawn_blocking, spawn_local};
+use tokio::task::{JoinHandle, LocalSet, spawn_blocking, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use super::spool::Fetched;
@@ -63,8 +64,8 @@ pub(crate) fn run(file: &Path) -> anyhow::Result<()> {
 
 async fn fetch(store: Arc<Store>) {
     let cursors = store.spool.live().state.splitter.cursors.clone();
-    let (cluster, mut follower, mut acts_due) =
-        (&store.clusters[0], Follower::new(cursors, Time(0)), clock::now());
+    let (cluster, mut follower) = (&store.clusters[0], Follower::new(cursors, Time(0)));
+    let mut acts = ActsFetcher { request: None, due: clock::now() };
     let job = store.background.register("fetch", RunsOn::Node);
     loop {
         job.begin_round(ROUND_MAX);
@@ -91,17 +92,12 @@ async fn fetch(store: Arc<Store>) {
             "fetching",
             failure.or(away.map(|node| anyhow::anyhow!("node {node} does not answer"))).map_or(Ok(()), Err),
         ));
-        let ((round, has_more), mut acts) = (follower.round(), None);
+        let (round, has_more) = follower.round();
         if round.frames.is_empty() {
             sleep(FETCH_INTERVAL / 5).await;
             continue;
         }
-        if began >= acts_due {
-            let request = LogsRequest::Acts(store.spool.live().state.acts.clone());
-            acts = store.note("fetching the audit log", ask_any(&store.clusters[..1], request).await).ok();
-            acts_due = clock::after(ACTS_INTERVAL);
-        }
-        let (writer, fetched) = (store.clone(), Fetched { round, acts });
+        let (writer, fetched) = (store.clone(), Fetched { round, acts: acts.poll(&store).await });
         // Nothing further is fetched meanwhile, so the nodes' journals are the buffer.
         let append = move || {
             while writer.note("writing", writer.spool.append(&fetched)).is_err() {
@@ -110,11 +106,37 @@ async fn fetch(store: Arc<Store>) {
         };
         drop(spawn_blocking(append).await);
         if !has_more {
-            if is_whole {
+            if is_whole && !store.spool.live().state.lacks_activity {
                 *lock(&store.caught_up_at) = Some(began);
             }
             sleep(FETCH_INTERVAL).await;
         }
+    }
+}
+
+type Acts = (ActsCursor, Vec<ActRow>);
+
+/// Fetches the audit log and the activity beside the journals, because old activity takes a node seconds.
+struct ActsFetcher {
+    request: Option<JoinHandle<anyhow::Result<Acts>>>,
+    due: Instant,
+}
+
+impl ActsFetcher {
+    /// Asks if that is due, and returns any answer. The caller appends it before it polls again.
+    async fn poll(&mut self, store: &Arc<Store>) -> Option<Acts> {
+        if self.request.is_none() && clock::now() >= self.due {
+            let (store, request) = (store.clone(), LogsRequest::Acts(store.spool.live().state.acts.clone()));
+            self.request = Some(spawn_local(async move { ask_any(&store.clusters[..1], request).await }));
+        }
+        let request = self.request.as_mut()?;
+        // Only a store that is known to be behind may go on without the answer.
+        let is_behind = store.spool.live().state.lacks_activity;
+        let answer = if is_behind { timeout(FETCH_INTERVAL / 5, request).await.ok()? } else { request.await };
+        let acts = store.note("fetching the audit log", answer.expect("a panic ends the store")).ok();
+        let has_more = acts.as_ref().is_some_and(|it| supply::is_full(&it.1));
+        (self.request, self.due) = (None, if has_more { clock::now() } else { clock::after(ACTS_INTERVAL) });
+        acts
     }
 }
 

@@ -23,22 +23,51 @@ pub(super) const SEAL_AFTER_MS: u64 = 3_600_000;
 
 impl Store {
     /// Fills the outbox with the days before `open_day`, and with all days of the customer `whole`.
-    pub(super) fn seal(&self, open_day: u64, whole: Option<&str>) -> anyhow::Result<()> {
-        let (layout, staging, mut added) = (&self.layout, self.layout.dir.join("staging"), Vec::new());
+    ///
+    /// Returns the owners that it had to leave out, each with the reason.
+    pub(super) fn seal(
+        &self,
+        open_day: u64,
+        whole: Option<&str>,
+    ) -> anyhow::Result<Vec<(String, anyhow::Error)>> {
+        let (layout, staging) = (&self.layout, self.layout.dir.join("staging"));
         disk::remove(&staging)?;
-        let generation = self.spool.live().generation;
-        for owner in layout.clear_owners()? {
-            let parts = layout.unsealed(&owner, generation, &layout.sealed(&owner)?)?;
+        let (generation, mut added, mut faults) = (self.spool.live().generation, Vec::new(), Vec::new());
+        let seal_owner = |owner: &str| -> anyhow::Result<Vec<ArchiveFile>> {
+            let sealed = layout.sealed(owner)?;
+            // Also without a day that is due, so that the loss shows within an hour.
+            ensure!(
+                sealed.is_empty() || layout.keys(owner).iter().all(|it| layout.dir.join(it).exists()),
+                "{} or its .pub is missing; copy them back from the archive",
+                layout.dir.join(&layout.keys(owner)[0]).display()
+            );
+            let parts = layout.unsealed(owner, generation, &sealed)?;
             let days = parts.chunk_by(|a, b| a.newest.day() == b.newest.day());
-            for parts in days.filter(|it| it[0].newest.day() < open_day || whole == Some(&owner)) {
-                added.push(self.seal_day(&owner, parts, &staging)?);
+            let due = days.filter(|it| it[0].newest.day() < open_day || whole == Some(owner));
+            due.map(|parts| self.seal_day(owner, parts, &staging)).collect()
+        };
+        for owner in layout.clear_owners()? {
+            match seal_owner(&owner) {
+                Ok(archives) => added.extend(archives),
+                Err(why) => {
+                    disk::remove(&staging.join(&owner))?;
+                    disk::remove(&staging.join(layout.summaries(&owner)))?;
+                    faults.push((owner, why));
+                }
             }
         }
-        if added.is_empty() {
-            Ok(())
-        } else {
-            self.post(Manifest { added, generation, open_day, ..Manifest::default() })
+        if !added.is_empty() {
+            // A new disk must fetch what was left out, and any activity that this one lacks.
+            let last = layout.head(&layout.dir)?.1;
+            let since = |owner: &String| (owner.clone(), *last.left_out.get(owner).unwrap_or(&last.open_day));
+            let left_out = faults.iter().map(|it| since(&it.0)).collect();
+            let open_day = match &self.spool.live().state {
+                state if state.lacks_activity => open_day.min(state.acts.activity_until().day()),
+                _ => open_day,
+            };
+            self.post(Manifest { added, generation, open_day, left_out, ..Manifest::default() })?;
         }
+        Ok(faults)
     }
 
     fn seal_day(&self, owner: &str, parts: &[Part], staging: &Path) -> anyhow::Result<ArchiveFile> {
@@ -97,19 +126,15 @@ impl Store {
     fn public_key(&self, owner: &str, staging: &Path) -> anyhow::Result<String> {
         let names = self.layout.keys(owner);
         let [wrapped, public] = names.each_ref().map(|it| self.layout.dir.join(it));
-        if !public.exists() || !wrapped.exists() {
-            ensure!(
-                self.layout.sealed(owner)?.is_empty(),
-                "{} or its .pub is missing; copy them back from the archive",
-                wrapped.display()
-            );
+        let is_new = self.layout.sealed(owner)?.is_empty();
+        if is_new && !(public.exists() && wrapped.exists()) {
             let secret = run(&mut command("age-keygen", &[]), io::empty())?;
             disk::remove(&public)?;
             disk::write(&wrapped, &wrap(&secret, &self.settings.superuser_keys)?)?;
             disk::replace(&public, &run(&mut command("age-keygen", &["-y"]), &secret[..])?)?;
         }
         // Only new keys are sent, so damage here cannot spread. Links leave no second copy to overwrite.
-        if self.layout.sealed(owner)?.is_empty() && !staging.join(&names[0]).exists() {
+        if is_new && !staging.join(&names[0]).exists() {
             fs::create_dir_all(staging.join(self.layout.own("keys")))?;
             names.iter().try_for_each(|it| fs::hard_link(self.layout.dir.join(it), staging.join(it)))?;
         }
@@ -119,10 +144,11 @@ impl Store {
     /// Chains a manifest to the last, and turns the staged files into the outbox.
     pub(super) fn post(&self, new: Manifest) -> anyhow::Result<()> {
         let ((head, last), staging) = (self.layout.head(&self.layout.dir)?, self.layout.dir.join("staging"));
-        let (generation, open_day) = (
-            new.generation.max(last.generation),
-            if new.added.is_empty() { last.open_day } else { new.open_day },
-        );
+        let generation = new.generation.max(last.generation);
+        let (open_day, left_out) = match new.added.is_empty() {
+            true => (last.open_day, last.left_out),
+            false => (new.open_day, new.left_out.clone()),
+        };
         let manifest = Manifest {
             format: FORMAT,
             number: head.number + 1,
@@ -130,6 +156,7 @@ impl Store {
             made_at: now(),
             generation,
             open_day,
+            left_out,
             ..new
         };
         disk::write(

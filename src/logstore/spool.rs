@@ -10,7 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use anyhow::{Context, ensure};
-use holdfast_control::operations::log_stores::supply::{ActRow, ActsCursor};
+use holdfast_control::operations::log_stores::supply::{self, ActRow, ActsCursor};
 use holdfast_relay::sync::lock;
 use holdfast_relay::trace::rows::figures::Figures;
 use holdfast_relay::trace::rows::follower::Round;
@@ -41,10 +41,26 @@ pub(super) struct State {
     pub(super) created_at: Time,
     /// The days before this one were archived from an earlier disk.
     pub(super) first_day: u64,
+    /// The owners for whom that day is an earlier one.
+    #[serde(default)]
+    pub(super) left_out: BTreeMap<String, u64>,
     pub(super) splitter: Splitter,
     pub(super) acts: ActsCursor,
+    /// True while the nodes may have more activity than one answer takes.
+    #[serde(default)]
+    pub(super) lacks_activity: bool,
     /// The customers whose rows are dropped.
     pub(super) destroyed: BTreeSet<String>,
+}
+
+impl State {
+    /// Returns the time up to which it has the journals and the activity.
+    pub(super) fn fetched_until(&self) -> Time {
+        match self.lacks_activity {
+            true => self.splitter.until.min(self.acts.activity_until()),
+            false => self.splitter.until,
+        }
+    }
 }
 
 /// One owner's rows of one day in the open generation.
@@ -74,7 +90,7 @@ impl Live {
         step(&mut self.state, &mut sorted);
         for ((owner, day), new) in sorted.days {
             // An owner's id becomes the name of a directory.
-            if day >= self.state.first_day
+            if day >= *self.state.left_out.get(&owner).unwrap_or(&self.state.first_day)
                 && !self.state.destroyed.contains(&owner)
                 && owner.bytes().all(|it| it.is_ascii_alphanumeric())
             {
@@ -90,7 +106,7 @@ impl Live {
         self.sort(|state, sorted| {
             state.splitter.apply(round, sorted);
             let Some((cursor, rows)) = acts else { return };
-            state.acts = cursor.clone();
+            (state.acts, state.lacks_activity) = (cursor.clone(), supply::is_full(rows));
             for ActRow { owner, time, place, fields } in rows {
                 sorted.add(
                     owner,

@@ -11,6 +11,7 @@ use holdfast_control::admin::calls;
 use holdfast_control::admin::client::{AdminClient, Target};
 use holdfast_control::admin::logs::LogsRequest;
 use holdfast_control::operations::log_stores::protocol::{StoreReport, Task};
+use holdfast_control::operations::log_stores::supply::ActsCursor;
 use holdfast_relay::background::Background;
 use holdfast_relay::clock;
 use holdfast_relay::config::Config;
@@ -32,6 +33,8 @@ use super::spool::{Spool, State};
 use super::{disk, programs};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// The same while a node unpacks old activity.
+const ACTS_TIMEOUT: Duration = Duration::from_secs(60);
 /// Most problems in a report.
 const PROBLEMS_MAX: usize = 20;
 
@@ -68,10 +71,11 @@ impl Cluster {
         node: u64,
         request: LogsRequest,
     ) -> anyhow::Result<T> {
+        let is_old = matches!(&request, LogsRequest::Acts(it) if it.activity_until().day() + 1 < now().day());
+        let limit = if is_old { ACTS_TIMEOUT } else { CALL_TIMEOUT };
         let (address, call) =
             (lock(&self.members).get(&node).cloned().context("it is no member")?, calls::logs(request));
-        let answer =
-            tokio::time::timeout(CALL_TIMEOUT, self.client.call(Target::At(node, &address), &call)).await;
+        let answer = tokio::time::timeout(limit, self.client.call(Target::At(node, &address), &call)).await;
         Ok(answer.with_context(|| format!("node {node} at {address} did not answer"))??.typed)
     }
 
@@ -205,7 +209,7 @@ impl Store {
             return clock::now().duration_since(at).as_secs();
         }
         let state = &self.spool.live().state;
-        let newest = Some(state.splitter.until).filter(|it| it.0 > 0).unwrap_or(state.created_at);
+        let newest = Some(state.fetched_until()).filter(|it| it.0 > 0).unwrap_or(state.created_at);
         now().0.saturating_sub(newest.0) / 1000
     }
 
@@ -244,6 +248,11 @@ fn begin(layout: &Layout, archive: &Archive, cluster: &str) -> anyhow::Result<(u
             cluster,
             created_at: now(),
             first_day: last.open_day,
+            acts: ActsCursor::before(Time::of_day(
+                last.left_out.values().copied().fold(last.open_day, u64::min),
+            )),
+            left_out: last.left_out,
+            lacks_activity: true,
             ..State::default()
         },
     ))

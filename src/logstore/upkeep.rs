@@ -35,7 +35,7 @@ impl Store {
     pub(super) fn keep_up(&self) {
         self.note_verification();
         let (mut due, mut archived, mut expired) = (clock::after(UPKEEP_INTERVAL / 5), None, None);
-        let (mut probed, mut joined, mut policy_due) = (None, None, clock::now());
+        let (mut probed, mut split, mut joined, mut policy_due) = (None, None, None, clock::now());
         let job = self.background.register("upkeep", RunsOn::Node);
         loop {
             std::thread::sleep(POLL_INTERVAL);
@@ -43,6 +43,8 @@ impl Store {
             let next = lock(&self.tasks).iter().find(|it| it.2.is_none()).cloned();
             if let Some((token, task, _)) = next {
                 let result = self.carry_out(&task).map_err(|why| format!("{why:#}"));
+                // A fault that an export has met belongs in the reports.
+                archived = archived.filter(|_| result.is_ok());
                 lock(&self.tasks)
                     .iter_mut()
                     .filter(|it| it.0 == token)
@@ -60,7 +62,15 @@ impl Store {
                     .map(|()| hour);
             }
             if archived != Some(hour) {
-                archived = self.note("archiving", self.archive_days(None)).ok().map(|()| hour);
+                let done = self.publish(|it| self.delete(it)).and_then(|()| {
+                    // A further try must not give each customer further files.
+                    if split != Some(hour) {
+                        self.spool.split(&[])?;
+                        split = Some(hour);
+                    }
+                    self.archive_days(hour.1, None)
+                });
+                archived = self.note("archiving", done).ok().map(|()| hour);
             }
             drop(self.note("index", self.load_index()));
             if let Some(Ok(policy)) = policy {
@@ -84,17 +94,17 @@ impl Store {
         let fetched = if self.clusters[0].answering().is_empty() {
             now()
         } else {
-            self.spool.live().state.splitter.until.min(now())
+            self.spool.live().state.fetched_until().min(now())
         };
         Time(fetched.0.saturating_sub(SEAL_AFTER_MS)).day()
     }
 
-    fn archive_days(&self, whole: Option<&str>) -> anyhow::Result<()> {
-        let open_day = self.open_day();
+    /// Seals and sends the days that were split. One owner's fault holds up no other, nor the export of `whole`.
+    fn archive_days(&self, open_day: u64, whole: Option<&str>) -> anyhow::Result<()> {
+        let faults = self.seal(open_day, whole)?;
         self.publish(|it| self.delete(it))?;
-        self.spool.split(&[])?;
-        self.seal(open_day, whole)?;
-        self.publish(|it| self.delete(it))
+        let fault = faults.into_iter().find(|(owner, _)| whole.is_none_or(|it| it == owner));
+        fault.map_or(Ok(()), |(owner, why)| Err(why.context(format!("the days of {owner}"))))
     }
 
     fn expire(&self) -> anyhow::Result<()> {
@@ -170,7 +180,11 @@ impl Store {
         Ok(match task {
             Task::Verify => json!(self.verify()?),
             Task::Seal(customer) => {
-                self.catch_up().and_then(|()| self.archive_days(Some(customer.as_str())))?;
+                self.catch_up()?;
+                let open_day = self.open_day();
+                self.publish(|it| self.delete(it))?;
+                self.spool.split(&[])?;
+                self.archive_days(open_day, Some(customer.as_str()))?;
                 let archives = layout
                     .sealed(customer.as_str())?
                     .iter()

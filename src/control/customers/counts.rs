@@ -8,7 +8,9 @@ use holdfast_core::queue::tables::mailboxes::{MailboxLookup, address};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
-use holdfast_relay::tenancy::counts::{self, Counts, DAY_S, HOUR_S, KEPT_DAYS, KEPT_HOURS, Measure, Recent};
+use holdfast_relay::tenancy::counts::{
+    self, Basis, Counts, DAY_S, HOUR_S, KEPT_DAYS, KEPT_HOURS, Measure, Recent,
+};
 use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::domain::Owner;
 use holdfast_relay::tenancy::{
@@ -26,8 +28,9 @@ use crate::operations::journals::Question;
 const PAUSES: [Duration; 2] = [Duration::from_secs(3), Duration::from_millis(300)];
 /// Pause between two counts of all domains' mailboxes.
 const MAILBOXES_INTERVAL: Duration = Duration::from_secs(600);
-/// Domains in one change.
+/// Most domains in one change, and the addresses from which it takes no further one.
 const DOMAINS_PER_CHANGE: usize = 50;
+const ADDRESSES_PER_CHANGE: usize = 5000;
 /// Unknown addresses that are shown.
 const UNKNOWN_SHOWN: usize = 10;
 
@@ -181,14 +184,39 @@ fn store(tx: &mut Transaction<'_>, node: &str, offer: &Offer) -> ServiceResult<(
     tx.put_until(&key, &offer.serial, tx.now().plus(KEPT_DAYS * DAY_S))
 }
 
+/// Notes the mailboxes of the first of `names`. Returns how many it has looked at, and those that it has counted.
+fn count_some(
+    tx: &mut Transaction<'_>,
+    names: &[String],
+    counted: &BTreeMap<String, Basis>,
+) -> ServiceResult<(usize, Vec<(String, Basis)>)> {
+    let (mut taken, mut addresses, mut noted) = (0, 0, Vec::new());
+    for name in names.iter().take(DOMAINS_PER_CHANGE) {
+        if addresses >= ADDRESSES_PER_CHANGE {
+            break;
+        }
+        taken += 1;
+        let Some(owner) = tx.peek(&Owner::key(name))? else { continue };
+        let basis = Basis::of(tx, &owner.customer, name);
+        if counted.get(name) != Some(&basis) {
+            counts::note_mailboxes(tx, &owner.customer, name)?;
+            addresses += counts::mailboxes(tx, name);
+            noted.push((name.clone(), basis));
+        }
+    }
+    Ok((taken, noted))
+}
+
 impl Service {
     /// Replicates all nodes' counts whenever this node leads the primary. Never ends.
     pub(crate) async fn collect_counts(self: Arc<Self>, job: BackgroundJob) {
         let (mut has_more, mut mailboxes_due) = (false, clock::after(MAILBOXES_INTERVAL));
+        let mut counted = BTreeMap::new();
         loop {
             job.rest(PAUSES[usize::from(has_more)]).await;
             has_more = false;
             if !job.leads() || self.read(|view| Ok(Owner::exists(view.queue()))) != Ok(true) {
+                counted.clear();
                 continue;
             }
             let note = |why: ServiceError, retry| {
@@ -200,7 +228,7 @@ impl Service {
                 Err(why) => note(why, Duration::ZERO),
             }
             if clock::now() >= mailboxes_due {
-                self.count_mailboxes().await.unwrap_or_else(|why| note(why, MAILBOXES_INTERVAL));
+                self.count_mailboxes(&mut counted).await.unwrap_or_else(|why| note(why, MAILBOXES_INTERVAL));
                 mailboxes_due = clock::after(MAILBOXES_INTERVAL);
             }
         }
@@ -225,14 +253,15 @@ impl Service {
         Ok(has_more)
     }
 
-    /// Notes each domain's mailboxes for the month's usage.
-    async fn count_mailboxes(&self) -> ServiceResult<()> {
-        for names in self.read(|view| Ok(view.names(&Owner::prefix())))?.chunks(DOMAINS_PER_CHANGE) {
-            let note = |tx: &mut Transaction<'_>, name: &String| match tx.peek(&Owner::key(name))? {
-                Some(owner) => counts::note_mailboxes(tx, &owner.customer, name),
-                None => Ok(()),
-            };
-            self.commit(|tx| names.iter().try_for_each(|name| note(tx, name))).await?;
+    /// Notes the mailboxes of each domain that has changed since it was `counted`, for the month's usage.
+    async fn count_mailboxes(&self, counted: &mut BTreeMap<String, Basis>) -> ServiceResult<()> {
+        let names = self.read(|view| Ok(view.names(&Owner::prefix())))?;
+        counted.retain(|name, _| names.binary_search(name).is_ok());
+        let mut rest = &names[..];
+        while !rest.is_empty() {
+            let ((taken, noted), _) = self.commit(|tx| count_some(tx, rest, counted)).await?;
+            counted.extend(noted);
+            rest = &rest[taken..];
             tokio::task::yield_now().await;
         }
         Ok(())

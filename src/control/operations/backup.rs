@@ -243,7 +243,7 @@ impl Operations {
                 OperationError::Conflict("the restore of another backup has begun meanwhile".into())
             }
             Some(CommandResult::NoRoom) => OperationError::Refused(
-                "the cluster has no room for the backup: see the `free` column of `holdfast status`".into(),
+                "the cluster has no room for the backup: see the `free` column and the shared bounds in `holdfast status`".into(),
             ),
             None => OperationError::OutcomeUnknown("the outcome is unknown".into()),
             Some(result) => OperationError::Refused(format!("not done: {result:?}")),

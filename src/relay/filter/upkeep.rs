@@ -100,7 +100,7 @@ impl Upkeep {
                 if !self.carry_out(&job, term, &customer, after, pause).await {
                     all_due = all_due.min(clock::after(10 * POLL_INTERVAL));
                 }
-                tokio::task::yield_now().await;
+                tokio::task::consume_budget().await;
             }
         }
     }
@@ -140,7 +140,7 @@ impl Upkeep {
                 if let Some((items, by)) = self.due(&holder) {
                     is_busy |= self.take_out(&job, term, &items, QuarantineAct::Discard, by).await;
                 }
-                tokio::task::yield_now().await;
+                tokio::task::consume_budget().await;
             }
             if is_busy {
                 job.begin_round(ROUND_MAX);

@@ -196,11 +196,26 @@ impl RingId {
         Ok(since.filter(|_| count == self.entries_max()))
     }
 
-    /// Lists its entries within `times_us`, newest first, each with its time. It skips what it cannot read.
-    pub fn entries(&self, view: &View<'_>, times_us: RangeInclusive<i64>) -> Vec<(i64, Activity)> {
+    /// Copies its entries within `times_us`.
+    pub fn copy(&self, view: &View<'_>, times_us: RangeInclusive<i64>) -> RingCopy {
         let (prefix, blocks) = (self.prefix(Kind::Activity), self.blocks(view, &times_us));
         let later = view.scan(&prefix, None).take_while(|(name, _)| time_of(name) >= Some(*times_us.start()));
         let single = later.map(|(name, json)| (name.into(), json.into())).collect();
+        RingCopy { single, blocks, times_us }
+    }
+}
+
+/// A stretch of one ring. It is a copy, so that unpacking does not hold up the queue.
+pub struct RingCopy {
+    single: Entries,
+    blocks: Vec<Vec<u8>>,
+    times_us: RangeInclusive<i64>,
+}
+
+impl RingCopy {
+    /// Lists its entries, newest first, each with its time. It skips what it cannot read.
+    pub fn entries(self) -> Vec<(i64, Activity)> {
+        let RingCopy { single, blocks, times_us } = self;
         let readable = blocks.iter().map(Vec::as_slice).filter(|it| Head::of(it).is_ok());
         let entry = |(name, json): (String, Vec<u8>)| {
             Some((time_of(&name).filter(|us| times_us.contains(us))?, decode(&json).ok()?))
@@ -581,5 +596,8 @@ fn rings(realm: &Realm) -> Vec<RingId> {
 
 /// Lists a realm's entries from after `after_us`, each with its time in microseconds.
 pub fn entries_after(view: &View<'_>, realm: &Realm, after_us: i64) -> Vec<(i64, Activity)> {
-    rings(realm).iter().flat_map(|ring| ring.entries(view, after_us.saturating_add(1)..=i64::MAX)).collect()
+    rings(realm)
+        .iter()
+        .flat_map(|ring| ring.copy(view, after_us.saturating_add(1)..=i64::MAX).entries())
+        .collect()
 }

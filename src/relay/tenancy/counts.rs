@@ -304,6 +304,35 @@ pub fn note_mailboxes(tx: &mut Transaction<'_>, customer: &CustomerId, domain: &
     }
 }
 
+/// All that [`note_mailboxes`] depends on. While it stays the same, a domain needs no new count.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Basis {
+    customer: CustomerId,
+    /// A daily count also mends a month that a restore or merge has replaced.
+    day: u64,
+    /// False while a new month is not stored for want of room.
+    has_room: bool,
+    /// The last change of the list.
+    list: Option<u64>,
+    /// The number of records that join addresses, and their last change.
+    links: (usize, u64),
+}
+
+impl Basis {
+    /// Reads it, and decodes nothing.
+    pub fn of(view: &View<'_>, customer: &CustomerId, domain: &str) -> Basis {
+        let prefix = Kind::Addresses.key(&format!("{customer}/{domain}/"));
+        let pages = view.queue().records().range(&prefix, None);
+        Basis {
+            customer: customer.clone(),
+            day: view.now().0 / DAY_S,
+            has_room: has_room(view),
+            list: view.queue().mailbox_lists().get(domain).map(|list| list.changed_by.0),
+            links: pages.fold((0, 0), |(count, last), (_, it)| (count + 1, it.changed_by.0.max(last))),
+        }
+    }
+}
+
 /// Counts the addresses in a domain's list.
 pub fn mailboxes(view: &View<'_>, domain: &str) -> usize {
     view.queue().mailbox_lists().get(domain).map_or(0, |list| list.len())

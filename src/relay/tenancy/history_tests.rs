@@ -169,7 +169,7 @@ fn blocks_keep_what_no_store_has_fetched_and_end_with_their_customer() {
     let mut rings = Default::default();
     walk(&bench, Kind::ActivityBlock, |walk, view| walk.find_news(view, 0, &mut rings));
     let ring = rings.pop_first().unwrap();
-    assert_eq!(ring.entries(&bench.view(), 0..=i64::MAX).len(), 270);
+    assert_eq!(ring.copy(&bench.view(), 0..=i64::MAX).entries().len(), 270);
     assert!(warnings::of_customer(&bench.view(), customer)[0].contains("270 entries"));
     bench.change(|tx| activity::erase(tx, customer));
     assert_eq!(read(&bench, &realm, 500).len(), 270);
@@ -271,13 +271,36 @@ fn crowded_lists_keep_their_rest_for_customers_with_few_addresses() {
     let customer = bench.customer(false).id;
     let claim = bench.change(|tx| domain::claim(tx, &customer, "domain", "a.example")).unwrap();
     let max = bench.view().queue().address_usage().1;
-    let check = |after| {
+    let check = |before, after| {
         let edit = Edit::new(Mode::Add, "addresses", Source::Items(vec!["ann".into()]));
-        MailboxPlan { after, ..edit.plan("a.example", None).unwrap().plan }.check_quota(&bench.view(), &claim)
+        let plan = MailboxPlan { before, after, ..edit.plan("a.example", None).unwrap().plan };
+        plan.check_quota(&bench.view(), &claim)
     };
-    assert!(check(CUSTOMER_MAILBOXES_MAX).is_ok());
-    assert!(!check(max / 100 * 80).unwrap_err().to_string().contains("short of room"));
-    assert!(check(max / 100 * 81).unwrap_err().to_string().contains("limit is 10,000"));
+    let is_short =
+        |before, after| check(before, after).is_err_and(|it| it.to_string().contains("limit is 10,000"));
+    let percent = |share| max / 100 * share;
+    assert!(check(0, CUSTOMER_MAILBOXES_MAX).is_ok());
+    assert!(!is_short(0, percent(80)) && is_short(0, percent(81)));
+    assert!(!is_short(percent(95) - 500, percent(95)), "a few new colleagues get their addresses");
+    assert!(is_short(percent(95) - 501, percent(95)) && is_short(percent(95), percent(95) + 1));
+}
+
+#[test]
+fn a_domains_people_are_counted_again_after_each_change_and_each_day() {
+    let mut bench = upgraded();
+    let customer = bench.customer(false).id;
+    let basis = |bench: &Bench| counts::Basis::of(&bench.view(), &customer, "a.example");
+    let mut last = basis(&bench);
+    let mut has_changed = |bench: &Bench| std::mem::replace(&mut last, basis(bench)) != basis(bench);
+    record(&mut bench, &realm(1), ActivityKind::Change, 1);
+    assert!(!has_changed(&bench));
+    let page = |name: &str| Kind::Addresses.key(&format!("{customer}/a.example/{name}"));
+    for (name, value) in [("a", Some("{}")), ("b", Some("{}")), ("b", Some("{ }")), ("a", None)] {
+        bench.change(|tx| tx.write(&page(name), value.map(Vec::from), None));
+        assert!(has_changed(&bench), "{name} {value:?}");
+    }
+    bench.now_s += DAY_S;
+    assert!(has_changed(&bench));
 }
 
 #[test]

@@ -23,6 +23,9 @@ use crate::import::mailbox_list::{self, ImportOptions};
 pub const CUSTOMER_MAILBOXES_MAX: usize = 200_000;
 /// The same while all lists together are nearly full, so that the rest stays for customers who have few.
 const CROWDED_MAILBOXES_MAX: usize = 10_000;
+/// Most addresses that one change adds beyond that, and the share of the room up to which it may.
+const SMALL_GROWTH_MAX: usize = 500;
+const SMALL_GROWTH_PERCENT: usize = 95;
 /// Added addresses that a plan lists, and likewise removed ones.
 const PLAN_ADDRESSES_MAX: usize = 500;
 /// Addresses that a sentence names.
@@ -360,7 +363,10 @@ impl MailboxPlan {
         }
         let ((used, max), queue) = (view.queue().address_usage(), view.queue());
         let all = used - queue.mailbox_lists().get(&claim.name).map_or(0, MailboxList::len) + self.after;
-        let (limit, preface) = match view.would_be_crowded((all, max)) {
+        // Mail to a new colleague is refused until the list has the address.
+        let is_small =
+            self.after - self.before <= SMALL_GROWTH_MAX && all <= max / 100 * SMALL_GROWTH_PERCENT;
+        let (limit, preface) = match view.would_be_crowded((all, max)) && !is_small {
             true => (CROWDED_MAILBOXES_MAX, "The service is short of room for now. "),
             false => (CUSTOMER_MAILBOXES_MAX, ""),
         };

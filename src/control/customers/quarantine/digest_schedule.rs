@@ -28,6 +28,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const QUARTER_S: u64 = 900;
 /// Pause after which digests that failed are tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
+/// Pause for each removed domain after a round that found nothing to delete, and the longest such pause.
+const PAUSE_PER_REMOVAL: Duration = Duration::from_millis(20);
+const CLEANUP_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Most domains whose digests are sent at once. Their commits share the log's syncs.
 const SCHEDULED_MAX: usize = 16;
 /// The same, with the domains that have asked for them.
@@ -68,7 +71,7 @@ fn has_mail(view: &View<'_>, main: &Holder) -> bool {
 impl Service {
     /// Does that work whenever this node leads the primary. Never ends.
     pub(crate) async fn watch_quarantine(self: Arc<Self>, job: BackgroundJob) {
-        let mut schedule = Schedule::default();
+        let (mut schedule, mut cleanup_due) = (Schedule::default(), clock::now());
         loop {
             job.rest(POLL_INTERVAL).await;
             self.send_due_digests(&mut schedule, &job).await;
@@ -76,13 +79,25 @@ impl Service {
                 schedule = Schedule::default();
                 continue;
             }
-            for holder in self.view(place::lost) {
-                // The next round repeats a step that fails.
-                if let Err(why) = self.commit(|tx| place::clean_up(tx, &holder)).await {
-                    job.note(&why);
-                }
+            if clock::now() >= cleanup_due {
+                let pause = self.clean_up_lost(&job).await;
+                cleanup_due = clock::after(pause);
             }
         }
+    }
+
+    /// Deletes some records of each removed domain. Returns the pause before the next round.
+    async fn clean_up_lost(&self, job: &BackgroundJob) -> Duration {
+        let lost = self.view(place::lost);
+        let mut pause = CLEANUP_PAUSE_MAX.min(PAUSE_PER_REMOVAL * lost.len() as u32);
+        for holder in lost {
+            // The next round repeats a step that fails.
+            let step = self.commit(|tx| place::clean_up(tx, &holder)).await.inspect_err(|why| job.note(why));
+            if !matches!(step, Ok(((), None))) {
+                pause = Duration::ZERO;
+            }
+        }
+        pause
     }
 
     /// Works until no domain waits, and takes up new orders meanwhile.

@@ -9,6 +9,7 @@ use holdfast_core::queue::Queue;
 use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
+use holdfast_relay::tenancy::activity::Activity;
 use holdfast_relay::tenancy::history::Walk;
 use holdfast_relay::tenancy::kind::Kind;
 use holdfast_relay::tenancy::{Realm, View, archiving};
@@ -25,7 +26,7 @@ use crate::operations::error::OperationError;
 use crate::operations::records::read_barrier;
 
 const UPTIME_INTERVAL: Duration = Duration::from_millis(250);
-/// Most audit records, and most entries of the activity, in one answer.
+/// Most audit records in one answer. Its activity ends with the time that reaches this number.
 const ACTS_MAX: usize = 10_000;
 /// Age at which an entry of the activity is surely committed, and at which the primary's store surely has it.
 const SETTLED_US: (i64, i64) = (15_000_000, 600_000_000);
@@ -36,6 +37,23 @@ pub struct ActsCursor {
     /// Number, hash and time of the last audit record.
     audit: (u64, String, u64),
     pub(crate) activity_us: i64,
+}
+
+impl ActsCursor {
+    /// Returns the position before the activity of `time`, and before all audit records.
+    pub fn before(time: Time) -> ActsCursor {
+        ActsCursor { activity_us: (time.0 as i64 * 1000 - 1).max(0), ..ActsCursor::default() }
+    }
+
+    /// Returns the time up to which the activity is fetched.
+    pub fn activity_until(&self) -> Time {
+        Time((self.activity_us as u64).saturating_add(1) / 1000)
+    }
+}
+
+/// True if an answer with these `rows` had no room for further activity.
+pub fn is_full(rows: &[ActRow]) -> bool {
+    rows.iter().filter(|it| it.place.starts_with("activity/")).count() >= ACTS_MAX
 }
 
 /// A row that comes from the replicated state.
@@ -160,26 +178,61 @@ fn activity(queue: &Mutex<Queue>, after_us: i64, until_us: i64) -> (i64, Vec<Act
             walk.find_news(&View::new(&lock(queue), clock::wall()), after_us, &mut rings);
         }
     }
-    let mut by_time = BTreeMap::<_, Vec<_>>::new();
+    let mut oldest = Oldest::default();
     for ring in rings {
-        let last_us = by_time.keys().next_back().filter(|_| by_time.len() == ACTS_MAX).copied();
-        let (realm, times_us) = (ring.realm(), after_us + 1..=last_us.unwrap_or(until_us));
-        let entries = ring.entries(&View::new(&lock(queue), clock::wall()), times_us);
-        let owner = if realm == Realm::Staff { SERVICE.into() } else { realm.to_string() };
-        for (us, mut entry) in entries {
-            entry.client.take_if(|_| entry.actor.is_staff && realm != Realm::Staff);
-            let (time, place) = (Time(us as u64 / 1000), format!("activity/{us}"));
-            by_time.entry(us).or_default().push(ActRow {
-                owner: owner.clone(),
-                time,
-                place,
-                fields: json!({ "record": entry }),
-            });
-            if by_time.len() > ACTS_MAX {
-                by_time.pop_last();
-            }
+        let times_us = after_us + 1..=oldest.end_us().unwrap_or(until_us);
+        let copy = ring.copy(&View::new(&lock(queue), clock::wall()), times_us);
+        copy.entries().into_iter().for_each(|(us, entry)| oldest.add(us, (ring.realm(), entry)));
+    }
+    let row = |us: i64, (realm, mut entry): (Realm, Activity)| {
+        entry.client.take_if(|_| entry.actor.is_staff && realm != Realm::Staff);
+        ActRow {
+            owner: if realm == Realm::Staff { SERVICE.into() } else { realm.to_string() },
+            time: Time(us as u64 / 1000),
+            place: format!("activity/{us}"),
+            fields: json!({ "record": entry }),
+        }
+    };
+    let last_us = oldest.by_time.keys().next_back().copied();
+    let rows = oldest.by_time.into_iter().flat_map(|(us, all)| all.into_iter().map(move |it| row(us, it)));
+    (last_us.unwrap_or(after_us), rows.collect())
+}
+
+/// The oldest [`ACTS_MAX`] entries, and any that share the last one's time, because a cursor is a time.
+struct Oldest<T> {
+    by_time: BTreeMap<i64, Vec<T>>,
+    count: usize,
+}
+
+impl<T> Default for Oldest<T> {
+    fn default() -> Self {
+        Oldest { by_time: BTreeMap::new(), count: 0 }
+    }
+}
+
+impl<T> Oldest<T> {
+    fn add(&mut self, us: i64, entry: T) {
+        self.by_time.entry(us).or_default().push(entry);
+        self.count += 1;
+        if let Some(last) = self.by_time.last_entry().filter(|it| self.count - it.get().len() >= ACTS_MAX) {
+            self.count -= last.remove().len();
         }
     }
-    let last_us = by_time.keys().next_back().copied();
-    (last_us.unwrap_or(after_us), by_time.into_values().flatten().collect())
+
+    /// Returns the time after which it takes no entry, once it is full.
+    fn end_us(&self) -> Option<i64> {
+        self.by_time.keys().next_back().copied().filter(|_| self.count >= ACTS_MAX)
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn an_answer_is_bounded_and_has_each_of_its_times_whole() {
+    let mut oldest = Oldest::default();
+    for ring in 0..7 {
+        (0..ACTS_MAX as i64).rev().for_each(|us| oldest.add(us, ring));
+    }
+    let times = ACTS_MAX.div_ceil(7);
+    assert_eq!((oldest.count, oldest.end_us()), (7 * times, Some(times as i64 - 1)));
+    assert!(oldest.by_time.values().all(|it| it.len() == 7));
 }

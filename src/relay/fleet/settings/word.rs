@@ -50,11 +50,14 @@ pub struct SettingsReport {
 }
 
 impl SettingsReport {
+    /// The `trouble` of a cluster whose full copy has met no obstacle.
+    pub const COPYING: &str = "it is taking a full copy";
+
     /// Reads the report of cluster `number`.
     pub fn of(number: ClusterNumber, report: &Report) -> Option<SettingsReport> {
         let Note { primacy, head, is_complete, trouble, discarded } = note_in(report)?;
         let reason = || match (head, primacy) {
-            (None, _) => "it is taking a full copy",
+            (None, _) => Self::COPYING,
             (_, None) => "it knows no primary",
             (_, Some(primacy)) if primacy.cluster == number => "no other cluster answers it",
             _ => "it has no word from the primary",

@@ -113,7 +113,7 @@ fn mark_key<T>(kind: Kind, holder: &Holder) -> Key<T> {
 /// True if the holder's quarantine is to be erased.
 pub fn is_removed(view: &View<'_>, holder: &Holder) -> bool {
     let mark = view.get(&mark_key::<Removal>(Kind::FilterRemoval, holder));
-    matches!((mark, is_owned(view, holder)), (Ok(Some(_)), Ok(false)))
+    matches!(mark, Ok(Some(_))) && is_owned(view, holder) == Ok(false)
 }
 
 /// True if the holder's customer has lost the domain, so that none of its quarantine can be delivered.
