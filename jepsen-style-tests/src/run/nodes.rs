@@ -76,6 +76,8 @@ pub struct Nodes {
     machine: Option<u64>,
     /// `HOLDFAST_FLEET` for operators' commands.
     fleet_dir: Option<PathBuf>,
+    /// Further time for a start or an election, because the state is large.
+    slack: Duration,
 }
 
 impl Nodes {
@@ -218,7 +220,13 @@ impl Nodes {
             log_filter: None,
             machine: None,
             fleet_dir: None,
+            slack: Duration::ZERO,
         }
+    }
+
+    /// Gives each start and election `slack` more time.
+    pub(crate) fn set_slack(&mut self, slack: Duration) {
+        self.slack = slack;
     }
 
     /// Sets the program for each node that is started from now on.
@@ -480,7 +488,7 @@ impl Nodes {
     /// Waits until there is a leader that is running; who it is.
     pub fn wait_leader(&self) -> u64 {
         let mut leader = None;
-        wait_for("a leader", Duration::from_secs(20), || {
+        wait_for("a leader", Duration::from_secs(20) + self.slack, || {
             leader = self.leader();
             leader.is_some()
         });
@@ -489,7 +497,7 @@ impl Nodes {
 
     /// Waits until mail is accepted, and each node that runs takes connections.
     pub fn wait_accepting(&self) {
-        wait_for("mail to be accepted", Duration::from_secs(30), || {
+        wait_for("mail to be accepted", Duration::from_secs(30) + self.slack, || {
             self.status()
                 .is_some_and(|s| s["accepting"] == true && s["leader"].is_u64() && s["stale"] == false)
         });
@@ -498,7 +506,7 @@ impl Nodes {
 
     /// Waits until a node that was started takes connections: that is the last thing that it begins with.
     pub fn wait_open(&self, id: u64) {
-        wait_for("a node to open its doors", Duration::from_secs(30), || {
+        wait_for("a node to open its doors", Duration::from_secs(30) + self.slack, || {
             Some(&self.times_opened(id)) > self.opened.get(&id)
         });
     }
@@ -510,7 +518,7 @@ impl Nodes {
     /// Waits until all members are healthy; what `status --json` says then.
     pub fn wait_healthy(&self) -> Value {
         let mut status = Value::Null;
-        wait_for("all members to be healthy", Duration::from_secs(40), || {
+        wait_for("all members to be healthy", Duration::from_secs(40) + self.slack, || {
             status = self.status().unwrap_or_default();
             let all = status["nodes"].as_array();
             all.is_some_and(|nodes| nodes.iter().all(|node| node["healthy"] == true))

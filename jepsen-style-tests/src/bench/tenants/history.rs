@@ -16,8 +16,10 @@ use super::population::Customer;
 const DAY_S: u64 = 86_400;
 /// Days for which history is kept.
 const KEPT_DAYS: u64 = 400;
+/// Customers whose numbers differ by a multiple of this get the same history, which is made once.
+const VARIANTS: u64 = 200;
 /// The words of each added entry.
-pub(super) const ENTRY_TEXT: &str = "Recovered the message";
+pub const ENTRY_TEXT: &str = "Recovered the message";
 /// The rings that get entries: name, kind, entries a year for ten people, and the ring's bound less room for new ones.
 const RINGS: [(&str, &str, u64, u64); 4] = [
     ("quarantine", "change", 60, 2000),
@@ -167,12 +169,13 @@ impl Backup {
 
 /// Gives each of `customers` in the backup `path` a history of `days`.
 pub(super) fn add(path: &Path, customers: &[Customer], days: u64) -> io::Result<()> {
-    let (mut backup, mut by_size) = (Backup::reopen(path)?, BTreeMap::new());
+    let (mut backup, mut made) = (Backup::reopen(path)?, BTreeMap::new());
     let now_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     for customer in customers {
         let (people, id) = (customer.people(), customer.path.rsplit('/').next().unwrap_or_default());
-        let records = || [activity(people, days, now_s), counts(people, days, now_s)].concat();
-        for (kind, rest, value, left_s) in by_size.entry(people).or_insert_with(records).iter() {
+        let variant = customer.number % VARIANTS;
+        let records = || [activity(people, days, now_s - variant), counts(people, days, now_s)].concat();
+        for (kind, rest, value, left_s) in made.entry(variant).or_insert_with(records).iter() {
             let domain = if rest.ends_with('/') { customer.domain() } else { String::new() };
             backup.add(&format!("{kind}/{id}/{rest}{domain}"), value, *left_s)?;
         }

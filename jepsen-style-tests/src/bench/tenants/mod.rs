@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use serde_json::Value;
 
+pub use self::history::ENTRY_TEXT;
 use self::population::{Customer, Directories, SYNCED, add_customers, fill_quarantine};
 use super::load::Load;
 use super::meter::{cpu_seconds, figure, hardware, median, peak_mib, wait_idle};
@@ -16,13 +17,17 @@ use crate::checkers::history::Outcome;
 use crate::fleet::{Fleet, Setup};
 use crate::panel::{PATIENCE, Panel};
 use crate::peers::tls_server::with_port;
+use crate::run::log_store::LogStore;
 use crate::run::nodes::Nodes;
 use crate::run::replacement::{lose_disk, replace_within};
 use crate::run::sender::{Client, message};
 use crate::tools::{faketime, free_port, wait_for};
 
-/// The time over which an idle leader is watched.
+/// An idle leader is watched for this time, and longer for each customer, because its passes become rarer.
 const IDLE: Duration = Duration::from_secs(10);
+const IDLE_PER_CUSTOMER: Duration = Duration::from_millis(5);
+/// Further time for a start or an election.
+const SLACK: Duration = Duration::from_secs(300);
 /// Most silent directories that are read beside the healthy one.
 const SILENT_MAX: usize = 8;
 /// The time in which their runs surely begin.
@@ -45,6 +50,9 @@ pub struct Options {
     /// The days of activity and counts that each customer has
     #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u64).range(40..=400))]
     days: u64,
+    /// Also has a new log store fetch and archive that history, which takes an archive for most customers and days
+    #[arg(long)]
+    log_store: bool,
 }
 
 /// The rows of one step.
@@ -89,7 +97,7 @@ fn pages(panel: &Panel, customers: &[Customer]) -> Figures {
     let open = |path: &String| seconds(|| drop(browser.open(path).assert_ok()));
     let search = format!("/customers?q={}", last.domain());
     let is_found = browser.open(&search).body.contains(&last.path);
-    browser.open(&format!("{}/activity?q=recovered", last.path)).assert_text(history::ENTRY_TEXT);
+    browser.open(&format!("{}/activity?q=recovered", last.path)).assert_text(ENTRY_TEXT);
     let pages = [
         ("Largest customer's page, ms", largest.path.clone()),
         ("Its mailboxes, ms", format!("{}/mailboxes", largest.domain_path())),
@@ -149,6 +157,15 @@ fn restore_older(panel: &mut Panel, customers: &[Customer], days: u64) -> Result
     Ok(vec![("Restore, s", began.elapsed().as_secs_f64()), ("Its peak memory, MiB", peak_mib(&pids(panel)))])
 }
 
+/// Gives each of two customers, `/customers/ID`, 400 days with 5,793 entries of activity. It needs empty disks for that.
+///
+/// # Errors
+/// If the restore is refused.
+pub fn give_history(panel: &mut Panel, paths: [&str; 2]) -> Result<(), String> {
+    let customer = |(number, path): (u64, &str)| Customer { number, path: path.into(), directory: None };
+    restore_older(panel, &Vec::from_iter([0, 100].into_iter().zip(paths).map(customer)), 400).map(drop)
+}
+
 /// Fills the quarantine, and sets the clocks right. Then all digests but the first customer's are due.
 fn digests(panel: &mut Panel, customers: &[Customer]) -> Result<Figures, String> {
     fill_quarantine(panel, customers)?;
@@ -176,13 +193,14 @@ fn seconds_to_250(address: &str) -> f64 {
     seconds(|| wait_for("a 250", 5 * PATIENCE, || Client::connect(0, address).is_ok_and(send)))
 }
 
-fn upkeep(panel: &mut Panel) -> Figures {
+fn upkeep(panel: &mut Panel, customers: u64) -> Figures {
+    let watched = IDLE + IDLE_PER_CUSTOMER * customers as u32;
     wait_idle(&pids(panel));
     let leader = panel.nodes.wait_leader();
     let own = Vec::from_iter(panel.nodes.pid(leader));
     let before = cpu_seconds(&own);
-    std::thread::sleep(IDLE);
-    let idle = 100.0 * (cpu_seconds(&own) - before) / IDLE.as_secs_f64();
+    std::thread::sleep(watched);
+    let idle = 100.0 * (cpu_seconds(&own) - before) / watched.as_secs_f64();
     let folder = tempfile::tempdir().expect("a scratch folder");
     let file = folder.path().join("all.backup").display().to_string();
     let backup = seconds(|| assert!(panel.nodes.insist(&["backup", &file]).status.success()));
@@ -197,6 +215,35 @@ fn upkeep(panel: &mut Panel) -> Figures {
         ("Leader killed to the next 250, s", failover),
         ("A node's start, s", start),
     ]
+}
+
+/// Has a new log store fetch and archive the history, while mail is sent.
+fn log_store(nodes: &Nodes, last: &Customer) -> Result<Figures, String> {
+    nodes.wait_healthy();
+    let mut store = LogStore::prepare("vault", &[nodes], "").ok_or("it needs age, zstd and tar")?;
+    let (began, mut slowest) = (Instant::now(), 0.0_f64);
+    store.start();
+    wait_for("the old activity", 6 * LONG, || {
+        std::thread::sleep(Duration::from_secs(5));
+        slowest = slowest.max(seconds_to_250(&nodes.smtp(1)));
+        let status = serde_json::from_slice::<Value>(&nodes.ask(&["logs", "status", "--json"]).stdout);
+        status.is_ok_and(|it| it["stores"][0]["behind_s"].as_u64().is_some_and(|s| s < 3))
+    });
+    let (fetched, id) = (began.elapsed().as_secs_f64(), last.path.rsplit('/').next().unwrap_or_default());
+    let is_old = |row: &Value| row.to_string().contains(ENTRY_TEXT);
+    // An export first archives the finished days of all customers.
+    let export = || seconds(|| assert!(store.export(nodes, id).iter().any(is_old)));
+    let figures = vec![
+        ("A new log store fetches the activity, s", fetched),
+        ("Slowest 250 meanwhile, ms", 1000.0 * slowest),
+        ("It archives the rest, s", export()),
+        ("An export, s", export()),
+        ("`logs verify`, s", seconds(|| assert!(nodes.ask(&["logs", "verify"]).status.success()))),
+        ("The store's inodes", store.shell("find store | wc -l").trim().parse().unwrap_or(f64::NAN)),
+    ];
+    store.kill();
+    wait_for("its removal", 10 * PATIENCE, || nodes.ask(&["logs", "forget", "vault"]).status.success());
+    Ok(figures)
 }
 
 /// Adds a second datacenter, and then replaces a node of the first.
@@ -236,6 +283,7 @@ fn step(count: u64, options: &Options, faketime: &Path) -> Result<Figures, Strin
         let text = servers.ports().iter().fold(text, |text, port| with_port(&text, *port));
         with_default_storage(id, text).replace(&format!("node-{id}.maillog"), "/dev/null")
     });
+    panel.nodes.set_slack(SLACK);
     panel.dns.set_ttl(3600);
     panel.nodes.route("bench.test", &sink);
     panel.nodes.route("test.example", panel.server.address());
@@ -252,6 +300,8 @@ fn step(count: u64, options: &Options, faketime: &Path) -> Result<Figures, Strin
     let hour = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / 3600 % 24;
     let customers = add_customers(&panel, &servers, count, hour)?;
     note(vec![("Customers", count as f64)]);
+    // The leader packs the activity of the filling.
+    wait_idle(&pids(&panel));
     note(restore_older(&mut panel, &customers, options.days)?);
     note(digests(&mut panel, &customers)?);
     panel.superuser().log_in(&panel.superuser().browser).assert_ok();
@@ -260,7 +310,10 @@ fn step(count: u64, options: &Options, faketime: &Path) -> Result<Figures, Strin
     note(relaying(&panel, &sink, options.messages)?);
     note(pages(&panel, &customers));
     note(directories(&panel, &customers));
-    note(upkeep(&mut panel));
+    note(upkeep(&mut panel, count));
+    if options.log_store {
+        note(log_store(&panel.nodes, &customers[customers.len() - 1])?);
+    }
     note(growth(panel.nodes)?);
     Ok(figures)
 }

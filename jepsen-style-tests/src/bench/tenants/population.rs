@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -17,6 +18,8 @@ use crate::tools::lock;
 
 /// The customers that are set up at once, each from a network of its own.
 const WORKERS: u64 = 24;
+/// Tries of a request or message that is deferred.
+const TRIES: u32 = 10;
 /// Of a hundred customers, so many have so many people. The mean is 50.
 const SIZES: [(usize, u64); 5] = [(1, 1500), (4, 300), (15, 80), (30, 25), (50, 7)];
 /// The further addresses of a person.
@@ -131,7 +134,9 @@ fn add_customer(
         "domain": format!("c{number}.example"),
         "administrator": format!("admin.c{number}@{PEOPLE}"),
     });
-    let path = format!("/customers/{}", succeeded(api.post("/customers", body))?.string("/id"));
+    // Customers that are created at the same moment may be told to try again.
+    let created = (0..TRIES).map(|_| api.post("/customers", body.clone())).find(|it| it.status != 429);
+    let path = format!("/customers/{}", succeeded(created.ok_or("it is told to wait")?)?.string("/id"));
     let mut customer = Customer { number, path, directory: None };
     assign(panel, api, &customer.domain_path())?;
     add_people(api, &customer, hour)?;
@@ -186,7 +191,18 @@ pub(super) fn fill_quarantine(panel: &Panel, customers: &[Customer]) -> Result<(
     let fill = |_: &Api, number: u64| {
         let (customer, mut client) = (&customers[number as usize], panel.stranger(1));
         let mut all = (0..customer.people()).step_by(2).map(|n| format!("p{n}@{}", customer.domain()));
-        all.try_for_each(|to| client.send(STRANGER, &to, &letter(&to, "An offer", SUSPICIOUS)).map(drop))
+        all.try_for_each(|to| {
+            let (text, mut tries) = (letter(&to, "An offer", SUSPICIOUS), 1..TRIES);
+            while let Err(reply) = client.send(STRANGER, &to, &text) {
+                if reply.starts_with('5') || tries.next().is_none() {
+                    return Err(reply);
+                }
+                eprintln!("sending again to {to}, after: {reply}");
+                std::thread::sleep(Duration::from_secs(1));
+                client = panel.stranger(1);
+            }
+            Ok(())
+        })
     };
     for_all(panel, customers.len() as u64, fill).map(drop)
 }

@@ -47,11 +47,20 @@ fn a_packed_list_reads_blocks_and_changes_as_before_and_outlives_a_restore() {
 
 #[test]
 fn p1_the_directories_of_level_24_open() {
+    open_kept("feature-24");
+}
+
+#[test]
+fn p1_the_directories_of_level_25_open() {
+    open_kept("feature-25");
+}
+
+fn open_kept(name: &str) {
     if !kept::can_be_opened() {
         return;
     }
     let dns = ZoneServer::start();
-    let (nodes, _files) = kept::unpack("feature-24", dns.address());
+    let (nodes, _files) = kept::unpack(name, dns.address());
     let panel = Panel::start_archived_filter(nodes, dns);
     let api = panel.key(&panel.staff("auditor", &["--superuser", "--us-person"]), &[]);
     let customer = format!("/customers/{}", api.get("/customers").string("/items/0/id"));

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use jepsen_style_tests::bench::tenants::{ENTRY_TEXT, give_history};
 use jepsen_style_tests::machines::disk::SmallDisk;
 use jepsen_style_tests::panel::{PATIENCE, filter::STRANGER};
 use jepsen_style_tests::run::log_store::LogStore;
@@ -154,4 +155,23 @@ fn a_full_disk_and_a_power_cut_cost_no_row_and_hold_up_no_mail() {
     store.start();
     store.wait_working(&panel.nodes);
     assert_eq!(deliveries(&store.export(&panel.nodes, &acme.id)), sent);
+}
+
+#[test]
+fn a_new_store_is_working_only_once_it_has_all_old_activity() {
+    let (mut panel, acme, bolt) = start(&|_, text| text);
+    let Some(mut store) = LogStore::prepare("vault", &[&panel.nodes], "") else { return };
+    give_history(&mut panel, [&acme.path, &bolt.path]).unwrap();
+    store.start();
+    store.wait_working(&panel.nodes);
+    let count = |store: &LogStore| {
+        store.export(&panel.nodes, &acme.id).iter().filter(|it| it.to_string().contains(ENTRY_TEXT)).count()
+    };
+    assert_eq!(count(&store), 5793);
+    store.kill();
+    store.shell("mv store lost; mkdir store; mv lost/archive store");
+    store.start();
+    store.wait_working(&panel.nodes);
+    // In a day's first hour, the day before is open, and its four entries repeat.
+    assert!((5793..=5797).contains(&count(&store)), "a new disk archives no day again");
 }

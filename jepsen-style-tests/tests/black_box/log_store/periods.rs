@@ -145,3 +145,37 @@ fn an_archived_day_keeps_two_files_and_each_row_once() {
     let rows = store.shell(&format!("zstd -dc store/clear/{}/{date}/*.zst", acme.id));
     assert_eq!(deliveries(&Vec::from_iter(rows.lines().map(|it| serde_json::from_str(it).unwrap()))), ids);
 }
+
+#[test]
+fn one_customers_missing_key_holds_up_no_other_archive() {
+    let Some(library) = faketime() else { return };
+    let (mut panel, acme, bolt) = start(&|_, text| text);
+    let Some(mut store) = LogStore::prepare("vault", &[&panel.nodes], "") else { return };
+    store.with_clock(&library);
+    restart_with_clocks(&mut panel, library);
+    store.start();
+    store.wait_working(&panel.nodes);
+    let mut ids = vec![relay(&panel, &["ann@acme.example"])];
+    store.export(&panel.nodes, &acme.id);
+    let key = format!("keys/vault/{}.pub", acme.id);
+    ids.push(relay(&panel, &["ann@acme.example", "bob@bolt.example"]));
+    store.wait_working(&panel.nodes);
+    store.shell(&format!("rm store/{key}"));
+    assert!(!store.export_command(&panel.nodes, &acme.id).status().unwrap().success());
+    store.wait_status(&panel.nodes, &format!("the days of {}", acme.id));
+    set_clocks(&panel, 50);
+    store.set_clock(50);
+    wait_for("the other's archive", PATIENCE, || store.path(&format!("store/archive/{}", bolt.id)).is_dir());
+    assert_eq!(deliveries(&store.export(&panel.nodes, &bolt.id)), ids[1..]);
+
+    // A new disk takes the key from the archive, and fetches only the days that were left out.
+    store.kill();
+    store.shell("mv store lost; mkdir store; mv lost/archive store");
+    store.start();
+    store.wait_working(&panel.nodes);
+    for customer in [&acme, &bolt] {
+        let rows = store.export(&panel.nodes, &customer.id);
+        assert_eq!(rows.iter().filter(|it| it["id"] == ids[1] && it["status"] == "sent").count(), 1);
+    }
+    assert_has(&said(&panel, "logs verify"), &[" 0 faults"]);
+}
