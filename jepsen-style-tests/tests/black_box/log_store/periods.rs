@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use jepsen_style_tests::panel::{PATIENCE, Tenant};
+use jepsen_style_tests::panel::{PATIENCE, Panel, Tenant};
 use jepsen_style_tests::run::log_store::LogStore;
 use jepsen_style_tests::tools::{faketime, files_contain, wait_for};
 use serde_json::json;
@@ -12,14 +12,20 @@ use crate::authentication::said;
 use crate::filter::assert_has;
 use crate::panel::notices::{restart_with_clocks, set_clocks};
 
-#[test]
-fn each_period_ends_on_its_day_and_a_wrong_clock_deletes_nothing() {
-    let Some(library) = faketime() else { return };
+/// Starts the cluster and a store, whose clocks can be set. Returns `None` if a program is missing.
+fn start_with_clocks() -> Option<(Panel, Tenant, Tenant, LogStore)> {
+    let library = faketime()?;
     let (mut panel, acme, bolt) = start(&|_, text| text);
-    let Some(mut store) = LogStore::prepare("vault", &[&panel.nodes], "") else { return };
+    let mut store = LogStore::prepare("vault", &[&panel.nodes], "")?;
     store.with_clock(&library);
     restart_with_clocks(&mut panel, library);
     store.start();
+    Some((panel, acme, bolt, store))
+}
+
+#[test]
+fn each_period_ends_on_its_day_and_a_wrong_clock_deletes_nothing() {
+    let Some((panel, acme, bolt, store)) = start_with_clocks() else { return };
     let (page, browser) = (format!("{}/retention", acme.path), panel.administrator(&acme).browser);
     browser
         .submit(browser.open(&page).form_with("days").set("days", "30"))
@@ -106,12 +112,7 @@ fn each_period_ends_on_its_day_and_a_wrong_clock_deletes_nothing() {
 
 #[test]
 fn an_archived_day_keeps_two_files_and_each_row_once() {
-    let Some(library) = faketime() else { return };
-    let (mut panel, acme, _) = start(&|_, text| text);
-    let Some(mut store) = LogStore::prepare("vault", &[&panel.nodes], "") else { return };
-    store.with_clock(&library);
-    restart_with_clocks(&mut panel, library);
-    store.start();
+    let Some((panel, acme, _, store)) = start_with_clocks() else { return };
     let midnight = 24 - (SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() / 3600 % 24) as i64;
     let go_to = |hour: i64| {
         set_clocks(&panel, midnight + hour);
@@ -148,12 +149,7 @@ fn an_archived_day_keeps_two_files_and_each_row_once() {
 
 #[test]
 fn one_customers_missing_key_holds_up_no_other_archive() {
-    let Some(library) = faketime() else { return };
-    let (mut panel, acme, bolt) = start(&|_, text| text);
-    let Some(mut store) = LogStore::prepare("vault", &[&panel.nodes], "") else { return };
-    store.with_clock(&library);
-    restart_with_clocks(&mut panel, library);
-    store.start();
+    let Some((panel, acme, bolt, mut store)) = start_with_clocks() else { return };
     store.wait_working(&panel.nodes);
     let mut ids = vec![relay(&panel, &["ann@acme.example"])];
     store.export(&panel.nodes, &acme.id);
