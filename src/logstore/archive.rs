@@ -43,6 +43,15 @@ impl Archive {
         if setting.starts_with('/') {
             return Ok(Archive::Directory(setting.into()));
         }
+        if let Some(file) = std::env::var_os("RCLONE_CONFIG")
+            && let Err(why) = File::open(&file)
+            && why.kind() == std::io::ErrorKind::PermissionDenied
+        {
+            let file = file.display();
+            anyhow::bail!(
+                "this user may not read {file}; run `chgrp holdfast-logs {file}; chmod 640 {file}`"
+            );
+        }
         let slash = if setting.ends_with([':', '/']) { "" } else { "/" };
         rclone(&["version"], &[]).map(|_| Archive::Remote(format!("{setting}{slash}")))
     }

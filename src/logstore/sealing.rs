@@ -2,6 +2,7 @@
 //!
 //! Files are made in `staging/`. One rename makes that the outbox, which is sent until it arrives.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -36,9 +37,10 @@ impl Store {
         let seal_owner = |owner: &str| -> anyhow::Result<Vec<ArchiveFile>> {
             let sealed = layout.sealed(owner)?;
             // Also without a day that is due, so that the loss shows within an hour.
+            let is_whole = |key: &String| fs::read(layout.dir.join(key)).is_ok_and(|text| !text.is_empty());
             ensure!(
-                sealed.is_empty() || layout.keys(owner).iter().all(|it| layout.dir.join(it).exists()),
-                "{} or its .pub is missing; copy them back from the archive",
+                sealed.is_empty() || layout.keys(owner).iter().all(is_whole),
+                "{} or its .pub is missing or unreadable; copy them back from the archive",
                 layout.dir.join(&layout.keys(owner)[0]).display()
             );
             let parts = layout.unsealed(owner, generation, &sealed)?;
@@ -46,7 +48,9 @@ impl Store {
             let due = days.filter(|it| it[0].newest.day() < open_day || whole == Some(owner));
             due.map(|parts| self.seal_day(owner, parts, &staging)).collect()
         };
-        for owner in layout.clear_owners()? {
+        let mut owners = BTreeSet::from_iter(layout.clear_owners()?);
+        owners.extend(disk::names(&layout.dir.join(layout.own("summaries")))?);
+        for owner in owners {
             match seal_owner(&owner) {
                 Ok(archives) => added.extend(archives),
                 Err(why) => {
@@ -57,14 +61,11 @@ impl Store {
             }
         }
         if !added.is_empty() {
-            // A new disk must fetch what was left out, and any activity that this one lacks.
+            // A new disk must fetch what was left out, and all that this one has not fetched.
             let last = layout.head(&layout.dir)?.1;
             let since = |owner: &String| (owner.clone(), *last.left_out.get(owner).unwrap_or(&last.open_day));
             let left_out = faults.iter().map(|it| since(&it.0)).collect();
-            let open_day = match &self.spool.live().state {
-                state if state.lacks_activity => open_day.min(state.acts.activity_until().day()),
-                _ => open_day,
-            };
+            let open_day = open_day.min(self.spool.live().state.fetched_until().day());
             self.post(Manifest { added, generation, open_day, left_out, ..Manifest::default() })?;
         }
         Ok(faults)

@@ -214,6 +214,8 @@ impl Store {
     }
 
     pub(super) fn report(&self) -> StoreReport {
+        let has_caught_up = lock(&self.caught_up_at).is_some();
+        let is_empty = !has_caught_up && self.spool.live().state.fetched_until().0 == 0;
         StoreReport {
             cluster: self.clusters[0].client.cluster_id().into(),
             behind_s: self.behind_s(),
@@ -222,6 +224,7 @@ impl Store {
                 .take(PROBLEMS_MAX)
                 .map(|(step, why)| format!("{step}: {why}"))
                 .chain(self.background.problems())
+                .chain(is_empty.then(|| "it is new, and waits for its first lines".into()))
                 .collect(),
         }
     }

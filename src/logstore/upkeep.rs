@@ -11,6 +11,7 @@ use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::trace::rows::row::SERVICE;
 use holdfast_relay::trace::statement::Time;
+use holdfast_relay::trace::wording::listed;
 use serde_json::{Value, json};
 
 use super::clickhouse::Load;
@@ -28,6 +29,8 @@ const POLICY_PAUSE: Duration = Duration::from_millis(6);
 const UPKEEP_ROUND_MAX: Duration = Duration::from_secs(12 * 3600);
 /// Longest wait of an export for the nodes' newest records.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Most owners that a report names as waiting for their archives.
+const NAMED_OWNERS_MAX: usize = 5;
 const LOAD_BYTES: usize = 32 << 20;
 
 impl Store {
@@ -103,8 +106,12 @@ impl Store {
     fn archive_days(&self, open_day: u64, whole: Option<&str>) -> anyhow::Result<()> {
         let faults = self.seal(open_day, whole)?;
         self.publish(|it| self.delete(it))?;
-        let fault = faults.into_iter().find(|(owner, _)| whole.is_none_or(|it| it == owner));
-        fault.map_or(Ok(()), |(owner, why)| Err(why.context(format!("the days of {owner}"))))
+        let mut faults = faults.into_iter().filter(|(owner, _)| whole.is_none_or(|it| it == owner));
+        let Some((owner, why)) = faults.next() else { return Ok(()) };
+        let mut owners = vec![owner];
+        owners.extend(faults.by_ref().take(NAMED_OWNERS_MAX - 1).map(|(owner, _)| owner));
+        owners.extend(Some(faults.count()).filter(|more| *more > 0).map(|more| format!("{more} more")));
+        Err(why.context(format!("the days of {}", listed(&owners))))
     }
 
     fn expire(&self) -> anyhow::Result<()> {

@@ -156,7 +156,7 @@ fn one_customers_missing_key_holds_up_no_other_archive() {
     let key = format!("keys/vault/{}.pub", acme.id);
     ids.push(relay(&panel, &["ann@acme.example", "bob@bolt.example"]));
     store.wait_working(&panel.nodes);
-    store.shell(&format!("rm store/{key}"));
+    store.shell(&format!(": >store/{key}"));
     assert!(!store.export_command(&panel.nodes, &acme.id).status().unwrap().success());
     store.wait_status(&panel.nodes, &format!("the days of {}", acme.id));
     set_clocks(&panel, 50);
@@ -174,4 +174,25 @@ fn one_customers_missing_key_holds_up_no_other_archive() {
         assert_eq!(rows.iter().filter(|it| it["id"] == ids[1] && it["status"] == "sent").count(), 1);
     }
     assert_has(&said(&panel, "logs verify"), &[" 0 faults"]);
+}
+
+#[test]
+fn a_new_disk_fetches_the_rest_of_a_day_that_was_archived_while_no_node_answered() {
+    let Some((mut panel, acme, _, mut store)) = start_with_clocks() else { return };
+    relay(&panel, &["ann@acme.example"]);
+    store.wait_working(&panel.nodes);
+    store.kill();
+    let unfetched = relay(&panel, &["ann@acme.example"]);
+    (1..=3).for_each(|id| assert_eq!(panel.nodes.stop(id), Some(0)));
+    store.set_clock(50);
+    store.start();
+    wait_for("a manifest", PATIENCE, || store.path("store/manifests/vault/00000001.json").exists());
+    store.kill();
+    store.shell("mv store lost; mkdir store; mv lost/archive store");
+    store.set_clock(0);
+    (1..=3).for_each(|id| panel.nodes.start(id));
+    panel.nodes.wait_accepting();
+    store.start();
+    store.wait_working(&panel.nodes);
+    assert!(store.export(&panel.nodes, &acme.id).iter().any(|it| it["id"] == unfetched));
 }
