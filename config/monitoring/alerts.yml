@@ -163,6 +163,14 @@ groups:
           summary: "A certificate of {{ $labels.instance }} will soon expire."
           runbook: src/docs/alerts.md#holdfastcertificateexpiring
 
+      - alert: HoldfastAcmeFailing
+        expr: holdfast_acme_failing > 0
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} gets no certificate from its ACME authority."
+          runbook: src/docs/alerts.md#holdfastacmefailing
+
       - alert: HoldfastReloadFailed
         expr: holdfast_reload_failed > 0
         for: 5m

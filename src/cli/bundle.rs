@@ -12,7 +12,7 @@ use holdfast_relay::config::Config;
 
 use super::access::OPERATOR_DIR;
 pub(super) use crate::pki::bundle::write;
-use crate::pki::bundle::{NODE_FILE, OPERATOR_FILE, is_secret, read};
+use crate::pki::bundle::{NODE_FILE, OPERATOR_FILE, is_secret, is_service_file, read, service_files};
 
 /// The directory of a node's files, as the Debian package's unit expects it.
 const NODE_DIR: &str = "/etc/holdfast";
@@ -25,20 +25,21 @@ pub(super) struct Options {
     /// The directory to fill [default: /etc/holdfast; for an operator's bundle ~/.config/holdfast]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Replace the installed certificates and keys, and keep the installed node file
+    /// Replace the installed certificates and their keys, and keep the node file and all other keys
     #[arg(long)]
     replace_certificates: bool,
 }
 
 /// Packs the files that `init` wrote to `dir` into a bundle for each node and one for the operator.
 pub(super) fn write_all(dir: &Path, ids: &[u64]) -> anyhow::Result<()> {
-    let node = |id| {
+    let node = |id: &u64| {
         let names = [format!("node-{id}.toml"), format!("pki/node-{id}.crt"), format!("pki/node-{id}.key")];
-        (format!("node-{id}.tar"), names.to_vec())
+        (format!("node-{id}.tar"), names.to_vec(), Some(*id))
     };
-    let operator =
-        ids.first().map(|id| ("operator.tar".into(), vec![format!("node-{id}.toml"), OPERATOR_FILE.into()]));
-    for (bundle, names) in ids.iter().map(node).chain(operator) {
+    let operator = ids
+        .first()
+        .map(|id| ("operator.tar".into(), vec![format!("node-{id}.toml"), OPERATOR_FILE.into()], None));
+    for (bundle, names, node) in ids.iter().map(node).chain(operator) {
         let read = |name: String| {
             Ok((
                 name.clone(),
@@ -46,11 +47,19 @@ pub(super) fn write_all(dir: &Path, ids: &[u64]) -> anyhow::Result<()> {
                 if is_secret(&name) { 0o600 } else { 0o644 },
             ))
         };
-        let files: std::io::Result<Vec<_>> =
-            names.into_iter().chain(["pki/ca.crt".into()]).map(read).collect();
-        files
-            .and_then(|files| write(&dir.join(&bundle), &files))
-            .with_context(|| format!("writing {bundle}"))?;
+        let pack = || {
+            let mut files = names
+                .into_iter()
+                .chain(["pki/ca.crt".into()])
+                .map(read)
+                .collect::<std::io::Result<Vec<_>>>()?;
+            if let Some(id) = node {
+                let more = service_files(&dir.join("pki"), (id, &files[0].1), &Default::default())?;
+                files.extend(more);
+            }
+            anyhow::Ok(write(&dir.join(&bundle), &files)?)
+        };
+        pack().with_context(|| format!("writing {bundle}"))?;
     }
     Ok(())
 }
@@ -73,6 +82,9 @@ pub(super) fn install(options: &Options) -> anyhow::Result<()> {
         check_same_owner(&dir, &config, is_operator)?;
         files.remove(NODE_FILE);
     }
+    // Replacing a key that has been rotated since would make the node's mail unreadable.
+    let is_kept = |name: &str| options.replace_certificates && is_service_file(name, config.node.id);
+    files.retain(|name, _| !is_kept(name) || !dir.join(name).exists());
     for (name, text) in &files {
         let path = dir.join(name);
         let is_free = options.replace_certificates

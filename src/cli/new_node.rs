@@ -1,6 +1,7 @@
 //! `holdfast node new`: packs the node file and certificate of a new node into one archive.
 //!
-//! The settings come from a running member. Its keys and passwords are only listed.
+//! The settings come from a running member. Its keys and passwords are only listed, except those
+//! that `init --domain` left in the operator's directory.
 #![expect(clippy::disallowed_methods, reason = "this is the edge that writes a new node's files")]
 
 use std::collections::BTreeSet;
@@ -104,12 +105,14 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
     let config = Config::parse(&name, &text, Path::new(""))?;
     let panel_host = PanelUrl::parse(&config.panel.url).ok().map(|url| url.host);
     let (certificate, key) = Authority::open(&pki)?.issue_node(*id, &host, panel_host.as_deref())?;
-    let files = [
+    let service_files = crate::pki::bundle::service_files(&pki, (*id, &text), &Default::default())?;
+    let mut files = vec![
         (name, text, 0o644),
         ("pki/ca.crt".into(), std::fs::read_to_string(pki.join("ca.crt"))?, 0o644),
         (format!("pki/node-{id}.crt"), certificate.clone(), 0o644),
         (format!("pki/node-{id}.key"), key, 0o600),
     ];
+    files.extend(service_files);
     let archive =
         new.output.clone().unwrap_or_else(|| access.config.with_file_name(format!("node-{id}.tar")));
     bundle::write(&archive, &files)

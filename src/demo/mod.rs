@@ -13,6 +13,7 @@
 //! | `name_server` | the only name server that the nodes ask |
 //! | `tour`, `login_links`, `panel_client` | `--keep-running`: customers, one-click logins, their client |
 //! | `scanners`, `samples` | its rspamd and clamd; the mail that they judge |
+//! | `sending`, `log_store` | its smarthost; its log store |
 #![expect(
     clippy::disallowed_methods,
     reason = "the demonstration starts processes, binds free ports and reads files"
@@ -21,6 +22,7 @@
 pub mod customer;
 mod fleet;
 mod fleet_summary;
+mod log_store;
 mod login_links;
 mod name_server;
 mod options;
@@ -29,6 +31,7 @@ mod processes;
 mod samples;
 mod scanners;
 mod sender;
+mod sending;
 mod steps;
 mod tour;
 
@@ -45,6 +48,7 @@ use futures_util::future::LocalBoxFuture;
 use holdfast_core::text::{Table, or_dash};
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
+use log_store::LogStore;
 use name_server::NameServer;
 pub use options::Options;
 use processes::{Customer, Nodes};
@@ -113,22 +117,28 @@ async fn show_cluster(
     let mut nodes = Nodes::prepare(dir)?;
     let (customer, dns) = (Customer::start(dir).await?, NameServer::start()?);
     nodes.configure(ERASE_WITHIN, dns.address, Some(customer.address.port()))?;
+    let mut store = None;
     let work = async {
         let mut scanners = Scanners::default();
         if options.keep_running {
             scanners = Box::pin(Scanners::start(&std::path::absolute(dir)?, options.json)).await;
+            nodes.add_sections(&|_| scanners.section().unwrap_or_default())?;
+            sending::offer(&nodes, &dns)?;
         }
-        nodes.add_sections(&scanners.sections().unwrap_or_default())?;
         *is_good = Some(Box::pin(relay_and_judge(options, &mut nodes, &customer)).await?);
         if options.keep_running && *is_good == Some(true) {
-            let tour =
-                Tour { nodes: &nodes, dns: &dns, server: &customer, scanners: &scanners, json: options.json };
+            store = Box::pin(LogStore::start(&nodes)).await?;
+            let (nodes, store, json) = (&nodes, store.as_ref(), options.json);
+            let tour = Tour { nodes, dns: &dns, server: &customer, scanners: &scanners, store, json };
             return Box::pin(tour.run()).await.context("setting up the panel");
         }
         say(options.json, "to click through the panel, run `holdfast demo --keep-running`");
         Ok(())
     };
     let outcome = until_stopped(Box::pin(work), stop).await;
+    if let Some(store) = store {
+        store.stop().await;
+    }
     nodes.stop().await;
     customer.stop().await;
     outcome

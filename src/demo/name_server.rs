@@ -11,8 +11,11 @@ use hickory_resolver::proto::rr::rdata::{A, MX, TXT};
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 use holdfast_relay::sync::lock;
 
+/// Longest string of a TXT record (RFC 1035 §3.3).
+const STRING_BYTES_MAX: usize = 255;
+
 /// TXT records as names, without the final dot, and texts.
-pub(super) type TxtRecords = BTreeSet<(String, String)>;
+type TxtRecords = BTreeSet<(String, String)>;
 
 /// A name server on loopback, which runs until the process ends.
 pub(super) struct NameServer {
@@ -36,9 +39,9 @@ impl NameServer {
         Ok(server)
     }
 
-    /// Replaces all TXT records.
-    pub(super) fn publish(&self, texts: TxtRecords) {
-        *lock(&self.texts) = texts;
+    /// Adds TXT records.
+    pub(super) fn publish(&self, texts: impl IntoIterator<Item = (String, String)>) {
+        lock(&self.texts).extend(texts);
     }
 }
 
@@ -61,7 +64,7 @@ fn records(name: &str, kind: RecordType, texts: &TxtRecords) -> Vec<RData> {
         RecordType::MX => (1..=3).filter_map(node).map(|host| RData::MX(MX::new(10, host))).collect(),
         RecordType::TXT => {
             let own = texts.iter().filter(|(owner, _)| owner == name);
-            own.filter_map(|(_, text)| TXT::try_new([text.as_bytes()].into_iter()).ok())
+            own.filter_map(|(_, text)| TXT::try_new(text.as_bytes().chunks(STRING_BYTES_MAX)).ok())
                 .map(RData::TXT)
                 .collect()
         }

@@ -27,6 +27,8 @@ pub(super) const SUPERUSER: &str = "oncall@demo.example";
 pub(super) const RELAY_HOST: &str = "mail.demo.example";
 /// Node N serves the panel at the base port + this + N.
 const PANEL_PORTS: u16 = 30;
+/// The same for customers' outgoing mail.
+const SUBMISSION_PORTS: u16 = 35;
 
 pub(super) fn this_program() -> anyhow::Result<PathBuf> {
     std::env::current_exe().context("finding this program")
@@ -94,14 +96,18 @@ impl Nodes {
         Ok(())
     }
 
-    pub(super) fn add_sections(&self, text: &str) -> std::io::Result<()> {
+    pub(super) fn add_sections(&self, text: &dyn Fn(u64) -> String) -> std::io::Result<()> {
         (1..=3).try_for_each(|id| {
-            std::fs::write(self.config(id), std::fs::read_to_string(self.config(id))? + text)
+            std::fs::write(self.config(id), std::fs::read_to_string(self.config(id))? + &text(id))
         })
     }
 
     pub(super) fn panel(&self, id: u64) -> String {
         format!("127.0.0.1:{}", self.base_port + PANEL_PORTS + id as u16)
+    }
+
+    pub(super) fn submission(&self, id: u64) -> String {
+        format!("127.0.0.1:{}", self.base_port + SUBMISSION_PORTS + id as u16)
     }
 
     pub(super) fn config(&self, id: u64) -> PathBuf {
@@ -211,13 +217,13 @@ impl Nodes {
     }
 }
 
-/// Ports that are free now, such that base + 1 to base + 33 are.
+/// Ports that are free now, such that base + 1 to base + 38 are.
 ///
 /// They lie below 32768. From there on, any outgoing connection could take one before its node listens.
 fn free_base_port(others: &[Nodes]) -> anyhow::Result<u16> {
     for _ in 0..200 {
         let base = 20_000 + (clock::random() % 25) as u16 * 40;
-        let ports = (1..=3).flat_map(|n| [n, n + 10, n + 20, n + PANEL_PORTS]);
+        let ports = (1..=3).flat_map(|n| [n, n + 10, n + 20, n + PANEL_PORTS, n + SUBMISSION_PORTS]);
         let is_free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
         if others.iter().all(|other| other.base_port != base) && ports.map(|n| base + n).all(is_free) {
             return Ok(base);
@@ -300,5 +306,5 @@ impl Customer {
 
 #[test]
 fn no_outgoing_connection_can_take_a_port_of_the_demo() {
-    assert!((0..20).all(|_| free_base_port(&[]).unwrap() + PANEL_PORTS + 3 < 32_768));
+    assert!((0..20).all(|_| free_base_port(&[]).unwrap() + SUBMISSION_PORTS + 3 < 32_768));
 }

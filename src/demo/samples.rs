@@ -40,6 +40,12 @@ pub(super) fn wanted(to: &str, number: usize, date: &str) -> Sample {
     )
 }
 
+/// Returns a message that the customer sends.
+pub(super) fn outgoing(date: &str) -> Sample {
+    let rest = addressed(99, &format!("{PLAIN}Please send us the usual gloves."));
+    sample(["Example Clinic", "office@clinic.example", "orders@example.net", "Our next order", &rest], date)
+}
+
 /// Returns messages that the filter quarantines. The last is one that its recipient wants.
 pub(super) fn suspicious(date: &str) -> [Sample; 6] {
     let (billing, office) = ("billing@clinic.example", "office@clinic.example");

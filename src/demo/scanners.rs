@@ -41,7 +41,8 @@ impl Drop for Daemon {
     }
 }
 
-fn command(name: &str) -> anyhow::Result<Command> {
+/// Finds an installed program.
+pub(super) fn command(name: &str) -> anyhow::Result<Command> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut files = std::env::split_paths(&path).chain(["/usr/sbin".into()]).map(|folder| folder.join(name));
     files.find(|file| file.is_file()).map(Command::new).with_context(|| format!("{name} is not installed"))
@@ -119,13 +120,13 @@ impl Scanners {
         scanners
     }
 
-    /// Returns their sections of a node file; `None` if none runs.
-    pub(super) fn sections(&self) -> Option<String> {
+    /// Returns their section of a node file; `None` if none runs.
+    pub(super) fn section(&self) -> Option<String> {
         let line = |(key, daemon): &(&str, Daemon)| {
             format!("{key} = {}\n", serde_json::json!(daemon.socket.to_string_lossy()))
         };
         let lines =
             Some(String::from_iter(self.running.iter().map(line))).filter(|lines| !lines.is_empty())?;
-        Some(format!("\n[authentication]\ndomain = \"holdfast.test\"\n\n[filter]\n{lines}"))
+        Some(format!("\n[filter]\n{lines}"))
     }
 }

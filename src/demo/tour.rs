@@ -11,12 +11,14 @@ use holdfast_relay::receive::tls::acceptor;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
+use super::log_store::{self, LogStore};
 use super::login_links::{self, Account, new_secret};
-use super::name_server::{NameServer, TxtRecords};
+use super::name_server::NameServer;
 use super::panel_client::{PanelClient, text_of};
 use super::processes::{Customer, Nodes, RELAY_HOST, SUPERUSER};
 use super::samples::{self, Sample};
 use super::scanners::{INSTALL, Scanners};
+use super::sending::Login;
 use crate::testmail::smtp_client::Connection;
 
 /// Name, domain and restriction of each customer.
@@ -33,11 +35,21 @@ pub(super) struct Tour<'a> {
     /// The mail server of all customers.
     pub(super) server: &'a Customer,
     pub(super) scanners: &'a Scanners,
+    pub(super) store: Option<&'a LogStore>,
     pub(super) json: bool,
 }
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
+}
+
+fn items(page: &Value) -> &[Value] {
+    page["items"].as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Returns the name and the text of a TXT record in an answer.
+fn record(value: &Value) -> (String, String) {
+    (text(&value["name"]).into(), text(&value["value"]).into())
 }
 
 fn date() -> String {
@@ -63,7 +75,9 @@ impl Tour<'_> {
             .serve_links([("superuser", superuser), ("support", support), ("customer", customer)])
             .await?;
         let filter = format!("/customers/{}/domains/{}/filter", text(&clinic["id"]), CUSTOMERS[0].1);
-        if self.scanners.sections().is_some() {
+        let login = Box::pin(self.add_credential(&mut api, text(&clinic["id"]))).await?;
+        let signed = login.send(samples::outgoing(&date())).await?;
+        if self.scanners.section().is_some() {
             api.api("PATCH", &filter, json!({ "on": true })).await?;
             for sample in samples::suspicious(&date()) {
                 self.send(1, sample).await?;
@@ -72,12 +86,13 @@ impl Tour<'_> {
         let quarantine =
             api.api("GET", &format!("/customers/{}/quarantine", text(&clinic["id"])), Value::Null).await?;
         self.server.shows_links.store(true, Ordering::Relaxed);
-        self.print(&accounts, &api.api_key, quarantine["items"].as_array().map_or(0, Vec::len));
+        let quarantined = items(&quarantine).len();
+        self.print(&accounts, &api.api_key, quarantined, (&login, &signed));
         api.api("POST", &format!("{filter}/digests"), Value::Null).await?;
         for round in 0.. {
             // The visitor may have removed the mailbox or revoked the key.
             drop(self.send_mail(round).await);
-            drop(self.publish_proofs(&mut api).await);
+            drop(self.publish_records(&mut api).await);
             tokio::time::sleep(TRICKLE_INTERVAL).await;
         }
         Ok(())
@@ -93,7 +108,7 @@ impl Tour<'_> {
         let new = json!({ "name": name, "domain": domain, "administrator": format!("admin@{domain}"), "restricted": restricted });
         let created = api.api("POST", "/customers", new).await?;
         let path = format!("/customers/{}/domains/{domain}", text(&created["id"]));
-        self.publish_proofs(api).await?;
+        self.publish_records(api).await?;
         for (method, part, body) in [
             ("POST", "/proof", Value::Null),
             ("PUT", "/route", json!({ "hosts": [format!("{RELAY_HOST}:{}", self.server.address.port())] })),
@@ -106,21 +121,30 @@ impl Tour<'_> {
         Ok(created)
     }
 
-    /// Publishes the TXT record of each claimed domain, as its owner would.
-    async fn publish_proofs(&self, api: &mut PanelClient) -> anyhow::Result<()> {
-        let mut texts = TxtRecords::new();
-        for customer in
-            api.api("GET", "/customers", Value::Null).await?["items"].as_array().into_iter().flatten()
-        {
-            let domains =
-                api.api("GET", &format!("/customers/{}/domains", text(&customer["id"])), Value::Null).await?;
-            let records =
-                domains["items"].as_array().into_iter().flatten().map(|domain| &domain["proof_record"]);
-            texts.extend(
-                records.map(|record| (text(&record["name"]).to_string(), text(&record["value"]).to_string())),
-            );
+    /// Gives the first customer a DKIM key that signs, and a login at the smarthost.
+    async fn add_credential(&self, api: &mut PanelClient, customer: &str) -> anyhow::Result<Login> {
+        let keys = format!("/customers/{customer}/domains/{}/dkim", CUSTOMERS[0].1);
+        self.dns.publish([record(&api.api("POST", &keys, Value::Null).await?)]);
+        // The look finds the record, and activates the key.
+        api.api("GET", &keys, Value::Null).await?;
+        let new = json!({ "name": "Mail server" });
+        let created = api.api("POST", &format!("/customers/{customer}/credentials"), new).await?;
+        let [user, password] = ["id", "password"].map(|field| text(&created[field]).into());
+        Ok(Login { server: self.nodes.submission(1), user, password })
+    }
+
+    /// Publishes the proof and the DKIM keys of each claimed domain, as its owner would.
+    async fn publish_records(&self, api: &mut PanelClient) -> anyhow::Result<()> {
+        for customer in items(&api.api("GET", "/customers", Value::Null).await?) {
+            let domains = format!("/customers/{}/domains", text(&customer["id"]));
+            for domain in items(&api.api("GET", &domains, Value::Null).await?) {
+                self.dns.publish([record(&domain["proof_record"])]);
+                let keys = format!("{domains}/{}/dkim", text(&domain["name"]));
+                // A domain that is not proven has no keys to list.
+                let keys = api.api("GET", &keys, Value::Null).await.unwrap_or_default();
+                self.dns.publish(items(&keys).iter().map(record));
+            }
         }
-        self.dns.publish(texts);
         Ok(())
     }
 
@@ -154,7 +178,7 @@ impl Tour<'_> {
         Ok(described)
     }
 
-    fn print(&self, accounts: &Value, api_key: &str, quarantined: usize) {
+    fn print(&self, accounts: &Value, api_key: &str, quarantined: usize, (login, signed): (&Login, &str)) {
         let panels = [1, 2, 3].map(|id| format!("https://{}", self.nodes.panel(id)));
         let (smtp, config) = (self.nodes.smtp(1), self.nodes.config(1).display().to_string());
         let relay = format!("{RELAY_HOST}:{}", self.server.address.port());
@@ -162,6 +186,7 @@ impl Tour<'_> {
             let all = json!({
                 "panels": panels, "accounts": accounts, "api_key": api_key, "smtp": smtp, "relay": relay, "config": config,
                 "quarantined": quarantined, "missing_scanners": self.scanners.missing,
+                "submission": login, "signed": signed, "log_store": self.store.is_some(),
             });
             return println!("{all}");
         }
@@ -181,6 +206,19 @@ impl Tour<'_> {
         }
         println!("  panel     {}", panels.join("  "));
         println!("  API key   {api_key}\n  SMTP      {smtp}\n  commands  export HOLDFAST_CONFIG={config}\n");
+        let Login { server, user, password } = login;
+        println!("Example Clinic has sent a signed message; see `holdfast trace {signed}`. To send another:");
+        println!("  swaks --server {server} --tls --auth-user {user} --auth-password {password} \\");
+        println!("    --from office@clinic.example --to orders@example.net\n");
+        match self.store.map(|store| store.key_file.display()) {
+            Some(key) => {
+                println!("A log store runs; see `holdfast logs status`. {key} opens its archives.\n")
+            }
+            None => println!(
+                "To see the log store, install its programs and start again:\n  {}\n",
+                log_store::INSTALL
+            ),
+        }
         if quarantined > 0 {
             println!(
                 "Example Clinic has {} in its quarantine. The first link of each digest appears below.\n",

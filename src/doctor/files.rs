@@ -1,23 +1,18 @@
-//! Checks the keys and certificates, and whether the node's user may read them.
+//! Checks the keys and certificates.
 
 use std::collections::BTreeMap;
-use std::fs::Metadata;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use holdfast_control::operations::cluster_status::PeerView;
+use holdfast_relay::config::Config;
 use holdfast_relay::config::installed::Port;
-use holdfast_relay::config::{Config, secret_file};
 use holdfast_relay::tls::certificate::{Certificate, Expiry};
 use holdfast_relay::tls::x509::X509;
 
 use super::finding::Findings;
 use crate::node::preflight;
 
-const READ: u32 = 0o4;
-const SEARCH: u32 = 0o1;
-
-pub(super) fn check(config: &Config, file: &Path, findings: &mut Findings) {
-    findings.about("keys");
+pub(super) fn check(config: &Config, findings: &mut Findings) {
     match preflight::read_files(config) {
         Ok(certificates) => check_certificates(config, &certificates, findings),
         Err(why) => findings.fail(format!("{why:#}")),
@@ -29,25 +24,22 @@ pub(super) fn check(config: &Config, file: &Path, findings: &mut Findings) {
             file.display()
         ));
     }
-    findings.about("rights");
-    for (setting, key) in config.tls_keys().into_iter().filter(|(_, key)| key.exists()) {
-        secret_file::read(&setting, key).err().into_iter().for_each(|why| findings.warn(format!("{why:#}")));
-    }
-    // The owner of the data directory is the node's user. Root reads everything.
-    let Some(owner) = config.node.data_dir.metadata().ok().filter(|owner| owner.uid() != 0) else {
-        return findings.else_ok("the keys are private");
-    };
-    let mut config = config.clone();
-    for path in config.paths().map(|path| path.as_path()).chain([file]) {
-        if let Some(obstacle) = obstacle(path, &owner) {
-            findings.fail(format!(
-                "user {}, who owns the data directory, may not read {obstacle}; give group {} that right",
-                owner.uid(),
-                owner.gid()
-            ));
+}
+
+/// Reports what the running node says of its certificate from ACME.
+pub(super) fn check_acme(config: &Config, own: Option<&PeerView>, findings: &mut Findings) {
+    let names = Vec::from_iter(config.public_names()).join(", ");
+    match own.and_then(|view| view.acme.as_ref()) {
+        Some(state) => {
+            state.problem().iter().for_each(|problem| findings.fail(problem));
+            state.warning().iter().for_each(|warning| findings.warn(warning));
+            findings.else_ok(format!("the node has a certificate for {names}, and renews it"));
         }
+        None if config.acme.is_on() => {
+            findings.warn(format!("the running node will order a certificate for {names}"))
+        }
+        None => {}
     }
-    findings.else_ok(format!("the keys are private, and user {} can read its files", owner.uid()));
 }
 
 fn check_certificates(config: &Config, certificates: &[Certificate], findings: &mut Findings) {
@@ -63,9 +55,9 @@ fn check_certificates(config: &Config, certificates: &[Certificate], findings: &
     let is_public = config.smtp.listen.iter().any(|address| !address.ip().is_loopback());
     match &config.smtp.tls_cert {
         None if is_public => findings.warn("senders cannot use STARTTLS; set [smtp] tls_cert and tls_key"),
-        Some(cert) if is_public && *cert == config.cluster.cert => {
+        Some(cert) if is_public && *cert == config.cluster.cert && !config.acme.is_on() => {
             findings.warn(
-                "senders cannot verify the cluster's own certificate; set [smtp] tls_cert to a public one",
+                "senders cannot verify the cluster's own certificate; set [acme] directory, or [smtp] tls_cert to a public one",
             );
         }
         _ => {}
@@ -92,22 +84,4 @@ fn stale_files(config: &Config) -> anyhow::Result<BTreeMap<&Path, String>> {
         }
     }
     Ok(stale)
-}
-
-/// Names `path`, or a directory above it, if its mode keeps the user and group of `owner` out.
-fn obstacle(path: &Path, owner: &Metadata) -> Option<String> {
-    let path = path.canonicalize().ok()?;
-    let denies = |(depth, part): &(usize, &Path)| {
-        part.metadata().is_ok_and(|found| {
-            let shift = if found.uid() == owner.uid() {
-                6
-            } else if found.gid() == owner.gid() {
-                3
-            } else {
-                0
-            };
-            (found.mode() >> shift) & (if *depth == 0 { READ } else { SEARCH }) == 0
-        })
-    };
-    path.ancestors().enumerate().find(denies).map(|(_, part)| part.display().to_string())
 }

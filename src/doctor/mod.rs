@@ -3,13 +3,14 @@
 //!
 //! | file | topics |
 //! | --- | --- |
-//! | `files` | keys and certificates, and the node's right to read them |
+//! | `files` | keys and certificates |
+//! | `rights`, `user` | the rights of the node and its scanners to their files; acting as another user |
 //! | `disk` | file system, free space, time of a sync |
 //! | `ports` | ports in use, another mail server, an open relay |
 //! | `peers` | connections both ways, labels, settings, clocks, open files |
 //! | `routes` | the routes, from every running node |
 //! | `fleet` | the link to the other datacenters |
-//! | `names` | the node's name and address in DNS |
+//! | `names` | the node's names and addresses in DNS |
 //! | `own_mail` | DKIM, SPF and DMARC of our own mail |
 //! | `smarthost` | the name and certificate that customers send to |
 //! | `scanners` | rspamd and clamd, and their confinement |
@@ -23,9 +24,11 @@ mod names;
 mod own_mail;
 mod peers;
 mod ports;
+mod rights;
 mod routes;
 mod scanners;
 mod smarthost;
+mod user;
 
 use std::path::Path;
 
@@ -45,11 +48,13 @@ pub(crate) fn examine(file: &Path) -> anyhow::Result<Vec<Finding>> {
     // The loaders log warnings that are findings here.
     let _quiet = tracing::subscriber::set_default(tracing::subscriber::NoSubscriber::default());
     let mut findings = Findings::default();
-    files::check(&config, file, &mut findings);
+    files::check(&config, findings.about("keys"));
     disk::check(&config, findings.about("disk"));
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(Box::pin(async {
         let answers = peers::ask(&known).await;
         let own = answers.own_view(&config);
+        rights::check(&config, file, own, findings.about("rights"));
+        files::check_acme(&config, own, findings.about("ACME"));
         ports::check(&config, own.is_some(), &mut findings).await;
         peers::check(&known, &answers, &mut findings);
         routes::check(&config, &answers.running(), findings.about("routes")).await;

@@ -1,12 +1,14 @@
-//! Checks the node's name in DNS, and the reverse names of the addresses from which it delivers.
+//! Checks the node's names in DNS, and the reverse names of the addresses from which it delivers.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
+use holdfast_authentication::resolver::Resolver;
 use holdfast_relay::config::Config;
 use holdfast_relay::deliver::host::guard::Guard;
 use holdfast_relay::dns::Dns;
 use holdfast_relay::dns::reverse::{ReverseDns, ReverseName};
+use holdfast_relay::dns::sender_records::SenderRecords;
 use tokio::time::timeout;
 
 use super::finding::Findings;
@@ -37,6 +39,7 @@ pub(super) async fn check(config: &Config, egress: Option<&[IpAddr]>, findings: 
         Ok(Ok(found)) => findings
             .ok(format!("{hostname} is {}", Vec::from_iter(found.iter().map(IpAddr::to_string)).join(", "))),
     }
+    check_public_names(config, &dns, findings).await;
     let delivery = &config.delivery;
     let helo = if delivery.helo.is_empty() { hostname } else { &delivery.helo };
     let configured =
@@ -59,5 +62,41 @@ pub(super) async fn check(config: &Config, egress: Option<&[IpAddr]>, findings: 
                 "{address} has no confirmed reverse name, which large receivers demand; publish a PTR record"
             )),
         }
+    }
+}
+
+/// Checks that the names of MX, smarthost and panel lead to this node, and that replies find a way.
+async fn check_public_names(config: &Config, dns: &Dns, findings: &mut Findings) {
+    let Config { smtp, panel, fleet, .. } = config;
+    let is_balanced =
+        !panel.proxy_from.is_empty() || smtp.listener.iter().any(|it| !it.proxy_from.is_empty());
+    let is_steered = fleet.probe || fleet.dns.is_some();
+    let own = if fleet.public.is_empty() { &config.delivery.public_addresses } else { &fleet.public };
+    let record = |name: &str, address: &IpAddr| {
+        format!("\"{name}. IN {} {address}\"", if address.is_ipv4() { "A" } else { "AAAA" })
+    };
+    for name in config.public_names() {
+        let is_own = name.eq_ignore_ascii_case(&smtp.hostname);
+        let is_direct = (is_own || !is_balanced && !is_steered) && name != panel.microsoft_smarthost;
+        match timeout(LOOKUP_TIMEOUT, dns.published(&name)).await.unwrap_or(Err("no answer".into())) {
+            Ok(found) => {
+                for address in own.iter().filter(|address| is_direct && !found.contains(address)) {
+                    findings.warn(format!(
+                        "{name} does not lead to this node; publish {}",
+                        record(&name, address)
+                    ));
+                }
+            }
+            Err(_) if is_own => {}
+            Err(why) => findings.warn(format!("{name}: {why}; publish the addresses of all nodes under it")),
+        }
+    }
+    let sender = config.panel_sender().rsplit('@').next().filter(|_| panel.listen.is_some());
+    let (Some(domain), Ok(records)) = (sender, SenderRecords::new(&config.dns)) else { return };
+    let has_no_mx = records.begin().mail_hosts(domain).await.is_ok_and(|hosts| hosts.is_empty());
+    if has_no_mx && dns.published(domain).await.is_err() {
+        let record = format!("\"{domain}. IN MX 10 {}.\"", config.srs_host());
+        findings
+            .warn(format!("{domain} takes no mail, so receivers may refuse the panel's; publish {record}"));
     }
 }

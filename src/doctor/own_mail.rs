@@ -100,6 +100,9 @@ fn judge_keys(ServiceKeys { keys, why_unsigned, .. }: &ServiceKeys, findings: &m
                 findings
                     .fail(format!("{name} lacks the DKIM key that signs; `holdfast dkim show` prints it"));
             }
+            (KeyState::Pending, Some(false)) => {
+                findings.warn(format!("{name} lacks the new DKIM key; `holdfast dkim show` prints it"));
+            }
             (KeyState::Retired, Some(false)) => {
                 findings.warn(format!("{name} is gone, but waiting mail may need it; publish it again"));
             }

@@ -42,8 +42,9 @@ pub(super) async fn check(config: &Config, is_serving: bool, findings: &mut Find
             _ => findings.fail(format!("{address} is in use; `ss -ltnp` names the program")),
         }
     }
-    // A starting node opens its peer and health ports long before the others.
-    let early = [Some(config.cluster.listen), config.smtp.health].map(|address| (address, true));
+    // A starting node opens its ports for peers, health checks and ACME long before the others.
+    let early = [Some(config.cluster.listen), config.smtp.health, config.acme_address()]
+        .map(|address| (address, true));
     let late =
         [Some(config.admin.listen), config.panel.listen, config.fleet.listen].map(|address| (address, false));
     for (address, is_early) in early.into_iter().chain(late) {

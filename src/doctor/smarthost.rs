@@ -9,6 +9,7 @@ use holdfast_relay::tls::certificate;
 use super::finding::Findings;
 
 pub(super) async fn check(config: &Config, findings: &mut Findings) {
+    let config = &config.with_installed_certificates().unwrap_or_else(|_| config.clone());
     let Config { smtp, panel, dns, .. } = config;
     if !smtp.is_smarthost() {
         return;
@@ -30,6 +31,8 @@ pub(super) async fn check(config: &Config, findings: &mut Findings) {
         let name = config.microsoft_smarthost().filter(|_| address.port() == 25).unwrap_or(name);
         match leaves.any(|leaf| is_for(&leaf, name)) {
             true => findings.ok(format!("{address} has a certificate for {name}")),
+            // The topic ACME names the reason.
+            false if config.acme.is_on() && listener.tls_cert.is_none() => {}
             false => findings.warn(format!(
                 "{address} has no certificate for {name}, so customers cannot verify it; set tls_cert"
             )),

@@ -152,8 +152,11 @@ impl MailService {
         self.readiness.intake.fleet().link().open(config).await?;
         let mut bound = Vec::new();
         for (address, context) in self.listeners.contexts(config)? {
-            let listener = listener::bind(address).await.map_err(anyhow::Error::msg)?;
-            bound.push((address, listener, context));
+            let listener = match config.is_ipv6_only(address) {
+                true => listener::bind_ipv6_only(address),
+                false => listener::bind(address).await,
+            };
+            bound.push((address, listener.map_err(anyhow::Error::msg)?, context));
         }
         feature_level::wait_for_first(&self.cluster, &self.queue).await;
         let mut listeners = BTreeMap::new();

@@ -13,6 +13,7 @@
 //! | `supervisor` | readiness and signs of life for systemd |
 //! | `signals`, `reload` | SIGTERM, SIGHUP, SIGUSR1, renewed certificates and changed members |
 //! | `certificate_store`, `expired` | installing certificates; waiting for one at the start |
+//! | `acme` | ordering and renewing the public certificate |
 //! | `capacity`, `leadership` | disk space of the cluster; handing leadership over |
 //! | `watchdog` | replacing a leader that makes no progress |
 //! | `status`, `cluster_readiness` | what this node tells its peers, and learns from them |
@@ -21,6 +22,7 @@
 //! | `drill` | faults on request, and their dead man's switch |
 //! | `erasure_log` | the mail log's `erased` lines |
 
+mod acme;
 pub mod at_rest_keys;
 mod capacity;
 mod certificate_store;
@@ -75,6 +77,7 @@ use holdfast_storage::index::sled::SledDirectory;
 use rustix::fs::Mode;
 use rustix::process::{Resource, getrlimit, setrlimit, umask};
 
+use crate::node::acme::Acme;
 use crate::node::reload::{FileStamps, Reload, stamps};
 use crate::node::signals::Signals;
 use crate::node::start_check::StartCheck;
@@ -132,8 +135,13 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
     let stamps = stamps(&config);
     let (peer_tls, certificates) = tls::peer_tls(&config, &[])?;
     preflight::read_mail_files(&config)?;
-    let (facts, key_ids) =
-        (reload::facts(file, &config, &config, certificates)?, start_check::key_ids(&config)?);
+    // It answers the challenges of other nodes also while this one waits for its peers.
+    let acme = Acme::new(&background);
+    runtime.block_on(async { acme.prepare(&config).map(|prepared| acme.apply(prepared)) })?;
+    let facts =
+        NodeFileFacts { acme: acme.state.clone(), ..reload::facts(file, &config, &config, certificates)? };
+    facts.failures.values().for_each(|failure| tracing::warn!("{failure}"));
+    let key_ids = start_check::key_ids(&config)?;
     let log = MailLog::open(&config.node.name, &config.log.name, config.log.format, &config.log_output())
         .with_context(|| format!("[log] output = {}", config.log.output))?;
     // Raised first, because the log keeps each segment open.
@@ -157,8 +165,20 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
         started => started?,
     };
     stopping.abort();
-    let node =
-        JoinedNode { file, config, stamps, peer_tls, facts, key_ids, log, counters, journal, queue, cluster };
+    let node = JoinedNode {
+        file,
+        config,
+        stamps,
+        peer_tls,
+        acme,
+        facts,
+        key_ids,
+        log,
+        counters,
+        journal,
+        queue,
+        cluster,
+    };
     runtime.block_on(node.serve(signals, &readiness, &background))
 }
 
@@ -203,6 +223,7 @@ struct JoinedNode<'a> {
     config: Config,
     stamps: FileStamps,
     peer_tls: PeerTls,
+    acme: Arc<Acme>,
     facts: NodeFileFacts,
     /// The ids of the at-rest keys.
     key_ids: Vec<String>,
@@ -226,6 +247,7 @@ impl JoinedNode<'_> {
             config,
             stamps,
             peer_tls,
+            acme,
             facts,
             key_ids,
             log,
@@ -251,6 +273,8 @@ impl JoinedNode<'_> {
             file: file.into(),
             started_with: config.clone(),
             key_ids,
+            facts: Arc::downgrade(&facts),
+            acme: acme.clone(),
             cluster: cluster.clone(),
             delivery: mail.delivery.clone(),
             listeners: mail.listeners.clone(),
@@ -289,6 +313,7 @@ impl JoinedNode<'_> {
         let admin =
             admin_server::run(admin_listener, admin_tls.clone(), operations.clone(), panel.service.clone());
         tokio::spawn(background.guard("admin_listener", Box::pin(admin)));
+        acme.start(config.node.data_dir.join("pki/acme.json"));
         watchdog::start(cluster.clone(), mail.delivery.clone(), background)?;
         drop(readiness.set(mail.readiness.clone()));
         tracing::info!(node = config.node.id, "serving");
@@ -304,6 +329,7 @@ impl JoinedNode<'_> {
             newest: (config.clone(), stamps),
             config: config.clone(),
             peer_tls,
+            acme,
             admin_tls,
             operations,
             log,
@@ -322,17 +348,22 @@ impl JoinedNode<'_> {
             () = reload::until_stop(signals, pki_jobs, reload) => None,
             why = cluster.removed() => Some(why),
         };
-        tracing::info!("stopping");
-        if restart.is_none() {
-            supervisor::stopping();
-        }
-        mail.stop(&cluster).await;
-        close_outputs(journal, mail.delivery.log()).await;
+        shut_down(&mail, &cluster, journal, restart.is_some()).await;
         if let Some(restart) = restart {
             return restart.run();
         }
         removed.map_or(Ok(()), |why| Err(RemovedNode::new(&config, why).into()))
     }
+}
+
+/// Stops mail and closes the outputs. The supervisor is not told if the process `restarts` itself.
+async fn shut_down(mail: &MailService, cluster: &Cluster, journal: Arc<Journal>, restarts: bool) {
+    tracing::info!("stopping");
+    if !restarts {
+        supervisor::stopping();
+    }
+    mail.stop(cluster).await;
+    close_outputs(journal, mail.delivery.log()).await;
 }
 
 /// Writes the last lines, unless an output is blocked.

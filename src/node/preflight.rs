@@ -4,11 +4,12 @@ use anyhow::Context;
 use holdfast_relay::config::Config;
 use holdfast_relay::deliver::client::credentials::HostCredentials;
 use holdfast_relay::tls::certificate::Certificate;
+use rustix::fs::{Access, access};
 
 use super::listeners::{self, all_listeners};
 use super::panel::PanelSettings;
 use super::settings::{delivery_tls, signing};
-use super::{at_rest_keys, tls};
+use super::{acme, at_rest_keys, tls};
 
 /// Returns the certificates that the node would use.
 ///
@@ -34,6 +35,17 @@ pub(super) fn read_mail_files(config: &Config) -> anyhow::Result<()> {
     for listener in all_listeners(installed) {
         listeners::read_files(installed, &listener).with_context(|| format!("listener {}", listener.name))?;
     }
+    acme::Settings::load(config)?;
     // Comes last, because the panel borrows the listeners' certificates and would take the blame.
     PanelSettings::load(config).map(drop)
+}
+
+/// Words why this process cannot write to `[filter] corpus`. The kernel's answer covers the unit's confinement.
+pub(super) fn corpus_failure(config: &Config) -> Option<String> {
+    let corpus = std::path::absolute(&config.filter.corpus).ok()?;
+    let why = access(corpus.ancestors().find(|it| it.exists())?, Access::WRITE_OK | Access::EXEC_OK).err()?;
+    Some(format!(
+        "it cannot write to [filter] corpus = {}: {why}; give its user that folder, and its unit ReadWritePaths=",
+        corpus.display()
+    ))
 }

@@ -29,15 +29,20 @@ use holdfast_relay::trace::signature::Signer;
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 
+use super::acme::{self, Acme};
 use super::certificate_store::{CertificateStore, self_renew};
 use super::listeners::ListenerFactory;
 use super::panel::{Panel, PanelSettings};
 use super::settings::delivery_config;
 use super::signals::{SignalAction, Signals};
-use super::tls;
+use super::{preflight, supervisor, tls};
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 53] = [
+const RELOADABLE: [&str; 57] = [
+    "acme.ca",
+    "acme.contact",
+    "acme.directory",
+    "acme.key_file",
     "admin.ca",
     "admin.cert",
     "admin.key",
@@ -113,6 +118,8 @@ pub(super) struct Reload {
     pub(super) newest: (Config, FileStamps),
     /// TLS on the peer port.
     pub(super) peer_tls: PeerTls,
+    /// The client that orders the public certificate.
+    pub(super) acme: Arc<Acme>,
     /// TLS for operators.
     pub(super) admin_tls: Arc<Reloadable<TlsAcceptor>>,
     /// Holds the delivery engine and the node file's facts.
@@ -138,7 +145,8 @@ pub(super) fn stamps(config: &Config) -> FileStamps {
     };
     let installed = Port::ALL.map(|port| config.installed_files(port));
     let installed = installed.into_iter().flat_map(|files| [files.ca, files.identity, files.successors]);
-    config.watched_files().into_iter().chain(installed).map(stamp).collect()
+    let ordered = config.acme_certificate_file();
+    config.watched_files().into_iter().chain(installed).chain([ordered]).map(stamp).collect()
 }
 
 impl Reload {
@@ -192,6 +200,9 @@ impl Reload {
             .err()
             .map(|e| format!("its last reload failed, and the settings stay as they were: {e:#}"));
         self.set_failure(Reread::NodeFile, failure.as_deref());
+        if failure.is_none() {
+            self.acme.hurry();
+        }
         match result {
             Ok(waiting) if waiting.is_empty() => tracing::info!("settings and certificates were read again"),
             Ok(waiting) => {
@@ -206,6 +217,7 @@ impl Reload {
                 tracing::error!("settings stay as they were: {e:#}");
             }
         }
+        supervisor::reloaded(self.operations.facts.get().failures.values());
     }
 
     /// Looks for changed certificates, and reports the result.
@@ -309,6 +321,7 @@ impl Reload {
         let admin_tls = tls::admin_tls(new)?;
         let panel = PanelSettings::load(new)?;
         let link = self.operations.fleet().link().prepare(new)?;
+        let acme = self.acme.prepare(new)?;
         let signer = Signer::of(&new.with_installed_certificates()?);
         let (mut contexts, keys) = (self.factory.contexts(new)?, tls::smtp_keys(new)?);
         let old = self.operations.delivery.config();
@@ -329,8 +342,10 @@ impl Reload {
         self.operations.journal.set_retention(new.trace.clone());
         // Only a reload of the node file shows that the file is usable again.
         let before = self.operations.facts.get();
-        (facts.failures, facts.start_check) = (before.failures.clone(), before.start_check.clone());
-        facts.failures.retain(|reread, _| *reread == Reread::NodeFile);
+        (facts.acme, facts.start_check) = (before.acme.clone(), before.start_check.clone());
+        facts
+            .failures
+            .extend(before.failures.get(&Reread::NodeFile).map(|it| (Reread::NodeFile, it.clone())));
         facts.unnamed_host = unnamed_host(new, &self.operations.cluster.members());
         self.operations.facts.set(facts);
         let misplaced = self.operations.facts.get().misplaced(&self.operations.cluster.members());
@@ -359,6 +374,7 @@ impl Reload {
             }
         }
         waiting.extend(contexts.keys().map(|address| format!("listener {address}, new in the file")));
+        self.acme.apply(acme);
         self.newest = (new.clone(), seen);
         // `self.config` stays, so the next reload reports these settings again.
         Ok(waiting)
@@ -372,7 +388,7 @@ pub(super) async fn until_stop(
     mut reload: Reload,
 ) {
     let (mut store, mut members) = (CertificateStore::default(), BTreeMap::new());
-    let cluster = reload.operations.cluster.clone();
+    let (cluster, acme) = (reload.operations.cluster.clone(), reload.acme.clone());
     loop {
         tokio::select! {
             action = signals.next() => match action {
@@ -382,6 +398,7 @@ pub(super) async fn until_stop(
             },
             Some((request, reply)) = pki_jobs.recv() => drop(reply.send(reload.answer(&mut store, &request))),
             changed = other_members(&cluster, &members) => members = changed,
+            () = acme.written.notified() => reload.on_poll(),
             () = tokio::time::sleep(reload.pause()) => reload.on_poll(),
         }
         // Runs after each event, which repeats a failed write and confirms a reloaded file's entries.
@@ -436,16 +453,18 @@ pub(super) fn facts(
         super::at_rest_keys::named_keyring("[authentication] key_file", &new.authentication.key_file)?;
     let wrapping_key =
         keyring.active_key().map(|id| format!("authentication.key_file.id = {id}\n")).unwrap_or_default();
+    let account = acme::Settings::load(new)?.map(|it| it.common_line()).unwrap_or_default();
     Ok(NodeFileFacts {
         config: Some(effective),
         text: text_in_effect(old, new)?,
         dir: std::path::absolute(file)?.parent().map(PathBuf::from).unwrap_or_default(),
         start_check: None,
-        failures: BTreeMap::new(),
+        acme: Arc::default(),
+        failures: preflight::corpus_failure(new).map(|why| (Reread::Corpus, why)).into_iter().collect(),
         unnamed_host: None,
         members: new.unconfirmed_members(),
         certificates,
-        settings: common_settings(in_effect(old, new)) + &new.password_digests()? + &wrapping_key,
+        settings: common_settings(in_effect(old, new)) + &new.password_digests()? + &wrapping_key + &account,
         reserve_bytes: old.storage.reserve_bytes.0,
     })
 }

@@ -3,17 +3,19 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use anyhow::{Context, bail, ensure};
 use holdfast_cluster::Cluster;
-use holdfast_relay::config::check::clash;
+use holdfast_control::operations::node_file_facts::NodeFileFacts;
 use holdfast_relay::config::{Config, secret_file};
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::maillog::MailLog;
+use holdfast_relay::reloadable::Reloadable;
 use holdfast_storage::Keyring;
 
-use super::listeners::{ListenerFactory, all_listeners};
+use super::acme::Acme;
+use super::listeners::ListenerFactory;
 use super::settings::delivery_config;
 use super::{file_system, preflight};
 
@@ -24,6 +26,8 @@ pub(super) struct StartCheck {
     pub(super) started_with: Config,
     /// The ids of the at-rest keys at the start, the active one first.
     pub(super) key_ids: Vec<String>,
+    pub(super) facts: Weak<Reloadable<NodeFileFacts>>,
+    pub(super) acme: Arc<Acme>,
     pub(super) cluster: Cluster,
     pub(super) delivery: Arc<DeliveryEngine>,
     pub(super) listeners: ListenerFactory,
@@ -44,7 +48,18 @@ impl StartCheck {
         delivery_config(config, self.delivery.config().resolver.policies(), Arc::default())?;
         MailLog::open(&config.node.name, &config.log.name, config.log.format, &config.log_output())
             .with_context(|| format!("[log] output = {}", config.log.output))?;
-        check_addresses(&addresses(&self.started_with), &addresses(config))
+        if let Some((one, other)) = config.clashing_addresses() {
+            bail!("two settings listen on {one} and {other}");
+        }
+        check_addresses(&self.held_addresses(), &config.listen_addresses())
+    }
+
+    /// Lists the addresses of the start, and those that a reload has opened since.
+    fn held_addresses(&self) -> Vec<SocketAddr> {
+        let mut held = self.started_with.listen_addresses();
+        held.extend(self.facts.upgrade().and_then(|it| it.get().config.as_ref()?.fleet.listen));
+        held.extend(self.acme.address());
+        held
     }
 
     fn check_data_directory(&self, config: &Config) -> anyhow::Result<()> {
@@ -87,19 +102,8 @@ pub(super) fn key_ids(config: &Config) -> anyhow::Result<Vec<String>> {
     Ok(text.lines().filter_map(|line| Some(Keyring::parse(line).ok()?.active_key()?.to_string())).collect())
 }
 
-fn addresses(config: &Config) -> Vec<SocketAddr> {
-    let smtp = all_listeners(config).map(|listener| listener.address).chain(config.smtp.health);
-    smtp.chain(config.panel.listen)
-        .chain(config.fleet.listen)
-        .chain([config.cluster.listen, config.admin.listen])
-        .collect()
-}
-
 /// Tries each `wanted` address. Of one that collides with a `held` one, only the host can be tried.
 fn check_addresses(held: &[SocketAddr], wanted: &[SocketAddr]) -> anyhow::Result<()> {
-    if let Some((one, other)) = clash(wanted) {
-        bail!("two settings listen on {one} and {other}");
-    }
     for address in wanted {
         let is_held = held.iter().any(|held| {
             held.port() == address.port()

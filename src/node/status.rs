@@ -128,6 +128,7 @@ pub(super) fn publish_status(
             held,
             drained,
             certificates,
+            acme: Option::clone(&facts.acme.get()),
             config_hash,
             hostname,
             version: VERSION.into(),

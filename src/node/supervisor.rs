@@ -1,12 +1,16 @@
 //! Tells systemd when this node serves, that it lives, and when it stops (sd_notify(3)).
 //!
-//! Without `NOTIFY_SOCKET` nothing is sent.
+//! Without `NOTIFY_SOCKET` nothing is sent. The result of a reload goes to a file, for the unit's
+//! `ExecReload`.
 
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_core::queue::Queue;
+use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
+use holdfast_relay::tls::pem_file;
 use sd_notify::NotifyState;
 
 /// Signs of life within one timeout of the watchdog.
@@ -41,7 +45,17 @@ pub(super) fn excuse(silence: Duration) {
 
 /// Reports that all ports are open.
 pub(super) fn serving() {
+    reloaded(std::iter::empty());
     notify(&[NotifyState::Ready, NotifyState::Status("serving")]);
+}
+
+/// Writes a line that tells this reload from the last, and then a line for each failure.
+pub(super) fn reloaded<'a>(failures: impl Iterator<Item = &'a String>) {
+    let Some(dir) = std::env::var_os("RUNTIME_DIRECTORY") else { return };
+    let text = failures.fold(format!("{}\n", clock::random()), |text, failure| text + failure + "\n");
+    if let Err(error) = pem_file::replace(&Path::new(&dir).join("reload-result"), &text, 0o600) {
+        tracing::warn!("`systemctl reload` cannot learn its result: {error:#}");
+    }
 }
 
 /// Reports that the process is about to end.

@@ -2,7 +2,7 @@
 //!
 //! | bundle | files |
 //! | --- | --- |
-//! | a node's | `node-N.toml`, `pki/ca.crt`, `pki/node-N.crt`, `pki/node-N.key` |
+//! | a node's | `node-N.toml`, `pki/ca.crt`, `pki/node-N.crt`, `pki/node-N.key`; the files of `init --domain` that it names |
 //! | an operator's | one `node-N.toml`, `pki/ca.crt`, `pki/operator.pem` |
 #![expect(clippy::disallowed_methods, reason = "this is the edge that reads and writes bundles")]
 
@@ -14,10 +14,18 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use holdfast_relay::clock;
+use holdfast_relay::tls::pem_file;
+
+use super::service_keys;
 
 /// The name of an installed node file.
 pub(crate) const NODE_FILE: &str = "node.toml";
 pub(crate) const OPERATOR_FILE: &str = "pki/operator.pem";
+pub(crate) const WRAPPING_KEY_FILE: &str = "pki/dkim-wrap.key";
+pub(crate) const FIRST_DKIM_KEY_FILE: &str = "pki/dkim-first.key";
+pub(crate) const ACME_CA_FILE: &str = "pki/acme-ca.crt";
+/// The files of `init --domain` that all nodes share.
+const SHARED_FILES: [&str; 3] = [WRAPPING_KEY_FILE, FIRST_DKIM_KEY_FILE, ACME_CA_FILE];
 /// Most bytes of a bundle.
 const BUNDLE_BYTES_MAX: u64 = 4 << 20;
 
@@ -47,6 +55,39 @@ pub(super) fn replace(path: &Path, files: &[File]) -> std::io::Result<()> {
     drop(fs::remove_file(&partial));
     write(&partial, files)?;
     fs::rename(partial, path)
+}
+
+/// Returns the name that `init --domain` gives the at-rest key of node `id`.
+pub(crate) fn at_rest_key_file(id: u64) -> String {
+    format!("pki/at-rest-node-{id}.key")
+}
+
+/// True for a file of `init --domain` in the bundle of node `id`. Its operator may have added keys to it since.
+pub(crate) fn is_service_file(name: &str, id: u64) -> bool {
+    SHARED_FILES.contains(&name) || name == at_rest_key_file(id)
+}
+
+/// Returns the files of `init --domain` that the `node_file` of node `id` names.
+///
+/// They come from the authority's directory `pki`. An at-rest key that is not there comes from the node's
+/// `old` bundle, or else is a new one.
+pub(crate) fn service_files(
+    pki: &Path,
+    (id, node_file): (u64, &str),
+    old: &BTreeMap<String, String>,
+) -> anyhow::Result<Vec<File>> {
+    let (mut files, at_rest) = (Vec::new(), at_rest_key_file(id));
+    for name in SHARED_FILES.into_iter().chain([&*at_rest]) {
+        if !node_file.contains(&format!("\"{name}\"")) {
+            continue;
+        }
+        let text = match pem_file::read_optional(&pki.join(name.trim_start_matches("pki/")))? {
+            None if name == at_rest => Some(old.get(name).cloned().map_or_else(service_keys::keyring, Ok)?),
+            text => text,
+        };
+        files.extend(text.map(|text| (name.into(), text, if is_secret(name) { 0o600 } else { 0o644 })));
+    }
+    Ok(files)
 }
 
 pub(crate) fn is_secret(name: &str) -> bool {

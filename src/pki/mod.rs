@@ -10,6 +10,7 @@
 //! | `renewal` | `pki renew` |
 //! | `rotation` | `pki rotate-ca` |
 //! | `bundle`, `spare` | the format of bundles; the pairs and bundles that a rotation leaves for lost nodes |
+//! | `service_keys` | the other keys of a new service |
 //! | `event` | the progress that both report |
 
 pub(crate) mod bundle;
@@ -17,5 +18,6 @@ pub(crate) mod directory;
 pub(crate) mod event;
 pub(crate) mod renewal;
 pub(crate) mod rotation;
+pub(crate) mod service_keys;
 mod spare;
 pub(crate) mod survey;

@@ -56,14 +56,14 @@ impl Spares<'_> {
                 continue;
             };
             first_node_file.get_or_insert_with(|| (name.clone(), node_file.clone()));
-            self.pack(&place.path, Some(*id), (name, node_file), pair.into());
+            self.pack(&place, Some(*id), (name, node_file), pair.into());
         }
         let (place, identity) = (self.place("operator"), self.pki.join("operator.pem"));
         let is_current =
             X509::read(&identity).is_ok_and(|own| own.is_signed_by(self.authority.certificate()));
         if let Some(node_file) = first_node_file.filter(|_| is_current) {
             let identity = (OPERATOR_FILE.into(), pem_file::read(&identity)?, 0o600);
-            self.pack(&place.path, None, node_file, vec![identity]);
+            self.pack(&place, None, node_file, vec![identity]);
         }
         Ok(())
     }
@@ -120,17 +120,20 @@ impl Spares<'_> {
     /// Replaces a bundle. A failure is only reported, because the authority's directory has all of it.
     fn pack(
         &self,
-        path: &Path,
+        Place { path, old }: &Place,
         node: Option<u64>,
         node_file: (String, String),
         mut files: Vec<bundle::File>,
     ) {
         let written = pem_file::read(&self.pki.join("ca.crt")).and_then(|authorities| {
+            if let Some(id) = node {
+                files.extend(bundle::service_files(self.pki, (id, &node_file.1), old)?);
+            }
             files.extend([(node_file.0, node_file.1, 0o644), ("pki/ca.crt".into(), authorities, 0o644)]);
             bundle::replace(path, &files).with_context(|| format!("writing {}", path.display()))
         });
         match written {
-            Ok(()) => (self.progress)(Event::Bundle { node, file: path.into() }),
+            Ok(()) => (self.progress)(Event::Bundle { node, file: path.clone() }),
             Err(error) => self.note(format!("{error:#}; an old bundle there must not be installed")),
         }
     }

@@ -106,6 +106,21 @@ impl Nodes {
         Nodes::prepare_some(3, free_base_port(), program.into(), |_, text| text)
     }
 
+    /// Files for three nodes from `init --domain` with further `words`. Each file ends with `more`.
+    ///
+    /// The nodes take the usual ports, so the test needs a network of its own.
+    ///
+    /// # Panics
+    /// If `init` fails.
+    pub fn prepare_service(domain: &str, words: &[&str], more: &str) -> Nodes {
+        let dir = Scratch::new();
+        let output =
+            holdfast(&[&["init", &dir.path().display().to_string(), "--domain", domain], words].concat());
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let as_written = |text: &str| text.split("\n[queue]\n").next().unwrap_or_default().to_owned();
+        Nodes::with_settings(3, dir, Some(2500), |_, text| as_written(&text) + more)
+    }
+
     /// Five running nodes that accept mail, with `test.example` routed to `customer`.
     ///
     /// # Panics

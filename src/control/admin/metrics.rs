@@ -156,6 +156,12 @@ impl Sample {
             "Certificates that will soon expire, or have expired.",
             expiring as u64,
         );
+        let is_failing = self.status.acme.as_ref().is_some_and(|it| it.is_missing || it.failure.is_some());
+        out.one(
+            "acme_failing",
+            "Whether a certificate from ACME is missing, or its renewal fails.",
+            is_failing.into(),
+        );
     }
 
     fn add_progress(&self, out: &mut Gauges) {

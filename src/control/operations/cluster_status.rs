@@ -23,10 +23,13 @@ use super::context::Operations;
 use super::drill::inspect::name_nodes;
 use super::fleet_health::FleetHealth;
 use super::node_file_facts::{NodeFileFacts, differing_settings, drift, unnamed_hosts};
-use super::node_status::NodeStatus;
+use super::node_status::{AcmeState, NodeStatus};
 
 /// Time that a follower scans for held messages before it reports their number as unknown.
 const COUNT_HELD_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Time that `doctor` gives a node to try its files.
+const START_CHECK_WAIT: Duration = Duration::from_secs(5);
 
 /// The largest domains among which the status looks for trouble, and how many of them it names.
 const DOMAINS_SURVEYED: usize = 20;
@@ -150,17 +153,31 @@ pub struct PeerView {
     /// True if there is a restricted customer, and the node admits unmarked operators.
     #[serde(default)]
     pub exposes_restricted: bool,
+    /// The reason why it would not start again, as it sees its files from within its unit.
+    #[serde(default)]
+    pub start_obstacle: Option<String>,
+    /// The files that it could not use at their last reading.
+    #[serde(default)]
+    pub file_failures: Vec<String>,
+    /// Its certificate from ACME.
+    #[serde(default)]
+    pub acme: Option<AcmeState>,
 }
 
 impl Operations {
     /// Asks all members for their reports, and returns this node's view of them.
     pub async fn peer_view(&self) -> PeerView {
-        let report = self.cluster.report().await;
+        let (report, start) =
+            tokio::join!(self.cluster.report(), timeout(START_CHECK_WAIT, self.check_start()));
+        let facts = self.facts.get();
         let statuses: Vec<_> =
             report.nodes.keys().filter_map(|id| Some((*id, NodeStatus::of_member(&report, *id)?))).collect();
         PeerView {
             members: report.nodes.iter().map(|(id, (_, node))| (*id, node.is_some())).collect(),
-            misplaced: self.facts.get().misplaced(&self.cluster.members()),
+            misplaced: facts.misplaced(&self.cluster.members()),
+            start_obstacle: start.map_or(Some("its files do not open in time".into()), Result::err),
+            file_failures: facts.failures.values().cloned().collect(),
+            acme: Option::clone(&facts.acme.get()),
             drift: drift(&Vec::from_iter(statuses.iter().map(|(id, status)| (*id, status)))),
             egress: NodeStatus::of_member(&report, self.cluster.id())
                 .map(|own| own.egress)
@@ -272,8 +289,12 @@ fn warnings(members: &[MemberStatus], facts: &NodeFileFacts) -> Vec<String> {
     let certificates = statuses.iter().flat_map(|(id, status)| {
         status.certificates.iter().filter_map(move |own| Some(format!("node {id}: {}", own.warning()?)))
     });
+    let renewals = statuses
+        .iter()
+        .filter_map(|(id, status)| Some(format!("node {id}: {}", status.acme.as_ref()?.warning()?)));
     let members = members.iter().map(|m| (m.id, m.member.clone())).collect();
     certificates
+        .chain(renewals)
         .chain(unnamed_hosts(&statuses))
         .chain(statuses.iter().flat_map(|(_, status)| status.detours_in_words()))
         .chain(differing_settings(&statuses))

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context;
 use holdfast_authentication::dkim::{key_record, publishes};
 use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
+use holdfast_relay::config::secret_file;
 use holdfast_relay::deliver::config::DeliveryConfig;
 use holdfast_relay::dns::answer::LookupFailure;
 use holdfast_relay::dns::current::Zone;
@@ -181,6 +183,9 @@ impl Operations {
         let known = signing.keys(&lock(&self.queue));
         let known =
             known.inspect_err(|unreadable| job.fail(unreadable)).map_err(OperationError::Unavailable)?;
+        if known.keys.is_empty() {
+            return self.take_first_key(signing, job).await;
+        }
         let mut found = None;
         if let Some(key) = known.find(KeyState::Pending) {
             let zone = self.own_zone(&config, &signing.domain).await;
@@ -195,6 +200,27 @@ impl Operations {
         let mut next = known.clone();
         advance(&mut next)?;
         if next == known { Ok(()) } else { self.change_service_keys(&advance).await }
+    }
+
+    /// Adds the key in `[authentication] first_key_file`, if the service has never had one.
+    async fn take_first_key(&self, signing: &Signing, job: &BackgroundJob) -> Result<(), OperationError> {
+        let file = self.facts.get().config.as_ref().map(|it| it.authentication.first_key_file.clone());
+        let record = DkimKeys::of_service(&signing.domain);
+        let is_new = || lock(&self.queue).records().get(record.as_str()).is_none();
+        // A cluster that awaits its fleet or a restore gets its keys from there.
+        let is_wanted = is_new() && self.readiness.intake.why_not().is_none();
+        let Some(file) = file.filter(|file| is_wanted && !file.as_os_str().is_empty()) else { return Ok(()) };
+        let read = || {
+            let text = secret_file::read("[authentication] first_key_file", &file)?;
+            serde_json::from_str::<DkimKey>(&text).with_context(|| format!("{} is no key", file.display()))
+        };
+        let key = read().map_err(|why| format!("{why:#}")).inspect_err(|why| job.fail(why));
+        let key = DkimKey { since: clock::wall().into(), ..key.map_err(OperationError::Unavailable)? };
+        self.change_service_keys(&|keys| match is_new() {
+            true => keys.add(key.clone()).map_err(OperationError::Refused),
+            false => Ok(()),
+        })
+        .await
     }
 
     async fn own_zone<'a>(&self, config: &'a DeliveryConfig, domain: &str) -> Zone<'a> {

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use holdfast_cluster::{Member, Placement};
 use holdfast_relay::config::common::{CONTENTS_SUFFIX, is_per_cluster};
 use holdfast_relay::config::{Config, PeerSection};
+use holdfast_relay::reloadable::Reloadable;
 use holdfast_relay::tls::certificate::Certificate;
 
-use super::node_status::NodeStatus;
+use super::node_status::{AcmeState, NodeStatus};
 
 /// The occasions on which a running node reads its files again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,6 +21,8 @@ pub enum Reread {
     Certificates,
     /// A rotation of the mail log.
     MailLog,
+    /// A look at `[filter] corpus`.
+    Corpus,
 }
 
 /// Runs the checks of a start, and returns the first obstacle. It reads files, and so blocks.
@@ -36,6 +39,8 @@ pub struct NodeFileFacts {
     pub dir: PathBuf,
     /// Tells if the node would start again; `None` until it serves.
     pub start_check: Option<StartCheckFn>,
+    /// The state of its certificate from ACME, which changes between reloads.
+    pub acme: Arc<Reloadable<Option<AcmeState>>>,
     /// Each reread that failed and has not succeeded since, with its warning.
     pub failures: BTreeMap<Reread, String>,
     /// The host to which the node has moved, while its certificate names only the former one.

@@ -47,6 +47,9 @@ pub struct NodeStatus {
     /// The certificates in use.
     #[serde(default)]
     pub certificates: Vec<Certificate>,
+    /// Its certificate from ACME; `None` if it orders none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acme: Option<AcmeState>,
     /// Hash of the settings that all nodes should share.
     #[serde(default)]
     pub config_hash: String,
@@ -105,6 +108,30 @@ pub struct NodeStatus {
     /// The filter's learned model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<ModelState>,
+}
+
+/// The state of a node's certificate from ACME.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(default)]
+pub struct AcmeState {
+    /// True if the node serves none that has all its names.
+    pub is_missing: bool,
+    /// The reason why the last try brought no certificate, while one is due.
+    pub failure: Option<String>,
+}
+
+impl AcmeState {
+    /// Words the lack of a certificate.
+    pub fn problem(&self) -> Option<String> {
+        let why = self.failure.as_deref().unwrap_or("it is being ordered");
+        self.is_missing.then(|| format!("it has no certificate from ACME yet: {why}"))
+    }
+
+    /// Words a failed renewal.
+    pub fn warning(&self) -> Option<String> {
+        let why = self.failure.as_ref().filter(|_| !self.is_missing)?;
+        Some(format!("its certificate from ACME was not renewed: {why}"))
+    }
 }
 
 /// A node's scanners, and the quarantine as it has it.
@@ -232,6 +259,7 @@ impl NodeStatus {
             .chain(scanners)
             .chain(others)
             .chain(self.why_no_panel())
+            .chain(self.acme.as_ref().and_then(AcmeState::problem))
             .map(plain)
             .collect()
     }

@@ -17,6 +17,8 @@ pub struct AuthenticationSection {
     pub domain: String,
     /// The keyring that wraps DKIM keys. Without it, nothing is signed.
     pub key_file: PathBuf,
+    /// A wrapped DKIM key from `init --domain`, which the service takes if it has never had one.
+    pub first_key_file: PathBuf,
     /// The clouds whose tenants may send through us without a login.
     pub clouds: Vec<Cloud>,
 }
@@ -88,7 +90,7 @@ mod tests {
             let section = AuthenticationSection {
                 domain: domain.into(),
                 key_file: key_file.into(),
-                clouds: Vec::new(),
+                ..AuthenticationSection::default()
             };
             section.check(&[("name", name)]).err().map(|(key, _)| key)
         };

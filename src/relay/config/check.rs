@@ -1,13 +1,13 @@
 //! Pure. Validates the node file: ranges, formats and contradictions between settings.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 use holdfast_cluster::Placement;
 use holdfast_core::queue::state_machine::ACCEPT_TIMEOUT_MAX_MS;
 use holdfast_core::queue::tables::greylist::DELAY_MAX_MS as GREYLIST_DELAY_MAX_MS;
 use holdfast_core::smtp::address::{Mailbox, is_domain};
 
+use super::addresses::clash;
 use super::network::Network;
 use super::node_file::Config;
 use super::sections::{
@@ -39,6 +39,7 @@ pub(super) fn check(config: &Config) -> Result<(), InvalidSetting> {
     config.trace.check()?;
     config.panel.check()?;
     config.fleet.check()?;
+    config.acme.check(smtp.tls_cert.is_some(), config.authentication.signs())?;
     let sender = if config.panel.sender.is_empty() { "smtp.postmaster" } else { "panel.sender" };
     config.filter.check(&config.authentication.domain)?;
     config.authentication.check(&[("smtp.hostname", &smtp.hostname), (sender, config.panel_sender())])?;
@@ -228,7 +229,18 @@ fn check_limits(
     Ok(())
 }
 
-pub(super) fn check_pauses(delivery: &DeliverySection) -> Result<(), InvalidSetting> {
+/// Finds the contradictions that do not keep an operator's command from using the file.
+pub(super) fn check_strictly(config: &Config) -> Result<(), InvalidSetting> {
+    check_pauses(&config.delivery)?;
+    match config.clashing_addresses() {
+        Some((one, other)) => {
+            Err(("listen", format!("two settings listen on {one} and {other}; [::] takes IPv4 as well")))
+        }
+        None => Ok(()),
+    }
+}
+
+fn check_pauses(delivery: &DeliverySection) -> Result<(), InvalidSetting> {
     for (key, shortest, other, longest) in [
         ("delivery.retry_min", delivery.retry_min, "retry_max", delivery.retry_max),
         ("delivery.probe_min", delivery.probe_min, "probe_max", delivery.probe_max),
@@ -302,33 +314,4 @@ fn check_networks(key: &'static str, list: &[String]) -> Result<(), InvalidSetti
         }
     }
     Ok(())
-}
-
-/// Finds two addresses that cannot both be bound. The system decides whether `[::]` covers IPv4.
-pub fn clash(addresses: &[SocketAddr]) -> Option<(SocketAddr, SocketAddr)> {
-    let is_all = |one: &SocketAddr, other: &SocketAddr| {
-        one == other || one.ip().is_unspecified() && one.is_ipv4() == other.is_ipv4()
-    };
-    let clashes = |one: &SocketAddr, other: &SocketAddr| {
-        one.port() == other.port() && one.port() != 0 && (is_all(one, other) || is_all(other, one))
-    };
-    let mut pairs = addresses.iter().enumerate().flat_map(|(n, one)| {
-        addresses[n + 1..].iter().filter(move |other| clashes(one, other)).map(move |other| (*one, *other))
-    });
-    pairs.next()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_listener_has_an_address_of_its_own() {
-        let clashes = |addresses: &[&str]| {
-            clash(&addresses.iter().map(|text| text.parse().unwrap()).collect::<Vec<_>>()).is_some()
-        };
-        assert!(clashes(&["192.0.2.1:25", "192.0.2.2:25", "192.0.2.1:25"]));
-        assert!(clashes(&["0.0.0.0:25", "127.0.0.1:25"]) && clashes(&["[::1]:25", "[::]:25"]));
-        assert!(!clashes(&["0.0.0.0:25", "127.0.0.1:587", "[::1]:25", "127.0.0.1:0", "127.0.0.1:0"]));
-    }
 }

@@ -7,8 +7,10 @@ use toml::Value;
 use super::node_file::Config;
 
 /// Prefixes of the settings that belong to one machine. The membership has its own comparison.
-const PER_NODE: [&str; 26] = [
+const PER_NODE: [&str; 28] = [
+    "acme.listen",
     "admin.",
+    "authentication.first_key_file",
     "cluster.ca",
     "cluster.cert",
     "cluster.key",

@@ -3,6 +3,8 @@
 //! A node usually cannot write the files that its node file names, and may share them with other
 //! nodes. An installed file therefore stands in for such a file. Its first line has the digest of
 //! the file that it replaces, so it stops counting once an operator changes that file.
+//!
+//! A certificate from ACME stands in for `[smtp] tls_cert` while both are for the same key.
 
 use std::path::{Path, PathBuf};
 
@@ -11,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::node_file::Config;
 use crate::tls::pem_file;
+use crate::tls::x509::X509;
 
 /// A port with mutual TLS, named after its section of the node file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,7 +119,19 @@ impl Config {
                 }
             }
         }
+        if let Some(named) = effective.smtp.tls_cert.as_mut().filter(|_| self.acme.is_on()) {
+            let key = |file: &Path| X509::read(file).ok().map(|certificate| certificate.public_key());
+            let ordered = self.acme_certificate_file();
+            if key(&ordered).is_some_and(|own| key(named) == Some(own)) {
+                *named = ordered;
+            }
+        }
         Ok(effective)
+    }
+
+    /// Returns the path of the certificate from ACME, which need not exist.
+    pub fn acme_certificate_file(&self) -> PathBuf {
+        self.node.data_dir.join("pki/acme.crt")
     }
 
     /// Lists every pair of certificate and key.

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::path::Path;
 
-use super::check::{check, check_pauses};
+use super::check::{check, check_strictly};
 use super::location::line_of;
 use super::node_file::Config;
 
@@ -48,7 +48,7 @@ impl Config {
     /// [`ConfigError`] names file, line and remedy.
     pub fn load_strict(file: &Path) -> Result<Config, ConfigError> {
         let config = Config::load(file)?;
-        let Err((key, what)) = check_pauses(&config.delivery) else { return Ok(config) };
+        let Err((key, what)) = check_strictly(&config) else { return Ok(config) };
         let line = std::fs::read_to_string(file).ok().and_then(|text| line_of(&text, key, &what));
         Err(ConfigError {
             file: file.display().to_string(),

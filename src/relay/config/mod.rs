@@ -2,7 +2,8 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `node_file`, `sections`, `smtp`, `authentication`, `drill`, `filter`, `fleet`, `panel`, `pki`, `trace` | `Config`, its sections and their defaults |
+//! | `node_file`, `sections`, `smtp`, `acme`, `authentication`, `drill`, `filter`, `fleet`, `panel`, `pki`, `trace` | `Config`, its sections and their defaults |
+//! | `addresses` | the addresses at which a node listens, and its public names |
 //! | `load` | reading the file |
 //! | `common` | the settings that nodes compare |
 //! | `template` | the file of a new node |
@@ -13,6 +14,8 @@
 //! | `known_members` | the present members, which stand in for `peers` |
 //! | `secret_file` | reading keys and passwords; their digests |
 
+pub mod acme;
+mod addresses;
 pub mod authentication;
 pub mod check;
 pub mod common;

@@ -7,6 +7,7 @@ use holdfast_cluster::Member;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::acme::AcmeSection;
 use super::authentication::AuthenticationSection;
 use super::drill::DrillSection;
 use super::filter::{FilterSection, QuarantineSection};
@@ -56,6 +57,9 @@ pub struct Config {
     /// The cluster's certificates.
     #[serde(default)]
     pub pki: PkiSection,
+    /// The public certificate.
+    #[serde(default)]
+    pub acme: AcmeSection,
     /// The customers' panel and API.
     #[serde(default)]
     pub panel: PanelSection,
@@ -91,6 +95,7 @@ impl Config {
             fleet,
             authentication,
             filter,
+            acme,
             ..
         } = self;
         let own = [
@@ -118,6 +123,9 @@ impl Config {
             &mut delivery.client_key,
             &mut storage.key_file,
             &mut authentication.key_file,
+            &mut authentication.first_key_file,
+            &mut acme.key_file,
+            &mut acme.ca,
             &mut filter.local,
             &mut filter.full,
             &mut filter.clamd,

@@ -305,7 +305,7 @@ impl Dns {
     }
 
     /// Returns the addresses of `name`, from the hosts file or else from DNS.
-    pub(crate) async fn addresses(&self, name: &str) -> Result<Vec<IpAddr>, String> {
+    pub async fn addresses(&self, name: &str) -> Result<Vec<IpAddr>, String> {
         if let Ok(address) = name.parse() {
             return Ok(vec![address]);
         }

@@ -8,12 +8,13 @@
 //! | breaks off twice, and passes a probe | the message is unscannable |
 //! | had less than its time, because the scan waited for a slot | none: the node is busy |
 //!
+//! A scanner that has not answered since the node's start is starting. Filtered mail waits for it.
 //! Probes run only while some domain is filtered, so the scanners of a pass-through get no byte.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
@@ -45,6 +46,8 @@ const SCAN_TIMEOUT: Duration = Duration::from_secs(15);
 const SHORT_WAIT: Duration = Duration::from_secs(1);
 /// Time for a probe. No less than a scan has, or load alone would make a scanner count as away.
 pub const PROBE_TIMEOUT: Duration = SCAN_TIMEOUT;
+/// Time from the node's start in which a scanner may still be loading its rules after a reboot.
+const START_TIME: Duration = Duration::from_mins(10);
 /// Pause between the probes of a scanner that has failed, and of one that works.
 const PROBE_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)];
 /// Failed scans in a row from which a scanner is a problem, although it passes its probes.
@@ -135,6 +138,10 @@ pub struct Scanners {
     sockets: Reloadable<FilterSection>,
     /// Those that a filtered domain needs, once they have been tried.
     health: Mutex<BTreeMap<Scanner, Health>>,
+    /// The time of the first [`Scanners::configure`].
+    started: OnceLock<Instant>,
+    /// Those that have passed a probe or scanned a message since then.
+    answered: Mutex<BTreeSet<Scanner>>,
     slots: Slots,
     own_checks: OwnChecks,
 }
@@ -142,6 +149,7 @@ pub struct Scanners {
 impl Scanners {
     /// Sets their sockets.
     pub fn configure(&self, section: &FilterSection) {
+        self.started.get_or_init(clock::now);
         self.sockets.set(section.clone());
     }
 
@@ -169,6 +177,13 @@ impl Scanners {
         self.needed(profile).into_iter().flatten().any(|scanner| self.is_down(scanner))
     }
 
+    /// True if mail must wait while a scanner of `profile` is away, for a domain that chose `if_away`.
+    pub(crate) fn is_waited_for(&self, profile: Profile, if_away: IfAway) -> bool {
+        let is_early = || self.started.get().is_some_and(|started| clock::now() < *started + START_TIME);
+        let is_starting = |scanner| !lock(&self.answered).contains(&scanner);
+        if_away == IfAway::Wait || is_early() && self.needed(profile).into_iter().flatten().any(is_starting)
+    }
+
     /// True if a scanner is at fault for which some domain's mail waits.
     pub fn defers_mail(&self, queue: &Queue) -> bool {
         let health = self.health();
@@ -177,7 +192,11 @@ impl Scanners {
             [Profile::Local, Profile::Full].map(|it| self.needed(it).into_iter().flatten().any(is_at_fault));
         let mut routes = queue.routes().values().filter_map(|entry| entry.route.as_ref());
         lacks.contains(&true)
-            && routes.any(|it| it.filter && it.if_away == IfAway::Wait && lacks[it.filter_profile as usize])
+            && routes.any(|it| {
+                it.filter
+                    && lacks[it.filter_profile as usize]
+                    && self.is_waited_for(it.filter_profile, it.if_away)
+            })
     }
 
     /// Scans a message. Returns `None` if the node is too busy, or cannot read the message.
@@ -251,6 +270,7 @@ impl Scanners {
             Err(_) if has_waited => return None,
             result => result.unwrap_or(Err(ScanError::Silent)),
         };
+        lock(&self.answered).extend(result.is_ok().then_some(scanner));
         let mut all = lock(&self.health);
         let health = all.entry(scanner).or_default();
         health.last_failure = match &result {
@@ -309,6 +329,7 @@ impl Scanners {
 
     fn note_probe(&self, scanner: Scanner, result: Result<Signatures, ScanError>) {
         let mut all = lock(&self.health);
+        lock(&self.answered).extend(result.is_ok().then_some(scanner));
         let (health, scanner) = (all.entry(scanner).or_default(), scanner.word());
         match (result, health.why_down.is_some()) {
             (Ok(Signatures { published_unix_s: signatures_unix_s, opens_rar, .. }), true) => {
@@ -350,4 +371,27 @@ fn a_scanner_that_failed_on_mail_gets_mail_again_and_stays_a_problem() {
             (probes < TRIAL_AFTER_PROBES, true)
         );
     }
+}
+
+#[cfg(test)]
+#[tokio::test(start_paused = true)]
+async fn no_mail_passes_a_scanner_that_is_still_starting() {
+    let start = || {
+        let scanners = Scanners::default();
+        scanners.configure(&FilterSection {
+            local: "a".into(),
+            clamd: "b".into(),
+            ..FilterSection::default()
+        });
+        scanners.note_probe(Scanner::Local, Ok(Signatures::default()));
+        scanners.note_probe(Scanner::Clamd, Err(ScanError::Silent));
+        scanners
+    };
+    let (slow, broken) = (start(), start());
+    let waits = |scanners: &Scanners| scanners.is_waited_for(Profile::Local, IfAway::Pass);
+    assert!(waits(&slow));
+    slow.note_probe(Scanner::Clamd, Ok(Signatures::default()));
+    assert!(!waits(&slow) && waits(&broken));
+    tokio::time::advance(START_TIME).await;
+    assert!(!waits(&broken) && broken.is_waited_for(Profile::Local, IfAway::Wait));
 }

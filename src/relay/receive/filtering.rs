@@ -10,7 +10,6 @@ use holdfast_authentication::dmarc::Policy;
 use holdfast_authentication::verdict::Verdict;
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::message::{Envelope, HOLDERS_TAG, RecipientState};
-use holdfast_core::queue::quarantine::options::IfAway;
 use holdfast_core::queue::quarantine::protection::Treatment;
 use holdfast_core::queue::quarantine::{Cause, Class, Holder, Judged, Judgement, Unchecked, charge};
 use holdfast_core::queue::settings::DmarcAction;
@@ -59,8 +58,8 @@ pub(super) fn check_recipient(
     if wishes.is_blocked && wishes.mailbox != "postmaster" {
         return Err(RejectReason::SenderBlocked);
     }
-    let waits =
-        settings.if_away == IfAway::Wait && context.intake.scanners().is_away(settings.filter_profile);
+    let (scanners, profile) = (context.intake.scanners(), settings.filter_profile);
+    let waits = scanners.is_waited_for(profile, settings.if_away) && scanners.is_away(profile);
     // Without an inspector a forged field of ours would pass.
     if waits || context.inspector.is_none() { Err(RejectReason::FilterAway) } else { Ok(()) }
 }
@@ -218,13 +217,15 @@ impl<'a> Filtering<'a> {
             facts: self.facts(id, host),
             source,
         };
+        // Asked first, because a scanner may come up right after it has missed this message.
+        let waits = context.intake.scanners().is_waited_for(settings.filter_profile, settings.if_away);
         let began = clock::now();
         let scans = context.intake.scanners().scan(order).await;
         let took_s = clock::now().duration_since(began).as_secs_f64();
         context.counters.scan_seconds.observe(took_s);
         let scans = scans
             .ok_or_else(|| Reply::new(451, "4.7.1", "Error: the content filter is busy, try again later"))?;
-        if scans.is_away() && settings.if_away == IfAway::Wait {
+        if scans.is_away() && waits {
             return Err(filter_away());
         }
         let (wishes, remedy) = self.wishes(source)?;

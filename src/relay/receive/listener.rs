@@ -8,6 +8,7 @@ use std::time::Duration;
 use holdfast_cluster::net::{Listener, Stream};
 use holdfast_core::smtp::reply::Reply;
 use tokio::io::AsyncWriteExt;
+use tokio::net::TcpSocket;
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
 
@@ -19,6 +20,9 @@ use super::proxy;
 use crate::background::Background;
 use crate::mail_event::{MailEvent, RefusalReason};
 use crate::reloadable::Reloadable;
+
+/// Connections that wait to be accepted.
+const BACKLOG: u32 = 1024;
 
 /// Opens a listener.
 ///
@@ -32,6 +36,22 @@ pub async fn bind(address: SocketAddr) -> Result<Listener, String> {
         };
         format!("[smtp] listener {address}: {e}; {hint}")
     })
+}
+
+/// Opens a listener at `[::]` that leaves IPv4 to another one.
+///
+/// # Errors
+/// The system's error, with the setting that names the address.
+pub fn bind_ipv6_only(address: SocketAddr) -> Result<Listener, String> {
+    let listen = || {
+        let socket = TcpSocket::new_v6()?;
+        rustix::net::sockopt::set_ipv6_v6only(&socket, true)?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(BACKLOG)
+    };
+    let listener = listen().map(Listener::Tcp);
+    listener.map_err(|e| format!("[smtp] listener {address}: {e}; is another process listening there?"))
 }
 
 /// Starts the task that serves clients until the node goes down.

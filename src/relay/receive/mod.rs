@@ -26,6 +26,7 @@
 //! | `refused_command` | the log text of a refused line |
 //! | `context` | settings and handles that a listener's sessions share |
 //! | `not_accepting`, `health` | reasons for taking no mail, and the check for load balancers |
+//! | `plain_http` | the server behind that check, and behind ACME's challenges |
 //! | `policy/` | which client may send to which recipient |
 //! | `limits/` | sessions, time, rates and memory |
 
@@ -45,6 +46,7 @@ pub mod limits;
 pub mod listener;
 mod message_reader;
 pub mod not_accepting;
+pub mod plain_http;
 pub mod policy;
 pub mod proxy;
 pub mod refused_command;

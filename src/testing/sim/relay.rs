@@ -110,7 +110,7 @@ impl Files {
             dir: dir.into(),
             nodes: NODES,
             base_port: 2500,
-            datacenter: "dc1".into(),
+            datacenter: None,
             host: "127.0.0.1".into(),
             node: node.collect(),
             smtp_port: 25,
@@ -121,6 +121,7 @@ impl Files {
             fleet: is_in_fleet,
             region: None,
             like: None,
+            service: Default::default(),
         })
         .unwrap();
         let configs = (1..=NODES).map(|id| {

@@ -36,10 +36,10 @@ const PLAIN_SPAWNS: &[(&str, usize)] = &[
     ("relay/maillog/mod.rs", 1),
     ("relay/maillog/spool.rs", 1),
     ("relay/receive/client_name.rs", 1),
-    ("relay/receive/health.rs", 1),
     ("relay/receive/limits/admission.rs", 1),
     ("relay/receive/listener.rs", 1),
     ("relay/receive/message_reader.rs", 2),
+    ("relay/receive/plain_http.rs", 1),
     ("relay/receive/policy/dnsbl.rs", 1),
     ("relay/trace/journal.rs", 1),
 ];

@@ -63,6 +63,12 @@ fn outage(name: &str, scanner: fn(&mut Site) -> &mut Daemon) {
         &[warning, "1 recipient recovered"],
     );
     assert_has(&site.panel.wait_mail(ANN, first).header, &["X-Holdfast-Filter: recovered", AWAY]);
+    // After a reboot the scanner is merely late, so nothing passes it.
+    site.panel.nodes.stop(1);
+    site.panel.nodes.start(1);
+    site.panel.nodes.wait_open(1);
+    site.panel.nodes.wait_healthy();
+    assert_has(&site.fate_at(1, &clean), &["451 4.7.1"]);
     scanner(&mut site).restart();
     wait_status(&site, "6 of 6 scanners work");
     site.expect(&clean, "clean");

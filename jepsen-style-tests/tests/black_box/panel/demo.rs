@@ -7,7 +7,7 @@ use jepsen_style_tests::machines::network;
 use jepsen_style_tests::panel::PATIENCE;
 use jepsen_style_tests::peers::scanners::program_folder;
 use jepsen_style_tests::run::nodes::binary;
-use jepsen_style_tests::tools::{program, signal, wait_for};
+use jepsen_style_tests::tools::{program, programs, signal, wait_for};
 use serde_json::Value;
 
 /// The demonstration, in a process group of its own.
@@ -31,7 +31,7 @@ impl Drop for Demo {
 
 #[test]
 fn the_demo_leaves_a_panel_to_click_through_until_ctrl_c() {
-    if let Some(scanners) = program_folder() {
+    if let Some(scanners) = programs(&["age", "age-keygen", "zstd"]).and_then(|_| program_folder()) {
         visit(Some(scanners));
     }
 }
@@ -105,6 +105,15 @@ fn visit(scanners: Option<std::path::PathBuf>) {
     post("/login/link", "/login/link", "&address=office@clinic.example");
     assert_eq!(tour["quarantined"] == 6, scanners.is_some(), "{tour}");
     assert_eq!(tour["missing_scanners"][0].is_null(), scanners.is_some(), "{tour}");
+    let ask = |words: &[&str]| {
+        Command::new(binary()).args(words).args(["--config", text("/config")]).output().unwrap()
+    };
+    wait_for("the signed mail", PATIENCE, || {
+        let story = String::from_utf8(ask(&["trace", text("/signed")]).stdout).unwrap();
+        story.contains("._domainkey.clinic.example") && story.contains("Handed off for 1")
+    });
+    assert_eq!(tour["log_store"], ask(&["logs", "status"]).status.success());
+    assert!(scanners.is_none() || tour["log_store"] == true, "{tour}");
     let mailed = |part: &str| {
         let find = || {
             printed().lines().find_map(|line| {

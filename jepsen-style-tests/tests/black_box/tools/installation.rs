@@ -157,8 +157,8 @@ fn the_package_has_a_hardened_unit_and_the_programs_help() {
     // needrestart evaluates its settings as Perl, and skips a unit whose pattern has the value 0.
     let skipped = r#"perl -e 'my %nrconf = (override_rc => { qr(^dbus) => 0 }); eval `cat etc/needrestart/conf.d/*`;
         for my $unit (@ARGV) { print "$unit " if grep { $unit =~ $_ && !$nrconf{override_rc}{$_} } keys %{$nrconf{override_rc}} }
-        ' dbus.service holdfast.service holdfast-backup.service"#;
-    assert_eq!(in_root(skipped), "dbus.service holdfast.service ");
+        ' dbus.service holdfast.service holdfast-clamd.service holdfast-backup.service"#;
+    assert_eq!(in_root(skipped), "dbus.service holdfast.service holdfast-clamd.service ");
     in_root(
         "systemd-analyze security --offline=true --threshold=19 $PWD/lib/systemd/system/holdfast.service",
     );
@@ -168,6 +168,7 @@ fn the_package_has_a_hardened_unit_and_the_programs_help() {
     in_root(
         "usr/bin/holdfast --version; test -f etc/logrotate.d/holdfast -a -f usr/share/holdfast/alerts.yml",
     );
+    in_root("test -f usr/share/holdfast/ansible/site.yml -a -f usr/share/doc/holdfast/manual/setup.md");
     assert!(in_root("zcat usr/share/man/man1/holdfast-queue-hold.1.gz").contains("on hold"));
     let complete =
         "COMP_WORDS=(holdfast queue sh) COMP_CWORD=2; _holdfast holdfast sh queue; echo ${COMPREPLY[@]}";

@@ -1,5 +1,6 @@
 //! The operators' tools: the queue, configuration as code, monitoring, `doctor`, `bench`, installation.
 
+mod acme;
 mod bench;
 mod changes;
 mod configuration;
@@ -8,7 +9,9 @@ mod installation;
 mod manual;
 pub(crate) mod monitoring;
 mod queue;
+mod service;
 mod status;
+mod unit;
 
 use std::io::Write;
 use std::process::{Command, Output, Stdio};

@@ -131,6 +131,7 @@ const CAUSES: &[(&str, u32, &str, &str, &str)] = &[
     ("ErasureLate", 5, "erase_backlog_bodies", "1000+0", "1001+0"),
     ("DiskDamaged", 1, "scrub_damaged", "0+0", "1+0"),
     ("CertificateExpiring", 60, "certificates_expiring", "0+0", "1+0"),
+    ("AcmeFailing", 60, "acme_failing", "0+0", "1+0"),
     ("ReloadFailed", 5, "reload_failed", "0+0", "1+0"),
     ("OwnMailUnsigned", 15, "own_mail_unsigned", "0+0", "1+0"),
     ("CannotSign", 2, "sending_refusals_total{reason='cannot_sign'}", "3+0", "0+1"),

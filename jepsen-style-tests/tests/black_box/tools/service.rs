@@ -1,0 +1,153 @@
+//! `init --domain`: the whole service, its DNS records, its firewall and a second datacenter.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::process::{Command, Stdio};
+
+use jepsen_style_tests::machines::network;
+use jepsen_style_tests::peers::zone_server::ZoneServer;
+use jepsen_style_tests::run::log_store::shell;
+use jepsen_style_tests::run::nodes::{Nodes, binary, holdfast};
+use jepsen_style_tests::run::sender::Client;
+use jepsen_style_tests::tools::{programs, wait_for};
+
+use super::monitoring::Background;
+use super::{TIMEOUT, assert_fails, json, said};
+
+/// Returns the values of each name and type in a zone file.
+fn records(zone: &str) -> BTreeMap<(String, String), Vec<String>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for line in zone.lines().filter(|line| !line.is_empty() && !line.starts_with(';')) {
+        let (name, rest) = line.split_once(". IN ").unwrap();
+        let (kind, value) = rest.split_once(' ').unwrap();
+        all.entry((name.into(), kind.into())).or_default().push(value.replace("\" \"", "").replace('"', ""));
+    }
+    all
+}
+
+#[test]
+fn the_service_works_once_its_records_are_published_and_doctor_names_each_missing_one() {
+    if programs(&["age", "age-keygen", "zstd", "ip", "tar"]).is_none() || !network::is_own() {
+        return;
+    }
+    let dns = ZoneServer::start();
+    let more = format!("\n[dns]\nservers = [\"{}\"]\n", dns.address());
+    let mut nodes = Nodes::prepare_service(
+        "Relay.Test.",
+        &["--host", "44.3.4.1", "--postmaster", "ops@example.org"],
+        &more,
+    );
+    shell(nodes.dir(), "ip address add 44.3.4.1 dev lo");
+    (1..=3).for_each(|id| nodes.start(id));
+    nodes.wait_accepting();
+    wait_for("the first key", TIMEOUT, || said(&nodes.ask(&["status"])).contains("DNS lacks the record"));
+
+    let zone = records(&fs::read_to_string(nodes.dir().join("dns.zone")).unwrap());
+    let publish = |(name, kind): &(String, String), values: &[String]| {
+        dns.set(name, kind, &Vec::from_iter(values.iter().map(String::as_str)))
+    };
+    zone.iter().for_each(|(record, values)| publish(record, values));
+    wait_for("a sound service", TIMEOUT, || nodes.ask(&["status", "--check"]).status.success());
+    assert!(json(&nodes, "status")[0]["nodes"][0]["at_rest"]["key"].is_string());
+    let complaints = || {
+        let report = said(&nodes.ask(&["doctor"]));
+        let lines = report.lines().filter(|line| !line.starts_with("ok") && line.contains("relay.test"));
+        // The cluster's own certificate has no public names.
+        String::from_iter(lines.filter(|line| !line.contains("has no certificate")))
+    };
+    assert_eq!(complaints(), "");
+    for (record, values) in
+        zone.iter().filter(|((name, _), _)| !name.starts_with("dc1-2") && !name.starts_with("dc1-3"))
+    {
+        publish(record, &[]);
+        assert!(complaints().contains(&format!(" {}", record.0)), "{record:?}: {}", complaints());
+        publish(record, values);
+    }
+
+    let mut replier = Client::connect(1, "44.3.4.1:2501").unwrap();
+    for line in ["MAIL FROM:<>\r\n", "RCPT TO:<postmaster@mx.relay.test>\r\n"] {
+        assert_eq!(replier.say(line).unwrap(), 250, "a reply to the panel's sender is taken");
+    }
+    let new = nodes.ask(&["node", "new", "4", "--host", "44.3.4.4", "--power", "D", "--network", "4"]);
+    assert!(new.status.success(), "{}", said(&new));
+    let keys =
+        shell(nodes.dir(), "tar -xOf node-4.tar pki/at-rest-node-4.key pki/dkim-wrap.key; cat pki/at-rest-*");
+    assert_eq!(
+        BTreeSet::from_iter(keys.lines()).len(),
+        5,
+        "a new node has the shared key, and one of its own"
+    );
+
+    let public_key = shell(nodes.dir(), "age-keygen -y superuser.key");
+    assert!(fs::read_to_string(nodes.dir().join("logs.toml")).unwrap().contains(public_key.trim()));
+    let mut store = Command::new(binary());
+    store.args(["logs", "run", "--config"]).arg(nodes.dir().join("logs.toml")).stderr(Stdio::null());
+    let _store = Background(store.spawn().unwrap());
+    wait_for("the log store", TIMEOUT, || nodes.ask(&["logs", "status"]).status.success());
+    let file = |name: &str| nodes.dir().join(name).display().to_string();
+    let (identity, key) = (file("pki/operator-backup.pem"), file("backup.key"));
+    let backup = nodes.ask(&["backup", &file("first.backup"), "--key-file", &key, "--identity", &identity]);
+    assert!(backup.status.success(), "{}", said(&backup));
+}
+
+#[test]
+fn a_second_datacenter_shares_the_keys_and_enters_the_records_and_the_firewall() {
+    if programs(&["nft", "tar"]).is_none() || !network::is_own() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let init = |name: &str, network: u8, more: &[&str]| {
+        let nodes = [1, 2, 3].map(|id| {
+            format!("--node={id}=10.{network}.0.{id},power={id},network={id},public=192.0.2.{network}{id},public=2001:db8::{network}{id}")
+        });
+        let store = format!("--store=10.{network}.0.9");
+        holdfast(
+            &[&["init", &path(name), "--domain=relay.test", &store, &nodes[0], &nodes[1], &nodes[2]], more]
+                .concat(),
+        )
+    };
+    assert_fails(&init("la", 1, &[]), "--alerts-via");
+    assert!(!dir.path().join("la").exists());
+    let first = init(
+        "la",
+        1,
+        &["--postmaster=ops@example.org", "--alerts-via=mail.example.org", "--operators-from=10.9.0.0/16"],
+    );
+    assert!(first.status.success(), "{}", said(&first));
+    assert_fails(&init("elsewhere/lv", 2, &["--join", &path("la")]), "DIR must be");
+    let second = init("lv", 2, &["--join", &path("la")]);
+    assert!(second.status.success(), "{}", said(&second));
+
+    let read = |name: &str| fs::read_to_string(path(name)).unwrap();
+    assert_eq!(read("la/pki/dkim-wrap.key"), read("lv/pki/dkim-wrap.key"));
+    assert_ne!(read("lv/pki/at-rest-node-1.key"), read("lv/pki/at-rest-node-2.key"));
+    let zone = records(&read("la/dns.zone"));
+    assert_eq!(["A", "AAAA"].map(|kind| zone[&("mx.relay.test".into(), kind.into())].len()), [6, 6]);
+    let rules = shell(dir.path(), "nft -f la/firewall.nft; nft -f la/firewall.nft; nft list ruleset");
+    assert!(
+        ["10.1.0.1", "10.2.0.9", "2001:db8::23", "10.9.0.0/16"].iter().all(|it| rules.contains(it)),
+        "{rules}"
+    );
+    let settings = said(&holdfast(&["check", "--config", &path("lv/node-2.toml")]));
+    for line in [
+        "listen = [\"[::]:25\"]",
+        "lv-2.relay.test",
+        "letsencrypt",
+        "ops@example.org",
+        "routing_needs_consent = true",
+    ] {
+        assert!(settings.contains(line), "{line}: {settings}");
+    }
+    assert!(!shell(dir.path(), "tar -tf lv/operator.tar").contains(".key"));
+
+    // A later bundle must not undo a rotation of the at-rest key.
+    let install = |more: &[&str]| {
+        holdfast(&[&["install", &path("lv/node-2.tar"), "--dir", &path("etc")], more].concat())
+    };
+    assert!(install(&[]).status.success());
+    assert_eq!(read("etc/pki/at-rest-node-2.key"), read("lv/pki/at-rest-node-2.key"));
+    fs::write(path("etc/pki/at-rest-node-2.key"), "rotated").unwrap();
+    assert!(install(&["--replace-certificates"]).status.success());
+    assert_eq!(read("etc/pki/at-rest-node-2.key"), "rotated");
+}

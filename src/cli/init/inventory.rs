@@ -1,0 +1,121 @@
+//! The playbook's inventory, which also tells `init --join` of the service so far.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::Path;
+
+use anyhow::Context;
+use serde::{Deserialize, Serialize};
+use toml::{Table, Value};
+
+use super::machine::Machine;
+use super::plan::Planned;
+use super::settings::{merge, table};
+use crate::logstore::settings::read_toml;
+
+pub(super) const DIR: &str = "inventory";
+/// The file of the variables that all machines share.
+pub(super) const COMMON_FILE: &str = "inventory/all.toml";
+
+/// The variables of all machines that `init` writes and reads.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Common {
+    pub(super) holdfast_settings: Table,
+    pub(super) holdfast_superuser_keys: Vec<String>,
+    /// Only for `init --join`, which writes the firewall again.
+    pub(super) holdfast_operators_from: Vec<String>,
+    /// A mail configuration of Alertmanager.
+    #[serde(skip_serializing_if = "Table::is_empty")]
+    pub(super) holdfast_alerts: Table,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Group {
+    vars: Common,
+    hosts: BTreeMap<String, Host>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Host {
+    holdfast_host: Option<String>,
+    holdfast_id: Option<Value>,
+    holdfast_public: Vec<IpAddr>,
+}
+
+/// Reads the common variables and all machines from the directory of the first datacenter.
+pub(super) fn read(home: &Path) -> anyhow::Result<(Common, Vec<Machine>)> {
+    let groups = |file: &Path| read_toml::<BTreeMap<String, Group>>(file);
+    let common = groups(&home.join(COMMON_FILE))?.remove("all").context("it lacks [all.vars]")?.vars;
+    let mut files = Vec::from_iter(std::fs::read_dir(home.join(DIR))?.flatten().map(|entry| entry.path()));
+    files.retain(|file| file.extension().is_some_and(|ending| ending == "toml"));
+    files.sort();
+    let mut machines = Vec::new();
+    for file in files {
+        for (name, own) in groups(&file)?.into_values().flat_map(|group| group.hosts) {
+            let host = own.holdfast_host.unwrap_or_else(|| name.clone());
+            machines.push(Machine::new(name, &host, &own.holdfast_public, own.holdfast_id.is_some())?);
+        }
+    }
+    Ok((common, machines))
+}
+
+/// Returns the text of [`COMMON_FILE`].
+pub(super) fn common_text(common: &Common) -> anyhow::Result<String> {
+    let mut vars = table([
+        ("ansible_python_interpreter", "auto_silent".into()),
+        ("holdfast_secrets", "{{ inventory_dir | dirname | dirname }}".into()),
+        ("holdfast_package", "{{ holdfast_secrets }}/holdfast.deb".into()),
+        ("holdfast_firewall", "{{ inventory_dir | dirname }}/firewall.nft".into()),
+        ("holdfast_backup_key", "{{ inventory_dir | dirname }}/backup.key".into()),
+    ]);
+    merge(&mut vars, &Table::try_from(common)?);
+    let text = toml::to_string(&table([("all", table([("vars", vars.into())]).into())]))?;
+    Ok(format!("# The settings of all machines. After a change, run the playbook.\n\n{text}"))
+}
+
+fn host_vars(machine: &Machine) -> Table {
+    table([
+        // Among the common variables, it would apply to the controller too.
+        ("ansible_become", true.into()),
+        ("ansible_host", machine.host.as_str().into()),
+        ("holdfast_host", machine.host.as_str().into()),
+        ("holdfast_public", Vec::from_iter(machine.public.iter().map(IpAddr::to_string)).into()),
+    ])
+}
+
+/// Returns the text of a datacenter's file. Each node comes with its machine and its own settings.
+pub(super) fn datacenter_text(
+    name: &str,
+    nodes: &[(&Planned, &Machine, &Table)],
+    store: Option<&Machine>,
+) -> anyhow::Result<String> {
+    let (group, mut hosts) = (name.replace(['.', '-'], "_"), Table::new());
+    for (node, machine, settings) in nodes {
+        let mut vars = host_vars(machine);
+        vars.extend(table([
+            ("holdfast_id", Value::try_from(node.id)?),
+            ("holdfast_power", node.power.as_str().into()),
+            ("holdfast_network", node.network.as_str().into()),
+            ("holdfast_node_settings", Table::clone(settings).into()),
+        ]));
+        hosts.insert(machine.name.clone(), vars.into());
+    }
+    let datacenter = table([("holdfast_datacenter", name.into())]);
+    let mut groups = table([
+        ("holdfast", table([("children", vec![group.as_str()].into())]).into()),
+        (&group, table([("vars", datacenter.clone().into()), ("hosts", hosts.into())]).into()),
+    ]);
+    if let Some(store) = store {
+        let mut vars = host_vars(store);
+        vars.extend(datacenter);
+        let hosts = table([(&store.name, vars.into())]);
+        groups.insert("holdfast_stores".into(), table([("hosts", hosts.into())]).into());
+    }
+    Ok(format!(
+        "# The machines of {name}. After a change, run the playbook.\n\n{}",
+        toml::to_string(&groups)?
+    ))
+}

@@ -1,0 +1,140 @@
+//! Pure. The arguments of `init`, and their defaults.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use holdfast_relay::config::fleet::parse_name;
+use holdfast_relay::config::host;
+use holdfast_relay::config::network::Network;
+
+use super::panel_url::PanelUrl;
+
+const DATACENTER: &str = "dc1";
+/// The panel's port on the first of several nodes that share a public host.
+const SHARED_PANEL_PORT: u16 = 8441;
+
+/// The arguments of `init`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Options {
+    /// Directory for node-1.toml, node-2.toml ... and pki/
+    pub dir: PathBuf,
+    /// Number of nodes, all on one host
+    #[arg(long, default_value_t = 3, conflicts_with = "node")]
+    pub nodes: u64,
+    /// Node N uses this port + N for SMTP, + 10 + N for peers, and + 20 + N for operators
+    #[arg(long, default_value_t = 2500, conflicts_with = "node")]
+    pub base_port: u16,
+    /// The datacenter's label [default: dc1; with --domain and --node, the name of DIR]
+    #[arg(long)]
+    pub datacenter: Option<String>,
+    /// The host on which all nodes run
+    #[arg(long, default_value = "127.0.0.1", conflicts_with = "node")]
+    pub host: String,
+    /// A node on its own host, as ID=HOST,power=P,network=N; repeat for each node. With --domain, add
+    /// `,public=ADDRESS` for each address at which senders reach it, unless that is only HOST
+    #[arg(long)]
+    pub node: Vec<String>,
+    /// The SMTP port of nodes given with --node
+    #[arg(long, default_value_t = 25)]
+    pub smtp_port: u16,
+    /// The address that receives mail to Postmaster
+    #[arg(long, value_name = "ADDRESS")]
+    pub postmaster: Option<String>,
+    /// Serve the panel at this address, such as `https://panel.example.org` [default: on a loopback
+    /// host, base port + 5940 + N; elsewhere no panel]
+    #[arg(long, value_name = "URL", value_parser = PanelUrl::parse)]
+    pub panel: Option<PanelUrl>,
+    /// Serve no panel
+    #[arg(long, conflicts_with = "panel")]
+    pub no_panel: bool,
+    /// Also write node-N.tar for each machine and operator.tar, for `holdfast install`
+    #[arg(long, requires = "node")]
+    pub bundle: bool,
+    /// Prepare the cluster for a fleet of datacenters: node N gets the link's port, base port + 30 + N,
+    /// or 2530 with --node
+    #[arg(long)]
+    pub fleet: bool,
+    /// The region in which the cluster stores mail; a fleet refuses a cluster of another region
+    #[arg(long, value_name = "NAME", requires = "fleet", value_parser = parse_name)]
+    pub region: Option<String>,
+    /// Take the region and all other common settings from the running cluster of this node file
+    #[arg(long, value_name = "NODE_FILE", requires = "fleet", conflicts_with_all = ["region", "postmaster"])]
+    pub like: Option<PathBuf>,
+    #[command(flatten)]
+    pub service: ServiceOptions,
+}
+
+impl Options {
+    /// True if the service is to run on machines of its own, which get bundles and an inventory.
+    pub(super) fn has_inventory(&self) -> bool {
+        self.service.domain.is_some() && !self.node.is_empty()
+    }
+
+    pub(super) fn has_bundles(&self) -> bool {
+        self.bundle || self.has_inventory()
+    }
+
+    pub(super) fn datacenter(&self) -> &str {
+        let of_dir = self.dir.file_name().and_then(|name| name.to_str()).filter(|_| self.has_inventory());
+        self.datacenter.as_deref().or(of_dir.filter(|name| parse_name(name).is_ok())).unwrap_or(DATACENTER)
+    }
+
+    pub(super) fn panel_url(&self) -> Option<PanelUrl> {
+        let has_default = self.node.is_empty() && !self.no_panel;
+        let port = if self.node.is_empty() { SHARED_PANEL_PORT } else { 443 };
+        let of_service =
+            self.service.domain.as_ref().map(|it| PanelUrl { host: format!("panel.{it}"), port });
+        let on_loopback = PanelUrl::on_loopback(&self.host, self.base_port).filter(|_| has_default);
+        self.panel.clone().or(on_loopback).or(of_service)
+    }
+
+    /// Nodes that share a host take consecutive ports.
+    pub(super) fn panel_port(&self, url: &PanelUrl, id: u64) -> u16 {
+        if self.node.is_empty() { url.port + (id as u16 - 1) } else { url.port }
+    }
+}
+
+/// The arguments that set up the whole service.
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct ServiceOptions {
+    /// Set up the whole service under this domain, which serves nothing else: panel, signing, sending,
+    /// filter, encryption, backup and log store, with their keys, DNS records and firewall
+    #[arg(long, value_name = "NAME", value_parser = parse_domain, conflicts_with_all = ["no_panel", "like"])]
+    pub domain: Option<String>,
+    /// The machine for log store, backups and monitoring, as HOST or HOST,public=ADDRESS
+    #[arg(long, value_name = "HOST", requires_all = ["domain", "node"])]
+    pub store: Option<String>,
+    /// A mail server outside the service, which takes the alerts for the postmaster
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = parse_server, requires_all = ["store", "postmaster"])]
+    pub alerts_via: Option<String>,
+    /// Admit operators' commands only from this address or network; may be repeated [default: from anywhere]
+    #[arg(long, value_name = "NETWORK", value_parser = parse_network, requires = "domain")]
+    pub operators_from: Vec<String>,
+    /// The directory of an ACME authority, whose terms you thereby accept, or `off` [default: Let's Encrypt
+    /// for nodes on hosts of their own]
+    #[arg(long, value_name = "URL", requires = "domain")]
+    pub acme: Option<String>,
+    /// The root certificate of a private ACME authority
+    #[arg(long, value_name = "FILE", requires = "acme")]
+    pub acme_ca: Option<PathBuf>,
+    /// Add this datacenter to the service of an earlier `init --domain`, whose directory lies beside DIR
+    #[arg(long, value_name = "FIRST_DIR", requires_all = ["domain", "node"])]
+    #[arg(conflicts_with_all = ["postmaster", "panel", "acme", "operators_from", "region"])]
+    pub join: Option<PathBuf>,
+}
+
+fn parse_domain(text: &str) -> Result<String, &'static str> {
+    let is_domain = |name: &String| name.contains('.') && name.parse::<std::net::IpAddr>().is_err();
+    host::ascii_name(text.trim()).filter(is_domain).ok_or("write a domain such as relay.example.org")
+}
+
+fn parse_server(text: &str) -> Result<String, &'static str> {
+    let (name, port) = host::parse(text).ok_or("write HOST or HOST:PORT")?;
+    Ok(host::text(&name, port.unwrap_or(25)))
+}
+
+fn parse_network(text: &str) -> Result<String, &'static str> {
+    Network::parse(text)
+        .map(|network| network.cidr())
+        .ok_or("write an address, or a network such as 192.0.2.0/24")
+}

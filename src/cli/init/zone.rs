@@ -1,0 +1,67 @@
+//! Pure. The DNS records of the service, as lines for a zone file.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use holdfast_authentication::dkim::key_record;
+use holdfast_relay::tenancy::dkim_keys::DkimKey;
+
+use super::machine::Machine;
+
+/// Longest string of a TXT record (RFC 1035 §3.3).
+const STRING_BYTES_MAX: usize = 255;
+
+fn txt(name: &str, text: &str) -> String {
+    let strings = Vec::from_iter(text.as_bytes().chunks(STRING_BYTES_MAX).map(String::from_utf8_lossy));
+    format!("{name}. IN TXT \"{}\"\n", strings.join("\" \""))
+}
+
+fn addresses<'a>(name: &str, all: impl IntoIterator<Item = &'a IpAddr>) -> String {
+    let line = |it: &IpAddr| format!("{name}. IN {} {it}\n", if it.is_ipv4() { "A" } else { "AAAA" });
+    all.into_iter().map(line).collect()
+}
+
+fn spf<'a>(include: &str, all: impl IntoIterator<Item = &'a IpAddr>) -> String {
+    let term = |it: &IpAddr| format!(" {}:{it}", if it.is_ipv4() { "ip4" } else { "ip6" });
+    format!("v=spf1{include}{} -all", String::from_iter(all.into_iter().map(term)))
+}
+
+/// Returns the text of `dns.zone`. `panel` is the host in the panel's URL.
+///
+/// The first DKIM key may have been revoked unless it `is_new`, so its record is then only a comment.
+pub(super) fn text(
+    domain: &str,
+    panel: &str,
+    machines: &[Machine],
+    (key, is_new): (&DkimKey, bool),
+) -> String {
+    let public = |is_node: bool| -> BTreeSet<IpAddr> {
+        machines.iter().filter(|it| it.is_node == is_node).flat_map(|it| it.public.iter().copied()).collect()
+    };
+    let (nodes, mx, include) = (public(true), format!("mx.{domain}"), format!(" include:_spf.{domain}"));
+    let of_nodes = spf(&include, []);
+    let mut zone = format!("; Publish these records. {domain} must send and take no other mail.\n");
+    zone += "\n; The machines. Also ask their provider to give each node's addresses its name (PTR).\n";
+    for Machine { name, public, is_node, .. } in machines {
+        zone += &addresses(name, public);
+        zone.extend(is_node.then(|| txt(name, &of_nodes)));
+    }
+    zone += "\n; The names that customers use. They lead to all nodes.\n";
+    // The stores send alerts under this name.
+    zone += &(addresses(&mx, &nodes) + &txt(&mx, &spf(&include, &public(false))));
+    zone += &format!("send.{domain}. IN CNAME {mx}.\n");
+    if panel == domain {
+        zone += &addresses(domain, &nodes);
+    } else if panel.parse::<IpAddr>().is_err() && !zone.contains(&format!("\n{panel}. IN ")) {
+        let note = if panel.ends_with(&format!(".{domain}")) { "" } else { "; In its own zone: " };
+        zone += &format!("{note}{panel}. IN CNAME {mx}.\n");
+    }
+    zone += "\n; The SPF record that customers include.\n";
+    zone += &txt(&format!("_spf.{domain}"), &spf("", &nodes));
+    zone += "\n; The service's own mail: notices, invitations and alerts.\n";
+    zone += &txt(&format!("_dmarc.{domain}"), "v=DMARC1; p=reject");
+    if !is_new {
+        zone += "; Keep the records that `holdfast dkim show` prints. Before the first start, that is this one:\n; ";
+    }
+    zone + &txt(&key.record_name(domain), &key_record(&key.public_key))
+}

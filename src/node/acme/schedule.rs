@@ -1,0 +1,109 @@
+//! Pure. Decides when a node may order again. It is stored, so a restart costs no further order.
+//!
+//! | after | the next order waits |
+//! | --- | --- |
+//! | a certificate | a third of its lifetime, up to 36 hours |
+//! | a failure before the authority checked a name | 10 s, doubling up to an hour |
+//! | a later failure | 15 minutes, doubling up to 6 hours |
+//! | the authority's `Retry-After` | that long, up to a week |
+//!
+//! A reload, or a change of the names or the key, ends each wait but the last.
+
+use serde::{Deserialize, Serialize};
+
+const HOUR_S: u64 = 3600;
+/// Keeps a node with a wrong clock within five certificates a week, the limit of Let's Encrypt.
+const SUCCESS_PAUSE_MAX_S: u64 = 36 * HOUR_S;
+const RETRY_AFTER_MAX_S: u64 = 7 * 24 * HOUR_S;
+
+/// All times are Unix seconds.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Schedule {
+    directory: String,
+    /// The names and the key of the last order.
+    subject: String,
+    ordered_at: u64,
+    /// Failures in a row, before and after the authority checked a name.
+    failures: [u32; 2],
+    pause_s: u64,
+    retry_after_s: u64,
+    /// The reason why the last order failed.
+    pub(super) failure: Option<String>,
+}
+
+impl Schedule {
+    /// Forgets what does not concern an order of `subject` at `directory`.
+    pub(super) fn concern(&mut self, directory: &str, subject: &str) {
+        if self.directory != directory {
+            *self = Schedule { directory: directory.into(), ..Schedule::default() };
+        }
+        if self.subject != subject {
+            (self.subject, self.failures, self.pause_s) = (subject.into(), [0; 2], 0);
+        }
+    }
+
+    /// Ends the node's own wait.
+    pub(super) fn hurry(&mut self) {
+        self.pause_s = 0;
+    }
+
+    /// Returns the time before which no order may begin, if that lies ahead.
+    pub(super) fn waits_until(&self, now: u64) -> Option<u64> {
+        let until = self.ordered_at + self.pause_s.max(self.retry_after_s);
+        // A clock that was set back must not prolong the wait.
+        (self.ordered_at.saturating_sub(HOUR_S)..until).contains(&now).then_some(until)
+    }
+
+    pub(super) fn note_success(&mut self, now: u64, lifetime_s: u64) {
+        (self.ordered_at, self.failures, self.retry_after_s, self.failure) = (now, [0; 2], 0, None);
+        self.pause_s = (lifetime_s / 3).min(SUCCESS_PAUSE_MAX_S);
+    }
+
+    pub(super) fn note_failure(&mut self, now: u64, why: String, was_checked: bool, retry_after_s: u64) {
+        let (first_s, last_s) = if was_checked { (900, 6 * HOUR_S) } else { (10, HOUR_S) };
+        let failures = &mut self.failures[usize::from(was_checked)];
+        self.pause_s = (first_s << (*failures).min(16)).min(last_s);
+        *failures = failures.saturating_add(1);
+        (self.ordered_at, self.failure) = (now, Some(why));
+        self.retry_after_s = retry_after_s.min(RETRY_AFTER_MAX_S);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: u64 = 1_800_000_000;
+
+    /// Counts the orders of a node that orders whenever it may.
+    fn orders(span_s: u64, outcome: impl Fn(&mut Schedule, u64)) -> usize {
+        let (mut schedule, mut now, mut count) = (Schedule::default(), NOW, 0);
+        while now < NOW + span_s {
+            outcome(&mut schedule, now);
+            (now, count) = (schedule.waits_until(now).unwrap(), count + 1);
+        }
+        count
+    }
+
+    #[test]
+    fn a_node_stays_within_the_limits_of_an_authority() {
+        assert_eq!(orders(7 * 24 * HOUR_S, |it, now| it.note_success(now, 90 * 86_400)), 5);
+        assert_eq!(orders(HOUR_S, |it, now| it.note_failure(now, String::new(), true, 0)), 3);
+        assert_eq!(orders(24 * HOUR_S, |it, now| it.note_failure(now, String::new(), true, 0)), 8);
+    }
+
+    #[test]
+    fn only_another_authority_ends_a_retry_after() {
+        let mut schedule = Schedule::default();
+        schedule.concern("one", "names");
+        schedule.note_failure(NOW, String::new(), true, 60);
+        assert_eq!(schedule.waits_until(NOW), Some(NOW + 900));
+        schedule.hurry();
+        schedule.concern("one", "other names");
+        assert_eq!(schedule.waits_until(NOW), Some(NOW + 60));
+        assert_eq!(schedule.waits_until(NOW - 86_400), None);
+        schedule.concern("two", "other names");
+        assert_eq!(schedule.waits_until(NOW), None);
+    }
+}
