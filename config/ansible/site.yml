@@ -7,6 +7,18 @@
   roles:
     - holdfast
 
+# This pattern, unlike the group's name, gives no warning in an inventory without stores.
+- name: Set up the stores, which must be upgraded before the nodes
+  hosts: holdfast*:!holdfast
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Set up log store, backups and monitoring
+      ansible.builtin.include_role:
+        name: holdfast
+        tasks_from: store
+      when: "'holdfast_stores' in group_names and not holdfast_restore | default(false) | bool"
+
 - name: Change running nodes, one at a time
   hosts: holdfast_in_turn
   gather_facts: false
@@ -24,7 +36,30 @@
   gather_facts: false
   any_errors_fatal: true
   tasks:
+    - name: Load the firewall
+      ansible.builtin.include_role:
+        name: holdfast
+        tasks_from: firewall
+      when: holdfast_firewall | default('') != ''
+
     - name: Work on the fleet
       ansible.builtin.import_role:
         name: holdfast
         tasks_from: fleet
+      when: not holdfast_restore | bool
+
+    - name: Prove that the nodes work
+      ansible.builtin.include_role:
+        name: holdfast
+        tasks_from: verify
+      when: holdfast_verify | bool and not holdfast_restore | bool and not ansible_check_mode
+
+- name: Prove that the stores work
+  hosts: holdfast*:!holdfast
+  gather_facts: false
+  tasks:
+    - name: Try log store, backup and alerts
+      ansible.builtin.include_role:
+        name: holdfast
+        tasks_from: verify_store
+      when: "'holdfast_stores' in group_names and not holdfast_restore | default(false) | bool and not ansible_check_mode"

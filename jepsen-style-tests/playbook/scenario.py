@@ -66,6 +66,9 @@ class Fleet:
             "holdfast_files": {"at-rest.key": str(work / "at-rest.key")},
             "holdfast_timers": {"alone_after": "90s", "take_over_after": "never"},
             "holdfast_retries": 30,
+            # These roots have no DNS and no packages. `test-machines` covers both.
+            "holdfast_packages": [],
+            "holdfast_verify": False,
         }
 
     def of(self, *datacenters):
@@ -122,6 +125,8 @@ def lint():
     run("shellcheck", HERE / "test", HERE / "install")
     for command in (["check"], ["format", "--check"]):
         run("ruff", *command, "--no-cache", "--config", HERE / "ruff.toml", HERE, ANSIBLE)
+    typed = [ANSIBLE / "roles/holdfast" / it for it in ("filter_plugins/service.py", "library/holdfast_send.py")]
+    run("mypy", "--strict", "--ignore-missing-imports", "--cache-dir=/dev/null", *typed)
     run("ansible-lint", cwd=ANSIBLE)
 
 

@@ -15,8 +15,28 @@ holdfast_public: []
 # Text files that the settings name, as NAME in /etc/holdfast: PATH on the controller. Ansible Vault may encrypt them.
 holdfast_files: {}
 
-# Scanners' units to start when the node file changes, such as holdfast-rspamd. Their programs must be installed.
+# Scanners' units to run, besides those whose sockets the settings name.
 holdfast_scanners: []
+# Packages for each node, besides those of its scanners and its firewall.
+holdfast_packages: [logrotate]
+# File of nftables rules for each node. Empty: the firewall is left alone.
+holdfast_firewall: ""
+
+# Starts empty nodes that wait for `holdfast restore`, and leaves out stores, fleet and checks.
+holdfast_restore: false
+
+# Ends the run with `doctor`, `status --check` and a message through each node.
+holdfast_verify: true
+# Sends those messages, to the postmaster in the settings.
+holdfast_test_mail: true
+
+# Hosts in the group holdfast_stores need holdfast_datacenter, holdfast_superuser_keys, holdfast_backup_key and
+# holdfast_alerts, which is an email_config of Alertmanager.
+holdfast_store_name: "store-{{ holdfast_datacenter | lower }}"
+# Further settings of logs.toml.
+holdfast_store_settings: {}
+# Further files for /etc/holdfast-logs, such as rclone.conf, as NAME: PATH on the controller.
+holdfast_store_files: {}
 
 # File for `holdfast apply`. Empty: routes, pauses and mailbox lists are left alone.
 holdfast_routes: ""

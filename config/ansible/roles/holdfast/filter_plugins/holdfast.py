@@ -16,6 +16,10 @@ HEAD = "# Written by Ansible, which undoes changes made here. All settings: /usr
 
 # Prefixes of the settings that need no restart. Unlisted ones get a drain and a restart, which is always safe.
 RELOADABLE = (
+    "acme.ca",
+    "acme.contact",
+    "acme.directory",
+    "acme.key_file",
     "admin.ca",
     "admin.cert",
     "admin.key",
@@ -220,8 +224,16 @@ def is_healthy(output, number):
 
 def has_reloaded(output, number):
     problems = current(output).get("problems", [])
-    failed = any(re.match(rf"node {number}\b.*reload failed", problem) for problem in problems)
+    failed = any(re.match(rf"node {number}\b.*(reload failed|cannot write to)", problem) for problem in problems)
     return is_healthy(output, number) and not failed
+
+
+def is_back(output, number):
+    """True if `upgrade plan` has nothing against this node. Another may still wait for its own repair."""
+    plan = json.loads(output) if output.startswith("{") else {"remaining": [number]}
+    return number not in plan["remaining"] and bool(
+        re.match(rf"$|node (?!{number} )\d+ cannot ", plan["wait_for"] or "")
+    )
 
 
 def refusals(found, wanted, cluster, status):
@@ -252,6 +264,11 @@ def refusals(found, wanted, cluster, status):
     return reasons
 
 
+def is_unable(node):
+    """True if the node cannot filter or sign, which its turn may mend."""
+    return bool(node.get("unable", {}).keys() - {"accept"})
+
+
 def decide(found, wanted, version, status):
     """Returns the strongest action that a node needs, and all reasons."""
     running, needs = member(status, found["id"]), []
@@ -268,7 +285,10 @@ def decide(found, wanted, version, status):
     elif found["text"] != wanted and not changed:
         needs.append(("reload", "the node file differs in form"))
     at_rest_key = Path(flat(wanted).get("storage.key_file", "")).name
-    needs += [("restart" if name == at_rest_key else "reload", f"{name} differs") for name in found["stale_files"]]
+    for name in found["stale_files"]:
+        needs.append(("restart" if name == at_rest_key or name.startswith("filter/") else "reload", f"{name} differs"))
+    needs += [("reload", f"{unit} does not run") for unit in found["stopped_scanners"]]
+    needs += [("restart", f"{unit} runs code that was updated since") for unit in found["outdated_units"]]
     if not found["has_certificates"]:
         needs.append(("reload", "it lacks its certificates"))
     if not found["is_enabled"]:
@@ -280,18 +300,21 @@ def decide(found, wanted, version, status):
         "action": next((it for it in ("start", "upgrade", "restart", "reload") if it in actions), "none"),
         "reasons": [reason for _, reason in needs],
         "is_drained": bool(running.get("drained")),
+        "is_unable": is_unable(running),
     }
 
 
 def order(clusters, statuses):
-    """Lists the hosts by datacenter. A drained node is halfway done; the leader comes last, to move only once."""
+    """Lists the hosts by datacenter. Drained and impaired nodes come first, and the leader last, to move once."""
     hosts = []
     for name, cluster in clusters.items():
         status = statuses[name]
-        ranks = [
-            (not member(status, node["id"]).get("drained"), node["id"] == status.get("leader"), node["id"], host)
-            for host, node in cluster["nodes"].items()
-        ]
+        ranks = []
+        for host, node in cluster["nodes"].items():
+            own = member(status, node["id"])
+            ranks.append(
+                (not own.get("drained"), not is_unable(own), node["id"] == status.get("leader"), node["id"], host)
+            )
         hosts += [rank[-1] for rank in sorted(ranks)]
     return hosts
 
@@ -331,10 +354,12 @@ class FilterModule:
             "holdfast_decide": decide,
             "holdfast_fleet_steps": fleet_steps,
             "holdfast_has_reloaded": has_reloaded,
+            "holdfast_is_back": is_back,
             "holdfast_is_healthy": is_healthy,
             "holdfast_layout": layout,
             "holdfast_node_file": node_file,
             "holdfast_order": order,
             "holdfast_refusals": refusals,
             "holdfast_temporary": temporary,
+            "holdfast_toml": lambda table: "".join(f"{pair}\n" for pair in toml_pairs(table)),
         }

@@ -3,6 +3,7 @@
 
 import hashlib
 import os
+import re
 from pathlib import Path
 
 from ansible.module_utils.basic import AnsibleModule
@@ -31,9 +32,19 @@ options:
     type: path
     required: true
   digests:
-    description: Expected SHA-256 of each private file, by name.
+    description: Expected SHA-256 of each file, by name.
     type: dict
     required: true
+  scanners:
+    description: The scanners' units that should run.
+    type: list
+    elements: str
+    default: []
+  packages:
+    description: The packages that should be installed.
+    type: list
+    elements: str
+    default: []
 """
 
 EXAMPLES = """
@@ -53,20 +64,35 @@ def text(path):
     return path.read_text(encoding="utf-8", errors="replace") if path.exists() else ""
 
 
-def is_current(path, digest):
-    if not path.is_file() or path.stat().st_mode & 0o777 != 0o600:
+def is_current(directory, name, digest):
+    path = directory / name
+    user, mode = ("root", 0o644) if name.startswith("filter/") else ("holdfast", 0o600)
+    if not path.is_file() or path.stat().st_mode & 0o777 != mode:
         return False
     try:
         owner = path.owner()
     except KeyError:
         return False
-    return owner == "holdfast" and hashlib.sha256(path.read_bytes()).hexdigest() == digest
+    return owner == user and hashlib.sha256(path.read_bytes()).hexdigest() == digest
 
 
-def unit_state(module):
+def unit_state(module, name):
     systemctl = module.get_bin_path("systemctl", required=True)
-    output = module.run_command([systemctl, "show", "holdfast"], check_rc=True)[1]
+    output = module.run_command([systemctl, "show", name], check_rc=True)[1]
     return dict(line.split("=", 1) for line in output.splitlines() if "=" in line)
+
+
+def is_outdated(unit):
+    """True if an update has replaced the program of a running unit, or one of its libraries."""
+    try:
+        mapped = Path(f"/proc/{unit.get('MainPID', '0')}/maps").read_text(errors="replace")
+    except OSError:
+        return False
+    return re.search(r"(?m) /(usr/)?(lib|bin|sbin)\S* \(deleted\)$", mapped) is not None
+
+
+def is_installed(module, package):
+    return module.run_command(["dpkg-query", "--show", "--showformat=${db:Status-Status}", package])[1] == "installed"
 
 
 def main():
@@ -77,13 +103,16 @@ def main():
             "id": {"type": "int", "required": True},
             "data_dir": {"type": "path", "required": True},
             "digests": {"type": "dict", "required": True, "no_log": True},
+            "scanners": {"type": "list", "elements": "str", "default": []},
+            "packages": {"type": "list", "elements": "str", "default": []},
         },
         supports_check_mode=True,
     )
     given = module.params
     directory = Path(given["directory"])
     data = directory / given["data_dir"]
-    unit = unit_state(module)
+    units = {name: unit_state(module, name) for name in ["holdfast", *given["scanners"]]}
+    unit = units["holdfast"]
     certificates = ["ca.crt", f"node-{given['id']}.crt", f"node-{given['id']}.key"]
     module.exit_json(
         changed=False,
@@ -95,7 +124,10 @@ def main():
         pending=text(Path(given["pending"])).strip(),
         has_certificates=all((directory / "pki" / name).exists() for name in certificates),
         has_data=data.is_dir() and any(path.name != "lost+found" for path in data.iterdir()),
-        stale_files=[name for name, digest in given["digests"].items() if not is_current(directory / name, digest)],
+        stale_files=[name for name, digest in given["digests"].items() if not is_current(directory, name, digest)],
+        stopped_scanners=[name for name in given["scanners"] if units[name].get("ActiveState") != "active"],
+        outdated_units=[name for name, state in units.items() if is_outdated(state)],
+        missing_packages=[name for name in given["packages"] if not is_installed(module, name)],
     )
 
 

@@ -4,11 +4,13 @@
     directory: "{{ holdfast_etc }}"
     pending: "{{ holdfast_pending }}"
     id: "{{ holdfast_id }}"
-    data_dir: "{{ (holdfast_levels | combine(recursive=true)).node.data_dir | default('/var/lib/holdfast') }}"
+    data_dir: "{{ holdfast_merged.node.data_dir | default('/var/lib/holdfast') }}"
     digests: >-
       {{ dict(holdfast_files | zip(
         query('ansible.builtin.file', *(holdfast_files.values() | map('expanduser')), rstrip=false) | map('hash', 'sha256')
       )) }}
+    scanners: "{{ holdfast_units }}"
+    packages: "{{ holdfast_packages + holdfast_units | holdfast_scanner_packages + (['nftables'] if holdfast_firewall else []) }}"
   register: holdfast_found
 
 - name: Refuse what needs an operator

@@ -3,9 +3,10 @@
   ansible.builtin.copy:
     src: "{{ holdfast_files[item] | expanduser }}"
     dest: "{{ holdfast_etc }}/{{ item }}"
-    owner: holdfast
+    # The scanners have users of their own.
+    owner: "{{ 'root' if item.startswith('filter/') else 'holdfast' }}"
     group: holdfast
-    mode: "0600"
+    mode: "{{ '0644' if item.startswith('filter/') else '0600' }}"
   loop: "{{ holdfast_found.stale_files }}"
   diff: false
   no_log: true
@@ -17,12 +18,6 @@
     owner: root
     group: holdfast
     mode: "0644"
-
-- name: Start the scanners
-  ansible.builtin.systemd_service:
-    name: "{{ item }}"
-    state: started
-  loop: "{{ holdfast_scanners }}"
 
 - name: Install the node's certificate and key
   when: not holdfast_found.has_certificates

@@ -78,6 +78,10 @@
         label: "{{ item | join(' ') }}"
         break_when: holdfast_step is failed
       register: holdfast_step
+      # A new datacenter's scanners may still be starting.
+      until: holdfast_step is succeeded or item[1] != 'open'
+      retries: "{{ holdfast_retries | int // 3 }}"
+      delay: 6
       when: not ansible_check_mode
       changed_when: true
 

@@ -5,6 +5,10 @@
 - name: Compare each node with the inventory
   ansible.builtin.import_tasks: compare.yml
 
+- name: Install the packages that the node needs
+  ansible.builtin.include_tasks: packages.yml
+  when: holdfast_found.missing_packages | length > 0
+
 - name: Install and start nodes that do not run
   ansible.builtin.include_tasks: start.yml
   when: holdfast_plan.action == 'start' and not ansible_check_mode

@@ -4,7 +4,10 @@
     name: holdfast
     state: reloaded
     enabled: true
+  # The status below names the reason.
+  failed_when: false
 
+# A node of an earlier version does not make systemctl wait.
 - name: Give the signal time to act
   ansible.builtin.pause:
     seconds: 1

@@ -7,6 +7,17 @@
 - name: Write the node's files
   ansible.builtin.import_tasks: files.yml
 
+- name: Run the scanners
+  ansible.builtin.import_tasks: scanners.yml
+
+- name: Have an empty node defer all mail until the restore
+  ansible.builtin.copy:
+    content: ""
+    dest: "{{ holdfast_merged.node.data_dir | default('/var/lib/holdfast') }}/await-restore"
+    owner: holdfast
+    mode: "0600"
+  when: holdfast_restore | bool and not holdfast_found.has_data
+
 - name: Start the node
   ansible.builtin.systemd_service:
     name: holdfast

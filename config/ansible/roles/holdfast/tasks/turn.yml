@@ -10,8 +10,8 @@
   retries: "{{ holdfast_retries }}"
   delay: 2
   changed_when: false
-  # A node that is drained already would wait for itself. Its next drain checks the others.
-  when: holdfast_plan.action != 'reload' and not holdfast_plan.is_drained
+  # A node that is drained or impaired would wait for itself. Its drain checks the others.
+  when: holdfast_plan.action != 'reload' and not holdfast_plan.is_drained and not holdfast_plan.is_unable
 
 - name: Note the unfinished change
   ansible.builtin.copy:
@@ -34,14 +34,17 @@
     - name: Write the node's files
       ansible.builtin.import_tasks: files.yml
 
-    - name: Apply them to the running node
-      ansible.builtin.import_tasks: reload.yml
-      when: holdfast_plan.action == 'reload'
-
     # This drain is refused if the node would not start with the new files.
     - name: Drain before a restart
       ansible.builtin.import_tasks: drain.yml
       when: holdfast_plan.action == 'restart'
+
+    - name: Run the scanners
+      ansible.builtin.import_tasks: scanners.yml
+
+    - name: Apply the files to the running node
+      ansible.builtin.import_tasks: reload.yml
+      when: holdfast_plan.action == 'reload'
 
     - name: Restart the node
       ansible.builtin.systemd_service:
@@ -57,7 +60,8 @@
       delegate_to: localhost
       become: false
       register: holdfast_look
-      until: holdfast_look.rc == 0 and holdfast_member.id not in (holdfast_look.stdout | from_json).remaining
+      until: holdfast_look.stdout | holdfast_is_back(holdfast_member.id)
+      failed_when: not holdfast_look.stdout | holdfast_is_back(holdfast_member.id)
       retries: "{{ holdfast_retries }}"
       delay: 2
       changed_when: false
@@ -75,6 +79,7 @@
       ansible.builtin.systemd_service:
         name: holdfast
         state: reloaded
+      failed_when: false
       when: holdfast_plan.action == 'reload'
 
     - name: End the drain if the node still runs

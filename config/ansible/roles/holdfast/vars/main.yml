@@ -18,3 +18,8 @@ holdfast_levels:
   - "{{ holdfast_settings }}"
   - "{{ holdfast_datacenter_settings }}"
   - "{{ holdfast_node_settings }}"
+holdfast_merged: "{{ holdfast_levels | combine(recursive=true) }}"
+holdfast_units: "{{ holdfast_merged | holdfast_scanner_units(holdfast_scanners) }}"
+
+# Has the digest of a store's files and version, once they have been tried.
+holdfast_store_mark: /etc/holdfast-logs/tried

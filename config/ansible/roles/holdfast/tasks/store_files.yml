@@ -1,0 +1,76 @@
+---
+- name: List the store's files
+  ansible.builtin.set_fact:
+    holdfast_copies: >-
+      {{ holdfast_clusters
+        | holdfast_store_copies(holdfast_datacenter, holdfast_store_name, holdfast_backup_key, holdfast_store_files) }}
+
+- name: Create their directories
+  ansible.builtin.file:
+    path: "{{ item.path }}"
+    state: directory
+    group: "{{ item.group }}"
+    mode: "0750"
+  loop: "{{ holdfast_copies | holdfast_directories }}"
+  loop_control:
+    label: "{{ item.path }}"
+
+- name: Copy certificates and keys
+  ansible.builtin.copy:
+    src: "{{ item.source }}"
+    dest: "{{ item.path }}"
+    group: "{{ item.group }}"
+    mode: "{{ '0600' if item.group == 'root' else '0640' }}"
+  loop: "{{ holdfast_copies }}"
+  loop_control:
+    label: "{{ item.path }}"
+  diff: false
+  register: holdfast_copied
+
+- name: Write the settings
+  ansible.builtin.copy:
+    content: "# Written by Ansible, which undoes changes made here.\n{{ item.text }}"
+    dest: "{{ item.path }}"
+    group: "{{ item.group }}"
+    mode: "0640"
+  loop:
+    - path: /etc/holdfast-logs/logs.toml
+      group: holdfast-logs
+      text: >-
+        {{ holdfast_clusters
+          | holdfast_store_settings(holdfast_datacenter, holdfast_superuser_keys, holdfast_store_settings) | holdfast_toml }}
+    - path: /etc/prometheus/holdfast/prometheus.yml
+      group: prometheus
+      text: "{{ holdfast_clusters | holdfast_prometheus_settings | to_nice_yaml }}"
+    - path: /etc/prometheus/holdfast/alertmanager.yml
+      group: prometheus
+      text: "{{ holdfast_alerts | holdfast_alertmanager_settings(inventory_hostname) | to_nice_yaml }}"
+    # Metrics name customers' domains, and neither program has a login.
+    - path: /etc/default/prometheus
+      group: prometheus
+      text: |
+        ARGS="--config.file=/etc/prometheus/holdfast/prometheus.yml --web.listen-address=127.0.0.1:9090"
+    - path: /etc/default/prometheus-alertmanager
+      group: prometheus
+      text: |
+        ARGS="--config.file=/etc/prometheus/holdfast/alertmanager.yml --web.listen-address=127.0.0.1:9093 --cluster.listen-address="
+  # Alertmanager's settings may hold a password.
+  no_log: true
+  diff: false
+  register: holdfast_written
+
+- name: Compare them with those that were last tried
+  ansible.builtin.set_fact:
+    holdfast_digest: >-
+      {{ ((holdfast_copied.results + holdfast_written.results) | map(attribute='checksum', default='') | join
+        + holdfast_version.stdout) | hash('sha256') }}
+
+- name: Run the services
+  ansible.builtin.systemd_service:
+    name: "{{ item }}"
+    state: "{{ 'restarted' if holdfast_is_new or holdfast_copied is changed or holdfast_written is changed else 'started' }}"
+    enabled: true
+  loop: [holdfast-logs, prometheus-alertmanager, prometheus, holdfast-backup.timer]
+  when: not ansible_check_mode
+  vars:
+    holdfast_is_new: "{{ holdfast_found.pending != holdfast_digest }}"

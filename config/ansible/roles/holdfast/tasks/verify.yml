@@ -1,0 +1,58 @@
+---
+# A datacenter that is closed, or has a machine outside this run, cannot pass these checks.
+- name: Try the nodes of each whole and open datacenter
+  when:
+    - holdfast_cluster.nodes | reject('in', ansible_play_hosts_all) | list | length == 0
+    - holdfast_datacenter in (holdfast_outcome.stdout | from_json).clusters | selectattr('state', 'eq', 'open') | map(attribute='name')
+  vars:
+    holdfast_smtp: "{{ holdfast_merged | holdfast_own_smtp_address(holdfast_member.host) }}"
+    holdfast_postmaster: "{{ holdfast_merged.smtp.postmaster | default('', true) }}"
+  block:
+    # Certificates and virus signatures take a while to arrive.
+    - name: Wait until `doctor` finds no fault
+      ansible.builtin.command:
+        argv: [/usr/bin/holdfast, doctor]
+      register: holdfast_doctor
+      until: holdfast_doctor.rc == 0
+      retries: "{{ holdfast_retries | int // 3 }}"
+      delay: 6
+      changed_when: false
+
+    - name: Show its warnings
+      ansible.builtin.debug:
+        msg: "{{ holdfast_doctor.stdout_lines | select('match', 'warning') }}"
+      when: holdfast_doctor.stdout_lines | select('match', 'warning') | list | length > 0
+
+    # Status 2 only tells of a certificate that will soon expire.
+    - name: Wait until the cluster reports no problem
+      ansible.builtin.command:
+        argv: ["{{ holdfast_program }}", status, --check, --config, "{{ holdfast_cluster.config }}"]
+      delegate_to: localhost
+      become: false
+      register: holdfast_look
+      until: holdfast_look.rc in [0, 2]
+      failed_when: holdfast_look.rc not in [0, 2]
+      retries: "{{ holdfast_retries }}"
+      delay: 2
+      changed_when: false
+
+    - name: Send a message through the node, to the postmaster
+      holdfast_send:
+        host: "{{ holdfast_smtp.host }}"
+        port: "{{ holdfast_smtp.port }}"
+        postmaster: "{{ holdfast_postmaster }}"
+      register: holdfast_sent
+      when: holdfast_test_mail | bool and holdfast_postmaster != '' and holdfast_smtp | length > 0
+
+    - name: Wait until the postmaster's server has taken it
+      ansible.builtin.command:
+        argv: ["{{ holdfast_program }}", trace, "{{ holdfast_sent.id }}", --config, "{{ holdfast_cluster.config }}"]
+      delegate_to: localhost
+      become: false
+      register: holdfast_trace
+      until: holdfast_trace.stdout is search('(?m)^(Handed off|Bounced) for 1 ')
+      failed_when: holdfast_trace.stdout is not search('(?m)^Handed off for 1 ')
+      retries: "{{ holdfast_retries }}"
+      delay: 2
+      changed_when: false
+      when: holdfast_sent is not skipped

@@ -1,0 +1,262 @@
+"""Follows src/docs/setup.md on bare machines, and then lives through the service's first weeks."""
+
+import argparse
+import os
+import re
+import shutil
+import smtplib
+import sys
+import tempfile
+import textwrap
+import time
+import traceback
+from pathlib import Path
+
+import dkim
+from customer import ANN, Load, Panel, add_customer, hand_over, letter
+from lab import ACME, SENDER, Machine, World, prepare_network, remove_cgroups
+from machines import PROJECT, packages, run, wait
+
+PAGE = (PROJECT / "src/docs/setup.md").read_text()
+CONFIG = "--config ~/fleet/la/node-1.toml"
+BEGAN = time.monotonic()
+
+
+def step(text):
+    print(f"{time.monotonic() - BEGAN:4.0f} s  {text}")
+
+
+def commands(heading):
+    section = PAGE.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    return [textwrap.dedent(block).strip() for block in re.findall(r"(?s)```sh\n(.*?)```", section)]
+
+
+class Service:
+    def __init__(self, options, work):
+        self.work, self.world, self.image = work, World(work), options.images / options.release
+        self.old, self.new = packages(options.program, work)
+        self.own = Machine(self.world, options.images / "trixie", "own", ["192.0.2.5"])
+        self.nodes = [self.boot(f"la{n}", f"192.0.2.1{n}", f"2001:db8::1{n}") for n in (1, 2, 3)]
+        self.stores = [self.boot("la-store", "192.0.2.20")]
+        self.own.write("/root/.ssh/id_ed25519", (work / "ssh").read_text())
+        self.own.write("/root/.ssh/config", "StrictHostKeyChecking accept-new\n")
+        self.own.write("/root/ca.crt", (work / "ca.crt").read_text())
+        self.own.write("/etc/apt/apt.conf.d/yes", 'APT::Get::Assume-Yes "true";\n')
+        for machine in self.machines():
+            machine.wait_booted()
+        self.own.run("chmod 600 ~/.ssh/id_ed25519; apt-get update; mkdir ~/fleet")
+        self.install, self.init, self.zone, self.playbook, self.invite = commands("Steps")
+
+    def boot(self, name, *addresses):
+        return Machine(self.world, self.image, name, addresses)
+
+    def machines(self):
+        return [self.own, *self.nodes, *self.stores]
+
+    def offer(self, package):
+        shutil.copy(package[0], self.own.root / "root/fleet/holdfast.deb")
+        self.own.run(self.install)
+
+    def play(self, options="", fails_with=None):
+        """Runs the playbook, and returns the hosts that it has changed."""
+        status, output = self.own.attempt(f"{self.playbook} {options}")
+        with (self.work / "playbook.log").open("a") as log:
+            log.write(output)
+        assert bool(status) == bool(fails_with), f"exit status {status}\n{output[-6000:]}"
+        assert not fails_with or fails_with in " ".join(output.split()), output[-6000:]
+        assert "WARNING]" not in output and "PRIVATE KEY" not in output, "see playbook.log"
+        return {host for host, count in re.findall(r"(?m)^(\S+) +: ok=\d+ +changed=(\d+)", output) if count != "0"}
+
+    def wait_sound(self):
+        check = f"holdfast upgrade plan {CONFIG} && holdfast status --check {CONFIG}"
+        wait(lambda: self.own.attempt(check)[0] == 0, "a sound cluster", 300)
+
+    def certificate(self, machine):
+        with smtplib.SMTP(machine.address, 25, "out.lab.example", 30) as session:
+            context = self.world.trust()
+            context.check_hostname = False
+            session.starttls(context=context)
+            return session.sock.getpeercert()
+
+
+def set_up(service):
+    step("the page's commands")
+    service.offer(service.old)
+    # The one departure from the page: Let's Encrypt is out of reach.
+    print(service.own.run(f"{service.init} --acme {ACME} --acme-ca ~/ca.crt"))
+    service.world.publish("service", service.own.run(service.zone))
+    service.play()
+    subjects = [re.search(rb"Subject: (.*)", mail)[1] for mail in service.world.mails("ops@example.org")]
+    assert sum(b"Test message through" in it for it in subjects) == 3, subjects
+    wait(lambda: any(b"HoldfastTest" in mail for mail in service.world.mails("ops@example.org")), "the test alert")
+    assert service.stores[0].run("ls /var/lib/holdfast-backup").strip().endswith(".backup")
+    print(service.nodes[0].run("holdfast doctor"))
+    closed = service.own.attempt(f"timeout 2 bash -c '</dev/tcp/{service.nodes[0].address}/2510'")
+    assert closed[0] == 124, closed
+    return Panel(service.world, service.own.run(service.invite).split()[-1])
+
+
+def serve(service, panel):
+    step("a customer receives a filtered mail, sends a signed one, and both are archived")
+    world = service.world
+    _, login = add_customer(world, panel)
+    ids = []
+    for name, port, mail in (
+        ("mx", 25, letter("results@lab.example", ANN, "Results")),
+        ("send", 587, letter(ANN, "orders@lab.example", "Order")),
+    ):
+        with smtplib.SMTP(f"{name}.relay.example.org", port, "out.lab.example", 60, (SENDER, 0)) as session:
+            session.starttls(context=world.trust())
+            session.ehlo()
+            if port == 587:
+                session.login(*login)
+            ids.append(hand_over(session, mail))
+        wait(lambda mail=mail: world.mails(mail["To"]), mail["Subject"])
+    with smtplib.SMTP("2001:db8::12", 25, "out.lab.example", 30) as session:
+        assert session.noop()[0] == 250
+    assert b"X-Holdfast-Filter: clean" in world.mails(ANN)[0], world.mails(ANN)[0]
+    for recipient, signer in (("orders@lab.example", b"clinic.example"), ("it@example.org", b"relay.example.org")):
+        mail = world.mails(recipient)[0]
+        assert b"d=" + signer in mail and dkim.verify(mail), mail
+    rows = service.own.run(
+        f"""cd $(mktemp -d); age-keygen -o YOUR.key; to=$(age-keygen -y YOUR.key)
+        holdfast logs export clinic.example --key ~/fleet/la/superuser.key --to $to --out it.tar {CONFIG}
+        tar xf it.tar; cp YOUR.key logs-*/; cd logs-*/; grep '^    ' README.txt | sh -e"""
+    )
+    assert all(ids) and all(it in rows for it in ids), (ids, rows)
+
+    step("a second run changes nothing")
+    changed = service.play()
+    assert not changed, changed
+
+
+def check_faults(service):
+    step("checks see what the confined service sees")
+    node, store = service.nodes[0], service.stores[0]
+
+    def fails(script, words):
+        status, output = node.attempt(script)
+        assert status != 0 and words in output, (script, status, output)
+
+    node.run("install -m 600 -o holdfast /dev/null /etc/holdfast/filter/site.conf")
+    fails("holdfast doctor", "the scanners may not read /etc/holdfast/filter/site.conf")
+    node.run("rm /etc/holdfast/filter/site.conf; cp -p /etc/holdfast/node.toml ~; install -d -o holdfast /srv/corpus")
+    for line, words in (('corpus = "/srv/corpus"', "Read-only file system"), ("corpse = 1", "unknown field")):
+        node.run(f"sed '/^.filter.$/a {line}' ~/node.toml >/etc/holdfast/node.toml")
+        fails("systemctl reload holdfast || { holdfast doctor; false; }", words)
+    node.run("cp -p ~/node.toml /etc/holdfast; systemctl reload holdfast")
+
+    step("a reinstall keeps the store enabled, and a purge says what it keeps")
+    store.run(
+        "apt-get remove -y holdfast; apt-get install -y /var/cache/holdfast.deb; systemctl is-enabled holdfast-logs"
+    )
+    assert "Kept /var/lib/holdfast-logs" in store.run("apt-get purge -y holdfast")
+
+    step("the playbook fails while a scanner does not work, and mends the store")
+    node.run("mv /var/lib/clamav/test.ndb ~; systemctl restart holdfast-clamd")
+    service.play("-e holdfast_retries=9", fails_with="the scanner `clamd`")
+    node.run("mv ~/test.ndb /var/lib/clamav")
+    service.wait_sound()
+
+
+def live(service):
+    world, load = service.world, Load([node.address for node in service.nodes])
+    step("under load, each machine reboots")
+    for machine in service.nodes + service.stores:
+        machine.reboot()
+        service.wait_sound()
+
+    step("a certificate is renewed")
+    node = service.nodes[0]
+    before = service.certificate(node)["serialNumber"]
+    world.start_pebble(45)
+    node.run("rm /var/lib/holdfast/pki/acme.crt; systemctl reload holdfast")
+    wait(lambda: node.attempt("test -e /var/lib/holdfast/pki/acme.crt")[0] == 0, "a short certificate")
+    world.start_pebble(90 * 86400)
+    lasts = "openssl x509 -in /var/lib/holdfast/pki/acme.crt -checkend 86400"
+    wait(lambda: node.attempt(lasts)[0] == 0, "its renewal", 120)
+    service.wait_sound()
+    assert service.certificate(node)["serialNumber"] != before
+
+    step("the package is upgraded, and the scanners get a site.conf")
+    service.offer(service.new)
+    service.own.write("/root/site.conf", 'worker "normal" { count = 1; }\n')
+    service.own.write(
+        "/root/fleet/la/inventory/own.toml", '[holdfast.vars.holdfast_files]\n"filter/site.conf" = "~/site.conf"\n'
+    )
+    service.play()
+    for machine in service.nodes + service.stores:
+        assert service.new[1] in machine.run("holdfast --version")
+    assert "all nodes run this version" in service.own.run(f"holdfast upgrade plan {CONFIG}")
+    load.stop()
+
+    def arrived():
+        return [int(number[1]) for mail in world.mails(ANN) if (number := re.search(rb"Subject: Results (\d+)", mail))]
+
+    wait(lambda: load.clean <= set(arrived()), "all accepted mail", 180)
+    assert len(load.clean) > 50 and load.viruses > 50, (len(load.clean), load.viruses)
+    assert not [number for number in arrived() if number % 2], "a virus has passed"
+    assert not [mail for mail in world.mails(ANN) if b"UNCHECKED" in mail], "mail has passed unscanned"
+    twice = len(arrived()) - len(set(arrived()))
+    step(f"{len(load.clean)} delivered, {twice} twice, {load.viruses} viruses kept back, {load.deferred} deferred")
+
+
+def add_datacenter(service):
+    step("a second datacenter")
+    new = [service.boot(f"lv{n}", f"198.51.100.1{n}") for n in (1, 2, 3)]
+    service.nodes += new
+    service.stores.append(service.boot("lv-store", "198.51.100.20"))
+    for machine in service.machines():
+        machine.wait_booted()
+    service.world.publish("DKIM", service.own.run(f"holdfast dkim show {CONFIG} | grep ' IN TXT '"))
+    print(service.own.run(*commands("Add a datacenter")))
+    service.world.publish("service", service.own.run(service.zone))
+    service.play()
+    print(
+        service.own.run(f"export HOLDFAST_FLEET=~/fleet; holdfast fleet status --check; holdfast logs status {CONFIG}")
+    )
+    for node in new:
+        assert ("DNS", "panel.relay.example.org") in service.certificate(node)["subjectAltName"]
+        with smtplib.SMTP(node.address, 25, "out.lab.example", 60, (SENDER, 0)) as session:
+            session.ehlo()
+            assert hand_over(session, letter("results@lab.example", ANN, f"Through {node.name}"))
+        subject = f"Through {node.name}".encode()
+        wait(lambda subject=subject: any(subject in mail for mail in service.world.mails(ANN)), node.name)
+
+
+def main():
+    parser = argparse.ArgumentParser()
+    parser.add_argument("program", type=Path)
+    parser.add_argument("--images", type=Path, required=True)
+    parser.add_argument("--release", default="trixie")
+    parser.add_argument("--second-datacenter", action="store_true")
+    options = parser.parse_args()
+    assert os.getpid() == 1, "start this by `test-machines`"
+    prepare_network()
+    work, service, status = Path(tempfile.mkdtemp(prefix="holdfast-machines-")), None, 1
+    try:
+        step(f"bare machines, in {work}")
+        service = Service(options, work)
+        serve(service, set_up(service))
+        check_faults(service)
+        live(service)
+        if options.second_datacenter:
+            add_datacenter(service)
+        status = 0
+    except Exception:
+        traceback.print_exc()
+    for machine in service.machines() if service else []:
+        (machine.folder / "journal").write_text(machine.attempt("journalctl --no-pager")[1])
+        machine.attempt("systemctl poweroff --force")
+    for machine in service.machines() if service else []:
+        machine.container.wait()
+        run("umount", machine.root)
+    remove_cgroups()
+    if status == 0:
+        shutil.rmtree(work)
+    step(f"Failed; see {work}" if status else "Passed")
+    sys.exit(status)
+
+
+if __name__ == "__main__":
+    main()
