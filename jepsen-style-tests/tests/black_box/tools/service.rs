@@ -64,6 +64,9 @@ fn the_service_works_once_its_records_are_published_and_doctor_names_each_missin
         publish(record, values);
     }
 
+    // A cluster that has never had a route defers all recipients.
+    let route = nodes.ask(&["route", "set", "example.org", "--to", "127.0.0.1:9"]);
+    assert!(route.status.success(), "{}", said(&route));
     let mut replier = Client::connect(1, "44.3.4.1:2501").unwrap();
     for line in ["MAIL FROM:<>\r\n", "RCPT TO:<postmaster@mx.relay.test>\r\n"] {
         assert_eq!(replier.say(line).unwrap(), 250, "a reply to the panel's sender is taken");
