@@ -1,6 +1,6 @@
 # A trial cluster on one machine. Its nodes share power, disk and keys, so it keeps no promise.
 #
-#   docker load --input holdfast_VERSION.image.tar.gz
+#   gunzip --stdout holdfast_VERSION.image.tar.gz | docker load
 #   docker compose run --rm init
 #   docker compose up --detach
 #   docker compose exec node1 holdfast panel invite you@example.org --superuser

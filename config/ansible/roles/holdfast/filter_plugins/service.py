@@ -126,8 +126,10 @@ def prometheus_settings(clusters: Table) -> dict[str, Any]:
 
 
 def alertmanager_settings(mail: Table, hello: str) -> dict[str, Any]:
+    # In a group with an earlier one, a test alert would wait five minutes.
+    test = {"matchers": ['alertname="HoldfastTest"'], "group_by": ["..."], "group_wait": "1s"}
     return {
-        "route": {"receiver": "operators", "group_by": ["alertname", "cluster"], "group_wait": "10s"},
+        "route": {"receiver": "operators", "group_by": ["alertname", "cluster"], "group_wait": "10s", "routes": [test]},
         "receivers": [{"name": "operators", "email_configs": [{"hello": hello, "send_resolved": True, **mail}]}],
     }
 

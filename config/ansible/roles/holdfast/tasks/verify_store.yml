@@ -35,6 +35,17 @@
         name: holdfast-backup.service
         state: started
 
+    - name: Count the alerts that have left so far
+      ansible.builtin.uri:
+        url: http://127.0.0.1:9093/metrics
+        use_proxy: false
+        return_content: true
+      register: holdfast_before
+      until: holdfast_before.status == 200
+      retries: "{{ holdfast_retries }}"
+      delay: 2
+
+    # All alerts have one receiver, so any mail that leaves from now on proves the way.
     - name: Raise a test alert
       ansible.builtin.uri:
         url: http://127.0.0.1:9093/api/v2/alerts
@@ -51,7 +62,7 @@
         use_proxy: false
         return_content: true
       register: holdfast_look
-      until: holdfast_look.content | default('') | holdfast_alerts_sent > 0
+      until: holdfast_look.content | default('') | holdfast_alerts_sent > holdfast_before.content | holdfast_alerts_sent
       retries: "{{ holdfast_retries }}"
       delay: 2
 
