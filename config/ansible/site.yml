@@ -25,6 +25,10 @@
   any_errors_fatal: true
   serial: 1
   tasks:
+    - name: Note that the node has work left
+      ansible.builtin.set_fact:
+        holdfast_is_done: false
+
     - name: Take this node's turn
       ansible.builtin.include_role:
         name: holdfast
@@ -53,6 +57,10 @@
         name: holdfast
         tasks_from: verify
       when: holdfast_verify | bool and not holdfast_restore | bool and not ansible_check_mode
+
+    - name: Note that the node is done
+      ansible.builtin.set_fact:
+        holdfast_is_done: true
 
 - name: Prove that the stores work
   hosts: holdfast*:!holdfast

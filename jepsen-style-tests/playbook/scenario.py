@@ -1,5 +1,6 @@
 """Drives the playbook through the life of a fleet. `test` provides the namespaces."""
 
+import copy
 import itertools
 import json
 import os
@@ -19,6 +20,7 @@ from machines import HERE, PROJECT, Machine, Mail, packages, run, wait
 ANSIBLE = PROJECT / "config/ansible"
 ROUTES = '[routes."example.org"]\nto = ["127.9.0.1:2525"]\ntls = "none"\n'
 NODE_FILE = "/etc/holdfast/node.toml"
+TYPED = ("filter_plugins/service.py", "library/holdfast_connect.py", "library/holdfast_send.py")
 BEGAN = time.monotonic()
 
 
@@ -33,6 +35,11 @@ class Fleet:
         self.program, self.work, self.runs = program, work, itertools.count(1)
         self.old, self.new = packages(program, work)
         self.groups = yaml.safe_load((ANSIBLE / "inventory/hosts.yml").read_text())["holdfast"]["children"]
+        for name in ("la", "lv"):
+            group = copy.deepcopy(self.groups[name])
+            group["vars"].update(holdfast_name=f"{name}2", holdfast_cell=2)
+            group["hosts"] = {f"second-{host}": own for host, own in group["hosts"].items()}
+            self.groups[f"{name}2"] = group
         addresses = {
             host: f"127.{number}.0.{own['holdfast_id']}"
             for number, group in enumerate(self.groups.values(), 1)
@@ -125,7 +132,7 @@ def lint():
     run("shellcheck", HERE / "test", HERE / "install")
     for command in (["check"], ["format", "--check"]):
         run("ruff", *command, "--no-cache", "--config", HERE / "ruff.toml", HERE, ANSIBLE)
-    typed = [ANSIBLE / "roles/holdfast" / it for it in ("filter_plugins/service.py", "library/holdfast_send.py")]
+    typed = [ANSIBLE / "roles/holdfast" / it for it in TYPED]
     run("mypy", "--strict", "--ignore-missing-imports", "--cache-dir=/dev/null", *typed)
     run("ansible-lint", cwd=ANSIBLE)
 
@@ -164,7 +171,7 @@ def add(fleet, mail):
     assert fleet.did() == each("start", fleet.of("ny")), fleet.did()
     assert "127.9.0.1:2525" in fleet.ask("ny", "export")
     assert fleet.status("fleet")["clusters"][2]["public"] == [machine.address for machine in fleet.of("ny")]
-    for machine in fleet.machines.values():
+    for machine in fleet.of(*fleet.listed):
         wait(lambda machine=machine: mail.send([machine]), f"{machine.name} to take mail")
     wait(lambda: not mail.missing(), "the first mail")
 
@@ -241,13 +248,13 @@ def upgrade(fleet, mail):
     step("an upgrade drains one node at a time while mail flows")
     assert {node["version"] for node in fleet.status()["nodes"]} == {fleet.old[1]}
     fleet.variables["holdfast_package"] = str(fleet.new[0])
-    earlier, mail.refused = len(mail.accepted), []
-    mail.flow(list(fleet.machines.values()))
+    earlier, mail.refused, machines = len(mail.accepted), [], fleet.of(*fleet.listed)
+    mail.flow(machines)
     fleet.play()
     mail.stop()
-    assert fleet.did() == each("restart", fleet.machines.values()), fleet.did()
+    assert fleet.did() == each("restart", machines), fleet.did()
     for event in fleet.events:
-        assert event["ready"] == {host: 503 if host == event["host"] else 200 for host in fleet.machines}, event
+        assert all(event["ready"][it.name] == (503 if it.name == event["host"] else 200) for it in machines), event
     assert [event["host"][:2] for event in fleet.events] == [name for name in fleet.listed for _ in range(3)]
     for name in fleet.listed:
         assert {node["version"] for node in fleet.status(at=name)["nodes"]} == {fleet.new[1]}
@@ -256,6 +263,40 @@ def upgrade(fleet, mail):
     wait(lambda: not mail.missing(), "all accepted mail", 120)
     step(f"{count} messages accepted, none lost, {len(mail.server.arrived) - len(set(mail.server.arrived))} twice")
     fleet.play("--check")
+    assert not fleet.changed, fleet.changed
+
+
+def cells(fleet, mail):
+    step("lines in the inventory add a second cell")
+    first, second = fleet.of(*fleet.listed), fleet.of("la2", "lv2")
+    fleet.listed += ["la2", "lv2"]
+    mail.refused = []
+    mail.flow(first)
+    fleet.play()
+    assert fleet.did() == each("start", second), fleet.did()
+    places = {line["name"]: (line["cell"], line["datacenter"]) for line in fleet.status("fleet")["clusters"]}
+    assert (places["la2"], places["lv2"]) == ((2, "la"), (2, "lv")), places
+    assert set(fleet.states().values()) == {"open"}, fleet.states()
+
+    step("a retired cell closes, and leaves once its mail has")
+    fleet.groups["la2"]["vars"]["holdfast_retired"] = True
+    fleet.play(fails_with="only for all clusters of a cell")
+    mail.stop()
+    assert not mail.refused, mail.refused
+    fleet.groups["lv2"]["vars"]["holdfast_retired"] = True
+    # The routes file would end the pause.
+    fleet.variables["holdfast_routes"] = ""
+    fleet.ask("la", "route", "pause", "example.org", "--because", "test")
+    wait(lambda: "PAUSED" in fleet.ask("lv2", "route", "list"), "the pause")
+    wait(lambda: mail.send(fleet.of("lv2")), "lv2 to take mail")
+    fleet.play()
+    assert fleet.states()["lv2"] == "closed" and "still has 1 message" in fleet.output, fleet.states()
+    fleet.ask("la", "route", "resume", "example.org")
+    wait(lambda: not mail.missing(), "all accepted mail", 120)
+    wait(lambda: "closed and empty" in fleet.ask("la", "fleet", "status"), "an empty cell")
+    fleet.play()
+    assert list(fleet.states()) == ["la", "lv", "ny"], fleet.states()
+    fleet.play()
     assert not fleet.changed, fleet.changed
 
 
@@ -305,6 +346,7 @@ def main(program):
         drift(fleet)
         mistakes(fleet)
         upgrade(fleet, mail)
+        cells(fleet, mail)
         example(fleet)
     except BaseException:
         print(f"Failed; see {work}")

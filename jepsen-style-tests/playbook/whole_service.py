@@ -14,7 +14,7 @@ from pathlib import Path
 
 import dkim
 from customer import ANN, Load, Panel, add_customer, hand_over, letter
-from lab import ACME, SENDER, Machine, World, prepare_network, remove_cgroups
+from lab import ACME, MAIL_SERVER, SENDER, Machine, World, prepare_network, remove_cgroups
 from machines import PROJECT, packages, run, wait
 
 PAGE = (PROJECT / "src/docs/setup.md").read_text()
@@ -159,6 +159,30 @@ def check_faults(service):
     service.wait_sound()
 
 
+def check_surroundings(service):
+    node, store = service.nodes[2], service.stores[0]
+    step("the playbook fails while a port is closed to the world, or backups or alerts fail")
+    rule = "chain in { type filter hook input priority 0; iif != lo tcp dport { 25, 587 } drop; }"
+    node.run(f"nft 'table inet provider {{ {rule}; }}'")
+    service.play(fails_with=f"port 25 of {node.address} (timed out), port 587")
+    node.run("nft delete table inet provider")
+    store.run("mount -t tmpfs -o ro x /var/lib/holdfast-backup; ! systemctl start holdfast-backup")
+    service.play("--limit holdfast_stores", fails_with="journalctl -u holdfast-backup")
+    store.run(f"umount /var/lib/holdfast-backup; ip route add prohibit {MAIL_SERVER}")
+    service.play("--limit holdfast_stores -e holdfast_retries=5", fails_with="permission denied")
+    store.run(f"ip route delete prohibit {MAIL_SERVER}")
+    keys = """-e '{"holdfast_superuser_keys": ["age1mistyped"]}'"""
+    service.play(f"--limit holdfast_stores {keys}", fails_with="malformed recipient")
+    store.run("systemctl is-active holdfast-logs")
+
+    step("an unreachable node ends the run, unless it is left out")
+    node.run("systemctl stop holdfast; nft 'table inet off { chain in { type filter hook input priority 0; drop; }; }'")
+    service.play(fails_with="Leave out an unreachable one")
+    service.play("--limit '!la-3.relay.example.org'")
+    node.run("nft delete table inet off; systemctl start holdfast")
+    service.wait_sound()
+
+
 def live(service):
     world, load = service.world, Load([node.address for node in service.nodes])
     step("under load, each machine reboots")
@@ -239,6 +263,7 @@ def main():
         service = Service(options, work)
         serve(service, set_up(service))
         check_faults(service)
+        check_surroundings(service)
         live(service)
         if options.second_datacenter:
             add_datacenter(service)

@@ -51,6 +51,9 @@ pub const FLEET_MAIL: [(&str, &str, usize); 8] = [
     ("lv", "logged", 1500),
 ];
 
+/// The waiting messages in an archive of `examples/keep_cells.rs`, which are more than its share of a limit.
+pub const LENT_MAIL: u64 = 7;
+
 /// Node 1's listener that accepts XCLIENT.
 const PROXY_LISTENER: &str = "127.0.0.1:2600";
 

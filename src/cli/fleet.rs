@@ -6,8 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
 use holdfast_control::admin::calls::{self, Item};
-use holdfast_control::operations::datacenters::states::{Changed, Timer};
+use holdfast_control::operations::datacenters::states::Timer;
 use holdfast_control::operations::datacenters::status::{FleetStatus, KeeperLine};
+use holdfast_core::queue::fleet::Cell;
 use holdfast_core::text::thousands;
 use holdfast_relay::clock;
 use holdfast_relay::config::fleet::parse_name;
@@ -18,6 +19,7 @@ use super::access::Access;
 use super::fleet_asking::{answering, any_cluster, ask, cluster_id, cluster_named};
 use super::fleet_directory::{FleetAccess, FleetDirectory, VARIABLE};
 use super::fleet_force;
+use super::fleet_groups::{self, Choice};
 use super::fleet_text as text;
 use super::knot_config::{self, KnotOptions};
 use super::parse::span_ms;
@@ -51,6 +53,9 @@ pub(super) enum FleetCommand {
         /// The new cluster's name, which is that of its directory in HOLDFAST_FLEET
         #[arg(value_parser = parse_name)]
         name: String,
+        /// The cell whose copies it keeps, from 1 to 16. A cell has one cluster in each datacenter
+        #[arg(long, value_name = "NUMBER", default_value_t)]
+        cell: Cell,
         /// Add it although its node files differ from the fleet's
         #[arg(long)]
         force: bool,
@@ -60,10 +65,10 @@ pub(super) enum FleetCommand {
         #[command(flatten)]
         access: FleetAccess,
     },
-    /// Let a new or drained cluster take mail
+    /// Let a new or drained cluster take mail, or all of a datacenter or cell
     Open {
-        /// The cluster's name
-        name: String,
+        #[command(flatten)]
+        choice: Choice,
         /// Open a new cluster although some customers' servers refuse it, or its scanners are down
         #[arg(long)]
         force: bool,
@@ -104,7 +109,11 @@ pub(super) enum FleetCommand {
     /// Have another cluster deliver the mail of a silent one, and wait until it has adopted that mail
     TakeOver {
         /// The silent cluster's name
-        name: String,
+        #[arg(required_unless_present = "datacenter")]
+        name: Option<String>,
+        /// Take over all clusters of this datacenter, each within its cell
+        #[arg(long, value_name = "NAME", conflicts_with = "name")]
+        datacenter: Option<String>,
         /// Do without the witness, and make the cluster of --config the heir. Mail may be delivered
         /// twice if the other clusters still run
         #[arg(long)]
@@ -120,7 +129,7 @@ pub(super) enum FleetCommand {
     },
     /// Have the last datacenter take over the panel, the quarantine and the mail of all others
     RunAlone {
-        /// The name of the cluster that is left
+        /// The name of the datacenter that is left, or of one of its clusters
         name: String,
         /// Do not ask
         #[arg(long)]
@@ -143,20 +152,24 @@ pub(super) enum FleetCommand {
         access: FleetAccess,
     },
     /// Make a cluster refuse mail, and hand its waiting mail to another without a duplicate. It still
-    /// keeps copies
+    /// keeps copies. A whole cell refuses mail too, and delivers or keeps what it has
     Drain {
-        /// The cluster's name
-        name: String,
+        #[command(flatten)]
+        choice: Choice,
         /// Only check that it can be drained
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
         access: FleetAccess,
     },
-    /// Forget a cluster that was drained or taken over. It can return only with empty disks
+    /// Forget a cluster that was drained or taken over, all of such a datacenter, or a cell that is
+    /// drained and empty. They can return only with empty disks
     Remove {
-        /// The cluster's name
-        name: String,
+        #[command(flatten)]
+        choice: Choice,
+        /// Remove a silent cell whose disks are all gone, and give up its mail
+        #[arg(long, requires = "cell", conflicts_with_all = ["name", "datacenter"])]
+        force: bool,
         /// Do not ask at a terminal
         #[arg(long)]
         yes: bool,
@@ -182,7 +195,9 @@ fn parse_since(text: &str) -> Result<u64, &'static str> {
 pub(super) fn run(command: FleetCommand) -> anyhow::Result<ExitCode> {
     match command {
         FleetCommand::Init { name, access } => init(name, &access)?,
-        FleetCommand::Add { name, force, dry_run, access } => add(&name, dry_run, force, &access)?,
+        FleetCommand::Add { name, cell, force, dry_run, access } => {
+            add((&name, cell), dry_run, force, &access)?
+        }
         FleetCommand::RunAlone { name, yes, dry_run, access } => {
             fleet_force::run_alone(&name, yes, dry_run, &access)?
         }
@@ -197,13 +212,7 @@ pub(super) fn run(command: FleetCommand) -> anyhow::Result<ExitCode> {
             }
             access.show(&open, text::print_conflicts);
         }
-        FleetCommand::Open { name, force, access } => {
-            show(
-                &access,
-                &ask(&cluster_named(&access, &name)?, &calls::fleet_open(name, force))?,
-                text::opened,
-            );
-        }
+        FleetCommand::Open { choice, force, access } => fleet_groups::open(&choice, force, &access)?,
         FleetCommand::Status { check, access } => {
             let (_, mut status) = any_cluster(&access, None)?;
             let living = answering(&access, &status, &status.unheard_by_minority())?;
@@ -231,34 +240,15 @@ pub(super) fn run(command: FleetCommand) -> anyhow::Result<ExitCode> {
             access.show(&set, |set| text::print_timers(&set.timers, &status));
             text::note_unaware(&set.unaware);
         }
-        FleetCommand::TakeOver { name, force, yes, dry_run, access } => {
-            let (at, status) = any_cluster(&access, Some(&name))?;
-            if force {
-                fleet_force::agree_to_takeover(&at, &status, &name, yes || dry_run)?;
-            } else if status.cluster(&name).is_some_and(|it| it.state == "silent") {
-                fleet_force::agree_without_witness(&access, &status, &name, yes || dry_run)?;
-                if !dry_run && !access.json {
-                    eprintln!("waiting until the leases of {name} have ended, and its mail is adopted");
-                }
-            }
-            show(&access, &ask(&at, &calls::fleet_take_over(name, force, dry_run))?, text::taken_over);
+        FleetCommand::TakeOver { name, datacenter, force, yes, dry_run, access } => {
+            fleet_groups::take_over(&Choice { name, datacenter, cell: None }, force, yes, dry_run, &access)?
         }
-        FleetCommand::Drain { name, dry_run, access } => {
-            let at = cluster_named(&access, &name)?;
-            show(&access, &ask(&at, &calls::fleet_drain(name, dry_run))?, text::drained);
-        }
-        FleetCommand::Remove { name, yes, dry_run, access } => {
-            let (at, status) = any_cluster(&access, Some(&name))?;
-            fleet_force::agree_to_removal(&at, &status, &name, yes || dry_run)?;
-            show(&access, &ask(&at, &calls::fleet_remove(name, dry_run))?, |it| text::removed(it, &status));
+        FleetCommand::Drain { choice, dry_run, access } => fleet_groups::drain(&choice, dry_run, &access)?,
+        FleetCommand::Remove { choice, force, yes, dry_run, access } => {
+            fleet_groups::remove(&choice, force, yes, dry_run, &access)?
         }
     }
     Ok(ExitCode::SUCCESS)
-}
-
-fn show(access: &Access, changed: &Item<Changed>, in_words: impl Fn(&Changed) -> String) {
-    access.show(changed, |changed| println!("{}", in_words(changed)));
-    text::note_unaware(&changed.unaware);
 }
 
 fn init(name: String, access: &Access) -> anyhow::Result<()> {
@@ -269,7 +259,7 @@ fn init(name: String, access: &Access) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn add(name: &str, dry_run: bool, force: bool, given: &Access) -> anyhow::Result<()> {
+fn add((name, cell): (&str, Cell), dry_run: bool, force: bool, given: &Access) -> anyhow::Result<()> {
     let directory = FleetDirectory::from_env(given)?.with_context(|| {
         format!("set {VARIABLE} to a directory in which `{name}` holds the new cluster's files from `holdfast init`")
     })?;
@@ -280,7 +270,7 @@ fn add(name: &str, dry_run: bool, force: bool, given: &Access) -> anyhow::Result
     ensure!(primary.is_working(), "{}. A cluster is added only while all others answer", primary.absence());
     let primary = cluster_named(given, &primary.name)?;
     let candidate = ask(candidate_access, &calls::fleet_candidacy()).context(name.to_string())?.typed;
-    let place = ask(&primary, &calls::fleet_invite(name.into(), candidate, dry_run, force))?;
+    let place = ask(&primary, &calls::fleet_invite((name.into(), cell), candidate, dry_run, force))?;
     if dry_run {
         let verb = if place.unchanged { "is already" } else { "can be added as" };
         given.show(&place, |place| println!("{name} {verb} cluster {}; nothing was changed", place.number));
@@ -291,7 +281,9 @@ fn add(name: &str, dry_run: bool, force: bool, given: &Access) -> anyhow::Result
     }
     let (status, needed) = wait_for_copies(&primary, name)?;
     let line = status.cluster(name).context("the cluster was removed meanwhile")?;
-    given.show(&Item { typed: line, json: json!(line) }, |line| println!("{}", text::added(line, needed)));
+    given.show(&Item { typed: line, json: json!(line) }, |line| {
+        println!("{}", text::added(line, needed, &status))
+    });
     Ok(())
 }
 

@@ -43,6 +43,16 @@ pub(super) fn ask<A: DeserializeOwned>(at: &Access, call: &Call<A>) -> anyhow::R
     }
 }
 
+/// Does `work` for all `items` at once, and returns each with its result.
+pub(super) fn in_parallel<I: Sync, T: Send>(items: &[I], work: impl Fn(&I) -> T + Sync) -> Vec<(&I, T)> {
+    std::thread::scope(|scope| {
+        let threads = Vec::from_iter(items.iter().map(|item| scope.spawn(|| work(item))));
+        let results =
+            threads.into_iter().map(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+        items.iter().zip(results).collect()
+    })
+}
+
 pub(super) fn cluster_id(access: &Access) -> anyhow::Result<String> {
     Ok(Config::load(&access.config)?.cluster.id)
 }

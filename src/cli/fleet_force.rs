@@ -5,12 +5,13 @@ use std::io::IsTerminal;
 use anyhow::{Context, ensure};
 use holdfast_control::admin::calls;
 use holdfast_control::admin::calls::Item;
-use holdfast_control::operations::datacenters::status::FleetStatus;
+use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus};
+use holdfast_core::queue::fleet::Cell;
 use holdfast_core::text::{counted, exact_duration};
 
 use super::access::Access;
-use super::fleet_asking::{answering, ask, cluster_named};
-use super::fleet_directory::VARIABLE;
+use super::fleet_asking::{answering, any_cluster, ask, cluster_named, in_parallel};
+use super::fleet_directory::{FleetDirectory, VARIABLE};
 use super::fleet_text as text;
 use super::print::confirm;
 
@@ -66,7 +67,7 @@ pub(super) fn agree_to_removal(
     name: &str,
     is_agreed: bool,
 ) -> anyhow::Result<()> {
-    let (plan, own) = (ask(at, &calls::fleet_remove(name.into(), true))?, &status.asked);
+    let (plan, own) = (ask(at, &calls::fleet_remove(name.into(), false, true))?, &status.asked);
     if plan.unchanged {
         return Ok(());
     }
@@ -75,7 +76,7 @@ pub(super) fn agree_to_removal(
         eprintln!("The fleet gets them only if it is started before its removal.");
         warn_of_living(at, status)?;
     }
-    if plan.leaves_one && status.timers.alone_after_ms.is_none() {
+    if plan.leaves_one && !status.has_cells() && status.timers.alone_after_ms.is_none() {
         eprintln!(
             "WARNING: {own} will refuse all mail until a cluster is added, because --alone-after is `never`."
         );
@@ -85,29 +86,76 @@ pub(super) fn agree_to_removal(
     Ok(())
 }
 
-/// Has `name` take over all other clusters by force.
+/// Checks that the `first` clusters of `cell` can be removed, says what `force` gives up, and asks unless it `is_agreed`.
+pub(super) fn agree_to_removal_of_cell(
+    at: &Access,
+    status: &FleetStatus,
+    (cell, first): (Cell, &[String]),
+    force: bool,
+    is_agreed: bool,
+) -> anyhow::Result<()> {
+    let is_open = status.in_cell(cell).any(|it| matches!(&*it.state, "open" | "draining"));
+    ensure!(!is_open, "cell {cell} takes mail; first run `holdfast fleet drain --cell {cell}`");
+    for name in first {
+        ask(at, &calls::fleet_remove(name.clone(), force, true))?;
+    }
+    if force {
+        let names = Vec::from_iter(status.in_cell(cell).map(|it| it.name.clone()));
+        let living = answering(at, status, &names)?.join(" and ");
+        ensure!(living.is_empty(), "{living} answers you, so cell {cell} is only cut off; mend the link");
+        eprintln!(
+            "All waiting and quarantined mail of cell {cell} is LOST, unless you export it from its disks."
+        );
+    }
+    let is_agreed = is_agreed || !force && !std::io::stdin().is_terminal();
+    ensure!(is_agreed || confirm(&format!("Remove cell {cell} for good?"), false), UNCHANGED);
+    Ok(())
+}
+
+/// Has the clusters of the datacenter `name`, or of that of the cluster `name`, take over all others by force.
 pub(super) fn run_alone(name: &str, yes: bool, dry_run: bool, given: &Access) -> anyhow::Result<()> {
-    let at = &cluster_named(given, name)?;
-    let status = ask(at, &calls::fleet_status())?;
+    let mut view = ask(&cluster_named(given, name)?, &calls::fleet_status());
+    if view.is_err() && FleetDirectory::from_env(given)?.is_some_and(|it| !it.clusters.contains_key(name)) {
+        view = any_cluster(given, None).map(|it| it.1);
+    }
+    let view = view?;
+    let datacenter = view.cluster(name).map_or(name, |it| &it.datacenter);
+    let is_left =
+        |it: &&ClusterLine| it.name == name || !datacenter.is_empty() && it.datacenter == datacenter;
+    let mut left = Vec::from_iter(view.clusters.iter().filter(is_left).filter(|it| it.state != "invited"));
+    left.sort_by_key(|it| it.cell);
     ensure!(
-        status.cluster(name).is_some(),
+        !left.is_empty(),
         "the fleet has no cluster `{}`; see `holdfast fleet status`",
         name.escape_debug()
     );
-    ensure!(
-        status.asked == name,
-        "this is {}; name a node file of {name} with --config, or set {VARIABLE}",
-        status.asked
-    );
-    if let Some(other) = status.others(name).find(|it| it.is_working()) {
-        anyhow::bail!(
-            "{name} hears {}, so it is not the last datacenter; see `holdfast fleet status`",
-            other.name
+    let mut takeovers = Vec::new();
+    for ClusterLine { name: own, cell, .. } in &left {
+        if !cell.is_first() && !view.cluster(own).is_some_and(ClusterLine::is_working) {
+            eprintln!("WARNING: {own} does not answer either, so the mail of cell {cell} has to wait.");
+            continue;
+        }
+        let at = cluster_named(given, own)?;
+        let status = ask(&at, &calls::fleet_status())?;
+        ensure!(
+            status.asked == *own,
+            "this is {}; name a node file of {own} with --config, or set {VARIABLE}",
+            status.asked
         );
+        if let Some(other) = status.others(own).find(|it| it.is_working()) {
+            anyhow::bail!(
+                "{own} hears {}, so it is not the last datacenter; see `holdfast fleet status`",
+                other.name
+            );
+        }
+        takeovers.extend(status.others(own).map(|it| (at.clone(), it.name.clone())));
     }
-    let (others, mut count) = (Vec::from_iter(status.others(name).map(|it| it.name.clone())), 0);
+    let (name, mut count) = (&left[0].name, 0);
+    let (at, others) =
+        (&cluster_named(given, name)?, Vec::from_iter(takeovers.iter().map(|it| it.1.clone())));
+    let status = ask(at, &calls::fleet_status())?;
     ensure!(!others.is_empty(), "{name} is the only cluster of its fleet");
-    for other in &others {
+    for (at, other) in &takeovers {
         count += ask(at, &calls::fleet_take_over(other.clone(), true, true))?.adopted.unwrap_or(0);
     }
     let (all, any, held) = (others.join(" and "), others.join(" or "), counted(count, "message"));
@@ -125,16 +173,11 @@ pub(super) fn run_alone(name: &str, yes: bool, dry_run: bool, given: &Access) ->
         return Ok(());
     }
     ensure!(yes || confirm(&format!("Run {name} alone?"), false), UNCHANGED);
-    std::thread::scope(|scope| {
-        let take_over = |other: &String| {
-            ask(at, &calls::fleet_take_over(other.clone(), true, false)).context(other.clone())
-        };
-        let threads =
-            Vec::from_iter(others.iter().map(|other| scope.spawn(move || take_over(other).map(drop))));
-        threads
-            .into_iter()
-            .try_for_each(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    })?;
+    let take_over =
+        |(at, other): &(Access, String)| ask(at, &calls::fleet_take_over(other.clone(), true, false));
+    for ((_, other), done) in in_parallel(&takeovers, take_over) {
+        done.context(other.clone())?;
+    }
     let status = ask(at, &calls::fleet_status())?;
     let own = status.cluster(name).filter(|own| own.primary);
     let own = own.with_context(|| {

@@ -16,7 +16,10 @@ const NOW_MS: u64 = 2500;
 
 pub(super) fn print_status(status: &FleetStatus) {
     let width = status.clusters.iter().map(|line| line.name.len()).fold("cluster".len(), usize::max);
-    let table = Table::new(2).left("cluster", width).left("state", 11);
+    let table = Table::new(2).left("cluster", width);
+    let width = status.clusters.iter().map(|line| line.datacenter.len()).fold("datacenter".len(), usize::max);
+    let table = if status.has_cells() { table.right("cell", 4).left("datacenter", width) } else { table };
+    let table = table.left("state", 11);
     let is_steered = status.clusters.iter().any(|line| line.steering.listed.is_some());
     let table = if is_steered { table.right("listed", 6).right("load", 4) } else { table }
         .right("waiting", 9)
@@ -25,7 +28,9 @@ pub(super) fn print_status(status: &FleetStatus) {
         .left("heard", 5)
         .left("settings", 0);
     println!("{}", table.heading());
-    for line in &status.clusters {
+    let mut lines = Vec::from_iter(&status.clusters);
+    lines.sort_by_key(|line| line.cell);
+    for line in lines {
         let current = |count: Option<u64>| count.filter(|_| line.is_heard()).map_or("?".into(), thousands);
         let (state, settings) = match (&*line.state, &*line.settings) {
             (state @ ("silent" | "lost" | "removed"), _) => (state.to_uppercase(), "?"),
@@ -49,6 +54,9 @@ pub(super) fn print_status(status: &FleetStatus) {
             vec![&line.name, &state, &waiting, &uncopied, &copies, &heard, &settings];
         if is_steered {
             cells.splice(2..2, [&listed as &dyn Display, &load]);
+        }
+        if status.has_cells() {
+            cells.splice(1..1, [&line.cell as &dyn Display, &line.datacenter]);
         }
         println!("{}", table.row(&cells));
     }
@@ -88,7 +96,9 @@ pub(super) fn print_timers(timers: &Timers, status: &FleetStatus) {
         words(timers.alone_after_ms),
         words(timers.take_over_after_ms)
     );
-    if timers.take_over_after_ms.is_some() && status.clusters.len() < 3 {
+    if timers.take_over_after_ms.is_some()
+        && status.clusters.iter().any(|it| status.in_cell(it.cell).count() < 3)
+    {
         eprintln!("note: without a third cluster there is no witness, so only operators take over");
     }
 }
@@ -110,13 +120,27 @@ pub(super) fn founded(Place { name, region, unchanged, .. }: &Place) -> String {
     }
 }
 
-pub(super) fn added(line: &ClusterLine, needed: u64) -> String {
-    let ClusterLine { name, number, egress, public, .. } = line;
+pub(super) fn added(line: &ClusterLine, needed: u64, status: &FleetStatus) -> String {
+    let ClusterLine { name, number, .. } = line;
     let (copies, needed) = (thousands(line.copies.unwrap_or(0).min(needed)), thousands(needed));
-    let done = format!("{name} is cluster {number}; it has the settings and {copies} of {needed} copies");
+    let cell = if status.has_cells() { format!(", in cell {}", line.cell) } else { String::new() };
+    let done =
+        format!("{name} is cluster {number}{cell}; it has the settings and {copies} of {needed} copies");
     if line.state != "joined" {
         return done;
+    } else if status.others(name).next().is_none() {
+        return format!(
+            "{done}\nIt needs a keeper in another datacenter: holdfast fleet add NAME --cell {}",
+            line.cell
+        );
     }
+    let is_new_cell = !line.cell.is_first() && status.others(name).all(|it| it.state == "joined");
+    let chosen = if is_new_cell { format!("--cell {}", line.cell) } else { name.clone() };
+    let new = || status.in_cell(line.cell).filter(|it| is_new_cell || it.name == *name);
+    let (egress, public) = (
+        &new().flat_map(|it| it.egress.clone()).collect(),
+        &new().flat_map(|it| it.public.clone()).collect(),
+    );
     let list = |addresses: &BTreeSet<IpAddr>, otherwise: &str| match addresses.is_empty() {
         true => otherwise.into(),
         false => Vec::from_iter(addresses.iter().map(IpAddr::to_string)).join(", "),
@@ -127,7 +151,7 @@ pub(super) fn added(line: &ClusterLine, needed: u64) -> String {
         None => format!("After that, add {public} to the MX name."),
     };
     format!(
-        "{done}\nIt takes no mail yet. Announce {egress} to customers, then: holdfast fleet open {name}\n{listing}"
+        "{done}\nIt takes no mail yet. Announce {egress} to customers, then: holdfast fleet open {chosen}\n{listing}"
     )
 }
 
@@ -168,6 +192,12 @@ pub(super) fn taken_over(changed: &Changed) -> String {
 pub(super) fn drained(changed: &Changed) -> String {
     let (name, (heir, messages)) = (&changed.name, inheritance(changed));
     match changed {
+        Changed { dry_run: true, state, .. } if state == "closed" => {
+            format!("{name} can be closed; nothing was changed")
+        }
+        Changed { state, .. } if state == "closed" => {
+            format!("{name} is closed: it takes no mail, and delivers or keeps what it has")
+        }
         Changed { unchanged: true, .. } => format!("{name} is drained already"),
         Changed { dry_run: true, .. } => {
             format!("{heir} would adopt {messages} of {name}; nothing was changed")
@@ -191,7 +221,9 @@ pub(super) fn removed(
     Changed { name, unchanged, dry_run, leaves_one, .. }: &Changed,
     before: &FleetStatus,
 ) -> String {
-    let risk = if *leaves_one { "\nOne cluster remains, and its mail has no copy elsewhere." } else { "" };
+    let within = if before.has_cells() { " in its cell" } else { "" };
+    let risk = format!("\nOne cluster remains{within}, and its mail has no copy elsewhere.");
+    let risk = if *leaves_one { &*risk } else { "" };
     match (unchanged, dry_run) {
         (true, _) => format!("{name} was removed already"),
         (_, true) => format!("{name} can be removed; nothing was changed"),

@@ -133,7 +133,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
             bail!("{} exists: refusing to overwrite it", file.display());
         }
     }
-    let cluster = format!("{datacenter}-{:08x}", clock::random());
+    let cluster = format!("{}-{:08x}", options.name(), clock::random());
     let service = Service::plan(options, &nodes, postmaster.as_ref().map(Mailbox::to_string).as_deref())?;
     let (model, mut texts) = (options.like.as_deref().map(like::Model::fetch).transpose()?, Vec::new());
     for (index, n) in nodes.iter().enumerate() {
@@ -179,9 +179,10 @@ fn print_next_steps(options: &Options, id: u64) {
     let file = options.dir.join(format!("node-{id}.toml")).display().to_string();
     println!("next, start each node with its file:\n  holdfast run --config {file}");
     if options.like.is_some() {
-        println!("then join the fleet with `holdfast fleet add {}`", options.datacenter());
+        let cell = if options.name() == options.datacenter() { "" } else { " --cell NUMBER" };
+        println!("then join the fleet with `holdfast fleet add {}{cell}`", options.name());
     } else if options.fleet {
-        let name = options.datacenter();
+        let name = options.name();
         println!(
             "then found a fleet with `holdfast fleet init {name}`, or join one with `holdfast fleet add {name}`"
         );

@@ -41,6 +41,7 @@ mod fleet;
 mod fleet_asking;
 mod fleet_directory;
 mod fleet_force;
+mod fleet_groups;
 mod fleet_reach;
 mod fleet_text;
 pub(crate) mod init;

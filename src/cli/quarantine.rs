@@ -82,7 +82,13 @@ impl SelectionOptions {
         loop {
             let part =
                 self.access.call(Target::Any, &calls::quarantine(work, self.selection(all.next)))?.typed;
-            all = Progress { count: all.count + part.count, start: all.start.or(part.start), ..part };
+            let missing_cells = &all.missing_cells | &part.missing_cells;
+            all = Progress {
+                count: all.count + part.count,
+                start: all.start.or(part.start),
+                missing_cells,
+                ..part
+            };
             if !all.items.iter().all(&mut *each) || all.next.is_none() {
                 return Ok(all);
             }
@@ -134,9 +140,20 @@ fn list(options: &SelectionOptions, limit: usize) -> anyhow::Result<()> {
         shown += 1;
         true
     })?;
+    require_all_cells(&all)?;
     if all.count == 0 && !options.access.json {
         println!("No such mail is in quarantine.");
     }
+    Ok(())
+}
+
+/// Fails if the work has left out a cell.
+fn require_all_cells(Progress { missing_cells, .. }: &Progress) -> anyhow::Result<()> {
+    let cells = Vec::from_iter(missing_cells.iter().map(ToString::to_string)).join(", ");
+    ensure!(
+        cells.is_empty(),
+        "this leaves out the mail of cell {cells}, which does not answer; see `holdfast fleet status`"
+    );
     Ok(())
 }
 
@@ -166,6 +183,9 @@ fn change(ActOptions { yes, dry_run, options }: &ActOptions, act: QuarantineAct)
         "name ids, or select with an option; --older-than 0s takes all"
     );
     let mut done = options.work(Work::Count, None, &mut |_| true)?;
+    if done.count == 0 {
+        require_all_cells(&done)?;
+    }
     ensure!(
         done.count > 0 || options.ids.is_empty(),
         "no such mail is in quarantine; `holdfast trace ID` tells what became of it"
@@ -188,5 +208,5 @@ fn change(ActOptions { yes, dry_run, options }: &ActOptions, act: QuarantineAct)
             act.word()
         ),
     }
-    Ok(())
+    require_all_cells(&done)
 }

@@ -1,5 +1,6 @@
 //! `holdfast upgrade plan`: the next step of a rolling upgrade to this program's version.
 
+use std::cmp::Reverse;
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -76,19 +77,34 @@ impl Plan {
         }
     }
 
-    /// Adds what follows from a fleet: the level waits for all clusters, and only one is in repair at a time.
+    /// Adds what follows from a fleet: the level waits for all clusters, only one of a cell is in
+    /// repair at a time, and a version reaches a further cell only after it works in the last.
     fn within(self, fleet: &FleetStatus, version: &str) -> Plan {
         let is_done = |it: &ClusterLine| {
             it.is_working() && it.unreachable_nodes.is_empty() && it.versions.iter().eq([version])
         };
         let others = || fleet.others(&fleet.asked);
-        let other_clusters = Vec::from_iter(others().filter(|it| !is_done(it)).map(|it| it.name.clone()));
+        let own_cell = fleet.cell_of(&fleet.asked);
+        let mut left = Vec::from_iter(fleet.all_others(&fleet.asked).filter(|it| !is_done(it)));
+        left.sort_by_key(|it| (it.cell != own_cell, Reverse(it.cell)));
+        let other_clusters = Vec::from_iter(left.iter().map(|it| it.name.clone()));
+        let has_begun = |cell| fleet.in_cell(cell).any(|it| it.versions.contains(version));
+        let ahead = fleet.all_others(&fleet.asked).filter(|it| !has_begun(own_cell) && has_begun(it.cell));
+        let unfinished = ahead.filter(|it| it.state != "lost").find_map(|it| {
+            let why = match it.unable.first() {
+                _ if !it.is_working() => it.absence(),
+                Some(lost) => format!("{} cannot {}", it.name, lost.words()),
+                None if is_done(it) => return None,
+                None => format!("{} does not run it on all nodes", it.name),
+            };
+            Some(format!("this version must first work in all of cell {}, but {why}", it.cell))
+        });
         let away = others().find(|it| !it.is_working() && !matches!(&*it.state, "lost" | "drained"));
         let unable = others()
             .filter(|it| it.state == "open")
             .find_map(|it| Some(format!("{} cannot {}", it.name, it.unable.first()?.words())));
         Plan {
-            wait_for: self.wait_for.or(away.map(ClusterLine::absence)).or(unable),
+            wait_for: self.wait_for.or(away.map(ClusterLine::absence)).or(unable).or(unfinished),
             raises_level: self.raises_level && other_clusters.is_empty(),
             remaining: self.remaining,
             other_clusters,
@@ -156,8 +172,11 @@ fn print(status: &Status, plan: &Plan) {
         ),
     }
     if !plan.other_clusters.is_empty() {
-        let names = plan.other_clusters.join(" and ");
-        println!("\nstill to upgrade, one datacenter at a time: {names}; new features wait for all");
+        let (order, names) = match plan.other_clusters.len() {
+            ..=2 => ("one datacenter at a time", plan.other_clusters.join(" and ")),
+            _ => ("cell by cell in this order", plan.other_clusters.join(", ")),
+        };
+        println!("\nstill to upgrade, {order}: {names}; new features wait for all");
     }
     match (plan.remaining.last(), plan.raises_level) {
         (Some(last), true) => println!(
@@ -187,6 +206,32 @@ mod tests {
         assert_eq!(plan("new", Some(0)), (true, String::new(), String::new()));
         assert_eq!(plan("old", Some(0)), (false, "lv".into(), String::new()));
         assert_eq!(plan("new", None), (false, "lv".into(), "lv is silent".into()));
+    }
+
+    #[test]
+    fn a_version_reaches_the_next_cell_only_once_it_works_in_the_last() {
+        let wait_for = |versions: [&str; 4], silent: &str| {
+            let line = |((name, cell), version): ((&str, u8), &str)| ClusterLine {
+                name: name.into(),
+                cell: holdfast_core::queue::fleet::Cell(cell),
+                versions: [version.into()].into(),
+                heard_ms: (name != silent).then_some(0),
+                leader: Some(1),
+                ..ClusterLine::default()
+            };
+            let clusters = [("la", 1), ("lv", 1), ("la2", 2), ("lv2", 2)].into_iter().zip(versions).map(line);
+            let fleet =
+                FleetStatus { asked: "la".into(), clusters: clusters.collect(), ..FleetStatus::default() };
+            Plan::of(&Status::default(), "new", 16).within(&fleet, "new").wait_for.unwrap_or_default()
+        };
+        assert_eq!(wait_for(["old"; 4], "lv2"), "");
+        assert_eq!(wait_for(["old", "old", "new", "new"], ""), "");
+        assert_eq!(wait_for(["old", "new", "new", "old"], ""), "");
+        assert!(
+            wait_for(["old", "old", "new", "old"], "")
+                .ends_with("cell 2, but lv2 does not run it on all nodes")
+        );
+        assert!(wait_for(["old", "old", "new", "new"], "la2").ends_with("cell 2, but la2 is silent"));
     }
 
     #[test]

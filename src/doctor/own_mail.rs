@@ -52,6 +52,8 @@ pub(super) async fn check(
         findings
             .warn("SPF was not checked, because no source address is known; set [delivery] public_addresses");
     }
+    let term_of = |client: &IpAddr| format!("{}:{client}", if client.is_ipv4() { "ip4" } else { "ip6" });
+    let terms = Vec::from_iter(addresses.iter().map(term_of)).join(" ");
     for &client in addresses {
         // A notice has the null sender, so receivers check the HELO name.
         for sender in
@@ -59,18 +61,27 @@ pub(super) async fn check(
         {
             let spf::Outcome { verdict, domain, .. } =
                 spf::check(&records.begin(), spf::Query { client, helo, sender }).await;
-            let term = format!("{}:{client}", if client.is_ipv4() { "ip4" } else { "ip6" });
             match verdict {
                 Verdict::Pass => findings.ok(format!("SPF of {domain} passes for {client}")),
+                // A name may have only one record, so it gets one piece of advice.
+                Verdict::None if client != addresses[0] => {}
                 Verdict::None => {
                     let others =
-                        if sender.is_empty() { "" } else { ", with such a term for each other node" };
-                    findings
-                        .warn(format!("{domain} has no SPF record; publish \"v=spf1 {term} -all\"{others}"))
+                        if sender.is_empty() { "" } else { ", with the other machines' addresses too" };
+                    let advice = format!(
+                        "{domain} has no SPF record; publish that of dns.zone, or \"v=spf1 {terms} -all\"{others}"
+                    );
+                    // Without the included record, each customer's own is a permanent error.
+                    if Some(sender) == included.as_deref() {
+                        findings.fail(advice)
+                    } else {
+                        findings.warn(advice)
+                    }
                 }
                 other => findings.warn(format!(
-                    "SPF of {domain} gives {} for {client}; its record needs {term}",
-                    other.as_str()
+                    "SPF of {domain} gives {} for {client}; its record needs {}",
+                    other.as_str(),
+                    term_of(&client)
                 )),
             }
         }

@@ -24,14 +24,14 @@ pub(super) async fn check(link: &Link) -> anyhow::Result<Duration> {
     outage.context("the fleet would take no mail for over 5 minutes; see `holdfast fleet set --alone-after`")
 }
 
-/// Takes the `others` over by force. Fails unless that has also made this cluster the primary.
+/// Takes the `others` over by force. Fails unless that has also made this cluster the primary, if it is in the first cell.
 pub(super) async fn take_over(link: &Link, others: &[&str]) -> anyhow::Result<Adoption> {
     let orders = Vec::from_iter(others.iter().map(|it| calls::fleet_take_over((*it).into(), true, false)));
     let done = try_join_all(orders.iter().map(|order| link.call_leader(order))).await?;
     let status = link.call_leader(&calls::fleet_status()).await?.typed;
     let heir = status.asked.clone();
     ensure!(
-        status.cluster(&heir).is_some_and(|own| own.primary),
+        status.cluster(&heir).is_some_and(|own| own.primary || !own.cell.is_first()),
         "{heir} has not got the panel and the quarantine"
     );
     // Each answer counts all adoptions up to its end.

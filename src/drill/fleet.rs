@@ -13,9 +13,10 @@ use futures_util::future::{join, join_all, select_all, try_join, try_join_all};
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::AdminClient;
 use holdfast_control::admin::drill::DrillAction;
-use holdfast_control::operations::drill::fleet::FleetView;
+use holdfast_control::operations::drill::fleet::{Adoption, FleetView};
 use holdfast_control::operations::drill::inspect::DrillMember;
 use holdfast_control::operations::drill::state::Fault;
+use holdfast_core::queue::fleet::Cell;
 use holdfast_core::text::counted;
 use holdfast_relay::clock;
 use tokio::time::{sleep, sleep_until};
@@ -32,7 +33,7 @@ use super::traffic::Traffic;
 use super::{alone, evidence};
 use crate::node::drill::lifeline::FAULT_MAX;
 
-/// Clusters that a fleet needs to go on taking mail without one of them.
+/// Clusters that a cell needs to go on taking mail without one of them.
 const CLUSTERS_MIN: usize = 3;
 /// Time in which test mail piles up before the crash.
 const PILE_UP: Duration = Duration::from_secs(2);
@@ -69,17 +70,26 @@ async fn begin(
     sessions: &mut Vec<Rc<Session>>,
 ) -> anyhow::Result<Setup> {
     let (given, _) = Link::open(client).await?;
-    let (clusters, lost) = (view_fleet(&given).await?.clusters, &plan.scenario.label);
+    let (FleetView { clusters, mut sites, .. }, lost) = (view_fleet(&given).await?, &plan.scenario.label);
     let names = Vec::from_iter(clusters.iter().map(|(name, _)| name.as_str()));
+    for name in &names {
+        sites.entry((*name).into()).or_insert_with(|| (Cell::FIRST, (*name).into()));
+    }
+    let datacenters = Vec::from_iter(BTreeSet::from_iter(sites.values().map(|it| it.1.as_str())));
     ensure!(
-        names.contains(&lost.as_str()),
+        datacenters.contains(&lost.as_str()),
         "the fleet has no datacenter `{lost}`: choose from {}",
-        names.join(", ")
+        datacenters.join(", ")
     );
-    ensure!(
-        plan.scenario.leaves_one() || names.len() >= CLUSTERS_MIN,
-        "without {lost}, no datacenter would have a keeper for new mail; this drill needs a fleet of three"
-    );
+    for cell in BTreeSet::from_iter(sites.values().map(|it| it.0)) {
+        let size = sites.values().filter(|it| it.0 == cell).count();
+        let living = sites.values().filter(|it| it.0 == cell && !plan.scenario.crashes(&it.1)).count();
+        ensure!(living > 0 || size == sites.len(), "cell {cell} would have no cluster left");
+        ensure!(
+            plan.scenario.leaves_one() || size >= CLUSTERS_MIN,
+            "without {lost}, no datacenter would have a keeper for new mail; this drill needs a fleet of three"
+        );
+    }
     if plan.scenario.leaves_one() {
         alone::check(&given).await?;
     }
@@ -107,9 +117,9 @@ async fn begin(
         Sink::start(plan.addresses.sink, &candidates[0].leader.admin, &given.secret, journal.clone()).await?;
     let mut setup =
         Setup { secret: given.secret.clone(), started_unix_ms: journal.started_unix_ms, ..Setup::default() };
-    setup.cluster = names.join(", ");
+    (setup.cluster, setup.sites) = (names.join(", "), sites);
     for (candidate, name) in candidates.into_iter().zip(names) {
-        let fault = plan.scenario.drill.cause.fault().filter(|_| plan.scenario.crashes(name));
+        let fault = plan.scenario.drill.cause.fault().filter(|_| plan.scenario.crashes(&setup.sites[name].1));
         let start = Session::start(candidate, plan.scenario.name(), fault, journal.clone(), sink.clone());
         let (session, own) = Box::pin(start).await.with_context(|| name.to_string())?;
         setup
@@ -154,8 +164,9 @@ async fn exercise_until_stopped(
     plan: &Plan,
 ) -> anyhow::Result<Evidence> {
     let (journal, stop) = (&sessions[0].journal, stop_signal()?);
-    let is_lost =
-        |session: &Session| session.place.as_ref().is_some_and(|it| plan.scenario.crashes(&it.name));
+    let is_lost = |session: &Session| {
+        session.place.as_ref().is_some_and(|it| plan.scenario.crashes(&setup.sites[&it.name].1))
+    };
     let (lost, living): (Vec<&Session>, Vec<&Session>) =
         sessions.iter().map(Rc::as_ref).partition(|it| is_lost(it));
     let interruptions = sessions.iter().map(|session| {
@@ -221,7 +232,7 @@ async fn lose(lost: &[&Session], living: &[&Session], setup: &Setup, plan: &Plan
         _ = select_all(lifelines.into_iter().map(|lifeline| Box::pin(beat(lifeline)))) => {
             bail!("a node of {name} ended its fault early")
         }
-        held = Box::pin(confirm_and_take_over(&step, lost, leaves_one)) => held?,
+        held = Box::pin(confirm_and_take_over(&step, (lost, living), setup, leaves_one)) => held?,
     }
     step.heal(&format!("the nodes of {name} start again"));
 
@@ -240,21 +251,45 @@ fn names_of<'a>(sessions: &[&'a Session]) -> Vec<&'a str> {
     sessions.iter().flat_map(|it| &it.place).map(|place| place.name.as_str()).collect()
 }
 
+/// Has a `living` cluster of each cell take over the `lost` ones there, and sums up the adoptions.
+async fn take_over_cells(
+    lost: &[&Session],
+    living: &[&Session],
+    setup: &Setup,
+    by_force: bool,
+) -> anyhow::Result<Adoption> {
+    let cell_of = |session: &Session| session.place.as_ref().map(|it| setup.sites[&it.name].0);
+    let within = |cell| async move {
+        let names = names_of(&Vec::from_iter(lost.iter().copied().filter(|it| cell_of(it) == cell)));
+        let link = &living.iter().find(|it| cell_of(it) == cell).context("a cell has no cluster left")?.link;
+        match by_force {
+            true => Box::pin(alone::take_over(link, &names)).await,
+            false => Ok(link.call_leader(&calls::drill_take_over(&link.secret, names[0])).await?.typed),
+        }
+    };
+    let done =
+        try_join_all(BTreeSet::from_iter(lost.iter().map(|it| cell_of(it))).into_iter().map(within)).await?;
+    let heir = Vec::from_iter(done.iter().map(|it| &*it.heir)).join(" and ");
+    Ok(Adoption { heir, adopted: done.iter().map(|it| it.adopted).sum() })
+}
+
 /// Returns once the crashed datacenter's mail has arrived and the fault's time is over, or if the
 /// others stop relaying.
-async fn confirm_and_take_over(step: &Step<'_>, lost: &[&Session], leaves_one: bool) -> anyhow::Result<()> {
+async fn confirm_and_take_over(
+    step: &Step<'_>,
+    (lost, living): (&[&Session], &[&Session]),
+    setup: &Setup,
+    leaves_one: bool,
+) -> anyhow::Result<()> {
     let name = &names_of(lost).join(" and ");
-    let (journal, link, until) = (&step.session.journal, &step.session.link, clock::after(step.duration));
+    let (journal, until) = (&step.session.journal, clock::after(step.duration));
     let is_gone = wait_until(EFFECT_TIMEOUT, &|| lost.iter().all(|it| it.views.borrow().is_empty())).await;
     ensure!(is_gone, "the fault had no visible effect on {name}: see its nodes' standard error");
     step.note(&|fault, now| (fault.confirmed, fault.sink_resumed_ms) = (true, Some(now)));
     step.session.sink.set_mode(SinkMode::Up);
     let take_over = async {
         journal.event(&format!("TAKEOVER: ordered; it waits until the lease of {name} has run out"));
-        let answer = match leaves_one {
-            true => Box::pin(alone::take_over(link, &names_of(lost))).await,
-            false => link.call_leader(&calls::drill_take_over(&link.secret, name)).await.map(|it| it.typed),
-        };
+        let answer = Box::pin(take_over_cells(lost, living, setup, leaves_one)).await;
         let done = match answer {
             Ok(done) => done,
             Err(error) => {
@@ -262,7 +297,12 @@ async fn confirm_and_take_over(step: &Step<'_>, lost: &[&Session], leaves_one: b
                 return step.note(&|fault, _| fault.take_over = Some(TakeOver::Failed(format!("{error:#}"))));
             }
         };
-        journal.event(&format!("{} has adopted {} of {name}", done.heir, counted(done.adopted, "message")));
+        let verb = if done.heir.contains(" and ") { "have" } else { "has" };
+        journal.event(&format!(
+            "{} {verb} adopted {} of {name}",
+            done.heir,
+            counted(done.adopted, "message")
+        ));
         step.note(&|fault, _| fault.take_over = Some(TakeOver::Done(done.clone())));
         let has_all = || {
             let history = journal.history();

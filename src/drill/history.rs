@@ -6,6 +6,7 @@ use holdfast_control::operations::drill::fleet::Adoption;
 use holdfast_control::operations::drill::inspect::{DrillMember, NodeView};
 use holdfast_control::operations::drill::search::SearchResult;
 use holdfast_control::operations::route_survey::RouteSurvey;
+use holdfast_core::queue::fleet::Cell;
 use holdfast_core::queue::ledger::Ledger;
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,9 @@ pub(super) struct Setup {
     /// The clusters of a fleet's drill. All else then names their nodes by [`Place::number`].
     #[serde(skip)]
     pub(super) datacenters: Vec<(Place, Setup)>,
+    /// The cell and the datacenter of each of those clusters, by its name.
+    #[serde(skip)]
+    pub(super) sites: BTreeMap<String, (Cell, String)>,
 }
 
 impl Setup {

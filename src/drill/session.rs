@@ -182,6 +182,7 @@ impl Session {
             search_proven,
             routes: Box::pin(link.survey_routes()).await,
             datacenters: Vec::new(),
+            sites: Default::default(),
         })
     }
 

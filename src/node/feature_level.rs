@@ -60,10 +60,11 @@ pub(super) async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>, fleet: Fleet
         let report = cluster.report().await;
         // An unreachable member knows nothing, because it may return with an older version.
         let members = report.nodes.keys().map(|id| NodeStatus::of_member(&report, *id).unwrap_or_default());
-        let (keepers, heard) =
-            (lock(&queue).fleet().map(FleetTable::keepers).unwrap_or_default(), fleet.heard());
-        let others =
-            keepers.iter().map(|keeper| knowledge_of(heard.get(keeper).map(|it| (it.at, &it.report.notes))));
+        let (clusters, heard) =
+            (lock(&queue).fleet().map(FleetTable::others).unwrap_or_default(), fleet.heard());
+        let others = clusters
+            .iter()
+            .map(|cluster| knowledge_of(heard.get(cluster).map(|it| (it.at, &it.report.notes))));
         let Some(command) = raise(level, &tags, members.chain(others).collect()) else { continue };
         let (known, deadline) = (command.required_level(), clock::after(Duration::from_secs(5)));
         if cluster

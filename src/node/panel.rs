@@ -89,6 +89,7 @@ fn serve_clusters(operations: &Arc<Operations>, service: Arc<Service>, handlers:
                 Topic::Census => operations.answer_census(call).await,
                 Topic::Tunnel => operations.answer_tunnel(call).await,
                 Topic::Model => operations.answer_about_model(call).await,
+                Topic::Quarantine => operations.answer_about_quarantine(call).await,
                 Topic::Mail => operations.answer_about_mail(call).await,
             }
         })

@@ -44,7 +44,7 @@ pub mod filter;
 pub mod fleet;
 pub mod http;
 pub mod import;
-pub mod limit_share;
+mod limit_share;
 pub mod mail_event;
 pub mod maillog;
 pub mod output_state;

@@ -107,6 +107,8 @@ struct World {
     due: BTreeMap<IpAddr, BTreeSet<(Duration, u64)>>,
     next: u64,
     ports: u16,
+    /// Octets that were written, by sender and receiver.
+    sent: BTreeMap<(IpAddr, IpAddr), u64>,
 }
 
 impl World {
@@ -256,11 +258,17 @@ impl Net {
             due: BTreeMap::new(),
             next: 0,
             ports: 1024,
+            sent: BTreeMap::new(),
         })))
     }
 
     fn world(&self) -> MutexGuard<'_, World> {
         lock(&self.0)
+    }
+
+    /// Returns the octets that were written since the last call, by sender and receiver.
+    pub fn take_sent(&self) -> BTreeMap<(IpAddr, IpAddr), u64> {
+        std::mem::take(&mut self.world().sent)
     }
 
     /// Does something as a host.
@@ -498,7 +506,7 @@ impl AsyncWrite for Stream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let mut world = self.net.world();
         let Some(connection) = world.connections.get(&self.id) else { return Poll::Ready(Err(reset())) };
-        let to = connection.ends[1 - self.end].ip();
+        let (from, to) = (connection.ends[self.end].ip(), connection.ends[1 - self.end].ip());
         let window = world.windows.get(&to).copied().unwrap_or(WINDOW);
         let Some(connection) = world.connections.get_mut(&self.id) else { return Poll::Ready(Err(reset())) };
         let pipe = &mut connection.pipes[1 - self.end];
@@ -511,6 +519,7 @@ impl AsyncWrite for Stream {
             return Poll::Pending;
         }
         pipe.unread += count;
+        *world.sent.entry((from, to)).or_default() += count as u64;
         world.send(self.id, self.end, Piece::Octets(buf[..count].to_vec()));
         Poll::Ready(Ok(count))
     }

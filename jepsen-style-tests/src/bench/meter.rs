@@ -10,7 +10,7 @@ fn stat(pid: &str) -> Option<Vec<u64>> {
 }
 
 /// Sums the processor seconds of `pids` and their children, running or ended.
-pub(super) fn cpu_seconds(pids: &[u32]) -> f64 {
+pub(crate) fn cpu_seconds(pids: &[u32]) -> f64 {
     let all = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let ticks = all.filter_map(|entry| {
         let name = entry.file_name().into_string().ok()?;
@@ -45,7 +45,7 @@ pub(super) fn wait_idle(pids: &[u32]) {
 }
 
 /// Returns the median of `values`; not a number if there are none.
-pub(super) fn median(values: &[f64]) -> f64 {
+pub(crate) fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     match sorted.len() {

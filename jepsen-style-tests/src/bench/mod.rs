@@ -19,7 +19,7 @@ mod distance;
 pub mod filter;
 pub(crate) mod load;
 pub mod log;
-mod meter;
+pub(crate) mod meter;
 mod plot;
 pub mod quarantine;
 pub mod scale;

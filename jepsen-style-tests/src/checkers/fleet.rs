@@ -2,7 +2,7 @@
 //!
 //! | fault | hand-offs of the struck datacenter that may be repeated |
 //! | --- | --- |
-//! | `cut-link`, `fill-datacenter`, `drain` | none |
+//! | `cut-link`, `fill-datacenter`, `drain`, `remove-cell` | none |
 //! | `isolate-datacenter` | those around its beginning, and until the lease has run out |
 //! | `freeze-datacenter`, `restore`, `recover` | all until it is mended |
 //! | any other | those around its beginning |
@@ -12,6 +12,7 @@ use std::ops::RangeInclusive;
 
 use super::{Checker, Offence, custody, damage, expiry, limits, lost, octets, readable, repeated};
 use crate::checkers::history::{History, Outcome, What, Window};
+use crate::fleet::place;
 use crate::run::PROBE;
 use crate::run::conditions::{Condition, oks_of};
 
@@ -24,8 +25,16 @@ const LEASE: u64 = 10_000;
 pub const LARGE: usize = 10 << 20;
 
 /// Faults after which another datacenter must have adopted mail.
-const ADOPTS: [&str; 7] =
-    ["lose-datacenter", "isolate-datacenter", "burn", "return-empty", "restore", "recover", "drain"];
+const ADOPTS: [&str; 8] = [
+    "lose-datacenter",
+    "isolate-datacenter",
+    "burn",
+    "burn-all-cells",
+    "return-empty",
+    "restore",
+    "recover",
+    "drain",
+];
 
 /// A checker for each promise that holds in a fleet.
 pub const ALL: [(&str, &str, Checker); 10] = [
@@ -57,7 +66,7 @@ fn service(history: &History) -> Vec<Offence> {
     checked(history).filter(|it| !it.1).map(|(at, _, text)| Offence::new("S", "service", at, text)).collect()
 }
 
-/// The index of a node's datacenter.
+/// The index of a node's cluster.
 pub fn datacenter_of(node: u64) -> usize {
     (node.saturating_sub(1) / 3) as usize
 }
@@ -90,8 +99,9 @@ fn copied(history: &History) -> Vec<Offence> {
         }
         let index = names.iter().position(|name| name == keeper);
         let what = format!("acknowledged by node {} with copies={keeper}", sent.node);
+        let (datacenter, cell) = place(&names[datacenter_of(sent.node)]);
         index
-            .is_none_or(|index| index == datacenter_of(sent.node))
+            .is_none_or(|_| place(keeper).0 == datacenter || place(keeper).1 != cell)
             .then(|| Offence::new("P2", &sent.name, at, what))
     });
     custody::check(history).into_iter().chain(uncopied).collect()
@@ -111,7 +121,7 @@ fn heirs(history: &History) -> BTreeMap<&str, BTreeSet<usize>> {
 /// The times of the hand-offs that a fault may repeat.
 fn repeatable(window: &Window) -> Option<RangeInclusive<u64>> {
     let until = match window.fault.nemesis.as_str() {
-        "cut-link" | "fill-datacenter" | "drain" => return None,
+        "cut-link" | "fill-datacenter" | "drain" | "remove-cell" => return None,
         "isolate-datacenter" => window.from + LEASE + UNHEARD,
         "freeze-datacenter" | "restore" | "recover" => window.to,
         _ => window.from + UNHEARD,

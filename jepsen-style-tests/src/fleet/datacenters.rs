@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::setup::{Network, Setup};
+use super::setup::{Network, Setup, place};
 use crate::checkers::history::Sent;
 use crate::machines::hosts;
 use crate::panel::{PEOPLE, Panel, Surroundings};
@@ -30,7 +30,8 @@ enum Cluster {
     Panel(Box<Panel>),
 }
 
-/// Running clusters, one for each datacenter. Methods take a datacenter's name, and panic if a step fails.
+/// Running clusters. Methods take a cluster's name, which in the first cell is its datacenter's, and panic if a
+/// step fails.
 pub struct Fleet {
     pub(super) setup: Setup,
     clusters: Vec<Cluster>,
@@ -117,7 +118,9 @@ impl Fleet {
 
     fn prepare(&self, index: usize, add_panel: &dyn Fn(u64, String) -> String) -> Nodes {
         let (name, base_port) = (&self.setup.names[index], self.base_ports[index]);
-        let mut words = vec!["--datacenter", name, "--fleet"];
+        let (datacenter, cell) = place(name);
+        let mut words = vec!["--datacenter", datacenter, "--fleet"];
+        words.extend(["--name", name].into_iter().filter(|_| cell > 1));
         let region = self.setup.regions.iter().find(|(whose, _)| whose == name);
         words.extend(region.into_iter().flat_map(|(_, region)| ["--region", region]));
         let machine = self.network.machine(index as u64 + 1);
@@ -151,12 +154,38 @@ impl Fleet {
 
     /// Runs `fleet init` and `fleet set` for the first datacenter, and `fleet add` and `fleet open` for the others.
     pub fn form(&self) {
-        let names = self.names();
+        self.form_first_cell();
+        let last = self.setup.names.iter().map(|name| place(name).1).max().unwrap_or(1);
+        (2..=last).for_each(|cell| self.add_cell(cell));
+        self.wait_well();
+    }
+
+    /// As [`Fleet::form`], without further cells, and without waiting for the result.
+    pub fn form_first_cell(&self) {
+        let names = self.of_cell(1);
         self.run(&names[0], &format!("fleet init {}", names[0]));
         let silence = self.setup.take_over_after.map_or("never".into(), |it| format!("{}s", it.as_secs()));
         self.run(&names[0], &format!("fleet set --take-over-after {silence}"));
         names[1..].iter().for_each(|name| self.add(&names[0], name));
-        self.wait_well();
+    }
+
+    /// Runs `fleet add` for each cluster of a further cell, and then `fleet open` for all of them.
+    pub fn add_cell(&self, cell: u64) {
+        let first = &self.setup.names[0];
+        for name in self.of_cell(cell) {
+            self.run(first, &format!("fleet add {name} --cell {cell}"));
+        }
+        self.run(first, &format!("fleet open --cell {cell}"));
+    }
+
+    /// The names of a cell's clusters.
+    pub fn of_cell(&self, cell: u64) -> Vec<String> {
+        self.names().into_iter().filter(|name| place(name).1 == cell).collect()
+    }
+
+    /// The names of a datacenter's clusters.
+    pub fn of_datacenter(&self, datacenter: &str) -> Vec<String> {
+        self.names().into_iter().filter(|name| place(name).0 == datacenter).collect()
     }
 
     /// Runs `fleet add` and `fleet open` for `name`, with the node file of `at`.
@@ -208,7 +237,7 @@ impl Fleet {
         self.setup.names.iter().position(|own| own == name).unwrap_or_else(|| panic!("no datacenter {name}"))
     }
 
-    /// The number of a node among all of the fleet, from 1 to 9. `Browser::on` and `Api::on` take it.
+    /// The number of a node among all of the fleet, from 1. `Browser::on` and `Api::on` take it.
     pub fn number(&self, name: &str, id: u64) -> u64 {
         3 * self.index(name) as u64 + id
     }
@@ -355,9 +384,9 @@ impl Fleet {
         }
     }
 
-    /// Runs `fleet take-over` at `at`; in a fleet of two with `--force`. Returns its standard output.
+    /// Runs `fleet take-over` at `at`; in a cell of two with `--force`. Returns its standard output.
     pub fn take_over(&self, at: &str, lost: &str) -> String {
-        let force = if self.setup.names.len() == 2 { " --force" } else { "" };
+        let force = if self.of_cell(place(lost).1).len() == 2 { " --force" } else { "" };
         self.run(at, &format!("fleet take-over {lost} --yes{force}"))
     }
 

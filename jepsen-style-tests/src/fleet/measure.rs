@@ -1,15 +1,15 @@
 //! Measures a fleet of nine nodes, and prints each figure beside its target.
 //!
-//! `src/docs/testing.md` describes the method. All rows but `rate` need namespaces and tap devices.
+//! `src/docs/testing.md` describes the method. All rows but `rate` and `cells` need namespaces and tap devices.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
 use super::datacenters::{Fleet, PATIENCE, polled};
-use super::nemesis;
 use super::setup::Setup;
 use super::trial::{NAMES, ROUND_TRIPS_MS, Trial};
+use super::{nemesis, scaling};
 use crate::bench::load::Load;
 use crate::checkers::evidence::milliseconds;
 use crate::checkers::fleet::datacenter_of;
@@ -44,6 +44,8 @@ enum Row {
     List,
     /// --minutes of faults, one datacenter at a time, with nobody to take over by hand
     Availability,
+    /// The highest rate of one, two and three cells, with --cpu-percent for each node
+    Cells,
 }
 
 /// The options of `fleet`.
@@ -61,7 +63,7 @@ pub struct Options {
     /// Length of each load of `reply` and `erasure`
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(3..))]
     seconds: u64,
-    /// Messages of each of the three turns of `rate`
+    /// Messages of each of the three turns of `rate`; in `cells`, for each cell
     #[arg(long, default_value_t = 10_000)]
     messages: u64,
     /// Messages that `take-over` adopts
@@ -73,6 +75,9 @@ pub struct Options {
     /// Length of `availability`
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=1_440))]
     minutes: u64,
+    /// The part of a core that each node gets in `cells`
+    #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(2..=400))]
+    cpu_percent: u32,
     /// What chances are taken from
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -83,12 +88,12 @@ pub struct Options {
 
 /// The table so far.
 #[derive(Default)]
-struct Table {
+pub(super) struct Table {
     misses: usize,
 }
 
 impl Table {
-    fn row(&mut self, what: &str, measured: &str, target: &str, is_met: bool) {
+    pub(super) fn row(&mut self, what: &str, measured: &str, target: &str, is_met: bool) {
         println!("| {what} | {measured} | {target} | {} |", if is_met { "yes" } else { "**no**" });
         self.misses += usize::from(!is_met);
     }
@@ -117,6 +122,7 @@ pub fn run(options: &Options) -> Result<bool, String> {
             Row::TakeOver => take_over(options, &mut table)?,
             Row::List => list(options, &mut table)?,
             Row::Availability => availability(options, &mut table)?,
+            Row::Cells => scaling::measure(options.cpu_percent, options.messages, &mut table)?,
         }
     }
     Ok(table.misses == 0)
@@ -124,7 +130,11 @@ pub fn run(options: &Options) -> Result<bool, String> {
 
 /// Datacenters with the default settings of queue and storage. Only retries are quicker.
 fn setup(names: &[&str]) -> Setup {
-    Setup::new(names).with_edit(|_, _, text| {
+    with_defaults(Setup::new(names))
+}
+
+pub(super) fn with_defaults(setup: Setup) -> Setup {
+    setup.with_edit(|_, _, text| {
         let is_kept = |line: &&str| {
             !["young_horizon", "segment_bytes", "accept_timeout"].iter().any(|key| line.starts_with(key))
         };
@@ -305,7 +315,7 @@ fn erasure(options: &Options, history: &History, table: &mut Table) {
 }
 
 /// The SMTP addresses of all nodes, separated by commas.
-fn servers(fleet: &Fleet, count: usize) -> String {
+pub(super) fn servers(fleet: &Fleet, count: usize) -> String {
     Vec::from_iter(fleet.addresses().into_iter().take(count).map(|(_, address)| address)).join(",")
 }
 

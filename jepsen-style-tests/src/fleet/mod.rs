@@ -1,4 +1,4 @@
-//! A fleet of two or three real clusters, made by the product's own commands, and its faults.
+//! A fleet of real clusters, made by the product's own commands, and its faults.
 //!
 //! ```text
 //! let mut fleet = Fleet::start(&["la", "lv"]);
@@ -16,13 +16,14 @@
 //! | `public` | public addresses, those that are listed, and availability |
 //! | `zone`, `strangers` | its name servers and a resolver; Postfix and Exim, which send by them |
 //! | `trial`, `nemesis` | a fleet under load with its history; the faults of a run, each with its runbook |
-//! | `measure` | the figures of a fleet, each beside its target |
+//! | `measure`, `scaling` | the figures of a fleet, each beside its target; those of more and more cells |
 
 mod datacenters;
 mod faults;
 pub mod measure;
 pub mod nemesis;
 mod public;
+mod scaling;
 mod setup;
 pub mod strangers;
 pub mod trial;
@@ -30,4 +31,4 @@ pub mod zone;
 
 pub use datacenters::{Fleet, PATIENCE, polled};
 pub use public::{Addresses, Availability, Gap};
-pub use setup::Setup;
+pub use setup::{Setup, place};

@@ -41,6 +41,16 @@ pub const PUBLIC: [Nemesis; 2] = [
     new("close-port", "it is well inside, but nobody reaches its port 25", close_port),
 ];
 
+/// Those that need two cells of three datacenters, and the name of a cluster of the first.
+pub const OF_CELLS: [Nemesis; 3] = [
+    new("burn-all-cells", "all its clusters are destroyed, taken over and built anew", burn_all_cells),
+    new("kill-first-cell", "all clusters of the first cell are killed, and return", kill_first_cell),
+    new("remove-cell", "the second cell is drained and removed, and a new one is added", remove_cell),
+];
+
+/// For a fault that no client may see.
+const NOBODY: &[&str] = &[];
+
 /// The faults of a fleet with public addresses that takes over by itself. Only the drain has an operator.
 pub(super) fn unattended() -> Vec<Nemesis> {
     let needs_operator = ["burn", "return-empty", "restore", "recover"];
@@ -60,126 +70,126 @@ fn load(trial: &mut Trial, victim: &str) {
 }
 
 fn cut_link(trial: &mut Trial, victim: &str, other: &str) {
-    trial.begin(None, format!("nothing gets from {victim} to {other}"));
+    trial.begin(NOBODY, format!("nothing gets from {victim} to {other}"));
     trial.fleet.cut(victim, other);
     trial.send_large(victim, "r");
     trial.pause(11_000, 13_000);
-    trial.hold("");
+    trial.hold();
     trial.fleet.mend();
 }
 
 fn freeze(trial: &mut Trial, victim: &str, other: &str) {
-    trial.begin(Some(victim), format!("{victim} stands still"));
+    trial.begin(&[victim], format!("{victim} stands still"));
     trial.fleet.freeze(victim, true);
     trial.send_large(other, WAITING);
     trial.pause(3_000, 6_000);
-    trial.hold(victim);
+    trial.hold();
     trial.fleet.freeze(victim, false);
 }
 
 fn fill(trial: &mut Trial, victim: &str, other: &str) {
-    trial.begin(Some(victim), format!("{victim} has no room"));
+    trial.begin(&[victim], format!("{victim} has no room"));
     trial.fleet.fill(victim, true);
     trial.send_large(other, WAITING);
     trial.pause(2_000, 4_000);
-    trial.hold(victim);
+    trial.hold();
     trial.fleet.fill(victim, false);
 }
 
 fn kill_leader(trial: &mut Trial, victim: &str, _: &str) {
     let leader = trial.fleet.nodes(victim).wait_leader();
-    trial.begin(Some(victim), format!("node {leader}, the leader of {victim}, is killed"));
+    trial.begin(&[victim], format!("node {leader}, the leader of {victim}, is killed"));
     trial.fleet.nodes_mut(victim).kill(leader);
     trial.pause(2_000, 4_000);
-    trial.hold(victim);
+    trial.hold();
     trial.fleet.restart(victim);
 }
 
 fn kill(trial: &mut Trial, victim: &str, _: &str) {
     load(trial, victim);
-    trial.begin(Some(victim), format!("{victim} is killed"));
+    trial.begin(&[victim], format!("{victim} is killed"));
     trial.fleet.kill(victim);
     trial.pause(1_000, 4_000);
-    trial.hold(victim);
+    trial.hold();
     trial.fleet.restart(victim);
 }
 
 fn lose(trial: &mut Trial, victim: &str, other: &str) {
     load(trial, victim);
-    trial.begin(Some(victim), format!("{victim} is killed and taken over"));
+    trial.begin(&[victim], format!("{victim} is killed and taken over"));
     trial.fleet.kill(victim);
     take_over(trial, victim, other);
-    trial.hold(victim);
+    trial.hold();
     trial.fleet.restart(victim);
 }
 
 fn isolate(trial: &mut Trial, victim: &str, other: &str) {
     load(trial, victim);
-    trial.begin(Some(victim), format!("{victim} is cut off and taken over"));
+    trial.begin(&[victim], format!("{victim} is cut off and taken over"));
     trial.fleet.isolate(victim);
     wait_silent(trial, victim, other);
     take_over(trial, victim, other);
-    trial.hold(victim);
+    trial.hold();
     trial.fleet.mend();
 }
 
 fn darken(trial: &mut Trial, victim: &str, other: &str) {
     load(trial, victim);
-    trial.begin(Some(victim), format!("{victim} goes dark and is taken over"));
+    trial.begin(&[victim], format!("{victim} goes dark and is taken over"));
     trial.fleet.darken(victim);
     trial.fleet.kill(victim);
     take_over(trial, victim, other);
-    trial.hold(victim);
+    trial.hold();
     trial.fleet.mend();
     trial.fleet.restart(victim);
 }
 
 fn close_port(trial: &mut Trial, victim: &str, other: &str) {
-    trial.begin(None, format!("port 25 of {victim} is closed"));
+    trial.begin(NOBODY, format!("port 25 of {victim} is closed"));
     trial.fleet.close_port(victim);
     polled(PATIENCE, || trial.fleet.listed(other, victim).is_empty());
-    trial.hold("");
+    trial.hold();
     trial.fleet.mend();
 }
 
 fn burn(trial: &mut Trial, victim: &str, other: &str) {
     load(trial, victim);
-    trial.begin(Some(victim), format!("{victim} is destroyed with its disks"));
+    trial.begin(&[victim], format!("{victim} is destroyed with its disks"));
     trial.fleet.burn(victim);
     // The new cluster forms while the old one's lease runs out.
     trial.fleet.rebuild(victim);
     trial.fleet.take_over(other, victim);
-    trial.hold(victim);
+    trial.hold();
     add_anew(trial, victim, other);
 }
 
 fn return_empty(trial: &mut Trial, victim: &str, other: &str) {
     load(trial, victim);
-    trial.begin(Some(victim), format!("{victim} returns with empty disks"));
+    trial.begin(&[victim], format!("{victim} returns with empty disks"));
     trial.fleet.burn(victim);
     trial.fleet.restart(victim);
     wait_silent(trial, victim, other);
     trial.fleet.take_over(other, victim);
-    trial.hold(victim);
+    trial.hold();
     trial.fleet.rebuild(victim);
     add_anew(trial, victim, other);
 }
 
 fn restore(trial: &mut Trial, victim: &str, _: &str) {
-    trial.begin(Some(victim), format!("the disks of {victim} are copied, and later put back"));
+    trial.begin(&[victim], format!("the disks of {victim} are copied, and later put back"));
     trial.fleet.copy_disks(victim);
     trial.fleet.wait_takes(victim, WAITING);
     load(trial, victim);
     let adopted = count_adopted(trial);
     trial.fleet.restore_disks(victim);
-    trial.hold(victim);
+    trial.hold();
     trial.fleet.restart(victim);
     polled(PATIENCE, || count_adopted(trial) > adopted);
 }
 
 fn recover(trial: &mut Trial, victim: &str, other: &str) {
     trial.send_large(victim, WAITING);
-    trial.begin(Some(victim), format!("node 1 of {victim} falls behind, and then goes on alone"));
+    trial.begin(&[victim], format!("node 1 of {victim} falls behind, and then goes on alone"));
     trial.fleet.nodes_mut(victim).kill(1);
     trial.fleet.wait_takes(victim, WAITING);
     trial.pause(2_000, 4_000);
@@ -187,7 +197,7 @@ fn recover(trial: &mut Trial, victim: &str, other: &str) {
     trial.fleet.kill(victim);
     trial.fleet.recover(victim);
     polled(PATIENCE, || count_adopted(trial) > adopted);
-    trial.hold(victim);
+    trial.hold();
     trial.fleet.rebuild(victim);
     trial.fleet.take_over(other, victim);
     add_anew(trial, victim, other);
@@ -195,10 +205,52 @@ fn recover(trial: &mut Trial, victim: &str, other: &str) {
 
 fn drain(trial: &mut Trial, victim: &str, other: &str) {
     load(trial, victim);
-    trial.begin(Some(victim), format!("{victim} is drained"));
+    trial.begin(&[victim], format!("{victim} is drained"));
     trial.fleet.run(other, &format!("fleet drain {victim}"));
-    trial.hold(victim);
+    trial.hold();
     trial.fleet.run(other, &format!("fleet open {victim}"));
+}
+
+fn burn_all_cells(trial: &mut Trial, victim: &str, other: &str) {
+    let names = trial.fleet.of_datacenter(victim);
+    names.iter().for_each(|name| load(trial, name));
+    trial.begin(&names, format!("{} are destroyed with their disks", names.join(" and ")));
+    names.iter().for_each(|name| trial.fleet.burn(name));
+    names.iter().for_each(|name| wait_silent(trial, name, other));
+    trial.fleet.run(other, &format!("fleet take-over --datacenter {victim} --yes"));
+    trial.hold();
+    trial.fleet.run(other, &format!("fleet remove --datacenter {victim}"));
+    for (name, cell) in names.iter().zip(1..) {
+        trial.fleet.rebuild(name);
+        trial.fleet.run(other, &format!("fleet add {name} --cell {cell}"));
+    }
+    trial.fleet.run(other, &format!("fleet open --datacenter {victim}"));
+}
+
+fn kill_first_cell(trial: &mut Trial, victim: &str, other: &str) {
+    let names = trial.fleet.of_cell(1);
+    load(trial, victim);
+    trial.begin(&names, "the first cell is killed".into());
+    names.iter().for_each(|name| trial.fleet.kill(name));
+    wait_silent(trial, victim, other);
+    trial.pause(11_000, 13_000);
+    trial.hold();
+    names.iter().for_each(|name| trial.fleet.start_stopped(name));
+    names.iter().for_each(|name| trial.fleet.restart(name));
+}
+
+fn remove_cell(trial: &mut Trial, victim: &str, other: &str) {
+    let names = trial.fleet.of_cell(2);
+    load(trial, other);
+    trial.begin(&names, "the second cell is removed".into());
+    trial.fleet.run(victim, "fleet drain --cell 2");
+    let remove = |trial: &Trial| trial.fleet.ask(victim, "fleet remove --cell 2").status.success();
+    assert!(!remove(trial), "a cell with waiting mail was removed");
+    trial.end_outage();
+    assert!(polled(PATIENCE, || remove(trial)), "{}", trial.fleet.run(victim, "fleet status"));
+    trial.hold();
+    names.iter().for_each(|name| trial.fleet.rebuild(name));
+    trial.fleet.add_cell(2);
 }
 
 /// Waits for the takeover of a fleet that needs no operator, and commands that of any other.

@@ -54,6 +54,15 @@ impl Setup {
         }
     }
 
+    /// A cluster in each of these datacenters for each of `cells`: `la`, `lv`, then `la2`, `lv2`, and so on.
+    pub fn of_cells(datacenters: &[&str], cells: u64) -> Setup {
+        let mut setup = Setup::new(datacenters);
+        for cell in 2..=cells {
+            setup.names.extend(datacenters.iter().map(|name| format!("{name}{cell}")));
+        }
+        setup
+    }
+
     /// Each node serves the panel. Needs loopback.
     pub fn with_panel(self) -> Setup {
         Setup { has_panel: true, ..self }
@@ -116,6 +125,12 @@ impl Setup {
         let fleet = format!("[fleet]\npublic = [\"{ip}\"]\nprobe = true\n");
         text.replace("[smtp]\nlisten = [", &smtp).replace("[fleet]\n", &fleet)
     }
+}
+
+/// The datacenter and the cell of a cluster, by its name.
+pub fn place(name: &str) -> (&str, u64) {
+    let datacenter = name.trim_end_matches(|it: char| it.is_ascii_digit());
+    (datacenter, name[datacenter.len()..].parse().unwrap_or(1))
 }
 
 /// The public address of node `id` of datacenter `number`.

@@ -104,7 +104,7 @@ impl Trial {
         self.fault =
             Some(Fault { number, nemesis: name, begins: true, nodes: Vec::new(), what: String::new() });
         (nemesis.act)(self, victim, &other);
-        self.destinations.away.set_down(false);
+        self.end_outage();
         let health = self.fleet.becomes_well(PATIENCE);
         if let Err(why) = &health {
             eprintln!("the fleet is not well after {}; {why}", nemesis.name);
@@ -120,19 +120,27 @@ impl Trial {
     }
 
     /// Notes that the fault begins now. Clients of the nodes of `struck` may see it.
-    pub(super) fn begin(&mut self, struck: Option<&str>, what: String) {
+    pub(super) fn begin(&mut self, struck: &[impl AsRef<str>], what: String) {
         let Some(fault) = &mut self.fault else { return };
         eprintln!("{:>7} ms  {}: {what}", self.record.now(), fault.nemesis);
         fault.nodes =
-            struck.iter().flat_map(|name| [1, 2, 3].map(|id| self.fleet.number(name, id))).collect();
+            struck.iter().flat_map(|name| [1, 2, 3].map(|id| self.fleet.number(name.as_ref(), id))).collect();
         fault.what = what;
         self.record.note(What::Fault(fault.clone()));
     }
 
-    /// Waits until each datacenter but `victim` has taken a message, and notes that the mending begins.
-    pub(super) fn hold(&mut self, victim: &str) {
-        for name in self.fleet.names().into_iter().filter(|name| name != victim) {
-            drop(self.send(&name, "r", 2_000).join());
+    /// Lets the server of the waiting mail return.
+    pub(super) fn end_outage(&self) {
+        self.destinations.away.set_down(false);
+    }
+
+    /// Waits until each cluster that the fault spares has taken a message, and notes that the mending begins.
+    pub(super) fn hold(&mut self) {
+        let struck = self.fault.as_ref().map(|fault| fault.nodes.clone()).unwrap_or_default();
+        for name in self.fleet.names() {
+            if !struck.contains(&self.fleet.number(&name, 1)) {
+                drop(self.send(&name, "r", 2_000).join());
+            }
         }
         self.record.note(What::Away { nodes: Vec::new() });
     }
@@ -186,7 +194,7 @@ impl Trial {
     pub fn finish(&mut self) -> History {
         self.senders.stop();
         self.large.0.drain(..).for_each(|sending| drop(sending.join()));
-        self.destinations.away.set_down(false);
+        self.end_outage();
         self.fleet.addresses().iter().for_each(|(node, address)| probe(*node, address, &self.record));
         let names = self.fleet.names();
         polled(PATIENCE, || names.iter().all(|name| self.fleet.nodes(name).queued().unwrap_or(0) == 0));

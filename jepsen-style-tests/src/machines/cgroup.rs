@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// Where the system shows them.
 const ROOT: &str = "/sys/fs/cgroup";
@@ -19,19 +20,40 @@ impl Group {
     /// # Errors
     /// If the system lets us make none.
     pub fn new(name: &str, memory: u64) -> io::Result<Group> {
+        let group = Group::create(name, &["memory", "blkio"], "+memory +io")?;
+        let bound = if group.is_v2 { "memory.max" } else { "memory.limit_in_bytes" };
+        group.set(bound, &memory.to_string())?;
+        Ok(group)
+    }
+
+    /// A group of this name whose processes together run for `quota` in each `period`.
+    ///
+    /// # Errors
+    /// If the system lets us make none.
+    pub(crate) fn with_cpu(name: &str, quota: Duration, period: Duration) -> io::Result<Group> {
+        let group = Group::create(name, &["cpu"], "+cpu")?;
+        let [quota, period] = [quota, period].map(|it| it.as_micros().to_string());
+        if group.is_v2 {
+            group.set("cpu.max", &format!("{quota} {period}"))?;
+        } else {
+            group.set("cpu.cfs_period_us", &period)?;
+            group.set("cpu.cfs_quota_us", &quota)?;
+        }
+        Ok(group)
+    }
+
+    fn create(name: &str, in_v1: &[&str], in_v2: &str) -> io::Result<Group> {
         let root = Path::new(ROOT);
         let is_v2 = root.join("cgroup.controllers").is_file();
         let dirs = match is_v2 {
             true => {
-                std::fs::write(root.join("cgroup.subtree_control"), "+memory +io")?;
+                std::fs::write(root.join("cgroup.subtree_control"), in_v2)?;
                 vec![root.join(name)]
             }
-            false => vec![root.join("memory").join(name), root.join("blkio").join(name)],
+            false => in_v1.iter().map(|controller| root.join(controller).join(name)).collect(),
         };
         let group = Group { dirs, is_v2 };
         group.dirs.iter().try_for_each(std::fs::create_dir)?;
-        let bound = if is_v2 { "memory.max" } else { "memory.limit_in_bytes" };
-        group.set(bound, &memory.to_string())?;
         Ok(group)
     }
 

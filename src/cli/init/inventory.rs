@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
 use super::machine::Machine;
+use super::options::Options;
 use super::plan::Planned;
 use super::settings::{merge, table};
 use crate::logstore::settings::read_toml;
@@ -88,10 +89,11 @@ fn host_vars(machine: &Machine) -> Table {
 
 /// Returns the text of a datacenter's file. Each node comes with its machine and its own settings.
 pub(super) fn datacenter_text(
-    name: &str,
+    options: &Options,
     nodes: &[(&Planned, &Machine, &Table)],
     store: Option<&Machine>,
 ) -> anyhow::Result<String> {
+    let name = options.name();
     let (group, mut hosts) = (name.replace(['.', '-'], "_"), Table::new());
     for (node, machine, settings) in nodes {
         let mut vars = host_vars(machine);
@@ -103,7 +105,9 @@ pub(super) fn datacenter_text(
         ]));
         hosts.insert(machine.name.clone(), vars.into());
     }
-    let datacenter = table([("holdfast_datacenter", name.into())]);
+    let mut datacenter = table([("holdfast_datacenter", options.datacenter().into())]);
+    datacenter.extend(options.name.as_deref().map(|name| ("holdfast_name".into(), name.into())));
+    datacenter.extend(options.service.cell.map(|cell| ("holdfast_cell".into(), cell.0.into())));
     let mut groups = table([
         ("holdfast", table([("children", vec![group.as_str()].into())]).into()),
         (&group, table([("vars", datacenter.clone().into()), ("hosts", hosts.into())]).into()),

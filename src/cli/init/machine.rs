@@ -20,6 +20,9 @@ pub(super) struct Machine {
 impl Machine {
     /// Without `public` addresses, it takes those of `host`.
     pub(super) fn new(name: String, host: &str, public: &[IpAddr], is_node: bool) -> anyhow::Result<Machine> {
+        // The resolver would read `192.0.2` as 192.0.0.2.
+        let is_numeric = host.bytes().all(|it| it.is_ascii_digit() || it == b'.');
+        ensure!(!is_numeric || host.parse::<IpAddr>().is_ok(), "`{host}` is no IP address; check its digits");
         let found = (host, 0).to_socket_addrs().into_iter().flatten();
         let mut addresses = BTreeSet::from_iter(found.map(|address| address.ip()));
         let public =

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use holdfast_core::queue::fleet::Cell;
 use holdfast_relay::config::fleet::parse_name;
 use holdfast_relay::config::host;
 use holdfast_relay::config::network::Network;
@@ -27,6 +28,9 @@ pub(crate) struct Options {
     /// The datacenter's label [default: dc1; with --domain and --node, the name of DIR]
     #[arg(long)]
     pub datacenter: Option<String>,
+    /// The cluster's name in the fleet, for a datacenter with several [default: the datacenter's]
+    #[arg(long, value_parser = parse_name)]
+    pub name: Option<String>,
     /// The host on which all nodes run
     #[arg(long, default_value = "127.0.0.1", conflicts_with = "node")]
     pub host: String,
@@ -79,6 +83,11 @@ impl Options {
         self.datacenter.as_deref().or(of_dir.filter(|name| parse_name(name).is_ok())).unwrap_or(DATACENTER)
     }
 
+    /// Returns the cluster's name in its fleet.
+    pub(super) fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or_else(|| self.datacenter())
+    }
+
     pub(super) fn panel_url(&self) -> Option<PanelUrl> {
         let has_default = self.node.is_empty() && !self.no_panel;
         let port = if self.node.is_empty() { SHARED_PANEL_PORT } else { 443 };
@@ -121,10 +130,15 @@ pub(crate) struct ServiceOptions {
     #[arg(long, value_name = "FIRST_DIR", requires_all = ["domain", "node"])]
     #[arg(conflicts_with_all = ["postmaster", "panel", "acme", "operators_from", "region"])]
     pub join: Option<PathBuf>,
+    /// The cell that the playbook adds it to [default: 1]
+    #[arg(long, value_name = "NUMBER", requires_all = ["join", "name", "datacenter"])]
+    pub cell: Option<Cell>,
 }
 
 fn parse_domain(text: &str) -> Result<String, &'static str> {
-    let is_domain = |name: &String| name.contains('.') && name.parse::<std::net::IpAddr>().is_err();
+    let is_domain = |name: &String| {
+        name.contains('.') && !name.contains('_') && name.parse::<std::net::IpAddr>().is_err()
+    };
     host::ascii_name(text.trim()).filter(is_domain).ok_or("write a domain such as relay.example.org")
 }
 

@@ -29,7 +29,7 @@ pub(super) fn service_hostname(options: &Options, domain: &str, host: &str, role
     match !options.node.is_empty() && host.ends_with(&format!(".{domain}")) {
         true => host,
         false => {
-            format!("{}-{role}.{domain}", options.datacenter().to_ascii_lowercase().replace(['.', '_'], "-"))
+            format!("{}-{role}.{domain}", options.name().to_ascii_lowercase().replace(['.', '_'], "-"))
         }
     }
 }

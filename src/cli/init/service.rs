@@ -3,6 +3,7 @@
 //! The first datacenter's directory is the service's home. `--join` adds a datacenter to the
 //! inventory there, and writes the DNS records and the firewall again.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
@@ -94,12 +95,13 @@ impl<'a> Service<'a> {
     }
 
     fn inventory_file(&self) -> PathBuf {
-        self.home().join(inventory::DIR).join(format!("datacenter-{}.toml", self.options.datacenter()))
+        self.home().join(inventory::DIR).join(format!("datacenter-{}.toml", self.options.name()))
     }
 
     fn store_name(&self) -> anyhow::Result<String> {
-        parse_name(&format!("store-{}", self.options.datacenter())).map_err(|_| {
-            anyhow::anyhow!("--datacenter {}: choose a shorter, plainer name", self.options.datacenter())
+        parse_name(&format!("store-{}", self.options.name())).map_err(|_| {
+            let option = if self.options.name.is_some() { "--name" } else { "--datacenter" };
+            anyhow::anyhow!("{option} {}: choose a shorter, plainer name", self.options.name())
         })
     }
 
@@ -113,6 +115,12 @@ impl<'a> Service<'a> {
         for (at, machine) in self.machines.iter().enumerate() {
             let is_twice = self.machines[..at].iter().any(|other| other.name == machine.name);
             ensure!(!is_twice, "two machines would be named {}; give each its own id and host", machine.name);
+            let shares_host = self.machines[..at].iter().any(|other| other.host == machine.host);
+            ensure!(
+                !shares_host || !self.options.has_inventory(),
+                "two machines would be at {}; give each node and each store its own",
+                machine.host
+            );
         }
         Ok(())
     }
@@ -189,7 +197,7 @@ impl<'a> Service<'a> {
         let nodes = self.nodes.iter().zip(&self.machines).zip(&self.own);
         let nodes = Vec::from_iter(nodes.map(|((node, machine), own)| (node, machine, own)));
         let store = self.options.service.store.as_ref().map(|_| &self.machines[nodes.len()]);
-        let text = inventory::datacenter_text(self.options.datacenter(), &nodes, store)?;
+        let text = inventory::datacenter_text(self.options, &nodes, store)?;
         pem_file::replace(&self.inventory_file(), &text, 0o644)?;
         if self.options.service.join.is_none() {
             let settings = include_str!("../../../config/ansible/ansible.cfg").replace("/hosts.yml", "");
@@ -203,9 +211,28 @@ impl<'a> Service<'a> {
         Ok(())
     }
 
+    fn warn_of_mistakes(&self) {
+        let is_private = |it: &&IpAddr| matches!(it, IpAddr::V4(address) if address.is_private());
+        let mut public = self.machines.iter().filter(|it| it.is_node).flat_map(|it| &it.public);
+        if let Some(address) = public.find(is_private) {
+            eprintln!(
+                "warning: {ZONE_FILE} publishes the private address {address}; name the real one with public="
+            );
+        }
+        let is_own = |name: &str| name == self.domain || name.ends_with(&format!(".{}", self.domain));
+        let alerts = |key| self.common.holdfast_alerts.get(key).and_then(Value::as_str).unwrap_or_default();
+        let server = alerts("smarthost").rsplit_once(':').map(|it| it.0);
+        if server.into_iter().chain(alerts("to").rsplit_once('@').map(|it| it.1)).any(is_own) {
+            eprintln!(
+                "warning: --alerts-via and --postmaster should lie outside {}, so that alerts arrive when it fails",
+                self.domain
+            );
+        }
+    }
+
     /// Prints the secrets for the safe, and the steps that follow.
     pub(super) fn print_steps(&self) {
-        let (dir, home, datacenter) = (&self.options.dir, self.home(), self.options.datacenter());
+        let (dir, home, datacenter) = (&self.options.dir, self.home(), self.options.name());
         let mut secrets = vec![("pki/ca.key", "signs the certificates of nodes and operators")];
         if self.options.service.join.is_none() {
             secrets.extend([
@@ -234,8 +261,10 @@ impl<'a> Service<'a> {
         }
         if self.options.service.join.is_none() {
             println!("4. Get your link to the panel at {}:", self.panel);
-            println!("     holdfast panel invite YOUR-ADDRESS --superuser --config {config}");
+            println!("     holdfast panel invite YOUR-ADDRESS --superuser --us-person --config {config}");
+            println!("   Leave out --us-person unless you are one.");
         }
+        self.warn_of_mistakes();
         if self.options.has_inventory() && dir.file_name() != Some(datacenter.as_ref()) {
             eprintln!("warning: the playbook needs this directory under the name {datacenter}; rename it");
         }
@@ -302,7 +331,7 @@ fn join(
     let known = setting(&common.holdfast_settings, "authentication", "domain").unwrap_or_default();
     ensure!(known == domain, "that service has the domain {known}, not {domain}");
     let parent = |dir: &Path| std::path::absolute(dir).ok()?.parent()?.canonicalize().ok();
-    let wanted = home.canonicalize()?.with_file_name(options.datacenter());
+    let wanted = home.canonicalize()?.with_file_name(options.name());
     let is_named = options.dir.file_name() == wanted.file_name();
     ensure!(is_named && parent(&options.dir) == parent(&wanted), "DIR must be {}", wanted.display());
     machines.extend(others);

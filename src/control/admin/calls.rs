@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 use std::ops::Deref;
 
 use holdfast_core::queue::DomainSettings;
+use holdfast_core::queue::fleet::Cell;
 use holdfast_core::queue::tables::audit::AuditRecord;
 use holdfast_core::queue::tables::mailboxes::ListChange;
 use holdfast_core::text::hex;
@@ -154,8 +155,13 @@ pub fn fleet_candidacy() -> Call<Candidate> {
 }
 
 /// Has the primary invite a cluster.
-pub fn fleet_invite(name: String, candidate: Candidate, dry_run: bool, force: bool) -> Call<Place> {
-    call(Request::Fleet(FleetRequest::Invite { name, candidate: Box::new(candidate), dry_run, force }))
+pub fn fleet_invite(
+    (name, cell): (String, Cell),
+    candidate: Candidate,
+    dry_run: bool,
+    force: bool,
+) -> Call<Place> {
+    call(Request::Fleet(FleetRequest::Invite { name, cell, candidate: Box::new(candidate), dry_run, force }))
 }
 
 /// Has an invited cluster join.
@@ -173,14 +179,19 @@ pub fn fleet_drain(name: String, dry_run: bool) -> Call<Changed> {
     call(Request::Fleet(FleetRequest::Drain { name, dry_run }))
 }
 
+/// Makes the asked cluster refuse mail, and keep what it has.
+pub fn fleet_close(name: String, dry_run: bool) -> Call<Changed> {
+    call(Request::Fleet(FleetRequest::Close { name, dry_run }))
+}
+
 /// Has the heir adopt another cluster's mail.
 pub fn fleet_take_over(name: String, force: bool, dry_run: bool) -> Call<Changed> {
     call(Request::Fleet(FleetRequest::TakeOver { name, force, dry_run }))
 }
 
 /// Forgets another cluster.
-pub fn fleet_remove(name: String, dry_run: bool) -> Call<Changed> {
-    call(Request::Fleet(FleetRequest::Remove { name, dry_run }))
+pub fn fleet_remove(name: String, force: bool, dry_run: bool) -> Call<Changed> {
+    call(Request::Fleet(FleetRequest::Remove { name, force, dry_run }))
 }
 
 /// Lists the conflicts of settings.

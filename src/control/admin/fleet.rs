@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use holdfast_core::queue::fleet::Cell;
 use holdfast_core::text::exact_duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -42,6 +43,9 @@ pub enum FleetRequest {
     Invite {
         /// The new cluster's name.
         name: String,
+        /// Its cell.
+        #[serde(default, skip_serializing_if = "Cell::is_first")]
+        cell: Cell,
         /// Its answer to [`FleetRequest::Candidacy`].
         candidate: Box<Candidate>,
         /// Adds it although its settings differ.
@@ -72,6 +76,13 @@ pub enum FleetRequest {
         /// Only checks and counts.
         dry_run: bool,
     },
+    /// Makes this cluster of a further cell refuse mail, and keep what it has.
+    Close {
+        /// This cluster's name.
+        name: String,
+        /// Only checks.
+        dry_run: bool,
+    },
     /// Has the heir adopt another cluster's mail.
     TakeOver {
         /// The other cluster's name.
@@ -85,6 +96,9 @@ pub enum FleetRequest {
     Remove {
         /// The other cluster's name.
         name: String,
+        /// Gives up the mail of a silent cell.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        force: bool,
         /// Only checks.
         dry_run: bool,
     },
@@ -120,8 +134,8 @@ impl FleetRequest {
     /// Returns the request in the words of the command line; `None` if it changes nothing.
     pub(super) fn recorded_as(&self) -> Option<String> {
         use FleetRequest::{
-            Availability, Candidacy, Conflicts, Drain, Init, Invite, Join, Links, Open, Remove, Resolve, Set,
-            Status, TakeOver,
+            Availability, Candidacy, Close, Conflicts, Drain, Init, Invite, Join, Links, Open, Remove,
+            Resolve, Set, Status, TakeOver,
         };
         let forced = |force: &bool| if *force { " --force" } else { "" };
         let (verb, name, options) = match self {
@@ -129,18 +143,25 @@ impl FleetRequest {
             Resolve { id, apply } => {
                 (if *apply { "conflicts --apply" } else { "conflicts --dismiss" }, id, "")
             }
-            Drain { dry_run: true, .. } | TakeOver { dry_run: true, .. } | Remove { dry_run: true, .. } => {
+            Drain { dry_run: true, .. }
+            | Close { dry_run: true, .. }
+            | TakeOver { dry_run: true, .. }
+            | Remove { dry_run: true, .. } => {
                 return None;
             }
             Init { name } => ("init", name, ""),
             // A dry run connects to the addresses that it is given, so it needs the role too.
             Invite { name, dry_run: true, .. } => ("add", name, " --dry-run"),
+            Invite { name, cell, force, .. } if !cell.is_first() => {
+                return Some(format!("fleet add {} --cell {cell}{}", name.escape_debug(), forced(force)));
+            }
             Invite { name, force, .. } => ("add", name, forced(force)),
             Join { name, .. } => ("add", name, ""),
             Open { name, force } => ("open", name, forced(force)),
             Drain { name, .. } => ("drain", name, ""),
+            Close { name, .. } => ("drain", name, " with its cell"),
             TakeOver { name, force, .. } => ("take-over", name, forced(force)),
-            Remove { name, .. } => ("remove", name, ""),
+            Remove { name, force, .. } => ("remove", name, forced(force)),
             Set { alone_after, take_over_after } => {
                 let option = |name: &str, timer: &Option<Timer>| match timer {
                     None => String::new(),
@@ -192,8 +213,8 @@ async fn carry_out(
         FleetRequest::Links => json!(operations.fleet_links().await?),
         FleetRequest::Candidacy => json!(operations.candidacy().await?),
         FleetRequest::Init { name } => json!(operations.found_fleet(&name).await?),
-        FleetRequest::Invite { name, candidate, dry_run, force } => {
-            json!(operations.invite(&name, &candidate, dry_run, force).await?)
+        FleetRequest::Invite { name, cell, candidate, dry_run, force } => {
+            json!(operations.invite((&name, cell), &candidate, dry_run, force).await?)
         }
         FleetRequest::Join { invitation, .. } => json!(operations.join_fleet(&invitation).await?),
         FleetRequest::Open { name, force } => json!(operations.open_cluster(&name, force).await?),
@@ -207,7 +228,10 @@ async fn carry_out(
         FleetRequest::TakeOver { name, force, dry_run } => {
             handed_over(operations.take_over(&name, force, dry_run).await?)
         }
-        FleetRequest::Remove { name, dry_run } => json!(operations.remove_cluster(&name, dry_run).await?),
+        FleetRequest::Close { name, dry_run } => json!(operations.close_cluster(&name, dry_run).await?),
+        FleetRequest::Remove { name, force, dry_run } => {
+            json!(operations.remove_cluster(&name, force, dry_run).await?)
+        }
         FleetRequest::Set { alone_after, take_over_after } => {
             let (timers, unaware) = operations.set_timers(alone_after, take_over_after).await?;
             json!(TimersSet { timers, unaware })

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use holdfast_core::queue::fleet::{ClusterNumber, ClusterState};
+use holdfast_core::queue::fleet::{Cell, ClusterNumber, ClusterState};
 use holdfast_relay::fleet::Report;
 use holdfast_relay::fleet::settings::roles;
 use holdfast_relay::fleet::settings::word::SettingsReport;
@@ -28,6 +28,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(130);
 pub struct Datacenter {
     /// Its name.
     pub name: String,
+    /// Its cell. The clusters of a cell keep each other's copies.
+    pub cell: Cell,
     /// True if it keeps the settings, and answers the panel's requests.
     pub is_primary: bool,
     /// True if the answering node belongs to it.
@@ -57,6 +59,9 @@ fn condition(
         (_, None) => return fault(false, "does not answer"),
         (ClusterState::Joined, _) => return (false, false, Some("keeps copies, and is not open yet")),
         (ClusterState::Draining | ClusterState::Drained, _) => return (false, false, Some("was drained")),
+        (ClusterState::Closed, _) => {
+            return (false, false, Some("takes no new mail, and delivers what it has"));
+        }
         (ClusterState::Open, Some(report)) => report,
     };
     match SettingsReport::of(number, report) {
@@ -148,6 +153,7 @@ impl Service {
                 (needs_attention || fault.is_some(), fault.or(remark.map(String::from)));
             Datacenter {
                 name: name.into(),
+                cell: table.roster.cell_of(number),
                 listed: steering.listed.map(Vec::from_iter),
                 behind,
                 is_primary: roles::ruling(&table).is_some_and(|primacy| primacy.cluster == number),

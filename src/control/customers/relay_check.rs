@@ -17,7 +17,6 @@ use holdfast_relay::deliver::host::family::may_depend_on_family;
 use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_under};
 use holdfast_relay::deliver::host::selection::HostAttempts;
 use holdfast_relay::deliver::tls::requirement::trust_word;
-use holdfast_relay::limit_share::LimitShare;
 use holdfast_relay::tenancy::activity::ActivityKind;
 use holdfast_relay::tenancy::evidence::{self, Outcome, Watch, without_addresses};
 use holdfast_relay::tenancy::relay::{CHECKS, ProbedHost, RelayCheck, own_route, route_version};
@@ -166,7 +165,7 @@ impl Caller {
         CHECKS.spend(tx, &access.customer.id.to_string())?;
         self.record(tx, ActivityKind::Look, access.event("Checked the relay"));
         Ok(PlannedCheck {
-            next_hop: next_hop_under(Some(route), name, TlsRequest::None, LimitShare::default()),
+            next_hop: next_hop_under(Some(route), name, TlsRequest::None),
             route: route_version(tx, Some(route))?,
             recipients: known_recipients(tx, name)?,
             postmaster: postmaster_of(name)?,

@@ -11,7 +11,6 @@ use futures_util::future::join_all;
 use holdfast_core::queue::message::TlsRequest;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::host::next_hop::next_hop_under;
-use holdfast_relay::limit_share::LimitShare;
 use holdfast_relay::schedule::DestinationId;
 use holdfast_relay::sync::lock;
 
@@ -80,7 +79,7 @@ impl Operations {
         let queue = lock(&self.queue);
         let route = queue.route(domain).and_then(|(_, entry)| entry.route.as_ref());
         [TlsRequest::None, TlsRequest::Required, TlsRequest::Waived, TlsRequest::Encrypted]
-            .map(|tls| next_hop_under(route, domain, tls, LimitShare::of(&queue)).destination)
+            .map(|tls| next_hop_under(route, domain, tls).destination)
     }
 }
 

@@ -57,6 +57,8 @@ pub enum Topic {
     Tunnel,
     /// A question about the learned model, from any cluster.
     Model,
+    /// A question about a cell's quarantine, from the primary.
+    Quarantine,
 }
 
 /// A call or an answer.

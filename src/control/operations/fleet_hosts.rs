@@ -87,7 +87,7 @@ impl Operations {
     fn other_clusters(&self) -> Vec<(ClusterNumber, FleetMember, HostsNote)> {
         let members: Vec<(ClusterNumber, FleetMember)> = match lock(&self.queue).fleet() {
             Some(fleet) => {
-                fleet.keepers().into_iter().map(|it| (it, fleet.roster.members[&it].clone())).collect()
+                fleet.others().into_iter().map(|it| (it, fleet.roster.members[&it].clone())).collect()
             }
             None => return Vec::new(),
         };
@@ -123,7 +123,7 @@ impl Operations {
     /// Exchanges names and addresses with the other clusters, for as long as the node runs.
     pub(crate) async fn watch_other_clusters(self: Arc<Self>, job: BackgroundJob) {
         let weak = Arc::downgrade(&self);
-        let note = move || {
+        let note = move |_| {
             weak.upgrade().and_then(|it| serde_json::to_vec(&it.hosts_note()).ok()).unwrap_or_default()
         };
         self.fleet().add_note(NOTE, Box::new(note));

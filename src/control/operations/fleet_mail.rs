@@ -56,6 +56,8 @@ pub(super) enum MailCall {
     Usage { customer: String, credentials: Vec<String> },
     /// Asks for the count of some of a customer's outgoing mail.
     Outgoing(Selection),
+    /// Asks for the count of all its messages and copies, once it can get no more.
+    Remaining,
 }
 
 /// Another cluster.
@@ -85,9 +87,9 @@ impl Operations {
         let partner = |number| Partner {
             number,
             name: fleet.roster.name_of(number).into(),
-            may_have_mail: fleet.others_delivering().any(|it| it == number),
+            may_have_mail: fleet.roster.members[&number].delivers(),
         };
-        roles::partners(fleet).into_iter().map(partner).collect()
+        roles::living(fleet).into_iter().map(partner).collect()
     }
 
     /// Asks all other clusters at once. Returns the answers, and the clusters that may have mail and gave none.

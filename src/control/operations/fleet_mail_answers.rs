@@ -68,6 +68,7 @@ impl Operations {
             MailCall::Outgoing(selection) => {
                 counts.push(self.select_outgoing(&selection, u64::MAX).await.len() as u64)
             }
+            MailCall::Remaining => counts.push(self.remaining_here()?),
             MailCall::UnderRoutes(names) => counts = self.count_under_routes(&names).await,
             MailCall::OfDomain(domain) => counts.push(self.count_waiting_here(&domain).await),
             MailCall::OfEarlierRoute(domain) => counts.push(self.has_earlier_mail_here(&domain).await.into()),

@@ -73,6 +73,8 @@ pub mod outgoing;
 pub mod pki;
 pub mod primary;
 pub(crate) mod quarantine;
+pub(crate) mod quarantine_cells;
+pub(crate) mod quarantine_walk;
 pub mod queue;
 pub mod queue_change;
 pub mod records;

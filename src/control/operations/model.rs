@@ -173,7 +173,7 @@ impl Operations {
         let (choice, others) = {
             let queue = lock(&self.queue);
             let others = queue.fleet().into_iter().flat_map(|fleet| {
-                fleet.keepers().into_iter().map(|it| (it, fleet.roster.members[&it].name.clone()))
+                fleet.others().into_iter().map(|it| (it, fleet.roster.members[&it].name.clone()))
             });
             (Choice::of(&queue), Vec::from_iter(others))
         };
@@ -233,7 +233,7 @@ impl Operations {
                     && (it.changed_by < made_by || it.changed_at.0 + ABANDONED_MS < queue.now().0)
             });
             let unwanted: Vec<(ModelId, LogIndex)> = unwanted.map(|(id, it)| (*id, it.changed_by)).collect();
-            let (is_here, others) = (choice.bodies(&queue).is_some(), queue.fleet().map(|it| it.keepers()));
+            let (is_here, others) = (choice.bodies(&queue).is_some(), queue.fleet().map(|it| it.others()));
             (choice, is_here, unwanted, others.unwrap_or_default())
         };
         for (id, seen) in unwanted {

@@ -1,18 +1,20 @@
-//! Reads the quarantine of a cluster and of its fleet: items, their content, and its size.
+//! Reads quarantined items and their content, in this cell and in others.
 
-use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
+use futures_util::future::try_join_all;
 use holdfast_core::queue::quarantine::protection::BannedExtensions;
 use holdfast_core::queue::quarantine::{Cause, Class};
-use holdfast_core::queue::quarantine::{Entry, Holder, ItemId, Judged, Judgement, Position};
+use holdfast_core::queue::quarantine::{Holder, ItemId, Judged, Judgement, Position};
 use holdfast_core::queue::{DomainSettings, Message, MessageId, Queue};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::clock;
 use holdfast_relay::filter::excerpt::Excerpt;
 use holdfast_relay::filter::policy::filtered;
 use holdfast_relay::filter::reading::{Heading, Reading};
-use holdfast_relay::filter::source::Source;
+use holdfast_relay::filter::source::Source as Content;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::filter::decision::Decision;
 use holdfast_relay::tenancy::filter::place;
@@ -20,9 +22,7 @@ use holdfast_relay::tenancy::{Timestamp, View, addresses, ownership};
 
 use super::context::Operations;
 use super::error::OperationError;
-
-/// Entries of the index that are looked at under one lock of the queue.
-pub(crate) const ENTRIES_PER_LOCK: usize = 2000;
+use super::quarantine_cells::Source;
 
 /// A quarantined recipient about which nobody has decided, and whose time is not over.
 #[derive(Clone)]
@@ -30,6 +30,22 @@ pub(crate) struct Item {
     pub(crate) id: ItemId,
     pub(crate) row: Arc<Message>,
     pub(crate) expires_at: Timestamp,
+    /// The cluster that has its content, if it is in another cell.
+    pub(crate) source: Option<Source>,
+}
+
+/// Items of other cells, fetched before a step that holds the queue's lock.
+#[derive(Default)]
+pub(crate) struct Fetched(BTreeMap<ItemId, Item>);
+
+impl Fetched {
+    /// Finds an item among them, or in this cell.
+    pub(crate) fn find(&self, queue: &Queue, id: ItemId) -> Option<Item> {
+        match self.0.get(&id) {
+            Some(item) => item.is_open(queue).then(|| item.clone()),
+            None => Item::find_here(queue, id),
+        }
+    }
 }
 
 impl Item {
@@ -53,19 +69,36 @@ impl Item {
         judgement.cause_of(self.judged().class).or(judgement.causes().next()).map(Cause::words)
     }
 
-    /// Finds an item.
-    pub(crate) fn find(queue: &Queue, id: ItemId) -> Option<Item> {
-        Item::of(queue, id, queue.row(id.message)?)
+    pub(super) fn find_here(queue: &Queue, id: ItemId) -> Option<Item> {
+        Item::here(queue, id, queue.row(id.message)?)
     }
 
-    fn of(queue: &Queue, id: ItemId, row: Arc<Message>) -> Option<Item> {
+    pub(super) fn here(queue: &Queue, id: ItemId, row: Arc<Message>) -> Option<Item> {
+        let age_ms = queue.now().0.saturating_sub(row.born().0);
+        Item::of(queue, id, (row, age_ms), None)
+    }
+
+    fn of(
+        queue: &Queue,
+        id: ItemId,
+        (row, age_ms): (Arc<Message>, u64),
+        source: Option<Source>,
+    ) -> Option<Item> {
         let holder = row.envelope.judged(id.recipient).and(row.envelope.holder(id.recipient))?;
         let kept_ms = place::quarantine_days(queue, holder).ms();
         let is_there = row.envelope.is_quarantined(id.recipient)
-            && queue.now().0 < row.born().0 + kept_ms
+            && age_ms < kept_ms
             && !Decision::exists(queue, &holder.customer, id);
         let expires_at = Timestamp(row.envelope.arrival_unix_s).plus(kept_ms / 1000);
-        is_there.then_some(Item { id, row, expires_at })
+        is_there.then_some(Item { id, row, expires_at, source })
+    }
+
+    /// True if it is still quarantined as far as `queue` knows, and nobody has decided about it.
+    pub(crate) fn is_open(&self, queue: &Queue) -> bool {
+        match self.source {
+            Some(_) => !Decision::exists(queue, &self.holder().customer, self.id),
+            None => Item::find_here(queue, self.id).is_some(),
+        }
     }
 
     pub(crate) fn judgement(&self) -> &Judgement {
@@ -87,29 +120,16 @@ impl Item {
     pub(crate) fn received_at(&self) -> Timestamp {
         Timestamp(self.row.envelope.arrival_unix_s)
     }
-
-    pub(crate) fn position(&self) -> Position {
-        Position { born_ms: self.row.born().0, item: self.id }
-    }
 }
 
-/// A walk over some holders' items, newest first.
-pub(crate) struct Walk {
-    pub(crate) holders: Vec<Holder>,
-    /// The names of the only addresses; empty for all.
-    pub(crate) names: Vec<String>,
-    /// The place below which it goes on; `None` once it is over.
-    pub(crate) before: Option<Position>,
-}
-
-impl Walk {
-    pub(crate) fn new(holders: Vec<Holder>, names: Vec<String>) -> Walk {
-        Walk { holders, names, before: Some(Position::NEWEST) }
-    }
-}
-
-fn interrupted(why: std::io::Error) -> OperationError {
+pub(super) fn interrupted(why: std::io::Error) -> OperationError {
     OperationError::Unreadable(format!("the quarantine cannot be read: {why}"))
+}
+
+fn can_hold(holder: &Holder, domain: Option<&str>) -> bool {
+    domain.is_none_or(|it| {
+        holder.domain == it || holder.domain.starts_with('.') && it.ends_with(&holder.domain)
+    })
 }
 
 fn unreadable() -> OperationError {
@@ -117,103 +137,124 @@ fn unreadable() -> OperationError {
 }
 
 impl Operations {
-    /// Takes a step of `walk`, and returns up to `max` items whose entries `keep` accepts.
-    pub(crate) async fn next_items(
+    /// Fetches those of a customer's items `ids` that lie in other cells, and are not decided yet.
+    ///
+    /// # Errors
+    /// If one of those cells is silent.
+    pub(crate) async fn fetch_items(
         &self,
-        walk: &mut Walk,
-        max: usize,
-        keep: &(dyn Fn(&Entry) -> bool + Sync),
-    ) -> Result<Vec<Item>, OperationError> {
-        let (entries, page) = {
-            let (queue, before) = (lock(&self.queue), walk.before.unwrap_or(Position::OLDEST));
-            let names =
-                walk.names.iter().map(|name| Some(&**name)).chain(walk.names.is_empty().then_some(None));
-            let mut seen =
-                Vec::from_iter(names.flat_map(|name| {
-                    queue.newest_quarantined(&walk.holders, name, before, ENTRIES_PER_LOCK)
-                }));
-            seen.sort_by_key(|entry| Reverse(entry.position));
-            seen.dedup_by_key(|entry| entry.position);
-            seen.truncate(ENTRIES_PER_LOCK);
-            let kept = Vec::from_iter(seen.iter().copied().filter(keep).take(max));
-            walk.before = kept.get(max - 1).or(seen.get(ENTRIES_PER_LOCK - 1)).map(|last| last.position);
-            let page = queue.rows_of(&kept);
-            (kept, page)
-        };
-        let rows = holdfast_cluster::blocking(|| page.read()).await.map_err(interrupted)?;
-        let queue = lock(&self.queue);
-        let items = entries.iter().filter_map(|Entry { position: Position { item, .. }, .. }| {
-            match rows.binary_search_by_key(&item.message, |row| row.id) {
-                Ok(at) => Item::of(&queue, *item, rows[at].clone()),
-                // The row has moved to another table meanwhile.
-                Err(_) => Item::find(&queue, *item),
-            }
-        });
-        Ok(items
-            .filter(|item| walk.names.is_empty() || walk.names.contains(&item.judged().mailbox))
-            .collect())
+        customer: &str,
+        ids: impl IntoIterator<Item = ItemId>,
+    ) -> Result<Fetched, OperationError> {
+        if !lock(&self.queue).has_other_cells() {
+            return Ok(Fetched::default());
+        }
+        let open =
+            Vec::from_iter(ids.into_iter().filter(|id| !Decision::exists(&lock(&self.queue), customer, *id)));
+        let reads = Vec::from_iter(
+            self.by_source(&open)?.into_iter().map(|(source, ids)| self.items_at(source, ids)),
+        );
+        Ok(Fetched(try_join_all(reads).await?.into_iter().flatten().map(|item| (item.id, item)).collect()))
     }
 
-    /// Reads author and subject of each item. They are empty for a body that this node is still fetching.
+    pub(super) async fn items_at(
+        &self,
+        source: Source,
+        ids: Vec<ItemId>,
+    ) -> Result<Vec<Item>, OperationError> {
+        let rows = self.rows_at(source, ids.iter().map(|id| id.message).collect()).await?;
+        let item =
+            |id: ItemId| Item::of(&lock(&self.queue), id, rows.get(&id.message)?.clone(), Some(source));
+        Ok(ids.into_iter().filter_map(item).collect())
+    }
+
+    /// Reads author and subject of each item. They are empty for a body that a node is still fetching.
     pub(crate) async fn with_headings(
         &self,
         items: Vec<Item>,
     ) -> Result<Vec<(Item, Heading)>, OperationError> {
+        let mut elsewhere = BTreeMap::<Source, Vec<MessageId>>::new();
+        for (source, item) in items.iter().filter_map(|item| Some((item.source?, item))) {
+            elsewhere.entry(source).or_default().push(item.id.message);
+        }
+        let reads = Vec::from_iter(elsewhere.into_iter().map(|(source, ids)| self.headings_at(source, ids)));
+        let fetched = BTreeMap::from_iter(try_join_all(reads).await?.into_iter().flatten());
         let cluster = self.cluster.clone();
         let read = move |item: Item| {
-            let start = item.row.bodies.first().and_then(|index| cluster.body(*index).ok());
-            (item, Heading::of(&start.unwrap_or_default()))
+            let start =
+                || item.row.bodies.first().and_then(|index| cluster.body(*index).ok()).unwrap_or_default();
+            let heading = match item.source {
+                Some(_) => fetched.get(&item.id.message).cloned().unwrap_or_default(),
+                None => Heading::of(&start()),
+            };
+            (item, heading)
         };
         holdfast_cluster::blocking(|| items.into_iter().map(read).collect()).await.map_err(interrupted)
     }
 
+    /// Reads one of an item's pieces.
+    async fn body_of(&self, item: &Item, number: usize) -> Result<Bytes, OperationError> {
+        let (cluster, index) = (self.cluster.clone(), item.row.bodies[number]);
+        let body = match item.source {
+            Some(source) => self.body_at(source, item.id.message, number).await?,
+            None => {
+                holdfast_cluster::blocking(move || cluster.body(index).ok()).await.map_err(interrupted)?
+            }
+        };
+        body.ok_or_else(unreadable)
+    }
+
     /// Reads an item's stored bytes, up to the first piece that goes beyond `bytes_max`.
     pub(crate) async fn content_of(&self, item: &Item, bytes_max: usize) -> Result<Vec<u8>, OperationError> {
-        let (cluster, row) = (self.cluster.clone(), item.row.clone());
-        let read = move || {
-            let (mut bytes, mut bodies) = (Vec::new(), row.bodies.iter());
-            while let Some(index) = bodies.next().filter(|_| bytes.len() <= bytes_max) {
-                bytes.extend_from_slice(&cluster.body(*index).ok()?);
-            }
-            Some(bytes)
-        };
-
-        holdfast_cluster::blocking(read).await.map_err(interrupted)?.ok_or_else(unreadable)
+        let (mut bytes, mut numbers) = (Vec::new(), 0..item.row.bodies.len());
+        while let Some(number) = numbers.next().filter(|_| bytes.len() <= bytes_max) {
+            bytes.extend_from_slice(&self.body_of(item, number).await?);
+        }
+        Ok(bytes)
     }
 
     /// Reads an item as text, one piece at a time.
     pub(crate) async fn reading_of(&self, item: &Item) -> Result<Reading, OperationError> {
-        let (cluster, row, mut excerpt) = (self.cluster.clone(), item.row.clone(), Excerpt::default());
-        let read = move || {
-            for index in &row.bodies {
-                excerpt.update(&cluster.body(*index).ok()?);
-            }
-            Some(Reading::of_excerpt(excerpt))
-        };
+        let mut excerpt = Excerpt::default();
+        for number in 0..item.row.bodies.len() {
+            let body = self.body_of(item, number).await?;
+            let update = move || {
+                excerpt.update(&body);
+                excerpt
+            };
+            excerpt = holdfast_cluster::blocking(update).await.map_err(interrupted)?;
+        }
         let mut reading =
-            holdfast_cluster::blocking(read).await.map_err(interrupted)?.ok_or_else(unreadable)?;
+            holdfast_cluster::blocking(|| Reading::of_excerpt(excerpt)).await.map_err(interrupted)?;
+        if !item.has_banned_file() {
+            return Ok(reading);
+        }
+        let content = match item.source {
+            Some(_) => Content::Whole(self.content_of(item, usize::MAX).await?.into()),
+            None => Content::Pieces(self.cluster.clone(), item.row.bodies.clone(), item.row.size),
+        };
         let own =
             filtered(&lock(&self.queue), item.to().domain()).and_then(|it| it.1.banned_extensions.clone());
         // The domain's list may have changed since.
         for banned in own.into_iter().chain([BannedExtensions::recommended()]) {
-            if item.has_banned_file() && reading.banned_files.is_empty() {
-                let source = Source::Pieces(self.cluster.clone(), item.row.bodies.clone(), item.row.size);
-                let found = self.readiness.intake.scanners().banned_files(&source, banned).await;
+            if reading.banned_files.is_empty() {
+                let found = self.readiness.intake.scanners().banned_files(&content, banned).await;
                 reading.banned_files = found.unwrap_or_default();
             }
         }
         Ok(reading)
     }
 
-    /// Lists all holders, or those that can have mail for `domain`.
+    /// Lists all holders that this node knows of, or those that can have mail for `domain`.
     pub(crate) fn holders(&self, domain: Option<&str>) -> Vec<Holder> {
-        let next = |after: &Holder| lock(&self.queue).next_holder(after);
-        let has = |holder: &Holder, domain: &str| {
-            holder.domain == domain || holder.domain.starts_with('.') && domain.ends_with(&holder.domain)
-        };
-        std::iter::successors(next(&Holder::default()), next)
-            .filter(|it| domain.is_none_or(|domain| has(it, domain)))
-            .collect()
+        let next = |after: &Holder| lock(&self.queue).next_holder_in_fleet(after);
+        std::iter::successors(next(&Holder::default()), next).filter(|it| can_hold(it, domain)).collect()
+    }
+
+    /// As [`Operations::holders`], but asks the other cells now.
+    pub(crate) async fn current_holders(&self, domain: Option<&str>) -> Result<Vec<Holder>, OperationError> {
+        let elsewhere = self.holders_elsewhere().await?.into_iter().filter(|it| can_hold(it, domain));
+        Ok(BTreeSet::from_iter(elsewhere.chain(self.holders(domain))).into_iter().collect())
     }
 
     /// Returns the newest messages that are quarantined for `address`, whose records may have expired.
@@ -226,7 +267,7 @@ impl Operations {
             Position::NEWEST,
             max,
         );
-        let items = entries.iter().filter_map(|entry| Item::find(&queue, entry.position.item));
+        let items = entries.iter().filter_map(|entry| Item::find_here(&queue, entry.position.item));
         items
             .filter(|item| item.to().to_string().eq_ignore_ascii_case(address))
             .map(|item| item.id.message)

@@ -270,7 +270,8 @@ impl Operations {
         let was = entry.map(|entry| DomainRoute { domain: domain.into(), route: entry.route });
         let mut set = RouteSet::new(domain, was, &route, update, &|route| self.has_login(route));
         set.notes.extend(self.notes_on_node_file(domain, &route));
-        let clusters = lock(&self.queue).fleet().map_or(1, |fleet| fleet.others_delivering().count() + 1);
+        let clusters = Some(lock(&self.queue)).filter(|queue| !queue.may_borrow());
+        let clusters = clusters.and_then(|it| Some(it.fleet()?.others_delivering().count() + 1)).unwrap_or(1);
         let is_below = route.limits.connections.is_some_and(|max| (max.get() as usize) < clusters);
         set.notes.extend(is_below.then_some(RouteNote::LimitBelowClusters(clusters)));
         *proposed = Some(set.clone());

@@ -72,7 +72,7 @@ impl Exit {
 }
 
 impl Operations {
-    /// Returns the other datacenters that answer, and the names of the rest.
+    /// Returns the other clusters that answer, those of this cell first, and the names of the rest.
     pub(crate) fn exits(&self) -> (Vec<Exit>, Vec<String>) {
         let (table, level) = {
             let queue = lock(&self.queue);
@@ -81,7 +81,10 @@ impl Operations {
         let (mut exits, mut silent) = (Vec::new(), Vec::new());
         let Some((table, own)) = table.zip(self.tunnels.operations.get()) else { return (exits, silent) };
         let heard = self.fleet().heard();
-        for cluster in table.keepers() {
+        // Customers' firewalls may admit the first cell, and not yet a newer one.
+        let mut others = table.others();
+        others.sort_by_key(|it| !table.is_in_cell(*it));
+        for cluster in others {
             let (name, own) = (table.roster.name_of(cluster).to_owned(), own.clone());
             let serves = level >= feature_level::MERGES && self.fleet().why_silent(cluster).is_none();
             let facts = heard

@@ -41,6 +41,8 @@ pub enum CommandResult {
     NotPrimary,
     /// The message would pass a limit of its customer's sending.
     OverLimit,
+    /// For each step of a loan, the recipients that it has moved.
+    Lent(Vec<u32>),
 }
 
 impl CommandResult {

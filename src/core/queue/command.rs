@@ -9,6 +9,7 @@ use super::config_change::ConfigChange;
 use super::feature_level;
 use super::fleet::FleetCommand;
 use super::message::{ClusterTime, Envelope, Extensions, MessageId};
+use super::outgoing::{Account, LoanStep};
 use super::quarantine::act::{ItemId, QuarantineAct};
 use super::record_change::RecordsCommand;
 use super::restore_step::RestoreStep;
@@ -175,6 +176,13 @@ pub enum Command {
         /// The step.
         step: ModelStep,
     },
+    /// Moves a part of a customer's limits between clusters. Needs [`feature_level::LENDING`].
+    Loan {
+        /// The parties whose limits these are.
+        account: Account,
+        /// The steps, each for one limit.
+        steps: Vec<LoanStep>,
+    },
 }
 
 impl Command {
@@ -200,7 +208,8 @@ impl Command {
             Command::Audit { .. } | Command::Revoke { .. } => feature_level::AUDIT,
             Command::Hold { .. } => feature_level::HOLDS,
             Command::Restore { .. } => feature_level::RESTORE,
-            Command::Fleet { .. } => feature_level::FLEET,
+            Command::Fleet { change } => change.required_level(),
+            Command::Loan { .. } => feature_level::LENDING,
             Command::Settings { step } => step.required_level(),
             Command::Refusals { .. } => feature_level::SENDING,
             Command::Quarantine { .. } => feature_level::FILTER,

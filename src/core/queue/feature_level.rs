@@ -33,13 +33,14 @@
 //! | 23 | partitions of the records; blocks of the activity, compressed counts; more addresses |
 //! | 24 | packed lists of senders; counts that a node saves |
 //! | 25 | more room for the history |
+//! | 26 | cells in the roster; loans of sending limits between clusters |
 //!
 //! A new field of a domain's settings or of an envelope needs a tag, and no level.
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 25;
+pub const NEWEST: u8 = 26;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -105,6 +106,10 @@ pub const PACKED_SENDERS: u8 = 24;
 pub const SAVED_COUNTS: u8 = PACKED_SENDERS;
 /// The level from which the history has 768 MiB.
 pub const LARGER_HISTORY: u8 = 25;
+/// The level that a second cell needs.
+pub const CELLS: u8 = 26;
+/// The level from which the clusters of a fleet lend each other their shares of a limit.
+pub const LENDING: u8 = CELLS;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

@@ -63,6 +63,11 @@ impl MessageId {
         ClusterTime((self.0 >> Self::BELOW_TICK) as u64)
     }
 
+    /// The number of the cluster that made it, if that was in a fleet.
+    pub fn cluster(self) -> u8 {
+        (self.0 >> 8) as u8
+    }
+
     /// True if the id has no more than its 80 bits.
     pub fn is_well_formed(self) -> bool {
         self.0 >> 80 == 0
@@ -550,7 +555,7 @@ impl Message {
 
     /// Encodes the message as a checkpoint row. From [`feature_level::EXTENSIONS`] on, the
     /// envelope's extensions follow it.
-    pub(crate) fn row(&self) -> Vec<u8> {
+    pub fn row(&self) -> Vec<u8> {
         match self.envelope.required_level() {
             level if level < feature_level::EXTENSIONS => encode_row(level, self),
             level => encode_row(level, &(self, &self.envelope.extensions)),

@@ -74,8 +74,37 @@ impl Account {
 pub struct Outgoing {
     /// The parties that it counts against.
     pub account: Account,
-    /// This cluster's limits at acceptance. They travel here because the state machine reads no record.
+    /// This cluster's shares of the limits at acceptance. They travel here because the state machine reads no record.
     pub quota: Quota,
     /// The DNS name of the key with which we signed it.
     pub key_name: Option<String>,
+}
+
+/// A part of one limit that moves from one cluster to another, until the borrower's period ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Loan {
+    /// A random number, so that a repeated proposal counts once.
+    pub id: u64,
+    /// The limit.
+    pub limit: Limit,
+    /// The number of recipients.
+    pub recipients: u32,
+    /// Its duration.
+    pub lasts_ms: u64,
+}
+
+/// A step in lending.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum LoanStep {
+    /// Gives up as much of the loan as has room in this cluster's `share`.
+    Lend {
+        /// The loan that is asked for.
+        loan: Loan,
+        /// This cluster's share of the limit.
+        share: u32,
+    },
+    /// Takes what another cluster has given up.
+    Borrow(Loan),
+    /// Notes that all clusters together have counted these recipients, which reach the limit.
+    Reached(Loan),
 }

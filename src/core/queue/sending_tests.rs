@@ -8,9 +8,10 @@ use proptest::prelude::*;
 use super::answer::CommandResult::{self, Accepted, LevelTooLow, OverLimit, Withdrawn};
 use super::command::Command;
 use super::fixture::{Checkpointed, World, envelope, id, read, restore};
+use super::fleet::{ClusterState, FleetCommand, Roster};
 use super::golden::assert_golden;
 use super::message::{ClusterTime, MessageId};
-use super::outgoing::{Account, Limit, Outgoing, Quota};
+use super::outgoing::{Account, Limit, Loan, LoanStep, Outgoing, Quota};
 use super::settlement::DeliveryStatus;
 use super::state::Queue;
 use super::tables::sending::{REFUSALS_MAX, Refusal};
@@ -44,6 +45,67 @@ fn send(world: &mut World, n: u16, account: &Account, recipients: usize) -> Comm
 
 fn pass(world: &mut World, ms: u64) {
     world.apply(Command::Tick { now: ClusterTime(world.queue.now().0 + ms) }, 0);
+}
+
+/// Returns a cluster of a fleet of two, whose shares are [`QUOTA`].
+fn world_in_fleet() -> World {
+    let (mut world, mut roster) = (world(), Roster::example(&["la", "lv"]));
+    world.apply(Command::Allow { level: feature_level::LENDING, tags: known_tags::all() }, 0);
+    roster.members.get_mut(&0).unwrap().standing.state = ClusterState::Invited;
+    world.apply(
+        Command::Fleet { change: FleetCommand::Join { own: 0, roster, not_before: ClusterTime(0) } },
+        0,
+    );
+    world
+}
+
+fn loan(id: u64, recipients: u32) -> Loan {
+    Loan { id, limit: Limit::SenderPerHour, recipients, lasts_ms: 60_000 }
+}
+
+fn lend(id: u64, recipients: u32) -> LoanStep {
+    LoanStep::Lend { loan: loan(id, recipients), share: QUOTA[0] }
+}
+
+fn take(world: &mut World, account: &Account, steps: &[LoanStep]) -> CommandResult {
+    world.apply(Command::Loan { account: account.clone(), steps: steps.into() }, 0)
+}
+
+#[test]
+fn a_loan_moves_only_what_has_room_counts_once_and_ends_with_its_time() {
+    let (world, ann) = (&mut world_in_fleet(), &account(1, 1));
+    let left =
+        |world: &World| world.queue.sending().left(world.queue.now(), ann, Limit::SenderPerHour, QUOTA[0]);
+    send(world, 1, ann, 3);
+    assert_eq!(
+        take(world, ann, &[lend(1, 4), lend(1, 4), lend(2, 9), lend(3, 1)]),
+        CommandResult::Lent(vec![4, 4, 3, 0])
+    );
+    assert_eq!(send(world, 2, ann, 1), OverLimit);
+    take(world, ann, &[LoanStep::Borrow(loan(4, 5)), LoanStep::Borrow(loan(4, 5))]);
+    assert_eq!(left(world), 5);
+    pass(world, 60_000);
+    assert_eq!(left(world), 7);
+}
+
+#[test]
+fn the_end_of_a_share_suspends_nobody_but_the_end_of_the_limit_does() {
+    let (world, ann) = (&mut world_in_fleet(), &account(1, 1));
+    assert!(matches!(send(world, 1, ann, 10), CommandResult::Shared(_)));
+    assert!(send(world, 2, ann, 1) == OverLimit && !world.queue.sending().is_suspended(ann));
+    take(world, ann, &[LoanStep::Reached(loan(0, 20))]);
+    assert!(world.queue.sending().is_suspended(ann));
+}
+
+#[test]
+fn golden_loans() {
+    let (world, ann) = (&mut world_in_fleet(), &account(1, 1));
+    world.queue.delta();
+    let steps = vec![lend(1, 4), LoanStep::Borrow(loan(2, 300)), LoanStep::Reached(loan(0, 20))];
+    let command = Command::Loan { account: ann.clone(), steps };
+    let mut log = [command.encode(), world.apply(command, 0).encode()].concat();
+    log.extend(world.queue.delta().rows.iter().flat_map(|(key, row)| [&key.to_be_bytes()[..], row].concat()));
+    assert_golden("loans-26", &log);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use super::answer::CommandResult;
 use super::changes::Change;
 use super::checkpoint::{self, Decoded};
 use super::command::Command;
-use super::fleet::{Fingerprint, FleetChange, LeaderNotes};
+use super::fleet::{Fingerprint, FleetChange, FleetTable, LeaderNotes};
 use super::ledger::Ledger;
 use super::message::{ClusterTime, Envelope, Message, MessageId};
 use super::message_store::{COPY_ROWS_FROM, MessageStore};
@@ -176,9 +176,12 @@ impl Queue {
         {
             return Err(CommandResult::PiecesMissing);
         }
-        let (now, recipients) = (self.tables.now, envelope.recipients.len() as u32);
-        let fits =
-            envelope.outgoing().is_none_or(|it| self.row_tables.sending.count_accepted(now, it, recipients));
+        if self.fleet().is_some_and(FleetTable::refuses_mail) {
+            return Err(CommandResult::Withdrawn);
+        }
+        let Some(outgoing) = envelope.outgoing() else { return Ok(()) };
+        let (recipients, may_borrow) = (envelope.recipients.len() as u32, self.may_borrow());
+        let fits = self.row_tables.sending.count_accepted(self.tables.now, outgoing, recipients, may_borrow);
         fits.then_some(()).ok_or(CommandResult::OverLimit)
     }
 
@@ -517,6 +520,10 @@ impl StateMachine for Queue {
             Ok(Command::Quarantine { items, act }) => self.leave_quarantine(items, act, &mut erase)?,
             Ok(Command::Model { step }) => {
                 self.row_tables.models.step((at.index, self.tables.now), step, &mut erase)
+            }
+            Ok(Command::Loan { account, steps }) => {
+                let take = |step| self.row_tables.sending.take_loan_step(self.tables.now, &account, step);
+                CommandResult::Lent(steps.into_iter().map(take).collect())
             }
             Ok(Command::Configure { change }) => self.configure(at, change),
             Ok(Command::Fleet { change }) => self.apply_fleet(at, change, &mut erase)?,

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use crate::prelude::*;
 use holdfast_control::customers::quarantine::access::{Found, QuarantineItem};
 use holdfast_control::customers::quarantine::acts::{Acted, Choice};
-use holdfast_control::customers::quarantine::list::QuarantineQuery;
+use holdfast_control::customers::quarantine::list::{QuarantineItemPage, QuarantineQuery};
 
 #[derive(Deserialize, JsonSchema)]
 struct Recovery {
@@ -69,7 +69,7 @@ pub(super) fn routes(routes: &mut Routes) {
         .describe("Tells the result for each id.");
 }
 
-async fn list(cx: Context, query: QuarantineQuery, (): ()) -> ApiResult<Json<Page<QuarantineItem>>> {
+async fn list(cx: Context, query: QuarantineQuery, (): ()) -> ApiResult<Json<QuarantineItemPage>> {
     Ok(Json(cx.caller()?.quarantine(cx.param("customer"), &query).await?))
 }
 

@@ -136,7 +136,13 @@ fn datacenters(all: &[Datacenter]) -> Markup {
             }
         }
     };
-    html! { ul.tiles id="datacenters" { @for it in all { li { (tile(it)) } } } }
+    let cells = std::collections::BTreeSet::from_iter(all.iter().map(|it| it.cell));
+    html! { @for cell in &cells {
+        @if cells.len() > 1 { p { strong { "Cell " (cell) } } }
+        ul.tiles id=(if cell.is_first() { "datacenters".into() } else { format!("cell-{cell}") }) {
+            @for it in all.iter().filter(|it| it.cell == *cell) { li { (tile(it)) } }
+        }
+    } }
 }
 
 fn availability(month: &Availability) -> Markup {

@@ -29,7 +29,6 @@ use super::leadership::Leadership;
 use super::results::dsn_tracker::DsnTracker;
 use super::results::settle::Settler;
 use crate::clock;
-use crate::limit_share::LimitShare;
 use crate::mail_event::MailEvent;
 use crate::schedule::{DestinationId, Job, NoJob, Scheduler};
 use crate::sync::lock;
@@ -287,7 +286,7 @@ impl JobBoard {
                 continue;
             };
             for tls in [TlsRequest::None, TlsRequest::Required, TlsRequest::Waived, TlsRequest::Encrypted] {
-                let destination = next_hop_under(Some(route), domain, tls, LimitShare::of(queue)).destination;
+                let destination = next_hop_under(Some(route), domain, tls).destination;
                 lock(&leadership.scheduler).release(&destination, self.context.now_ms());
                 leadership.job_signal.notify(&destination);
             }

@@ -18,6 +18,7 @@ use super::leader_actions::expire::Expiry;
 use super::leadership::Leadership;
 use super::pulse::Pulse;
 use super::results::record::Results;
+use super::route_shares::RouteShares;
 use super::worker::Workers;
 use crate::clock;
 use crate::sync::lock;
@@ -66,13 +67,19 @@ impl<'a> LeaderLoop<'a> {
         let mut placement = cluster.placement_watch();
         let mut retry = retry_requests.subscribe();
         retry.mark_changed(); // Requests from just before this term count too.
+        let mut shares = RouteShares::new(self.context);
         while cluster.leading() == Some(leadership.term) {
             self.jobs.apply_changes(leadership, &mut self.unplaced);
             self.jobs.schedule_placed(leadership, &mut self.unplaced);
             let is_scanning = self.jobs.scan_queue(leadership, &mut self.unplaced).await;
             let now_ms = self.context.now_ms();
+            let next_division = shares.update(self.context, leadership).unwrap_or(Duration::MAX);
             self.workers.start_due(leadership, now_ms);
-            let pause = if is_scanning { Duration::ZERO } else { self.until_next_deadline(now_ms) };
+            let pause = if is_scanning {
+                Duration::ZERO
+            } else {
+                self.until_next_deadline(now_ms).min(next_division)
+            };
             tokio::select! {
                 changed = applied.changed() => if changed.is_err() { break },
                 () = placement.changed() => {}

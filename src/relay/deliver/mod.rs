@@ -20,6 +20,7 @@
 //! | `callout/` | asks a domain's server about a recipient, on any node |
 //! | `shape.rs` | what waits for whom, and why |
 //! | `leader_loop.rs` | one term's loop: follows the queue, starts workers, advances cluster time |
+//! | `route_shares.rs` | this cluster's part of the routes' limits |
 //! | `worker.rs` | one connection and the jobs sent over it |
 //! | `leader_actions/` | results without an attempt: expiry, delay DSNs, operator commands |
 //! | `connector.rs` | connects to the first usable host of a destination |
@@ -54,6 +55,7 @@ mod leadership;
 pub mod pulse;
 pub mod reach;
 pub(crate) mod results;
+mod route_shares;
 pub mod shape;
 pub mod tls;
 mod webhook;

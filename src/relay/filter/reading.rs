@@ -175,6 +175,11 @@ pub struct Heading {
 }
 
 impl Heading {
+    /// Returns the part of a message's first piece from which it is read: the header.
+    pub fn source_in(start: &[u8]) -> &[u8] {
+        &start[..start.len() - split(start).1.len()]
+    }
+
     /// Reads it from a message's first piece.
     pub fn of(start: &[u8]) -> Heading {
         let fields = only(&Header::parse(split(start).0), &["From", "Subject"]);

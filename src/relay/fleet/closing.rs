@@ -17,14 +17,15 @@ use super::timers::merge_roster;
 use crate::clock;
 use crate::sync::lock;
 
-const NO_FLEET: &str = "this cluster is in no fleet";
+pub(super) const NO_FLEET: &str = "this cluster is in no fleet";
 
 /// Commits what `heard` knows more. A keeper's closing waits until this cluster's leases have ended.
 pub(super) async fn merge(context: &FleetContext, tenure: &Tenure, heard: &Roster) -> Result<(), String> {
     let (own, known) = context.view(|fleet| (fleet.own, fleet.roster.clone())).ok_or(NO_FLEET)?;
     let mut merged = known.clone();
     merge_roster(&mut merged, heard);
-    for (home, member) in merged.members.iter_mut().filter(|(home, _)| **home != own) {
+    let cell = known.cell_of(own);
+    for (home, member) in merged.members.iter_mut().filter(|(home, it)| **home != own && it.cell == cell) {
         let (before, standing) = (known.standing(*home), member.standing);
         let is_closing = standing.epoch > before.epoch && standing.state == ClusterState::Lost;
         if is_closing && !lock(&tenure.grants).stop_below(*home, standing.epoch, clock::now()) {
@@ -52,7 +53,7 @@ pub(super) async fn merge(context: &FleetContext, tenure: &Tenure, heard: &Roste
     Ok(())
 }
 
-/// Marks the drained cluster `own` as lost if it learns of its removal while another is silent.
+/// Marks the drained cluster `own` as lost if it learns of its removal while another of its cell is silent.
 ///
 /// Its copies may then be the last. The roster keeps this verdict, because nobody answers a removed cluster.
 fn keep_copies_if_removed_unheard(
@@ -64,7 +65,7 @@ fn keep_copies_if_removed_unheard(
     let is_removed = |roster: &Roster| roster.members.get(&own).is_some_and(|it| it.is_removed);
     let is_news = is_removed(merged) && !is_removed(known);
     let is_drained = merged.standing(own).state == ClusterState::Drained;
-    if is_news && is_drained && !merged.present().all(|(cluster, _)| is_heard(cluster)) {
+    if is_news && is_drained && !merged.in_cell(merged.cell_of(own)).all(|(cluster, _)| is_heard(cluster)) {
         merged.set_state(own, ClusterState::Lost);
     }
 }
@@ -104,7 +105,8 @@ pub(super) async fn close_own(
 pub(super) fn fences_due(context: &FleetContext) -> Vec<FleetCommand> {
     let unfenced = |fleet: &FleetTable| {
         let closed = fleet.roster.members.iter().map(|(home, member)| (*home, member.standing.epoch));
-        let unfenced = closed.filter(|(home, below)| *below > 0 && !fleet.is_fenced(*home, below - 1));
+        let closed = closed.filter(|(home, below)| *below > 0 && fleet.is_in_cell(*home));
+        let unfenced = closed.filter(|(home, below)| !fleet.is_fenced(*home, below - 1));
         (Vec::from_iter(unfenced), fleet.keepers())
     };
     let (mut unfenced, keepers) = context.view(unfenced).unwrap_or_default();

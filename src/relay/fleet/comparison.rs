@@ -30,9 +30,10 @@ const REPEAT_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// Debts from which a comparison waits for them to be paid.
 const DEBTS_AHEAD_MAX: usize = 100_000;
 
-/// Each cluster's open epoch and heir, which decide who is owed a stranded row.
+/// The open epoch and heir of each cluster of the cell, which decide who is owed a stranded row.
 fn succession(fleet: &FleetTable) -> Vec<(u32, Option<ClusterNumber>)> {
-    let closed = fleet.roster.members.iter().filter(|(_, member)| member.standing.epoch > 0);
+    let closed =
+        fleet.roster.members.iter().filter(|(_, it)| it.standing.epoch > 0 && it.cell == fleet.cell());
     closed.map(|(home, member)| (member.standing.epoch, fleet.roster.heir_of(*home))).collect()
 }
 

@@ -31,8 +31,17 @@ const PERMIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// KiB of copies that may still be on their way to a slower keeper after their clients have moved on.
 const STRAGGLER_KIB_MAX: usize = 32 << 10;
 
+/// The reader of a report.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reader {
+    /// This cluster, or another of its cell.
+    OwnCell,
+    /// A cluster of another cell. There are many, so they get only what they need.
+    OtherCell,
+}
+
 /// Supplies a note for each report.
-pub type NoteSource = Box<dyn Fn() -> Vec<u8> + Send + Sync>;
+pub type NoteSource = Box<dyn Fn(Reader) -> Vec<u8> + Send + Sync>;
 
 /// What custody needs from the node file and the node.
 pub struct FleetSettings {
@@ -101,6 +110,11 @@ impl FleetContext {
 
     pub(super) fn keepers(&self) -> Vec<ClusterNumber> {
         self.view(FleetTable::keepers).unwrap_or_default()
+    }
+
+    /// Returns the other clusters of all cells.
+    pub(super) fn others(&self) -> Vec<ClusterNumber> {
+        self.view(FleetTable::others).unwrap_or_default()
     }
 
     pub(super) fn name_of(&self, cluster: ClusterNumber) -> String {

@@ -34,19 +34,19 @@ impl GreylistForwarder {
 
     /// Starts one call to each other cluster, and waits for none. Does nothing outside a fleet.
     pub(crate) fn forward(&mut self, triplets: Vec<GreylistKey>, networks: Vec<GreylistKey>) {
-        let keepers = self.context.keepers();
-        self.calls.retain(|cluster, _| keepers.contains(cluster));
+        let others = self.context.others();
+        self.calls.retain(|cluster, _| others.contains(cluster));
         let request = Request::Greylist { triplets, networks }.encode(&[]);
-        for keeper in keepers {
-            let calls = self.calls.entry(keeper).or_default();
+        for other in others {
+            let calls = self.calls.entry(other).or_default();
             while calls.try_join_next().is_some() {}
             if calls.len() >= BATCHES_MAX {
                 continue;
             }
             let (context, request) = (self.context.clone(), request.clone());
             calls.spawn(async move {
-                if let Err(why) = context.ask((keeper, 0), Service::Bulk, request, CALL_TIMEOUT).await {
-                    let cluster = context.name_of(keeper);
+                if let Err(why) = context.ask((other, 0), Service::Bulk, request, CALL_TIMEOUT).await {
+                    let cluster = context.name_of(other);
                     tracing::debug!(cluster, why, "fleet: a batch of the greylist was not taken");
                 }
             });

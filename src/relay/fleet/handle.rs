@@ -8,13 +8,15 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use holdfast_cluster::{Cluster, Fence};
 use holdfast_core::queue::Queue;
-use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetCommand, Roster};
+use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetCommand, FleetTable, Roster};
 use holdfast_core::queue::message::ClusterTime;
+use holdfast_core::queue::outgoing::{Account, LoanStep};
 
 use super::context::{FleetContext, FleetSettings, NoteSource};
 use super::first_copy::FirstCopy;
 use super::greylist::GreylistForwarder;
 use super::link::{Link, LinkError, Service};
+use super::loans::{self, Lender};
 use super::peers::{AWAY_AFTER, Heard};
 use super::takeover::{self, TakeOver};
 use super::wire::Report;
@@ -31,7 +33,7 @@ pub(crate) enum Closed {
     NotInFleet,
     /// The cluster is not open yet, or is drained.
     NotOpen,
-    /// No keeper takes copies, and the cluster does not stand alone.
+    /// No keeper takes copies, and the cluster does not stand alone, or leaves the mail to another cell.
     NoKeeper,
 }
 
@@ -182,6 +184,20 @@ impl Fleet {
         FirstCopy::new(self.0.clone())
     }
 
+    /// Lists the other clusters that have a share of each limit and answer, those of this cell first.
+    pub(crate) fn lenders(&self) -> Vec<Lender> {
+        Lender::all(&self.0)
+    }
+
+    /// Commits steps of loans in this cluster, and returns the recipients that each has moved.
+    pub(crate) fn commit_loans(
+        &self,
+        account: Account,
+        steps: Vec<LoanStep>,
+    ) -> BoxFuture<'_, Result<Vec<u32>, String>> {
+        Box::pin(loans::commit(&self.0, account, steps))
+    }
+
     /// Creates a sender of this node's greylist batches.
     pub(crate) fn greylist_forwarder(&self) -> GreylistForwarder {
         GreylistForwarder::new(self.0.clone())
@@ -195,6 +211,7 @@ impl Fleet {
         let is_away = |keeper| clock::now() >= self.0.peer(keeper, |peer| peer.usable_at) + AWAY_AFTER;
         match fleet.standing().state {
             _ if fleet.own_member().is_removed => Some(Closed::NotInFleet),
+            ClusterState::Open if !fleet.shares() && self.has_stand_in(fleet) => Some(Closed::NoKeeper),
             ClusterState::Open if !fleet.has_keepers() => (fleet.has_had_keepers()
                 && fleet.roster.policy.alone_after_ms.is_none())
             .then_some(Closed::NoKeeper),
@@ -203,5 +220,22 @@ impl Fleet {
             }
             _ => Some(Closed::NotOpen),
         }
+    }
+
+    /// True if another cell's cluster in this datacenter takes mail, and copies it to another.
+    fn has_stand_in(&self, fleet: &FleetTable) -> bool {
+        let (roster, peers, now) = (&fleet.roster, lock(&self.0.peers), clock::now());
+        let is_beside = |it: &ClusterNumber| {
+            roster.standing(*it).state == ClusterState::Open
+                && roster.datacenter_of(*it) == roster.datacenter_of(fleet.own)
+        };
+        let heard =
+            fleet.others_delivering().filter(is_beside).filter_map(|it| peers.get(&it)?.heard.as_ref());
+        heard.filter(|it| now < it.at + AWAY_AFTER).any(|Heard { report, .. }| {
+            report.has_lease
+                && !report.is_alone
+                && !report.keepers.is_empty()
+                && report.why_no_copies.is_none()
+        })
     }
 }

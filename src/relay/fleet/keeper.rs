@@ -11,13 +11,13 @@ use holdfast_core::queue::fleet::{ClusterNumber, FleetCommand, Listed, SharedRow
 use holdfast_core::queue::pieces::PieceRef;
 use holdfast_storage::codec;
 
-use super::closing::close_if_quiet;
+use super::closing::{NO_FLEET, close_if_quiet};
 use super::context::FleetContext;
-use super::greylist;
 use super::link::{Caller, Service};
-use super::reports::{own_report, why_no_room};
+use super::reports::{report_for, why_no_room};
 use super::tenure::Tenure;
 use super::wire::{Answer, FeedPosition, Request};
+use super::{greylist, loans};
 use crate::clock;
 use crate::mail_event::MailEvent;
 use crate::sync::lock;
@@ -50,8 +50,17 @@ pub(super) fn serve(context: &Arc<FleetContext>) {
 async fn answer(context: &FleetContext, caller: ClusterNumber, request: &Bytes) -> Result<Answer, String> {
     let (request, content) = Request::decode(request).ok_or("the request is of an unknown kind")?;
     let leading = || context.leading().ok_or("this node does not lead");
+    if request.is_of_custody() && context.view(|fleet| fleet.is_in_cell(caller)) == Some(false) {
+        return Err("custody never leaves a cell".into());
+    }
     Ok(match request {
-        Request::Report => Answer::Report(own_report(context).ok_or("this cluster is in no fleet")?.into()),
+        Request::Report => Answer::Report(report_for(context, Some(caller)).ok_or(NO_FLEET)?.into()),
+        Request::News(known) => {
+            Answer::News(known.news_in(report_for(context, Some(caller)).ok_or(NO_FLEET)?).into())
+        }
+        Request::Lend { account, limits, loans } => {
+            Answer::Lent(loans::lend(context, account, limits, loans).await?)
+        }
         Request::Lease { epoch } => {
             let tenure = leading()?;
             let committed = context.view(|fleet| fleet.roster.standing(caller).epoch).unwrap_or(u32::MAX);

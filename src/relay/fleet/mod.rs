@@ -6,7 +6,7 @@
 //! | --- | --- |
 //! | `link`, `wire` | calls between clusters, over mutual TLS; the requests of custody |
 //! | `handle`, `context`, `tasks` | [`Fleet`]; what its parts share; their start and stop |
-//! | `reports`, `peers` | what each node hears from the other clusters |
+//! | `reports`, `news`, `peers` | what each node hears from the other clusters |
 //! | `first_copy` | the copy for which a client's 250 waits |
 //! | `keeper`, `stored` | a keeper's answers; its feed of new copies |
 //! | `tenure`, `dispatch`, `debts` | the leader's state; the queue's changes; what each keeper lacks |
@@ -15,6 +15,7 @@
 //! | `lease`, `grants` | the right to deliver shared mail, at the home and at a keeper |
 //! | `closing`, `takeover`, `sweep` | closing an epoch; a whole takeover or drain; adopting and sharing |
 //! | `settings` | routes, lists and records, the same in all clusters |
+//! | `loans` | lending a share of a customer's limits on sending |
 //! | `greylist` | the greylist's batches, to and from the other clusters |
 //! | `timers`, `upkeep` | the fleet's two timers; standing alone, and takeovers without an operator |
 
@@ -33,6 +34,8 @@ mod handle;
 mod keeper;
 mod lease;
 pub mod link;
+mod loans;
+mod news;
 mod peers;
 mod reports;
 pub mod settings;
@@ -45,10 +48,11 @@ pub mod timers;
 mod upkeep;
 mod wire;
 
-pub use context::{FleetSettings, NoteSource};
+pub use context::{FleetSettings, NoteSource, Reader};
 pub(crate) use first_copy::FirstCopy;
 pub(crate) use handle::Closed;
 pub use handle::Fleet;
+pub(crate) use loans::Lender;
 pub use peers::Heard;
 pub use takeover::TakeOver;
-pub use wire::{KeeperProgress, Report};
+pub use wire::{KeeperProgress, Lent, Report};

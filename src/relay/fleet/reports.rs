@@ -7,15 +7,15 @@ use std::time::Duration;
 use holdfast_core::queue::fleet::ClusterNumber;
 use holdfast_storage::codec;
 
-use super::context::FleetContext;
+use super::context::{FleetContext, Reader};
 use super::link::{LinkError, Service};
 use super::peers::Peer;
-use super::wire::{Answer, Report, Request};
+use super::wire::{Answer, Known, Report, Request};
 use crate::clock;
 use crate::sync::lock;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The interval while a cluster has no leader or does not answer.
+/// The interval while a cluster of this cell has no leader or does not answer.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for one node to answer. Three tries fit into the time after which a cluster is away.
 const TIMEOUT: Duration = Duration::from_millis(1500);
@@ -24,9 +24,16 @@ const QUORUM_AGE_MAX: Duration = Duration::from_secs(4);
 
 /// Returns this node's report; `None` outside a fleet.
 pub(super) fn own_report(context: &FleetContext) -> Option<Report> {
+    report_for(context, None)
+}
+
+/// Returns that report for another cluster, or with `None` for this one.
+pub(super) fn report_for(context: &FleetContext, caller: Option<ClusterNumber>) -> Option<Report> {
     let (tenure, now) = (context.leading(), clock::now());
+    let is_in_cell = context.view(|fleet| caller.is_none_or(|it| fleet.is_in_cell(it)))?;
+    let reader = if is_in_cell { Reader::OwnCell } else { Reader::OtherCell };
     let sources = lock(&context.notes).clone();
-    let notes = sources.into_iter().map(|(name, source)| (name.to_owned(), source())).collect();
+    let notes = sources.into_iter().map(|(name, source)| (name.to_owned(), source(reader))).collect();
     let (why_no_copies, leader) = (why_no_copies(context), context.cluster.leader());
     let queue = lock(&context.queue);
     let (fleet, holdings) = (queue.fleet()?, queue.holdings());
@@ -90,8 +97,8 @@ pub(super) async fn listen_to(context: Arc<FleetContext>, cluster: ClusterNumber
             context.peer(cluster, |peer| peer.first_led_at = peer.first_led_at.or(Some(clock::now())));
         }
         let failure = context.peer(cluster, |peer| peer.failure.clone());
-        let is_keeper = context.keepers().contains(&cluster);
-        if !is_keeper {
+        let has_joined = context.others().contains(&cluster);
+        if !has_joined {
             // An invited cluster's time begins when it has joined.
             context.peer(cluster, |peer| {
                 *peer = Peer { usable_at: clock::now(), led_at: clock::now(), ..peer.clone() }
@@ -102,7 +109,9 @@ pub(super) async fn listen_to(context: Arc<FleetContext>, cluster: ClusterNumber
                 (cluster, None) => tracing::info!(cluster, "fleet: a cluster answers again"),
             }
         }
-        tokio::time::sleep(if is_led && is_keeper { INTERVAL } else { RETRY_INTERVAL }).await;
+        // Nothing of this cluster's mail waits for another cell.
+        let is_urgent = !(is_led && has_joined) && context.view(|it| it.is_in_cell(cluster)) != Some(false);
+        tokio::time::sleep(if is_urgent { RETRY_INTERVAL } else { INTERVAL }).await;
     }
 }
 
@@ -113,13 +122,25 @@ pub(super) async fn ask_leader(context: &FleetContext, cluster: ClusterNumber) -
     while let Some(node) = next {
         untried.retain(|other| *other != node);
         let asked_at = clock::now();
-        let answer =
-            context.link.call(cluster, node, Service::Report, Request::Report.encode(&[]), TIMEOUT).await;
+        let (roster, last) = (
+            context.view(|fleet| fleet.roster.has_cells().then(|| fleet.roster.clone())).flatten(),
+            context.peer(cluster, |peer| peer.heard.clone()),
+        );
+        let no_notes = BTreeMap::new();
+        let notes = last.as_ref().map_or(&no_notes, |it| &it.report.notes);
+        let request = roster.as_ref().map_or(Request::Report, |it| Request::News(Known::of(it, notes)));
+        let answer = context.link.call(cluster, node, Service::Report, request.encode(&[]), TIMEOUT).await;
         if matches!(answer, Err(LinkError::Removed)) {
             context.peer(cluster, |peer| peer.has_removed_us = true);
         }
         let answer = answer.map_err(|error| error.to_string());
-        match answer.and_then(|bytes| codec::decode("report", &bytes).map_err(|error| error.to_string())) {
+        let answer =
+            answer.and_then(|bytes| codec::decode("report", &bytes).map_err(|error| error.to_string()));
+        let answer = answer.map(|answer| match (answer, roster) {
+            (Answer::News(news), Some(roster)) => Answer::Report(news.completed(roster, notes).into()),
+            (answer, _) => answer,
+        });
+        match answer {
             Ok(Answer::Report(report)) => {
                 let (is_leader, leader) = (report.is_leader, report.leader);
                 context.peer(cluster, |peer| peer.note(*report, asked_at));

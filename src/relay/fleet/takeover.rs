@@ -73,7 +73,7 @@ pub(super) async fn take_over(
     let name = context.name_of(home);
     if !context.keepers().contains(&home) {
         return Err(format!(
-            "{name} is no other cluster of this fleet; run this with the --config of a living one"
+            "{name} is no keeper of this cluster; run this with the --config of a living one of its cell"
         ));
     }
     let before = reports(context);

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::fleet::{ClusterNumber, Listed, Roster, SharedRow, Update, Verdict};
+use holdfast_core::queue::outgoing::{Account, Loan, Quota};
 use holdfast_core::queue::pieces::PieceRef;
 use holdfast_core::queue::tables::greylist::GreylistKey;
 
@@ -99,6 +100,40 @@ pub(super) enum Request {
         triplets: Vec<GreylistKey>,
         networks: Vec<GreylistKey>,
     },
+    /// Asks for a report without the parts that the caller has. Only a fleet with cells uses it.
+    News(Known),
+    /// Asks for loans from the shares of these whole `limits`.
+    Lend {
+        account: Account,
+        limits: Quota,
+        loans: Vec<Loan>,
+    },
+}
+
+/// The digests of a caller's roster, and of the notes in the last report that it has.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub(super) struct Known {
+    pub(super) roster: u64,
+    pub(super) notes: BTreeMap<String, u64>,
+}
+
+/// A report without the parts that the caller has. Its roster has no members if it equals the caller's.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub(super) struct News {
+    pub(super) report: Report,
+    /// The names of the notes that are left out.
+    pub(super) unchanged: Vec<String>,
+}
+
+/// A lender's answer about one limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub struct Lent {
+    /// The recipients that it has given up.
+    pub recipients: u32,
+    /// Those that it has counted itself.
+    pub count: u32,
+    /// The time until that count ends.
+    pub period_left_ms: u64,
 }
 
 /// An answer.
@@ -125,9 +160,17 @@ pub(super) enum Answer {
         copies: Vec<Listed>,
         through: Option<MessageId>,
     },
+    News(Box<News>),
+    /// One for each loan that was asked for.
+    Lent(Vec<Lent>),
 }
 
 impl Request {
+    /// True if only a cluster of the same cell may ask it.
+    pub(super) fn is_of_custody(&self) -> bool {
+        !matches!(self, Request::Report | Request::News(_) | Request::Greylist { .. } | Request::Lend { .. })
+    }
+
     /// Encodes the request with its `content`.
     pub(super) fn encode(&self, content: &[u8]) -> bytes::Bytes {
         let head = holdfast_storage::codec::encode(self);

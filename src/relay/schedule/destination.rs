@@ -15,10 +15,12 @@
 //! a sender. After a failure within a transaction it must complete one; until then each accepted
 //! sender allows one more probe.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use holdfast_core::queue::retry::Backoff;
 
+use super::allowance::{Allowance, Demand};
 use super::job::{BACKSCATTER_SUFFIX, DestinationId, Parties, limits_of};
 use super::job_list::JobList;
 use super::rate::RateLimit;
@@ -79,7 +81,7 @@ pub enum NoJob {
     Empty,
     /// The route's rate allows the next job at this time.
     Until(u64),
-    /// The connection must close, because throttling has lowered the limit or others wait for its place.
+    /// The connection must close, because its limit has fallen or others wait for its place.
     Surplus,
 }
 
@@ -96,6 +98,8 @@ pub(super) struct Destination {
     limit: usize,
     /// The route's own bound on `limit`.
     route_connections_max: Option<usize>,
+    /// The connections that other clusters leave to this one.
+    allowed: usize,
     pub(super) rate: Option<RateLimit>,
     /// Set from a refusal until it is forgotten.
     pub(super) throttle: Option<Box<Throttle>>,
@@ -145,6 +149,7 @@ impl Destination {
                 .connections_initial
                 .clamp(1, route_connections_max.unwrap_or(policy.connections_max)),
             route_connections_max,
+            allowed: usize::MAX,
             rate: limits.messages_per_hour.map(RateLimit::per_hour),
             throttle: None,
             is_reachable: false,
@@ -162,6 +167,26 @@ impl Destination {
             due: None,
             class,
         }
+    }
+
+    /// True if its route limits connections or the rate.
+    pub(super) fn is_limited(&self) -> bool {
+        self.route_connections_max.is_some() || self.rate.is_some()
+    }
+
+    /// Sets this cluster's part of those limits. Without any of the rate, it needs no connection either.
+    pub(super) fn allow(&mut self, Allowance { connections, per_hour }: Allowance) {
+        self.allowed = self.route_connections_max.map_or(usize::MAX, |_| connections as usize);
+        match (&mut self.rate, NonZeroU32::new(per_hour)) {
+            (Some(rate), Some(per_hour)) => rate.set(per_hour),
+            (Some(_), None) => self.allowed = 0,
+            (None, _) => {}
+        }
+    }
+
+    /// Returns what it would use of those limits.
+    pub(super) fn demand(&self) -> Demand {
+        Demand { ready: self.ready.len().try_into().unwrap_or(u32::MAX), open: self.open as u32 }
     }
 
     pub(super) fn class(&self) -> DestinationClass {
@@ -186,19 +211,24 @@ impl Destination {
     /// True if the destination is up and can use another connection at any time.
     pub(super) fn wants_connection(&self) -> bool {
         // Idle connections, including those being opened, will each take a job.
-        !self.is_down() && self.rate.is_none() && self.open < self.limit && self.ready.len() > self.idle
+        !self.is_down()
+            && self.rate.is_none()
+            && self.open < self.limit.min(self.allowed)
+            && self.ready.len() > self.idle
     }
 
     /// True if more jobs are ready than idle and new connections could take now.
     pub(super) fn has_backlog(&self) -> bool {
         !self.is_down()
             && self.rate.is_none()
-            && self.ready.len() > self.idle + self.limit.saturating_sub(self.open)
+            && self.ready.len() > self.idle + self.limit.min(self.allowed).saturating_sub(self.open)
     }
 
     /// Returns the time of the next probe, or of the next connection that the route's rate allows.
     pub(super) fn wakes_at_ms(&self) -> Option<u64> {
-        if self.ready.is_empty() || self.route_connections_max.is_some_and(|max| self.open >= max) {
+        if self.ready.is_empty()
+            || self.open >= self.route_connections_max.unwrap_or(usize::MAX).min(self.allowed)
+        {
             return None;
         }
         let allowed_at_ms = self.rate.as_ref().map(RateLimit::next_at_ms);
@@ -216,7 +246,7 @@ impl Destination {
     /// Checks that an open connection may start a transaction.
     pub(super) fn may_send(&self, now_ms: u64) -> Result<(), NoJob> {
         // Probes are opened regardless of the limit.
-        if self.has_paused() && !self.is_down() && self.open > self.limit {
+        if self.has_paused() && !self.is_down() && self.open > self.limit || self.open > self.allowed {
             return Err(NoJob::Surplus);
         }
         match self.rate.as_ref().map(RateLimit::next_at_ms) {

@@ -18,6 +18,14 @@ impl RateLimit {
         RateLimit { interval_us: HOUR_US.div_ceil(messages.get().into()), next_us: 0 }
     }
 
+    /// Changes the rate, counted from the last transaction.
+    pub(super) fn set(&mut self, messages: NonZeroU32) {
+        let before_us = std::mem::replace(&mut self.interval_us, RateLimit::per_hour(messages).interval_us);
+        if self.next_us > 0 {
+            self.next_us = self.next_us.saturating_sub(before_us) + self.interval_us;
+        }
+    }
+
     pub(super) fn next_at_ms(&self) -> u64 {
         self.next_us.div_ceil(1000)
     }

@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use holdfast_core::queue::MessageId;
 
+use super::allowance::{Allowance, Demand};
 use super::deferred::{DeferredJobs, FirstRetries, ReadyAt};
 use super::destination::{CLASSES, ConcurrencyPolicy, Destination, DestinationClass, DownReason, NoJob};
 use super::job::{DestinationId, Job, Parties};
@@ -70,6 +71,10 @@ pub struct Scheduler {
     /// Number of known destinations at which the idle ones are dropped next.
     cleanup_at: usize,
     release: Release,
+    /// The destinations whose routes limit connections or the rate, and some that were dropped.
+    limited: BTreeSet<DestinationId>,
+    /// Set while other clusters share those limits. A destination without an entry waits for one.
+    allowances: Option<BTreeMap<DestinationId, Allowance>>,
 }
 
 /// A pass over the deferred jobs, page by page, that makes those of some destinations ready.
@@ -80,6 +85,10 @@ struct Release {
     cursor: Option<ReadyAt>,
     /// The destinations of the next pass.
     requested: BTreeSet<DestinationId>,
+}
+
+fn allowance_in(all: &Option<BTreeMap<DestinationId, Allowance>>, key: &DestinationId) -> Allowance {
+    all.as_ref().map_or_else(|| Allowance::whole(key), |all| all.get(key).copied().unwrap_or_default())
 }
 
 impl Scheduler {
@@ -102,6 +111,8 @@ impl Scheduler {
             awaiting_further: Default::default(),
             cleanup_at: CLEANUP_MIN,
             release: Release::default(),
+            limited: BTreeSet::new(),
+            allowances: None,
         }
     }
 
@@ -111,10 +122,37 @@ impl Scheduler {
         self.limits = limits;
     }
 
+    /// Lists the limited destinations that have work.
+    pub fn demands(&mut self) -> Vec<(DestinationId, Demand)> {
+        self.limited.retain(|key| self.destinations.contains_key(key));
+        let all = self.limited.iter().map(|key| (key, self.destinations[key].demand()));
+        all.filter(|(_, it)| *it != Demand::default()).map(|(key, it)| (key.clone(), it)).collect()
+    }
+
+    /// Sets this cluster's part of the routes' limits; with `None` the whole. Returns true if that has changed.
+    pub fn set_allowances(&mut self, allowances: Option<BTreeMap<DestinationId, Allowance>>) -> bool {
+        if self.allowances == allowances {
+            return false;
+        }
+        self.allowances = allowances;
+        for key in self.limited.clone() {
+            if let Some(destination) = self.destinations.get_mut(&key) {
+                destination.allow(allowance_in(&self.allowances, &key));
+                self.enqueue(&key);
+            }
+        }
+        true
+    }
+
     fn destination(&mut self, key: &DestinationId) -> &mut Destination {
         let policy = self.limits.per_destination;
         if !self.destinations.contains_key(key) {
-            self.destinations.insert(key.clone(), Destination::new(key, policy));
+            let mut destination = Destination::new(key, policy);
+            if destination.is_limited() {
+                self.limited.insert(key.clone());
+                destination.allow(allowance_in(&self.allowances, key));
+            }
+            self.destinations.insert(key.clone(), destination);
         }
         self.destinations.get_mut(key).expect("it was just added")
     }
@@ -537,6 +575,7 @@ impl Scheduler {
         self.destinations.retain(|key, destination| {
             !destination.is_idle(now_ms) || destination.is_down() && self.deferred.waits_for(key)
         });
+        self.limited.retain(|key| self.destinations.contains_key(key));
         about.retain(|key, _| self.destinations.contains_key(key) || self.deferred.waits_for(key));
         self.cleanup_at = CLEANUP_MIN.max(2 * about.len().max(self.destinations.len()));
     }

@@ -154,7 +154,7 @@ impl Flow {
     pub fn of_all_mail(view: &View<'_>) -> Flow {
         let mut flow = Flow { waiting: view.elsewhere().recipients(view.queue()), ..Flow::default() };
         flow.add_day(&view.queue().traffic(None));
-        flow.quarantined = view.queue().quarantine_usage(None).items;
+        flow.quarantined = view.queue().quarantined_in_fleet(None);
         for name in view.elsewhere().domains(view.queue()) {
             flow.rank(view, name, &view.waiting(name).unwrap_or_default());
         }
@@ -166,7 +166,7 @@ impl Flow {
         self.add_day(&view.queue().traffic(Some(name)));
         if let Ok(Some(Owner { customer })) = view.peek(&Owner::key(name)) {
             let holder = Holder { customer: customer.to_string(), domain: name.into() };
-            self.quarantined += view.queue().quarantine_usage(Some(&holder)).items;
+            self.quarantined += view.queue().quarantined_in_fleet(Some(&holder));
         }
         if let Some(waiting) = view.waiting(name) {
             self.waiting += waiting.recipients;

@@ -43,7 +43,7 @@ pub fn is_one(view: &View<'_>, claim: &Domain, new: &DomainSettings) -> ServiceR
 
 /// True if the customer has had the domain before, or has a quarantine of it.
 pub fn has_earlier_mail(view: &View<'_>, claim: &Domain) -> ServiceResult<bool> {
-    Ok(view.queue().quarantine_usage(Some(&place::holder_of(claim))).items > 0
+    Ok(view.queue().quarantined_in_fleet(Some(&place::holder_of(claim))) > 0
         || place::former_domains(view, &claim.customer)?.iter().any(|it| it.1 == claim.name))
 }
 

@@ -67,7 +67,7 @@ fn deletions(view: &View<'_>, event: LifeEvent, path: &str) -> Option<String> {
 }
 
 fn quarantined(view: &View<'_>, holder: &Holder) -> usize {
-    view.queue().quarantine_usage(Some(holder)).items as usize
+    view.queue().quarantined_in_fleet(Some(holder)) as usize
 }
 
 fn route<'a>(view: &View<'a>, domain: &str) -> Option<&'a DomainSettings> {
@@ -84,19 +84,23 @@ pub fn of_mailboxes(view: &View<'_>, holder: &Holder, names: Option<&[String]>) 
         || family.iter().map(|it| quarantined(view, it)).sum(),
         |all| all.iter().take(NAMES_MAX).map(of).sum(),
     );
+    // Of other cells, only each domain's number is known here.
+    let is_elsewhere =
+        |it: &Holder| quarantined(view, it) as u64 > view.queue().quarantine_usage(Some(it)).items;
+    let has_uncounted = names.is_some_and(|all| !all.is_empty()) && family.iter().any(is_elsewhere);
     let text = || {
+        let is_partial =
+            has_uncounted || names.is_some_and(|all| all.len() > NAMES_MAX || count >= COUNTED_MAX);
+        let what = match count {
+            0 => "any quarantined mail".into(),
+            _ => format!("{}{}", if is_partial { "at least " } else { "" }, messages(count)),
+        };
         format!(
-            "Mailbox users lose sight of {}{}, also if an address is added again. Administrators still see all of it.",
-            if names.is_some_and(|all| all.len() > NAMES_MAX || count >= COUNTED_MAX) {
-                "at least "
-            } else {
-                ""
-            },
-            messages(count)
+            "Mailbox users lose sight of {what}, also if an address is added again. Administrators still see all of it."
         )
     };
     let rest = names.map_or_else(|| of_parting(view, holder), |names| of_accounts(view, holder, names));
-    (count > 0).then(text).into_iter().chain(rest).collect()
+    (count > 0 || has_uncounted).then(text).into_iter().chain(rest).collect()
 }
 
 /// Warns of the settings and senders that a mailbox loses with its holder.

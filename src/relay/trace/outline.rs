@@ -26,7 +26,7 @@ pub struct OutlinedCluster {
     pub name: String,
     /// Its `[cluster] id`.
     pub cluster: String,
-    /// `joined`, `open`, `draining`, `drained`, `lost` or `removed`.
+    /// `joined`, `open`, `draining`, `drained`, `closed`, `lost` or `removed`.
     pub state: String,
 }
 
@@ -41,6 +41,7 @@ impl Outline {
                 ClusterState::Open => "open",
                 ClusterState::Draining => "draining",
                 ClusterState::Drained => "drained",
+                ClusterState::Closed => "closed",
                 ClusterState::Lost => LOST,
             };
             let (name, cluster) = (member.name.clone(), member.cluster_id.clone());

@@ -88,13 +88,21 @@ async fn accept(intake: &Intake, ledger: &Mutex<Ledger>, names: &[&str]) {
 fn some_decisions(queue: &Queue, ledger: &Mutex<Ledger>, chance: &mut Chance, odds: u64) -> RecordChange {
     let mut change = RecordChange::default();
     for (mailbox, act) in [("wanted", QuarantineAct::Recover), ("junk", QuarantineAct::Discard)] {
-        let items = queue
-            .newest_quarantined(&[holder(mailbox)], Some(mailbox), Position::NEWEST, 1000)
-            .into_iter()
-            .map(|it| it.position.item);
+        let here = queue.newest_quarantined(&[holder(mailbox)], Some(mailbox), Position::NEWEST, 1000);
+        let number_of = |item| {
+            let row = queue.quarantined_row(item)?;
+            row.envelope.sender.0.as_ref().unwrap().local()[1..].parse::<u64>().ok()
+        };
+        let here = here.into_iter().map(|it| it.position.item);
+        if queue.fleet().is_some_and(|fleet| !fleet.cell().is_first()) {
+            let shown = here.filter_map(|item| Some(((mailbox, item), number_of(item)?)));
+            lock(ledger).in_further_cells.extend(shown);
+            continue;
+        }
+        let elsewhere = lock(ledger).in_further_cells.clone();
+        let items = here.chain(elsewhere.keys().filter(|it| it.0 == mailbox).map(|it| it.1));
         for item in items.filter(|it| chance.below(odds) == 0 && !Decision::exists(queue, "", *it)).take(20) {
-            let Some(row) = queue.quarantined_row(item) else { continue };
-            let number = row.envelope.sender.0.as_ref().unwrap().local()[1..].parse().unwrap();
+            let Some(number) = number_of(item).or(elsewhere.get(&(mailbox, item)).copied()) else { continue };
             lock(ledger).undecided.remove(&(number, address(mailbox)));
             let decision = Decision {
                 act,

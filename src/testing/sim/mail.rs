@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use holdfast_cluster::LogIndex;
 use holdfast_control::operations::error::OperationError;
+use holdfast_core::queue::quarantine::ItemId;
 use holdfast_storage::disk::sim::SimDisk;
 
 use super::chance::Chance;
@@ -110,6 +111,8 @@ pub(super) struct Ledger {
     pub(super) judges_mail: bool,
     /// True if nobody decides about some of it.
     pub(super) forgets_mail: bool,
+    /// The messages of the quarantined items that further cells have shown to people, by mailbox and item.
+    pub(super) in_further_cells: BTreeMap<(&'static str, ItemId), u64>,
     /// Quarantined recipients, by message, whom nobody has tried to recover.
     pub(super) undecided: BTreeSet<(u64, String)>,
     /// Customers' outgoing messages, each with its credential. Nodes that start while it is set send some.
@@ -139,6 +142,7 @@ pub(super) struct Ledger {
 impl Ledger {
     pub(super) fn new(disks: Vec<SimDisk>, is_fleet: bool) -> Ledger {
         Ledger {
+            in_further_cells: BTreeMap::new(),
             mails: BTreeMap::new(),
             attempts: BTreeMap::new(),
             writes_records: false,

@@ -11,6 +11,7 @@ use holdfast_cluster::{Bytes, Cluster, Fence, PeerTls};
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::command::Command;
+use holdfast_core::queue::fleet::Cell;
 use holdfast_core::queue::tables::routes::{RouteChange, TlsPolicy};
 use holdfast_relay::background::Background;
 use holdfast_relay::clock;
@@ -32,7 +33,7 @@ use crate::node::{MailService, NodeStorage, cluster_settings};
 
 /// Nodes of a cluster. In a fleet, the world numbers the nodes of all clusters in one row.
 pub(super) const NODES: u64 = 3;
-/// The names of a fleet's clusters, by their places.
+/// The datacenters. Three places in a row are a cell, with one cluster in each.
 pub(super) const NAMES: [&str; 3] = ["la", "lv", "ny"];
 /// Octets of each disk that are kept for draining.
 pub(super) const RESERVE_BYTES: u64 = 16 << 20;
@@ -40,6 +41,22 @@ pub(super) const RESERVE_BYTES: u64 = 16 << 20;
 /// Where node `id` is.
 pub(super) fn address(id: u64) -> IpAddr {
     IpAddr::from([10, 0, 0, id as u8])
+}
+
+/// Returns the cell of the cluster at `place`.
+pub(super) fn cell_of(place: u64) -> Cell {
+    Cell(1 + (place / NAMES.len() as u64) as u8)
+}
+
+/// Returns the datacenter of the cluster at `place`.
+pub(super) fn datacenter_of(place: u64) -> &'static str {
+    NAMES[place as usize % NAMES.len()]
+}
+
+/// Returns the name of the cluster at `place`: `la` in the first cell, `la2` in the second.
+pub(super) fn name_of(place: u64) -> String {
+    let cell = Some(cell_of(place)).filter(|it| !it.is_first());
+    format!("{}{}", datacenter_of(place), cell.map(|it| it.to_string()).unwrap_or_default())
 }
 
 /// Returns the nodes of the cluster at `place`.
@@ -54,7 +71,7 @@ pub(super) fn place_of(id: u64) -> u64 {
 
 /// The node that is there, if any is.
 pub(super) fn number(address: IpAddr) -> Option<u64> {
-    (1..=NODES * NAMES.len() as u64).find(|id| self::address(*id) == address)
+    (1..=NODES * NAMES.len() as u64 * u64::from(Cell::LAST.0)).find(|id| self::address(*id) == address)
 }
 
 /// What a running node shows.
@@ -111,6 +128,7 @@ impl Files {
             nodes: NODES,
             base_port: 2500,
             datacenter: None,
+            name: None,
             host: "127.0.0.1".into(),
             node: node.collect(),
             smtp_port: 25,

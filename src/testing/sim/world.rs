@@ -108,6 +108,11 @@ impl World {
         }
     }
 
+    /// Returns the places of all clusters.
+    pub(super) fn places(&self) -> std::ops::Range<u64> {
+        0..self.nodes.len() as u64 / NODES
+    }
+
     /// What happened so far, in a number.
     pub(super) fn trace(&self) -> u64 {
         self.trace

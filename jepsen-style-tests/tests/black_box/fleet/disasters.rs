@@ -6,7 +6,7 @@ use jepsen_style_tests::checkers::history::{Outcome, Sent};
 use jepsen_style_tests::checkers::verdict::{self, Answer};
 use jepsen_style_tests::checkers::{judge, report};
 use jepsen_style_tests::fleet::trial::{self, Trial};
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, nemesis};
+use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup, nemesis};
 use jepsen_style_tests::machines::hosts;
 use jepsen_style_tests::random::suite_seed;
 use jepsen_style_tests::run::customer::Customer;
@@ -44,7 +44,7 @@ fn survive(faults: Faults) {
     survive_in(Fleet::start(&NAMES), faults);
 }
 
-/// Lets each nemesis strike its datacenter under load, and judges all nine nodes.
+/// Lets each nemesis strike its datacenter under load, and judges all nodes.
 fn survive_in(fleet: Fleet, faults: impl Iterator<Item = (nemesis::Nemesis, &'static str)>) {
     let (mut trial, mut names) = (Trial::start(fleet, RATE, suite_seed()), Vec::new());
     for (nemesis, victim) in faults {
@@ -76,6 +76,12 @@ fn p4_a_datacenter_that_returns_whole_delivers_nothing_that_was_taken_over() {
 #[test]
 fn p1_a_restored_or_recovered_datacenter_loses_nothing() {
     survive(RETURNS_OLDER);
+}
+
+#[test]
+fn p1_two_cells_lose_a_datacenter_the_first_cell_and_the_second_under_load() {
+    let fleet = Fleet::start_with(Setup::of_cells(&NAMES, 2).without_relays());
+    survive_in(fleet, nemesis::OF_CELLS.into_iter().map(|nemesis| (nemesis, "ams")));
 }
 
 #[test]

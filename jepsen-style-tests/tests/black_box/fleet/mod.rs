@@ -1,7 +1,8 @@
-//! Fleets of two or three real clusters. `jepsen_style_tests::fleet` starts and breaks them.
+//! Fleets of real clusters. `jepsen_style_tests::fleet` starts and breaks them.
 
 pub(crate) mod alerts;
 mod balancer;
+mod cells;
 mod disasters;
 mod greylist;
 pub(crate) mod members;

@@ -27,7 +27,8 @@ struct Datacenter {
 /// A gauge of each cluster: its name, its help, and its value if that is known.
 type Column = (&'static str, &'static str, fn(&Datacenter) -> Option<u64>);
 
-const COLUMNS: [Column; 18] = [
+const COLUMNS: [Column; 19] = [
+    ("cell", "The cell to which the cluster belongs.", |it| Some(it.line.cell.0.into())),
     ("primary", "Whether the datacenter owns the settings.", |it| Some(it.line.primary.into())),
     ("silent", "Whether the datacenter should answer with a leader, and does not.", |it| {
         Some((!it.line.is_working() && !matches!(&*it.line.state, "invited" | "lost")).into())

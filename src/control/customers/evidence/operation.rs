@@ -165,6 +165,14 @@ impl Facts<'_> {
                 Configured,
                 format!("One cluster spans {sites} datacenters, and needs a majority of its nodes."),
             ),
+            _ if self.service.view(|view| view.queue().has_other_cells()) => it.answer(
+                "Loss of a site",
+                Configured,
+                format!(
+                    "The clusters {} form cells. Those of a cell are in different datacenters, and keep copies for each other.",
+                    listed(&Vec::from_iter(self.censuses.keys()))
+                ),
+            ),
             _ => it.answer(
                 "Loss of a site",
                 Configured,

@@ -451,7 +451,7 @@ impl Caller {
             access.require_owner()?;
             let holder = place::followed(tx, &holder_of(&access.domain));
             // An order without mail would wait for the next message.
-            if place::family(tx, &holder).iter().any(|it| tx.queue().quarantine_usage(Some(it)).items > 0) {
+            if place::family(tx, &holder).iter().any(|it| tx.queue().may_have_quarantined(it)) {
                 let cursor = Cursor::of_domain(tx, &holder)?;
                 Cursor { orders: cursor.orders + 1, ..cursor }.save(tx, &holder)?;
             }

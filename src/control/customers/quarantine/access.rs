@@ -22,7 +22,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::customers::caller::Caller;
-use crate::operations::quarantine::Item;
+use crate::operations::quarantine::{Fetched, Item};
 
 /// Most characters of an address (RFC 5321 §4.5.3.1).
 const ADDRESS_CHARS_MAX: usize = 320;
@@ -142,12 +142,22 @@ impl Caller {
         self.principal.mailbox.is_none() || !class.is_dangerous()
     }
 
+    /// Fetches those of a customer's items that lie in other cells, for [`Caller::find_item`].
+    pub(super) async fn fetch(
+        &self,
+        customer: &CustomerId,
+        ids: &[impl AsRef<str>],
+    ) -> ServiceResult<Fetched> {
+        let ids = Vec::from_iter(ids.iter().filter_map(|id| ItemId::parse(id.as_ref())));
+        Ok(self.service.operations.fetch_items(customer.as_str(), ids).await?)
+    }
+
     /// Finds an item of a customer that the caller sees. Checks no permission.
     pub(super) fn find_item(
         &self,
         view: &View<'_>,
         customer: &CustomerId,
-        id: &str,
+        (id, fetched): (&str, &Fetched),
     ) -> ServiceResult<Found<Item>> {
         let Some(id) = ItemId::parse(id) else { return Ok(Found::Nothing) };
         if let Some(decision) = view.get(&Decision::key(customer.as_str(), id))? {
@@ -158,7 +168,7 @@ impl Caller {
                 if me.mailbox.is_some() { for_user(decision, Some(&me.actor.name)) } else { decision };
             return Ok(if is_seen { Found::Decided(decision) } else { Found::Nothing });
         }
-        match Item::find(view.queue(), id).filter(|item| item.holder().customer == customer.as_str()) {
+        match fetched.find(view.queue(), id).filter(|item| item.holder().customer == customer.as_str()) {
             Some(item) if self.sees_item(view, &item)? => Ok(Found::Quarantined(item)),
             _ => Ok(Found::Nothing),
         }

@@ -26,7 +26,7 @@ use super::access::{Found, decided, event};
 use crate::customers::caller::Caller;
 use crate::customers::filter::reports::{Label, REPORT_BYTES_MAX};
 use crate::customers::filter::senders::verb;
-use crate::operations::quarantine::Item;
+use crate::operations::quarantine::{Fetched, Item};
 
 /// The requests of one mailbox, each of which is a mail to its managers.
 const REQUESTS: Allowance =
@@ -55,6 +55,17 @@ impl From<QuarantineAct> for Choice {
     fn from(act: QuarantineAct) -> Choice {
         Choice { act, lists_sender: false, reports: false }
     }
+}
+
+/// What is read for an act before its change begins.
+struct Prepared {
+    /// The items of other cells.
+    fetched: Fetched,
+    /// The customer's earlier decisions that other cells have carried out.
+    carried_out: BTreeSet<ItemId>,
+    headings: BTreeMap<ItemId, Heading>,
+    /// Set if the content is kept as a report.
+    label: Option<Label>,
 }
 
 /// The state of an item after an act.
@@ -132,9 +143,10 @@ impl Caller {
         if !(1..=ITEMS_MAX).contains(&ids.len()) {
             return Err(ServiceError::invalid("ids", format!("Choose 1 to {ITEMS_MAX} messages.")));
         }
+        let fetched = self.fetch(&id, ids).await?;
         // The content is read first, because it may be erased as soon as the decision counts.
         for item in ids.iter().filter(|_| choice.lists_sender || choice.reports) {
-            if let Found::Quarantined(item) = self.read(|view| self.find_item(view, &id, item))? {
+            if let Found::Quarantined(item) = self.read(|view| self.find_item(view, &id, (item, &fetched)))? {
                 items.push(item);
             }
         }
@@ -147,9 +159,9 @@ impl Caller {
         let label = if choice.act == QuarantineAct::Recover { Label::Ham } else { Label::Spam };
         let headings = self.service.operations.with_headings(items).await?;
         let headings = BTreeMap::from_iter(headings.into_iter().map(|(item, heading)| (item.id, heading)));
-        let step = |tx: &mut Transaction<'_>| {
-            self.decide(tx, &authorise(tx)?, ids, choice, (&headings, report.as_ref().map(|_| label)))
-        };
+        let carried_out = self.service.operations.carried_out_elsewhere(id.as_str()).await;
+        let prepared = Prepared { fetched, carried_out, headings, label: report.as_ref().map(|_| label) };
+        let step = |tx: &mut Transaction<'_>| self.decide(tx, &authorise(tx)?, ids, choice, &prepared);
         let mut results = self.commit(step).await?.0;
         if let Some(acted) = results.iter_mut().find(|acted| acted.changed && choice.reports) {
             let is_kept = match report {
@@ -180,12 +192,12 @@ impl Caller {
         customer: &CustomerId,
         ids: &[String],
         choice: Choice,
-        (headings, label): (&BTreeMap<ItemId, Heading>, Option<Label>),
+        Prepared { fetched, carried_out, headings, label }: &Prepared,
     ) -> ServiceResult<Vec<Acted>> {
         let (mut results, mut decisions, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
         let is_recovery = choice.act == QuarantineAct::Recover;
         for id in ids.iter().filter(|id| ItemId::parse(id).is_none_or(|id| seen.insert(id))) {
-            let (state, changed, detail) = match self.find_item(tx, customer, id)? {
+            let (state, changed, detail) = match self.find_item(tx, customer, (id, fetched))? {
                 Found::Nothing => {
                     (ItemState::NotFound, false, "This message is not in the quarantine.".into())
                 }
@@ -228,7 +240,7 @@ impl Caller {
             };
             results.push(Acted { id: id.clone(), state, changed, detail });
         }
-        Decision::save_all(tx, customer.as_str(), &decisions)?;
+        Decision::save_all(tx, customer.as_str(), &decisions, carried_out)?;
         Ok(results)
     }
 
@@ -289,9 +301,12 @@ impl Caller {
 
     /// Asks the domain's quarantine managers to recover an item. Asking again changes nothing.
     pub async fn ask_for(&self, customer: &str, id: &str) -> ServiceResult<()> {
+        let owner =
+            self.read(|view| self.principal.customer(view, customer, Permission::QuarantineRecover))?;
+        let fetched = self.fetch(&owner.id, &[id]).await?;
         let asked = self.commit(|tx| {
             let customer = self.principal.customer(tx, customer, Permission::QuarantineRecover)?;
-            let item = match self.find_item(tx, &customer.id, id)? {
+            let item = match self.find_item(tx, &customer.id, (id, &fetched))? {
                 Found::Quarantined(item) => item,
                 Found::Decided(decision) => return Err(ServiceError::Refused(decided(&decision))),
                 Found::Nothing => return Err(ServiceError::NotFound),

@@ -65,7 +65,7 @@ impl Schedule {
 }
 
 fn has_mail(view: &View<'_>, main: &Holder) -> bool {
-    place::family(view, main).iter().any(|it| view.queue().quarantine_usage(Some(it)).items > 0)
+    place::family(view, main).iter().any(|it| view.queue().may_have_quarantined(it))
 }
 
 impl Service {

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_core::queue::fleet::Cell;
 use holdfast_core::queue::quarantine::{Class, Entry, Holder, ItemId};
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
@@ -29,7 +30,9 @@ use holdfast_relay::tenancy::{
 
 use super::digest_text::Digest;
 use crate::customers::context::Service;
-use crate::operations::quarantine::{Item, Walk};
+use crate::operations::quarantine::Item;
+use crate::operations::quarantine_cells::Source;
+use crate::operations::quarantine_walk::Place;
 
 /// Time by which a check may lie in the future before it counts as that of a wrong clock.
 const CLOCK_SLACK_S: u64 = 900;
@@ -128,12 +131,14 @@ impl Digests<'_> {
             return Ok(false);
         }
         let mut next = cursor.clone();
-        let Round { until, served } = cursor.round.clone().unwrap_or_else(|| {
-            (next.checked_at, next.orders_seen) = (now, orders);
-            let index = *service.operations.cluster.applied().borrow();
-            Round { until: Mark { cluster: self.cluster.clone(), index, at: now }, served: None }
-        });
-        let (plan, first_arrival) = self.plan(&cursor, &until).await?;
+        let Round { mut until, served } = match cursor.round.clone() {
+            Some(round) => round,
+            None => {
+                (next.checked_at, next.orders_seen) = (now, orders);
+                Round { until: self.mark(&cursor.since, now).await, served: None }
+            }
+        };
+        let (plan, first_arrival) = self.plan(&cursor, &mut until).await?;
         // Mail that came after the hour waits for the next.
         if cursor.round.is_some() || is_ordered || first_arrival < stroke {
             for (reader, news) in plan.iter().filter(|(reader, _)| Some(*reader) > served.as_ref()) {
@@ -143,6 +148,26 @@ impl Digests<'_> {
             (next.since, next.round) = (until, None);
         }
         self.advance(&mut cursor, &next, None).await.map(|()| true)
+    }
+
+    /// Returns the cell of `source`, and the name of its log in marks.
+    fn origin(&self, source: Option<Source>) -> (Cell, String) {
+        let Some(Source { cell, cluster }) = source else { return (Cell::FIRST, self.cluster.clone()) };
+        let id = self
+            .service
+            .view(|view| Some(view.queue().fleet()?.roster.members.get(&cluster)?.cluster_id.clone()));
+        (cell, format!("{}/{cluster}", id.unwrap_or_default()))
+    }
+
+    /// Marks the present in each cell. A silent one stays at `since`, so a later digest names its mail.
+    async fn mark(&self, since: &Mark, now: Timestamp) -> Mark {
+        let (operations, mut cells) = (&self.service.operations, since.cells.clone());
+        let index = *operations.cluster.applied().borrow();
+        for (source, index) in operations.applied_elsewhere().await {
+            let (cell, cluster) = self.origin(Some(source));
+            cells.insert(cell, Mark { cluster, index, at: now, cells: BTreeMap::new() });
+        }
+        Mark { cluster: self.cluster.clone(), index, at: now, cells }
     }
 
     /// Returns the mailbox that is told of `item`; `None` if the managers are.
@@ -184,28 +209,49 @@ impl Digests<'_> {
     }
 
     /// Sorts the mail between a cursor and `until` by reader. Also returns when the first of it came.
+    ///
+    /// For a cell that falls silent, `until` goes back to the cursor.
     async fn plan(
         &self,
         cursor: &Cursor,
-        until: &Mark,
+        until: &mut Mark,
     ) -> ServiceResult<(BTreeMap<Reader, News>, Option<Timestamp>)> {
-        let Digests { service, holder, family, cluster, .. } = self;
+        let Digests { service, holder, family, .. } = self;
         // A domain may have become an alias after the last round of its main domain.
         let mut since = BTreeMap::from([(*holder, cursor.since.clone())]);
         for alias in &family[1..] {
             let own = || service.read(|view| Cursor::of_domain(view, alias)).map(|it| it.since);
             since.insert(alias, if cursor.mailbox.is_none() { own()? } else { cursor.since.clone() });
         }
-        let first_index = since.values().map(|it| if it.cluster == *cluster { it.index } else { 0 }).min();
-        let keep = |entry: &Entry| entry.class != Class::Blocked && Some(entry.stored_at.0) >= first_index;
         let names =
             cursor.mailbox.as_ref().map(|name| service.read(|view| addresses::names_of(view, holder, name)));
-        let mut walk = Walk::new(family.clone(), names.transpose()?.unwrap_or_default());
+        let mut walk = service.operations.walk(
+            family.clone(),
+            names.transpose()?.unwrap_or_default(),
+            0,
+            Place::default(),
+        );
+        let origins = BTreeMap::from_iter(walk.sources().map(|source| (source, self.origin(source))));
+        let first_index = |(cell, cluster): &(Cell, String)| {
+            let index = |since: &Mark| {
+                since.of_cell(*cell).filter(|it| it.cluster == *cluster).map_or(0, |it| it.index)
+            };
+            since.values().map(index).min()
+        };
+        let first_indexes =
+            BTreeMap::from_iter(origins.iter().map(|(source, it)| (*source, first_index(it))));
+        let keep = |source, entry: &Entry| {
+            entry.class != Class::Blocked && Some(entry.stored_at.0) >= first_indexes[&source]
+        };
         let (mut plan, mut managers, mut first) = (BTreeMap::<Reader, News>::new(), BTreeMap::new(), None);
-        while walk.before.is_some() {
+        while walk.rest().is_some() {
             let items = service.operations.next_items(&mut walk, ROWS_PER_STEP, &keep).await?;
-            let is_new =
-                |it: &&Item| !since[it.holder()].covers(cluster, &it.row) && until.covers(cluster, &it.row);
+            let is_new = |item: &&Item| {
+                let (cell, cluster) = &origins[&item.source];
+                let covers =
+                    |mark: &Mark| mark.of_cell(*cell).is_some_and(|it| it.covers(cluster, &item.row));
+                !covers(&since[item.holder()]) && covers(until)
+            };
             for item in items.iter().filter(is_new) {
                 let (mut readers, domain) =
                     (service.read(|view| self.users_told(view, item))?, &item.holder().domain);
@@ -224,6 +270,9 @@ impl Digests<'_> {
                 first = first.into_iter().chain([item.received_at()]).min();
             }
         }
+        for cell in walk.missing {
+            until.cells.insert(cell, cursor.since.cells.get(&cell).cloned().unwrap_or_default());
+        }
         Ok((plan, first))
     }
 
@@ -236,8 +285,9 @@ impl Digests<'_> {
     ) -> ServiceResult<()> {
         let (Digests { service, holder, .. }, news) =
             (self, to.map(|(_, news)| news.clone()).unwrap_or_default());
+        let fetched = service.operations.fetch_items(&holder.customer, news.newest.clone()).await?;
         let items = service.read(|view| {
-            Ok(Vec::from_iter(news.newest.iter().filter_map(|id| Item::find(view.queue(), *id))))
+            Ok(Vec::from_iter(news.newest.iter().filter_map(|id| fetched.find(view.queue(), *id))))
         })?;
         let count = news.count - (news.newest.len() - items.len());
         let items = service.operations.with_headings(items).await?;

@@ -16,7 +16,6 @@ use super::access::{Found, QuarantineItem, for_user};
 use super::acts::{Acted, Choice};
 use crate::customers::caller::Caller;
 use crate::customers::context::Service;
-use crate::operations::quarantine::Item;
 
 /// An opened link whose message is still in quarantine.
 pub struct Link {
@@ -36,6 +35,7 @@ impl Service {
     pub async fn open_link(self: &Arc<Self>, token: &str, client: IpAddr) -> ServiceResult<Found<Link>> {
         self.catch_up().await?;
         let (customer, id) = self.read(|view| link::read(view, token))?;
+        let fetched = self.operations.fetch_items(customer.as_str(), [id]).await?;
         let find = || {
             self.read(|view| {
                 let shown = |it: Decision| {
@@ -48,7 +48,7 @@ impl Service {
                     user.map(|user| for_user(it, user.map(|it| it.address()).as_deref()))
                 };
                 let decision = view.get(&Decision::key(customer.as_str(), id))?.map(shown).transpose()?;
-                Ok((decision, Item::find(view.queue(), id)))
+                Ok((decision, fetched.find(view.queue(), id)))
             })
         };
         let address = match find()? {
@@ -62,7 +62,7 @@ impl Service {
             Err(error) => return Err(error),
         };
         let Found::Quarantined(item) =
-            self.read(|view| caller.find_item(view, &customer, &id.to_string()))?
+            self.read(|view| caller.find_item(view, &customer, (&id.to_string(), &fetched)))?
         else {
             return Ok(find()?.0.map_or(Found::Nothing, Found::Decided));
         };

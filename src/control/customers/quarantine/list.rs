@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use holdfast_cluster::BODY_BYTES_MAX;
-use holdfast_core::queue::quarantine::{Class, Entry, Holder, ITEMS_MAX, ItemId, Position};
+use holdfast_core::queue::fleet::Cell;
+use holdfast_core::queue::quarantine::{Class, Entry, Holder, ITEMS_MAX, ItemId};
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::filter::policy::filtered;
@@ -17,15 +18,16 @@ use holdfast_relay::tenancy::filter::decision::Request;
 use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::paging::{SCAN_MAX, cursor};
 use holdfast_relay::tenancy::{
-    CustomerId, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, View, addresses, input,
-    outbox, pasted,
+    CustomerId, Event, PageRequest, Permission, ServiceError, ServiceResult, View, addresses, input, outbox,
+    pasted,
 };
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::access::{Found, QuarantineItem, event};
 use crate::customers::caller::Caller;
-use crate::operations::quarantine::{Item, Walk};
+use crate::operations::quarantine::Item;
+use crate::operations::quarantine_walk::Place;
 
 /// Most steps of a walk in one request.
 const STEPS_MAX: usize = 250;
@@ -53,6 +55,18 @@ pub struct QuarantineQuery {
     /// Most items to return; 100 by default.
     #[schemars(range(min = 1, max = 500))]
     pub limit: Option<usize>,
+}
+
+/// One page of the quarantine.
+#[derive(Default, Serialize, JsonSchema)]
+pub struct QuarantineItemPage {
+    /// The items.
+    pub items: Vec<QuarantineItem>,
+    /// The `after` of the next page; null on the last page. A short page may have a next one.
+    pub next: Option<String>,
+    /// The cells of the service whose mail is missing from it, because they gave no answer.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub missing_cells: BTreeSet<Cell>,
 }
 
 /// What surrounds a caller's list.
@@ -85,27 +99,24 @@ pub(super) fn parse_to(typed: &str) -> ServiceResult<Mailbox> {
     Mailbox::parse_international(&pasted::address(typed)).map_err(fault)
 }
 
-/// Returns the cursor of the page that goes on below `position`.
-pub(super) fn next_below(position: Position) -> String {
-    cursor(&format!("{}/{}", position.born_ms, position.item))
+/// Returns the cursor of the page that goes on below `place`.
+pub(super) fn next_below(place: &Place) -> String {
+    cursor(&place.to_string())
 }
 
 /// Reads such a cursor.
-pub(super) fn start_of(after: Option<String>) -> ServiceResult<Position> {
+pub(super) fn start_of(after: Option<String>) -> ServiceResult<Place> {
     let Some(text) = PageRequest { after, ..PageRequest::default() }.position()? else {
-        return Ok(Position::NEWEST);
+        return Ok(Place::default());
     };
-    let read = |(born_ms, item): (&str, &str)| {
-        Some(Position { born_ms: born_ms.parse().ok()?, item: ItemId::parse(item)? })
-    };
-    text.split_once('/')
-        .and_then(read)
-        .ok_or_else(|| ServiceError::invalid("after", "Use the `next` of the previous page."))
+    Place::parse(&text).ok_or_else(|| ServiceError::invalid("after", "Use the `next` of the previous page."))
 }
 
 fn requested(view: &View<'_>, holders: &[Holder]) -> BTreeSet<ItemId> {
     let names = holders.iter().flat_map(|holder| view.names(&Request::prefix(holder)));
-    names.filter_map(|name| ItemId::parse(&name)).filter(|item| view.queue().has_row(item.message)).collect()
+    let may_be_there =
+        |it: &ItemId| view.queue().has_row(it.message) || view.queue().other_cell_of(it.message).is_some();
+    names.filter_map(|name| ItemId::parse(&name)).filter(may_be_there).collect()
 }
 
 impl QuarantineQuery {
@@ -125,23 +136,22 @@ impl QuarantineQuery {
 }
 
 impl Caller {
-    fn visible_holders(&self, view: &View<'_>, customer: &CustomerId) -> Vec<Holder> {
-        let mut holders = view.queue().holders_of(customer.as_str());
+    fn visible_among(&self, mut holders: Vec<Holder>) -> Vec<Holder> {
         holders.retain(|holder| self.principal.covers(&holder.domain));
         holders
     }
 
-    /// Begins the walk over all that `query` can match and the caller sees, and describes that look.
-    fn walk_for(
+    /// Returns the holders and the mailboxes' names that `query` can match and the caller sees, and describes that look.
+    fn scope_of(
         &self,
         view: &View<'_>,
         customer: &str,
         query: &QuarantineQuery,
-    ) -> ServiceResult<(Walk, Event)> {
+    ) -> ServiceResult<(Vec<Holder>, Vec<String>, Event)> {
         let customer = self.principal.customer(view, customer, Permission::QuarantineView)?.id;
         let domain = given(&query.domain).map(|typed| input::domain("domain", typed)).transpose()?;
         let to = given(&query.to).map(parse_to).transpose()?;
-        let mut holders = self.visible_holders(view, &customer);
+        let mut holders = self.visible_among(place::possible_holders(view, &customer));
         holders.retain(|it| domain.as_ref().is_none_or(|name| it.domain == *name));
         let mut names = self.principal.mailbox.as_ref().map(|user| user.names.clone()).unwrap_or_default();
         if let Some(to) = &to {
@@ -167,7 +177,7 @@ impl Caller {
         let look =
             Event::customer(&customer, format!("Looked at the quarantine{of}")).under(Topic::Quarantine);
         let look = if let [only] = &holders[..] { look.in_domain(&only.domain) } else { look };
-        Ok((Walk { holders, names, before: Some(start_of(query.after.clone())?) }, look))
+        Ok((holders, names, look))
     }
 
     fn seen_among(&self, items: Vec<Item>) -> ServiceResult<Vec<Item>> {
@@ -216,22 +226,24 @@ impl Caller {
         &self,
         customer: &str,
         query: &QuarantineQuery,
-    ) -> ServiceResult<Page<QuarantineItem>> {
-        let (mut walk, look) = self.read(|view| self.walk_for(view, customer, query))?;
+    ) -> ServiceResult<QuarantineItemPage> {
+        let (holders, names, look) = self.read(|view| self.scope_of(view, customer, query))?;
+        let start = start_of(query.after.clone())?;
         let limit = PageRequest { limit: query.limit, ..PageRequest::default() }.limit()?;
         let class = given(&query.class).map(parse_class).transpose()?;
-        let asked = self.read(|view| Ok(query.asked.then(|| requested(view, &walk.holders))))?;
+        let asked = self.read(|view| Ok(query.asked.then(|| requested(view, &holders))))?;
+        let mut walk = self.service.operations.walk(holders, names, 0, start);
         self.look(look).await?;
         let is_search = given(&query.from).or(given(&query.q)).is_some();
         let _turn = if is_search { Some(self.service.heavy_work.lock().await) } else { None };
-        let keep = |entry: &Entry| {
+        let keep = |_, entry: &Entry| {
             self.sees_class(entry.class)
                 && class.is_none_or(|class| class == entry.class)
                 && asked.as_ref().is_none_or(|asked| asked.contains(&entry.position.item))
         };
         let (mut page, mut last, mut read, mut read_bytes) = (Vec::new(), None, 0, 0);
         for _ in 0..STEPS_MAX {
-            if walk.before.is_none() || read >= SCAN_MAX || read_bytes >= READ_BYTES_PER_REQUEST {
+            if walk.rest().is_none() || read >= SCAN_MAX || read_bytes >= READ_BYTES_PER_REQUEST {
                 break;
             }
             let items = self
@@ -242,27 +254,33 @@ impl Caller {
             read += items.len();
             let items = self.seen_among(items)?;
             read_bytes += items.iter().map(|item| item.row.size.min(BODY_BYTES_MAX as u64)).sum::<u64>();
-            let positions = Vec::from_iter(items.iter().map(Item::position));
-            for (item, position) in self.describe_all(items).await?.into_iter().zip(positions) {
+            let places = Vec::from_iter(items.iter().map(|item| walk.place_after(item)));
+            for (item, place) in self.describe_all(items).await?.into_iter().zip(places) {
                 if !query.matches(&item) {
                     continue;
                 }
                 if page.len() == limit {
-                    return Ok(Page { items: page, next: last.map(next_below) });
+                    return Ok(QuarantineItemPage {
+                        items: page,
+                        next: last.as_ref().map(next_below),
+                        missing_cells: walk.missing,
+                    });
                 }
                 page.push(item);
-                last = Some(position);
+                last = Some(place);
             }
         }
-        Ok(Page { items: page, next: walk.before.map(next_below) })
+        Ok(QuarantineItemPage { items: page, next: walk.rest().map(next_below), missing_cells: walk.missing })
     }
 
     /// Returns what surrounds the caller's list.
     pub fn quarantine_overview(&self, customer: &str) -> ServiceResult<Overview> {
         self.read(|view| {
             let customer = self.principal.customer(view, customer, Permission::QuarantineView)?.id;
-            let (holders, mut domains) =
-                (self.visible_holders(view, &customer), view.names(&Domain::prefix(&customer)));
+            let (holders, mut domains) = (
+                self.visible_among(view.queue().holders_of(customer.as_str())),
+                view.names(&Domain::prefix(&customer)),
+            );
             domains.retain(|name| {
                 let holder = Holder { customer: customer.to_string(), domain: name.clone() };
                 let is_own = self.principal.covers(name)
@@ -285,11 +303,15 @@ impl Caller {
         customer: &str,
         ids: &[String],
     ) -> ServiceResult<Vec<QuarantineItem>> {
-        let (_, look) = self.read(|view| self.walk_for(view, customer, &QuarantineQuery::default()))?;
+        let (.., look) = self.read(|view| self.scope_of(view, customer, &QuarantineQuery::default()))?;
         self.look(look).await?;
         let (customer, mut items) = (self.visible_customer(customer)?.id, Vec::new());
-        for id in ids.iter().take(ITEMS_MAX) {
-            if let Found::Quarantined(item) = self.read(|view| self.find_item(view, &customer, id))? {
+        let ids = &ids[..ids.len().min(ITEMS_MAX)];
+        let fetched = self.fetch(&customer, ids).await?;
+        for id in ids {
+            if let Found::Quarantined(item) =
+                self.read(|view| self.find_item(view, &customer, (id, &fetched)))?
+            {
                 items.push(item);
             }
         }
@@ -309,7 +331,8 @@ impl Caller {
             (Permission::QuarantineView, "Looked at")
         };
         let customer = self.read(|view| self.principal.customer(view, customer, permission))?.id;
-        let item = match self.read(|view| self.find_item(view, &customer, id))? {
+        let fetched = self.fetch(&customer, &[id]).await?;
+        let item = match self.read(|view| self.find_item(view, &customer, (id, &fetched)))? {
             Found::Quarantined(item) => item,
             Found::Decided(decision) => return Ok(Found::Decided(decision)),
             Found::Nothing => return Ok(Found::Nothing),

@@ -6,9 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_core::queue::MessageId;
-use holdfast_core::queue::quarantine::{
-    Class, Entry, Holder, ITEMS_MAX, ItemId, Position, QuarantineAct, Score,
-};
+use holdfast_core::queue::fleet::Cell;
+use holdfast_core::queue::quarantine::{Class, Entry, Holder, ITEMS_MAX, ItemId, QuarantineAct, Score};
 use holdfast_core::text::counted;
 use holdfast_relay::clock;
 use holdfast_relay::maillog::address_for_log;
@@ -23,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::access::event;
 use super::list::{next_below, parse_class, parse_to, start_of};
 use crate::customers::caller::Caller;
-use crate::operations::quarantine::{Item, Walk};
+use crate::operations::quarantine::Item;
 
 /// Time after which a request ends, and names where the next goes on.
 const REQUEST_TIME: Duration = Duration::from_secs(10);
@@ -93,6 +92,9 @@ pub struct Progress {
     pub start: Option<String>,
     /// The `after` of the next request; `None` if the work is done.
     pub next: Option<String>,
+    /// The cells whose mail was left out, because they gave no answer.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub missing_cells: BTreeSet<Cell>,
 }
 
 fn listed(item: &Item) -> Listed {
@@ -129,20 +131,12 @@ impl Caller {
         );
         let domain = selection.domain.as_deref().map(|typed| input::domain("domain", typed)).transpose()?;
         let domains = Vec::from_iter(domain.as_deref().into_iter().chain(to.as_ref().map(|to| to.domain())));
-        let mut holders = operations.holders(domains.first().copied());
+        let mut holders = operations.current_holders(domains.first().copied()).await?;
         holders.retain(|holder| self.read(|view| Ok(place::is_removed(view, holder))) == Ok(false));
-        let (mailbox, now) =
-            self.read(|view| Ok((to.as_ref().map(|to| view.queue().mailbox_name(to)), view.queue().now())))?;
-        let young = selection.older_than_ms.map_or(Position::NEWEST, |ms| Position {
-            born_ms: now.0.saturating_sub(ms),
-            ..Position::OLDEST
-        });
-        let mut walk = Walk {
-            holders,
-            names: Vec::from_iter(mailbox),
-            before: Some(start_of(selection.after.clone())?.min(young)),
-        };
-        let keep = |entry: &Entry| {
+        let mailbox = self.read(|view| Ok(to.as_ref().map(|to| view.queue().mailbox_name(to))))?;
+        let (age_ms_min, start) = (selection.older_than_ms.unwrap_or(0), start_of(selection.after.clone())?);
+        let mut walk = operations.walk(holders, Vec::from_iter(mailbox), age_ms_min, start);
+        let keep = |_, entry: &Entry| {
             let ItemId { message, recipient } = entry.position.item;
             let is_named =
                 ids.is_empty() || [None, Some(recipient)].iter().any(|it| ids.contains(&(message, *it)));
@@ -156,14 +150,12 @@ impl Caller {
                 && from.is_none_or(|from| names.iter().any(|it| it.eq_ignore_ascii_case(from)))
         };
         let mut progress = Progress::default();
-        while walk.before.is_some() && clock::now() < deadline && progress.items.len() < LISTED_MAX {
+        while walk.rest().is_some() && clock::now() < deadline && progress.items.len() < LISTED_MAX {
             let mut by_holder: BTreeMap<Holder, Vec<Item>> = BTreeMap::new();
             for item in
                 operations.next_items(&mut walk, ITEMS_MAX, &keep).await?.into_iter().filter(is_wanted)
             {
-                progress.start.get_or_insert_with(|| {
-                    next_below(Position { born_ms: item.position().born_ms + 1, ..Position::OLDEST })
-                });
+                progress.start.get_or_insert_with(|| next_below(walk.start()));
                 progress.items.extend((work == Work::List).then(|| listed(&item)));
                 by_holder.entry(item.holder().clone()).or_default().push(item);
             }
@@ -171,14 +163,15 @@ impl Caller {
                 progress.count += self.work_on(&holder, &items, work).await? as u64;
             }
         }
-        Ok(Progress { next: walk.before.map(next_below), ..progress })
+        Ok(Progress { next: walk.rest().map(next_below), missing_cells: walk.missing, ..progress })
     }
 
     async fn work_on(&self, holder: &Holder, items: &[Item], work: Work) -> ServiceResult<usize> {
         let deadline = clock::after(REQUEST_TIME);
         match (work, CustomerId::parse(&holder.customer)) {
             (Work::Act(act), _) => loop {
-                match self.commit(|tx| self.decide_all(tx, holder, items, act)).await {
+                let carried_out = self.service.operations.carried_out_elsewhere(&holder.customer).await;
+                match self.commit(|tx| self.decide_all(tx, holder, (items, &carried_out), act)).await {
                     Err(ServiceError::TooMany(_)) if clock::now() < deadline => tokio::time::sleep(BACKLOG_PAUSE).await,
                     Err(ServiceError::TooMany(_)) => return Err(ServiceError::Refused("earlier decisions are not carried out yet; see `holdfast status`, and in a fleet `holdfast fleet status`".into())),
                     result => return Ok(result?.0),
@@ -196,15 +189,15 @@ impl Caller {
         &self,
         tx: &mut Transaction<'_>,
         holder: &Holder,
-        items: &[Item],
+        (items, carried_out): (&[Item], &BTreeSet<ItemId>),
         act: QuarantineAct,
     ) -> ServiceResult<usize> {
         if act == QuarantineAct::Recover && place::is_lost(tx, holder)? {
             return Ok(0);
         }
-        let open = Vec::from_iter(items.iter().filter(|item| Item::find(tx.queue(), item.id).is_some()));
+        let open = Vec::from_iter(items.iter().filter(|item| item.is_open(tx.queue())));
         let decisions = Vec::from_iter(open.iter().map(|item| self.decision(tx, item, act)));
-        Decision::save_all(tx, &holder.customer, &decisions)?;
+        Decision::save_all(tx, &holder.customer, &decisions, carried_out)?;
         let verb = if act == QuarantineAct::Recover { "Recovered" } else { "Deleted" };
         let event = CustomerId::parse(&holder.customer).and_then(|customer| match open[..] {
             [] => None,

@@ -31,6 +31,8 @@ pub struct ClusterFacts {
     pub unreachable: Vec<u64>,
     /// The link's address of each node that answers; empty if it does not listen.
     pub addresses: Vec<(u64, String)>,
+    /// The datacenter that the leader's node file names.
+    pub datacenter: String,
     /// The regions that the nodes declare, in lower case.
     pub regions: BTreeSet<String>,
     /// The addresses from which the nodes deliver.

@@ -13,9 +13,9 @@ use data_encoding::BASE64;
 use futures_util::future::join_all;
 use holdfast_cluster::net;
 use holdfast_core::queue::command::Command;
-use holdfast_core::queue::feature_level::FLEET;
+use holdfast_core::queue::feature_level::{CELLS, FLEET};
 use holdfast_core::queue::fleet::{
-    ClusterNumber, ClusterState, Contact, FleetCommand, FleetMember, FleetTable, Roster,
+    Cell, ClusterNumber, ClusterState, Contact, FleetCommand, FleetMember, FleetTable, Roster,
 };
 use holdfast_core::queue::message::ClusterTime;
 use holdfast_core::queue::state_machine::RECENT_IDS_MS;
@@ -38,6 +38,8 @@ use crate::operations::node_status::NodeStatus;
 const TAKE_OVER_AFTER_MS: u64 = 120_000;
 /// Time for a connection to another cluster's link.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// What an older version reports as its datacenter, and the default of `init`. Neither names a place.
+const UNNAMED_DATACENTERS: [&str; 2] = ["", "dc1"];
 
 /// Keeps two invitations from taking the same number.
 static INVITING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
@@ -81,6 +83,33 @@ impl Place {
     fn of(roster: &Roster, number: ClusterNumber, unchanged: bool) -> Place {
         let (name, region) = (roster.name_of(number).into(), roster.region.clone());
         Place { name, number, region, unchanged, invitation: None }
+    }
+}
+
+/// Enters the `reported` datacenters. If two clusters report the same one, their names stay in use.
+fn name_datacenters(roster: &mut Roster, reported: &BTreeMap<ClusterNumber, String>) {
+    let are_distinct = BTreeSet::from_iter(reported.values()).len() == reported.len();
+    for (number, member) in roster.members.iter_mut().filter(|(_, it)| it.datacenter.is_empty()) {
+        member.datacenter = reported.get(number).filter(|_| are_distinct).cloned().unwrap_or_default();
+    }
+}
+
+/// Fails if the first cell has another cluster than `name` in `datacenter`.
+fn check_datacenter(
+    roster: &Roster,
+    reported: &BTreeMap<ClusterNumber, String>,
+    name: &str,
+    datacenter: &str,
+) -> Result<(), OperationError> {
+    let mut others = reported.iter().map(|(number, it)| (roster.name_of(*number), it));
+    match others
+        .find(|(other, it)| *other != name && *it == datacenter && !UNNAMED_DATACENTERS.contains(&datacenter))
+    {
+        Some((other, _)) => Err(Refused(format!(
+            "{name} and {other} are both in the datacenter {datacenter}, so one fire would destroy a message and its \
+             copy. For more capacity, say --cell 2; if only their node files are wrong, correct them or say --force"
+        ))),
+        None => Ok(()),
     }
 }
 
@@ -143,13 +172,13 @@ impl Operations {
         })
     }
 
-    /// Enters `candidate` in the roster, and returns its invitation unless it has joined already.
+    /// Enters `candidate` in the roster and in `cell`, and returns its invitation unless it has joined already.
     ///
     /// # Errors
     /// If this is not the primary, the candidate does not fit or cannot be reached, or a cluster is away.
     pub async fn invite(
         &self,
-        name: &str,
+        (name, cell): (&str, Cell),
         candidate: &Candidate,
         dry_run: bool,
         force: bool,
@@ -158,10 +187,21 @@ impl Operations {
         self.require_leader()?;
         let _only = INVITING.lock().await;
         let table = self.fleet_table()?;
-        if let Some(number) = earlier_place(&table.roster, name, candidate).map_err(Refused)? {
+        let earlier = earlier_place(&table.roster, name, candidate).map_err(Refused)?;
+        if let Some(other) =
+            table.roster.number_of(name).map(|it| table.roster.cell_of(it)).filter(|it| *it != cell)
+        {
+            return Err(Refused(format!(
+                "{name} belongs to cell {other}: say --cell {other}, or remove it first"
+            )));
+        } else if let Some(number) = earlier {
             return Ok(Place::of(&table.roster, number, true));
         }
-        self.check_candidate(&table, name, candidate)?;
+        self.check_candidate(&table, (name, cell), candidate)?;
+        let datacenters = self.reported_datacenters(&table.roster).await;
+        if cell.is_first() && !force {
+            check_datacenter(&table.roster, &datacenters, name, &candidate.facts.datacenter)?;
+        }
         self.check_drift(&table.own_member().name, name, candidate, force)?;
         let authorities = candidate.authorities.iter().map(|text| BASE64.decode(text.as_bytes()));
         let authorities =
@@ -169,9 +209,15 @@ impl Operations {
         let mut contact =
             Contact { version: 0, authorities, nodes: candidate.facts.addresses.iter().cloned().collect() };
         let mut roster = table.roster.clone();
+        let has_cells = roster.has_cells() || !cell.is_first();
+        if has_cells {
+            name_datacenters(&mut roster, &datacenters);
+        }
         let new = FleetMember {
             name: name.into(),
             cluster_id: candidate.cluster_id.clone(),
+            cell,
+            datacenter: if has_cells { candidate.facts.datacenter.clone() } else { String::new() },
             ..FleetMember::default()
         };
         let number = roster.number_of(name).map_or_else(|| roster.invite(new), Ok).map_err(Refused)?;
@@ -204,6 +250,16 @@ impl Operations {
         Ok(Place { invitation: Some(BASE64.encode(&join.encode())), ..place })
     }
 
+    /// Returns the datacenters in the node files of the first cell's clusters.
+    async fn reported_datacenters(&self, roster: &Roster) -> BTreeMap<ClusterNumber, String> {
+        let (own, heard) = (self.cluster_facts().await, self.fleet().heard());
+        let of = |(number, member): (ClusterNumber, &FleetMember)| match heard.get(&number) {
+            _ if member.cluster_id == self.cluster_id => Some((number, own.datacenter.clone())),
+            heard => Some((number, ClusterFacts::in_notes(&heard?.report.notes)?.datacenter)),
+        };
+        roster.in_cell(Cell::FIRST).filter_map(of).collect()
+    }
+
     /// Compares each node of the candidate with this one, before any mail is copied to it.
     fn check_drift(
         &self,
@@ -232,7 +288,7 @@ impl Operations {
     fn check_candidate(
         &self,
         table: &FleetTable,
-        name: &str,
+        (name, cell): (&str, Cell),
         candidate: &Candidate,
     ) -> Result<(), OperationError> {
         let own = &table.own_member().name;
@@ -246,12 +302,16 @@ impl Operations {
             let queue = lock(&self.queue);
             (queue.level(), queue.tags().clone())
         };
-        if candidate.allows != allows {
+        if !cell.is_first() && allows.0 < CELLS {
+            return Err(LevelTooLow("cells"));
+        } else if candidate.allows != allows {
             return Err(Refused(format!(
                 "{name} and {own} differ in their features; run the same version on both"
             )));
         }
-        match self.fleet_status()?.others(name).find(|other| other.state != "lost" && !other.is_working()) {
+        let status = self.fleet_status()?;
+        let mut needed = status.all_others(name).filter(|it| it.cell.is_first() || it.cell == cell);
+        match needed.find(|other| other.state != "lost" && !other.is_working()) {
             Some(away) => Err(Refused(format!(
                 "{}. A cluster is added only while all others answer; bring {1} back, or take it over",
                 away.absence(),
@@ -280,9 +340,8 @@ impl Operations {
             return Err(not_empty(name));
         }
         check_nodes(&candidate.facts, name, &roster.region)?;
-        for (_, other) in
-            roster.present().filter(|(_, it)| it.is_keeper() && it.standing.state != ClusterState::Lost)
-        {
+        let needed = roster.present().filter(|(_, it)| it.cell.is_first() || it.cell == roster.cell_of(own));
+        for (_, other) in needed.filter(|(_, it)| it.is_keeper() && it.standing.state != ClusterState::Lost) {
             // One node may be down for a repair.
             let results = reach(&other.contact.nodes).await;
             if 2 * results.len() >= other.contact.nodes.len() {

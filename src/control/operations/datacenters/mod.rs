@@ -7,9 +7,12 @@
 //! | `facts`, `upkeep` | what a cluster tells of its nodes; keeping that and its contact current |
 //! | `joining` | `fleet init` and `fleet add` |
 //! | `states` | `fleet open`, `drain`, `take-over`, `remove` and `set` |
+//! | `cells` | closing the clusters of a further cell, and removing it |
 //! | `conflicts` | `fleet conflicts` |
-//! | `status`, `survey` | the state of all clusters, and its problems; collecting it |
+//! | `status`, `cell_status`, `survey` | the state of all clusters, and its problems; collecting it |
 
+mod cell_status;
+mod cells;
 pub mod conflicts;
 pub mod facts;
 pub mod joining;

@@ -67,7 +67,7 @@ pub struct Changed {
 }
 
 impl Changed {
-    fn new(name: &str, state: &str) -> Changed {
+    pub(super) fn new(name: &str, state: &str) -> Changed {
         Changed { name: name.into(), state: state.into(), ..Changed::default() }
     }
 }
@@ -89,6 +89,11 @@ impl Operations {
     pub async fn open_cluster(&self, name: &str, force: bool) -> Result<Changed, OperationError> {
         let table = self.table_as(name)?;
         let (own, state) = (table.own, table.standing().state);
+        if !table.cell().is_first()
+            && (state == ClusterState::Joined || state != ClusterState::Open && !force)
+        {
+            self.wait_for_reports(&|| self.require_keeper(name)).await?;
+        }
         if state == ClusterState::Joined {
             self.wait_for_reports(&|| {
                 let status = self.fleet_status()?;
@@ -154,6 +159,18 @@ impl Operations {
         let table = self.table_as(name)?;
         let (own, state) = (table.own, table.standing().state);
         let waiting = lock(&self.queue).own_count() as u64;
+        match (self.is_last_of_further_cell(&table), waiting) {
+            (true, 0) => return self.close_cluster(name, dry_run).await,
+            (true, _) => {
+                return Err(Refused(format!(
+                    "no other cluster of cell {0} can take its {1}; open one, or let the cell run empty with \
+                     `holdfast fleet drain --cell {0}`",
+                    table.cell(),
+                    counted(waiting, "message")
+                )));
+            }
+            (false, _) => {}
+        }
         let heir = table.roster.heir_of(own).map(|heir| table.roster.name_of(heir).into());
         let is_living = |keeper: &ClusterNumber| table.roster.standing(*keeper).state != ClusterState::Lost;
         let leaves_one = table.keepers().into_iter().filter(is_living).count() == 1;
@@ -205,7 +222,8 @@ impl Operations {
         {
             return Err(Refused(format!("{other} takes no copies: {why}")));
         }
-        let open = || status.others(name).filter(|other| other.state == "open");
+        let takes_over = |it: &&ClusterLine| it.state == "open" || it.state == "closed";
+        let open = || status.others(name).filter(takes_over);
         let mut lost =
             open().flat_map(|it| &it.unable).filter(|lost| open().all(|it| it.unable.contains(lost)));
         if let Some(lost) =
@@ -216,13 +234,16 @@ impl Operations {
                 lost.words()
             )));
         }
+        let within = if status.has_cells() { " in its cell" } else { "" };
         match open().next().is_some() {
             true => Ok(()),
-            false => Err(Refused(format!("no cluster but {name} takes mail; open another one first"))),
+            false => {
+                Err(Refused(format!("no cluster but {name} takes mail{within}; open another one first")))
+            }
         }
     }
 
-    async fn wait_for_sessions(&self) {
+    pub(super) async fn wait_for_sessions(&self) {
         let deadline = clock::after(SESSIONS_TIMEOUT);
         while clock::now() < deadline {
             tokio::time::sleep(4 * POLL_INTERVAL).await;
@@ -247,6 +268,12 @@ impl Operations {
                 "{name} has never joined, and has no mail; run `holdfast fleet remove {name}`"
             )));
         }
+        if roster.cell_of(lost) != roster.cell_of(own) {
+            return Err(Refused(format!(
+                "only a cluster of cell {} has the mail of {name}; name one with --config, or set HOLDFAST_FLEET",
+                roster.cell_of(lost)
+            )));
+        }
         let lost_now = Changed { dry_run, ..Changed::new(name, "lost") };
         if dry_run {
             let heir = if force { Some(own) } else { roster.heir_of(lost) };
@@ -264,23 +291,34 @@ impl Operations {
         })
     }
 
-    /// Forgets the other cluster `name`, which must have no mail left.
+    /// Forgets the other cluster `name`, which must have no mail left. `force` gives up that of a silent cell.
     ///
     /// # Errors
     /// If its epoch is open, its mail is not adopted yet, or a remaining cluster is away.
-    pub async fn remove_cluster(&self, name: &str, dry_run: bool) -> Result<Changed, OperationError> {
+    pub async fn remove_cluster(
+        &self,
+        name: &str,
+        force: bool,
+        dry_run: bool,
+    ) -> Result<Changed, OperationError> {
         let roster = self.fleet_table()?.roster;
-        let leaves_one = roster.present().filter(|(_, it)| it.name != name && it.is_keeper()).count() == 1;
+        let cell = roster.number_of(name).map(|it| roster.cell_of(it)).unwrap_or_default();
+        let leaves_one =
+            roster.in_cell(cell).filter(|(_, it)| it.name != name && it.is_keeper()).count() == 1;
         let removed = Changed { dry_run, leaves_one, ..Changed::new(name, "removed") };
         if roster.number_of(name).is_none() && roster.members.values().any(|member| member.name == name) {
             return Ok(Changed { unchanged: true, ..removed });
         }
         let (_, number) = self.table_with(name)?;
+        let ends_cell = self.may_end_cell(&roster, number, force).await?;
+        let removed = Changed { leaves_one: leaves_one && !ends_cell, ..removed };
         match roster.standing(number).state {
-            ClusterState::Invited | ClusterState::Drained | ClusterState::Lost => {}
+            _ if ends_cell => {}
+            ClusterState::Invited | ClusterState::Drained | ClusterState::Lost => {
+                self.wait_for_reports(&|| self.check_removal(name, number)).await?
+            }
             _ => return self.check_removal(name, number).map(|()| removed),
         }
-        self.wait_for_reports(&|| self.check_removal(name, number)).await?;
         if dry_run {
             return Ok(removed);
         }
@@ -315,7 +353,7 @@ impl Operations {
         if left > 0 {
             return Err(Refused(format!("no heir has adopted {} yet; {remedy}", counted(left, "message"))));
         }
-        match others().any(|other| other.primary) {
+        match status.all_others(name).any(|other| other.primary) {
             true => Ok(()),
             false => Err(Refused(
                 "no other cluster has become the primary yet; see `holdfast fleet status`".into(),
@@ -352,7 +390,7 @@ impl Operations {
     }
 
     /// Returns the leader's view, if this cluster is the member `name`.
-    fn table_as(&self, name: &str) -> Result<FleetTable, OperationError> {
+    pub(super) fn table_as(&self, name: &str) -> Result<FleetTable, OperationError> {
         let (table, number) = self.table_and_number(name)?;
         if number == table.own {
             return Ok(table);
@@ -395,7 +433,7 @@ impl Operations {
         let has_moved = || {
             let status = self.fleet_status()?;
             let mut living = status.others(former).filter(|other| other.is_working());
-            let has_primary = status.others(former).any(|other| other.primary);
+            let has_primary = status.all_others(former).any(|other| other.primary);
             let is_done = has_primary && living.all(ClusterLine::has_settings);
             if is_done { Ok(()) } else { Err(Incomplete("the fleet has no primary yet".into())) }
         };
@@ -412,13 +450,13 @@ impl Operations {
             .sum()
     }
 
-    async fn spread_standing(&self, own: ClusterNumber) -> Result<Vec<String>, OperationError> {
+    pub(super) async fn spread_standing(&self, own: ClusterNumber) -> Result<Vec<String>, OperationError> {
         let standing = self.fleet_table()?.standing();
         Ok(self.spread(&|roster: &Roster| roster.standing(own) >= standing).await)
     }
 
     /// Repeats a failing `check` for a moment, because the reports that it reads lag by a second or two.
-    async fn wait_for_reports(
+    pub(super) async fn wait_for_reports(
         &self,
         check: &(dyn Fn() -> Result<(), OperationError> + Sync),
     ) -> Result<(), OperationError> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use holdfast_core::queue::fleet::ClusterState;
+use holdfast_core::queue::fleet::{Cell, ClusterState};
 use holdfast_core::text::{counted, exact_duration, short_duration};
 use serde::{Deserialize, Serialize};
 
@@ -59,9 +59,13 @@ pub struct ClusterLine {
     pub name: String,
     /// Its number in the fleet.
     pub number: u8,
+    /// Its cell.
+    pub cell: Cell,
+    /// Its datacenter. In a fleet of one cell this is its name.
+    pub datacenter: String,
     /// The id that `init` gave it.
     pub cluster_id: String,
-    /// `invited`, `joined`, `open`, `draining`, `drained`, `silent`, `lost` or `removed`.
+    /// `invited`, `joined`, `open`, `draining`, `drained`, `closed`, `silent`, `lost` or `removed`.
     pub state: String,
     /// Its open epoch.
     pub epoch: u32,
@@ -145,6 +149,7 @@ pub(super) fn state_word(state: ClusterState) -> &'static str {
         ClusterState::Draining => "draining",
         ClusterState::Drained => "drained",
         ClusterState::Lost => "lost",
+        ClusterState::Closed => "closed",
     }
 }
 
@@ -203,9 +208,30 @@ impl FleetStatus {
         self.clusters.iter().find(|line| line.name == name)
     }
 
-    /// Lists the clusters other than `name` that have joined.
-    pub fn others<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a ClusterLine> {
+    /// Lists the clusters of all cells other than `name` that have joined.
+    pub fn all_others<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a ClusterLine> {
         self.clusters.iter().filter(move |line| line.name != name && line.state != "invited")
+    }
+
+    /// Lists those of them in the cell of `name`.
+    pub fn others<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a ClusterLine> {
+        let cell = self.cell_of(name);
+        self.all_others(name).filter(move |line| line.cell == cell)
+    }
+
+    /// Returns the cell of a cluster; the first for an unknown one.
+    pub fn cell_of(&self, name: &str) -> Cell {
+        self.cluster(name).map(|line| line.cell).unwrap_or_default()
+    }
+
+    /// Lists the clusters of a cell.
+    pub fn in_cell(&self, cell: Cell) -> impl Iterator<Item = &ClusterLine> {
+        self.clusters.iter().filter(move |line| line.cell == cell)
+    }
+
+    /// True if the fleet has more than one cell.
+    pub fn has_cells(&self) -> bool {
+        self.clusters.iter().any(|line| !line.cell.is_first())
     }
 
     /// Adds the problems and next steps that follow from the clusters' lines.
@@ -230,6 +256,7 @@ impl FleetStatus {
                  get 451, no archive is deleted and no quarantined mail expires", self.awaited.join(" and ")));
         }
         self.notes.extend(self.step_of_last_cluster());
+        self.judge_cells();
         for line in &self.clusters {
             self.problems.extend(line.steering.problems(&line.name));
             self.notes.extend(line.steering.notes(&line.name, line.state == "open" && line.is_working()));
@@ -304,8 +331,9 @@ impl FleetStatus {
         if line.state == "invited" {
             return Vec::new();
         } else if !line.is_working() {
-            let text =
-                "is the primary: until it returns or is taken over, no setting changes and nobody logs in";
+            let has_heir = !self.has_cells() || self.others(name).any(ClusterLine::is_working);
+            let end = if has_heir { "it returns or is taken over" } else { "its cell returns" };
+            let text = format!("is the primary: until {end}, no setting changes and nobody logs in");
             return [line.absence()]
                 .into_iter()
                 .chain(line.primary.then(|| format!("{name} {text}")))
@@ -346,6 +374,11 @@ impl FleetStatus {
             "drained" if !line.is_working() => {
                 format!("{name} was drained. If it stays off: holdfast fleet remove {name}")
             }
+            "joined" if self.others(name).next().is_none() => format!(
+                "{name} needs a keeper in another datacenter: holdfast fleet add NAME --cell {}",
+                line.cell
+            ),
+            "drained" if self.others(name).any(|other| other.state == "closed") => return None,
             "joined" | "drained" => {
                 format!("{name} keeps copies, and takes mail after: holdfast fleet open {name}")
             }
@@ -356,7 +389,7 @@ impl FleetStatus {
                 0 => return None,
                 1 if self.others(name).count() > 1 => format!(
                     "if {name} is down, {} can take its mail over without a witness: holdfast fleet take-over {name} --force",
-                    self.asked
+                    self.others(name).find(|other| other.is_working())?.name
                 ),
                 others => {
                     let heir = line.heir.as_ref()?;

@@ -125,7 +125,7 @@ impl Operations {
         let nodes_of = |cluster: ClusterNumber| {
             table.roster.members[&cluster].contact.nodes.keys().map(move |node| (cluster, *node))
         };
-        let nodes = Vec::from_iter(table.keepers().into_iter().flat_map(nodes_of));
+        let nodes = Vec::from_iter(table.others().into_iter().flat_map(nodes_of));
         let probes = Vec::from_iter(nodes.iter().map(|(cluster, node)| link.probe(*cluster, *node)));
         let mut links = Links { region: table.roster.region.clone(), ..Links::default() };
         for ((cluster, node), result) in nodes.into_iter().zip(join_all(probes).await) {
@@ -141,7 +141,10 @@ impl Operations {
         loop {
             let Ok(table) = self.fleet_table() else { return Vec::new() };
             let heard = self.fleet().heard();
-            let mut unaware = table.keepers();
+            // Nobody waits for a further cell that is silent.
+            let mut unaware = table.others();
+            let is_needed = |it: ClusterNumber| table.is_in_cell(it) || table.roster.cell_of(it).is_first();
+            unaware.retain(|number| is_needed(*number) || self.fleet().why_silent(*number).is_none());
             unaware.retain(|number| table.roster.standing(*number).state != ClusterState::Lost);
             unaware.retain(|number| !heard.get(number).is_some_and(|it| has_it(&it.report.roster)));
             if unaware.is_empty() || clock::now() >= deadline {
@@ -165,6 +168,8 @@ fn roster_line(roster: &Roster, number: ClusterNumber) -> ClusterLine {
     ClusterLine {
         name: member.name.clone(),
         number,
+        cell: member.cell,
+        datacenter: roster.datacenter_of(number).into(),
         cluster_id: member.cluster_id.clone(),
         state: if member.is_removed { "removed" } else { state_word(member.standing.state) }.into(),
         epoch: member.standing.epoch,
@@ -181,7 +186,7 @@ fn add_report(line: &mut ClusterLine, roster: &Roster, report: &Report, facts: C
     line.quarantined = Some(facts.quarantined);
     line.why_no_copies.clone_from(&report.why_no_copies);
     // A keeper of which the report says nothing has not been compared.
-    let keepers = roster.present().filter(|(number, it)| *number != line.number && it.is_keeper());
+    let keepers = roster.in_cell(line.cell).filter(|(number, it)| *number != line.number && it.is_keeper());
     let keeper = |(number, _)| {
         let progress = report.keepers.get(&number);
         let (owed, behind_ms) = progress.map_or((0, None), |it| (it.owed, it.behind_ms));

@@ -24,9 +24,9 @@ impl Operations {
     pub(crate) async fn keep_contact(self: Arc<Self>, job: BackgroundJob) {
         let note = Arc::new(Reloadable::new(Vec::new()));
         let shown = note.clone();
-        self.fleet().add_note(NOTE, Box::new(move || shown.get().to_vec()));
+        self.fleet().add_note(NOTE, Box::new(move |_| shown.get().to_vec()));
         let (background, id) = (self.background.clone(), self.cluster.id());
-        let own = move || serde_json::to_vec(&(id, background.problems())).unwrap_or_default();
+        let own = move |_| serde_json::to_vec(&(id, background.problems())).unwrap_or_default();
         self.fleet().add_note(JOBS_NOTE, Box::new(own));
         loop {
             job.rest(POLL_INTERVAL).await;
@@ -80,6 +80,8 @@ impl Operations {
         let report = self.cluster.report().await;
         let members = report.nodes.keys().map(|id| (*id, NodeStatus::of_member(&report, *id))).collect();
         let (mut facts, queue) = (ClusterFacts::of(members), lock(&self.queue));
+        facts.datacenter =
+            self.facts.get().config.iter().map(|it| it.node.placement.datacenter.clone()).collect();
         facts.quarantined = queue.ledger().map_or(0, |ledger| ledger.quarantined);
         facts.problems.extend(fleet_health::lease_problem(&queue).map(|it| (it, vec![self.cluster.id()])));
         facts

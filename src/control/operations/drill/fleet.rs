@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_core::queue::fleet::{ClusterNumber, ClusterState};
+use holdfast_core::queue::fleet::{Cell, ClusterNumber, ClusterState, FleetMember};
 use holdfast_relay::fleet::Report;
 use holdfast_relay::sync::lock;
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,9 @@ const LAG_MAX: Duration = Duration::from_secs(5);
 pub struct FleetView {
     /// The name and the id of each cluster, in the order of the fleet.
     pub clusters: Vec<(String, String)>,
+    /// The cell and the datacenter of each, by its name. An earlier version, which has one cell, sends none.
+    #[serde(default)]
+    pub sites: BTreeMap<String, (Cell, String)>,
     /// The first reason why this cluster could not bear the loss of a datacenter now.
     pub objection: Option<String>,
 }
@@ -48,7 +51,14 @@ impl Operations {
         };
         let ages = self.fleet().heard().into_iter().map(|(cluster, heard)| (cluster, heard.at.elapsed()));
         let clusters = report.roster.present().map(|(_, it)| (it.name.clone(), it.cluster_id.clone()));
-        Ok(FleetView { clusters: clusters.collect(), objection: objection(own, &report, &ages.collect()) })
+        let site = |(number, it): (_, &FleetMember)| {
+            (it.name.clone(), (it.cell, report.roster.datacenter_of(number).into()))
+        };
+        Ok(FleetView {
+            clusters: clusters.collect(),
+            sites: report.roster.present().map(site).collect(),
+            objection: objection(own, &report, &ages.collect()),
+        })
     }
 
     /// Takes the datacenter `name` over for the running drill, as `fleet take-over` does without force.
@@ -73,7 +83,7 @@ fn objection(
     ages: &BTreeMap<ClusterNumber, Duration>,
 ) -> Option<String> {
     let name = report.roster.name_of(own);
-    for (number, member) in report.roster.present() {
+    for (number, member) in report.roster.in_cell(report.roster.cell_of(own)) {
         let behind_ms = report.keepers.get(&number).and_then(|progress| progress.behind_ms);
         let why = if member.standing.state != ClusterState::Open {
             "takes no mail".into()

@@ -6,11 +6,11 @@
 //! | of a cluster that an operator has closed | unlisted, and listed again as soon as it is well |
 //! | new, with a key that resolvers may not know yet | unlisted until they do |
 //!
-//! | a cluster's load | nodes listed |
+//! | a cluster's load | nodes listed, with 1, 2 or more cells in its datacenter |
 //! | --- | --- |
-//! | below 60 %, or no other is | 3 |
-//! | up to 85 % | 2 |
-//! | above | 1 |
+//! | below 60 %, or no other is | 3, 2 or 1 |
+//! | up to 85 % | 2, 1 or 1 |
+//! | above | 1; none while another cell there is below 60 % |
 //!
 //! If no node qualifies, any that is well is listed. If none is well, the last set stays.
 //! Times are counters and no clock's readings, so any leader can go on with another's listing.
@@ -23,7 +23,8 @@ use serde::{Deserialize, Serialize};
 
 /// Most listed nodes of a cluster.
 const WEIGHT_MAX: usize = 3;
-/// Most listed addresses of a cluster. Senders try five, and the last must be elsewhere.
+/// Most listed addresses of a datacenter, unless its clusters need more for one node each.
+/// Senders try five, and the last must be elsewhere.
 const ADDRESSES_MAX: usize = 4;
 /// Load below which a cluster has room for others' share.
 const LOW_PERCENT: u8 = 60;
@@ -65,6 +66,8 @@ pub(super) struct ClusterView {
     pub(super) nodes: BTreeMap<u64, NodeView>,
     /// Its name server, if it has told of one.
     pub(super) server: Option<SocketAddr>,
+    /// Its datacenter; empty if it shares none.
+    pub(super) datacenter: String,
 }
 
 /// The addresses and keys by which senders know a node.
@@ -194,6 +197,7 @@ impl ClusterListing {
             None if !has_candidate => return 0,
             None => target,
             Some(_) if !has_candidate => 0,
+            Some(0) if target == 0 => 0,
             Some(0) => 1,
             Some(weight) if weight > target && self.weight_age_ms >= FALL_PAUSE_MS => target,
             Some(weight) if weight < target && self.weight_age_ms >= HEALTHY_MS => weight + 1,
@@ -206,12 +210,12 @@ impl ClusterListing {
     }
 
     /// Lists `weight` of the `candidates`: those listed already, then those with the least load.
-    fn choose(&mut self, view: &ClusterView, mut candidates: Vec<u64>, weight: usize) {
+    fn choose(&mut self, view: &ClusterView, mut candidates: Vec<u64>, weight: usize, addresses_max: usize) {
         candidates.sort_by_key(|id| (!self.nodes[id].is_listed, view.nodes[id].load_percent));
         let (mut chosen, mut addresses) = (Vec::new(), BTreeSet::new());
         for id in candidates.into_iter().take(weight) {
             addresses.extend(self.nodes[&id].identity.addresses.iter().copied());
-            if chosen.is_empty() || addresses.len() <= ADDRESSES_MAX {
+            if chosen.is_empty() || addresses.len() <= addresses_max {
                 chosen.push(id);
             }
         }
@@ -264,15 +268,24 @@ impl Listing {
             !candidates[number].is_empty() && step.clusters[number].load_percent() < LOW_PERCENT
         };
         let is_room_left = candidates.keys().any(has_room);
+        let all = &candidates;
         for (number, cluster) in &mut self.clusters {
-            let (view, candidates) = (&step.clusters[number], &candidates[number]);
+            let (view, candidates) = (&step.clusters[number], &all[number]);
+            let is_beside = |it: &&ClusterNumber| {
+                *it != number
+                    && !view.datacenter.is_empty()
+                    && step.clusters[it].datacenter == view.datacenter
+            };
+            let beside = Vec::from_iter(all.keys().filter(is_beside).filter(|it| !all[it].is_empty()));
+            let addresses_max = ADDRESSES_MAX / (1 + beside.len());
+            let most = addresses_max.clamp(1, WEIGHT_MAX);
             let target = match view.load_percent() {
-                load if load < LOW_PERCENT || !is_room_left => WEIGHT_MAX,
-                ..=HIGH_PERCENT => 2,
-                _ => 1,
+                load if load < LOW_PERCENT || !is_room_left => most,
+                ..=HIGH_PERCENT => (most - 1).max(1),
+                _ => usize::from(!beside.into_iter().any(has_room)),
             };
             let weight = cluster.weigh(target, !candidates.is_empty());
-            cluster.choose(view, candidates.clone(), weight);
+            cluster.choose(view, candidates.clone(), weight.min(most), addresses_max);
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, Roster};
+use holdfast_core::queue::fleet::{Cell, ClusterNumber, ClusterState, FleetTable, Roster};
 use holdfast_core::text::short_duration;
 use serde::{Deserialize, Serialize};
 
@@ -92,11 +92,36 @@ pub(super) struct HeardNote {
     pub(super) at_unix_s: u64,
 }
 
-/// The recent notes, by cluster.
+/// The clusters' cells, and those that share the reader's datacenter.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Outlook(pub(super) BTreeMap<ClusterNumber, HeardNote>);
+pub(super) struct Sites {
+    cells: BTreeMap<ClusterNumber, Cell>,
+    near: BTreeSet<ClusterNumber>,
+}
+
+impl Sites {
+    pub(super) fn of(FleetTable { own, roster, .. }: &FleetTable) -> Sites {
+        Sites::seen_by(*own, roster)
+    }
+
+    fn seen_by(reader: ClusterNumber, roster: &Roster) -> Sites {
+        let cells = BTreeMap::from_iter(roster.present().map(|(number, it)| (number, it.cell)));
+        let near =
+            cells.keys().copied().filter(|it| roster.datacenter_of(*it) == roster.datacenter_of(reader));
+        Sites { near: near.collect(), cells }
+    }
+}
+
+/// The recent notes, by cluster, and where those clusters are.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Outlook(pub(super) BTreeMap<ClusterNumber, HeardNote>, pub(super) Sites);
 
 impl Outlook {
+    /// True if the reader hears no other datacenter.
+    pub(super) fn is_isolated(&self) -> bool {
+        self.0.keys().all(|number| self.1.near.contains(number))
+    }
+
     fn notes(&self) -> impl Iterator<Item = (ClusterNumber, &Note)> {
         self.0.iter().map(|(number, heard)| (*number, &heard.note))
     }
@@ -109,9 +134,11 @@ impl Outlook {
         all.filter(|(_, can_decide)| *can_decide).map(|(number, _)| number).min()
     }
 
-    /// True if probes by `prober` count for `target`. Its own say little of the way in, so they count last.
+    /// True if probes by `prober` count for `target`, which must be in its cell. Its own say little
+    /// of the way in, so they count last.
     pub(super) fn counts(&self, prober: ClusterNumber, target: ClusterNumber) -> bool {
-        prober != target || self.0.keys().all(|number| *number == target)
+        let is_in_cell = |number: &ClusterNumber| self.1.cells.get(number) == self.1.cells.get(&target);
+        is_in_cell(&prober) && (prober != target || self.0.keys().all(|it| *it == target || !is_in_cell(it)))
     }
 
     fn probes(&self, target: ClusterNumber, address: SocketAddr) -> impl Iterator<Item = Option<&Probed>> {
@@ -150,7 +177,7 @@ impl Outlook {
     }
 
     /// Returns the facts of each cluster. One that only another hears is judged by its probes, and so
-    /// are all if the reader hears none.
+    /// are all if the reader hears no other datacenter.
     pub(super) fn views(&self, roster: &Roster, listing: &Listing) -> BTreeMap<ClusterNumber, ClusterView> {
         let is_whole = |(number, it): (ClusterNumber, &NodeFacts)| {
             !it.is_impaired
@@ -179,13 +206,21 @@ impl Outlook {
                         |facts: &Option<NodeFacts>| facts.as_ref().map_or(silent(Health::Unready), reported);
                     note.nodes.iter().map(|(id, facts)| (*id, node(facts))).collect()
                 }
-                None if is_relayed || self.0.len() == 1 && state == ClusterState::Open => known
-                    .map(|(id, it)| (*id, silent(self.health_by_probes(number, &it.identity.addresses))))
-                    .collect(),
+                None if is_relayed
+                    || self.is_isolated()
+                        && !self.1.near.contains(&number)
+                        && state == ClusterState::Open =>
+                {
+                    known
+                        .map(|(id, it)| (*id, silent(self.health_by_probes(number, &it.identity.addresses))))
+                        .collect()
+                }
                 None => known.map(|(id, _)| (*id, silent(Health::Down))).collect(),
             };
             let is_closed = !matches!(state, ClusterState::Open | ClusterState::Lost);
-            ClusterView { is_closed, nodes, server: note.and_then(|it| Some(it.server.as_ref()?.address)) }
+            let (server, datacenter) =
+                (note.and_then(|it| Some(it.server.as_ref()?.address)), roster.datacenter_of(number).into());
+            ClusterView { is_closed, nodes, server, datacenter }
         };
         roster.present().map(|(number, member)| (number, view(number, member.standing.state))).collect()
     }
@@ -272,7 +307,7 @@ mod tests {
             };
             (number, HeardNote { note, at_unix_s: 9002 })
         };
-        Outlook((0..3).map(heard).collect())
+        Outlook((0..3).map(heard).collect(), Sites::seen_by(2, &Roster::example(&["la", "lv", "ny"])))
     }
 
     fn note(outlook: &mut Outlook, number: u8) -> &mut Note {

@@ -111,14 +111,19 @@ impl Operations {
         let is_mine =
             |number| table.roster.heir_of(number).is_none_or(|heir| heir == table.own || !is_heard(heir));
         // A minority changes nothing outside itself, until an operator has declared the other side lost.
-        let may_write =
-            |number| state.outlook.0.len() > 1 || table.roster.standing(number).state == ClusterState::Lost;
+        let may_write = |number| {
+            !state.outlook.is_isolated() || table.roster.standing(number).state == ClusterState::Lost
+        };
         let silent = state
             .kept
             .listing
             .clusters
             .iter()
             .filter(|(number, _)| !is_heard(**number) && is_mine(**number) && may_write(**number));
-        silent.filter_map(|(_, cluster)| cluster.server).collect()
+        // Another cluster of that datacenter may still serve it.
+        let served =
+            Vec::from_iter(state.outlook.0.values().filter_map(|it| Some(it.note.server.as_ref()?.address)));
+        let is_served = |server: &SocketAddr| table.roster.has_cells() && served.contains(server);
+        silent.filter_map(|(_, cluster)| cluster.server).filter(|it| !is_served(it)).collect()
     }
 }

@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 
 use holdfast_core::queue::fleet::ClusterNumber;
 use holdfast_relay::clock;
+use holdfast_relay::fleet::Reader;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tls::pem_file;
 use serde::{Deserialize, Serialize};
 
 use super::availability::{Availability, Record};
 use super::listing::Listing;
-use super::note::{Beacon, Probed, Server};
+use super::note::{Beacon, Note, Probed, Server};
 use super::outlook::{Outlook, SteeringLine};
 
 const FILE: &str = "steering.json";
@@ -39,6 +40,8 @@ pub(super) struct State {
     pub(super) kept: Kept,
     /// True while this node steers.
     pub(super) is_on: bool,
+    /// True if this cluster chooses the listing.
+    pub(super) decides: bool,
     /// When the listing last advanced.
     pub(super) advanced_at: Option<Instant>,
     /// When each note in `outlook` was heard.
@@ -92,6 +95,28 @@ impl Steering {
     pub fn beacon(&self) -> Option<Beacon> {
         let state = self.state();
         state.beacon.as_ref().filter(|(at, _)| clock::now() < *at + BEACON_AGE_MAX).map(|(_, it)| it.clone())
+    }
+
+    /// Returns a leader's note. Other cells get the listing only from the cluster that chooses it.
+    pub(super) fn note_for(&self, reader: Reader) -> Option<Note> {
+        let state = self.state();
+        let note =
+            state.beacon.as_ref().filter(|(at, _)| clock::now() < *at + BEACON_AGE_MAX)?.1.note.as_ref()?;
+        let listing = if reader == Reader::OwnCell || state.decides {
+            note.listing.clone()
+        } else {
+            Listing::default()
+        };
+        let Note { nodes, can_decide, hears, probes, server, listing: _, record } = note;
+        Some(Note {
+            nodes: nodes.clone(),
+            can_decide: *can_decide,
+            hears: hears.clone(),
+            probes: probes.clone(),
+            server: server.clone(),
+            listing,
+            record: record.clone(),
+        })
     }
 
     /// Describes a cluster. The line is empty unless this node steers.

@@ -17,7 +17,7 @@ use holdfast_relay::sync::lock;
 
 use super::listing::{Identity, Step};
 use super::note::{Beacon, NOTE, NodeFacts, Note};
-use super::outlook::HeardNote;
+use super::outlook::{HeardNote, Sites};
 use super::state::{Kept, State};
 use crate::operations::context::Operations;
 use crate::operations::node_status::NodeStatus;
@@ -35,8 +35,9 @@ impl Operations {
     /// Starts the jobs of steering. They are idle outside a fleet, and without the settings.
     pub(crate) async fn steer(self: &Arc<Self>) {
         let steering = self.steering.clone();
-        let note =
-            move || steering.beacon().and_then(|it| serde_json::to_vec(&it.note?).ok()).unwrap_or_default();
+        let note = move |reader| {
+            steering.note_for(reader).and_then(|it| serde_json::to_vec(&it).ok()).unwrap_or_default()
+        };
         self.fleet().add_note(NOTE, Box::new(note));
         let kept = self.steering.load().await;
         self.steering.state().kept = kept;
@@ -70,7 +71,7 @@ impl Operations {
                 self.take_turn(&settings, &table, &report, elapsed).await;
                 last = now;
                 // Links return one by one, and the first may make a living cluster seem silent.
-                if table.shares() && self.steering.state().outlook.0.keys().all(|it| *it == table.own) {
+                if table.shares() && self.steering.state().outlook.is_isolated() {
                     began = now;
                 }
             } else {
@@ -189,6 +190,7 @@ fn take_in(state: &mut State, table: &FleetTable, notes: Vec<(ClusterNumber, Ins
     if state.kept.fleet != table.roster.id {
         state.kept = Kept { fleet: table.roster.id, ..Kept::default() };
     }
+    state.outlook.1 = Sites::of(table);
     for (number, at, note) in notes {
         let at_unix_s = clock::unix_s().saturating_sub(now.saturating_duration_since(at).as_secs());
         state.heard_at.insert(number, at);
@@ -220,13 +222,14 @@ fn lead(
 ) -> Note {
     let others = state.outlook.0.iter().filter(|(number, _)| **number != table.own);
     let hears = BTreeMap::from_iter(others.map(|(number, it)| (*number, it.note.can_decide)));
-    // A cluster that hears nobody is probably the one that is cut off.
-    let can_decide = elapsed.is_some() && (!hears.is_empty() || !table.shares());
+    // A cluster that hears no other datacenter is probably the one that is cut off.
+    let can_decide = elapsed.is_some() && (!state.outlook.is_isolated() || !table.shares());
     let server = state.server.clone().filter(|_| settings.dns.is_some());
     let mut note = Note { nodes, can_decide, hears, probes: state.probes.clone(), server, ..Note::default() };
     state.heard_at.insert(table.own, clock::now());
     state.outlook.0.insert(table.own, HeardNote { note: note.clone(), at_unix_s: clock::unix_s() });
-    if let Some(elapsed) = elapsed.filter(|_| state.outlook.decider() == Some(table.own)) {
+    state.decides = state.outlook.decider() == Some(table.own);
+    if let Some(elapsed) = elapsed.filter(|_| state.decides) {
         let tlsa = settings.dns.as_ref().filter(|dns| dns.tlsa);
         let step = Step {
             elapsed_ms: elapsed.as_millis() as u64,

@@ -4,6 +4,7 @@ use bincode::{Decode, Encode};
 
 use super::roster::{ClusterNumber, Roster};
 use super::update::{SharedRow, Update};
+use crate::queue::feature_level;
 use crate::queue::message::{ClusterTime, MessageId};
 use crate::queue::pieces::PieceRef;
 
@@ -71,6 +72,14 @@ pub enum FleetCommand {
 }
 
 impl FleetCommand {
+    /// Returns the lowest feature level that can express it.
+    pub fn required_level(&self) -> u8 {
+        match self {
+            FleetCommand::Join { roster, .. } | FleetCommand::Merge(roster) => roster.required_level(),
+            _ => feature_level::FLEET,
+        }
+    }
+
     /// Returns the message whose content is this entry's body.
     pub fn body_owner(&self) -> Option<MessageId> {
         match self {

@@ -3,12 +3,13 @@
 use holdfast_cluster::StateMachine;
 
 use super::{ClusterState, Custody, Fingerprint, FleetCommand, Roster, SharedRow, Stamp, Update};
+use crate::queue::answer::CommandResult;
 use crate::queue::fixture::{World, envelope, id};
 use crate::queue::golden::assert_golden;
 use crate::queue::message::ClusterTime;
 use crate::queue::pieces::PieceRef;
 use crate::queue::settlement::DeliveryStatus;
-use crate::queue::{Command, feature_level, tagged};
+use crate::queue::{Command, feature_level, known_tags, tagged};
 
 #[test]
 fn golden_fleet() {
@@ -62,4 +63,28 @@ fn golden_fleet() {
     let rows = delta.rows.iter().filter(|(key, _)| key >> 120 == 0 || key >> 120 == 220);
     let rows = rows.flat_map(|(key, row)| [&key.to_be_bytes()[..], row].concat());
     assert_golden("fleet-15", &[log, rows.collect(), delta.tables].concat());
+}
+
+/// Also shows that a closed cluster of a further cell takes no mail, whatever its listener has decided.
+#[test]
+fn golden_cells() {
+    let mut roster = Roster::example(&["la", "la2", "lv2"]);
+    roster.members.get_mut(&1).unwrap().standing.state = ClusterState::Invited;
+    roster.members.get_mut(&2).unwrap().is_removed = true;
+    let join = FleetCommand::Join { own: 1, roster: roster.clone(), not_before: ClusterTime(0) };
+    (0..3).for_each(|_| roster.set_state(1, ClusterState::Closed));
+    let (mut world, mut log) = (World::new(), Vec::new());
+    world.apply(Command::Allow { level: feature_level::CELLS - 1, tags: known_tags::all() }, 0);
+    assert!(!world.queue.allows(&Command::Fleet { change: join.clone() }));
+    world.apply(Command::Allow { level: feature_level::CELLS, tags: known_tags::all() }, 0);
+    for (n, change, result) in
+        [(1, join, CommandResult::Accepted), (2, FleetCommand::Merge(roster), CommandResult::Withdrawn)]
+    {
+        let command = Command::Fleet { change };
+        assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(&command));
+        log.extend(command.encode());
+        world.apply(command, 0);
+        assert_eq!(world.accept(n, 1), result);
+    }
+    assert_golden("cells-26", &log);
 }

@@ -1,11 +1,11 @@
 //! Pure. A cluster's part in its fleet: the roster, and the custody of each message.
 //!
-//! A message has one home, which may deliver it. The other clusters, its keepers, hold copies.
+//! A message has one home, which may deliver it. The rest of its cell, its keepers, hold copies.
 //! A row leaves a cluster only when its message is settled, so no loss depends on a clock.
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `roster` | the clusters, their states and epochs; who inherits from whom |
+//! | `cell`, `roster` | the clusters, their cells, states and epochs; who inherits from whom |
 //! | `custody`, `timelines` | a row's home, epoch and revision; the history of this log |
 //! | `table`, `marks` | this cluster's view of the fleet; adopted ids and waiting DSNs |
 //! | `update`, `command` | what a home tells a keeper; the commands of the log |
@@ -15,6 +15,7 @@
 //! | `notes`, `queries` | the leader's feed and lease; questions about custody |
 //! | `schedules`, `golden` | tests: random schedules of three queues; the encodings |
 
+mod cell;
 mod command;
 mod custody;
 #[cfg(test)]
@@ -32,6 +33,7 @@ mod timelines;
 mod transfer;
 mod update;
 
+pub use cell::Cell;
 pub use command::FleetCommand;
 pub use custody::{Custody, Revision, Stamp, Verdict};
 pub use notes::FleetChange;

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::cell::Cell;
 use super::notes::{FleetChange, LeaderNotes};
 use super::roster::ClusterNumber;
 use super::table::FleetTable;
 use crate::queue::backlog::Backlog;
 use crate::queue::changes::Change;
+use crate::queue::feature_level;
 use crate::queue::message::{Message, MessageId};
 use crate::queue::message_table::{AllMessages, Page, Totals};
 use crate::queue::state::Queue;
@@ -30,6 +32,24 @@ impl Queue {
     /// Returns this cluster's view of its fleet; `None` outside a fleet.
     pub fn fleet(&self) -> Option<&FleetTable> {
         self.tables.fleet.as_deref()
+    }
+
+    /// True if this cluster shares each limit with others, and they lend each other what they do not need.
+    pub fn may_borrow(&self) -> bool {
+        let has_lender = |fleet: &FleetTable| fleet.others_delivering().next().is_some();
+        self.level() >= feature_level::LENDING && self.fleet().is_some_and(has_lender)
+    }
+
+    /// True if the fleet has several cells, so that some of its mail has no row here.
+    pub fn has_other_cells(&self) -> bool {
+        self.fleet().is_some_and(|fleet| fleet.roster.has_cells())
+    }
+
+    /// Returns the cell of a message that can only be in another one. Its id names the cluster that made it.
+    pub fn other_cell_of(&self, id: MessageId) -> Option<Cell> {
+        let fleet = self.fleet().filter(|_| !self.has_row(id))?;
+        let cell = fleet.roster.cell_of(id.cluster());
+        (cell != fleet.cell() && fleet.roster.in_cell(cell).next().is_some()).then_some(cell)
     }
 
     /// Returns the copy of another cluster's message.

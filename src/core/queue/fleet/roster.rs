@@ -3,6 +3,7 @@
 //! | part | written by | a merge keeps |
 //! | --- | --- | --- |
 //! | a member | the primary, once | all members |
+//! | its datacenter | the primary, from the second cell on | the one that is set |
 //! | its contact | that cluster | the higher version |
 //! | its standing | that cluster; a keeper only closes its epoch | the higher epoch, then turn |
 //! | its removal | any cluster | the removal |
@@ -13,12 +14,18 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
+
+use super::cell::Cell;
+use crate::queue::feature_level;
 
 /// A cluster's number in its fleet. The founder has 0, and none is used twice.
 pub type ClusterNumber = u8;
 
-/// Most clusters of a fleet: a home, its heir and a witness.
+/// Most clusters of a cell: a home, its heir and a witness.
 pub const CLUSTERS_MAX: usize = 3;
 
 /// Time without a keeper after which a new fleet's cluster stands alone.
@@ -40,6 +47,8 @@ pub enum ClusterState {
     Drained,
     /// Its keepers have closed its epoch, and it has not returned.
     Lost,
+    /// Its cell is being removed. It takes no mail, and delivers or keeps what it has.
+    Closed,
 }
 
 /// A cluster's epoch and state.
@@ -67,7 +76,7 @@ pub struct Contact {
 }
 
 /// A cluster of the fleet.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct FleetMember {
     /// Its name for operators.
     pub name: String,
@@ -79,7 +88,36 @@ pub struct FleetMember {
     pub standing: Standing,
     /// True once it was removed. It stays listed, so that its number is not used again.
     pub is_removed: bool,
+    /// Its cell.
+    pub cell: Cell,
+    /// Its datacenter; empty until the fleet gets a second cell. See [`Roster::datacenter_of`].
+    pub datacenter: String,
 }
+
+/// In the byte of `is_removed`, the bit which says that `cell` and `datacenter` follow.
+const HAS_CELL: u8 = 2;
+
+impl Encode for FleetMember {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let flags = u8::from(self.is_removed) | if self.names_cell() { HAS_CELL } else { 0 };
+        (&self.name, &self.cluster_id, &self.contact, self.standing, flags).encode(encoder)?;
+        if self.names_cell() { (self.cell, &self.datacenter).encode(encoder) } else { Ok(()) }
+    }
+}
+
+impl<Context> Decode<Context> for FleetMember {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<FleetMember, DecodeError> {
+        let (name, cluster_id, contact, standing, flags): (_, _, _, _, u8) = Decode::decode(decoder)?;
+        let (cell, datacenter) = match flags & !1 {
+            0 => Default::default(),
+            HAS_CELL => Decode::decode(decoder)?,
+            _ => return Err(DecodeError::Other("a member of the fleet has unknown flags")),
+        };
+        Ok(FleetMember { name, cluster_id, contact, standing, is_removed: flags & 1 == 1, cell, datacenter })
+    }
+}
+
+bincode::impl_borrow_decode!(FleetMember);
 
 /// The fleet's timers. `None` means never.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Encode, Decode)]
@@ -124,6 +162,16 @@ impl FleetMember {
         !self.is_removed && self.standing.state != ClusterState::Invited
     }
 
+    /// True if it takes mail, or still delivers what it took.
+    pub fn delivers(&self) -> bool {
+        use ClusterState::{Closed, Draining, Open};
+        !self.is_removed && matches!(self.standing.state, Open | Draining | Closed)
+    }
+
+    fn names_cell(&self) -> bool {
+        !self.cell.is_first() || !self.datacenter.is_empty()
+    }
+
     fn can_inherit(&self) -> bool {
         self.is_keeper() && self.standing.state != ClusterState::Lost
     }
@@ -140,13 +188,25 @@ impl Roster {
     /// Adds a cluster that has yet to join, and returns its number.
     ///
     /// # Errors
-    /// If the name is taken, the fleet is complete, or no number is left.
+    /// If the name is taken, its cell is complete, or no number is left.
     pub fn invite(&mut self, mut member: FleetMember) -> Result<ClusterNumber, String> {
         if self.number_of(&member.name).is_some() {
             return Err(format!("the fleet already has a cluster named {}", member.name));
         }
-        if self.present().count() >= CLUSTERS_MAX {
-            return Err(format!("a fleet has at most {CLUSTERS_MAX} clusters; remove one first"));
+        let (cell, mates) = (member.cell, Vec::from_iter(self.in_cell(member.cell)));
+        let is_beside = |it: &&(_, &FleetMember)| it.1.names_cell() && it.1.datacenter == member.datacenter;
+        if !(Cell::FIRST..=Cell::LAST).contains(&cell) {
+            return Err(format!("a fleet has at most {} cells", Cell::LAST));
+        } else if mates.len() >= CLUSTERS_MAX {
+            return Err(format!(
+                "a cell has at most {CLUSTERS_MAX} clusters; remove one of cell {cell} first, or name another with --cell"
+            ));
+        } else if let Some((_, FleetMember { name, datacenter, .. })) = mates.iter().find(is_beside) {
+            return Err(format!(
+                "cell {cell} already has {name} in the datacenter {datacenter}, and its copies must lie in different \
+                 ones; check --cell, and `datacenter` in the node files of {}",
+                member.name
+            ));
         }
         let number = self.members.last_key_value().map_or(Some(0), |(last, _)| last.checked_add(1));
         let number = number.ok_or("the fleet has used all 256 cluster numbers")?;
@@ -158,6 +218,33 @@ impl Roster {
     /// Returns the clusters that were not removed.
     pub fn present(&self) -> impl Iterator<Item = (ClusterNumber, &FleetMember)> {
         self.members.iter().filter(|(_, it)| !it.is_removed).map(|(number, it)| (*number, it))
+    }
+
+    /// Returns those of them that are in `cell`.
+    pub fn in_cell(&self, cell: Cell) -> impl Iterator<Item = (ClusterNumber, &FleetMember)> {
+        self.present().filter(move |(_, it)| it.cell == cell)
+    }
+
+    /// True if a cluster is in another cell than the first.
+    pub fn has_cells(&self) -> bool {
+        self.present().any(|(_, it)| !it.cell.is_first())
+    }
+
+    /// Returns a cluster's cell; the first for an unknown cluster.
+    pub fn cell_of(&self, number: ClusterNumber) -> Cell {
+        self.members.get(&number).map(|member| member.cell).unwrap_or_default()
+    }
+
+    /// Returns a cluster's datacenter. In a fleet of one cell, its name stands for that.
+    pub fn datacenter_of(&self, number: ClusterNumber) -> &str {
+        let named = self.members.get(&number).map(|it| &*it.datacenter).filter(|it| !it.is_empty());
+        named.unwrap_or_else(|| self.name_of(number))
+    }
+
+    /// Returns the lowest feature level that can express it.
+    pub fn required_level(&self) -> u8 {
+        let names_cell = self.members.values().any(FleetMember::names_cell);
+        if names_cell { feature_level::CELLS } else { feature_level::FLEET }
     }
 
     /// Finds a cluster that was not removed.
@@ -198,9 +285,10 @@ impl Roster {
         heir.or(Some(home).filter(can_inherit))
     }
 
-    /// Returns the next cluster after `home` that can inherit, and prefers one that takes mail.
+    /// Returns the next cluster of the cell after `home` that can inherit, and prefers one that takes mail.
     fn next_in_ring(&self, home: ClusterNumber) -> Option<ClusterNumber> {
-        let others = self.present().filter(|(number, member)| *number != home && member.can_inherit());
+        let others =
+            self.in_cell(self.cell_of(home)).filter(|(number, it)| *number != home && it.can_inherit());
         let rank = |(number, member): &(ClusterNumber, &FleetMember)| {
             let state = member.standing.state;
             (state != ClusterState::Open, state != ClusterState::Joined, number.wrapping_sub(home))
@@ -228,6 +316,9 @@ impl Roster {
             }
             ours.standing = ours.standing.max(theirs.standing);
             ours.is_removed |= theirs.is_removed;
+            if theirs.datacenter > ours.datacenter {
+                ours.datacenter.clone_from(&theirs.datacenter);
+            }
             if theirs.contact > ours.contact {
                 ours.contact = theirs.contact.clone();
             }
@@ -237,9 +328,14 @@ impl Roster {
 
 #[cfg(any(test, feature = "sim"))]
 impl Roster {
-    /// Returns a fleet of open clusters with these names.
+    /// Returns a fleet of open clusters with these names. `la2` is in cell 2 of the datacenter `la`.
     pub fn example(names: &[&str]) -> Roster {
-        let member = |name: &str| FleetMember { name: name.into(), ..FleetMember::default() };
+        let member = |name: &str| {
+            let datacenter = name.trim_end_matches(|it: char| it.is_ascii_digit());
+            let (cell, datacenter) =
+                name[datacenter.len()..].parse().map(|it| (it, datacenter)).unwrap_or_default();
+            FleetMember { name: name.into(), cell, datacenter: datacenter.into(), ..FleetMember::default() }
+        };
         let mut roster = Roster::found(7, "us".into(), member(names[0]));
         for name in &names[1..] {
             let number = roster.invite(member(name)).expect("the names differ");
@@ -266,6 +362,26 @@ mod tests {
         assert_eq!(roster.heir_of(0), Some(1), "it alone knows what it has adopted");
         roster.close(1, 0, None);
         assert_eq!([0, 1, 2].map(|home| roster.heir_of(home)), [Some(2); 3]);
+    }
+
+    #[test]
+    fn no_heir_is_in_another_cell() {
+        let mut roster = Roster::example(&["la", "la2", "lv", "lv2", "ny3"]);
+        assert_eq!([0, 1, 2, 3, 4].map(|home| roster.heir_of(home)), [2, 3, 0, 1, 4].map(Some));
+        [1, 3].into_iter().for_each(|home| roster.close(home, 0, None));
+        assert_eq!([roster.heir_of(1), roster.heir_of(3)], [None, None]);
+    }
+
+    #[test]
+    fn a_cell_has_one_cluster_in_each_datacenter() {
+        let mut roster = Roster::example(&["la", "lv", "ny", "la2"]);
+        let mut invite = |name: &str, cell, datacenter: &str| {
+            let (name, datacenter) = (name.into(), datacenter.into());
+            roster.invite(FleetMember { name, cell: Cell(cell), datacenter, ..FleetMember::default() })
+        };
+        assert!(invite("x", 2, "la").unwrap_err().contains("already has la2 in the datacenter la"));
+        assert!(invite("x", 17, "la").unwrap_err().contains("at most 16 cells"));
+        assert_eq!([invite("x", 2, "lv"), invite("y", 16, "lv")], [Ok(4), Ok(5)]);
     }
 
     #[test]

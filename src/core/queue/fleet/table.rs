@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 
+use super::cell::Cell;
 use super::custody::Custody;
 use super::roster::{ClusterNumber, ClusterState, FleetMember, Roster, Standing};
 use super::timelines::Timelines;
@@ -40,7 +41,27 @@ impl FleetTable {
         self.own_member().standing
     }
 
-    /// Returns the other clusters that keep copies, lost ones included.
+    /// Returns this cluster's cell.
+    pub fn cell(&self) -> Cell {
+        self.own_member().cell
+    }
+
+    /// True if `cluster` is in this cluster's cell.
+    pub fn is_in_cell(&self, cluster: ClusterNumber) -> bool {
+        self.roster.cell_of(cluster) == self.cell()
+    }
+
+    /// Returns the other clusters of all cells that have joined, lost ones included.
+    pub fn others(&self) -> Vec<ClusterNumber> {
+        self.other_members().map(|(number, _)| number).collect()
+    }
+
+    /// Returns those of them that are in the first cell. Only they can be the primary, or confirm its changes.
+    pub fn others_in_first_cell(&self) -> Vec<ClusterNumber> {
+        self.other_members().filter(|(_, it)| it.cell.is_first()).map(|(number, _)| number).collect()
+    }
+
+    /// Returns those of them that are in this cell, and so keep its copies.
     pub fn keepers(&self) -> Vec<ClusterNumber> {
         self.keeper_members().map(|(number, _)| number).collect()
     }
@@ -50,24 +71,33 @@ impl FleetTable {
         self.keeper_members().next().is_some()
     }
 
-    /// True if another cluster has ever joined, so that mail without a copy is an exception.
+    /// True if another cluster has ever joined this cell, so that mail without a copy is an exception.
     pub fn has_had_keepers(&self) -> bool {
-        self.roster
-            .members
-            .iter()
-            .any(|(number, it)| *number != self.own && it.standing.state != ClusterState::Invited)
+        self.roster.members.iter().any(|(number, it)| {
+            *number != self.own && it.cell == self.cell() && it.standing.state != ClusterState::Invited
+        })
     }
 
     fn keeper_members(&self) -> impl Iterator<Item = (ClusterNumber, &FleetMember)> {
+        let cell = self.cell();
+        self.other_members().filter(move |(_, it)| it.cell == cell)
+    }
+
+    fn other_members(&self) -> impl Iterator<Item = (ClusterNumber, &FleetMember)> {
         let is_member = !self.own_member().is_removed;
         self.roster.present().filter(move |(number, it)| is_member && *number != self.own && it.is_keeper())
     }
 
-    /// Returns the other clusters that take mail, or still deliver what they took.
+    /// Returns the other clusters of all cells that take mail, or still deliver what they took.
     pub fn others_delivering(&self) -> impl Iterator<Item = ClusterNumber> {
-        let delivers =
-            |it: &FleetMember| matches!(it.standing.state, ClusterState::Open | ClusterState::Draining);
-        self.keeper_members().filter(move |(_, it)| delivers(it)).map(|(number, _)| number)
+        self.other_members().filter(|(_, it)| it.delivers()).map(|(number, _)| number)
+    }
+
+    /// True if the state machine refuses new mail, so that a cell which is found empty stays empty.
+    pub(crate) fn refuses_mail(&self) -> bool {
+        let own = self.own_member();
+        let has_ended = matches!(own.standing.state, ClusterState::Closed | ClusterState::Drained);
+        !own.cell.is_first() && (has_ended || own.is_removed)
     }
 
     /// True if new mail is shared, so that its 250 waits for a copy.
@@ -98,7 +128,7 @@ impl FleetTable {
 
     /// True if shared mail may go without a lease while no keeper answers.
     ///
-    /// No timer allows that in a fleet of three, because the two others could take the mail over.
+    /// No timer allows that in a cell of three, because the two others could take the mail over.
     pub fn waives_lease(&self) -> bool {
         let is_lost = |(_, it): (ClusterNumber, &FleetMember)| it.standing.state == ClusterState::Lost;
         self.is_forced

@@ -33,10 +33,9 @@ impl Queue {
             FleetCommand::Join { own, roster, .. } if (own, roster.id) == (fleet.own, fleet.roster.id) => {}
             FleetCommand::Join { .. } => return Ok(CommandResult::Conflict),
             FleetCommand::Merge(roster) => {
-                // Routes' limits are divided among the clusters that deliver.
-                let before = (fleet.standing().epoch, Vec::from_iter(fleet.others_delivering()));
+                let before = fleet.standing().epoch;
                 fleet.merge(&roster);
-                if before != (fleet.standing().epoch, Vec::from_iter(fleet.others_delivering())) {
+                if before != fleet.standing().epoch {
                     self.announce(Change::Routes(self.now()));
                 }
             }

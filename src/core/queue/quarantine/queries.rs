@@ -1,6 +1,9 @@
-//! Pure. Questions about the quarantine. They cover copies too, so any cluster lists a fleet's.
+//! Pure. Questions about the quarantine. They cover copies too, so any cluster lists its cell's.
+//!
+//! A node of the primary also knows the holders and sizes of the other cells, a few seconds late.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use super::act::ItemId;
@@ -12,20 +15,45 @@ use crate::queue::message_table::Page;
 use crate::queue::state::Queue;
 
 impl Queue {
-    /// Returns the size of one holder's quarantine, or of all.
+    /// Returns the size of one holder's quarantine in this cell, or of all.
     pub fn quarantine_usage(&self, holder: Option<&Holder>) -> Usage {
         self.messages.index().usage(holder) + self.copies.index().usage(holder)
     }
 
-    /// Returns the next holder after `after` that has anything. The default holder precedes all.
+    /// Counts the items of one holder in all cells, or of all holders.
+    pub fn quarantined_in_fleet(&self, holder: Option<&Holder>) -> u64 {
+        let elsewhere = match holder {
+            Some(holder) => self.quarantine_elsewhere.get(holder).map_or(0, |it| it.items),
+            None => self.quarantine_elsewhere.values().map(|it| it.items).sum(),
+        };
+        self.quarantine_usage(holder).items + elsewhere
+    }
+
+    /// True unless a holder certainly has nothing. What is known of other cells is never certain.
+    pub fn may_have_quarantined(&self, holder: &Holder) -> bool {
+        self.has_other_cells() || self.quarantine_usage(Some(holder)).items > 0
+    }
+
+    /// Notes the size of each holder's quarantine in the other cells.
+    pub fn note_quarantine_elsewhere(&mut self, sizes: BTreeMap<Holder, Usage>) {
+        self.quarantine_elsewhere = sizes;
+    }
+
+    /// Returns the next holder after `after` that has anything in this cell. The default holder precedes all.
     pub fn next_holder(&self, after: &Holder) -> Option<Holder> {
         [&self.messages, &self.copies].iter().filter_map(|it| it.index().holders(after).next()).min().cloned()
     }
 
-    /// Lists the holders of a customer.
+    /// As [`Queue::next_holder`], for all cells.
+    pub fn next_holder_in_fleet(&self, after: &Holder) -> Option<Holder> {
+        let mut later = self.quarantine_elsewhere.range((Bound::Excluded(after), Bound::Unbounded));
+        self.next_holder(after).into_iter().chain(later.next().map(|(it, _)| it.clone())).min()
+    }
+
+    /// Lists the holders of a customer, in all cells.
     pub fn holders_of(&self, customer: &str) -> Vec<Holder> {
-        let first = self.next_holder(&Holder { customer: customer.into(), domain: String::new() });
-        std::iter::successors(first, |it| self.next_holder(it))
+        let first = self.next_holder_in_fleet(&Holder { customer: customer.into(), domain: String::new() });
+        std::iter::successors(first, |it| self.next_holder_in_fleet(it))
             .take_while(|it| it.customer == customer)
             .collect()
     }

@@ -1,12 +1,14 @@
 //! Pure. Counts customers' outgoing recipients against their limits, and keeps recent refusals.
 //!
 //! The state machine refuses a message that would pass a limit, so limits hold across nodes.
+//! In a fleet, a cluster has its share of each limit, corrected by its loans.
 //!
 //! | row | lasts |
 //! | --- | --- |
 //! | a count | for its limit's period |
 //! | a limit that was reached | as its count; a week if it suspends, while a record takes over |
 //! | a customer's refusals | a week after the last |
+//! | the loans of a limit | until the last has ended |
 //!
 //! The order of fields is part of the format.
 
@@ -21,7 +23,7 @@ use super::table::{RowChanges, Table, named_row_key};
 use crate::queue::answer::CommandResult;
 use crate::queue::feature_level;
 use crate::queue::message::ClusterTime;
-use crate::queue::outgoing::{Account, Limit, Outgoing, Quota};
+use crate::queue::outgoing::{Account, Limit, Loan, LoanStep, Outgoing, Quota};
 
 const ROWS_FROM: u128 = 221 << 120;
 /// Row keys of each kind of row.
@@ -38,6 +40,14 @@ const REJECTED_PERCENT_MAX: u64 = 30;
 pub const REFUSALS_MAX: usize = 30;
 /// Most rows of a kind that one tick removes.
 const EXPIRED_MAX: usize = 10_000;
+
+/// Most running loans of one limit of one party. A busy party makes a few with each other cluster.
+const LOANS_MAX: usize = 1000;
+/// The kind of the rows of loans.
+const LOANS: u8 = 3;
+
+/// A loan's id, its recipients, which are negative at the lender, and its end.
+type Booked = (u64, i64, ClusterTime);
 
 /// A limit that was reached.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
@@ -99,7 +109,7 @@ where
 {
     type Key = u128;
     const WHAT: &'static str = "row of customers' sending";
-    const LEVEL: u8 = feature_level::SENDING;
+    const LEVEL: u8 = if KIND == LOANS { feature_level::LENDING } else { feature_level::SENDING };
     const KEYS: Range<u128> =
         ROWS_FROM + KIND as u128 * KIND_KEYS..ROWS_FROM + (KIND as u128 + 1) * KIND_KEYS;
     const BATCH: usize = 32;
@@ -137,6 +147,7 @@ pub struct Sending {
     counts: CheckpointedMap<Row<0, u32>>,
     excesses: CheckpointedMap<Row<1, Excess>>,
     refusals: CheckpointedMap<Row<2, Vec<Refusal>>>,
+    loans: CheckpointedMap<Row<LOANS, Vec<Booked>>>,
 }
 
 impl Sending {
@@ -150,9 +161,32 @@ impl Sending {
         self.excesses.entries().contains_key(&excess_key(account, Limit::SenderPerHour))
     }
 
+    /// True if `limit` is noted as reached.
+    pub fn is_reached(&self, account: &Account, limit: Limit) -> bool {
+        self.excesses.entries().contains_key(&excess_key(account, limit))
+    }
+
+    /// Returns the time until the running period of `limit` ends; a whole period if none runs.
+    pub fn period_left_ms(&self, now: ClusterTime, account: &Account, limit: Limit) -> u64 {
+        let row = self.counts.entries().get(&limit_key(account, limit));
+        row.map_or(limit.period_s() * 1000, |row| row.until.0.saturating_sub(now.0))
+    }
+
+    fn running_loans(&self, now: ClusterTime, key: u128) -> impl Iterator<Item = &Booked> {
+        self.loans.entries().get(&key).into_iter().flat_map(|row| &row.value).filter(move |it| it.2 > now)
+    }
+
+    /// Returns the recipients that `limit` still allows in this cluster, which has `share` of it.
+    pub fn left(&self, now: ClusterTime, account: &Account, limit: Limit, share: u32) -> u32 {
+        let key = limit_key(account, limit);
+        let count = self.counts.entries().get(&key).map_or(0, |row| row.value);
+        let borrowed: i64 = self.running_loans(now, key).map(|it| it.1).sum();
+        (i64::from(share) + borrowed - i64::from(count)).clamp(0, u32::MAX.into()) as u32
+    }
+
     /// Returns the recipients that may still be accepted, and the limit that is nearest.
-    pub fn room(&self, account: &Account, quota: &Quota) -> (u32, Limit) {
-        let left = |limit: Limit| (quota[limit as usize].saturating_sub(self.count(account, limit)), limit);
+    pub fn room(&self, now: ClusterTime, account: &Account, quota: &Quota) -> (u32, Limit) {
+        let left = |limit: Limit| (self.left(now, account, limit, quota[limit as usize]), limit);
         let nearest = Limit::OF_ACCEPTED.into_iter().map(left).min_by_key(|(room, _)| *room);
         nearest.filter(|_| !self.is_suspended(account)).unwrap_or((0, Limit::SenderPerHour))
     }
@@ -176,18 +210,59 @@ impl Sending {
     }
 
     /// Counts a message's recipients. Returns false, and counts nothing, if they pass a limit.
-    pub(crate) fn count_accepted(&mut self, now: ClusterTime, outgoing: &Outgoing, recipients: u32) -> bool {
+    ///
+    /// While the cluster `may_borrow`, the end of its share says nothing about the limit.
+    pub(crate) fn count_accepted(
+        &mut self,
+        now: ClusterTime,
+        outgoing: &Outgoing,
+        recipients: u32,
+        may_borrow: bool,
+    ) -> bool {
         let Outgoing { account, quota, .. } = outgoing;
-        if self.room(account, quota).0 < recipients {
+        if self.room(now, account, quota).0 < recipients {
             return false;
         }
         for limit in Limit::OF_ACCEPTED {
             let (count, until) = self.add(now, account, limit, recipients);
-            if count >= quota[limit as usize] {
+            if !may_borrow && count >= quota[limit as usize] {
                 self.note_excess(now, Excess { account: account.clone(), limit, count }, until);
             }
         }
         true
+    }
+
+    /// Takes a step of a loan, and returns the recipients that it has moved.
+    pub(crate) fn take_loan_step(&mut self, now: ClusterTime, account: &Account, step: LoanStep) -> u32 {
+        let (loan, recipients) = match step {
+            LoanStep::Lend { loan, share } => {
+                (loan, -i64::from(loan.recipients.min(self.left(now, account, loan.limit, share))))
+            }
+            LoanStep::Borrow(loan) => (loan, i64::from(loan.recipients)),
+            LoanStep::Reached(Loan { limit, recipients: count, lasts_ms, .. }) => {
+                self.note_excess(
+                    now,
+                    Excess { account: account.clone(), limit, count },
+                    ClusterTime(now.0.saturating_add(lasts_ms)),
+                );
+                return 0;
+            }
+        };
+        let key = limit_key(account, loan.limit);
+        let mut value = Vec::from_iter(self.running_loans(now, key).copied());
+        if let Some(earlier) = value.iter().find(|it| it.0 == loan.id) {
+            return earlier.1.unsigned_abs() as u32;
+        } else if recipients == 0 || value.len() >= LOANS_MAX {
+            return 0;
+        }
+        value.push((
+            loan.id,
+            recipients,
+            ClusterTime(now.0 + loan.lasts_ms.min(loan.limit.period_s() * 1000)),
+        ));
+        let until = value.iter().map(|it| it.2).fold(now, ClusterTime::max);
+        self.loans.insert(key, Row { mark: MARK, until, value });
+        recipients.unsigned_abs() as u32
     }
 
     /// Takes back the count of a message whose client got no 250, and will send it again.
@@ -233,7 +308,7 @@ impl Sending {
 impl Table for Sending {
     type Command = (Vec<(String, Vec<Refusal>)>,);
     const LEVEL: u8 = feature_level::SENDING;
-    const KEYS: Range<u128> = ROWS_FROM..ROWS_FROM + 3 * KIND_KEYS;
+    const KEYS: Range<u128> = ROWS_FROM..ROWS_FROM + 4 * KIND_KEYS;
 
     fn admits(&self, _: &Self::Command, no_room: bool) -> bool {
         !no_room
@@ -253,16 +328,23 @@ impl Table for Sending {
         std::iter::from_fn(|| self.counts.expire(now)).take(EXPIRED_MAX).for_each(drop);
         std::iter::from_fn(|| self.excesses.expire(now)).take(EXPIRED_MAX).for_each(drop);
         std::iter::from_fn(|| self.refusals.expire(now)).take(EXPIRED_MAX).for_each(drop);
+        std::iter::from_fn(|| self.loans.expire(now)).take(EXPIRED_MAX).for_each(drop);
     }
 
     fn delta(&mut self) -> RowChanges {
         let (rows, gone): (Vec<_>, Vec<_>) =
-            [self.counts.delta(), self.excesses.delta(), self.refusals.delta()].into_iter().unzip();
+            [self.counts.delta(), self.excesses.delta(), self.refusals.delta(), self.loans.delta()]
+                .into_iter()
+                .unzip();
         (rows.into_iter().flatten().collect(), gone.concat())
     }
 
     fn snapshot(&self) -> impl Iterator<Item = SnapshotChunk> + Send + use<> {
-        self.counts.snapshot().chain(self.excesses.snapshot()).chain(self.refusals.snapshot())
+        self.counts
+            .snapshot()
+            .chain(self.excesses.snapshot())
+            .chain(self.refusals.snapshot())
+            .chain(self.loans.snapshot())
     }
 
     fn load(rows: Option<&dyn RowSource>) -> Result<Sending, String> {
@@ -270,10 +352,12 @@ impl Table for Sending {
             counts: CheckpointedMap::load(rows)?,
             excesses: CheckpointedMap::load(rows)?,
             refusals: CheckpointedMap::load(rows)?,
+            loans: CheckpointedMap::load(rows)?,
         })
     }
 
     fn describe_row(row: &[u8]) -> Option<String> {
-        row.starts_with(&[Self::LEVEL, MARK]).then(|| "counts of customers' outgoing mail".into())
+        matches!(row, [feature_level::SENDING | feature_level::LENDING, MARK, ..])
+            .then(|| "counts of customers' outgoing mail".into())
     }
 }

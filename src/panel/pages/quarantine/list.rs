@@ -2,8 +2,8 @@
 
 use holdfast_core::queue::quarantine::{Class, QuarantineAct};
 use holdfast_core::text::counted;
+use holdfast_relay::tenancy::Permission;
 use holdfast_relay::tenancy::filter::settings::RecoverRight;
-use holdfast_relay::tenancy::{Page, Permission};
 
 use super::message::{ASKED, class_badge, sender, subject};
 use crate::input::Fields;
@@ -46,9 +46,7 @@ async fn list(cx: Context) -> PageResult {
         limit: Some(PAGE_SIZE),
     };
     let page = match caller.quarantine(customer, &query).await {
-        Err(error @ ServiceError::Invalid(_)) => {
-            cx.reject(error).map(|()| Page { items: Vec::new(), next: None })?
-        }
+        Err(error @ ServiceError::Invalid(_)) => cx.reject(error).map(|()| Default::default())?,
         page => page?,
     };
     let (overview, path) = (caller.quarantine_overview(customer)?, realm::path(&cx, "quarantine"));
@@ -57,12 +55,21 @@ async fn list(cx: Context) -> PageResult {
         @if overview.requests > 0 && !query.asked {
             (ui::callout(Tone::Info, html! { "People have asked for " a href={ (path) "?asked=true" } { (counted(overview.requests, "message")) } "." }))
         }
+        @if !page.missing_cells.is_empty() {
+            (ui::callout(Tone::Warn, html! {
+                "This list may be incomplete: a part of our service (cell "
+                (Vec::from_iter(page.missing_cells.iter().map(ToString::to_string)).join(", "))
+                ") does not answer. Its mail shows here again when it does."
+            }))
+        }
         (ui::card("", html! {
             @if is_narrowed || page.items.len() > 5 || !page.items.is_empty() && caller.principal().mailbox.is_none() { (search(&cx, caller, &overview)) }
             @if !page.items.is_empty() {
                 (messages(&cx, caller, &page.items))
             } @else if page.next.is_some() {
                 (ui::empty("Nothing found so far", html! { "The next page searches older mail." }))
+            } @else if !page.missing_cells.is_empty() {
+                (ui::empty("Nothing found so far", html! { "Try again in a few minutes." }))
             } @else if is_narrowed {
                 (ui::empty("No message matches", html! { a href=(path) { "Show all quarantined mail" } }))
             } @else if overview.domains.is_empty() {

@@ -92,7 +92,7 @@ async fn limits(cx: Context) -> PageResult {
         @for (name, label) in SendingLimits::NAMES { (form.input(name, label).numeric()) }
         (ui::actions(ui::submit("Save")))
     };
-    let lead = "Several datacenters share each limit equally. 0 in the last field stops all outgoing mail.";
+    let lead = "Each limit holds for all datacenters together. 0 in the last field stops all outgoing mail.";
     Screen::new("Limits on sending", ui::card("", form.post(fields))).lead(lead).ok()
 }
 

@@ -20,7 +20,6 @@ use crate::deliver::connector::Connector;
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::host::candidate::ResolveError;
 use crate::deliver::host::next_hop::{NextHop, next_hop_under};
-use crate::limit_share::LimitShare;
 use crate::receive::policy::callout::{Answer, MailboxServers};
 use crate::sync::lock;
 use crate::tenancy::{alias, secret};
@@ -149,7 +148,7 @@ impl Callouts {
         let server = Arc::new(Server {
             settings: entry.route.clone(),
             salt: format!("{} {}", self.0.context.now_ms(), clock::random()),
-            next_hop: next_hop_under(Some(&route), domain, TlsRequest::None, LimitShare::default()),
+            next_hop: next_hop_under(Some(&route), domain, TlsRequest::None),
             control: control.ok_or_else(unset)?,
             requests,
             waiting: waiting.into(),

@@ -20,7 +20,6 @@ use holdfast_core::queue::tables::routes::{AddressFamily, Protocol, TlsMin, TlsP
 use holdfast_core::queue::{Message, Queue, RouteEntry};
 use holdfast_core::text::hex;
 
-use crate::limit_share::LimitShare;
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, append_limits};
 use crate::tenancy::domain::Owner;
 use crate::tenancy::suspension;
@@ -85,16 +84,11 @@ pub fn next_hop_for(queue: &Queue, recipient: &Recipient, tls_request: TlsReques
         None if recipient.relay_allowed => None,
         None => return None,
     };
-    Some(next_hop_under(route, domain, tls_request, LimitShare::of(queue)))
+    Some(next_hop_under(route, domain, tls_request))
 }
 
 /// Returns the next hop of `domain` under `route`, which need not be in the table yet.
-pub fn next_hop_under(
-    route: Option<&DomainSettings>,
-    domain: &str,
-    tls_request: TlsRequest,
-    share: LimitShare,
-) -> NextHop {
+pub fn next_hop_under(route: Option<&DomainSettings>, domain: &str, tls_request: TlsRequest) -> NextHop {
     let (tls, tls_min) = route.map_or_else(Default::default, |route| (route.tls, route.tls_min));
     let source = match route {
         Some(route) if !route.hosts.is_empty() => HostSource::Hosts(route.hosts.clone()),
@@ -134,7 +128,7 @@ pub fn next_hop_under(
     let client_certificate =
         route.is_some_and(|route| route.client_certificate && !guarded && !route.hosts.is_empty());
     key += if client_certificate { "/client-certificate" } else { "" };
-    append_limits(&mut key, route.map(|route| share.divide(route.limits)).unwrap_or_default());
+    append_limits(&mut key, route.map(|route| route.limits).unwrap_or_default());
     NextHop {
         destination: key,
         source,
@@ -168,7 +162,7 @@ fn routed_hop(queue: &Queue, envelope: &Envelope, recipient: &Recipient) -> Opti
         Some((_, entry)) => Some(entry.route.as_ref()?),
         None => None,
     };
-    let mut target = next_hop_under(route, domain, envelope.tls_request(), LimitShare::of(queue));
+    let mut target = next_hop_under(route, domain, envelope.tls_request());
     if matches!(target.source, HostSource::Mx(_)) {
         (target.guarded, target.may_be_self) = (true, is_routed(queue, domain));
         target.destination.extend([GUARDED_LABEL, if target.may_be_self { "/inward" } else { "" }]);
@@ -398,9 +392,7 @@ mod tests {
     fn only_hosts_that_an_operator_named_get_the_client_certificate() {
         let named = DomainSettings { hosts: vec![("h".into(), 25)], ..DomainSettings::default() };
         let asks = DomainSettings { client_certificate: true, ..named.clone() };
-        let hop = |route: &DomainSettings| {
-            next_hop_under(Some(route), "a.example", TlsRequest::None, LimitShare::default())
-        };
+        let hop = |route: &DomainSettings| next_hop_under(Some(route), "a.example", TlsRequest::None);
         assert!(hop(&asks).client_certificate && hop(&asks).destination != hop(&named).destination);
         assert!(!hop(&DomainSettings { guarded: true, ..asks.clone() }).client_certificate);
         assert!(!hop(&DomainSettings { hosts: Vec::new(), ..asks }).client_certificate);

@@ -9,6 +9,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use holdfast_cluster::{Fence, LogIndex, Term};
+use holdfast_core::queue::fleet::CLUSTERS_MAX;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::{Message, Queue};
 use holdfast_core::smtp::address::Mailbox;
@@ -21,14 +22,13 @@ use crate::deliver::client::transaction_end::Findings;
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::diagnostic::{Diagnostic, DiagnosticCode};
 use crate::deliver::host::next_hop::{NextHop, next_hop_under};
-use crate::limit_share::LimitShare;
 use crate::sync::lock;
 use crate::tenancy::evidence::{Evidence, Observation, Outcome, Watch, request_retry};
 use crate::tenancy::relay::RelayCheck;
 use crate::tenancy::test_mail::is_test_mail;
 use crate::tenancy::{Key, ServiceResult, Timestamp, Transaction, View};
 
-/// Pause between two log entries with evidence.
+/// Pause between two log entries with evidence, for each cell. Every cluster applies those of all cells.
 const WRITE_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for one of them to commit.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -126,8 +126,8 @@ pub(crate) struct Observer<'a> {
 impl Observer<'_> {
     /// Returns the watch of `domain`, unless its mail now goes elsewhere.
     fn watch<'q>(&self, queue: &'q Queue, domain: &'q str) -> Option<Watch<'q>> {
-        let (tls, share) = (self.next_hop.tls_request, LimitShare::of(queue));
-        let present = |watch: &Watch<'_>| next_hop_under(Some(watch.route), domain, tls, share);
+        let tls = self.next_hop.tls_request;
+        let present = |watch: &Watch<'_>| next_hop_under(Some(watch.route), domain, tls);
         Watch::of(queue, domain).filter(|watch| present(watch).destination == self.next_hop.destination)
     }
 }
@@ -248,7 +248,8 @@ impl EvidenceKeeper {
                     }
                 }
             }
-            tokio::time::sleep(WRITE_INTERVAL).await;
+            let clusters = lock(&context.queue).fleet().map_or(0, |fleet| fleet.others_delivering().count());
+            tokio::time::sleep(WRITE_INTERVAL * (1 + clusters / CLUSTERS_MAX) as u32).await;
         }
     }
 

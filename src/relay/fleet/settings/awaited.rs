@@ -50,13 +50,15 @@ pub(super) fn note_of_gap(queue: &Queue) -> Option<RecordWrite> {
 }
 
 pub(super) fn lacks_witness(fleet: &FleetTable) -> bool {
-    fleet.is_forced || roles::partners(fleet).is_empty() || roles::confirms_alone(fleet)
+    fleet.cell().is_first()
+        && (fleet.is_forced || roles::partners(fleet).is_empty() || roles::confirms_alone(fleet))
 }
 
 /// Lists them. While there is any, unknown recipients are deferred and nothing is deleted for its age.
 pub(super) fn clusters(queue: &Queue) -> Vec<ClusterNumber> {
     let Some(fleet) = queue.fleet() else { return Vec::new() };
-    let (mut all, awaits_all) = (fleet.keepers(), lacks_witness(fleet) || term_after_gap(queue).is_some());
+    let (mut all, awaits_all) =
+        (fleet.others_in_first_cell(), lacks_witness(fleet) || term_after_gap(queue).is_some());
     all.retain(|it| awaits_all || queue.records().get(&key(*it)).is_some());
     all
 }
@@ -67,8 +69,8 @@ pub(super) fn writes_due(
     followers: &[ClusterNumber],
     diverged: &[ClusterNumber],
 ) -> Vec<RecordWrite> {
-    let (awaited, members) =
-        (clusters(queue), queue.fleet().into_iter().flat_map(|it| it.roster.members.keys()));
+    let (awaited, members) = (clusters(queue), queue.fleet().into_iter().flat_map(|it| &it.roster.members));
+    let members = members.filter(|(_, it)| it.cell.is_first()).map(|(number, _)| number);
     let due = |cluster: &ClusterNumber| {
         let is_due = diverged.contains(cluster) || awaited.contains(cluster) && !followers.contains(cluster);
         (queue.records().get(&key(*cluster)).is_some() != is_due).then(|| write(*cluster, is_due))

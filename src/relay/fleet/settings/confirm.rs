@@ -175,7 +175,7 @@ impl SharedSettings {
         Box::pin(async move {
             let (head, others) = {
                 let queue = lock(&self.queue);
-                (queue.settings_journal().head(), queue.fleet().map(|it| it.keepers()).unwrap_or_default())
+                (queue.settings_journal().head(), queue.fleet().map(|it| it.others()).unwrap_or_default())
             };
             let Some(ask) = head.map(Ask::Confirm) else { return others.is_empty() };
             try_join_all(others.into_iter().map(|it| self.ask(it, None, &ask))).await.is_ok()

@@ -38,8 +38,8 @@ pub(super) struct Due {
 /// Decides from the other clusters' `notes` what the primary has to do.
 pub(super) fn due(queue: &Queue, mut notes: Notes, primacy: Primacy) -> Option<Due> {
     let fleet = queue.fleet().filter(|_| queue.level() >= feature_level::MERGES && !queue.is_restoring())?;
-    let (partners, history) = (roles::partners(fleet), queue.settings_journal().history());
-    notes.retain(|it, (at, _)| partners.contains(it) && is_recent(Some(*at)));
+    let (living, history) = (roles::living(fleet), queue.settings_journal().history());
+    notes.retain(|it, (at, _)| living.contains(it) && is_recent(Some(*at)));
     let diverged =
         Vec::from_iter(notes.iter().filter(|(_, it)| has_diverged(&it.1, primacy, queue)).map(|it| *it.0));
     // A cluster that knows this primary changes nothing by itself any more.
@@ -54,7 +54,7 @@ pub(super) fn due(queue: &Queue, mut notes: Notes, primacy: Primacy) -> Option<D
 }
 
 impl SharedSettings {
-    /// Merges each partner whose settings have diverged, and keeps the list of awaited clusters.
+    /// Merges each cluster whose settings have diverged, and keeps the list of awaited clusters.
     pub(super) async fn reunite(
         &self,
         term: Term,

@@ -15,14 +15,20 @@ fn is_living(fleet: &FleetTable, number: ClusterNumber) -> bool {
     })
 }
 
-/// Returns the other clusters that have joined, and were neither taken over nor removed.
-pub fn partners(fleet: &FleetTable) -> Vec<ClusterNumber> {
+/// Returns the other clusters of all cells that have joined, and were neither taken over nor removed.
+pub fn living(fleet: &FleetTable) -> Vec<ClusterNumber> {
     fleet.roster.members.keys().copied().filter(|it| *it != fleet.own && is_living(fleet, *it)).collect()
+}
+
+/// Returns those of them in the first cell. Only their word and confirmation count, because a
+/// successor asks no others for their last changes.
+pub fn partners(fleet: &FleetTable) -> Vec<ClusterNumber> {
+    living(fleet).into_iter().filter(|it| fleet.roster.cell_of(*it).is_first()).collect()
 }
 
 /// True if this primary confirms changes that no other cluster has.
 ///
-/// It does so exactly when its mail needs no lease. No timer allows that in a fleet of three.
+/// It does so exactly when its mail needs no lease. No timer allows that in a cell of three.
 pub(super) fn confirms_alone(fleet: &FleetTable) -> bool {
     fleet.is_primary() && fleet.waives_lease()
 }

@@ -40,6 +40,11 @@ pub struct SharedSettings {
 }
 
 impl SharedSettings {
+    /// Returns the fleet.
+    pub(crate) fn fleet(&self) -> &Fleet {
+        &self.fleet
+    }
+
     /// Creates the handle. Nothing runs until [`SharedSettings::start`].
     pub fn new(cluster: Cluster, queue: Arc<Mutex<Queue>>, fleet: Fleet) -> Arc<SharedSettings> {
         let (word, compared, trouble, copies) = Default::default();

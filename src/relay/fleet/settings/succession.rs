@@ -98,15 +98,15 @@ impl SharedSettings {
         }
     }
 
-    /// Closes this primary's epoch if a partner has changes of it that it lacks: it was restored.
+    /// Closes this primary's epoch if another cluster has changes of it that it lacks: it was restored.
     pub(super) async fn step_down_if_restored(&self, primacy: Primacy) -> Result<(), String> {
         let notes = self.notes();
         let is_behind = || {
             let queue = lock(&self.queue);
             let history = queue.settings_journal().history();
-            let partners = queue.fleet().map(roles::partners).unwrap_or_default();
+            let others = queue.fleet().map(roles::living).unwrap_or_default();
             queue.own_primacy() == Some(primacy)
-                && partners
+                && others
                     .iter()
                     .filter_map(|it| notes.get(it))
                     .any(|(_, note)| note.primacy == Some(primacy) && knows_more(note, primacy, history))

@@ -30,7 +30,7 @@ impl SharedSettings {
     pub fn start(self: &Arc<Self>, new_id: Box<dyn Fn() -> MessageId + Send + Sync>) {
         let (for_note, for_calls) = (Arc::downgrade(self), Arc::downgrade(self));
         self.fleet
-            .add_note(NOTE, Box::new(move || for_note.upgrade().map(|it| it.note()).unwrap_or_default()));
+            .add_note(NOTE, Box::new(move |_| for_note.upgrade().map(|it| it.note()).unwrap_or_default()));
         let handler = move |caller: Caller, request: Bytes| -> BoxFuture<'static, Bytes> {
             let (settings, id) = (for_calls.upgrade(), new_id());
             Box::pin(async move {
@@ -105,7 +105,7 @@ impl SharedSettings {
         Ok(TICK)
     }
 
-    /// Follows the primary, or the other replica if only that one answers and is further.
+    /// Follows the primary, or another replica if only that one answers and is further.
     async fn follow(&self, term: Term, fleet: &FleetTable, primacy: Primacy) -> Result<(), String> {
         let head = lock(&self.queue).settings_journal().head();
         let notes = self.notes();
@@ -113,7 +113,7 @@ impl SharedSettings {
             let theirs = notes.get(number).and_then(|(_, note)| note.head);
             *number != primacy.cluster && theirs > head && theirs.is_some_and(|it| it.primacy == primacy)
         };
-        let relay = roles::partners(fleet).into_iter().find(is_further);
+        let relay = roles::living(fleet).into_iter().find(is_further);
         let source =
             relay.filter(|_| self.fleet.why_silent(primacy.cluster).is_some()).unwrap_or(primacy.cluster);
         // A call to a primary that has burnt must not hold up its successor.

@@ -2,7 +2,7 @@
 //!
 //! | a node of | has word when |
 //! | --- | --- |
-//! | the primary | a partner still takes it for the primary, and none has a change that it lacks |
+//! | the primary | a partner still takes it for the primary, and no cluster has a change that it lacks |
 //! | a replica | the primary has word, and this node has passed the primary's position |
 //!
 //! Word lasts `WORD_MAX`. Without it a node defers unknown recipients, and a primary neither
@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use holdfast_core::queue::fleet::{ClusterNumber, Primacy};
+use holdfast_core::queue::fleet::{ClusterNumber, FleetTable, Primacy};
 use holdfast_core::queue::shared_settings::position::History;
 use holdfast_core::queue::{Queue, feature_level};
 use holdfast_storage::codec;
@@ -128,14 +128,16 @@ pub(super) fn word_in(queue: &Queue, notes: &Notes, needs_all: bool) -> Option<I
     }
     let heard = Vec::from_iter(partners.iter().filter_map(|partner| notes.get(partner)));
     // Changes would keep interrupting a merge. A cluster without a quorum is only awaited.
-    let stops_changes = |it: &Note| {
-        has_diverged(it, primacy, queue) && (it.primacy.is_some() || awaited::clusters(queue).is_empty())
+    let stops_changes = |cluster: &ClusterNumber, it: &Note| {
+        let must_be_awaited = || partners.contains(cluster) && awaited::clusters(queue).is_empty();
+        has_diverged(it, primacy, queue) && (it.primacy.is_some() || must_be_awaited())
     };
-    if needs_all && heard.len() < partners.len()
-        || heard
-            .iter()
-            .any(|(at, it)| knows_more(it, primacy, history) || is_recent(Some(*at)) && stops_changes(it))
-    {
+    let objects = |cluster: &ClusterNumber| {
+        notes.get(cluster).is_some_and(|(at, it)| {
+            knows_more(it, primacy, history) || is_recent(Some(*at)) && stops_changes(cluster, it)
+        })
+    };
+    if needs_all && heard.len() < partners.len() || roles::living(fleet).iter().any(objects) {
         return None;
     }
     heard.iter().filter(|(_, note)| note.primacy == Some(primacy)).map(|(at, _)| *at).max()
@@ -161,9 +163,10 @@ impl SharedSettings {
         is_complete(&lock(&self.queue), word)
     }
 
-    /// True if this node is current, and each other cluster has just reported a quorum.
+    /// True if this node is current, and its keepers and the first cell have just reported a quorum.
     pub(crate) fn hears_all(&self) -> bool {
-        let (notes, others) = (self.notes(), lock(&self.queue).fleet().map(|it| it.keepers()));
+        let others = |fleet: &FleetTable| [fleet.keepers(), fleet.others_in_first_cell()].concat();
+        let (notes, others) = (self.notes(), lock(&self.queue).fleet().map(others));
         let works =
             |it| notes.get(it).is_some_and(|(at, note)| is_recent(Some(*at)) && note.primacy.is_some());
         self.is_current() && others.iter().flatten().all(works)
@@ -171,8 +174,10 @@ impl SharedSettings {
 
     /// Lists the clusters that may have confirmed changes which this node lacks in its `queue`.
     pub fn awaited(&self, queue: &Queue) -> Vec<ClusterNumber> {
-        let (mut all, recorded) =
-            (queue.fleet().map(|it| it.keepers()).unwrap_or_default(), awaited::clusters(queue));
+        let (mut all, recorded) = (
+            queue.fleet().map(FleetTable::others_in_first_cell).unwrap_or_default(),
+            awaited::clusters(queue),
+        );
         let (compared, now) = (lock(&self.compared), clock::now());
         all.retain(|it| recorded.contains(it) || compared.get(it).is_none_or(|at| now >= *at + SILENCE_MAX));
         all

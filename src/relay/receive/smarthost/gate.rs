@@ -10,6 +10,7 @@ use holdfast_core::queue::feature_level;
 use holdfast_core::queue::tables::sending::Refusal;
 use holdfast_core::smtp::auth::Credentials;
 
+use super::borrowing::Borrower;
 use super::refusals::Refusals;
 use crate::clock;
 use crate::config::{Cloud, Config};
@@ -31,6 +32,7 @@ pub struct Smarthost {
     pub(super) intake: Arc<Intake>,
     /// The domain of rewritten senders.
     pub(super) srs_host: String,
+    pub(super) borrower: Borrower,
     clouds: Vec<Cloud>,
     counters: Arc<Counters>,
     refusals: Arc<Refusals>,
@@ -54,6 +56,7 @@ impl Smarthost {
             records,
             intake,
             srs_host: config.srs_host().to_ascii_lowercase(),
+            borrower: Borrower::default(),
             clouds,
             counters,
             refusals,
@@ -112,7 +115,7 @@ impl Smarthost {
                 _ => {}
             }
         }
-        self.decide(applicant, claim, |rights| sender.map_or(Ok(usize::MAX), |_| Ok(rights.sender(claim)?.1)))
+        self.decide(applicant, claim, |rights| sender.map_or(Ok(usize::MAX), |_| Ok(rights.sender(claim)?.2)))
     }
 
     /// Returns the customer whose credential the applicant has for `sender`, or the empty string.

@@ -6,8 +6,10 @@
 //! | `repair` | the changes to a header before it is signed |
 //! | `provenance` | what a header tells of its customer, and of its way so far |
 //! | `submission` | one message: its last check and its signature |
+//! | `borrowing` | other clusters' shares of a customer's limits |
 //! | `refusals` | the way of refusals to their customer's page |
 
+mod borrowing;
 pub mod gate;
 pub(super) mod provenance;
 pub mod refusals;

@@ -13,6 +13,7 @@ use holdfast_core::queue::message::{Envelope, TlsRequest};
 use holdfast_core::queue::outgoing::Outgoing;
 use holdfast_core::smtp::address::Mailbox;
 
+use super::borrowing::UnderWay;
 use super::gate::Smarthost;
 use super::provenance::{self, Arrival};
 use crate::clock;
@@ -58,6 +59,7 @@ pub(crate) struct Submitted {
     requires_tls: bool,
     /// The SRS address that replaces the envelope sender.
     rewritten: Option<Mailbox>,
+    _under_way: Option<UnderWay>,
 }
 
 impl Submission {
@@ -161,8 +163,13 @@ impl Submission {
                 transaction.sender.0.as_ref().filter(|_| grant.rewrites).map(rewrite).transpose()?;
             Ok((rights.credential.clone(), grant, rewritten))
         })?;
-        let Grant { outgoing, key, requires_tls, .. } = grant;
-        let unsigned = Submitted { outgoing, field: Vec::new(), requires_tls, rewritten };
+        let Grant { outgoing, limits, key, requires_tls, .. } = grant;
+        let room =
+            smarthost.borrower.make_room(&smarthost.intake, &outgoing, limits, claim.recipients as u32);
+        let _under_way = room.await.map_err(Denial::OverLimit).inspect_err(|denial| {
+            smarthost.note(*denial, Some(&credential), applicant, named);
+        })?;
+        let unsigned = Submitted { outgoing, field: Vec::new(), requires_tls, rewritten, _under_way };
         let Some((domain, key)) = key else { return Ok(unsigned) };
         let (keeper, owner) = (smarthost.clone(), DkimKeys::of_customer(&credential.customer, &domain));
         let sign = move || {

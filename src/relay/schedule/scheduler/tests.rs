@@ -406,3 +406,20 @@ fn an_idle_connection_makes_room_only_if_another_destination_waits() {
     s.add(&"waiting".into(), job(10));
     assert_eq!([0, 1].map(|n| s.may_send(&open[n], 0)), [Err(NoJob::Surplus), Ok(())]);
 }
+
+#[test]
+fn a_shared_limit_waits_for_its_allowance_and_follows_it() {
+    let (mut s, key) = (scheduler(), "host:25/may/connections=4".to_string());
+    let allow = |s: &mut Scheduler, connections| {
+        s.set_allowances(Some([(key.clone(), Allowance { connections, per_hour: 0 })].into()));
+    };
+    s.set_allowances(Some(BTreeMap::new()));
+    (0..9).for_each(|n| s.add(&key, job(n)));
+    assert_eq!((s.open_next(0), s.demands()), (None, vec![(key.clone(), Demand { ready: 9, open: 0 })]));
+    allow(&mut s, 1);
+    assert_eq!([s.open_next(0), s.open_next(0)], [Some(key.clone()), None]);
+    allow(&mut s, 0);
+    assert_eq!(s.may_send(&key, 0), Err(NoJob::Surplus));
+    s.set_allowances(None);
+    assert_eq!((s.may_send(&key, 0), s.open_next(0)), (Ok(()), Some(key.clone())));
+}

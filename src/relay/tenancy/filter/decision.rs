@@ -4,10 +4,12 @@
 //! none yet. It reaches every cluster with the settings. Whichever is or becomes the message's home
 //! carries it out, so no crash and no takeover undoes it.
 
+use std::collections::BTreeSet;
+
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::quarantine::options::Days;
-use holdfast_core::queue::quarantine::{Holder, ItemId, QuarantineAct};
+use holdfast_core::queue::quarantine::{Holder, ITEMS_MAX, ItemId, QuarantineAct};
 use holdfast_core::queue::tables::record_partitions::Partition;
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +19,7 @@ use crate::tenancy::kind::Kind;
 use crate::tenancy::record::{Key, Prefix, decode};
 use crate::tenancy::timestamp::Timestamp;
 use crate::tenancy::transaction::Transaction;
+use crate::tenancy::view::View;
 
 /// Most decisions of one customer. New ones displace those that are carried out: all of them in a crowded partition.
 const DECISIONS_MAX: usize = 2000;
@@ -55,17 +58,31 @@ impl Decision {
         queue.records().get(Self::key(customer, item).as_str()).is_some()
     }
 
+    /// Lists a customer's decided items of other cells, if further decisions may have to displace some.
+    pub fn elsewhere_if_crowded(view: &View<'_>, customer: &str) -> Vec<ItemId> {
+        let all =
+            Vec::from_iter(view.names(&Self::prefix(customer)).iter().filter_map(|it| ItemId::parse(it)));
+        let is_crowded = all.len() + ITEMS_MAX > DECISIONS_MAX || view.is_crowded(Partition::Releases);
+        all.into_iter().filter(|it| is_crowded && view.queue().other_cell_of(it.message).is_some()).collect()
+    }
+
     /// Writes decisions about items that have none, and rings for the leaders.
+    ///
+    /// Of the items of other cells, only those in `carried_out` count as gone.
     pub fn save_all(
         tx: &mut Transaction<'_>,
         customer: &str,
         all: &[(ItemId, Decision)],
+        carried_out: &BTreeSet<ItemId>,
     ) -> ServiceResult<()> {
         let (prefix, queue) = (Self::prefix(customer), tx.queue());
         let count = tx.scan(prefix.as_str(), None).count() + all.len();
         let kept_max = if tx.is_crowded(Partition::Releases) { 0 } else { DECISIONS_MAX };
         let old = tx.scan(prefix.as_str(), None).filter_map(|(name, _)| ItemId::parse(name));
-        let done = old.filter(|item| queue.quarantined_row(*item).is_none());
+        let done = old.filter(|item| match queue.other_cell_of(item.message) {
+            Some(_) => carried_out.contains(item),
+            None => queue.quarantined_row(*item).is_none(),
+        });
         let done = Vec::from_iter(done.take(count.saturating_sub(kept_max)));
         if count - done.len() > DECISIONS_MAX {
             return Err(ServiceError::TooMany(5));

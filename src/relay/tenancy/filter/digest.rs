@@ -2,7 +2,10 @@
 //!
 //! A domain has one cursor for all its readers. A mailbox gets its own once it chooses other hours.
 
+use std::collections::BTreeMap;
+
 use holdfast_core::queue::Message;
+use holdfast_core::queue::fleet::Cell;
 use holdfast_core::queue::quarantine::Holder;
 use serde::{Deserialize, Serialize};
 
@@ -27,9 +30,17 @@ pub struct Mark {
     pub index: u64,
     /// The time, by which a later primary goes.
     pub at: Timestamp,
+    /// The same point in each other cell. All mail of a cell without one comes after the mark.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub cells: BTreeMap<Cell, Mark>,
 }
 
 impl Mark {
+    /// Returns the mark of `cell`, if it has one.
+    pub fn of_cell(&self, cell: Cell) -> Option<&Mark> {
+        if cell.is_first() { Some(self) } else { self.cells.get(&cell) }
+    }
+
     /// True if `message` came before the mark. A later primary rather names a message twice than never.
     pub fn covers(&self, own_cluster: &str, message: &Message) -> bool {
         match self.cluster == own_cluster {

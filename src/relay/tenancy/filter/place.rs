@@ -191,7 +191,7 @@ pub(in crate::tenancy) fn forget(tx: &mut Transaction<'_>, claim: &Domain) {
     let is_filtered =
         queue.routes().get(&claim.name).and_then(|it| it.route.as_ref()).is_some_and(|it| it.filter);
     let has_records = delete_some(tx, &holder);
-    if has_records || is_filtered || queue.quarantine_usage(Some(&holder)).items > 0 {
+    if has_records || is_filtered || queue.may_have_quarantined(&holder) {
         let mark = FormerDomain {
             quarantine_days: quarantine_days(queue, &holder).0,
             proven_at: claim.proven_at,
@@ -219,9 +219,22 @@ pub(in crate::tenancy) fn regain(tx: &mut Transaction<'_>, holder: &Holder) -> S
     Ok(was_removed || mark.is_some())
 }
 
+/// Lists every holder under which a customer may have quarantined mail.
+pub fn possible_holders(view: &View<'_>, customer: &CustomerId) -> Vec<Holder> {
+    let mut holders = view.queue().holders_of(customer.as_str());
+    if view.queue().has_other_cells() {
+        let former = view.names(&Prefix::<FormerDomain>::new(Kind::FormerDomain, &format!("{customer}/")));
+        let domains = view.names(&Domain::prefix(customer)).into_iter().chain(former);
+        holders.extend(domains.map(|domain| Holder { customer: customer.to_string(), domain }));
+        holders.sort();
+        holders.dedup();
+    }
+    holders
+}
+
 /// Has the quarantine of a customer that is being removed erased.
 pub fn erase(tx: &mut Transaction<'_>, customer: &CustomerId) {
-    for holder in tx.queue().holders_of(customer.as_str()) {
+    for holder in possible_holders(tx, customer) {
         let key = mark_key::<Removal>(Kind::FilterRemoval, &holder);
         tx.write(key.as_str(), Some(encode_new(&Removal {})), Some(Days::MAX.ms()));
     }

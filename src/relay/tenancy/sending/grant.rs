@@ -12,7 +12,7 @@
 
 use holdfast_authentication::author::is_within;
 use holdfast_core::queue::message::HOLDERS_TAG;
-use holdfast_core::queue::outgoing::{Account, Limit, Outgoing};
+use holdfast_core::queue::outgoing::{Account, Limit, Outgoing, Quota};
 
 use super::credential::SendingCredential;
 use super::denial::Denial;
@@ -50,6 +50,8 @@ pub struct Claim<'a> {
 pub struct Grant {
     /// The mark of its envelope.
     pub outgoing: Outgoing,
+    /// The whole limits, of which the mark has this cluster's shares.
+    pub limits: Quota,
     /// The domain and the key that sign it.
     pub key: Option<(String, DkimKey)>,
     /// True if its envelope sender is replaced by SRS.
@@ -104,11 +106,12 @@ impl Rights<'_> {
             .require_tls)
     }
 
-    /// Checks the sender and its limits. Returns the envelope's mark, and the recipients that have room.
+    /// Checks the sender and its limits. Returns the envelope's mark, the whole limits, and the recipients
+    /// that have room. A cluster that may borrow counts on the shares of the others.
     pub fn sender(
         &self,
         Claim { sender, author, domains, recipients, is_unproven }: Claim<'_>,
-    ) -> Result<(Outgoing, usize), Denial> {
+    ) -> Result<(Outgoing, Quota, usize), Denial> {
         if let Some(sender) = sender
             && !self.credential.forwarding
             && self.proven(domain_of(sender))?.is_none()
@@ -134,22 +137,31 @@ impl Rights<'_> {
         if let Some(suspension) = self.view.peek(&Suspension::key(&account, Limit::SenderPerHour))? {
             account.round = suspension.next_round.ok_or(Denial::Suspended)?;
         }
-        let (limits, share) =
-            (self.view.peek(&SendingLimits::key(customer))?.unwrap_or_default(), LimitShare::of(queue));
-        let mut quota = limits.values().map(|all| share.part(all));
+        let mut limits = self.view.peek(&SendingLimits::key(customer))?.unwrap_or_default().values();
+        let (share, may_borrow) = (LimitShare::of(queue), queue.may_borrow());
+        let mut quota = limits.map(|all| if may_borrow { share.exact_part(all) } else { share.part(all) });
+        // This limit refuses nothing, so nobody borrows it. A smaller part would suspend for a single bounce.
+        let rejected = Limit::RejectedPerHour as usize;
+        quota[rejected] = LimitShare::within_cell(queue).part(limits[rejected]);
         // Strangers can cause bounces, and must not get all of a server's suspended. The other limits hold.
         if is_report
             && ["via=", "mailer-daemon@", "postmaster@"].iter().any(|it| account.sender.starts_with(it))
         {
             for limit in [Limit::SenderPerHour, Limit::RejectedPerHour] {
-                quota[limit as usize] = u32::MAX;
+                (quota[limit as usize], limits[limit as usize]) = (u32::MAX, u32::MAX);
             }
         }
-        match queue.sending().room(&account, &quota) {
+        let at_best = |limit: Limit| match may_borrow && !queue.sending().is_reached(&account, limit) {
+            true => limits[limit as usize].saturating_sub(queue.sending().count(&account, limit)),
+            false => queue.sending().left(queue.now(), &account, limit, quota[limit as usize]),
+        };
+        let nearest = Limit::OF_ACCEPTED.into_iter().map(|it| (at_best(it), it)).min_by_key(|it| it.0);
+        let nearest = nearest.filter(|_| !queue.sending().is_suspended(&account));
+        match nearest.unwrap_or((0, Limit::SenderPerHour)) {
             (room, _) if room as usize >= recipients => {
-                Ok((Outgoing { account, quota, key_name: None }, room as usize))
+                Ok((Outgoing { account, quota, key_name: None }, limits, room as usize))
             }
-            _ if limits.customer_per_day == 0 => Err(Denial::Stopped),
+            _ if limits[Limit::CustomerPerDay as usize] == 0 => Err(Denial::Stopped),
             _ if queue.sending().is_suspended(&account) => Err(Denial::Suspended),
             (_, limit) => Err(Denial::OverLimit(limit)),
         }
@@ -163,7 +175,7 @@ impl Rights<'_> {
         if of_sender.is_some() && of_author.is_none() && !self.credential.forwarding {
             return Err(claim.author.map_or(Denial::NoAuthor, |_| Denial::ForeignAuthor));
         }
-        let (mut outgoing, _) = self.sender(claim)?;
+        let (mut outgoing, limits, _) = self.sender(claim)?;
         let rewrites =
             claim.sender.is_some() && (of_sender.is_none() || claim.is_unproven || claim.author.is_none());
         if rewrites && !self.view.queue().tags().contains(&HOLDERS_TAG) {
@@ -182,7 +194,7 @@ impl Rights<'_> {
         outgoing.key_name = key.as_ref().map(|(domain, key)| key.record_name(domain));
         let home = domain_of(&outgoing.account.sender);
         let requires_tls = self.requires_tls(home)? || self.requires_tls(of_author.unwrap_or(home))?;
-        Ok(Grant { outgoing, key, rewrites, requires_tls })
+        Ok(Grant { outgoing, limits, key, rewrites, requires_tls })
     }
 
     fn active_key(&self, domain: &str) -> Result<DkimKey, Denial> {

@@ -20,7 +20,7 @@ use crate::testing::sim::relay::{self, RESERVE_BYTES, nodes_of};
 use crate::testing::sim::world::World;
 use crate::testing::sim::{clients, sites};
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 /// Time after its last request for which a cut-off home delivers: its lease, and its clock's drift.
 const LEASE: Duration = Duration::from_millis(10_500);
 /// Time that suffices for an election, but not to give up on all three nodes of a silent cluster.
@@ -80,11 +80,11 @@ pub(super) const EPISODES: [Episode; 14] = {
     ]
 };
 
-fn evidence<T>(world: &World, work: impl FnOnce(&mut Datacenters) -> T) -> T {
+pub(super) fn evidence<T>(world: &World, work: impl FnOnce(&mut Datacenters) -> T) -> T {
     work(lock(&world.ledger).datacenters.as_mut().expect("a fleet's world has it"))
 }
 
-fn excuse(world: &World, place: u64, time: Range<Duration>) {
+pub(super) fn excuse(world: &World, place: u64, time: Range<Duration>) {
     evidence(world, |it| it.excuse(place, time));
 }
 
@@ -100,15 +100,16 @@ fn pairs(from: u64, to: u64) -> impl Iterator<Item = (std::net::IpAddr, std::net
 /// Mends all links, with round trips of 8, 70 and 70 ms between the datacenters.
 pub(super) fn mend(world: &World) {
     world.net.mend();
-    for (a, b, one_way_ms) in [(0, 1, 4), (0, 2, 35), (1, 2, 35)] {
+    for (a, b) in
+        world.places().flat_map(|a| world.places().map(move |b| (a, b))).filter(|(a, b)| a % 3 != b % 3)
+    {
+        let one_way_ms = if a % 3 == 2 || b % 3 == 2 { 35 } else { 4 };
         let delay = (Duration::from_millis(one_way_ms), Duration::from_millis(one_way_ms + 1));
-        pairs(a, b)
-            .chain(pairs(b, a))
-            .for_each(|(from, to)| world.net.slow(from, to, Link { delay, loses: 1 }));
+        pairs(a, b).for_each(|(from, to)| world.net.slow(from, to, Link { delay, loses: 1 }));
     }
 }
 
-fn cut(world: &World, from: u64, to: u64) {
+pub(super) fn cut(world: &World, from: u64, to: u64) {
     pairs(from, to).for_each(|(from, to)| world.net.cut(from, to));
 }
 
@@ -119,7 +120,7 @@ fn isolate(world: &World, place: u64) {
     }
 }
 
-fn power_off(world: &mut World, place: u64) {
+pub(super) fn power_off(world: &mut World, place: u64) {
     excuse_latest(world, place);
     nodes_of(place).for_each(|id| world.kill(id, false));
 }
@@ -194,7 +195,7 @@ fn place_of(
 }
 
 /// Adds a route at the primary of the cluster `at`, and returns it once all running nodes have it.
-fn change_a_setting(world: &mut World, at: u64) -> Result<String, String> {
+pub(super) fn change_a_setting(world: &mut World, at: u64) -> Result<String, String> {
     let domain = format!("at-{}.test", world.now().as_millis());
     let change = RouteChange::Set(DomainSettings::default());
     let command = Command::Route { domain: domain.clone(), change, only_if: None };

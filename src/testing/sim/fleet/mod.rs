@@ -5,7 +5,9 @@
 //! | --- | --- |
 //! | `operator` | forming, taking over, draining and removing |
 //! | `episodes` | the faults of datacenters |
+//! | `cells` | fleets of several cells |
 
+mod cells;
 mod episodes;
 mod operator;
 
@@ -20,9 +22,9 @@ use super::{clients, first_seed, judge, number, run_seeds, seeded, sites, stay_o
 
 const TEST: &str = "testing::sim::fleet::p1_no_datacenter_loses_mail";
 
-/// Starts three clusters, of which the first has the routes.
-fn unformed(seed: u64) -> Result<World, String> {
-    let mut world = World::with_clusters(seed, 3);
+/// Starts clusters, of which the first has the routes.
+fn unformed(seed: u64, clusters: u64) -> Result<World, String> {
+    let mut world = World::with_clusters(seed, clusters);
     episodes::mend(&world);
     world.boot_all();
     world.wait_until(Duration::from_secs(60), "a leader and routes", |world| {
@@ -35,7 +37,7 @@ fn unformed(seed: u64) -> Result<World, String> {
 
 /// Forms the fleet, plays the episodes that `choose` names with their places, and judges the run.
 fn run(seed: u64, choose: impl FnOnce(&mut World) -> Vec<(Episode, u64)>) -> Result<judge::Summary, String> {
-    let (began, mut world) = (Instant::now(), unformed(seed)?);
+    let (began, mut world) = (Instant::now(), unformed(seed, 3)?);
     lock(&world.ledger)
         .datacenters
         .iter_mut()
@@ -175,7 +177,7 @@ fn p5_a_message_that_is_settled_before_its_copy_gets_its_250() {
 #[test]
 fn p5_a_message_that_meets_the_first_keeper_gets_its_250() {
     let script = || {
-        let (mut world, second) = (unformed(1)?, Duration::from_secs(1));
+        let (mut world, second) = (unformed(1, 3)?, Duration::from_secs(1));
         lock(&world.ledger).datacenters.iter_mut().for_each(|it| it.alone_until = Duration::MAX);
         clients::start(&mut world);
         world.go_on(2 * second)?;

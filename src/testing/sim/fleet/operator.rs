@@ -1,5 +1,6 @@
 //! An operator's actions on a simulated fleet, through the same handle as the commands.
 
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use holdfast_core::queue::state_machine::RECENT_IDS_MS;
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 
-use crate::testing::sim::relay::{self, NAMES, Running, nodes_of};
+use crate::testing::sim::relay::{self, Running, nodes_of};
 use crate::testing::sim::sites;
 use crate::testing::sim::world::World;
 
@@ -61,7 +62,7 @@ pub(super) fn operate<T: Send + 'static>(
         }
         world.go_on(Duration::from_millis(300))?;
     }
-    Err(format!("`{what}` fails at {}: {why}; {}", NAMES[place as usize], describe(world)))
+    Err(format!("`{what}` fails at {}: {why}; {}", relay::name_of(place), describe(world)))
 }
 
 /// Describes each cluster, for a failure's message.
@@ -97,17 +98,19 @@ pub(super) fn view(world: &mut World, place: u64) -> Result<FleetTable, String> 
 }
 
 fn number_of(node: &Running, place: u64) -> Result<ClusterNumber, String> {
-    table(node)?.roster.number_of(NAMES[place as usize]).ok_or_else(|| "no such cluster".into())
+    table(node)?.roster.number_of(&relay::name_of(place)).ok_or_else(|| "no such cluster".into())
 }
 
 fn member(world: &mut World, place: u64) -> Result<FleetMember, String> {
     let authorities = operate(world, place, "contact", |node| {
-        let is_ready = lock(&node.queue).level() >= holdfast_core::queue::feature_level::FLEET;
+        let is_ready = lock(&node.queue).level() >= holdfast_core::queue::feature_level::CELLS;
         Box::pin(async move { is_ready.then(|| node.fleet.link().authorities()).ok_or("too old".into()) })
     })?;
     let nodes = (1..).zip(nodes_of(place)).map(|(node, id)| (node, format!("{}:2530", relay::address(id))));
     let contact = Contact { version: 1, authorities, nodes: nodes.collect() };
-    Ok(FleetMember { name: NAMES[place as usize].into(), contact, ..FleetMember::default() })
+    let (name, cell) = (relay::name_of(place), relay::cell_of(place));
+    let datacenter = if cell.is_first() { "" } else { relay::datacenter_of(place) }.into();
+    Ok(FleetMember { name, contact, cell, datacenter, ..FleetMember::default() })
 }
 
 /// As `fleet init`.
@@ -122,24 +125,33 @@ pub(super) fn found(world: &mut World, place: u64) -> Result<(), String> {
 
 /// As `fleet add` at `primary`, and `fleet open`.
 pub(super) fn add(world: &mut World, primary: u64, place: u64) -> Result<(), String> {
-    let new = member(world, place)?;
-    let (number, roster, now) = operate(world, primary, "add", |node| {
+    add_all(world, primary, place..place + 1)
+}
+
+/// The same for several clusters, each step for all of them.
+pub(super) fn add_all(world: &mut World, primary: u64, places: Range<u64>) -> Result<(), String> {
+    let new = places.clone().map(|place| member(world, place)).collect::<Result<Vec<_>, _>>()?;
+    let (roster, now) = operate(world, primary, "add", |node| {
         let new = new.clone();
         Box::pin(async move {
-            node.fleet.change_roster(|roster| drop(roster.invite(new))).await?;
+            node.fleet.change_roster(|roster| new.into_iter().for_each(|it| drop(roster.invite(it)))).await?;
             let now = lock(&node.queue).now();
-            Ok((number_of(&node, place)?, table(&node)?.roster, now))
+            Ok((table(&node)?.roster, now))
         })
     })?;
-    operate(world, place, "join", |node| {
-        let roster = roster.clone();
-        Box::pin(async move { node.fleet.join(number, roster, ClusterTime(now.0 + RECENT_IDS_MS)).await })
+    for place in places.clone() {
+        let number = roster.number_of(&relay::name_of(place)).ok_or("it was not invited")?;
+        operate(world, place, "join", |node| {
+            let roster = roster.clone();
+            Box::pin(async move { node.fleet.join(number, roster, ClusterTime(now.0 + RECENT_IDS_MS)).await })
+        })?;
+    }
+    world.wait_until(PATIENCE, "new clusters with the routes", |world| {
+        let (running, has_routes) =
+            (world.running(), |it: &Running| lock(&it.queue).routes().len() >= sites::DOMAINS.len());
+        places.clone().flat_map(nodes_of).all(|id| running.get(&id).is_some_and(has_routes))
     })?;
-    world.wait_until(PATIENCE, "a new cluster with the routes", |world| {
-        let has_routes = |node: &Running| lock(&node.queue).routes().len() >= sites::DOMAINS.len();
-        nodes_of(place).all(|id| world.running().get(&id).is_some_and(has_routes))
-    })?;
-    set_state(world, place, ClusterState::Open)
+    places.into_iter().try_for_each(|place| set_state(world, place, ClusterState::Open))
 }
 
 /// Has the cluster at `place` change its own state.
@@ -183,14 +195,15 @@ pub(super) fn remove(world: &mut World, at: u64, place: u64) -> Result<(), Strin
     })
 }
 
-/// Waits until all three clusters are open, agree, and have every change of each other's mail.
+/// Waits until all clusters are open, agree, and have every change of each other's mail.
 pub(super) fn wait_until_well(world: &mut World) -> Result<(), String> {
-    for place in 0..NAMES.len() as u64 {
+    for place in world.places() {
         operate(world, place, "status --check", |node| {
             Box::pin(async move {
                 let (own, heard) = (node.fleet.report().ok_or("no fleet")?, node.fleet.heard());
                 let is_open = own.roster.present().all(|(_, it)| it.standing.state == ClusterState::Open);
-                let agree = heard.values().filter(|heard| heard.report.roster == own.roster).count() == 2;
+                let agree = heard.values().filter(|heard| heard.report.roster == own.roster).count() + 1
+                    == own.roster.present().count();
                 if !(is_open && agree) || own.is_alone || own.stranded > 0 || own.uncopied > 0 {
                     return Err(format!("{:?}", (is_open, agree, own.is_alone, own.stranded, own.uncopied)));
                 }

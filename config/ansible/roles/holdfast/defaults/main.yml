@@ -2,6 +2,12 @@
 # Required: holdfast_package, and for each host holdfast_datacenter, holdfast_id, holdfast_power and holdfast_network.
 # Set holdfast_host if other nodes do not reach a host by its name in the inventory.
 
+# The cluster's name and cell. Set both in the inventory for each further cluster of a datacenter.
+holdfast_name: "{{ holdfast_datacenter }}"
+holdfast_cell: 1
+# Closes a further cell, and removes it once its mail has left. Set it in the inventory, for all of that cell.
+holdfast_retired: false
+
 # Directory on the controller for each cluster's authority and bundles. It also serves as HOLDFAST_FLEET.
 holdfast_secrets: ~/fleet
 
@@ -29,10 +35,12 @@ holdfast_restore: false
 holdfast_verify: true
 # Sends those messages, to the postmaster in the settings.
 holdfast_test_mail: true
+# The machine that tries each node's public ports. Empty: none does.
+holdfast_connect_from: localhost
 
 # Hosts in the group holdfast_stores need holdfast_datacenter, holdfast_superuser_keys, holdfast_backup_key and
 # holdfast_alerts, which is an email_config of Alertmanager.
-holdfast_store_name: "store-{{ holdfast_datacenter | lower }}"
+holdfast_store_name: "store-{{ holdfast_name | lower }}"
 # Further settings of logs.toml.
 holdfast_store_settings: {}
 # Further files for /etc/holdfast-logs, such as rclone.conf, as NAME: PATH on the controller.

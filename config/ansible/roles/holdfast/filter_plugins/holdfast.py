@@ -96,7 +96,7 @@ def is_address(host):
 
 
 def layout(hostvars, hosts, secrets):
-    """Groups the hosts by datacenter. A cluster's `id` is empty until it has an authority."""
+    """Groups the hosts by cluster, the first cell first. A cluster's `id` is empty until it has an authority."""
     clusters = {}
     for name in hosts:
         own = hostvars[name]
@@ -105,9 +105,20 @@ def layout(hostvars, hosts, secrets):
                 raise AnsibleFilterError(f"{name} lacks {key}")
         datacenter, number = own["holdfast_datacenter"], int(own["holdfast_id"])
         host, power, network = own.get("holdfast_host", name), str(own["holdfast_power"]), str(own["holdfast_network"])
-        cluster = clusters.setdefault(datacenter, {"name": datacenter, "nodes": {}, "opens": True})
+        place = {
+            "name": own.get("holdfast_name", datacenter),
+            "datacenter": datacenter,
+            "cell": int(own.get("holdfast_cell", 1)),
+            "is_retired": boolean(own.get("holdfast_retired", False)),
+        }
+        cluster = clusters.setdefault(place["name"], {**place, "nodes": {}, "opens": True})
+        if not place.items() <= cluster.items():
+            raise AnsibleFilterError(
+                f"{name} differs from other hosts of the cluster {place['name']} in holdfast_datacenter, "
+                "holdfast_cell or holdfast_retired; a further cluster needs a holdfast_name of its own"
+            )
         if any(node["id"] == number for node in cluster["nodes"].values()):
-            raise AnsibleFilterError(f"two hosts of {datacenter} have holdfast_id {number}")
+            raise AnsibleFilterError(f"two hosts of {place['name']} have holdfast_id {number}")
         cluster["opens"] &= boolean(own.get("holdfast_open", True))
         cluster["nodes"][name] = {
             "id": number,
@@ -121,7 +132,20 @@ def layout(hostvars, hosts, secrets):
         config = next((file for file in files if file.exists()), None)
         cluster["directory"], cluster["config"] = str(directory), str(config or files[0])
         cluster["id"] = tomllib.loads(config.read_text(encoding="utf-8"))["cluster"]["id"] if config else ""
-    return clusters
+    check_cells(list(clusters.values()))
+    return dict(sorted(clusters.items(), key=lambda item: item[1]["cell"]))
+
+
+def check_cells(clusters):
+    for cluster in clusters:
+        name, cell = cluster["name"], cluster["cell"]
+        others = [it for it in clusters if it["cell"] == cell and it is not cluster]
+        if twin := next((it["name"] for it in others if it["datacenter"] == cluster["datacenter"]), None):
+            raise AnsibleFilterError(f"{name} and {twin} share a datacenter, so they need different holdfast_cell")
+        if cluster["is_retired"] and (cell == 1 or not all(it["is_retired"] for it in others)):
+            raise AnsibleFilterError(
+                f"{name}: holdfast_retired is only for all clusters of a cell other than the first"
+            )
 
 
 def toml_key(key):
@@ -305,9 +329,12 @@ def decide(found, wanted, version, status):
 
 
 def order(clusters, statuses):
-    """Lists the hosts by datacenter. Drained and impaired nodes come first, and the leader last, to move once."""
+    """Lists the hosts by cluster, the primary's cell last.
+
+    Drained and impaired nodes come first, and the leader last, to move once.
+    """
     hosts = []
-    for name, cluster in clusters.items():
+    for name, cluster in sorted(clusters.items(), key=lambda item: -item[1]["cell"]):
         status = statuses[name]
         ranks = []
         for host, node in cluster["nodes"].items():
@@ -337,20 +364,39 @@ def fleet_steps(fleet, names, joined, clusters, timers):
             raise AnsibleFilterError(f"holdfast_timers: `{timer}` is neither alone_after nor take_over_after")
         if fleet.get(f"{timer}_ms", "unknown") != milliseconds(span):
             steps.append(["fleet", "set", "--" + timer.replace("_", "-"), span])
-    for name in names:
-        state, opens = states.get(name), clusters[name]["opens"]
+    openings = []
+    for name in (it for it in clusters if it in names and not clusters[it]["is_retired"]):
+        state, opens, cell = states.get(name), clusters[name]["opens"], clusters[name]["cell"]
         is_new = state == "invited" or (state is None and name not in joined)
         # An interrupted `add` may not have waited for the copies, so each `open` follows one.
         if is_new or (state == "joined" and opens):
-            steps.append(["fleet", "add", name])
-            steps += [["fleet", "open", name]] if opens else []
-    return steps
+            steps.append(["fleet", "add", name, *(["--cell", str(cell)] if cell > 1 else [])])
+            # A further cell can open only with its second cluster.
+            (openings if cell > 1 else steps).extend([["fleet", "open", name]] if opens else [])
+    open_cells = {line.get("cell") for line in fleet.get("clusters", []) if line["state"] in ("open", "draining")}
+    closings = [cell for cell in retired_cells(fleet, names, clusters) if cell in open_cells]
+    return steps + openings + [["fleet", "drain", "--cell", str(cell)] for cell in closings]
+
+
+def retired_cells(fleet, names, clusters):
+    """Lists the cells that the fleet still has, and that the inventory retires."""
+    members = {line["name"]: line.get("cell", 1) for line in fleet.get("clusters", [])}
+    for name in members.keys() & clusters.keys():
+        if members[name] != clusters[name]["cell"]:
+            raise AnsibleFilterError(f"{name} is in cell {members[name]}, and cannot move: correct holdfast_cell")
+    return sorted({members[name] for name in names if name in members and clusters[name]["is_retired"]})
+
+
+def clusters_of(clusters, hosts):
+    """Lists the clusters that have any of `hosts`."""
+    return [name for name, cluster in clusters.items() if cluster["nodes"].keys() & set(hosts)]
 
 
 class FilterModule:
     def filters(self):
         return {
             "holdfast_by_cluster": by_cluster,
+            "holdfast_clusters_of": clusters_of,
             "holdfast_decide": decide,
             "holdfast_fleet_steps": fleet_steps,
             "holdfast_has_reloaded": has_reloaded,
@@ -360,6 +406,7 @@ class FilterModule:
             "holdfast_node_file": node_file,
             "holdfast_order": order,
             "holdfast_refusals": refusals,
+            "holdfast_retired_cells": retired_cells,
             "holdfast_temporary": temporary,
             "holdfast_toml": lambda table: "".join(f"{pair}\n" for pair in toml_pairs(table)),
         }

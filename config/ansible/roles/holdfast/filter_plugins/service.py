@@ -45,6 +45,16 @@ def own_smtp_address(settings: Table, host: str) -> dict[str, Any]:
     return {"host": instead.get(address, address), "port": int(port)}
 
 
+def public_ports(settings: Table) -> list[int]:
+    """Lists the ports at which the world must reach a node. Those behind a balancer are left out."""
+    smtp, panel = settings.get("smtp") or {}, settings.get("panel") or {}
+    direct = [it["address"] for it in smtp.get("listener", []) if it.get("customers") and not it.get("proxy_from")]
+    direct += [panel["listen"]] if panel.get("listen") and not panel.get("proxy_from") else []
+    places = (address.rpartition(":") for address in direct)
+    ports = {int(port) for host, _, port in places if host in ("0.0.0.0", "[::]")}
+    return sorted({(settings.get("fleet") or {}).get("public_port", 25), *ports})
+
+
 def is_address(host: str) -> bool:
     try:
         ipaddress.ip_address(host)
@@ -153,6 +163,7 @@ class FilterModule:
             directories,
             own_smtp_address,
             prometheus_settings,
+            public_ports,
             scanner_packages,
             scanner_units,
             store_copies,

@@ -26,10 +26,12 @@
     - name: Create the authority and the bundles
       ansible.builtin.command:
         argv: >-
-          {{ [holdfast_program, 'init', holdfast_clusters[item].directory, '--datacenter', item, '--fleet', '--bundle']
+          {{ [holdfast_program, 'init', holdfast_clusters[item].directory, '--fleet', '--bundle']
+            + ['--datacenter', holdfast_clusters[item].datacenter]
+            + (['--name', item] if item != holdfast_clusters[item].datacenter else [])
             + holdfast_clusters[item].nodes.values() | map(attribute='option') | list }}
         creates: "{{ holdfast_clusters[item].directory }}/pki"
-      loop: "{{ holdfast_running_datacenters }}"
+      loop: "{{ holdfast_running_clusters }}"
       when: not holdfast_clusters[item].id
 
     - name: List the clusters again

@@ -26,7 +26,7 @@
 
 - name: Create the authorities of new clusters
   ansible.builtin.include_tasks: authority.yml
-  when: holdfast_running_datacenters | map('extract', holdfast_clusters) | rejectattr('id') | length > 0
+  when: holdfast_running_clusters | map('extract', holdfast_clusters) | rejectattr('id') | length > 0
 
 - name: Write the node file in memory
   ansible.builtin.set_fact:

@@ -7,7 +7,7 @@
     HOLDFAST_FLEET: "{{ holdfast_fleet_dir }}"
   vars:
     holdfast_in_fleet: "{{ holdfast_statuses | dict2items | selectattr('value.fleet', 'defined') | map(attribute='key') }}"
-    holdfast_asked: "{{ (holdfast_in_fleet + holdfast_running_datacenters) | first }}"
+    holdfast_asked: "{{ (holdfast_in_fleet + holdfast_running_clusters) | first }}"
     holdfast_config: "{{ holdfast_clusters[holdfast_asked].config }}"
     holdfast_fleet: "{{ holdfast_view.stdout | default('{}', true) | from_json }}"
   block:
@@ -24,6 +24,12 @@
           {{ holdfast_clusters.values() | selectattr('id') | map(attribute='name')
             | reject('in', holdfast_statuses | dict2items | selectattr('value.leader', 'defined') | map(attribute='key')) }}
       when: not ansible_check_mode
+
+    - name: Refuse to found a fleet in a further cell
+      ansible.builtin.assert:
+        that: holdfast_in_fleet | length > 0 or holdfast_clusters[holdfast_asked].cell == 1
+        fail_msg: No cluster of cell 1 is in this run, and only such a cluster can found the fleet
+        quiet: true
 
     - name: Found the fleet
       ansible.builtin.command:
@@ -43,7 +49,7 @@
       ansible.builtin.set_fact:
         holdfast_steps: >-
           {{ holdfast_fleet | holdfast_fleet_steps(
-            holdfast_running_datacenters,
+            holdfast_running_clusters,
             holdfast_in_fleet or [holdfast_asked],
             holdfast_clusters,
             holdfast_timers
@@ -70,7 +76,7 @@
       when: holdfast_steps | length > 0
       changed_when: true
 
-    - name: Add and open datacenters, and set the timers
+    - name: Add, open and close clusters, and set the timers
       ansible.builtin.command:
         argv: "{{ [holdfast_program] + item + ['--config', holdfast_config] }}"
       loop: "{{ holdfast_steps }}"
@@ -84,6 +90,22 @@
       delay: 6
       when: not ansible_check_mode
       changed_when: true
+
+    - name: Remove retired cells that have no mail left
+      ansible.builtin.command:
+        argv: ["{{ holdfast_program }}", fleet, remove, --cell, "{{ item }}", --yes, --config, "{{ holdfast_config }}"]
+      loop: "{{ holdfast_fleet | holdfast_retired_cells(holdfast_running_clusters, holdfast_clusters) }}"
+      register: holdfast_removal
+      changed_when: holdfast_removal.rc == 0
+      failed_when: holdfast_removal.rc != 0 and 'still has' not in holdfast_removal.stderr
+      when: not ansible_check_mode
+
+    - name: Say what is left to do for retired cells
+      ansible.builtin.debug:
+        msg: "{{ item.stdout if item.rc == 0 else item.stderr ~ '. Run the playbook again later.' }}"
+      loop: "{{ holdfast_removal.results | selectattr('rc', 'defined') }}"
+      loop_control:
+        label: cell {{ item.item }}
 
     - name: Read the fleet's problems
       ansible.builtin.command:

@@ -1,4 +1,8 @@
 ---
+- name: Note that the node is in this run
+  ansible.builtin.set_fact:
+    holdfast_is_done: false
+
 - name: Prepare the controller
   ansible.builtin.import_tasks: controller.yml
 
@@ -19,3 +23,7 @@
     groups: holdfast_in_turn
   loop: "{{ holdfast_clusters | holdfast_order(holdfast_statuses) | select('in', ansible_play_hosts) }}"
   changed_when: false
+
+- name: Note that the node is prepared
+  ansible.builtin.set_fact:
+    holdfast_is_done: true

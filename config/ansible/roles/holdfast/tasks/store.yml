@@ -1,12 +1,15 @@
 ---
-# Sets up a datacenter's log store, its backups, and Prometheus with Alertmanager.
+# Sets up a cluster's log store, its backups, and Prometheus with Alertmanager.
+- name: Look at the nodes
+  ansible.builtin.import_tasks: after_nodes.yml
+
 - name: Prepare the controller
   ansible.builtin.import_tasks: controller.yml
 
 - name: Require the store's variables
   ansible.builtin.assert:
     that:
-      - holdfast_datacenter | default('') in holdfast_clusters
+      - holdfast_datacenter is defined and holdfast_name in holdfast_clusters
       - holdfast_superuser_keys | default([]) | length > 0
       - holdfast_backup_key is defined
       - holdfast_alerts.to is defined and holdfast_alerts.smarthost is defined
@@ -28,6 +31,12 @@
   ansible.builtin.include_tasks: packages.yml
   when: holdfast_found.missing_packages | length > 0
 
+- name: Check the superusers' keys
+  ansible.builtin.command:
+    argv: [age, --armor, --recipient, "{{ item }}", /dev/null]
+  loop: "{{ holdfast_superuser_keys }}"
+  changed_when: false
+
 - name: Report another version
   ansible.builtin.debug:
     msg: "upgrade: {{ holdfast_found.version or 'nothing' }} is installed, not {{ holdfast_version.stdout }}"
@@ -42,7 +51,7 @@
   ansible.builtin.command:
     argv: "{{ [holdfast_program, 'pki', 'operator'] + item.arguments }}"
     creates: "{{ item.file }}"
-  loop: "{{ holdfast_clusters | holdfast_store_identities(holdfast_datacenter, holdfast_store_name) }}"
+  loop: "{{ holdfast_clusters | holdfast_store_identities(holdfast_name, holdfast_store_name) }}"
   loop_control:
     label: "{{ item.file }}"
   delegate_to: localhost

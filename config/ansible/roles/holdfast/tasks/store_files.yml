@@ -3,7 +3,7 @@
   ansible.builtin.set_fact:
     holdfast_copies: >-
       {{ holdfast_clusters
-        | holdfast_store_copies(holdfast_datacenter, holdfast_store_name, holdfast_backup_key, holdfast_store_files) }}
+        | holdfast_store_copies(holdfast_name, holdfast_store_name, holdfast_backup_key, holdfast_store_files) }}
 
 - name: Create their directories
   ansible.builtin.file:
@@ -38,7 +38,7 @@
       group: holdfast-logs
       text: >-
         {{ holdfast_clusters
-          | holdfast_store_settings(holdfast_datacenter, holdfast_superuser_keys, holdfast_store_settings) | holdfast_toml }}
+          | holdfast_store_settings(holdfast_name, holdfast_superuser_keys, holdfast_store_settings) | holdfast_toml }}
     - path: /etc/prometheus/holdfast/prometheus.yml
       group: prometheus
       text: "{{ holdfast_clusters | holdfast_prometheus_settings | to_nice_yaml }}"

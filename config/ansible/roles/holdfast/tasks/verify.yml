@@ -3,7 +3,7 @@
 - name: Try the nodes of each whole and open datacenter
   when:
     - holdfast_cluster.nodes | reject('in', ansible_play_hosts_all) | list | length == 0
-    - holdfast_datacenter in (holdfast_outcome.stdout | from_json).clusters | selectattr('state', 'eq', 'open') | map(attribute='name')
+    - holdfast_name in (holdfast_outcome.stdout | from_json).clusters | selectattr('state', 'eq', 'open') | map(attribute='name')
   vars:
     holdfast_smtp: "{{ holdfast_merged | holdfast_own_smtp_address(holdfast_member.host) }}"
     holdfast_postmaster: "{{ holdfast_merged.smtp.postmaster | default('', true) }}"
@@ -35,6 +35,20 @@
       retries: "{{ holdfast_retries }}"
       delay: 2
       changed_when: false
+
+    - name: Connect to the node's public ports from outside
+      holdfast_connect:
+        addresses: "{{ holdfast_merged.fleet.public }}"
+        ports: "{{ holdfast_merged | holdfast_public_ports }}"
+      delegate_to: "{{ holdfast_connect_from or 'localhost' }}"
+      become: false
+      register: holdfast_connected
+      when: holdfast_connect_from != '' and holdfast_merged.fleet.public | length > 0
+
+    - name: Name the addresses that could not be tried
+      ansible.builtin.debug:
+        msg: "{{ holdfast_connect_from }} has no route to {{ holdfast_connected.untried | join(' and ') }}; try that yourself"
+      when: holdfast_connected.untried | default([]) | length > 0
 
     - name: Send a message through the node, to the postmaster
       holdfast_send:

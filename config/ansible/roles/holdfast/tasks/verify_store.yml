@@ -1,6 +1,12 @@
 ---
-- name: Try the store
-  when: holdfast_verify | bool
+- name: Look at the nodes
+  ansible.builtin.import_tasks: after_nodes.yml
+
+# A store misses a node that is in repair, so it cannot pass these checks.
+- name: Try the store, unless some of its cluster's nodes are left out
+  when:
+    - holdfast_verify | bool
+    - holdfast_cluster.nodes | select('in', holdfast_nodes_in_run) | list | length in [0, holdfast_cluster.nodes | length]
   block:
     - name: Wait until the log store works
       ansible.builtin.command:
@@ -25,15 +31,22 @@
       retries: "{{ holdfast_retries }}"
       delay: 2
       vars:
-        holdfast_query: 'min(up{job="holdfast",cluster="{{ holdfast_datacenter }}"}) == 1'
+        holdfast_query: 'min(up{job="holdfast",cluster="{{ holdfast_name }}"}) == 1'
 
-- name: Try backup and alerts after a change
-  when: holdfast_verify | bool and holdfast_found.pending != holdfast_digest
+- name: Try backup and alerts
+  when: holdfast_verify | bool
   block:
-    - name: Take a backup
+    - name: Ask how the last backup ended # noqa: command-instead-of-module
+      ansible.builtin.command:
+        argv: [systemctl, show, --property=Result, --value, holdfast-backup.service]
+      register: holdfast_backup
+      changed_when: false
+
+    - name: Take a backup after a change or a failure; see `journalctl -u holdfast-backup`
       ansible.builtin.systemd_service:
         name: holdfast-backup.service
         state: started
+      when: holdfast_found.pending != holdfast_digest or holdfast_backup.stdout != 'success'
 
     - name: Count the alerts that have left so far
       ansible.builtin.uri:
@@ -53,18 +66,28 @@
         use_proxy: false
         body_format: json
         body:
-          - labels: {alertname: HoldfastTest, cluster: "{{ holdfast_datacenter }}", run: "{{ now().isoformat() }}"}
+          - labels: {alertname: HoldfastTest, cluster: "{{ holdfast_name }}", run: "{{ now().isoformat() }}"}
             annotations: {summary: The playbook has checked that alerts reach you. There is nothing to do.}
 
-    - name: Wait until its mail has left; see `journalctl -u prometheus-alertmanager`
-      ansible.builtin.uri:
-        url: http://127.0.0.1:9093/metrics
-        use_proxy: false
-        return_content: true
-      register: holdfast_look
-      until: holdfast_look.content | default('') | holdfast_alerts_sent > holdfast_before.content | holdfast_alerts_sent
-      retries: "{{ holdfast_retries }}"
-      delay: 2
+    - name: See the test alert leave
+      block:
+        - name: Wait until its mail has left
+          ansible.builtin.uri:
+            url: http://127.0.0.1:9093/metrics
+            use_proxy: false
+            return_content: true
+          register: holdfast_look
+          until: holdfast_look.content | default('') | holdfast_alerts_sent > holdfast_before.content | holdfast_alerts_sent
+          retries: "{{ holdfast_retries }}"
+          delay: 2
+          # A failure would print all metrics.
+          no_log: true
+      rescue:
+        - name: Say why it has not
+          ansible.builtin.include_tasks: fail_with_journal.yml
+          vars:
+            holdfast_failure: The test alert did not leave
+            holdfast_failed_unit: prometheus-alertmanager
 
 - name: Note what has been tried
   ansible.builtin.copy:

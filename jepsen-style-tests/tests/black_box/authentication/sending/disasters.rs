@@ -37,11 +37,11 @@ fn p1_signed_mail_and_a_suspension_outlive_their_datacenter() {
     at_lv.send_as("colleague@acme.example", "waits-patient@far.example").unwrap();
     at_la.send_as(ANN, "waits-victim@far.example").unwrap();
     let passed = (0..10).take_while(|_| at_lv.send_as(ANN, "waits-victim@far.example").is_ok()).count();
-    assert_eq!(passed, 5, "each datacenter has half of the limit");
+    assert_eq!(passed, 9, "lv borrows what la has not used");
     let suspension = format!("{}/suspensions/{}", tenant.path, panel.wait_suspension(&tenant));
     assert_refused(at_la.send_as(ANN, "bob@far.example"), SUSPENDED);
-    wait_for("the count of both", PATIENCE, || replica.get(&suspension).json()["waiting"] == 6);
-    assert_eq!(replica.get(&format!("{}/sending", tenant.domain_path)).json()["recipients_this_day"], 7);
+    wait_for("the count of both", PATIENCE, || replica.get(&suspension).json()["waiting"] == 10);
+    assert_eq!(replica.get(&format!("{}/sending", tenant.domain_path)).json()["recipients_this_day"], 11);
     replica.post(&format!("{suspension}/remove-mail"), Value::Null).assert_ok();
     wait_for("the removal in both", PATIENCE, || panel.api().get(&suspension).json()["waiting"] == 0);
     fleet.wait_status("la", "la", |line| line["copies"] == 1);

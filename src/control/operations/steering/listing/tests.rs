@@ -156,3 +156,23 @@ fn a_key_is_used_only_after_all_resolvers_can_have_it() {
     world.run(1);
     assert!(world.listing.keys().is_empty());
 }
+
+#[test]
+fn the_clusters_of_a_datacenter_share_its_addresses_by_load() {
+    let mut world = World::new();
+    for (number, datacenter) in (0..).zip(["la", "lv", "ny", "la", "lv"]) {
+        let nodes = (1..=3).map(|id| (id, node(number, id))).collect();
+        world
+            .clusters
+            .insert(number, ClusterView { nodes, datacenter: datacenter.into(), ..ClusterView::default() });
+    }
+    assert_eq!(world.run(130), [2, 2, 3, 2, 2]);
+    for (load, expected) in [(70, [2, 2, 3, 1, 1]), (90, [2, 2, 3, 0, 0])] {
+        [3, 4].into_iter().for_each(|number| world.set(number, |it| it.load_percent = load));
+        assert_eq!(world.run(31), expected);
+    }
+    world.set(0, |it| it.health = Health::Down);
+    assert_eq!(world.run(1), [0, 2, 3, 1, 0], "a loaded cluster is better than none");
+    world.set(4, |it| it.health = Health::Unready);
+    assert_eq!(world.run(65)[1], 3, "a full cell leaves its addresses to the other");
+}
