@@ -99,7 +99,7 @@ fn p1_two_cells_have_one_quarantine_and_one_leaves_only_when_it_is_empty() {
     let browser = panel.browser();
     browser.submit(browser.open(link("Second")).form("Deliver")).assert_ok();
     assert_has(&panel.wait_mail(ANN, 1).header, &["Second", "X-Holdfast-Filter: recovered"]);
-    quarantine_at(&fleet, "lv2", "Sixth");
+    let sixth = quarantine_at(&fleet, "lv2", "Sixth");
     let next = panel.digest(&acme, ANN).body;
     assert!(next.contains("Sixth") && !next.contains("Fifth") && !next.contains("Third"), "{next}");
 
@@ -118,7 +118,10 @@ fn p1_two_cells_have_one_quarantine_and_one_leaves_only_when_it_is_empty() {
     fleet.run("la", "fleet drain --cell 2");
     assert_has(&refusal(&fleet, "fleet remove --cell 2"), &["still has 3 messages"]);
     browser.submit(browser.open(link("Fifth")).form("Deliver")).assert_ok();
-    assert_has(&fleet.run("la", "quarantine recover --older-than 0s --yes"), &["3 recipients recovered"]);
+    assert_has(
+        &fleet.run("la", &format!("quarantine recover {} {} {sixth}", ids[0], ids[2])),
+        &["3 recipients recovered"],
+    );
     assert!(polled(PATIENCE, || fleet.ask("la", "fleet remove --cell 2").status.success()));
     fleet.of_cell(2).iter().for_each(|name| fleet.kill(name));
     fleet.wait_well();
@@ -169,6 +172,7 @@ fn p4_a_cell_leaves_with_its_lost_cluster_which_then_delivers_nothing_again() {
     fleet.wait_status("la2", "lv2", |line| line["state"] == "silent");
     fleet.take_over("la2", "lv2");
     assert_has(&refusal(&fleet, "fleet drain la2"), &["can take its 1 message"]);
+    fleet.wait_status("la", "lv2", |line| line["state"] == "lost");
     fleet.run("la", "fleet drain --cell 2");
     customer.set_down(false);
     fleet.wait_drained();
