@@ -110,6 +110,7 @@ impl Table {
 /// # Errors
 /// If a load did not get through.
 pub fn run(options: &Options) -> Result<bool, String> {
+    crate::machines::hosts::run("ip link set lo up").map_err(|why| format!("no loopback: {why}"))?;
     let mut table = Table::default();
     println!("| Test | Measured | Target | Met |\n| --- | --- | --- | --- |");
     let mut steady = None;

@@ -16,7 +16,7 @@ use crate::tools::free_port;
 const DATACENTERS: [&str; 2] = ["la", "lv"];
 const NODES_PER_CELL: usize = 3 * DATACENTERS.len();
 /// Enough to keep a cell's leaders busy.
-const CONNECTIONS_PER_CELL: u64 = 240;
+const CONNECTIONS_PER_CELL: u64 = 96;
 /// The period of a CPU quota.
 const PERIOD: Duration = Duration::from_millis(50);
 const TURNS: usize = 3;
@@ -45,9 +45,17 @@ fn relay(fleet: &Fleet, sink: &str, cells: u64, messages: u64, pids: &[u32]) -> 
     let mut turns = Vec::new();
     for _ in 0..TURNS {
         let before = (cpu_seconds(pids), loopback_bytes());
-        let per_second = Load::run(&servers(fleet, pids.len()), &load)?.number("delivered/per_second");
-        let cpu_us = (cpu_seconds(pids) - before.0) * 1e6 / messages as f64;
-        let bytes = (loopback_bytes() - before.1) / messages as f64;
+        // An overloaded cell defers a few messages, which then do not count.
+        let report = Load::start(&servers(fleet, pids.len()), &load)?.report()?;
+        let [accepted, delivered, per_second] =
+            ["accepted/messages", "delivered/messages", "delivered/per_second"].map(|it| report.number(it));
+        if delivered != accepted || accepted < 0.99 * messages as f64 {
+            return Err(format!(
+                "of {messages} messages, {accepted} were accepted and {delivered} delivered"
+            ));
+        }
+        let cpu_us = (cpu_seconds(pids) - before.0) * 1e6 / delivered;
+        let bytes = (loopback_bytes() - before.1) / delivered;
         eprintln!("{cells} of 3 cells: {per_second:.0} a second, {cpu_us:.0} µs and {bytes:.0} bytes each");
         turns.push([per_second, cpu_us, bytes]);
     }
