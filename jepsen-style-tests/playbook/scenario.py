@@ -295,7 +295,7 @@ def cells(fleet, mail):
     wait(lambda: not mail.missing(), "all accepted mail", 120)
     wait(lambda: "closed and empty" in fleet.ask("la", "fleet", "status"), "an empty cell")
     fleet.play()
-    assert list(fleet.states()) == ["la", "lv", "ny"], fleet.states()
+    assert list(fleet.states()) == fleet.listed[:-2], fleet.states()
     fleet.play()
     assert not fleet.changed, fleet.changed
 

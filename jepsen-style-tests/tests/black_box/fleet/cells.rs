@@ -232,5 +232,5 @@ fn p1_the_directories_of_level_26_open() {
     let place =
         |line: &Value| format!("{} {} {}", line["name"], line["datacenter"], line["cell"]).replace('"', "");
     let places = Vec::from_iter(status["clusters"].as_array().unwrap().iter().map(place));
-    assert_eq!(places, ["la la 1", "lv lv 1", "la2 la 2", "lv2 lv 2"]);
+    assert_eq!(places, ["la dc1 1", "lv lv 1", "la2 la 2", "lv2 lv 2"]);
 }

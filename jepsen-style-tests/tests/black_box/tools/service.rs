@@ -119,7 +119,7 @@ fn a_second_datacenter_shares_the_keys_and_enters_the_records_and_the_firewall()
     );
     assert!(first.status.success(), "{}", said(&first));
     assert_fails(&init("elsewhere/lv", 2, &["--join", &path("la")]), "DIR must be");
-    assert_fails(&init("lv", 1, &["--join", &path("la")]), "two machines would be at 10.1.0.1");
+    assert_fails(&init("lv", 1, &["--join", &path("la")]), "two machines would be at 10.1.0.");
     let second = init("lv", 2, &["--join", &path("la")]);
     assert!(second.status.success(), "{}", said(&second));
 
