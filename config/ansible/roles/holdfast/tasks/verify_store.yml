@@ -45,7 +45,8 @@
     - name: Take a backup after a change or a failure; see `journalctl -u holdfast-backup`
       ansible.builtin.systemd_service:
         name: holdfast-backup.service
-        state: started
+        # A failed backup that waits for its retry counts as started.
+        state: restarted
       when: holdfast_found.pending != holdfast_digest or holdfast_backup.stdout != 'success'
 
     - name: Count the alerts that have left so far
