@@ -64,6 +64,8 @@ class Service:
             log.write(output)
         assert bool(status) == bool(fails_with), f"exit status {status}\n{output[-6000:]}"
         assert not fails_with or fails_with in " ".join(output.split()), output[-6000:]
+        # That group is empty in a run that prepares no node.
+        output = output.replace("[WARNING]: Could not match supplied host pattern, ignoring: holdfast_in_turn", "")
         assert "WARNING]" not in output and "PRIVATE KEY" not in output, "see playbook.log"
         return {host for host, count in re.findall(r"(?m)^(\S+) +: ok=\d+ +changed=(\d+)", output) if count != "0"}
 
