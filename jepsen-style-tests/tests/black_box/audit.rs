@@ -61,6 +61,7 @@ read  | "fleet","action":"links" |
 read  | "fleet","action":"conflicts" |
 read  | "fleet","action":"candidacy" |
 read  | "fleet","action":"drain","name":"la","dry_run":true |
+read  | "fleet","action":"close","name":"la","dry_run":true |
 read  | "fleet","action":"take_over","name":"la","force":true,"dry_run":true |
 read  | "fleet","action":"remove","name":"la","dry_run":true |
 read  | "model","action":"show" |
@@ -123,6 +124,7 @@ admin | "fleet","action":"join","name":"lv","invitation":"" | fleet add lv
 admin | "fleet","action":"open","name":"la" | fleet open la
 admin | "fleet","action":"resolve","id":"1f","apply":true | fleet conflicts --apply 1f
 admin | "fleet","action":"drain","name":"la","dry_run":false | fleet drain la
+admin | "fleet","action":"close","name":"la","dry_run":false | fleet drain la with its cell
 admin | "fleet","action":"take_over","name":"la","force":true,"dry_run":false | fleet take-over la --force
 admin | "fleet","action":"remove","name":"la","dry_run":false | fleet remove la
 admin | "fleet","action":"set","alone_after":"never" | fleet set --alone-after never

@@ -250,3 +250,28 @@ fn a_place_is_read_as_it_was_written_and_as_earlier_versions_wrote_it() {
     assert_eq!(Place::parse(&earlier).map(|it| it.to_string()), Some(earlier));
     assert!(["", "7", "x=7/1-0", "300=7/1-0"].iter().all(|it| Place::parse(it).is_none()));
 }
+
+#[test]
+fn cells_are_merged_by_age_whatever_their_clocks_say() {
+    use holdfast_core::queue::quarantine::Class;
+
+    let lane = |source, now_ms: u64, ages_ms: [u64; 2]| {
+        let entry = |age_ms| Entry {
+            position: Position { born_ms: now_ms - age_ms, ..Position::OLDEST },
+            class: Class::Spam,
+            stored_at: holdfast_cluster::LogIndex(0),
+        };
+        Lane { source, buffer: ages_ms.map(entry).into(), rest: None, now_ms: Some(now_ms) }
+    };
+    let other = Some(Source { cell: Cell(2), cluster: 3 });
+    let mut walk = Walk {
+        scope: Scope { holders: Vec::new(), names: Vec::new(), age_ms_min: 0 },
+        lanes: vec![lane(None, 900_000, [20, 30]), lane(other, 1000, [10, 40])],
+        place: Place::default(),
+        start: Place::default(),
+        places: BTreeMap::new(),
+        missing: BTreeSet::new(),
+    };
+    let lanes = Vec::from_iter(std::iter::from_fn(|| walk.next_entry()).map(|(lane, _)| lane));
+    assert_eq!(lanes, [1, 0, 0, 1]);
+}
