@@ -77,6 +77,14 @@ class PanelBrowser(Chromium):
         if self.findings and not error:
             sys.exit(1)
 
+    def resume_session(self, cookies: str) -> None:
+        """Opens the home page as the person who has this `Cookie` header."""
+        self.get(ORIGIN + "/login")
+        for cookie in cookies.split("; "):
+            name, value = cookie.split("=", 1)
+            self.add_cookie({"name": name, "value": value, "secure": True})
+        self.get(ORIGIN)
+
     def text(self):
         return self.execute_script("return document.body.innerText")
 

@@ -11,12 +11,9 @@ ONCALL = "oncall@people.example"
 
 with Keyboard() as person:
     person.uses_axe = True
-    person.get(ORIGIN + "/login")
-    for cookie in FACTS["cookies"].split("; "):
-        name, value = cookie.split("=", 1)
-        person.add_cookie({"name": name, "value": value, "secure": True})
-    person.get(ORIGIN)
+    person.resume_session(FACTS["cookies"])
     assert person.find_element("css selector", "header .bar").size["height"] < 70, "the menu takes one line"
+    person.press("Settings")
     person.press("Notices")
     person.see("Nobody is told of an outage yet", axe=True)
     person.fill("Addresses", ONCALL)

@@ -7,11 +7,11 @@ with Keyboard() as person:
     person.uses_axe = True
     person.get(FACTS["ann"])
     person.see("Results of Monday's samples", axe=True)
-    person.press("Deliver")
-    person.see("On its way", axe=True)
+    person.press("Release")
+    person.see("Released", axe=True)
 
     person.get(FACTS["bob"])
-    person.press("Ask for it")
+    person.press("Request release")
     person.see("We have asked for it")
 
     request = ask("read mail", "manager@people.example", 1)
@@ -20,5 +20,5 @@ with Keyboard() as person:
         person.add_cookie({"name": name, "value": value, "secure": True})
     person.get(next(word for word in request.split() if word.startswith(ORIGIN)))
     person.see("Its delivery was asked for", axe=True)
-    person.press("Deliver")
+    person.press("Release")
     person.see("The quarantine is empty", axe=True)

@@ -5,7 +5,7 @@ from walk import Mouse, accept_invitation, totp
 
 with Mouse() as person:
     accept_invitation(person, FACTS["invitation"])
-    person.press("People")
+    person.press("Settings")
     person.press("Single sign-on")
     person.fill("Issuer", "https://relay.example:8443/")
     person.fill("Client ID", "panel")

@@ -135,10 +135,10 @@ def create_customer(person):
 
 
 def prove_domain(person):
-    person.press("Prove domain")
+    person.press("Verify domain")
     person.see("0 of 5 steps", 409, axe=True)
     ask("publish", f"{person.copy('Name or host')[0]}.{DOMAIN}", "TXT", *person.copy("Value"))
-    person.press("Prove domain")
+    person.press("Verify domain")
     person.see("1 of 5 steps")
 
 
@@ -200,7 +200,7 @@ def come_back(person, key):
     person.fill("Code", totp(key, steps_ahead=1))
     person.press("Log in")
     person.see("The last 24 hours", axe=True)
-    person.press("Start")
+    person.press("Incoming mail")
     person.see("All five steps are done")
 
 

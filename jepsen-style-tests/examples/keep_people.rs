@@ -24,7 +24,8 @@ fn main() {
     }
     let (link, ann) =
         (panel.digest(&acme, "ann@acme.example").link(), panel.mailbox_user("ann@acme.example"));
-    ann.submit(ann.click(&ann.open("/"), "Senders").form("Block").set("sender", "pest.example")).assert_ok();
+    ann.submit(ann.click(&ann.open("/"), "Allow and block").form("Block").set("sender", "pest.example"))
+        .assert_ok();
     let holder = |name: &str| format!("{}/mailboxes/{name}/holder", acme.domain_path);
     if api.get(&holder("ann")).status == 200 {
         api.put(&holder("ann"), json!({ "aliases": ["lee"], "same_person": true })).assert_ok();

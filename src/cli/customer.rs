@@ -1,6 +1,6 @@
 //! Commands for customers' accounts.
 
-use clap::Subcommand;
+use clap::{ArgGroup, Subcommand};
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::Target;
 use holdfast_control::customers::sso::settings::SingleSignOn;
@@ -42,11 +42,28 @@ pub(super) enum CustomerCommand {
         #[command(flatten)]
         access: Access,
     },
+    /// Give a customer to a reseller, or take it away. That removes its unconfirmed accounts
+    #[command(group(ArgGroup::new("to").required(true)))]
+    Move {
+        /// The customer's id, or one of its proven domains
+        customer: String,
+        /// The id of its new reseller
+        #[arg(long, group = "to", value_name = "ID")]
+        reseller: Option<String>,
+        /// Leave it without a reseller
+        #[arg(long, group = "to")]
+        direct: bool,
+        #[command(flatten)]
+        access: Access,
+    },
     /// Print each customer's usage in a month, for billing
     Usage {
         /// The month in UTC, such as 2027-01; by default the running one
         #[arg(long)]
         month: Option<String>,
+        /// Print only the customers of this reseller
+        #[arg(long, value_name = "ID")]
+        reseller: Option<String>,
         /// Print a file for spreadsheets
         #[arg(long, conflicts_with = "json")]
         csv: bool,
@@ -70,11 +87,25 @@ pub(super) fn run(command: CustomerCommand) -> anyhow::Result<()> {
                 .show(&access.call(Target::Any, &calls::customer_sso(customer, allow_passwords))?, print_sso);
             Ok(())
         }
-        CustomerCommand::Usage { month, csv, access } => {
-            access.show(&access.call(Target::Any, &calls::customer_usage(month))?, |all| match csv {
-                true => print!("{}", Usage::csv(all)),
-                false => print_usage(all),
+        CustomerCommand::Move { customer, reseller, direct: _, access } => {
+            access.show(&access.call(Target::Any, &calls::customer_move(customer, reseller))?, |it| match it
+                .name
+                .as_ref()
+                .zip(it.mail_access)
+            {
+                Some((name, sees)) => println!("{name} manages the customer, and sees {}.", sees.label()),
+                None => println!("The customer has no reseller."),
             });
+            Ok(())
+        }
+        CustomerCommand::Usage { month, reseller, csv, access } => {
+            access.show(
+                &access.call(Target::Any, &calls::customer_usage(month, reseller))?,
+                |all| match csv {
+                    true => print!("{}", Usage::csv(all)),
+                    false => print_usage(all),
+                },
+            );
             Ok(())
         }
     }

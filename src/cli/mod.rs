@@ -66,6 +66,7 @@ mod queue_change;
 mod queue_list;
 mod recover;
 mod rescue_text;
+mod reseller;
 mod route_options;
 mod route_state;
 mod routes;
@@ -175,9 +176,12 @@ enum Command {
     /// Manage the key that signs the service's own mail
     #[command(subcommand)]
     Dkim(dkim::DkimCommand),
-    /// Suspend and resume customers, and print their usage and single sign-on
+    /// Suspend, resume and move customers, and print their usage and single sign-on
     #[command(subcommand)]
     Customer(customer::CustomerCommand),
+    /// Create and list resellers
+    #[command(subcommand)]
+    Reseller(reseller::ResellerCommand),
     /// List and run the directories that feed customers' mailbox lists
     #[command(subcommand)]
     Directory(directory::DirectoryCommand),
@@ -328,6 +332,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Fleet(command) => return fleet::run(command),
         Command::Dkim(command) => dkim::run(command)?,
         Command::Customer(command) => customer::run(command)?,
+        Command::Reseller(command) => reseller::run(command)?,
         Command::Directory(command) => directory::run(command)?,
         Command::Logs(command) => logs::run(command)?,
         Command::Evidence(options) => evidence::run(options)?,

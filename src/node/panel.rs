@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use holdfast_control::admin::forwarded;
-use holdfast_control::customers::logo::Logo;
 use holdfast_control::customers::sending_offer::SendingOffer;
 use holdfast_control::customers::{Service, ServiceSettings};
 use holdfast_control::operations::Operations;
@@ -18,6 +17,7 @@ use holdfast_relay::config::{Config, parse_networks};
 use holdfast_relay::receive::limits::sessions::SessionLimits;
 use holdfast_relay::receive::tls;
 use holdfast_relay::reloadable::Reloadable;
+use holdfast_relay::tenancy::logo::Logo;
 use holdfast_relay::tenancy::site::{PRODUCT, Site};
 
 /// The reloadable settings of the panel.
@@ -40,6 +40,7 @@ impl PanelSettings {
                 url: config.panel_url().unwrap_or_default(),
                 name: Some(config.panel.name.trim()).filter(|it| !it.is_empty()).unwrap_or(PRODUCT).into(),
                 support: config.panel.support.trim().into(),
+                reseller: None,
             },
             logo: Some(&*config.panel.logo)
                 .filter(|it| !it.as_os_str().is_empty())

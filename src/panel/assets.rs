@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::response::Response;
 
 use super::response;
-use holdfast_control::customers::logo::Logo;
+use holdfast_relay::tenancy::logo::Logo;
 
 /// A static file.
 pub(super) struct Asset {

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
+use holdfast_relay::tenancy::site::Site;
 use holdfast_relay::tenancy::{PageRequest, ServiceError, Version};
 use maud::{Markup, html};
 
@@ -57,6 +58,11 @@ impl Context {
     /// Returns the operations that need no login.
     pub fn service(&self) -> &Arc<Service> {
         &self.0.service
+    }
+
+    /// Returns the name, logo and support contact that the reader knows.
+    pub fn site(&self) -> Site {
+        self.0.caller.as_ref().map_or_else(|| self.service().settings().site.clone(), Caller::site)
     }
 
     /// Returns the client's address, also behind a load balancer.

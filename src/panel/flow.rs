@@ -31,7 +31,7 @@ pub(super) fn last_day(flow: &Flow) -> Markup {
         (ui::stats(figures.map(|(name, count)| (name, ui::number(count))).collect()))
         @if !flow.missing_datacenters.is_empty() {
             p.muted id="missing" {
-                "These figures lack the mail in " (flow.missing_datacenters.join(" and ")) ", which gave no answer."
+                "These figures may lack the mail in " (flow.missing_datacenters.join(" and ")) ", which gave no answer."
             }
         }
         @if accepted + delivered > 0 {

@@ -12,6 +12,7 @@ use super::response::{self, add_header};
 use super::ui::{self, Tone};
 use super::unicode::readable_page;
 use super::{assets, cookies};
+use holdfast_control::customers::resellers::manage::logo_path;
 
 const HTML: &str = "text/html; charset=utf-8";
 
@@ -19,7 +20,7 @@ const HTML: &str = "text/html; charset=utf-8";
 pub(super) fn respond(cx: &Context, reply: Reply) -> Response {
     let Reply { content, mut notice, session } = reply;
     let mut response = match content {
-        Content::Screen(screen) => show(cx, screen, notice.take()),
+        Content::Screen(screen) => show(cx, *screen, notice.take()),
         Content::Redirect(path) => redirect(&path),
         Content::Download { name, media_type, bytes } => {
             let mut response = response::build(200, &media_type, bytes);
@@ -114,9 +115,11 @@ fn is_refreshing(cx: &Context) -> bool {
 }
 
 fn document(cx: &Context, navigation: &Navigation, screen: &Screen, title_prefix: &str) -> String {
-    let settings = cx.service().settings();
-    let (site, logo) =
-        (&settings.site, settings.logo.as_ref().map(|logo| format!("/logo?v={}", logo.version)));
+    let site = screen.site.clone().unwrap_or_else(|| cx.site());
+    let logo = match &site.reseller {
+        Some((id, version)) => version.as_ref().map(|it| logo_path(id, it)),
+        None => cx.service().settings().logo.as_ref().map(|logo| format!("/logo?v={}", logo.version)),
+    };
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -162,7 +165,7 @@ fn support(contact: &str) -> Markup {
 }
 
 fn header(cx: &Context, navigation: &Navigation, name: &str, logo: Option<String>) -> Markup {
-    let Navigation { sections, crumbs, tabs, is_restricted } = navigation;
+    let Navigation { sections, crumbs, tabs, pages, is_restricted, can_switch } = navigation;
     html! {
         header {
             a.skip href="#main" { "Skip to the content" }
@@ -182,6 +185,12 @@ fn header(cx: &Context, navigation: &Navigation, name: &str, logo: Option<String
             } }
             @if !crumbs.is_empty() || !tabs.is_empty() {
                 div.place { div.within {
+                    @if *can_switch {
+                        form.search.switcher method="get" action="/customers" role="search" aria-label="Customers" {
+                            input type="search" name="q" aria-label="Switch customer" placeholder="Switch customer";
+                            button type="submit" name="open" value="1" { "Go" }
+                        }
+                    }
                     @if !crumbs.is_empty() {
                         nav.crumbs aria-label="Breadcrumb" { ol { @for (at, link) in crumbs.iter().enumerate() { li {
                             a href=(link.href) { (link.label) }
@@ -191,6 +200,7 @@ fn header(cx: &Context, navigation: &Navigation, name: &str, logo: Option<String
                     @if !tabs.is_empty() { nav.tabs aria-label="Section" { (list(tabs)) } }
                 } }
             }
+            @if !pages.is_empty() { nav.pages.within aria-label="Pages of this section" { (list(pages)) } }
         }
     }
 }

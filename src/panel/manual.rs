@@ -23,9 +23,11 @@ pages! {
     "quarantine" "Get a message back, and set up the filter.",
     "mailboxes" "Keep the list of your addresses.",
     "directories" "Sync that list from Active Directory, LDAP or Microsoft 365.",
-    "single-sign-on" "Log in with your organisation's identity provider.",
+    "single-sign-on" "Log in with your organization's identity provider.",
     "sending" "Send your own mail through us.",
     "roles" "People, rights, a lost phone, and keys.",
+    "resellers" "Manage many customers, or choose what your reseller sees.",
+    "feed" "Get mail events and activity as JSON lines.",
     "api" "Do all this from your own programs.",
 }
 

@@ -192,6 +192,19 @@ impl Success for Verbatim {
     }
 }
 
+/// One JSON object on each line.
+pub(super) struct JsonLines(pub(super) String);
+
+impl Success for JsonLines {
+    fn write(self) -> Response {
+        response::build(Self::STATUS, "application/x-ndjson", self.0)
+    }
+
+    fn describe(_: &mut SchemaGenerator) -> Value {
+        described("Success", "application/x-ndjson", json!({ "type": "string" }))
+    }
+}
+
 impl Success for Csv {
     fn write(self) -> Response {
         response::build(Self::STATUS, "text/csv; charset=utf-8", self.0)

@@ -1,6 +1,7 @@
 //! The results of page handlers: a screen, a redirect or a file.
 
 use holdfast_relay::tenancy::pasted_list::Pasted;
+use holdfast_relay::tenancy::site::Site;
 use maud::Markup;
 
 use super::failure::Failure;
@@ -18,6 +19,7 @@ pub struct Screen {
     pub(super) is_narrow: bool,
     pub(super) refresh_s: Option<u64>,
     pub(super) tab: Option<&'static str>,
+    pub(super) site: Option<Site>,
 }
 
 impl Screen {
@@ -31,6 +33,7 @@ impl Screen {
             is_narrow: false,
             refresh_s: None,
             tab: None,
+            site: None,
         }
     }
 
@@ -54,6 +57,11 @@ impl Screen {
         Screen { tab: Some(label), ..self }
     }
 
+    /// Gives the page the face that its reader knows, where no login tells that.
+    pub fn site(self, site: Site) -> Screen {
+        Screen { site: Some(site), ..self }
+    }
+
     /// Reloads the page at this interval, until the user stops it.
     pub fn refresh(self, seconds: u64) -> Screen {
         Screen { refresh_s: Some(seconds), ..self }
@@ -61,7 +69,7 @@ impl Screen {
 
     /// Converts the screen to a reply.
     pub fn reply(self) -> Reply {
-        Reply::of(Content::Screen(self))
+        Reply::of(Content::Screen(Box::new(self)))
     }
 
     /// Converts the screen to a handler's result.
@@ -71,7 +79,7 @@ impl Screen {
 }
 
 pub(super) enum Content {
-    Screen(Screen),
+    Screen(Box<Screen>),
     Redirect(String),
     Download { name: String, media_type: String, bytes: Vec<u8> },
 }

@@ -1,5 +1,6 @@
 //! Shows a domain's status, in the same words and colours on every page.
 
+use holdfast_core::text::counted;
 use holdfast_relay::tenancy::domain_status::{DomainStatus, MailState};
 use maud::{Markup, html};
 
@@ -22,6 +23,13 @@ pub(super) fn badge(state: MailState, label: &str) -> Markup {
     ui::badge(tone(state), label)
 }
 
+/// Says that the waiting mail is safe. A message counts once for each recipient.
+fn safety(status: &DomainStatus) -> String {
+    let verb = if status.waiting == 1 { "is" } else { "are" };
+    let until = status.safe_until.map(|at| ui::local(at.0, " until %b %-d")).unwrap_or_default();
+    format!("{} {verb} safe with us{until}.", counted(ui::number(status.waiting), "message"))
+}
+
 /// Renders the whole status.
 pub(super) fn callout(status: &DomainStatus) -> Markup {
     callout_with(status, html! {})
@@ -29,7 +37,9 @@ pub(super) fn callout(status: &DomainStatus) -> Markup {
 
 /// Renders the whole status, and `actions` below it.
 pub(super) fn callout_with(status: &DomainStatus, actions: Markup) -> Markup {
+    let is_waiting = status.waiting > 0 && status.is_trouble() && status.state != MailState::Rejecting;
     let body = html! {
+        @if is_waiting { p.verdict { strong { (safety(status)) } } }
         h2 id="domain-status" { (status.label) }
         p { (ui::with_times(&status.detail)) }
         @if let Some(reply) = &status.reply {
@@ -43,7 +53,7 @@ pub(super) fn callout_with(status: &DomainStatus, actions: Markup) -> Markup {
         @if status.observed_at.is_some() || status.waiting > 0 {
             p.small {
                 @if let Some(at) = status.observed_at { "Seen " (ui::ago(at.0)) ". " }
-                @if status.waiting > 0 { "Recipients waiting: " (ui::number(status.waiting)) "." }
+                @if status.waiting > 0 && !is_waiting { "Recipients waiting: " (ui::number(status.waiting)) "." }
             }
         }
         (actions)

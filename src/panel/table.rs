@@ -23,9 +23,10 @@ pub(super) fn routes() -> Routes {
             Handler::Plain(Box::new(move |cx| Box::pin(ready(Ok(asset.respond(cx.query("v"))))))),
         );
     }
-    let logo = |cx: Context| match &cx.service().settings().logo {
-        Some(logo) => assets::logo(logo, cx.query("v")),
-        None => assets::ICON.respond(""),
+    let logo = |cx: Context| {
+        let logo =
+            cx.service().logo_of(cx.query("reseller")).or_else(|| cx.service().settings().logo.clone());
+        logo.map_or_else(|| assets::ICON.respond(""), |logo| assets::logo(&logo, cx.query("v")))
     };
     routes.add("GET", "/logo", Handler::Plain(Box::new(move |cx| Box::pin(ready(Ok(logo(cx)))))));
     add_health(&mut routes);

@@ -3,11 +3,8 @@
 pub use holdfast_core::text::{duration_in_words as duration, thousands as number};
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::Timestamp;
-use holdfast_relay::tenancy::zone::Zone;
+use holdfast_relay::tenancy::zone::{MOMENT, TIME, Zone, split_at_times};
 use maud::{Markup, html};
-
-/// The one format of times.
-const TIME: &str = "%-d %b %Y, %H:%M %Z";
 
 tokio::task_local! {
     /// The time zone of the person who reads the page.
@@ -101,6 +98,12 @@ pub fn stats(figures: Vec<(&str, String)>) -> Markup {
     html! { dl.stats { @for (name, value) in figures { div { dt { (name) } dd { (value) } } } } }
 }
 
+/// Renders a mail address, which may break before its @.
+pub fn address(text: &str) -> Markup {
+    let (local, domain) = text.split_at(text.rfind('@').unwrap_or(text.len()));
+    html! { bdi { (local) wbr; (domain) } }
+}
+
 /// Renders a state in a word or two.
 pub fn badge(tone: Tone, text: &str) -> Markup {
     html! { span.badge.(tone.class()) { (text) } }
@@ -185,10 +188,7 @@ pub fn actions(buttons: Markup) -> Markup {
 
 /// Formats a time in the reader's zone. `%Z` is that zone's abbreviation.
 pub fn local(unix_s: u64, format: &str) -> String {
-    let within = |zone: &Zone| {
-        let time = Timestamp(unix_s);
-        zone.local(time).format(&format.replace("%Z", zone.abbreviation(time))).to_string()
-    };
+    let within = |zone: &Zone| zone.format(Timestamp(unix_s), format);
     ZONE.try_with(within).unwrap_or_else(|_| within(&Zone::default()))
 }
 
@@ -199,27 +199,20 @@ pub fn time(unix_s: u64) -> Markup {
 
 /// Renders a date and time with seconds.
 pub fn moment(unix_s: u64) -> Markup {
-    dated(unix_s, &local(unix_s, &TIME.replace("%M", "%M:%S")))
+    dated(unix_s, &local(unix_s, MOMENT))
 }
 
 /// Renders our own text, with its times in the reader's zone.
 pub fn with_times(text: &str) -> Markup {
-    let parse = |before: &str, length: usize| {
-        let (rest, time) = before.split_at_checked(before.len().checked_sub(length)?)?;
-        let seconds = if length == "2027-01-31 14:05".len() { ":00" } else { "" };
-        Some((rest.len(), Timestamp::try_from(format!("{}{seconds}Z", time.replace(' ', "T"))).ok()?))
-    };
-    html! { @for part in text.split_inclusive(" UTC") {
-        @match part.strip_suffix(" UTC").and_then(|before| parse(before, 16).or(parse(before, 19))) {
-            Some((end, at)) => { (&part[..end]) @if at.0 % 60 == 0 { (time(at.0)) } @else { (moment(at.0)) } }
-            None => (part),
-        }
+    html! { @for (words, at) in split_at_times(text) {
+        (words)
+        @if let Some(at) = at { @if at.0 % 60 == 0 { (time(at.0)) } @else { (moment(at.0)) } }
     } }
 }
 
 /// Renders a date.
 pub fn date(unix_s: u64) -> Markup {
-    dated(unix_s, &local(unix_s, "%-d %b %Y"))
+    dated(unix_s, &local(unix_s, "%b %-d, %Y"))
 }
 
 /// Renders a time by its distance from now.
@@ -254,11 +247,11 @@ mod tests {
 
     #[test]
     fn times_and_prose_are_marked_up() {
-        assert_eq!(time(86_460).0, "<time datetime=\"1970-01-02T00:01:00Z\">2 Jan 1970, 00:01 UTC</time>");
+        assert_eq!(time(86_460).0, "<time datetime=\"1970-01-02T00:01:00Z\">Jan 2, 1970, 00:01 UTC</time>");
         let text = "since 1970-01-02 00:01 UTC, é UTC and 1970-07-02 00:01:59 UTC.";
         let shown = ZONE.sync_scope(Zone::named("America/Chicago").unwrap(), || with_times(text)).0;
         assert!(
-            shown.contains(">1 Jan 1970, 18:01 CST</time>, é UTC and <")
+            shown.contains(">Jan 1, 1970, 18:01 CST</time>, é UTC and <")
                 && shown.ends_with("19:01:59 CDT</time>."),
             "{shown}"
         );

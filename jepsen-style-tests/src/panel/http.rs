@@ -160,7 +160,8 @@ impl Response {
             headers.map(|(name, value)| (name.to_lowercase(), value.trim().into())).collect();
         let is_chunked = find_header(&headers, "transfer-encoding").is_some();
         let body = if is_chunked { join_chunks(body)? } else { body.to_vec() };
-        Some(Response { path, status, headers, body: String::from_utf8_lossy(&body).into_owned() })
+        // Pages let addresses break, which would hide them from a search of the body.
+        Some(Response { path, status, headers, body: String::from_utf8_lossy(&body).replace("<wbr>", "") })
     }
 
     /// The first header of this name.

@@ -12,7 +12,7 @@ pub const PASSWORD: &str = "harbour lantern gravel 42";
 pub struct Person {
     /// The address to log in with.
     pub address: String,
-    /// `/staff` or `/customers/ID`: the path above the person's `people` and `keys`.
+    /// `/staff`, `/customers/ID` or `/resellers/ID`: the path above the person's `people` and `keys`.
     pub scope: String,
     /// The second factor. The invitation used one code, so one more is ready at once.
     pub totp: Totp,

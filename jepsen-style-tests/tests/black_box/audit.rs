@@ -41,6 +41,7 @@ read  | "sending","action":"list" |
 read  | "sending","action":"limits","customer":"a.example","update":{} |
 read  | "customer","action":"usage" |
 read  | "customer","action":"directories" |
+read  | "customer","action":"resellers" |
 read  | "customer","action":"sso","customer":"a.example","allows_passwords":false |
 read  | "node","action":"settings" |
 read  | "audit","action":"list","since_unix_ms":0,"records":true |
@@ -100,6 +101,8 @@ admin | "model","action":"store","with":[DIGEST,0,""] |
 admin | "model","action":"choose","with":null | filter forget
 admin | "dkim_revoke","selector":"old" | dkim revoke old
 admin | "customer","action":"suspend","customer":"a.example","suspends":true | customer suspend a.example
+admin | "customer","action":"add_reseller","name":"Partner","administrator":"a@a.example" | reseller add Partner
+admin | "customer","action":"move","customer":"a.example" | customer move a.example --direct
 admin | "customer","action":"confirming_domain","domain":"a.example" | customer confirming-domain a.example
 admin | "customer","action":"sync","customer":"a.example","directory":"d","terms":{} | directory sync a.example
 admin | "customer","action":"sso","customer":"a.example","allows_passwords":true | customer sso --allow-passwords a.example

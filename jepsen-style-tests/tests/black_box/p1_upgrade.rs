@@ -17,6 +17,7 @@
 //! | `kept/feature-23.tar.gz` | activity in blocks; `panel/history.rs` opens it |
 //! | `kept/feature-24.tar.gz` | a packed list of senders, and later changes; `filter/packed_senders.rs` opens it |
 //! | `kept/feature-25.tar.gz` | the same at that level |
+//! | `kept/feature-27.tar.gz` | a reseller with defaults and senders; `panel/resellers.rs` opens it |
 //! | `kept/tag-1007.tar.gz` | mail in two quarantines; `filter/sharing.rs` opens it |
 //! | `kept/feature-16.tar.gz` | outgoing mail, keys, credentials, limits; `authentication::sending` opens it |
 

@@ -42,6 +42,8 @@ use crate::customers::directories::info::DirectoryInfo;
 use crate::customers::directories::manage::SyncTerms;
 use crate::customers::holders::MailboxHolder;
 use crate::customers::quarantine::operator::{Progress, Selection, Work};
+use crate::customers::resellers::manage::{CreatedReseller, NewReseller, ResellerSummary};
+use crate::customers::resellers::terms::CustomersReseller;
 use crate::customers::sending::suspensions::LimitsUpdate;
 use crate::customers::sso::settings::SingleSignOn;
 use crate::customers::usage::Usage;
@@ -357,9 +359,24 @@ pub fn directory_sync(listed: &ListedDirectory, terms: SyncTerms) -> Call<Direct
     call(Request::Customer(CustomerRequest::Sync { customer, directory, terms }))
 }
 
-/// Lists all customers' usage in a month.
-pub fn customer_usage(month: Option<String>) -> Call<Vec<Usage>> {
-    call(Request::Customer(CustomerRequest::Usage { month }))
+/// Lists the usage of all customers, or of a reseller's, in a month.
+pub fn customer_usage(month: Option<String>, reseller: Option<String>) -> Call<Vec<Usage>> {
+    call(Request::Customer(CustomerRequest::Usage { month, reseller }))
+}
+
+/// Gives a customer to a reseller, or takes it away.
+pub fn customer_move(customer: String, reseller: Option<String>) -> Call<CustomersReseller> {
+    call(Request::Customer(CustomerRequest::Move { customer, reseller }))
+}
+
+/// Lists the resellers.
+pub fn reseller_list() -> Call<Vec<ResellerSummary>> {
+    call(Request::Customer(CustomerRequest::Resellers))
+}
+
+/// Creates a reseller.
+pub fn reseller_add(name: String, administrator: String) -> Call<CreatedReseller> {
+    call(Request::Customer(CustomerRequest::AddReseller(NewReseller { name, administrator })))
 }
 
 /// Lists the reached limits on sending, and the networks that await approval.

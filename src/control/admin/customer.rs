@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_relay::tenancy::{ServiceError, ServiceResult, Timestamp, Version};
+use holdfast_relay::tenancy::{PageRequest, ServiceError, ServiceResult, Timestamp, Version};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -10,6 +10,8 @@ use crate::customers::directories::info::DirectoryInfo;
 use crate::customers::directories::manage::SyncTerms;
 use crate::customers::filter::mailbox::Place;
 use crate::customers::holders::HolderUpdate;
+use crate::customers::resellers::manage::NewReseller;
+use crate::customers::resellers::terms::TermsChange;
 use crate::customers::sso::settings::SingleSignOnUpdate;
 use crate::customers::{Caller, Service};
 use crate::operations::error::OperationError;
@@ -58,10 +60,24 @@ pub enum CustomerRequest {
         /// The change.
         change: Option<HolderChange>,
     },
+    /// Lists the resellers.
+    Resellers,
+    /// Creates a reseller.
+    AddReseller(NewReseller),
+    /// Gives a customer to a reseller, or takes it away.
+    Move {
+        /// The customer's id, or a domain that it owns.
+        customer: String,
+        /// The reseller's id.
+        reseller: Option<String>,
+    },
     /// Lists all customers' usage.
     Usage {
         /// The UTC month; the running one by default.
         month: Option<String>,
+        /// The id of the reseller whose customers are meant. An earlier version refuses the field.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        reseller: Option<String>,
     },
 }
 
@@ -131,7 +147,15 @@ impl CustomerRequest {
                 HolderChange::Hide => ("mailbox holder --hide", address),
                 HolderChange::Addresses(_) => ("mailbox join", address),
             },
-            CustomerRequest::Sso { .. }
+            CustomerRequest::AddReseller(new) => ("reseller add", &new.name),
+            CustomerRequest::Move { customer, reseller } => {
+                let to = reseller
+                    .as_ref()
+                    .map_or("--direct".into(), |id| format!("--reseller {}", id.escape_debug()));
+                return Some(format!("customer move {} {to}", customer.escape_debug()));
+            }
+            CustomerRequest::Resellers
+            | CustomerRequest::Sso { .. }
             | CustomerRequest::Directories { .. }
             | CustomerRequest::Usage { .. } => return None,
         };
@@ -207,7 +231,29 @@ async fn carry_out(caller: &Caller, request: &CustomerRequest) -> ServiceResult<
                 holder => Ok(json!(holder?.value)),
             }
         }
-        CustomerRequest::Usage { month } => Ok(json!(caller.all_usage(month.clone()).await?)),
+        CustomerRequest::Resellers => {
+            let (mut request, mut all) = (PageRequest::default(), Vec::new());
+            loop {
+                let page = caller.resellers(&request)?;
+                all.extend(page.items);
+                let Some(next) = page.next else { return Ok(json!(all)) };
+                request.after = Some(next);
+            }
+        }
+        CustomerRequest::AddReseller(new) => Ok(json!(caller.create_reseller(new).await?)),
+        CustomerRequest::Move { customer, reseller } => {
+            let change = TermsChange { id: Some(reseller.clone().unwrap_or_default()), mail_access: None };
+            let (id, any) = (caller.customer_named(customer)?, Version("*".into()));
+            Ok(json!(caller.change_terms(id.as_str(), &change, Some(&any)).await?.value))
+        }
+        CustomerRequest::Usage { month, reseller } => {
+            match caller.all_usage(reseller.as_deref(), month.clone()).await {
+                Err(ServiceError::NotFound) => Err(ServiceError::Refused(
+                    "No reseller has this id; see `holdfast reseller list`.".into(),
+                )),
+                all => Ok(json!(all?)),
+            }
+        }
     }
 }
 

@@ -10,8 +10,8 @@ use holdfast_relay::tenancy::session::{self, Session, Subject};
 use holdfast_relay::tenancy::throttle::Pair;
 use holdfast_relay::tenancy::zone::Zone;
 use holdfast_relay::tenancy::{
-    CustomerId, KeyId, Page, PageRequest, Permission, Permissions, Role, ServiceError, ServiceResult,
-    Timestamp, View,
+    CustomerId, KeyId, Page, PageRequest, Permission, Permissions, ResellerId, Role, ServiceError,
+    ServiceResult, Timestamp, View,
 };
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -29,15 +29,18 @@ pub struct Me {
     pub name: String,
     /// The role; for a key, that of its maker.
     pub role: Role,
-    /// The customer's id; null for staff.
+    /// The customer's id; null for staff and resellers.
     pub customer: Option<CustomerId>,
-    /// The customer's name; null for staff.
+    /// The customer's name; null for staff and resellers.
     pub customer_name: Option<String>,
+    /// The id of the reseller for which the caller works; absent for others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reseller: Option<ResellerId>,
     /// The permissions.
     pub permissions: Permissions,
     /// The domains to which the caller is limited; null for all.
     pub domains: Option<BTreeSet<String>>,
-    /// True for staff who see restricted customers.
+    /// True for those who see restricted customers.
     pub us_person: bool,
     /// The id of the key.
     pub key: Option<KeyId>,
@@ -83,6 +86,7 @@ impl Caller {
             role: me.role,
             customer: me.realm.customer().cloned(),
             customer_name: me.customer_name.clone(),
+            reseller: me.reseller.clone(),
             permissions: me.permissions.iter().copied().collect(),
             domains: me.domains.clone(),
             us_person: me.us_person,
@@ -209,8 +213,11 @@ impl Caller {
         }
         self.principal.require(Permission::PeopleManage)?;
         let maker = self.principal.person.clone().filter(|maker| maker.realm == self.principal.realm);
-        let refusal =
-            || ServiceError::Forbidden("This key was made by staff, whose sessions it cannot reach.".into());
+        let refusal = || {
+            ServiceError::Forbidden(
+                "This key was made by staff or a reseller, whose sessions it cannot reach.".into(),
+            )
+        };
         maker.map(Subject::Person).ok_or_else(refusal)
     }
 

@@ -5,7 +5,8 @@
 //! | anybody | their own acts, and those about their account or mailbox |
 //! | limited to some domains | also those of these domains |
 //! | customer's administrator, superuser, support with consent | all of the customer |
-//! | superuser | also those of staff |
+//! | a reseller's people | all of their customers; its administrators also the reseller's own |
+//! | superuser | also those of staff and resellers |
 //!
 //! A reader who sees no envelopes gets the entries without them.
 
@@ -16,7 +17,7 @@ use holdfast_relay::tenancy::activity::{self, Activity, ActivityKind, Excerpt, R
 use holdfast_relay::tenancy::ownership;
 use holdfast_relay::tenancy::paging::SCAN_MAX;
 use holdfast_relay::tenancy::{
-    ActorKind, Detail, Event, Page, PageRequest, Permission, Realm, Role, ServiceResult, View,
+    ActorKind, Detail, Event, Page, PageRequest, Permission, Realm, RealmName, Role, ServiceResult, View,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -91,13 +92,9 @@ impl Caller {
         self.change(|_| Ok(((), Event::customer(&owner.id, text).in_domain(domain).under(topic)))).await
     }
 
-    /// Returns a page of a customer's activity, or of the staff's for `None`.
-    pub async fn activity(
-        &self,
-        customer: Option<&str>,
-        query: &ActivityQuery,
-    ) -> ServiceResult<ActivityPage> {
-        let scope = self.activity_scope(customer)?;
+    /// Returns a page of a realm's activity.
+    pub async fn activity(&self, place: RealmName<'_>, query: &ActivityQuery) -> ServiceResult<ActivityPage> {
+        let scope = self.activity_scope(place)?;
         let limit = query.page().limit()?;
         self.look(Event::new(&scope.realm, "Looked at the activity")).await?;
         let Page { items, next } = self.activity_page(&scope, query, limit)?;
@@ -114,10 +111,10 @@ impl Caller {
     /// Returns as CSV all entries that [`Caller::activity`] would list. The rings bound their number.
     pub async fn export_activity(
         &self,
-        customer: Option<&str>,
+        place: RealmName<'_>,
         filter: ActivityFilter,
     ) -> ServiceResult<String> {
-        let scope = self.activity_scope(customer)?;
+        let scope = self.activity_scope(place)?;
         self.look(Event::new(&scope.realm, "Exported the activity")).await?;
         let mut query =
             ActivityQuery { after: None, limit: None, q: filter.q, kind: filter.kind, topic: filter.topic };
@@ -134,8 +131,8 @@ impl Caller {
         }
     }
 
-    fn activity_scope(&self, customer: Option<&str>) -> ServiceResult<Scope> {
-        let realm = self.read(|view| self.principal.realm(view, customer, Permission::ActivityView))?;
+    fn activity_scope(&self, place: RealmName<'_>) -> ServiceResult<Scope> {
+        let realm = self.read(|view| self.principal.realm(view, place, Permission::ActivityView))?;
         Ok(Scope { only_own: realm == Realm::Staff && self.principal.role != Role::Superuser, realm })
     }
 

@@ -199,9 +199,9 @@ impl Caller {
         })
     }
 
-    /// Records a look, once an hour. Staff see nothing of a customer unless that succeeds.
+    /// Records a look, once an hour. Staff and resellers see nothing of a customer unless that succeeds.
     pub(super) async fn look(&self, event: Event) -> ServiceResult<()> {
-        let is_required = self.principal.actor.is_staff && event.concerns_customer();
+        let is_required = self.principal.actor.is_provider() && event.concerns_customer();
         let recorded = self.commit_entry(ActivityKind::Look, event).await;
         if is_required { recorded } else { Ok(()) }
     }

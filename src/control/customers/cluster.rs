@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_relay::tenancy::RealmName;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -65,7 +66,7 @@ impl Caller {
     pub async fn cluster_overview(&self) -> ServiceResult<ClusterOverview> {
         let cluster = &self.service.operations.cluster;
         let (egress, drills) = self.read(|view| {
-            self.principal.realm(view, None, Permission::ClusterView)?;
+            self.principal.realm(view, RealmName::Staff, Permission::ClusterView)?;
             let (all, own) = (view.get(&EgressRecord::key())?.unwrap_or_default(), view.queue().fleet());
             let own = own.map_or(0, |fleet| fleet.own);
             // The same operation turns a key back into an id.
@@ -155,7 +156,7 @@ impl Caller {
         let (mut flow, mut after, mut counted) = (Flow::default(), None, Vec::new());
         loop {
             let request = PageRequest { after, limit: None, q: None };
-            let page = self.read(|view| self.principal.customers(view, &request))?;
+            let page = self.read(|view| self.principal.customers(view, None, &request))?;
             for customer in &page.items {
                 // One lock for each customer, because Raft waits for the queue.
                 self.read(|view| {

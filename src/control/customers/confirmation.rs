@@ -1,4 +1,4 @@
-//! Lets a customer confirm an account whose invitation our staff have seen.
+//! Lets a customer confirm an account whose invitation our staff or its reseller have seen.
 //!
 //! Until then the account does not see what those staff may not see. An administrator whose own
 //! account has no such limit confirms it. Otherwise a TXT record in the confirming domain does. The
@@ -12,7 +12,7 @@ use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::person::Person;
 use holdfast_relay::tenancy::sso::settings::Sso;
 use holdfast_relay::tenancy::{
-    Event, Permission, PersonId, Realm, ServiceError, ServiceResult, Transaction, Version, View,
+    Event, Permission, PersonId, Realm, RealmName, ServiceError, ServiceResult, Transaction, Version, View,
     confirming_domain,
 };
 
@@ -34,6 +34,9 @@ fn proof(view: &View<'_>, person: &Person) -> ServiceResult<Option<Domain>> {
 /// Returns an account's version. It changes with each reset, after which somebody else may hold the account.
 pub(super) fn version(view: &View<'_>, person: &Person) -> ServiceResult<Version> {
     let rights = (&person.id, person.role, &person.domains, person.us_person);
+    if person.role.is_of_reseller() {
+        return view.version(&(rights, person.key_epoch, &person.customers, person.declines_notices));
+    }
     if person.key_epoch == 0 { view.version(&rights) } else { view.version(&(rights, person.key_epoch)) }
 }
 
@@ -65,7 +68,15 @@ fn confirmed(person: &Person, how: &str) -> Event {
 impl Caller {
     /// True if the caller's word confirms an account.
     pub fn speaks_for_customer(&self) -> bool {
-        !self.principal.actor.is_staff && self.principal.withheld.is_none()
+        !self.principal.actor.is_provider() && self.principal.withheld.is_none()
+    }
+
+    /// The same for an account of a customer or a reseller that the caller sees.
+    pub fn speaks_for(&self, realm: &Realm) -> bool {
+        self.speaks_for_customer()
+            || realm.reseller().is_some()
+                && *realm == self.principal.realm
+                && self.principal.withheld.is_none()
     }
 
     /// Confirms the customer's only account, if it is in use and the proof of `claim` is the first of its confirming domain.
@@ -87,6 +98,7 @@ impl Caller {
         match <[Person; 1]>::try_from(tx.all(&people)?) {
             Ok([only])
                 if !had_domain
+                    && !self.principal.actor.is_reseller
                     && only.is_active()
                     && only.withheld.is_some()
                     && unconfirmed_issuer(tx, &only)?.is_none() =>
@@ -121,13 +133,12 @@ impl Caller {
     /// Confirms an account by the caller's word, or else by its TXT record, if it has any version `expected`.
     pub async fn confirm_person(
         &self,
-        customer: &str,
+        realm: RealmName<'_>,
         id: &str,
         expected: Option<&Version>,
     ) -> ServiceResult<()> {
         let find = |view: &View<'_>| {
-            let realm =
-                Realm::Customer(self.principal.customer(view, customer, Permission::PeopleManage)?.id);
+            let realm = self.principal.realm(view, realm, Permission::PeopleManage)?;
             let id = PersonId::parse(id).ok_or(ServiceError::NotFound)?;
             view.get(&Person::key(&realm, &id))?.ok_or(ServiceError::NotFound)
         };
@@ -142,8 +153,13 @@ impl Caller {
                 "Confirm the account once its owner has accepted the invitation.".into(),
             ));
         }
-        if !self.speaks_for_customer() {
-            let claim = claim.ok_or_else(|| ServiceError::Refused("Prove a domain first.".into()))?;
+        let is_by_word = self.speaks_for(&before.realm);
+        if !is_by_word {
+            let remedy = match before.realm {
+                Realm::Customer(_) => "Verify a domain first.",
+                _ => "Only a confirmed administrator of the reseller can confirm this account.",
+            };
+            let claim = claim.ok_or_else(|| ServiceError::Refused(remedy.into()))?;
             self.require_txt_record(&claim).await?;
         }
         self.change(|tx| {
@@ -158,7 +174,7 @@ impl Caller {
                         .into(),
                 ));
             }
-            let how = if self.speaks_for_customer() { "" } else { " by a TXT record" };
+            let how = if is_by_word { "" } else { " by a TXT record" };
             let event = confirmed(&person, how);
             lift(tx, person).map(|()| ((), event))
         })

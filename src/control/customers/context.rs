@@ -12,11 +12,12 @@ use holdfast_relay::reloadable::Reloadable;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::customer_search::CustomerSearch;
 use holdfast_relay::tenancy::elsewhere::Elsewhere;
+use holdfast_relay::tenancy::logo::Logo;
+use holdfast_relay::tenancy::mail::Mail;
 use holdfast_relay::tenancy::site::Site;
 use holdfast_relay::tenancy::{Effects, ServiceError, ServiceResult, Transaction, View, sentence};
 
 use super::login_limits::LoginLimits;
-use super::logo::Logo;
 use super::sending_offer::SendingOffer;
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
@@ -128,7 +129,7 @@ impl Service {
         }
         let mut counted_at = self.counted_at.lock().await;
         if counted_at.is_none_or(|at| at + ELSEWHERE_AGE_MAX <= clock::now()) {
-            self.elsewhere.set(Box::pin(self.operations.waiting_elsewhere()).await);
+            self.elsewhere.set(Box::pin(self.operations.waiting_elsewhere(&self.elsewhere.get())).await);
             *counted_at = Some(clock::now());
         }
     }
@@ -159,17 +160,11 @@ impl Service {
     fn commit_step<'a>(&'a self, step: &'a mut Step<'a>) -> BoxFuture<'a, ServiceResult<Option<Committed>>> {
         Box::pin(async move {
             for attempt in 1..=ATTEMPTS_MAX {
-                let effects = self.prepare(step)?;
-                if effects.is_empty() {
+                let (effects, notice) = self.prepare(step)?;
+                if effects.is_empty() && notice.is_none() {
                     return Ok(None);
                 }
-                let Effects { seen, writes, route, mailboxes, mail, log_lines, counted } = effects;
-                let notice = mail.map(|mail| Notice {
-                    sender: self.settings().sender.clone(),
-                    recipient: mail.to,
-                    subject: mail.subject,
-                    body: self.settings().site.signed(mail.text),
-                });
+                let Effects { seen, writes, route, mailboxes, log_lines, counted, .. } = effects;
                 match self
                     .operations
                     .commit_records(RecordChange { seen, writes, route, mailboxes, notice })
@@ -192,14 +187,18 @@ impl Service {
         })
     }
 
-    fn prepare(&self, step: &mut Step<'_>) -> ServiceResult<Effects> {
+    fn prepare(&self, step: &mut Step<'_>) -> ServiceResult<(Effects, Option<Notice>)> {
         let mut seed = [0; 32];
         aws_lc_rs::rand::fill(&mut seed)
             .map_err(|_| ServiceError::Unavailable("This node has no random numbers.".into()))?;
         let (elsewhere, queue) = (self.elsewhere.get(), lock(&self.operations.queue));
         let mut tx = Transaction::new(View::new(&queue, clock::wall()).with(&elsewhere), seed)?;
         step(&mut tx)?;
-        Ok(tx.finish())
+        let (mail, settings) = (tx.take_mail(), self.settings());
+        let compose =
+            |mail: Mail| mail.compose(&tx, &settings.sender, &settings.site, settings.logo.as_ref());
+        let notice = mail.map(compose).transpose()?;
+        Ok((tx.finish(), notice))
     }
 }
 

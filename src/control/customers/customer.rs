@@ -1,4 +1,4 @@
-//! Creates, lists, changes and removes customers.
+//! Creates, changes and removes customers.
 
 use std::collections::BTreeSet;
 
@@ -7,18 +7,18 @@ use holdfast_relay::tenancy::api_key::ApiKey;
 use holdfast_relay::tenancy::customer::{ConfirmingDomain, Customer};
 use holdfast_relay::tenancy::directory::settings::Directory;
 use holdfast_relay::tenancy::domain::{self, Domain};
-use holdfast_relay::tenancy::domain_status::{Faults, MailState};
 use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::invitation::{self, Invitee};
 use holdfast_relay::tenancy::notices::contacts::{self, Contacts};
 use holdfast_relay::tenancy::notices::notice::Notice;
 use holdfast_relay::tenancy::person::Person;
+use holdfast_relay::tenancy::reseller_parting;
 use holdfast_relay::tenancy::sending;
 use holdfast_relay::tenancy::sending::credential::SendingCredential;
 use holdfast_relay::tenancy::sso::settings::Sso;
 use holdfast_relay::tenancy::suspension::Suspended;
 use holdfast_relay::tenancy::{
-    CustomerId, Event, Page, PageRequest, Permission, Realm, Role, ServiceError, ServiceResult, Timestamp,
+    CustomerId, Event, Permission, Realm, ResellerId, Role, ServiceError, ServiceResult, Timestamp,
     Transaction, Version, Versioned, View, activity, counts, input, roster, warnings,
 };
 use schemars::JsonSchema;
@@ -33,13 +33,13 @@ const SUPPORT_DAYS_MAX: u32 = 30;
 /// Longest consent to the reading of mail, in days.
 const CONTENT_DAYS_MAX: u32 = 7;
 /// Domains that a list or a message names for one customer.
-const DOMAINS_SHOWN: usize = 3;
+pub(super) const DOMAINS_SHOWN: usize = 3;
 
 /// A customer to create.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewCustomer {
-    /// The organisation's name.
+    /// The organization's name.
     #[schemars(length(min = 1, max = 100), example = &"Example Clinic")]
     pub name: String,
     /// Its first domain.
@@ -51,13 +51,15 @@ pub struct NewCustomer {
     /// True to hide the customer from staff who are not marked as US persons.
     #[serde(default)]
     pub restricted: bool,
+    /// The id of its reseller. A reseller's own account or key needs none.
+    pub reseller: Option<String>,
 }
 
 /// A change of a customer's settings. A missing field stays as it is.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CustomerChange {
-    /// The organisation's name.
+    /// The organization's name.
     #[schemars(length(min = 1, max = 100))]
     pub name: Option<String>,
     /// True to hide the customer from unmarked staff. Only a marked superuser changes it.
@@ -77,7 +79,7 @@ pub struct CustomerChange {
 pub struct CustomerInfo {
     /// The id.
     pub id: CustomerId,
-    /// The organisation's name.
+    /// The organization's name.
     pub name: String,
     /// True if only staff who are US persons see the customer.
     pub restricted: bool,
@@ -86,6 +88,9 @@ pub struct CustomerInfo {
     /// The time until which marked staff may read the text of quarantined mail; absent if they may not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content_access_until: Option<Timestamp>,
+    /// The id of its reseller; absent if it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reseller: Option<ResellerId>,
     /// The time of creation.
     pub created_at: Timestamp,
     /// The time since which the customer is suspended; absent if it is not.
@@ -94,7 +99,7 @@ pub struct CustomerInfo {
 }
 
 impl CustomerInfo {
-    fn new(view: &View<'_>, customer: &Customer) -> CustomerInfo {
+    pub(super) fn new(view: &View<'_>, customer: &Customer) -> CustomerInfo {
         CustomerInfo {
             id: customer.id.clone(),
             name: customer.name.clone(),
@@ -105,6 +110,7 @@ impl CustomerInfo {
             content_access_until: customer
                 .content_access_until
                 .filter(|_| customer.admits_reading(view.now())),
+            reseller: customer.reseller_id().cloned(),
             created_at: customer.created_at,
             suspended_since: view.get(&Suspended::key(&customer.id)).ok().flatten().map(|it| it.since),
         }
@@ -113,33 +119,6 @@ impl CustomerInfo {
     pub(super) fn versioned(view: &View<'_>, customer: &Customer) -> ServiceResult<Versioned<CustomerInfo>> {
         view.versioned(CustomerInfo::new(view, customer))
     }
-}
-
-/// A customer in a list.
-#[derive(Clone, Debug, Serialize, JsonSchema)]
-pub struct CustomerSummary {
-    /// The settings.
-    #[serde(flatten)]
-    pub customer: CustomerInfo,
-    /// Up to three of its domains, beginning with those that match the search.
-    pub domains: Vec<String>,
-    /// The number of its domains.
-    pub domain_count: usize,
-    /// The addresses in the lists of its proven domains.
-    pub mailbox_count: usize,
-    /// The gravest status among its domains; null without a domain.
-    pub status: Option<GravestStatus>,
-}
-
-/// The status of the domain that most needs attention.
-#[derive(Clone, Debug, Serialize, JsonSchema)]
-pub struct GravestStatus {
-    /// The domain.
-    pub domain: String,
-    /// Its state.
-    pub state: MailState,
-    /// The state in a few words.
-    pub label: &'static str,
 }
 
 /// A new customer and its first invitation.
@@ -161,54 +140,19 @@ pub struct CreatedCustomer {
 }
 
 impl Caller {
-    /// Lists the customers that the caller sees.
-    pub fn customers(&self, request: &PageRequest) -> ServiceResult<Page<CustomerSummary>> {
-        self.principal.require(Permission::CustomersView)?;
-        let page = self.find_customers(request)?;
-        let (mut items, faults) = (Vec::new(), self.service.faults());
-        for customer in &page.items {
-            // One lock for each customer, because Raft waits for the queue.
-            let (customer, mut domains) = self.read(|view| {
-                Ok((CustomerInfo::new(view, customer), view.names(&Domain::prefix(&customer.id))))
-            })?;
-            let (domain_count, (status, mailbox_count)) =
-                (domains.len(), self.survey(&customer.id, &domains, faults)?);
-            let matches = request.matcher();
-            domains.sort_by_cached_key(|name| !matches(name));
-            domains.truncate(DOMAINS_SHOWN);
-            items.push(CustomerSummary { customer, domains, domain_count, mailbox_count, status });
-        }
-        Ok(Page { items, next: page.next })
-    }
-
-    /// Returns the gravest status among a customer's domains, and the number of their mailboxes.
-    fn survey(
-        &self,
-        customer: &CustomerId,
-        domains: &[String],
-        faults: Faults,
-    ) -> ServiceResult<(Option<GravestStatus>, usize)> {
-        let (mut gravest, mut mailboxes) = (None::<GravestStatus>, 0);
-        for name in domains {
-            let status = self.read(|view| {
-                let claim = view.get(&Domain::key(customer, name))?;
-                mailboxes +=
-                    claim.as_ref().and_then(|it| it.proven_at).map_or(0, |_| counts::mailboxes(view, name));
-                claim.map(|claim| self.status_of(view, &claim, faults)).transpose()
-            })?;
-            if let Some(status) =
-                status.filter(|it| gravest.as_ref().is_none_or(|other| it.state > other.state))
-            {
-                gravest =
-                    Some(GravestStatus { domain: name.clone(), state: status.state, label: status.label });
-            }
-        }
-        Ok((gravest, mailboxes))
-    }
-
     /// True if the caller may restrict customers, and lift that.
     pub fn may_restrict(&self) -> bool {
         self.principal.us_person && self.principal.has(Permission::CustomersManage)
+    }
+
+    /// Refuses unless the caller may create customers, as staff or for a reseller.
+    pub fn require_may_create(&self) -> ServiceResult<()> {
+        let is_reseller = self.principal.realm.reseller().is_some();
+        self.principal.require(if is_reseller {
+            Permission::CustomersCreate
+        } else {
+            Permission::CustomersManage
+        })
     }
 
     fn require_may_restrict(&self) -> ServiceResult<()> {
@@ -219,8 +163,8 @@ impl Caller {
 
     /// Creates a customer, claims its domain and mails the invitation: all of it or nothing.
     pub async fn create_customer(&self, new: &NewCustomer) -> ServiceResult<CreatedCustomer> {
-        self.principal.require(Permission::CustomersManage)?;
-        if new.restricted {
+        self.require_may_create()?;
+        if new.restricted && !(self.principal.actor.is_reseller && self.principal.us_person) {
             self.require_may_restrict()?;
         }
         let name = input::name("name", &new.name);
@@ -231,7 +175,10 @@ impl Caller {
         ])?;
         let (name, settings) = (name?, self.service.settings());
         self.change(|tx| {
+            let named = new.reseller.as_deref().or(self.principal.reseller.as_ref().map(ResellerId::as_str));
+            let reseller = named.map(|id| self.new_terms(tx, id)).transpose()?;
             let customer = Customer {
+                reseller,
                 id: tx.new_id(),
                 name: name.clone(),
                 restricted: new.restricted,
@@ -247,6 +194,10 @@ impl Caller {
             customer.save(tx)?;
             let domain = domain::claim(tx, &customer.id, "domain", &new.domain)?.name;
             self.refuse_repeat(tx, &customer, &domain)?;
+            if let Some(own) = &self.principal.customers {
+                let customers = Some(own.iter().chain([&customer.id]).cloned().collect());
+                Person { customers, ..self.own_person(tx)? }.save(tx)?;
+            }
             let invitee = Invitee {
                 realm: Realm::Customer(customer.id.clone()),
                 address: new.administrator.clone(),
@@ -274,9 +225,11 @@ impl Caller {
 
     /// Keeps a reload or a retry from creating a twin of a customer that the caller sees.
     fn refuse_repeat(&self, tx: &mut Transaction<'_>, new: &Customer, domain: &str) -> ServiceResult<()> {
-        tx.guard(&Customer::index(new.restricted));
-        for id in Customer::namesakes(tx, &new.name, self.principal.us_person) {
-            if tx.get(&Domain::key(&id, domain))?.is_some() {
+        tx.guard(&Customer::index(None, new.restricted));
+        for id in Customer::namesakes(tx, &new.name, &self.principal.customer_index(None)) {
+            if self.principal.visible_customer(tx, id.as_str()).is_ok()
+                && tx.get(&Domain::key(&id, domain))?.is_some()
+            {
                 return Err(ServiceError::Refused(format!(
                     "The customer \"{}\" with {domain} already exists. A new invitation can be sent from its \
                      list of people.",
@@ -462,7 +415,7 @@ fn differences(old: &Customer, new: &Customer) -> Vec<String> {
     texts
 }
 
-/// Ends the links that unmarked staff may have seen, and the keys, logins and contacts that they made.
+/// Ends the links that unmarked staff or resellers may have seen, and the keys, logins and contacts that they made.
 fn shut_out_unmarked_staff(tx: &mut Transaction<'_>, customer: &CustomerId) -> ServiceResult<()> {
     let realm = Realm::Customer(customer.clone());
     tx.guard(&Person::prefix(&realm));
@@ -470,8 +423,11 @@ fn shut_out_unmarked_staff(tx: &mut Transaction<'_>, customer: &CustomerId) -> S
         invitation::end(tx, &mut person);
         person.save(tx)?;
     }
+    if Customer::load(tx, customer)?.is_some_and(|it| it.reseller.is_some()) {
+        reseller_parting::hide_mail(tx, customer)?;
+    }
     tx.guard(&ApiKey::prefix(&realm));
-    for key in tx.all(&ApiKey::prefix(&realm))?.into_iter().filter(|key| key.maker.realm == Realm::Staff) {
+    for key in tx.all(&ApiKey::prefix(&realm))?.into_iter().filter(|key| key.maker.realm != realm) {
         if !tx.get(&key.maker.key())?.is_some_and(|maker| maker.us_person) {
             key.delete(tx);
         }
@@ -494,7 +450,7 @@ fn delete_claims(tx: &mut Transaction<'_>, customer: &CustomerId) -> ServiceResu
         let (shown, rest) = owned.split_at(owned.len().min(DOMAINS_SHOWN));
         let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
         return Err(ServiceError::Refused(format!(
-            "Remove the customer's proven domains first, so that no mail is left behind: {}{more}.",
+            "Remove the customer's verified domains first, so that no mail is left behind: {}{more}.",
             shown.join(", ")
         )));
     }

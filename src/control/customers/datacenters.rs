@@ -1,6 +1,7 @@
 //! The clusters of a fleet as the panel shows them, and their part in the verdict on whether mail
 //! flows.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -44,6 +45,9 @@ pub struct Datacenter {
     pub listed: Option<Vec<IpAddr>>,
     /// The datacenters whose latest changes to mail it lacks.
     pub behind: Vec<String>,
+    /// True if it gives no sign of life.
+    #[serde(skip)]
+    is_silent: bool,
 }
 
 /// Returns whether a cluster takes mail, whether it has a fault, and the remark. `report` is recent.
@@ -156,6 +160,7 @@ impl Service {
                 cell: table.roster.cell_of(number),
                 listed: steering.listed.map(Vec::from_iter),
                 behind,
+                is_silent: report.is_none() && number != table.own,
                 is_primary: roles::ruling(&table).is_some_and(|primacy| primacy.cluster == number),
                 answers_here: number == table.own,
                 takes_mail,
@@ -177,8 +182,15 @@ pub(super) fn judge_fleet(
     if all.is_empty() || own == Health::NoQuorum {
         return own;
     }
-    let fault = |it: &Datacenter| Some(format!("The datacenter {} {}.", it.name, it.remark.as_ref()?));
-    let mut faults = Vec::from_iter(all.iter().filter(|it| it.needs_attention).filter_map(fault));
+    let cells = BTreeSet::from_iter(all.iter().map(|it| it.cell));
+    let noun = if cells.len() > 1 { "cluster" } else { "datacenter" };
+    let is_silent = |cell: &&Cell| all.iter().all(|it| it.cell != **cell || it.is_silent);
+    let stall = |cell| {
+        format!("No cluster of cell {cell} answers, so the mail that it has accepted may stand still.")
+    };
+    let mut faults = Vec::from_iter(cells.iter().filter(is_silent).map(stall));
+    let fault = |it: &Datacenter| Some(format!("The {noun} {} {}.", it.name, it.remark.as_ref()?));
+    faults.extend(all.iter().filter(|it| it.needs_attention).filter_map(fault));
     if is_stale {
         faults
             .push("Nobody can log in or change settings until the primary returns or is taken over.".into());

@@ -88,7 +88,7 @@ impl Caller {
         let of_main = self.principal.domain(tx, customer.as_str(), main, Permission::RouteChange).ok();
         let of_main = of_main
             .filter(DomainAccess::is_owner)
-            .ok_or_else(|| invalid(format!("{main} is not among your proven domains.")))?;
+            .ok_or_else(|| invalid(format!("{main} is not among your verified domains.")))?;
         let settings = alias::following(name, !queue.aliases_of(name).is_empty(), main, own_route(tx, main));
         let settings = settings.map_err(|why| invalid(sentence(&why)))?;
         if tx.get(&Feed::key(customer, name))?.is_some() {

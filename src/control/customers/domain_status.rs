@@ -18,9 +18,13 @@ impl Service {
         let (report, leader) = (self.last_report.get(), self.operations.cluster.leader());
         // This request has reached a leader, so a poll from before its election is outdated.
         let current = Option::as_ref(&report).filter(|report| leader.is_some() && report.leader == leader);
-        let Some(members) = current.map(Members::of) else { return Faults::default() };
+        let lifetime_s = self.operations.delivery.config().settings.lifetimes.mail / 1000;
+        let Some(members) = current.map(Members::of) else {
+            return Faults { lifetime_s, ..Faults::default() };
+        };
         let needed = |profile| [self.filter_section().scorer(profile), Some(Scanner::Clamd)];
         Faults {
+            lifetime_s,
             accepts_no_mail: members.refusal().is_some() && !*self.is_mail_taken_elsewhere.get(),
             lacks_scanner: [Profile::Local, Profile::Full].map(|it| members.all_lack_one_of(&needed(it))),
         }

@@ -10,6 +10,7 @@ use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
 use holdfast_relay::tenancy::dns_checks::{DnsRecord, StepState};
 use holdfast_relay::tenancy::domain::{self, Domain};
 use holdfast_relay::tenancy::domain_status::DomainStatus;
+use holdfast_relay::tenancy::filter::digest_zone;
 use holdfast_relay::tenancy::filter::place::holder_of;
 use holdfast_relay::tenancy::life_events::LifeEvent;
 use holdfast_relay::tenancy::redirection;
@@ -191,6 +192,8 @@ impl Caller {
                 self.confirm_by_first_proof(tx, &access.domain)?;
                 access.domain.added_by_customer &= self.speaks_for_customer();
                 ownership::grant(tx, &mut access.domain)?;
+                let own_zone = self.principal.zone.as_deref().filter(|_| !self.principal.actor.is_staff);
+                digest_zone::follow_proof(tx, &access.domain, own_zone, self.principal.actor.is_reseller)?;
                 if self.speaks_for_customer() {
                     confirming_domain::follow_proof(tx, &access.domain)?;
                 }

@@ -10,7 +10,7 @@ use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::egress::{
     Announcement, Egress, EgressRecord, MemberPoll, PlannedAddress, member_key,
 };
-use holdfast_relay::tenancy::{Event, Permission, Realm, ServiceError, ServiceResult};
+use holdfast_relay::tenancy::{Event, Permission, Realm, RealmName, ServiceError, ServiceResult};
 
 use super::caller::Caller;
 use super::context::Service;
@@ -93,7 +93,7 @@ impl Caller {
     /// Announces an address from which mail will come.
     pub async fn announce_address(&self, new: &Announcement) -> ServiceResult<PlannedAddress> {
         let change = self.change(|tx| {
-            self.principal.realm(tx, None, Permission::EgressPlan)?;
+            self.principal.realm(tx, RealmName::Staff, Permission::EgressPlan)?;
             let planned = PlannedAddress::announce(tx, new)?;
             let text = format!("Announced the address {} for {}", planned.address, planned.from);
             Ok((planned, Event::new(&Realm::Staff, text)))
@@ -104,7 +104,7 @@ impl Caller {
     /// Withdraws the announcement of an address.
     pub async fn withdraw_address(&self, address: &str) -> ServiceResult<()> {
         let change = self.change(|tx| {
-            self.principal.realm(tx, None, Permission::EgressPlan)?;
+            self.principal.realm(tx, RealmName::Staff, Permission::EgressPlan)?;
             let key = PlannedAddress::key(address.parse().or(Err(ServiceError::NotFound))?);
             let planned = tx.get(&key)?.ok_or(ServiceError::NotFound)?;
             tx.delete(&key);

@@ -1,7 +1,7 @@
-//! Creates, lists and revokes API keys. A `customer` of `None` means the staff.
+//! Creates, lists and revokes API keys.
 //!
-//! Staff keys of US persons are absent for other staff: a name or a domain could reveal a
-//! restricted customer.
+//! The keys of US persons are absent for their unmarked colleagues: a name or a domain could reveal
+//! a restricted customer.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use holdfast_relay::config::parse_networks;
 use holdfast_relay::tenancy::api_key::{ApiKey, KEYS_MAX, KeyUse};
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::{
-    Credential, Event, KeyId, Page, PageRequest, Permission, Permissions, Principal, Realm, Role,
+    Credential, Event, KeyId, Page, PageRequest, Permission, Permissions, Principal, Realm, RealmName, Role,
     ServiceError, ServiceResult, Timestamp, View, input, roster, secret,
 };
 use schemars::JsonSchema;
@@ -122,9 +122,9 @@ pub struct Grantable {
 
 impl Caller {
     /// Returns what the caller can grant in a realm where they have `permission`.
-    pub fn grantable(&self, customer: Option<&str>, permission: Permission) -> ServiceResult<Grantable> {
+    pub fn grantable(&self, place: RealmName<'_>, permission: Permission) -> ServiceResult<Grantable> {
         self.read(|view| {
-            let realm = self.principal.realm(view, customer, permission)?;
+            let realm = self.principal.realm(view, place, permission)?;
             let domains = realm.customer().map(|id| view.names(&Domain::prefix(id))).unwrap_or_default();
             let permissions = self.principal.permissions.iter().copied().filter(|it| fits(view, *it, &realm));
             Ok(Grantable { permissions: permissions.collect(), domains })
@@ -132,9 +132,9 @@ impl Caller {
     }
 
     /// Lists keys by name.
-    pub async fn keys(&self, customer: Option<&str>, request: &PageRequest) -> ServiceResult<Page<KeyInfo>> {
+    pub async fn keys(&self, place: RealmName<'_>, request: &PageRequest) -> ServiceResult<Page<KeyInfo>> {
         let (realm, page) = self.read(|view| {
-            let realm = self.principal.realm(view, customer, Permission::KeysManage)?;
+            let realm = self.principal.realm(view, place, Permission::KeysManage)?;
             let mut items = Vec::new();
             for key in view.all(&ApiKey::prefix(&realm))? {
                 if self.sees_key(view, &key)?
@@ -150,19 +150,28 @@ impl Caller {
     }
 
     /// Reads a key.
-    pub async fn key(&self, customer: Option<&str>, id: &str) -> ServiceResult<KeyInfo> {
+    pub async fn key(&self, place: RealmName<'_>, id: &str) -> ServiceResult<KeyInfo> {
         let (realm, key) = self.read(|view| {
-            let key = self.find_key(view, customer, id)?;
+            let key = self.find_key(view, place, id)?;
             Ok((key.realm.clone(), info(view, key)?))
         })?;
         self.look(Event::new(&realm, "Looked at the API keys")).await?;
         Ok(key)
     }
 
+    /// Refuses staff the keys of a reseller, whose rights would not be theirs.
+    pub fn require_may_make_keys(&self, place: RealmName<'_>) -> ServiceResult<()> {
+        match matches!(place, RealmName::Reseller(_)) && self.principal.is_staff() {
+            true => Err(ServiceError::Forbidden("Only the reseller makes its keys.".into())),
+            false => Ok(()),
+        }
+    }
+
     /// Creates a key.
-    pub async fn create_key(&self, customer: Option<&str>, new: &NewKey) -> ServiceResult<CreatedKey> {
+    pub async fn create_key(&self, place: RealmName<'_>, new: &NewKey) -> ServiceResult<CreatedKey> {
         self.change(|tx| {
-            let realm = self.principal.realm(tx, customer, Permission::KeysManage)?;
+            let realm = self.principal.realm(tx, place, Permission::KeysManage)?;
+            self.require_may_make_keys(place)?;
             let name = input::name("name", &new.name);
             let permissions = self.check_key_permissions(tx, &realm, new);
             let domains = roster::check_domains(tx, &realm, &new.domains);
@@ -218,9 +227,9 @@ impl Caller {
     }
 
     /// Deletes a key, which stops working at once.
-    pub async fn revoke_key(&self, customer: Option<&str>, id: &str) -> ServiceResult<()> {
+    pub async fn revoke_key(&self, place: RealmName<'_>, id: &str) -> ServiceResult<()> {
         self.change(|tx| {
-            let key = self.find_key(tx, customer, id)?;
+            let key = self.find_key(tx, place, id)?;
             if self.lacks_makers_mark(tx, &key)? {
                 return Err(ServiceError::Forbidden(
                     "Only the customer or a US person can revoke a US person's key.".into(),
@@ -232,8 +241,8 @@ impl Caller {
         .await
     }
 
-    fn find_key(&self, view: &View<'_>, customer: Option<&str>, id: &str) -> ServiceResult<ApiKey> {
-        let realm = self.principal.realm(view, customer, Permission::KeysManage)?;
+    fn find_key(&self, view: &View<'_>, place: RealmName<'_>, id: &str) -> ServiceResult<ApiKey> {
+        let realm = self.principal.realm(view, place, Permission::KeysManage)?;
         match view.get(&ApiKey::key(&realm, &KeyId::parse(id).ok_or(ServiceError::NotFound)?))? {
             Some(key) if self.sees_key(view, &key)? => Ok(key),
             _ => Err(ServiceError::NotFound),
@@ -241,13 +250,11 @@ impl Caller {
     }
 
     fn sees_key(&self, view: &View<'_>, key: &ApiKey) -> ServiceResult<bool> {
-        Ok(key.realm != Realm::Staff || !self.lacks_makers_mark(view, key)?)
+        Ok(key.realm.customer().is_some() || !self.lacks_makers_mark(view, key)?)
     }
 
     fn lacks_makers_mark(&self, view: &View<'_>, key: &ApiKey) -> ServiceResult<bool> {
-        let actor = &self.principal.actor;
-        Ok(actor.is_staff
-            && !actor.us_person
+        Ok(self.principal.actor.is_unmarked_provider()
             && view.get(&key.maker.key())?.is_some_and(|maker| maker.us_person))
     }
 
@@ -282,9 +289,14 @@ impl Caller {
 
 /// True if a key in `realm` has a use for `permission`, and all nodes can read it.
 fn fits(view: &View<'_>, permission: Permission, realm: &Realm) -> bool {
+    let widest = match realm {
+        Realm::Staff => Role::Superuser,
+        Realm::Reseller(_) => Role::ResellerAdmin,
+        Realm::Customer(_) => Role::CustomerAdmin,
+    };
     (!permission.is_of_sending() || view.queue().level() >= feature_level::SENDING)
         && (permission != Permission::LogsView || view.queue().level() >= feature_level::ACCOUNTS)
-        && (*realm == Realm::Staff || Role::CustomerAdmin.permissions().contains(&permission))
+        && widest.permissions().contains(&permission)
 }
 
 pub(super) fn check_networks(typed: &[String], parent: Option<&ApiKey>) -> ServiceResult<Vec<String>> {

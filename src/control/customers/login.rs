@@ -7,9 +7,11 @@ use std::sync::Arc;
 
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::tenancy::activity::{self, ActivityKind};
+use holdfast_relay::tenancy::filter::digest_zone;
 use holdfast_relay::tenancy::person::{Person, PersonRef};
 use holdfast_relay::tenancy::recovery_codes::Factor;
 use holdfast_relay::tenancy::session::{self, Subject};
+use holdfast_relay::tenancy::site::Site;
 use holdfast_relay::tenancy::sso::attempt::Purpose;
 use holdfast_relay::tenancy::sso::settings::Sso;
 use holdfast_relay::tenancy::throttle::Pair;
@@ -28,8 +30,10 @@ pub struct Invitation {
     pub address: String,
     /// The role.
     pub role: Role,
-    /// The customer's name; `None` for staff.
+    /// The name of the customer or reseller; `None` for staff.
     pub customer_name: Option<String>,
+    /// The face that its people see.
+    pub site: Site,
     /// A key for the second factor. Each browser gets its own, so the inviter's link does not reveal it.
     pub key: TotpKey,
     /// The link to the customer's issuer, if the invitation can be accepted there.
@@ -77,12 +81,14 @@ impl Service {
                     Purpose::Invitation(person.id.clone()),
                 )
             };
+            let site = self.settings().site.of(view, &person.realm)?;
             Ok(Invitation {
                 sso_link: person.realm.customer().filter(|_| has_sso).map(link).transpose()?,
                 admits_password: Sso::admits_password(view, &person)?,
                 address: person.address,
                 role: person.role,
-                customer_name: principal.customer_name,
+                customer_name: principal.customer_name.or(principal.reseller.map(|_| site.name.clone())),
+                site,
                 key,
             })
         })
@@ -110,6 +116,7 @@ impl Service {
             self.require_password_login(tx, &person)?;
             invitation::end(tx, &mut person);
             person.save(tx)?;
+            digest_zone::follow_first_login(tx, &person)?;
             let event = Event::new(&person.realm, "Accepted the invitation").about(&address);
             activity::record(tx, ActivityKind::Change, &person.actor(), Some(client), event);
             begin_session(tx, &person.subject(), client)
@@ -173,7 +180,7 @@ impl Service {
         self.tell_person(tx, person, "A recovery code was used", Some(client))
     }
 
-    /// Refuses a proven person whose organisation requires single sign-on, and names its address.
+    /// Refuses a proven person whose organization requires single sign-on, and names its address.
     fn require_password_login(&self, view: &View<'_>, person: &Person) -> ServiceResult<()> {
         let is_admitted = Sso::admits_password(view, person)?;
         let Some(customer) = person.realm.customer().filter(|_| !is_admitted) else { return Ok(()) };
@@ -181,7 +188,7 @@ impl Service {
             Some(_) => format!("Log in at {}", self.sso_url(&Sso::login_of(view, customer)?)),
             None => "Ask an administrator to reset your account, and choose it in the new invitation.".into(),
         };
-        Err(ServiceError::Refused(format!("Your organisation requires single sign-on. {remedy}")))
+        Err(ServiceError::Refused(format!("Your organization requires single sign-on. {remedy}")))
     }
 
     /// Warns the owner of an account whose password was right. Other failures belong to no account.

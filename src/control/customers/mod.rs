@@ -6,7 +6,9 @@
 //! | file | content |
 //! | --- | --- |
 //! | `context`, `caller` | reading and committing; authentication and the recording of activity |
-//! | `customer`, `search`, `activity` | customers and their settings; finding one; reading the activity |
+//! | `customer`, `activity` | customers and their settings; reading the activity |
+//! | `customer_list`, `search` | the list of customers with their states; finding one |
+//! | `resellers/` | resellers, their brand, defaults and senders; a customer's terms with one |
 //! | `login`, `account`, `people`, `keys` | getting in; one's own account; people and API keys |
 //! | `recovery` | recovery codes, a new second factor, a forgotten password |
 //! | `login_limits` | bounds on guesses, hashes and requests for links |
@@ -29,7 +31,6 @@
 //! | `history`, `packing_senders` | the tasks that keep activity, counts and lists of senders small |
 //! | `notices/` | contacts, and the tasks that tell them |
 //! | `jobs` | the list of background jobs |
-//! | `logo` | the service's logo |
 //! | `outbox` | mail to several administrators |
 //! | `sending_offer` | the node file's part in that |
 //! | `cluster`, `cluster_health`, `egress` | the cluster at a glance; its verdict; our addresses |
@@ -44,6 +45,7 @@ mod confirmation;
 mod context;
 pub mod counts;
 pub mod customer;
+pub mod customer_list;
 pub mod datacenters;
 pub mod directories;
 mod domain_alias;
@@ -63,7 +65,6 @@ mod life_events;
 mod list_work;
 pub mod login;
 mod login_limits;
-pub mod logo;
 pub mod logs;
 pub mod mailboxes;
 pub mod notices;
@@ -75,6 +76,7 @@ pub mod recipient_check;
 pub mod recovery;
 pub mod relay;
 pub mod relay_check;
+pub mod resellers;
 mod search;
 pub mod sending;
 pub mod sending_offer;

@@ -1,10 +1,11 @@
-//! Invites, lists, changes, resets and removes people. A `customer` of `None` means the staff.
+//! Invites, lists, changes, resets and removes people.
 //!
 //! | rule | reason |
 //! | --- | --- |
 //! | A caller handles only roles whose permissions they have | The link of an invitation is as good as the account |
 //! | Only US persons handle US persons | Others could take such an account over |
 //! | Changing the mark or resetting its bearer takes a fresh code | A stolen session or key must not spread it |
+//! | A reseller neither sets the mark, nor resets its bearer | Only our staff verify who is a US person |
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -15,8 +16,9 @@ use holdfast_relay::tenancy::invitation::{self, Invited, Invitee};
 use holdfast_relay::tenancy::person::{Person, PersonRef};
 use holdfast_relay::tenancy::throttle::Pair;
 use holdfast_relay::tenancy::{
-    ActorKind, Event, Page, PageRequest, Permission, PersonId, Realm, Role, ServiceError, ServiceResult,
-    Timestamp, Transaction, Version, Versioned, View, input, roster, warnings,
+    ActorKind, CustomerId, Event, Page, PageRequest, Permission, PersonId, Principal, Realm, RealmName, Role,
+    ServiceError, ServiceResult, Timestamp, Transaction, Version, Versioned, View, input, reseller_parting,
+    roster, warnings,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -53,7 +55,13 @@ pub struct PersonInfo {
     pub role: Role,
     /// The domains of a role that counts per domain; otherwise empty.
     pub domains: BTreeSet<String>,
-    /// True for staff who see restricted customers.
+    /// The only customers of a technician; absent for all of the reseller's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub customers: Option<BTreeSet<CustomerId>>,
+    /// For a reseller's person, true if they get their customers' outage notices.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub notices: Option<bool>,
+    /// True for staff and resellers' people who see restricted customers.
     pub us_person: bool,
     /// The state of the account.
     pub state: PersonState,
@@ -79,12 +87,16 @@ pub struct NewPerson {
     /// The address to which the invitation goes.
     #[schemars(example = &"it@example.com")]
     pub address: String,
-    /// `customer_admin`, `domain_admin` or `quarantine_manager`; staff: `superuser` or `support`.
+    /// `customer_admin`, `domain_admin` or `quarantine_manager`; staff: `superuser` or `support`; a reseller: `reseller_admin` or `technician`.
     pub role: Role,
     /// The domains of a `domain_admin` or `quarantine_manager`.
     #[serde(default)]
     pub domains: Vec<String>,
-    /// Lets a member of staff see restricted customers.
+    /// The ids of the only customers of a `technician`; absent for all of the reseller's.
+    pub customers: Option<Vec<String>>,
+    /// False to spare a reseller's person their customers' outage notices.
+    pub notices: Option<bool>,
+    /// Lets a member of staff, or a reseller's person, see restricted customers. Only staff set it.
     #[serde(default)]
     pub us_person: bool,
     /// An unused code from the second factor of the key's maker. Required with `us_person`.
@@ -100,7 +112,14 @@ pub struct PersonUpdate {
     pub role: Option<Role>,
     /// The domains of a `domain_admin` or `quarantine_manager`.
     pub domains: Option<Vec<String>>,
-    /// The mark of staff who see restricted customers. A change ends the person's keys.
+    /// The ids of the only customers of a `technician`.
+    pub customers: Option<Vec<String>>,
+    /// True to give a `technician` all of the reseller's customers.
+    #[serde(default)]
+    pub all_customers: bool,
+    /// Whether a reseller's person gets their customers' outage notices.
+    pub notices: Option<bool>,
+    /// The mark of those who see restricted customers. A change ends the person's keys.
     pub us_person: Option<bool>,
     /// An unused code from the second factor of the key's maker. Required to change `us_person`.
     #[serde(default)]
@@ -121,7 +140,8 @@ pub struct IssuedInvitation {
 }
 
 impl PersonInfo {
-    fn of(person: Person, view: &View<'_>) -> PersonInfo {
+    /// Describes a person. Of their customers it names those that `reader` sees.
+    fn of(person: Person, view: &View<'_>, reader: &Principal) -> PersonInfo {
         let (needs_confirmation, undeliverable) =
             (person.withheld.is_some(), invitation::is_undeliverable(view, &person));
         let state = match invitation::is_open(view, &person) {
@@ -129,12 +149,19 @@ impl PersonInfo {
             true => PersonState::Invited,
             false => PersonState::InvitationEnded,
         };
-        let Person { id, address, role, domains, us_person, created_at, .. } = person;
+        let Person {
+            id, address, role, domains, mut customers, declines_notices, us_person, created_at, ..
+        } = person;
+        if let Some(all) = &mut customers {
+            all.retain(|id| reader.visible_customer(view, id.as_str()).is_ok());
+        }
         PersonInfo {
             id,
             address,
             role,
             domains,
+            customers,
+            notices: role.is_of_reseller().then_some(!declines_notices),
             us_person,
             state,
             undeliverable,
@@ -150,16 +177,17 @@ impl Caller {
     /// Lists people by address.
     pub async fn people(
         &self,
-        customer: Option<&str>,
+        place: RealmName<'_>,
         request: &PageRequest,
     ) -> ServiceResult<Page<PersonInfo>> {
         let (realm, page) = self.read(|view| {
-            let realm = self.principal.realm(view, customer, Permission::PeopleManage)?;
+            let realm = self.principal.realm(view, place, Permission::PeopleManage)?;
             let found = view
                 .all(&Person::prefix(&realm))?
                 .into_iter()
                 .filter(|it| request.matches(&it.address) || request.names_id(it.id.as_str()));
-            let items = found.map(|person| (person.address.clone(), PersonInfo::of(person, view)));
+            let items =
+                found.map(|person| (person.address.clone(), PersonInfo::of(person, view, &self.principal)));
             Ok((realm, Page::of(items.collect(), request)?))
         })?;
         self.look(Event::new(&realm, "Looked at the people")).await?;
@@ -167,10 +195,10 @@ impl Caller {
     }
 
     /// Reads a person.
-    pub async fn person(&self, customer: Option<&str>, id: &str) -> ServiceResult<Versioned<PersonInfo>> {
+    pub async fn person(&self, place: RealmName<'_>, id: &str) -> ServiceResult<Versioned<PersonInfo>> {
         let (look, found) = self.read(|view| {
-            let person = self.find_person(view, customer, id)?;
-            Ok((event(&person, "Looked at the account of", ""), versioned(view, person)?))
+            let person = self.find_person(view, place, id)?;
+            Ok((event(&person, "Looked at the account of", ""), versioned(view, person, &self.principal)?))
         })?;
         self.look(look).await?;
         Ok(found)
@@ -179,11 +207,11 @@ impl Caller {
     /// Creates a person and mails the invitation.
     pub async fn invite_person(
         &self,
-        customer: Option<&str>,
+        place: RealmName<'_>,
         new: &NewPerson,
     ) -> ServiceResult<IssuedInvitation> {
         self.change(|tx| {
-            let realm = self.principal.realm(tx, customer, Permission::PeopleManage)?;
+            let realm = self.principal.realm(tx, place, Permission::PeopleManage)?;
             let address = input::address("address", &new.address);
             let domains = check_role(tx, &realm, new.role, &new.domains, new.us_person);
             ServiceError::check_all(&[address.as_ref().err(), domains.as_ref().err()])?;
@@ -198,7 +226,8 @@ impl Caller {
                 domains: domains?,
                 us_person: new.us_person,
             };
-            let invited = invitation::invite(tx, "address", invitee)?;
+            let mut invited = invitation::invite(tx, "address", invitee)?;
+            self.set_reach(tx, &mut invited.person, new.customers.as_deref(), new.notices)?;
             let event = event(&invited.person, "Invited", &format!(" as {}", rights(&invited.person)));
             Ok((self.mail_invitation(tx, invited)?, event))
         })
@@ -240,13 +269,13 @@ impl Caller {
     /// Changes a person's role, domains or mark.
     pub async fn update_person(
         &self,
-        customer: Option<&str>,
+        place: RealmName<'_>,
         id: &str,
         seen: Option<&Version>,
         update: &PersonUpdate,
     ) -> ServiceResult<Versioned<PersonInfo>> {
         self.change(|tx| {
-            let old = self.person_to_change(tx, customer, id)?;
+            let old = self.person_to_change(tx, place, id)?;
             version(tx, &old)?.check(seen)?;
             let (role, us_person) =
                 (update.role.unwrap_or(old.role), update.us_person.unwrap_or(old.us_person));
@@ -254,24 +283,32 @@ impl Caller {
             let domains =
                 check_role(tx, &old.realm, role, update.domains.as_ref().unwrap_or(&kept), us_person)?;
             self.may_handle(role, us_person)?;
+            if role != old.role {
+                self.spare_owner(tx, &old)?;
+            }
             let mut person = Person { us_person, ..old.clone() };
             let changes_mark = us_person != old.us_person;
             if changes_mark {
                 roster::end_keys(tx, &mut person)?;
             }
+            person.customers.take_if(|_| update.all_customers || role != Role::Technician);
             roster::assign(tx, &mut person, role, domains)?;
+            self.set_reach(tx, &mut person, update.customers.as_deref(), update.notices)?;
             if changes_mark {
                 self.spend_own_code(tx, &update.code)?;
             }
             // The inviter has seen the open link, and must not gain the new rights through it.
             if person.invitation.is_some() && (changes_mark || role > old.role) {
+                if us_person {
+                    self.require_may_mark()?;
+                }
                 let invited = invitation::renew(tx, person)?;
                 let key = invited.person.reference().key();
                 self.mail_invitation(tx, invited)?;
                 person = tx.get(&key)?.ok_or(ServiceError::NotFound)?;
             }
             let event = event(&person, "Changed", &format!(" from {} to {}", rights(&old), rights(&person)));
-            Ok((versioned(tx, person)?, event))
+            Ok((versioned(tx, person, &self.principal)?, event))
         })
         .await
     }
@@ -279,12 +316,13 @@ impl Caller {
     /// Ends a person's password, second factor, sessions and keys, and mails a new invitation.
     pub async fn reset_person(
         &self,
-        customer: Option<&str>,
+        place: RealmName<'_>,
         id: &str,
         code: &str,
     ) -> ServiceResult<IssuedInvitation> {
         self.change(|tx| {
-            let person = self.person_to_change(tx, customer, id)?;
+            let person = self.person_to_change(tx, place, id)?;
+            self.spare_owner(tx, &person)?;
             let by_outsider = person.realm != self.principal.realm;
             if person.us_person {
                 self.spend_own_code(tx, code)?;
@@ -300,12 +338,13 @@ impl Caller {
     /// Removes a person.
     pub async fn remove_person(
         &self,
-        customer: Option<&str>,
+        place: RealmName<'_>,
         id: &str,
         seen: Option<&Version>,
     ) -> ServiceResult<Warnings> {
         self.change(|tx| {
-            let person = self.person_to_change(tx, customer, id)?;
+            let person = self.person_to_remove(tx, place, id)?;
+            self.spare_owner(tx, &person)?;
             let warnings = Warnings { warnings: warnings::of_person(tx, &person)? };
             version(tx, &person)?.check(seen)?;
             let event = event(&person, "Removed", &format!(", who was {}", rights(&person)));
@@ -314,10 +353,18 @@ impl Caller {
         .await
     }
 
+    /// Keeps a reseller, and the accounts that it may hold, from shutting out the customer.
+    fn spare_owner(&self, tx: &mut Transaction<'_>, person: &Person) -> ServiceResult<()> {
+        match self.principal.actor.is_staff || self.speaks_for_customer() {
+            true => Ok(()),
+            false => reseller_parting::require_other_owner(tx, person),
+        }
+    }
+
     /// Warns of a person's removal.
-    pub fn person_warnings(&self, customer: Option<&str>, id: &str) -> ServiceResult<Warnings> {
+    pub fn person_warnings(&self, place: RealmName<'_>, id: &str) -> ServiceResult<Warnings> {
         self.read(|view| {
-            Ok(Warnings { warnings: warnings::of_person(view, &self.person_to_change(view, customer, id)?)? })
+            Ok(Warnings { warnings: warnings::of_person(view, &self.person_to_remove(view, place, id)?)? })
         })
     }
 
@@ -350,19 +397,72 @@ impl Caller {
         }
     }
 
-    fn find_person(&self, view: &View<'_>, customer: Option<&str>, id: &str) -> ServiceResult<Person> {
-        let realm = self.principal.realm(view, customer, Permission::PeopleManage)?;
+    fn find_person(&self, view: &View<'_>, place: RealmName<'_>, id: &str) -> ServiceResult<Person> {
+        let realm = self.principal.realm(view, place, Permission::PeopleManage)?;
         let id = PersonId::parse(id).ok_or(ServiceError::NotFound)?;
         view.get(&Person::key(&realm, &id))?.ok_or(ServiceError::NotFound)
     }
 
-    fn person_to_change(&self, view: &View<'_>, customer: Option<&str>, id: &str) -> ServiceResult<Person> {
-        let person = self.find_person(view, customer, id)?;
+    fn person_to_change(&self, view: &View<'_>, place: RealmName<'_>, id: &str) -> ServiceResult<Person> {
+        let person = self.find_person(view, place, id)?;
         self.may_handle(person.role, person.us_person).map(|()| person)
     }
 
-    /// Uses up a code of the caller's second factor, or of the key's maker.
+    /// A reseller must be able to remove a marked person who leaves it, even if nobody else has the mark.
+    fn person_to_remove(&self, view: &View<'_>, place: RealmName<'_>, id: &str) -> ServiceResult<Person> {
+        let person = self.find_person(view, place, id)?;
+        self.may_remove(person.role, person.us_person).map(|()| person)
+    }
+
+    /// Refuses unless the caller may remove accounts with this role and mark.
+    pub fn may_remove(&self, role: Role, us_person: bool) -> ServiceResult<()> {
+        self.may_handle(role, us_person && !self.principal.actor.is_reseller)
+    }
+
+    /// Refuses unless the caller may give the mark to whoever opens an invitation.
+    pub fn require_may_mark(&self) -> ServiceResult<()> {
+        let refusal =
+            "Only our staff set the mark of a US person, or reset an account that has it. Ask support.";
+        self.principal.is_staff().then_some(()).ok_or_else(|| ServiceError::Forbidden(refusal.into()))
+    }
+
+    /// Sets the only customers of a technician, and whether a reseller's person gets notices. Saves the person.
+    fn set_reach(
+        &self,
+        tx: &mut Transaction<'_>,
+        person: &mut Person,
+        customers: Option<&[String]>,
+        notices: Option<bool>,
+    ) -> ServiceResult<()> {
+        if notices.is_some() && !person.role.is_of_reseller() {
+            return Err(ServiceError::invalid("notices", "This is for a reseller's people. Leave it out."));
+        }
+        person.declines_notices = notices.map_or(person.declines_notices, |it| !it);
+        if let Some(typed) = customers {
+            if person.role != Role::Technician {
+                return Err(ServiceError::invalid(
+                    "customers",
+                    "Only a technician can be limited to some customers.",
+                ));
+            }
+            let find = |id: &String| {
+                let found = self.principal.visible_customer(tx, id).ok();
+                let found = found.filter(|it| it.reseller_id() == person.realm.reseller());
+                found.map(|it| it.id).ok_or_else(|| {
+                    ServiceError::invalid(
+                        "customers",
+                        format!("\"{id:.40}\" is not the id of one of the reseller's customers."),
+                    )
+                })
+            };
+            person.customers = Some(typed.iter().map(find).collect::<ServiceResult<_>>()?);
+        }
+        person.save(tx)
+    }
+
+    /// Uses up a code of the caller's second factor, or of the key's maker. Each grant of the mark passes here.
     fn spend_own_code(&self, tx: &mut Transaction<'_>, code: &str) -> ServiceResult<()> {
+        self.require_may_mark()?;
         if code.trim().is_empty() {
             return Err(ServiceError::invalid(
                 "code",
@@ -393,7 +493,7 @@ impl Caller {
     fn issued(&self, view: &View<'_>, invited: Invited) -> IssuedInvitation {
         let link = invited.link(&self.service.settings().site.url);
         IssuedInvitation {
-            person: PersonInfo::of(invited.person, view),
+            person: PersonInfo::of(invited.person, view, &self.principal),
             link,
             mailed: false,
             expires_at: invited.expires_at,
@@ -409,16 +509,24 @@ fn check_role(
     domains: &[String],
     us_person: bool,
 ) -> ServiceResult<BTreeSet<String>> {
-    let is_staff = *realm == Realm::Staff;
+    let (is_staff, is_reseller) = (*realm == Realm::Staff, realm.reseller().is_some());
     let (field, fault) = match role {
         Role::MailboxUser => {
             ("role", "Mailbox users need no account. Allow their login in the domain's settings.")
         }
         _ if is_staff && !role.is_staff() => ("role", "Choose `superuser` or `support` for staff."),
+        _ if is_reseller && !role.is_of_reseller() => {
+            ("role", "Choose `reseller_admin` or `technician` for a reseller.")
+        }
         _ if !is_staff && role.is_staff() => {
             ("role", "This role is for staff. Choose `customer_admin` or `domain_admin`.")
         }
-        _ if !is_staff && us_person => ("us_person", "Only staff carry this mark. Leave it out."),
+        _ if !is_reseller && role.is_of_reseller() => {
+            ("role", "This role is for resellers. Choose `customer_admin` or `domain_admin`.")
+        }
+        _ if realm.customer().is_some() && us_person => {
+            ("us_person", "Only staff and resellers carry this mark. Leave it out.")
+        }
         _ if role.is_per_domain() && domains.is_empty() => {
             ("domains", "Choose at least one domain for this role.")
         }
@@ -430,12 +538,12 @@ fn check_role(
     Err(ServiceError::invalid(field, fault))
 }
 
-fn versioned(view: &View<'_>, person: Person) -> ServiceResult<Versioned<PersonInfo>> {
+fn versioned(view: &View<'_>, person: Person, reader: &Principal) -> ServiceResult<Versioned<PersonInfo>> {
     let (version, confirmation_record) = (version(view, &person)?, confirmation::record(view, &person)?);
     let unconfirmed_issuer = confirmation::unconfirmed_issuer(view, &person)?;
     Ok(Versioned {
         version,
-        value: PersonInfo { confirmation_record, unconfirmed_issuer, ..PersonInfo::of(person, view) },
+        value: PersonInfo { confirmation_record, unconfirmed_issuer, ..PersonInfo::of(person, view, reader) },
     })
 }
 
@@ -446,7 +554,12 @@ fn event(person: &Person, verb: &str, detail: &str) -> Event {
 /// Words a person's role with its domains or mark.
 fn rights(person: &Person) -> String {
     let role = person.role.label().to_lowercase();
-    let notes: Vec<&str> =
-        person.domains.iter().map(String::as_str).chain(person.us_person.then_some("US person")).collect();
+    let notes: Vec<&str> = person
+        .domains
+        .iter()
+        .map(String::as_str)
+        .chain(person.customers.as_ref().map(|_| "some customers"))
+        .chain(person.us_person.then_some("US person"))
+        .collect();
     if notes.is_empty() { role } else { format!("{role} ({})", notes.join(", ")) }
 }

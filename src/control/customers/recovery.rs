@@ -44,8 +44,10 @@ impl Service {
         what: &str,
         client: Option<IpAddr>,
     ) -> ServiceResult<()> {
-        let (site, from) =
-            (&self.settings().site, client.map(|client| format!(", from {client}")).unwrap_or_default());
+        let (site, from) = (
+            self.settings().site.of(tx, &person.realm)?,
+            client.map(|client| format!(", from {client}")).unwrap_or_default(),
+        );
         let text = format!(
             "{what} for your account {} at {}{from}.\nRecovery codes left: {}\n\n\
              If that was not you, have an administrator or our support reset your account at once.\n\n{}/account\n",
@@ -55,7 +57,7 @@ impl Service {
             site.url,
         );
         if let Some(to) = password_link::mailbox_of(tx, person)? {
-            tx.send(Mail { to, subject: format!("{what} at {}", site.name), text });
+            tx.send(Mail::new(&person.realm, to, format!("{what} at {}", site.name), text));
         }
         Ok(())
     }

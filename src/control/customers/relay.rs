@@ -221,6 +221,8 @@ impl Caller {
         }
         Box::pin(self.after_servers(&self.read(access)?.domain, &before)).await?;
         Box::pin(self.confirm_relay(&self.read(access)?)).await?;
+        // The job for defaults repeats this if it fails.
+        drop(Box::pin(self.service.follow_defaults(&self.read(access)?.customer.id, name)).await);
         Ok(Saved::Done(Box::new(self.read(|view| self.relay_of(view, &access(view)?))?)))
     }
 
@@ -237,12 +239,12 @@ impl Caller {
             || self.principal.sees(view, customer, Detail::Content);
         let refusal = match self.principal.withheld {
             Some(_) => {
-                "Your organisation must confirm your account before you can change where its mail goes or who \
+                "Your organization must confirm your account before you can change where its mail goes or who \
                  reads it. An administrator does that under People."
             }
             None => {
-                "Only the customer changes where its mail goes or who reads it. Superusers who are US persons can \
-                 do so while its administrator allows reading, under Settings."
+                "Only the customer changes where its mail goes or who reads it. Its reseller, and superusers who \
+                 are US persons, can do so while its administrator allows them to read mail, under Settings."
             }
         };
         may_route.then_some(()).ok_or_else(|| ServiceError::Forbidden(refusal.into()))

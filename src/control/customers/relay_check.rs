@@ -17,6 +17,7 @@ use holdfast_relay::deliver::host::family::may_depend_on_family;
 use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_under};
 use holdfast_relay::deliver::host::selection::HostAttempts;
 use holdfast_relay::deliver::tls::requirement::trust_word;
+use holdfast_relay::tenancy::Role;
 use holdfast_relay::tenancy::activity::ActivityKind;
 use holdfast_relay::tenancy::evidence::{self, Outcome, Watch, without_addresses};
 use holdfast_relay::tenancy::relay::{CHECKS, ProbedHost, RelayCheck, own_route, route_version};
@@ -138,7 +139,7 @@ impl Caller {
     /// Tries each server of a domain's relay as far as RCPT, without sending mail.
     pub async fn check_relay(&self, customer: &str, domain: &str) -> ServiceResult<RelayReport> {
         let access = |view: &View<'_>| {
-            let access = self.principal.domain(view, customer, domain, Permission::RouteChange)?;
+            let access = self.principal.domain(view, customer, domain, self.permission_to_check())?;
             access.require_owner().map(|()| access)
         };
         let planned = self.commit(|tx| {
@@ -152,6 +153,11 @@ impl Caller {
             finished.store(tx, &access, own_route(tx, &access.domain.name))
         });
         Ok(RelayReport::of(kept.await?.0))
+    }
+
+    /// Returns the permission with which the caller checks a relay. Support needs no more than to view it.
+    pub fn permission_to_check(&self) -> Permission {
+        if self.principal.role == Role::Support { Permission::RouteView } else { Permission::RouteChange }
     }
 
     /// Counts and records a check of `route`, which need not be saved yet.

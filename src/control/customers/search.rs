@@ -35,7 +35,7 @@ impl Caller {
     /// Returns a page of the customers that the caller sees, and that any search in `request` means.
     pub(super) fn find_customers(&self, request: &PageRequest) -> ServiceResult<Page<Customer>> {
         if request.search().is_empty() || !self.principal.is_staff() {
-            return self.read(|view| self.principal.customers(view, request));
+            return self.read(|view| self.principal.customers(view, None, request));
         }
         while !self.service.update_search() {}
         let Page { items, next } = lock(&self.service.search).find(request, self.principal.us_person)?;

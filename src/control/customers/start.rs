@@ -84,7 +84,7 @@ impl Caller {
         let dns = config.resolver.dns_and_tls().0;
         let zone = self.service.zone(dns, name).await;
         // An MX that points here would betray a restricted customer who owns the domain.
-        let hides_mx = !info.proven && self.principal.actor.is_staff && !self.principal.actor.us_person;
+        let hides_mx = !info.proven && self.principal.actor.is_unmarked_provider();
         let proof = async {
             match claim.proven_at {
                 Some(at) => {

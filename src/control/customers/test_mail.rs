@@ -2,6 +2,7 @@
 
 use holdfast_core::queue::settings::RecipientCheck;
 use holdfast_core::queue::tables::mailboxes::MailboxLookup;
+use holdfast_relay::tenancy::Realm;
 use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
 use holdfast_relay::tenancy::mail::Mail;
 use holdfast_relay::tenancy::relay::TEST_MAILS;
@@ -84,7 +85,12 @@ impl Caller {
                  There is nothing that you need to do.\n\nSent: {}\nTest: {}\n",
                 mail.sent_at, mail.id
             );
-            tx.send(Mail { subject: format!("Test mail for {name}"), to, text });
+            tx.send(Mail::new(
+                &Realm::Customer(access.customer.id),
+                to,
+                format!("Test mail for {name}"),
+                text,
+            ));
             Ok(mail)
         });
         let (mail, committed) = sent.await?;

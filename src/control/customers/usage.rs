@@ -5,8 +5,7 @@ use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::filter::place::holder_of;
 use holdfast_relay::tenancy::{
-    CustomerId, Event, Page, PageRequest, Permission, Realm, ServiceError, ServiceResult, Timestamp, View,
-    addresses,
+    CustomerId, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, View, addresses,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -147,12 +146,13 @@ impl Caller {
         Ok(Page { items, next: None })
     }
 
-    /// Lists one month's usage of the customers that the caller sees.
-    pub async fn usage(&self, query: &UsageQuery) -> ServiceResult<Page<Usage>> {
-        self.principal.require(Permission::CustomersView)?;
+    /// Lists one month's usage of the customers that the caller sees, or of a reseller's among them.
+    pub async fn usage(&self, reseller: Option<&str>, query: &UsageQuery) -> ServiceResult<Page<Usage>> {
+        let reseller = self.listed_reseller(reseller)?;
         let request = PageRequest { after: query.after.clone(), limit: query.limit, q: None };
-        let (page, months) =
-            self.read(|view| Ok((self.principal.customers(view, &request)?, months(view.now()))))?;
+        let (page, months) = self.read(|view| {
+            Ok((self.principal.customers(view, reseller.as_ref(), &request)?, months(view.now())))
+        })?;
         let month = query.month.as_deref().map_or(&*months[0], str::trim);
         if !months.iter().any(|kept| kept == month) {
             return Err(ServiceError::invalid(
@@ -160,7 +160,7 @@ impl Caller {
                 format!("Choose a month from {} to {}.", months[months.len() - 1], months[0]),
             ));
         }
-        self.look(Event::new(&Realm::Staff, "Looked at the customers' usage")).await?;
+        self.look(Event::new(&self.principal.realm, "Looked at the customers' usage")).await?;
         let customers = page.items.iter().filter(|customer| *Month::name(customer.created_at) <= *month);
         let items = customers
             .map(|customer| self.read(|view| Usage::of(view, customer, month)))
@@ -169,10 +169,14 @@ impl Caller {
     }
 
     /// Returns all pages of [`Caller::usage`].
-    pub async fn all_usage(&self, month: Option<String>) -> ServiceResult<Vec<Usage>> {
+    pub async fn all_usage(
+        &self,
+        reseller: Option<&str>,
+        month: Option<String>,
+    ) -> ServiceResult<Vec<Usage>> {
         let (mut query, mut all) = (UsageQuery { month, ..UsageQuery::default() }, Vec::new());
         loop {
-            let page = self.usage(&query).await?;
+            let page = self.usage(reseller, &query).await?;
             all.extend(page.items);
             let Some(next) = page.next else { return Ok(all) };
             query.after = Some(next);

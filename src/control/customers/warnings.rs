@@ -118,7 +118,7 @@ impl Caller {
                     match &main {
                         Some(main) if !is_own(main) => Err(ServiceError::invalid(
                             "alias_of",
-                            format!("{main} is not among your proven domains."),
+                            format!("{main} is not among your verified domains."),
                         )),
                         main => of_alias(view, &own, main.as_deref()),
                     }

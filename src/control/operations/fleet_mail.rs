@@ -111,12 +111,16 @@ impl Operations {
         (answers, failures.into_iter().map(|(name, _)| name).collect())
     }
 
-    /// Returns the mail that waits in the other clusters.
-    pub async fn waiting_elsewhere(&self) -> Elsewhere {
-        let (mut all, (answers, missing)) = (Elsewhere::default(), self.figures(MailCall::Waiting).await);
-        answers.into_iter().for_each(|answer| all.add(answer));
-        all.missing = missing;
-        all
+    /// Returns the mail that waits in the other clusters, given the `last` result.
+    pub async fn waiting_elsewhere(&self, last: &Elsewhere) -> Elsewhere {
+        let (answers, missing) = self.figures(MailCall::Waiting).await;
+        let (silent, partners) = (self.sources(&[]).1, self.partners());
+        let with_cell = |name: String| {
+            let number = partners.iter().find(|it| it.name == name).map(|it| it.number);
+            let cell = lock(&self.queue).fleet().zip(number).map(|(fleet, it)| fleet.roster.cell_of(it));
+            (name, cell.filter(|it| silent.contains(it)))
+        };
+        last.renewed(answers, missing.into_iter().map(with_cell).collect())
     }
 
     /// Returns the other clusters' traffic of `domains`, or of all mail, and the clusters that are missing.

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use super::context::Operations;
 use super::error::OperationError;
-use super::journals::{Question, SEARCH_TIME};
+use super::journals::{Question, SEARCH_TIME, node_name};
 use super::trace::within;
 
 /// The owners in this node's records.
@@ -90,6 +90,17 @@ impl Operations {
             }
             Question::State { inquiry, since, purpose } => {
                 Ok(json!(self.state_within(inquiry, purpose, (since, deadline), turn()).await?))
+            }
+            Question::Events(scope, since, cursors) => {
+                let (_turn, journal, queue) = (turn().await?, self.journal.clone(), self.queue.clone());
+                let node = self.cluster.id();
+                let start = (since, cursors.get(&node_name(&self.cluster_id, node)).copied());
+                // The last round of reading begins before this time, and must end before the question's.
+                let deadline = deadline - SEARCH_TIME / 2;
+                let read =
+                    move || within(&scope, &queue, |sight| journal.events(node, sight, start, deadline));
+                let events = holdfast_cluster::blocking(read).await.flatten();
+                Ok(json!(events.map_err(|why| OperationError::Refused(why.to_string()))?))
             }
             Question::Tail(cursors) => Ok(json!(self.tail(cursors).await?)),
             Question::Uptime => Ok(json!(*lock(&self.uptime))),

@@ -2,6 +2,7 @@
 //!
 //! A node or cluster that gives no answer is named, and the others' answers still count.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,8 +46,15 @@ pub enum Question {
     Counts(Vec<u64>),
     /// Asks for its journal after these cursors.
     Tail([Cursor; 2]),
+    /// Asks for a customer's events after its cursors among these, or without any from this time on.
+    Events(Scope, Time, BTreeMap<String, [Cursor; 2]>),
     /// Asks for the seconds in which it took mail.
     Uptime,
+}
+
+/// Returns the name of a node among those of all clusters, in [`Question::Events`].
+pub fn node_name(cluster_id: &str, node: u64) -> String {
+    format!("{cluster_id:.8}-{node}")
 }
 
 /// The use of a statement.

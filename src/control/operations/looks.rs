@@ -29,7 +29,7 @@ impl Operations {
     pub fn has_restricted_customer(&self) -> bool {
         let queue = lock(&self.queue);
         let [open, all] =
-            [false, true].map(|it| View::new(&queue, clock::wall()).names(&Customer::index(it)).len());
+            [false, true].map(|it| View::new(&queue, clock::wall()).names(&Customer::index(None, it)).len());
         open < all
     }
 

@@ -34,13 +34,14 @@
 //! | 24 | packed lists of senders; counts that a node saves |
 //! | 25 | more room for the history |
 //! | 26 | cells in the roster; loans of sending limits between clusters |
+//! | 27 | records that older nodes cannot read: resellers and their people |
 //!
 //! A new field of a domain's settings or of an envelope needs a tag, and no level.
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 26;
+pub const NEWEST: u8 = 27;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -110,6 +111,8 @@ pub const LARGER_HISTORY: u8 = 25;
 pub const CELLS: u8 = 26;
 /// The level from which the clusters of a fleet lend each other their shares of a limit.
 pub const LENDING: u8 = CELLS;
+/// The level that resellers need.
+pub const RESELLERS: u8 = 27;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

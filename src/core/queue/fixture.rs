@@ -144,7 +144,14 @@ pub(super) fn write(key: &str, bytes: Option<usize>, ttl_ms: Option<u64>) -> Rec
 
 pub(super) fn notice() -> Notice {
     let [sender, recipient] = ["panel@o.example", "ann@d.example"].map(|text| Mailbox::parse(text).unwrap());
-    Notice { sender, recipient, subject: "Invitation".into(), body: "Welcome".into() }
+    Notice {
+        sender,
+        sender_name: String::new(),
+        recipient,
+        subject: "Invitation".into(),
+        body: "Welcome".into(),
+        html: None,
+    }
 }
 
 /// Returns the command of change number `n`, and the size of its body.

@@ -1,15 +1,14 @@
 //! API operations for customers.
 
-use holdfast_relay::tenancy::{Page, PageRequest};
+use holdfast_relay::tenancy::Page;
 
 use crate::prelude::*;
-use holdfast_control::customers::customer::{
-    CreatedCustomer, CustomerChange, CustomerInfo, CustomerSummary, NewCustomer,
-};
+use holdfast_control::customers::customer::{CreatedCustomer, CustomerChange, CustomerInfo, NewCustomer};
+use holdfast_control::customers::customer_list::{CustomerSummary, CustomersQuery};
 
 pub(super) fn routes(routes: &mut Routes) {
     let (all, one) = ("/api/v1/customers", "/api/v1/customers/{customer}");
-    routes.get(all, "List customers", list).describe("For staff. `q` takes a part of a name or domain, a whole mail address, or the id of a customer, person or key.");
+    routes.get(all, "List customers", list).describe("For staff and resellers. `q` takes a part of a name or domain, a whole mail address, or the id of a customer, person or key.");
     routes
         .post(all, "Create a customer", create)
         .describe("Claims the first domain and mails the administrator's invitation in the same change.");
@@ -24,8 +23,12 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.get(&format!("{one}/warnings"), "Preview the removal of a customer", warnings);
 }
 
-async fn list(cx: Context, request: PageRequest, (): ()) -> ApiResult<Json<Page<CustomerSummary>>> {
-    Ok(Json(cx.caller()?.customers(&request)?))
+pub(super) async fn list(
+    cx: Context,
+    query: CustomersQuery,
+    (): (),
+) -> ApiResult<Json<Page<CustomerSummary>>> {
+    Ok(Json(cx.caller()?.customers(crate::realm::reseller(&cx), &query)?))
 }
 
 async fn create(cx: Context, (): (), Json(new): Json<NewCustomer>) -> ApiResult<Created<CreatedCustomer>> {

@@ -1,14 +1,15 @@
-//! API operations for the keys of a customer and of the staff.
+//! API operations for the keys of each realm.
 
 use holdfast_relay::tenancy::{Page, PageRequest};
 
 use crate::prelude::*;
-use crate::realm::{BASES, customer};
+use crate::realm::{BASES, realm};
 use holdfast_control::customers::keys::{CreatedKey, KeyInfo, NewKey};
 
-const SUMMARIES: [[&str; 4]; 2] = [
+const SUMMARIES: [[&str; 4]; 3] = [
     ["List keys", "Create a key", "Get a key", "Revoke a key"],
     ["List staff keys", "Create a staff key", "Get a staff key", "Revoke a staff key"],
+    ["List reseller keys", "Create a reseller key", "Get a reseller key", "Revoke a reseller key"],
 ];
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -26,17 +27,17 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn list(cx: Context, request: PageRequest, (): ()) -> ApiResult<Json<Page<KeyInfo>>> {
-    Ok(Json(cx.caller()?.keys(customer(&cx), &request).await?))
+    Ok(Json(cx.caller()?.keys(realm(&cx), &request).await?))
 }
 
 async fn create(cx: Context, (): (), Json(new): Json<NewKey>) -> ApiResult<Created<CreatedKey>> {
-    Ok(Created(cx.caller()?.create_key(customer(&cx), &new).await?))
+    Ok(Created(cx.caller()?.create_key(realm(&cx), &new).await?))
 }
 
 async fn read(cx: Context, (): (), (): ()) -> ApiResult<Json<KeyInfo>> {
-    Ok(Json(cx.caller()?.key(customer(&cx), cx.param("key")).await?))
+    Ok(Json(cx.caller()?.key(realm(&cx), cx.param("key")).await?))
 }
 
 async fn revoke(cx: Context, (): (), (): ()) -> ApiResult<()> {
-    Ok(cx.caller()?.revoke_key(customer(&cx), cx.param("key")).await?)
+    Ok(cx.caller()?.revoke_key(realm(&cx), cx.param("key")).await?)
 }

@@ -1,9 +1,10 @@
 //! API operations for the log, its retention, the evidence, and a domain's counts.
 
-use crate::payload::Verbatim;
+use crate::payload::{JsonLines, Verbatim};
 use crate::prelude::*;
 use holdfast_control::customers::counts::{CountsQuery, DomainCounts};
 use holdfast_control::customers::evidence::files::EvidenceDays;
+use holdfast_control::customers::logs::feed::FeedQuery;
 use holdfast_control::customers::logs::list::{LogPage, LogQuery};
 use holdfast_control::customers::logs::retention::{LogRetention, RetentionUpdate};
 use holdfast_control::customers::logs::story::LogStory;
@@ -12,6 +13,12 @@ pub(super) fn routes(routes: &mut Routes) {
     let at = |rest: &str| format!("/api/v1/customers/{{customer}}{rest}");
     routes.get(&at("/logs"), "Search the log", list).describe(
         "Messages and refusals, one item for each recipient. `gaps` names what is missing. Days are UTC.",
+    );
+    routes
+        .get(&at("/logs.csv"), "Export the log", export)
+        .describe("Rows with the outcome `incomplete` name what is missing.");
+    routes.get(&at("/feed"), "Read the feed", feed).describe(
+        "Mail events and activity as JSON lines. The last line has `next`: pass it as `after`. Needs `logs_view` and `activity_view`.",
     );
     routes.get(&at("/logs/{message}"), "Get the way of a message", get);
     routes
@@ -47,6 +54,14 @@ async fn evidence(cx: Context, days: EvidenceDays, (): ()) -> ApiResult<Verbatim
 
 async fn list(cx: Context, query: LogQuery, (): ()) -> ApiResult<Json<LogPage>> {
     Ok(Json(cx.caller()?.logs(cx.param("customer"), &query).await?))
+}
+
+async fn export(cx: Context, query: LogQuery, (): ()) -> ApiResult<Csv> {
+    Ok(Csv(cx.caller()?.export_logs(cx.param("customer"), query).await?.into_bytes()))
+}
+
+async fn feed(cx: Context, query: FeedQuery, (): ()) -> ApiResult<JsonLines> {
+    Ok(JsonLines(cx.caller()?.feed(cx.param("customer"), &query).await?))
 }
 
 async fn get(cx: Context, (): (), (): ()) -> ApiResult<Json<LogStory>> {

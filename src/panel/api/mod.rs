@@ -15,6 +15,7 @@ mod notices;
 mod people;
 mod quarantine;
 mod relay;
+mod resellers;
 mod sending;
 mod sso;
 mod start;
@@ -29,6 +30,8 @@ pub(super) fn routes(routes: &mut Routes) {
     account::routes(routes);
     routes.tag = "Customers";
     customers::routes(routes);
+    routes.tag = "Resellers";
+    resellers::routes(routes);
     routes.tag = "Domains";
     domains::routes(routes);
     start::routes(routes);

@@ -1,14 +1,14 @@
-//! API operations for the people of a customer and of the staff.
+//! API operations for the people of each realm.
 
 use holdfast_relay::tenancy::{Page, PageRequest};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::prelude::*;
-use crate::realm::{BASES, customer};
+use crate::realm::{BASES, realm};
 use holdfast_control::customers::people::{IssuedInvitation, NewPerson, PersonInfo, PersonUpdate};
 
-const SUMMARIES: [[&str; 6]; 2] = [
+const SUMMARIES: [[&str; 6]; 3] = [
     [
         "List people",
         "Invite a person",
@@ -24,6 +24,14 @@ const SUMMARIES: [[&str; 6]; 2] = [
         "Change a staff member",
         "Remove a staff member",
         "Reset a staff member",
+    ],
+    [
+        "List reseller people",
+        "Invite a reseller person",
+        "Get a reseller person",
+        "Change a reseller person",
+        "Remove a reseller person",
+        "Reset a reseller person",
     ],
 ];
 
@@ -65,39 +73,42 @@ pub(super) fn routes(routes: &mut Routes) {
          its `confirmation_record` must be published. Send the ETag that you saw before you asked its holder \
          as `If-Match`, so that a reset in between stops the request.",
     );
+    routes
+        .post("/api/v1/resellers/{reseller}/people/{person}/confirmation", "Confirm a reseller person", confirm)
+        .describe("Lets an account that our staff have invited or reset see mail. Only the reseller itself can do so.");
 }
 
 async fn list(cx: Context, request: PageRequest, (): ()) -> ApiResult<Json<Page<PersonInfo>>> {
-    Ok(Json(cx.caller()?.people(customer(&cx), &request).await?))
+    Ok(Json(cx.caller()?.people(realm(&cx), &request).await?))
 }
 
 async fn invite(cx: Context, (): (), Json(new): Json<NewPerson>) -> ApiResult<Created<IssuedInvitation>> {
-    Ok(Created(cx.caller()?.invite_person(customer(&cx), &new).await?))
+    Ok(Created(cx.caller()?.invite_person(realm(&cx), &new).await?))
 }
 
 async fn read(cx: Context, (): (), (): ()) -> ApiResult<Tagged<PersonInfo>> {
-    let person = cx.caller()?.person(customer(&cx), cx.param("person")).await?;
+    let person = cx.caller()?.person(realm(&cx), cx.param("person")).await?;
     Ok(Tagged(person.version, person.value))
 }
 
 async fn update(cx: Context, (): (), Json(update): Json<PersonUpdate>) -> ApiResult<Tagged<PersonInfo>> {
     let person =
-        cx.caller()?.update_person(customer(&cx), cx.param("person"), cx.version().as_ref(), &update).await?;
+        cx.caller()?.update_person(realm(&cx), cx.param("person"), cx.version().as_ref(), &update).await?;
     Ok(Tagged(person.version, person.value))
 }
 
 async fn remove(cx: Context, (): (), (): ()) -> ApiResult<Warnings> {
-    Ok(cx.caller()?.remove_person(customer(&cx), cx.param("person"), cx.version().as_ref()).await?)
+    Ok(cx.caller()?.remove_person(realm(&cx), cx.param("person"), cx.version().as_ref()).await?)
 }
 
 async fn reset(cx: Context, (): (), Json(reset): Json<Reset>) -> ApiResult<Json<IssuedInvitation>> {
-    Ok(Json(cx.caller()?.reset_person(customer(&cx), cx.param("person"), &reset.code).await?))
+    Ok(Json(cx.caller()?.reset_person(realm(&cx), cx.param("person"), &reset.code).await?))
 }
 
 async fn warnings(cx: Context, (): (), (): ()) -> ApiResult<Json<Warnings>> {
-    Ok(Json(cx.caller()?.person_warnings(customer(&cx), cx.param("person"))?))
+    Ok(Json(cx.caller()?.person_warnings(realm(&cx), cx.param("person"))?))
 }
 
 async fn confirm(cx: Context, (): (), (): ()) -> ApiResult<()> {
-    Ok(cx.caller()?.confirm_person(cx.param("customer"), cx.param("person"), cx.version().as_ref()).await?)
+    Ok(cx.caller()?.confirm_person(realm(&cx), cx.param("person"), cx.version().as_ref()).await?)
 }

@@ -14,8 +14,8 @@ pub(super) fn routes(routes: &mut Routes) {
         .describe("By month, newest first.");
 }
 
-async fn of_all(cx: Context, query: UsageQuery, (): ()) -> ApiResult<Json<Page<Usage>>> {
-    Ok(Json(cx.caller()?.usage(&query).await?))
+pub(super) async fn of_all(cx: Context, query: UsageQuery, (): ()) -> ApiResult<Json<Page<Usage>>> {
+    Ok(Json(cx.caller()?.usage(crate::realm::reseller(&cx), &query).await?))
 }
 
 async fn of_customer(cx: Context, (): (), (): ()) -> ApiResult<Json<Page<Usage>>> {

@@ -34,16 +34,20 @@ async fn home(cx: Context) -> PageResult {
         (Role::MailboxUser, _) => "/mailbox".into(),
         (Role::QuarantineManager, _) => "/account".into(),
         (_, Some(customer)) => format!("/customers/{customer}"),
+        (role, None) if role.is_of_reseller() => "/customers".into(),
         (_, None) => "/cluster".into(),
     };
     Reply::redirect(path).ok()
 }
 
 async fn account(cx: Context) -> PageResult {
-    let me = cx.caller()?.me();
+    let (me, site) = (cx.caller()?.me(), cx.caller()?.site());
     let mut facts = vec![
         ("Address", html! { (me.name) }),
-        ("Organisation", html! { (me.customer_name.as_deref().unwrap_or("Staff")) }),
+        (
+            "Organization",
+            html! { (me.customer_name.clone().or(me.reseller.as_ref().map(|_| site.name)).unwrap_or_else(|| "Staff".into())) },
+        ),
         ("Role", html! { (me.role.label()) @if me.us_person { " " (ui::badge(Tone::Info, "US person")) } }),
     ];
     facts.extend(me.domains.map(|domains| ("Domains", html! { (Vec::from_iter(domains).join(", ")) })));
@@ -73,7 +77,7 @@ async fn account(cx: Context) -> PageResult {
 fn single_sign_on(url: &str, is_linked: bool) -> Markup {
     html! {
         @if is_linked { (ui::copy("Your account is linked. Bookmark this address to log in", url)) } @else {
-            p { "Your organisation has single sign-on. Link your account once to use it." }
+            p { "Your organization has single sign-on. Link your account once to use it." }
             (ui::actions(ui::link_button("/account/sso", "Link your account")))
         }
     }
@@ -160,7 +164,7 @@ async fn mailbox(cx: Context) -> PageResult {
     let mailbox = cx.caller()?.own_mailbox()?;
     let delivery = match mailbox.is_routed {
         true => {
-            html! { "We pass your mail on to your organisation's server, and retry while it is down." }
+            html! { "We pass your mail on to your organization's server, and retry while it is down." }
         }
         false => {
             html! { (ui::badge(Tone::Warn, "Not set up")) " Your administrator has not named a server." }
@@ -168,12 +172,12 @@ async fn mailbox(cx: Context) -> PageResult {
     };
     let filtering = match (mailbox.is_filtered, cx.caller()?.principal().has(Permission::QuarantineView)) {
         (false, _) => "None. We do not scan the content of your mail, and nothing is quarantined.",
-        (true, true) => "We scan your mail. What we keep back is under Quarantine.",
+        (true, true) => "We scan your mail. Suspicious messages wait under Quarantine.",
         (true, false) => "We scan your mail. Ask your administrator if you miss a message.",
     };
     let facts = vec![
         ("Address", html! { (mailbox.address) }),
-        ("Organisation", html! { (mailbox.customer_name) }),
+        ("Organization", html! { (mailbox.customer_name) }),
         ("Delivery", delivery),
         ("Filtering", html! { (filtering) }),
         ("Storage", html! { "We erase each message once it is delivered." }),

@@ -1,9 +1,10 @@
-//! Pages for the activity of a customer and of staff.
+//! Pages for the activity of each realm.
 
 use holdfast_relay::tenancy::activity::{Activity, ActivityKind, RETENTION_DAYS, Reach, Topic};
-use holdfast_relay::tenancy::{ActorKind, PageRequest};
+use holdfast_relay::tenancy::{ActorKind, PageRequest, RealmName};
 
 use crate::prelude::*;
+use crate::realm::{BASES, is_customers, realm};
 use holdfast_control::customers::activity::{ActivityFilter, ActivityQuery};
 
 /// A choice of entries: its part of the query, its label, and its kind or topic.
@@ -14,20 +15,16 @@ const FILTERS: [Filter; 7] = [
     ("kind=change", "Changes", Some(ActivityKind::Change), None),
     ("topic=access", "Relay, people and keys", None, Some(Topic::Access)),
     ("topic=quarantine", "Quarantine", None, Some(Topic::Quarantine)),
-    ("kind=look", "Looks", Some(ActivityKind::Look), None),
+    ("kind=look", "Views", Some(ActivityKind::Look), None),
     ("kind=login", "Logins", Some(ActivityKind::Login), None),
     ("kind=refusal", "Refusals", Some(ActivityKind::Refusal), None),
 ];
 
 pub(super) fn routes(routes: &mut Routes) {
-    routes.page("/customers/{customer}/activity", list);
-    routes.page("/customers/{customer}/activity/export", export);
-    routes.page("/staff/activity", list);
-    routes.page("/staff/activity/export", export);
-}
-
-fn customer(cx: &Context) -> Option<&str> {
-    (!cx.path().starts_with("/staff/")).then(|| cx.param("customer"))
+    for base in BASES {
+        routes.page(&format!("{base}/activity"), list);
+        routes.page(&format!("{base}/activity/export"), export);
+    }
 }
 
 fn chosen_filter(cx: &Context) -> Filter {
@@ -45,7 +42,7 @@ fn link(cx: &Context, below: &str, filter: &str) -> String {
 
 async fn list(cx: Context) -> PageResult {
     let (PageRequest { after, limit, q }, (chosen, _, kind, topic)) = (cx.page_request(), chosen_filter(&cx));
-    let page = cx.caller()?.activity(customer(&cx), &ActivityQuery { after, limit, q, kind, topic }).await?;
+    let page = cx.caller()?.activity(realm(&cx), &ActivityQuery { after, limit, q, kind, topic }).await?;
     let body = html! {
         (cx.search("Who or what"))
         nav.actions aria-label="Kind of activity" { @for (other, label, ..) in FILTERS {
@@ -67,14 +64,19 @@ async fn list(cx: Context) -> PageResult {
         }
         (cx.pager(page.next.as_deref()))
     };
-    let lead = match customer(&cx) {
-        Some(_) => {
-            "Who looked at and changed what, our staff included. The same look is listed once an hour."
+    let lead = match realm(&cx) {
+        RealmName::Customer(_) => {
+            "Who viewed and changed what, our staff and your reseller included. The same view is listed once an hour."
         }
-        None => "Logins and changes among staff. What staff do at a customer is in that customer's activity.",
+        RealmName::Reseller(_) => {
+            "Logins and changes at the reseller. What its people do at a customer is in that customer's activity."
+        }
+        RealmName::Staff => {
+            "Logins and changes among staff. What staff do at a customer is in that customer's activity."
+        }
     };
     let download = ui::link_button(&link(&cx, "/export", chosen), "Download CSV");
-    Screen::new("Activity", html! { (ui::card("", body)) (reach(&page.reach, customer(&cx).is_some())) })
+    Screen::new("Activity", html! { (ui::card("", body)) (reach(&page.reach, is_customers(&cx))) })
         .lead(lead)
         .actions(download)
         .ok()
@@ -83,7 +85,7 @@ async fn list(cx: Context) -> PageResult {
 async fn export(cx: Context) -> PageResult {
     let (.., kind, topic) = chosen_filter(&cx);
     let filter = ActivityFilter { q: cx.page_request().q, kind, topic };
-    let csv = cx.caller()?.export_activity(customer(&cx), filter).await?;
+    let csv = cx.caller()?.export_activity(realm(&cx), filter).await?;
     Reply::download("activity.csv", "text/csv; charset=utf-8", csv.into_bytes()).ok()
 }
 
@@ -105,13 +107,13 @@ fn reach(topics: &[Reach], is_of_customer: bool) -> Markup {
             Topic::Access => "Changes to relay, people and keys",
             Topic::Domains => "Domain settings and test mails",
             Topic::Mailboxes => "Mailbox edits",
-            Topic::StaffLooks => "Looks by staff",
+            Topic::StaffLooks => "Views by staff",
             Topic::StaffReadings => "Mail read by staff",
-            Topic::Looks => "Other looks",
+            Topic::Looks => "Other views",
             Topic::Logins => "Logins",
             Topic::Refusals => "Refusals",
-            Topic::Quarantine => "Acts on the quarantine and on senders",
-            Topic::QuarantineLooks => "Looks into the quarantine",
+            Topic::Quarantine => "Actions on the quarantine and on senders",
+            Topic::QuarantineLooks => "Views of the quarantine",
         };
         let back = it
             .complete_since
@@ -130,10 +132,23 @@ pub(super) fn table(entries: &[Activity]) -> Markup {
     ui::table("Activity", &["When", "Kind", "Who", "What"], entries.iter().map(row).collect())
 }
 
+/// Returns an entry with the verb that pages use. Stored entries keep the one that programs know.
+fn in_page_words(text: &str) -> String {
+    let verbs = [
+        ("Looked at the way of ", "Viewed the timeline of "),
+        ("Recovered ", "Released "),
+        ("Proved ", "Verified "),
+        ("Looked at ", "Viewed "),
+    ];
+    let reworded =
+        verbs.iter().find_map(|(stored, shown)| Some(format!("{shown}{}", text.strip_prefix(stored)?)));
+    reworded.unwrap_or_else(|| text.into())
+}
+
 fn row(entry: &Activity) -> Vec<Markup> {
     let kind = match entry.kind {
         ActivityKind::Change => ui::badge(Tone::Info, "Change"),
-        ActivityKind::Look => ui::badge(Tone::Neutral, "Look"),
+        ActivityKind::Look => ui::badge(Tone::Neutral, "View"),
         ActivityKind::Login => ui::badge(Tone::Good, "Login"),
         ActivityKind::Refusal => ui::badge(Tone::Bad, "Refusal"),
     };
@@ -142,8 +157,9 @@ fn row(entry: &Activity) -> Vec<Markup> {
         @if entry.actor.is_staff {
             " " (ui::badge(Tone::Warn, if entry.actor.kind == ActorKind::Operator { "Operator" } else { "Staff" }))
         }
+        @if entry.actor.is_reseller { " " (ui::badge(Tone::Info, "Reseller")) }
         @if let Some(client) = entry.client { div.muted { "from " (client.to_string()) } }
     };
-    let what = html! { (ui::with_times(&entry.text)) @if let Some(domain) = &entry.domain { div.muted { (domain) } } };
+    let what = html! { (ui::with_times(&in_page_words(&entry.text))) @if let Some(domain) = &entry.domain { div.muted { (domain) } } };
     vec![ui::time(entry.at.0), kind, who, what]
 }

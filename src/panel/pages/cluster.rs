@@ -30,22 +30,20 @@ async fn show(cx: Context) -> PageResult {
     } else {
         "Customers' mail, last 24 hours"
     };
+    let own = cluster.datacenters.iter().find(|it| it.answers_here);
+    let of_own = |title: &str| own.map_or(title.into(), |own| format!("{title} in {}", own.name));
     let body = html! {
         (verdict(&cluster))
-        @if !cluster.datacenters.is_empty() { (ui::card("Datacenters", datacenters(&cluster.datacenters))) }
+        @if !cluster.datacenters.is_empty() { (ui::card(if cluster.datacenters.iter().all(|it| it.cell.is_first()) { "Datacenters" } else { "Clusters" }, datacenters(&cluster.datacenters))) }
         @if let Some(month) = &cluster.availability { (ui::card("Availability, last 30 days", availability(month))) }
         @if let Some(mail) = &cluster.mail {
             (ui::card(title, flow::last_day(mail)))
             @if mail.waiting > 0 { (ui::card("Waiting mail", waiting(mail))) }
         }
-        @if let Some(own) = cluster.datacenters.iter().find(|it| it.answers_here) {
-            (ui::card(&format!("Nodes in {}", own.name), nodes(&cluster)))
-        } @else {
-            (ui::card("Nodes", nodes(&cluster)))
-        }
-        @if !cluster.capacity.is_empty() { (ui::card("Capacity", capacity(&cluster.capacity))) }
+        (ui::card(&of_own("Nodes"), nodes(&cluster)))
+        @if !cluster.capacity.is_empty() { (ui::card(&of_own("Capacity"), capacity(&cluster.capacity))) }
         (ui::grid(html! {
-            (ui::card("Certificates", certificates(&cluster.certificates)))
+            (ui::card(&of_own("Certificates"), certificates(&cluster.certificates)))
             (ui::card("Drills", drills(&cluster.drills)))
         }))
     };

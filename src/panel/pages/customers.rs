@@ -1,19 +1,30 @@
 //! Pages for customers: the list, the form that creates one, its settings and its removal.
 
 use holdfast_relay::tenancy::domain_status::MailState;
-use holdfast_relay::tenancy::{Permission, Version, Versioned};
+use holdfast_relay::tenancy::{PageRequest, Permission, Version, Versioned};
 
 use crate::prelude::*;
+use crate::realm::reseller;
 use crate::status;
-use holdfast_control::customers::customer::{
-    CreatedCustomer, CustomerChange, CustomerInfo, CustomerSummary, NewCustomer,
-};
+use holdfast_control::customers::customer::{CreatedCustomer, CustomerChange, CustomerInfo, NewCustomer};
+use holdfast_control::customers::customer_list::{CustomerState, CustomerSummary, CustomersQuery};
 
 const RESTRICTED: &str = "Restricted (ITAR)";
-const RESTRICTED_HINT: &str = "Only staff who are marked as US persons can see that this customer exists.";
+const RESTRICTED_HINT: &str = "Only people who are marked as US persons can see that this customer exists.";
+
+/// The states by which the list is narrowed, each with its word in the query and its label.
+const STATES: [(Option<CustomerState>, &str, &str); 6] = [
+    (None, "", "All"),
+    (Some(CustomerState::Trouble), "trouble", "Mail in trouble"),
+    (Some(CustomerState::Approval), "approval", "Awaiting approval"),
+    (Some(CustomerState::Setup), "setup", "In setup"),
+    (Some(CustomerState::Suspended), "suspended", "Suspended"),
+    (Some(CustomerState::Ok), "ok", "Working"),
+];
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/customers", list);
+    routes.page("/resellers/{reseller}/customers", list);
     routes.page("/customers/new", new_form);
     routes.form("/customers/new", create);
     routes.page("/customers/{customer}/settings", settings);
@@ -27,13 +38,24 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn list(cx: Context) -> PageResult {
     let (caller, request) = (cx.caller()?, cx.page_request());
-    let page = caller.customers(&request)?;
+    let (state, chosen, _) = STATES.into_iter().find(|it| it.1 == cx.query("state")).unwrap_or(STATES[0]);
+    let PageRequest { after, limit, q } = request.clone();
+    let page = caller.customers(reseller(&cx), &CustomersQuery { after, limit, q, state })?;
+    if let ([only], "1") = (&page.items[..], cx.query("open")) {
+        return Reply::redirect(format!("/customers/{}", only.customer.id)).ok();
+    }
+    let search = request.q.as_ref().map(|text| format!("&q={}", encode(text))).unwrap_or_default();
     let body = html! {
         (cx.search("Name, domain, address or id"))
+        nav.actions aria-label="State" { @for (_, word, label) in STATES {
+            a.button.primary[word == chosen] href={ (cx.path()) "?state=" (word) (search) } aria-current=[(word == chosen).then_some("true")] { (label) }
+        } }
         @if !page.items.is_empty() {
             (ui::table("Customers", &["Name", "Domains", "#Mailboxes", "Since", "State"], page.items.iter().map(row).collect()))
         } @else if page.next.is_some() {
             (ui::empty("Nothing found so far", html! { "The next page searches further customers." }))
+        } @else if state.is_some() {
+            (ui::empty("No customer is in this state", html! {}))
         } @else if request.q.is_some() {
             (ui::empty("No customer found", html! { "Try a part of the name or of a domain. An address or id must be whole." }))
         } @else {
@@ -42,14 +64,18 @@ async fn list(cx: Context) -> PageResult {
         (cx.pager(page.next.as_deref()))
     };
     let screen = Screen::new("Customers", ui::card("", body));
-    match caller.principal().has(Permission::CustomersManage) {
-        true => screen.actions(ui::primary_link("/customers/new", "New customer")).ok(),
+    let is_by_urgency = reseller(&cx).is_some() || caller.principal().reseller.is_some();
+    let screen = if is_by_urgency { screen.lead("Those that need attention come first.") } else { screen };
+    let target = reseller(&cx).map(|id| format!("?reseller={}", encode(id))).unwrap_or_default();
+    match caller.require_may_create().is_ok() {
+        true => screen.actions(ui::primary_link(&format!("/customers/new{target}"), "New customer")).ok(),
         false => screen.ok(),
     }
 }
 
 fn row(summary: &CustomerSummary) -> Vec<Markup> {
-    let CustomerSummary { customer, domains, domain_count, mailbox_count, status: gravest } = summary;
+    let CustomerSummary { customer, domains, domain_count, mailbox_count, status: gravest, awaits_approval } =
+        summary;
     let name = html! {
         a href=(format!("/customers/{}/domains", customer.id)) { (customer.name) }
         @if customer.restricted { " " (ui::badge(Tone::Warn, "Restricted")) }
@@ -57,26 +83,29 @@ fn row(summary: &CustomerSummary) -> Vec<Markup> {
     let more = domain_count - domains.len();
     let domains = html! { (domains.join(", ")) @if more > 0 { span.muted { " and " (more) " more" } } };
     let state = html! { @if customer.suspended_since.is_some() { (ui::badge(Tone::Warn, "Suspended")) } @else if let Some(gravest) = gravest {
-        (status::badge(gravest.state, gravest.label))
-        @if *domain_count > 1 && gravest.state != MailState::Ok {
-            " " a.small href={ "/customers/" (customer.id) "/domains/" (gravest.domain) } { (gravest.domain) }
-        }
-    } };
+        @let (badge, domain) = (status::badge(gravest.state, gravest.label), format!("/customers/{}/domains/{}", customer.id, gravest.domain));
+        @if gravest.state > MailState::Setup { a href={ (domain) "/overview" } { (badge) } } @else { (badge) }
+        @if *domain_count > 1 && gravest.state != MailState::Ok { " " a.small href=(domain) { (gravest.domain) } }
+    } @if *awaits_approval { " " (ui::badge(Tone::Warn, "A network awaits approval")) } };
     vec![name, domains, html! { (ui::number(*mailbox_count as u64)) }, ui::date(customer.created_at.0), state]
 }
 
 async fn new_form(cx: Context) -> PageResult {
     let caller = cx.caller()?;
-    caller.principal().require(Permission::CustomersManage)?;
-    let form = cx.form("/customers/new");
+    caller.require_may_create()?;
+    let (form, me) = (cx.form("/customers/new").with("reseller", cx.query("reseller")), caller.principal());
     let fields = html! {
         (form.input("name", "Name").autocomplete("off"))
         (form.input("domain", "First domain").hint("The part after the @. The customer can add more."))
         (form.email("administrator", "Administrator's address").autocomplete("off").hint("We send the invitation there."))
-        @if caller.may_restrict() { (form.checkbox("restricted", RESTRICTED).hint(RESTRICTED_HINT)) }
+        @if me.is_staff() { (form.input("reseller", "Reseller's id").optional().mono().autocomplete("off")) }
+        @if me.us_person { (form.checkbox("restricted", RESTRICTED).hint(RESTRICTED_HINT)) }
         (ui::actions(html! { (ui::submit("Create customer")) (ui::link_button("/customers", "Cancel")) }))
     };
-    let lead = "The administrator sets up the rest: relay, mailboxes and MX.";
+    let lead = match me.is_staff() {
+        true => "The administrator sets up the rest: relay, mailboxes and MX.",
+        false => "Next, you or the customer's administrator set up relay, mailboxes and MX.",
+    };
     Screen::new("New customer", ui::card("", form.post(fields))).lead(lead).ok()
 }
 
@@ -86,6 +115,7 @@ async fn create(cx: Context) -> PageResult {
         domain: cx.field("domain").into(),
         administrator: cx.field("administrator").into(),
         restricted: cx.checked("restricted"),
+        reseller: Some(cx.field("reseller").into()).filter(|id: &String| !id.is_empty()),
     };
     match cx.caller()?.create_customer(&new).await {
         Ok(created) => return created_screen(&created).ok(),
@@ -126,8 +156,7 @@ async fn settings(cx: Context) -> PageResult {
         (ui::facts(vec![
             ("Id for the API", ui::value(id)),
             ("Customer since", ui::date(customer.created_at.0)),
-            ("Usage", html! { a href=(settings_path(&cx, "/usage")) { "Mailboxes and mail by month" } }),
-            ("Settings visible to", html! { @if customer.restricted { "Our staff who are US persons" } @else { "Our staff" } }),
+            ("Settings visible to", html! { @if customer.restricted { "Our staff who are US persons" } @else { "Our staff" } @if customer.reseller.is_some() { ", and " a href=(settings_path(&cx, "/reseller")) { "the reseller" } } }),
         ]))
         @if may_change {
             (form.post(html! {
@@ -140,7 +169,7 @@ async fn settings(cx: Context) -> PageResult {
     let support =
         support_access(&cx, &customer, may_change.then_some(&version), caller.speaks_for_customer());
     let body = html! {
-        (ui::card("Organisation", general))
+        (ui::card("Organization", general))
         (ui::card("Access for support", support))
         (ui::card("Reading of mail by our staff", content_access(&cx, &customer, may_change.then_some(&version), caller.may_admit_reading())))
         @if caller.may(id, Permission::CustomersManage) {
@@ -221,7 +250,7 @@ fn content_access(
     let form = version.map(|version| cx.form(&settings_path(cx, "/content")).version(version));
     html! {
         p {
-            "None of our staff can open a quarantined message, unless an administrator of the organisation allows it here. "
+            "None of our staff can open a quarantined message, unless an administrator of the organization allows it here. "
             "Even then they must be US persons, and the administrators get a notice for each message that they read. "
             "Our superusers who are US persons see senders and subjects without this."
         }
@@ -298,7 +327,7 @@ async fn removal_form(cx: Context) -> PageResult {
         p { "Its people are logged out, its keys stop working, and its activity is erased. This cannot be undone." }
         (ui::warnings(&caller.customer_warnings(cx.param("customer"))?.warnings))
         ol {
-            li { a href={ (base) "/domains" } { "Remove its proven domains" } " first." }
+            li { a href={ (base) "/domains" } { "Remove its verified domains" } " first." }
             li { a href={ (base) "/activity/export" } { "Download its activity" } " if the customer wants it." }
         }
     };

@@ -17,6 +17,22 @@ pub(super) const DOMAIN: &str = "/customers/{customer}/domains/{domain}";
 
 /// The named settings that have forms of their own.
 const SET_APART: [&str; 3] = ["recipient_check", "control_address", "alias_of"];
+/// The customers' words for named settings, whose own texts are for operators.
+const HINTS: [(&str, &str); 3] = [
+    (
+        "subaddress_delimiter",
+        "Choose what your mail server uses. If ann is in your list, we then also accept mail for ann+news.",
+    ),
+    (
+        "dmarc",
+        "What should we do with mail that fails SPF, DKIM and DMARC? If Google hosts your mail, choose to quarantine or refuse it.",
+    ),
+    (
+        "require_sender_tls",
+        "Mail that is not encrypted goes back to its sender, and you never see it. Some printers and older systems cannot encrypt.",
+    ),
+];
+const AUTO: &str = "Use the service's default, which records the results";
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/customers/{customer}", home);
@@ -154,7 +170,7 @@ async fn settings(cx: Context) -> PageResult {
             })))
         }
         @if !domain.proven && caller.may_assign_domains() {
-            (ui::card(if caller.routing_needs_consent() { "Assign the domain" } else { "Assign without proof" }, assignment.post(html! {
+            (ui::card(if caller.routing_needs_consent() { "Assign the domain" } else { "Assign without verification" }, assignment.post(html! {
                 @if caller.routing_needs_consent() { p { "Its TXT record must be published first." } }
                 p { "Make sure first that " (domain.display_name)
                     @if domain.display_name != domain.name { " (" code { (domain.name) } ")" }
@@ -178,11 +194,13 @@ async fn settings(cx: Context) -> PageResult {
 fn named_settings(form: &Form, checks_senders: bool, is_filtered: bool) -> Markup {
     html! {
         @for (setting, label) in offered().filter(|(it, _)| !SET_APART.contains(&it.name) && (checks_senders || it.name != "dmarc")) {
-            @let choices = Vec::from_iter(setting.choices().into_iter().filter(|(word, _)| is_filtered || word != "quarantine"));
+            @let choices = setting.choices().into_iter().filter(|(word, _)| is_filtered || word != "quarantine");
+            @let choices = Vec::from_iter(choices.map(|(word, text)| (word.clone(), if word == "auto" { AUTO.into() } else { text })));
+            @let hint = HINTS.iter().find(|it| it.0 == setting.name).map_or(setting.help(), |it| it.1);
             @if choices.is_empty() {
-                (form.input(setting.name, label).hint(setting.help()))
+                (form.input(setting.name, label).hint(hint))
             } @else {
-                (form.radios(setting.name, label, &choices).hint(setting.help()))
+                (form.radios(setting.name, label, &choices).hint(hint))
             }
         }
     }
@@ -267,7 +285,7 @@ async fn ask_to_remove(cx: Context) -> PageResult {
             (ui::warnings(&warnings(&cx, DomainEvent::Removal)?))
             (form.checkbox("force", "Force the removal even if the MX still points here"))
         } @else {
-            p { "The domain is not proven, so no mail is affected. If you add it again, it needs a new TXT record." }
+            p { "The domain is not verified, so no mail is affected. If you add it again, it needs a new TXT record." }
         }
     };
     let body = form.confirm(consequences, "Remove domain", &below(&cx, "/settings"));

@@ -124,7 +124,7 @@ fn rules(all: &BTreeSet<IpAddr>) -> Markup {
         )))
         @if let Some(connector) = allow_rules::exchange_online(all) {
             (ui::card("Exchange Online", html! {
-                (text("The restriction covers your whole organisation."))
+                (text("The restriction covers your whole organization."))
                 (ui::copy("Restrict the connector", &connector.restrict))
                 (ui::copy("Update it when this list changes", &connector.update))
                 @if all.iter().any(IpAddr::is_ipv6) {
@@ -134,7 +134,7 @@ fn rules(all: &BTreeSet<IpAddr>) -> Markup {
         }
         (ui::card("Google Workspace", html! {
             p {
-                "In Gmail's " strong { "Inbound gateway" } " setting, tick "
+                "In Gmail's " strong { "Inbound gateway" } " setting, check "
                 strong { "Reject all mail not from gateway IPs" } ". Until then anybody can send to Google directly, past us."
             }
         }))

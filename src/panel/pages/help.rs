@@ -18,6 +18,6 @@ async fn contents(_: Context) -> PageResult {
 
 async fn topic(cx: Context) -> PageResult {
     let page = PAGES.iter().find(|page| page.name == cx.param("topic")).ok_or_else(Failure::not_found)?;
-    let body = html! { article.card.manual { (page.render(&cx.service().settings().site.name)) } };
+    let body = html! { article.card.manual { (page.render(&cx.site().name)) } };
     Screen::new(page.title(), body).actions(ui::link_button("/help", "All topics")).ok()
 }

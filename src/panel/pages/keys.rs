@@ -1,11 +1,11 @@
-//! Pages for the API keys of a customer and of the staff.
+//! Pages for the API keys of each realm.
 
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::{Permission, Timestamp};
 
 use crate::failure::Kind;
 use crate::prelude::*;
-use crate::realm::{BASES, customer, path};
+use crate::realm::{BASES, is_customers, path, realm};
 use holdfast_control::customers::keys::{
     CreatedKey, DAYS_DEFAULT, DAYS_MAX, KeyInfo, KeyOwner, KeyState, NewKey,
 };
@@ -35,7 +35,7 @@ fn maker(key: &KeyInfo) -> Markup {
 
 fn owner(key: &KeyInfo) -> Markup {
     if key.owner == KeyOwner::Customer {
-        html! { "The organisation" }
+        html! { "The organization" }
     } else {
         maker(key)
     }
@@ -71,7 +71,7 @@ fn facts(key: &KeyInfo) -> Markup {
 }
 
 async fn list(cx: Context) -> PageResult {
-    let page = cx.caller()?.keys(customer(&cx), &cx.page_request()).await?;
+    let page = cx.caller()?.keys(realm(&cx), &cx.page_request()).await?;
     let row = |key: &KeyInfo| {
         let link = html! { a href=(path(&cx, &format!("keys/{}", key.id))) { (key.name) } };
         vec![
@@ -96,7 +96,7 @@ async fn list(cx: Context) -> PageResult {
     };
     let actions = html! {
         (ui::link_button("/api", "API reference"))
-        (ui::primary_link(&path(&cx, "keys/new"), "Create a key"))
+        @if cx.caller()?.require_may_make_keys(realm(&cx)).is_ok() { (ui::primary_link(&path(&cx, "keys/new"), "Create a key")) }
     };
     Screen::new("API keys", body)
         .lead("Keys let your programs use the API, for example to keep mailboxes in sync.")
@@ -105,10 +105,11 @@ async fn list(cx: Context) -> PageResult {
 }
 
 async fn key_form(cx: Context) -> PageResult {
-    let grantable = cx.caller()?.grantable(customer(&cx), Permission::KeysManage)?;
+    let grantable = cx.caller()?.grantable(realm(&cx), Permission::KeysManage)?;
+    cx.caller()?.require_may_make_keys(realm(&cx))?;
     let permissions: Vec<_> = grantable.permissions.iter().map(|it| (it.word(), it.label())).collect();
     let domains: Vec<_> = grantable.domains.iter().map(|name| (name, name)).collect();
-    let access = [("all", "Everything that I may do"), ("chosen", "Only the permissions ticked below")];
+    let access = [("all", "Everything that I may do"), ("chosen", "Only the permissions checked below")];
     let form =
         cx.form(cx.path()).once().with("access", "chosen").with("owner", "maker").with("days", DAYS_DEFAULT);
     let fields = html! {
@@ -116,14 +117,14 @@ async fn key_form(cx: Context) -> PageResult {
         @if cx.caller()?.may_make_customers_key() {
             (form.radios("owner", "Belongs to", &[
                 ("maker", "Me: it ends if my account is reset or removed"),
-                ("customer", "The organisation: it goes on working then, and cannot manage people or keys"),
+                ("customer", "The organization: it goes on working then, and cannot manage people or keys"),
             ]))
         }
         (form.radios("access", "Access", &access))
         (form.checkboxes("permissions", "Permissions", &permissions))
-        @if customer(&cx).is_some() {
+        @if is_customers(&cx) {
             (form.checkboxes("domains", "Only for these domains", &domains).optional()
-                .hint("Tick none for all domains, including future ones."))
+                .hint("Check none for all domains, including future ones."))
         } @else {
             (form.textarea("domains", "Only for these domains").optional().rows(2).mono()
                 .hint("One on each line."))
@@ -138,7 +139,7 @@ async fn key_form(cx: Context) -> PageResult {
 }
 
 fn posted_key(cx: &Context) -> Result<NewKey, Failure> {
-    let grantable = cx.caller()?.grantable(customer(cx), Permission::KeysManage)?.permissions;
+    let grantable = cx.caller()?.grantable(realm(cx), Permission::KeysManage)?.permissions;
     let domains = cx.words("domains");
     let owner = if cx.field("owner") == "customer" { KeyOwner::Customer } else { KeyOwner::Maker };
     let fits = |it: &Permission| {
@@ -164,7 +165,7 @@ fn posted_key(cx: &Context) -> Result<NewKey, Failure> {
 
 async fn create(cx: Context) -> PageResult {
     let created =
-        async { Ok::<_, Failure>(cx.caller_once()?.create_key(customer(&cx), &posted_key(&cx)?).await?) };
+        async { Ok::<_, Failure>(cx.caller_once()?.create_key(realm(&cx), &posted_key(&cx)?).await?) };
     match created.await {
         Ok(created) => return show_secret(&cx, &created),
         Err(failure) if failure.kind == Kind::Changed => {
@@ -196,7 +197,7 @@ fn show_secret(cx: &Context, created: &CreatedKey) -> PageResult {
 }
 
 async fn show(cx: Context) -> PageResult {
-    let key = cx.caller()?.key(customer(&cx), cx.param("key")).await?;
+    let key = cx.caller()?.key(realm(&cx), cx.param("key")).await?;
     let form = cx.form(&path(&cx, &format!("keys/{}/revoke", key.id)));
     let consequences = html! { p { "A revoked key stops working at once, and cannot be restored." } };
     let body =
@@ -205,6 +206,6 @@ async fn show(cx: Context) -> PageResult {
 }
 
 async fn revoke(cx: Context) -> PageResult {
-    cx.caller()?.revoke_key(customer(&cx), cx.param("key")).await?;
+    cx.caller()?.revoke_key(realm(&cx), cx.param("key")).await?;
     Reply::redirect(path(&cx, "keys")).notice("The key was revoked.").ok()
 }

@@ -5,6 +5,7 @@
 use holdfast_relay::tenancy::login_link::LINK_MINUTES;
 use holdfast_relay::tenancy::password::CHARS_MIN;
 use holdfast_relay::tenancy::recovery_codes::Factor;
+use holdfast_relay::tenancy::site::Site;
 use holdfast_relay::tenancy::totp::TotpKey;
 use holdfast_relay::tenancy::unicode::readable;
 use qrcodegen::{QrCode, QrCodeEcc};
@@ -47,7 +48,7 @@ pub(super) fn new_password_fields(form: &Form, address: &str) -> Markup {
 
 /// Renders the key of a new second factor, and the field for its first code.
 pub(super) fn new_factor_fields(
-    cx: &Context,
+    site: &Site,
     form: &Form,
     key: &TotpKey,
     address: &str,
@@ -57,7 +58,7 @@ pub(super) fn new_factor_fields(
     let account = format!("{address} ({:.40})", customer.unwrap_or("staff"));
     html! {
         p { "Scan this with an authenticator app. You will need a code from it each time you log in." }
-        (qr_code(&key.uri(&cx.service().settings().site.name, &readable(&account))))
+        (qr_code(&key.uri(&site.name, &readable(&account))))
         p { "Or enter this key in the app:" br; code.copy #totp-key {
             @for (at, digit) in key.base32().chars().enumerate() { @if at > 0 && at % 4 == 0 { " " } (digit) }
         } }
@@ -86,7 +87,7 @@ async fn login(cx: Context) -> PageResult {
     let body = html! {
         (ui::card("", form.post(fields)))
         (ui::details("Lost your password or phone?", help))
-        p { "For single sign-on, open your organisation's own login address." }
+        p { "For single sign-on, open your organization's own login address." }
         p { "Not an administrator? " a href="/login/link" { "Log in with a link by email" } "." }
     };
     Screen::new("Log in", body).narrow().ok()
@@ -147,7 +148,7 @@ async fn invitation(cx: Context) -> PageResult {
     let key = TotpKey::parse(cx.field("key")).unwrap_or(invitation.key);
     let form = cx.form(cx.path());
     let second_factor = html! {
-        (new_factor_fields(&cx, &form, &key, &invitation.address, invitation.customer_name.as_deref()))
+        (new_factor_fields(&invitation.site, &form, &key, &invitation.address, invitation.customer_name.as_deref()))
         (ui::hidden("key", &key.base32()))
         (ui::hidden("zone", ""))
     };
@@ -159,7 +160,7 @@ async fn invitation(cx: Context) -> PageResult {
     let body = html! {
         @if let Some(link) = &invitation.sso_link {
             (ui::card("", html! {
-                p { "Use the account that you have at your organisation." @if invitation.admits_password { " Or choose a password below." } }
+                p { "Use the account that you have at your organization." @if invitation.admits_password { " Or choose a password below." } }
                 (ui::actions(ui::primary_link(link, "Continue with single sign-on")))
             }))
         }
@@ -171,7 +172,7 @@ async fn invitation(cx: Context) -> PageResult {
         invitation.address,
         invitation.role.label().to_lowercase()
     );
-    Screen::new("Set up your account", body).lead(lead).narrow().ok()
+    Screen::new("Set up your account", body).lead(lead).narrow().site(invitation.site).ok()
 }
 
 async fn accept(cx: Context) -> PageResult {

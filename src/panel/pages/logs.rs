@@ -1,4 +1,4 @@
-//! The log: a search for messages and refusals, and the way of one message.
+//! The log: a search for messages and refusals, and the timeline of one message.
 
 use holdfast_relay::config::network::Network;
 use holdfast_relay::tenancy::Permission;
@@ -11,7 +11,7 @@ use super::domains::may;
 use crate::navigation::mailbox_page;
 use crate::prelude::*;
 use crate::realm;
-use holdfast_control::customers::logs::list::{LogItem, LogPage, LogQuery};
+use holdfast_control::customers::logs::list::{Direction, LogItem, LogPage, LogQuery};
 use holdfast_control::customers::logs::story::{LogStep, LogStory};
 
 const PAGE_SIZE: usize = 50;
@@ -26,14 +26,19 @@ const OUTCOMES: [(Outcome, &str, &str, Tone); 7] = [
     (Outcome::Removed, "removed", "Removed", Tone::Neutral),
 ];
 
+/// Each direction with its word in a query, and its label.
+const DIRECTIONS: [(Direction, &str, &str); 2] =
+    [(Direction::Incoming, "incoming", "Incoming"), (Direction::Outgoing, "outgoing", "Outgoing")];
+
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/customers/{customer}/logs", list);
+    routes.page("/customers/{customer}/logs.csv", export);
     routes.page("/customers/{customer}/logs/{message}", show);
     routes.page("/customers/{customer}/logs/{message}/receipt", receipt);
 }
 
 pub(super) fn sender(address: &str) -> Markup {
-    html! { @if address.is_empty() { "a mail system" } @else { bdi { (address) } } }
+    html! { @if address.is_empty() { "a mail system" } @else { (ui::address(address)) } }
 }
 
 fn badge(outcome: Outcome) -> Markup {
@@ -47,11 +52,23 @@ fn gaps(heading: &str, gaps: &[String]) -> Markup {
     } }
 }
 
-async fn list(cx: Context) -> PageResult {
+fn query(cx: &Context) -> LogQuery {
     let given = |name| Some(cx.query(name).trim().to_string()).filter(|it| !it.is_empty());
     let [q, domain, outcome, from, to, after] = ["q", "domain", "outcome", "from", "to", "after"].map(given);
-    let is_narrowed = [&q, &domain, &outcome, &from, &to].iter().any(|it| it.is_some());
-    let query = LogQuery { q, domain, outcome, from, to, after, limit: Some(PAGE_SIZE) };
+    let direction = DIRECTIONS.iter().find(|it| it.1 == cx.query("direction")).map(|it| it.0);
+    LogQuery { q, domain, outcome, direction, from, to, after, limit: Some(PAGE_SIZE) }
+}
+
+async fn export(cx: Context) -> PageResult {
+    let csv = cx.caller()?.export_logs(cx.param("customer"), query(&cx)).await?;
+    Reply::download("log.csv", "text/csv; charset=utf-8", csv.into_bytes()).ok()
+}
+
+async fn list(cx: Context) -> PageResult {
+    let query = query(&cx);
+    let is_narrowed = ["q", "domain", "outcome", "direction", "from", "to"]
+        .iter()
+        .any(|it| !cx.query(it).trim().is_empty());
     let page = match cx.caller()?.logs(cx.param("customer"), &query).await {
         Err(error @ ServiceError::Invalid(_)) => cx.reject(error).map(|()| LogPage::default())?,
         page => page?,
@@ -60,7 +77,7 @@ async fn list(cx: Context) -> PageResult {
         (gaps("Some mail may be missing from this list", &page.gaps))
         (ui::card("", html! {
             (search(&cx)?)
-            @if !page.items.is_empty() { ul.messages.log { @for item in &page.items { (row(&cx, item)) } } }
+            @if !page.items.is_empty() { (ui::table("Log", &["Recipient", "Sender", "Direction", "Outcome", "Time"], page.items.iter().map(|item| row(&cx, item)).collect())) }
             @else if page.next.is_some() { (ui::empty("Nothing found so far", html! { "The next page searches older mail." })) }
             @else if is_narrowed {
                 (ui::empty("No mail matches", html! {
@@ -78,11 +95,8 @@ async fn list(cx: Context) -> PageResult {
             ". We keep no subjects."
         } }
     };
-    let (caller, customer) = (cx.caller()?, cx.param("customer"));
-    let links = html! {
-        @if caller.may(customer, Permission::SettingsView) { (ui::link_button(&format!("/customers/{customer}/retention"), "Retention")) }
-        @if caller.auditable_customer(customer).is_ok() { (ui::link_button(&format!("/customers/{customer}/evidence"), "Evidence")) }
-    };
+    let export = cx.link_with("after", None).replacen("/logs", "/logs.csv", 1);
+    let links = html! { @if !page.items.is_empty() { (ui::link_button(&export, "Download CSV")) } };
     Screen::new("Log", body).actions(links).lead("What became of each message, newest first.").ok()
 }
 
@@ -99,6 +113,7 @@ fn search(cx: &Context) -> Result<Markup, Failure> {
             div.search.wide {
                 input #q type="search" name="q" value=(cx.query("q")) aria-label="Recipient, sender, domain or id" placeholder="Recipient, sender, domain or id";
                 (select("outcome", "Outcome", OUTCOMES.iter().map(|it| (it.1, it.2)).collect()))
+                (select("direction", "Direction", DIRECTIONS.iter().map(|it| (it.1, it.2)).collect()))
                 @if domains.len() > 1 { (select("domain", "Domain", domains.iter().map(|name| (&**name, &**name)).collect())) }
                 button.primary type="submit" { "Search" }
             }
@@ -112,33 +127,34 @@ fn search(cx: &Context) -> Result<Markup, Failure> {
     })
 }
 
-fn row(cx: &Context, item: &LogItem) -> Markup {
-    let to = html! { strong { bdi { (item.to) } } };
-    html! { li {
-        span.outcome { @if item.put_off { (ui::badge(Tone::Warn, "Put off")) } @else { (badge(item.outcome)) } }
-        div {
-            p {
-                @if let Some(id) = &item.id { a href=(realm::path(cx, &format!("logs/{id}"))) { (to) } } @else { (to) }
-                span.muted { " from " } (sender(item.author.as_ref().unwrap_or(&item.from)))
-                @if item.author.as_ref().is_some_and(|it| !it.eq_ignore_ascii_case(&item.from)) {
-                    " " span.small.muted { "via " (sender(&item.from)) }
+fn row(cx: &Context, item: &LogItem) -> Vec<Markup> {
+    let to = html! { @if let Some(id) = &item.id { a href=(realm::path(cx, &format!("logs/{id}"))) { (ui::address(&item.to)) } } @else { (ui::address(&item.to)) } };
+    let from = html! {
+        (sender(item.author.as_ref().unwrap_or(&item.from)))
+        @if item.author.as_ref().is_some_and(|it| !it.eq_ignore_ascii_case(&item.from)) { p.small.muted { "via " (sender(&item.from)) } }
+    };
+    let outcome = html! {
+        p { @if item.put_off { (ui::badge(Tone::Warn, "Deferred")) } @else { (badge(item.outcome)) } }
+        @if let Some(reason) = &item.reason {
+            p.small {
+                (Measure::of_refusal(reason).label()) ". " @if item.put_off { "The sender was told to try again. " }
+                @if reason == "unknown_mailbox" && may(cx, Permission::MailboxesChange) {
+                    a href={ (domain_path(cx, item)) "/mailboxes" } { "Add the mailbox" }
                 }
             }
-            @if let Some(reason) = &item.reason {
-                p.small {
-                    (Measure::of_refusal(reason).label()) ". " @if item.put_off { "The sender was told to try again. " }
-                    @if reason == "unknown_mailbox" && may(cx, Permission::MailboxesChange) {
-                        a href={ (domain_path(cx, item)) "/mailboxes" } { "Add the mailbox" }
-                    }
-                }
-            }
-            @if let Some(detail) = item.detail.as_ref().filter(|_| item.outcome != Outcome::Delivered) {
-                p.small.muted { bdi { (detail) } @if let Some(client) = &item.client { " · " (client) } }
-            }
-            @if let Some(button) = allow_button(cx, item) { (button) }
         }
-        span.small.muted.when { (ui::time(item.time.0)) }
-    } }
+        @if let Some(detail) = item.detail.as_ref().filter(|_| item.outcome != Outcome::Delivered) {
+            p.small.muted { bdi { (detail) } @if let Some(client) = &item.client { " · " (client) } }
+        }
+        @if let Some(button) = allow_button(cx, item) { (button) }
+    };
+    vec![
+        to,
+        from,
+        html! { (DIRECTIONS[item.direction as usize].2) },
+        outcome,
+        html! { span.small { (ui::time(item.time.0)) } },
+    ]
 }
 
 fn domain_path(cx: &Context, item: &LogItem) -> String {
@@ -176,7 +192,7 @@ fn allow_button(cx: &Context, item: &LogItem) -> Option<Markup> {
         @for (name, value) in fields { (ui::hidden(name, value)) }
         @if remedy == Remedy::Forged { p.small { "Its sender seems to be forged. Allow it only if you know better." } }
         (ui::submit_as("action", "allow", label))
-        @if let Some(network) = &network { " " span.small.muted { "also without proof from " (network) } }
+        @if let Some(network) = &network { " " span.small.muted { "also without SPF or DKIM from " (network) } }
     }))
 }
 
@@ -184,7 +200,7 @@ fn step(step: &LogStep, names_node: bool) -> Markup {
     let (title, tone) = match &*step.step {
         "handed off" => ("Delivered", "good"),
         "acknowledged" => ("Accepted", "info"),
-        "deferred" => ("Delayed", "warn"),
+        "deferred" => ("Deferred", "warn"),
         "note" if step.text.starts_with("sender checked") => ("Sender checked", "neutral"),
         "quarantined" => ("Quarantined", "warn"),
         word @ ("bounced" | "refused") => (word, "bad"),
@@ -241,10 +257,10 @@ async fn show(cx: Context) -> PageResult {
         (ui::details("Every record of our nodes", html! { ol.timeline { @for it in &story.steps { (step(it, true)) } } }))
     };
     let body = html! {
-        (gaps("This story may be incomplete", &story.gaps))
+        (gaps("This timeline may be incomplete", &story.gaps))
         (ui::card("", summary(&cx, &story)))
-        (ui::card("Its way", way))
-        p.small.muted { "The receipt is this story, signed by our nodes. It is also available " a href={ (receipt) "?format=json" } { "as JSON" } "." }
+        (ui::card("Timeline", way))
+        p.small.muted { "The receipt is this timeline, signed by our nodes. It is also available " a href={ (receipt) "?format=json" } { "as JSON" } "." }
     };
     let actions = html! { (ui::link_button(&realm::path(&cx, "logs"), "Back to the log")) (ui::primary_link(&receipt, "Download the receipt")) };
     Screen::new("Message", body).actions(actions).ok()

@@ -58,7 +58,7 @@ async fn load(cx: &Context, permission: Permission) -> Result<Option<Versioned<M
 
 fn needs_proof(cx: &Context) -> PageResult {
     let body =
-        ui::empty("Prove first that the domain is yours", ui::primary_link(&below(cx, ""), "Go to Start"));
+        ui::empty("Verify first that the domain is yours", ui::primary_link(&below(cx, ""), "Go to Start"));
     Screen::new("Mailboxes", ui::card("", body)).ok()
 }
 
@@ -351,7 +351,7 @@ async fn confirm(cx: Context) -> PageResult {
     edit.cut_short = cx.fields("cut_short").pop();
     edit.addressees = serde_json::from_str(cx.raw_field("addressees")).unwrap_or_default();
     let force =
-        if cx.checked("force") { Force::Given } else { Force::Absent("tick the box above the button") };
+        if cx.checked("force") { Force::Given } else { Force::Absent("check the box above the button") };
     match caller.edit_mailboxes(customer, name, edit.clone(), cx.version().as_ref(), force).await {
         Ok(done) => {
             return Reply::redirect(below(&cx, "/mailboxes")).notice(confirmation(&done.value)).ok();

@@ -22,6 +22,7 @@ mod quarantine;
 mod recipient_check;
 mod recovery;
 mod relay;
+mod resellers;
 mod retention;
 mod sending;
 mod sso;
@@ -37,6 +38,7 @@ pub(super) fn routes(routes: &mut Routes) {
     login::routes(routes);
     recovery::routes(routes);
     customers::routes(routes);
+    resellers::routes(routes);
     usage::routes(routes);
     notices::routes(routes);
     logs::routes(routes);

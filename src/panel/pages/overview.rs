@@ -91,16 +91,16 @@ fn state(cx: &Context, checks: &DomainChecks) -> Markup {
 }
 
 fn outcomes(counts: &DomainCounts, is_hourly: bool) -> Markup {
-    const SERIES: [(&str, &str); 4] = [
-        ("series-1", "Delivered"),
-        ("series-3", "Quarantined"),
-        ("series-2", "Refused"),
-        ("series-4", "Bounced"),
-    ];
-    let figures = |it: &MailFigures| vec![it.delivered, it.quarantined, it.refused, it.bounced];
+    const SERIES: [(&str, &str); 3] =
+        [("series-1", "Passed"), ("series-3", "Quarantined"), ("series-2", "Refused")];
+    // Each recipient counts once, by what became of it on arrival.
+    let figures = |it: &MailFigures| {
+        let quarantined = it.quarantined.min(it.received);
+        vec![it.received - quarantined, quarantined, it.refused]
+    };
     // Days are counted in UTC, so they keep that zone's dates.
     let name = |from: Timestamp| {
-        if is_hourly { ui::local(from.0, "%H:%M") } else { from.date_time().format("%-d %b").to_string() }
+        if is_hourly { ui::local(from.0, "%H:%M") } else { from.date_time().format("%b %-d").to_string() }
     };
     let periods = Vec::from_iter(counts.periods.iter().map(|it| (name(it.from), figures(it))));
     let (total, names) = (figures(&counts.total), SERIES.map(|(_, name)| name));
@@ -117,17 +117,21 @@ fn outcomes(counts: &DomainCounts, is_hourly: bool) -> Markup {
         periods,
         is_stacked: true,
     };
-    let rare = [("Put off", counts.total.put_off), ("Sent", counts.total.sent)];
-    let stats = [("Received", counts.total.received)]
-        .into_iter()
-        .chain(names.into_iter().zip(total.clone()))
-        .chain(rare.into_iter().filter(|(_, count)| *count > 0));
+    let stats = [("Incoming", total.iter().sum())].into_iter().chain(names.into_iter().zip(total.clone()));
+    let MailFigures { delivered, bounced, put_off, sent, .. } = counts.total;
     html! {
         (ui::stats(stats.map(|(name, count)| (name, ui::number(count))).collect()))
-        @if total.iter().all(|sum| *sum == 0) { p.muted { "No mail was delivered or refused in this time." } } @else {
+        @if total.iter().all(|sum| *sum == 0) { p.muted { "No mail came in this time." } } @else {
             (chart.render())
             (ui::details(&format!("Figures by {}", period.to_lowercase()), chart::table("Recipients", period, &names, &chart.periods)))
         }
+        h3 { "In the same time" }
+        (ui::facts(vec![
+            ("Delivered", html! { (ui::number(delivered)) span.muted { ", including earlier mail, released mail and our own notices" } }),
+            ("Bounced", html! { (ui::number(bounced)) span.muted { ", rejected by your server or expired" } }),
+            ("Deferred", html! { (ui::number(put_off)) span.muted { " attempts that senders were told to repeat" } }),
+            ("Outgoing", html! { (ui::number(sent)) }),
+        ]))
     }
 }
 

@@ -1,10 +1,10 @@
-//! Pages for the people of a customer and of the staff.
+//! Pages for the people of each realm.
 
-use holdfast_relay::tenancy::{Permission, Role, Version, Versioned};
+use holdfast_relay::tenancy::{Permission, RealmName, Role, Version, Versioned};
 
 use super::login::code_field;
 use crate::prelude::*;
-use crate::realm::{BASES, customer, path};
+use crate::realm::{BASES, is_customers, path, realm, reseller};
 use holdfast_control::customers::people::{
     IssuedInvitation, NewPerson, PersonInfo, PersonState, PersonUpdate,
 };
@@ -23,6 +23,7 @@ pub(super) fn routes(routes: &mut Routes) {
         routes.form(&at("/{person}/remove"), remove);
     }
     routes.form("/customers/{customer}/people/{person}/confirmation", confirm);
+    routes.form("/resellers/{reseller}/people/{person}/confirmation", confirm);
 }
 
 fn person_path(cx: &Context, person: &PersonInfo) -> String {
@@ -30,7 +31,7 @@ fn person_path(cx: &Context, person: &PersonInfo) -> String {
 }
 
 async fn read(cx: &Context) -> Result<Versioned<PersonInfo>, Failure> {
-    Ok(cx.caller()?.person(customer(cx), cx.param("person")).await?)
+    Ok(cx.caller()?.person(realm(cx), cx.param("person")).await?)
 }
 
 fn state(person: &PersonInfo) -> Markup {
@@ -44,22 +45,29 @@ fn state(person: &PersonInfo) -> Markup {
 }
 
 async fn list(cx: Context) -> PageResult {
-    let page = cx.caller()?.people(customer(&cx), &cx.page_request()).await?;
+    let page = cx.caller()?.people(realm(&cx), &cx.page_request()).await?;
     let row = |person: &PersonInfo| {
         let reach = match person.role {
             role if role.is_staff() => if person.us_person { "Yes" } else { "No" }.into(),
+            role if role.is_of_reseller() => {
+                let customers = person.customers.as_ref().map_or("All".into(), |all| all.len().to_string());
+                customers + if person.us_person { ", as a US person" } else { "" }
+            }
             role if role.is_per_domain() => Vec::from_iter(person.domains.clone()).join(", "),
             _ => "All".to_string(),
         };
         let link = html! { a href=(person_path(&cx, person)) { (person.address) } };
         vec![link, html! { (person.role.label()) }, html! { (reach) }, state(person)]
     };
-    let (reach, lead) = match customer(&cx) {
-        Some(_) => (
+    let (reach, lead) = match realm(&cx) {
+        RealmName::Customer(_) => (
             "Domains",
             "Administrators log in with a password and a second factor. Mailbox users need no account.",
         ),
-        None => ("US person", "The staff who run this service."),
+        RealmName::Reseller(_) => {
+            ("Customers", "Each person has one login for all the customers that they manage.")
+        }
+        RealmName::Staff => ("US person", "The staff who run this service."),
     };
     let body = html! {
         (cx.search("Search by address"))
@@ -69,7 +77,7 @@ async fn list(cx: Context) -> PageResult {
             (ui::table("People", &["Address", "Role", reach, "State"], page.items.iter().map(row).collect()))
         }
         (cx.pager(page.next.as_deref()))
-        @if customer(&cx).is_none() && cx.caller()?.stores_readable_secrets() {
+        @if realm(&cx) == RealmName::Staff && cx.caller()?.stores_readable_secrets() {
             (ui::callout(Tone::Warn, html! { p {
                 "This node stores the keys of everybody's second factor unencrypted. "
                 "An operator can encrypt its data with " code { "[storage] key_file" } "."
@@ -80,33 +88,48 @@ async fn list(cx: Context) -> PageResult {
         .lead(lead)
         .actions(html! {
             (ui::primary_link(&path(&cx, "people/new"), "Invite a person"))
-            @if customer(&cx).is_some() { (ui::link_button(&path(&cx, "sso"), "Single sign-on")) }
         })
         .ok()
 }
 
 /// Renders the fields for role, domains and mark. `present` is offered in any case.
 fn rights_fields(cx: &Context, form: &Form, present: Role) -> Result<Markup, Failure> {
-    let domains = cx.caller()?.grantable(customer(cx), Permission::PeopleManage)?.domains;
+    let domains = cx.caller()?.grantable(realm(cx), Permission::PeopleManage)?.domains;
     let domains: Vec<_> = domains.iter().map(|name| (name, name)).collect();
     let choice = |role: Role| {
         let meaning = match role {
-            _ if role.is_staff() != present.is_staff() => return None,
+            _ if (role.is_staff(), role.is_of_reseller())
+                != (present.is_staff(), present.is_of_reseller()) =>
+            {
+                return None;
+            }
             Role::Support => "sees customers and the cluster, changes nothing",
             Role::Superuser => "manages customers and staff",
             Role::DomainAdmin => "relay, mailboxes and settings of chosen domains",
             Role::CustomerAdmin => "all domains, people and API keys",
-            Role::QuarantineManager if role == present => "no access to settings",
-            Role::QuarantineManager | Role::MailboxUser => return None,
+            Role::QuarantineManager => "quarantine and senders of chosen domains, and no settings",
+            Role::Technician => "adds and manages customers",
+            Role::ResellerAdmin => "also manages people, API keys, brand and defaults",
+            Role::MailboxUser => return None,
         };
         Some((role.word(), format!("{}: {meaning}", role.label())))
     };
     let roles: Vec<_> = Role::ALL.into_iter().rev().filter_map(choice).collect();
-    let may_mark = present.is_staff() && cx.caller()?.principal().us_person;
+    let may_mark =
+        !is_customers(cx) && cx.caller()?.principal().us_person && cx.caller()?.require_may_mark().is_ok();
+    let customers =
+        reseller(cx).map(|id| cx.caller()?.customer_names(id).map_err(Failure::from)).transpose()?;
     Ok(html! {
         (form.radios("role", "Role", &roles))
-        @if !present.is_staff() {
-            (form.checkboxes("domains", "Domains", &domains).hint("Only for a domain administrator."))
+        @if is_customers(cx) {
+            (form.checkboxes("domains", "Domains", &domains).hint("Only for a domain administrator or a quarantine manager."))
+        }
+        @if let Some(customers) = customers {
+            (form.checkbox("notices", "Gets the outage notices of their customers"))
+            (form.radios("reach", "Customers", &[("all", "All, including future ones"), ("chosen", "For a technician: only those checked below, and those that they add")]))
+            @if !customers.is_empty() {
+                (form.checkboxes("customers", "Only these customers", &Vec::from_iter(customers.iter().map(|(id, name)| (id.as_str(), name)))))
+            }
         }
         @if may_mark {
             (form.checkbox("us_person", "US person")
@@ -119,13 +142,21 @@ fn rights_fields(cx: &Context, form: &Form, present: Role) -> Result<Markup, Fai
 
 /// Reads the posted role. Access is checked first, so that a stranger never gets a field error.
 fn posted_role(cx: &Context) -> Result<Role, Failure> {
-    cx.caller()?.grantable(customer(cx), Permission::PeopleManage)?;
+    cx.caller()?.grantable(realm(cx), Permission::PeopleManage)?;
     Role::parse(cx.field("role")).ok_or_else(|| Failure::invalid("role", "Choose a role."))
 }
 
+fn posted_customers(cx: &Context) -> Option<Vec<String>> {
+    (cx.field("reach") == "chosen").then(|| cx.fields("customers"))
+}
+
 async fn invite_form(cx: Context) -> PageResult {
-    let role = if customer(&cx).is_some() { Role::DomainAdmin } else { Role::Support };
-    let form = cx.form(cx.path()).with("role", role.word());
+    let role = match realm(&cx) {
+        RealmName::Customer(_) => Role::DomainAdmin,
+        RealmName::Reseller(_) => Role::Technician,
+        RealmName::Staff => Role::Support,
+    };
+    let form = cx.form(cx.path()).with("role", role.word()).with("reach", "all").with_flag("notices", true);
     let fields = html! {
         (form.email("address", "Email address").autocomplete("off"))
         (rights_fields(&cx, &form, role)?)
@@ -144,10 +175,12 @@ async fn invite(cx: Context) -> PageResult {
             address: cx.field("address").into(),
             role: posted_role(&cx)?,
             domains: cx.fields("domains"),
+            customers: posted_customers(&cx),
+            notices: reseller(&cx).map(|_| cx.checked("notices")),
             us_person: cx.checked("us_person"),
             code: cx.field("code").into(),
         };
-        Ok::<_, Failure>(cx.caller()?.invite_person(customer(&cx), &new).await?)
+        Ok::<_, Failure>(cx.caller()?.invite_person(realm(&cx), &new).await?)
     };
     match invited.await {
         Ok(invitation) => return sent(&cx, &invitation),
@@ -190,6 +223,10 @@ async fn show(cx: Context) -> PageResult {
     let Versioned { value: person, version } = read(&cx).await?;
     let form = cx.form(cx.path()).version(&version).with("role", person.role.word());
     let form = form.with_all("domains", &person.domains).with_flag("us_person", person.us_person);
+    let form = form
+        .with_all("customers", person.customers.iter().flatten())
+        .with_flag("notices", person.notices == Some(true));
+    let form = form.with("reach", if person.customers.is_some() { "chosen" } else { "all" });
     let facts = vec![
         (
             "State",
@@ -204,12 +241,14 @@ async fn show(cx: Context) -> PageResult {
         Ok(()) => (
             ui::card("Access", form.post(rights)),
             html! {
-                (ui::link_button(&format!("{here}/reset"), reset_label(&person)))
-                (ui::link_button(&format!("{here}/remove"), "Remove"))
+                @if !person.us_person || cx.caller()?.require_may_mark().is_ok() { (ui::link_button(&format!("{here}/reset"), reset_label(&person))) }
             },
         ),
         Err(refusal) => (ui::callout(Tone::Info, html! { p { (refusal.to_string()) } }), html! {}),
     };
+    let may_remove = cx.caller()?.may_remove(person.role, person.us_person).is_ok();
+    let actions =
+        html! { (actions) @if may_remove { (ui::link_button(&format!("{here}/remove"), "Remove")) } };
     Screen::new(
         &person.address,
         html! { (ui::card("", ui::facts(facts))) (confirmation(&cx, &person, &version)?) (rights) },
@@ -221,18 +260,20 @@ async fn show(cx: Context) -> PageResult {
 fn confirmation(cx: &Context, person: &PersonInfo, version: &Version) -> Result<Markup, Failure> {
     let form = cx.form(&format!("{}/confirmation", person_path(cx, person))).version(version);
     let body = html! {
-        p { "This account's invitation or login went through our staff. It cannot open quarantined mail until your organisation confirms that "
+        p { "This account's invitation or login went through our staff or a reseller. It cannot open quarantined mail until your organization confirms that "
             "the right person holds it." }
         @if let Some(issuer) = &person.unconfirmed_issuer {
-            p { "It logs in through " (ui::value(issuer)) ". Confirm it only if that is your organisation's identity provider." }
+            p { "It logs in through " (ui::value(issuer)) ". Confirm it only if that is your organization's identity provider." }
         }
-        @if cx.caller()?.speaks_for_customer() {
+        @if cx.caller()?.speaks_for_customer() || !is_customers(cx) && cx.caller()?.speaks_for(&cx.caller()?.principal().realm) {
             p { "With this page open, ask them whether they have set up the account themselves, and can still log in." }
         } @else if let Some(record) = &person.confirmation_record {
             p { "Another administrator can confirm it. Otherwise, first add this TXT record, beside any other of that name. Many DNS providers want only the part of the name before your domain." }
             (ui::facts(vec![("Name", ui::value(&record.name)), ("Value", ui::value(&record.value))]))
+        } @else if !is_customers(cx) {
+            p { "Another administrator of the reseller can confirm it." }
         } @else {
-            p { "Prove the domain that we set up for you first. That also confirms the account, if it is your organisation's only one." }
+            p { "Verify the domain that we set up for you first. That also confirms the account, if it is your organization's only one." }
         }
         (form.post(ui::actions(ui::submit("Confirm the account"))))
     };
@@ -242,7 +283,7 @@ fn confirmation(cx: &Context, person: &PersonInfo, version: &Version) -> Result<
 }
 
 async fn confirm(cx: Context) -> PageResult {
-    match cx.caller()?.confirm_person(cx.param("customer"), cx.param("person"), cx.version().as_ref()).await {
+    match cx.caller()?.confirm_person(realm(&cx), cx.param("person"), cx.version().as_ref()).await {
         Ok(()) => return Reply::redirect(path(&cx, "people")).notice("The account is confirmed.").ok(),
         Err(error) => cx.reject(error)?,
     }
@@ -261,12 +302,16 @@ async fn update(cx: Context) -> PageResult {
         let update = PersonUpdate {
             role: Some(posted_role(&cx)?),
             domains: Some(cx.fields("domains")),
-            us_person: Some(cx.checked("us_person")),
+            all_customers: posted_customers(&cx).is_none(),
+            customers: posted_customers(&cx),
+            notices: reseller(&cx).map(|_| cx.checked("notices")),
+            us_person: (cx.checked("us_person") || cx.caller()?.require_may_mark().is_ok())
+                .then(|| cx.checked("us_person")),
             code: cx.field("code").into(),
         };
         Ok::<_, Failure>(
             cx.caller()?
-                .update_person(customer(&cx), cx.param("person"), cx.version().as_ref(), &update)
+                .update_person(realm(&cx), cx.param("person"), cx.version().as_ref(), &update)
                 .await?,
         )
     };
@@ -299,7 +344,7 @@ async fn confirm_reset(cx: Context) -> PageResult {
 }
 
 async fn reset(cx: Context) -> PageResult {
-    match cx.caller_once()?.reset_person(customer(&cx), cx.param("person"), cx.field("code")).await {
+    match cx.caller_once()?.reset_person(realm(&cx), cx.param("person"), cx.field("code")).await {
         Ok(invitation) => return sent(&cx, &invitation),
         Err(ServiceError::Changed) => {
             let notice = "This invitation was made before. Its link cannot be shown again.";
@@ -312,21 +357,21 @@ async fn reset(cx: Context) -> PageResult {
 
 async fn confirm_removal(cx: Context) -> PageResult {
     let Versioned { value: person, version } = read(&cx).await?;
-    cx.caller()?.may_handle(person.role, person.us_person)?;
+    cx.caller()?.may_remove(person.role, person.us_person)?;
     let consequences = html! {
         p {
             strong { (person.address) }
             " (" (person.role.label().to_lowercase()) ") is logged out and loses all access."
         }
         p { "Their entries in the activity stay." }
-        (ui::warnings(&cx.caller()?.person_warnings(customer(&cx), cx.param("person"))?.warnings))
+        (ui::warnings(&cx.caller()?.person_warnings(realm(&cx), cx.param("person"))?.warnings))
     };
     let form = cx.form(cx.path()).version(&version);
     Screen::new("Remove this person?", form.confirm(consequences, "Remove", &person_path(&cx, &person))).ok()
 }
 
 async fn remove(cx: Context) -> PageResult {
-    match cx.caller()?.remove_person(customer(&cx), cx.param("person"), cx.version().as_ref()).await {
+    match cx.caller()?.remove_person(realm(&cx), cx.param("person"), cx.version().as_ref()).await {
         Ok(_) => return done(&cx, "The person was removed.".into()),
         Err(error) => cx.reject(error)?,
     }

@@ -38,7 +38,7 @@ async fn show(cx: Context) -> PageResult {
     let fields = html! {
         @for (setting, label) in offered() {
             @if setting.name == NAMES[0] { (form.radios(setting.name, label, &setting.choices())) }
-            @if setting.name == NAMES[1] { (form.email(setting.name, label).optional().hint(format!("Needed for asking. {}", setting.help()))) }
+            @if setting.name == NAMES[1] { (form.email(setting.name, label).optional().hint("To have us ask your server, name an address that always exists, other than postmaster. We trust the server's refusals only while it accepts this one.")) }
         }
         (ui::actions(html! { (ui::submit("Save and test")) (ui::link_button(&below(&cx, "/mailboxes"), "Back to the list")) }))
     };

@@ -61,7 +61,7 @@ async fn factor_form(cx: Context) -> PageResult {
     let (me, key) = (caller.me(), caller.next_second_factor()?);
     let body = form.post(html! {
         (ui::card("1. Show that it is you", proof_fields(&cx, &form)?))
-        (ui::card("2. Add the new one", new_factor_fields(&cx, &form, &key, &me.name, me.customer_name.as_deref())))
+        (ui::card("2. Add the new one", new_factor_fields(&cx.site(), &form, &key, &me.name, me.customer_name.as_deref())))
         (buttons("Change second factor"))
     });
     Screen::new("Change your second factor", body)

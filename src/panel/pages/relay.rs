@@ -35,7 +35,7 @@ pub(super) fn obstacle(cx: &Context, state: RelayState) -> Option<Markup> {
         RelayState::Unproven => Some(ui::card(
             "",
             ui::empty(
-                "Prove first that the domain is yours",
+                "Verify first that the domain is yours",
                 ui::primary_link(&domain_page(cx, ""), "Go to Start"),
             ),
         )),
@@ -70,7 +70,7 @@ async fn page(cx: Context, is_stopped: bool) -> PageResult {
                 (last_check(&cx, &relay, may_change))
             }
             @if let Some(at) = relay.redirected_at { (ui::callout(Tone::Warn, html! { p {
-                "Our staff or an unconfirmed account changed where this mail goes, on " (ui::time(at.0)) ". Mailbox users see no "
+                "Our staff, your reseller or an unconfirmed account changed where this mail goes, on " (ui::time(at.0)) ". Mailbox users see no "
                 "earlier mail until a confirmed administrator checks the relay and saves it. That logs them out once."
             } })) }
             (ui::card("Where to relay", settings))
@@ -156,9 +156,9 @@ fn last_check(cx: &Context, relay: &Relay, may_change: bool) -> Markup {
     let button = if relay.check.is_some() { "Check again" } else { "Check now" };
     let test_mail = domain_page(cx, "/test-mail");
     let buttons = html! {
-        @if matches!(relay.status.state, MailState::Ok | MailState::Rejecting) {
+        @if may_change && matches!(relay.status.state, MailState::Ok | MailState::Rejecting) {
             (ui::primary_link(&test_mail, "Send a test mail"))
-        } @else {
+        } @else if may_change {
             (ui::link_button(&test_mail, "Send a test mail"))
         }
         (cx.form(&domain_page(cx, "/relay/check")).button(button))
@@ -177,7 +177,7 @@ fn last_check(cx: &Context, relay: &Relay, may_change: bool) -> Markup {
                 "Mail may come from any of " a href="/addresses" { "our addresses" } "."
             }
         }
-        @if may_change { (ui::actions(buttons)) }
+        @if cx.caller().is_ok_and(|it| it.may(cx.param("customer"), it.permission_to_check())) { (ui::actions(buttons)) }
     };
     ui::card(title, body)
 }

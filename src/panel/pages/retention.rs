@@ -1,4 +1,4 @@
-//! The page on which a customer chooses how long its logs are kept, downloads a day, or leaves.
+//! The pages on which a customer chooses how long its logs are kept, downloads a day, or leaves.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +16,8 @@ const CHOICES: [u64; 10] = [30, 90, 180, 366, 731, 1096, 1827, 2192, 2557, 3653]
 pub(super) fn routes(routes: &mut Routes) {
     routes.page(PATH, show);
     routes.form(PATH, save);
+    routes.page("/customers/{customer}/settings/leave", leaving);
+    routes.form("/customers/{customer}/settings/leave", save);
 }
 
 fn notes(it: &Retention, archiving: Archiving) -> Markup {
@@ -54,9 +56,6 @@ async fn show(cx: Context) -> PageResult {
             .into_iter()
             .map(|days| (days.to_string(), in_words(days))),
     );
-    let switch = |name, is_on: bool, labels: [&str; 2]| {
-        form.post(ui::actions(ui::submit_as(name, &(!is_on).to_string(), labels[usize::from(is_on)])))
-    };
     let body = html! {
         (notes(&it, archiving))
         (ui::card("Archives", html! { @if may_change {
@@ -75,22 +74,35 @@ async fn show(cx: Context) -> PageResult {
         @if may_change && caller.may(customer, Permission::CustomersManage) {
             (ui::card("Legal hold", html! {
                 p { "Under a hold no archive is deleted, and the customer cannot be removed. Its administrators see the hold." }
-                (switch("legal_hold", it.held_since.is_some(), ["Place a hold", "Lift the hold"]))
+                (switch(&form, "legal_hold", it.held_since.is_some(), ["Place a hold", "Lift the hold"]))
             }))
         }
-        (ui::card("Leaving", html! {
+    };
+    Screen::new("Retention", body)
+        .lead("Your log can be searched for 30 days. After that it is only in encrypted archives.")
+        .ok()
+}
+
+fn switch(form: &Form, name: &str, is_on: bool, labels: [&str; 2]) -> Markup {
+    form.post(ui::actions(ui::submit_as(name, &(!is_on).to_string(), labels[usize::from(is_on)])))
+}
+
+async fn leaving(cx: Context) -> PageResult {
+    let (caller, customer) = (cx.caller()?, cx.param("customer"));
+    let Versioned { value: LogRetention { retention: it, .. }, version } = caller.retention(customer).await?;
+    let (form, may_change) =
+        (cx.form(cx.path()).version(&version), caller.may(customer, Permission::SettingsChange));
+    let body = html! {
+        (ui::card("", html! {
             @if let Some(left) = it.left_at {
                 p { strong { "You left on " (ui::date(left.0)) ". " } "30 days after that we may destroy your logs and accounts." }
                 @if let Some(at) = it.exported_at { p { "Your export was made on " (ui::date(at.0)) ". The activity has its digest." } }
                 @else { p { "For your export, " a href="/help/retention#leaving" { "send us a public key" } " and your id, " code { (customer) } "." } }
             } @else { p { "Remove your domains first. You then get one export of the logs that are still within your retention, and after 30 days we may destroy them. Until then you can change your mind." } }
-            @if may_change { (switch("leaving", it.left_at.is_some(), ["Leave", "Stay"])) }
+            @if may_change { (switch(&form, "leaving", it.left_at.is_some(), ["Leave", "Stay"])) }
         }))
     };
-    Screen::new("Retention", body)
-        .tab("Log")
-        .lead("Your log can be searched for 30 days. After that it is only in encrypted archives.")
-        .ok()
+    Screen::new("Leave the service", body).ok()
 }
 
 async fn save(cx: Context) -> PageResult {
@@ -104,5 +116,5 @@ async fn save(cx: Context) -> PageResult {
         Ok(_) => return Reply::redirect(cx.path()).notice("Your choice is saved.").ok(),
         Err(error) => cx.reject(error)?,
     }
-    show(cx).await
+    if cx.path().ends_with("/leave") { leaving(cx).await } else { show(cx).await }
 }

@@ -31,7 +31,7 @@ pub(super) async fn start(cx: Context) -> PageResult {
     let (mail, is_unconfirmed) = (&checks.domain.status, cx.caller()?.principal().withheld.is_some());
     let open_choice = cx.caller()?.open_filter_choice(customer, name)?;
     let steps = vec![
-        step("Prove that the domain is yours", &checks.proof, proof(&cx, &checks)),
+        step("Verify that the domain is yours", &checks.proof, proof(&cx, &checks)),
         relay_step(&cx, &checks),
         step(
             "Add your mailboxes",
@@ -56,7 +56,7 @@ pub(super) async fn start(cx: Context) -> PageResult {
                 } @else if checks.domain.proven {
                     a href={ "/customers/" (customer) "/people/" (me.id) } { "See how to confirm it" } "."
                 } @else {
-                    "Proving the domain that we set up for you does that, if you have not invited anybody yet. If that domain is wrong, remove it first."
+                    "Verifying the domain that we set up for you does that, if you have not invited anybody yet. If that domain is wrong, remove it first."
                 }
             } }))
         }
@@ -79,7 +79,7 @@ pub(super) async fn start(cx: Context) -> PageResult {
 
 fn filter_choice(cx: &Context, version: &Version) -> Markup {
     let body = html! {
-        p { "The filter keeps back unwanted and dangerous mail, and tells your people what it has kept. "
+        p { "The filter quarantines unwanted and dangerous mail, and tells your people of it. "
             "Without it, mail passes through and no scanner sees it. You can change this at any time under Filter." }
         (cx.form(&below(cx, "/start/filter")).version(version).post(ui::actions(html! {
             button.primary type="submit" name="on" value="true" { "Turn the filter on" }
@@ -140,9 +140,9 @@ fn proof(cx: &Context, checks: &DomainChecks) -> Markup {
         (finding(&checks.proof))
         @if may(cx, Permission::DomainChange) {
             (cx.form(&below(cx, "/proof")).post(ui::actions(html! {
-                (ui::submit("Prove domain"))
+                (ui::submit("Verify domain"))
                 @if cx.caller().is_ok_and(|caller| caller.may_assign_domains() && !caller.routing_needs_consent()) {
-                    (ui::link_button(&below(cx, "/settings"), "Assign without proof…"))
+                    (ui::link_button(&below(cx, "/settings"), "Assign without verification…"))
                 }
             })))
         }
@@ -226,7 +226,7 @@ fn lockdown(cx: &Context, checks: &DomainChecks, version: &Version) -> Markup {
         @if checks.domain.proven && !is_done {
             p {
                 a href="/addresses" { "Our addresses" } " has lines to copy for Exchange Online, Postfix and a "
-                "firewall. We cannot test this from our side, so you tick this step yourself."
+                "firewall. We cannot test this from our side, so you mark this step as done yourself."
             }
         }
         @if checks.domain.proven && may(cx, Permission::DomainChange) {
@@ -241,7 +241,7 @@ fn lockdown(cx: &Context, checks: &DomainChecks, version: &Version) -> Markup {
 async fn prove(cx: Context) -> PageResult {
     let (customer, name) = place(&cx);
     match cx.caller()?.prove_domain(customer, name).await {
-        Ok(_) => return Reply::redirect(below(&cx, "")).notice("The domain is proven.").ok(),
+        Ok(_) => return Reply::redirect(below(&cx, "")).notice("The domain is verified.").ok(),
         Err(error) => cx.reject(error)?,
     }
     start(cx).await

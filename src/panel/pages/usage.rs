@@ -1,9 +1,10 @@
-//! Pages of usage by month: all customers' for staff, and a customer's own.
+//! Pages of usage by month: all customers' for staff and resellers, and a customer's own.
 
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::Timestamp;
 
 use crate::prelude::*;
+use crate::realm::reseller;
 use holdfast_control::customers::usage::{Usage, UsageQuery, months};
 
 const HEADINGS: [&str; 8] =
@@ -12,8 +13,10 @@ const LEAD: &str = "Mail is counted in recipients, and months in UTC. Mailboxes 
      People are those without aliases and groups.";
 
 pub(super) fn routes(routes: &mut Routes) {
-    routes.page("/usage", of_all);
-    routes.page("/usage/export", export);
+    for base in ["", "/resellers/{reseller}"] {
+        routes.page(&format!("{base}/usage"), of_all);
+        routes.page(&format!("{base}/usage/export"), export);
+    }
     routes.page("/customers/{customer}/settings/usage", of_customer);
 }
 
@@ -31,10 +34,10 @@ fn month(cx: &Context) -> Option<String> {
 async fn of_all(cx: Context) -> PageResult {
     let page = cx
         .caller()?
-        .usage(&UsageQuery { month: month(&cx), after: cx.page_request().after, limit: None })
+        .usage(reseller(&cx), &UsageQuery { month: month(&cx), after: cx.page_request().after, limit: None })
         .await?;
     let body = html! {
-        form.search method="get" action="/usage" {
+        form.search method="get" action=(cx.path()) {
             select name="month" aria-label="Month" {
                 @for name in months(Timestamp(clock::unix_s())) { option selected[name == cx.query("month")] { (name) } }
             }
@@ -45,13 +48,15 @@ async fn of_all(cx: Context) -> PageResult {
         }
         (cx.pager(page.next.as_deref()))
     };
-    let export =
-        ui::link_button(&format!("/usage/export?month={}", encode(cx.query("month"))), "Download as CSV");
+    let export = ui::link_button(
+        &format!("{}/export?month={}", cx.path(), encode(cx.query("month"))),
+        "Download as CSV",
+    );
     Screen::new("Usage", ui::card("", body)).lead(LEAD).actions(export).ok()
 }
 
 async fn export(cx: Context) -> PageResult {
-    let all = cx.caller()?.all_usage(month(&cx)).await?;
+    let all = cx.caller()?.all_usage(reseller(&cx), month(&cx)).await?;
     let name = all.first().map_or("usage.csv".into(), |it| format!("usage-{}.csv", it.month));
     Reply::download(name, "text/csv; charset=utf-8", Usage::csv(&all).into_bytes()).ok()
 }

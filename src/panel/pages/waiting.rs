@@ -7,6 +7,7 @@ use super::domains::{DOMAIN, below, may, place};
 use super::logs::sender;
 use crate::prelude::*;
 use crate::{realm, status};
+use holdfast_control::customers::logs::list::{Direction, LogItem, LogPage, LogQuery};
 use holdfast_control::customers::waiting::{WaitingItem, WaitingPage, WaitingQuery};
 
 const PAGE_SIZE: usize = 50;
@@ -34,6 +35,10 @@ async fn show(cx: Context) -> PageResult {
         true => Some(caller.waiting_mail(customer, name, &query).await?),
         false => None,
     };
+    let outgoing = match page.is_some() && caller.sends_mail(customer) {
+        true => Some(caller.logs(customer, &outgoing_query(name)).await?),
+        false => None,
+    };
     let may_steer = domain.has_relay && may(&cx, Permission::RouteChange);
     let is_paused = page.as_ref().is_some_and(|page| page.paused_until.is_some());
     let (button, form) =
@@ -46,6 +51,7 @@ async fn show(cx: Context) -> PageResult {
         (status::callout_with(&domain.status, actions))
         @if let Some(page) = &page { (ui::card("", list(&cx, page))) }
         @else { p.muted { "Only those who may search the customer's log see the single messages." } }
+        @if let Some(page) = outgoing.filter(|it| !it.items.is_empty() || !it.gaps.is_empty()) { (ui::card("Outgoing mail that waits", outgoing_list(&cx, &page))) }
         @if may_steer {
             (ui::card("Planned work", form.post(html! {
                 p { "While delivery is paused, we keep taking your mail. Nothing expires, and your contacts get no notice." }
@@ -55,27 +61,49 @@ async fn show(cx: Context) -> PageResult {
         }
     };
     Screen::new("Waiting mail", body)
-        .lead("Mail that we have taken, and your server has not yet.")
+        .lead("Mail that we have accepted, and not delivered yet.")
         .tab("Waiting mail")
         .ok()
 }
 
+fn outgoing_query(domain: &str) -> LogQuery {
+    let (domain, outcome, direction) =
+        (Some(domain.into()), Some("waiting".into()), Some(Direction::Outgoing));
+    LogQuery { domain, outcome, direction, limit: Some(PAGE_SIZE), ..LogQuery::default() }
+}
+
+fn outgoing_list(cx: &Context, page: &LogPage) -> Markup {
+    let row = |item: &LogItem| {
+        vec![
+            html! { a href=(realm::path(cx, &format!("logs/{}", item.id.as_deref().unwrap_or_default()))) { (ui::address(&item.to)) } },
+            sender(&item.from),
+            html! { @if let Some(reply) = &item.detail { span.small { (reply) } } @else { span.muted { "Not tried yet" } } },
+            ui::time(item.time.0),
+        ]
+    };
+    let all = format!("logs?domain={}&outcome=waiting&direction=outgoing", encode(cx.param("domain")));
+    html! {
+        p { "Your server has sent this mail through us, and the recipient's server has not taken it yet." }
+        @if !page.items.is_empty() { (ui::table("Outgoing mail", &["Recipient", "Sender", "Last attempt", "Received"], page.items.iter().map(row).collect())) }
+        @if page.next.is_some() || !page.gaps.is_empty() { p { "There may be more. " a href=(realm::path(cx, &all)) { "See it in the log" } "." } }
+    }
+}
+
 fn list(cx: &Context, page: &WaitingPage) -> Markup {
     let row = |item: &WaitingItem| {
-        html! { li { div {
-            p { a href=(realm::path(cx, &format!("logs/{}", item.id))) { strong { bdi { (item.to) } } } span.muted { " from " } (sender(&item.from)) }
-            @if let Some(reply) = &item.last_reply { p.small { code { (reply) } } }
-            p.small.muted {
-                "Came " (ui::time(item.received_at.0)) ". "
-                @if let Some(at) = item.expires_at { "Expires on " (ui::date(at.0)) "." } @else { "Does not expire for now." }
-            }
-        } } }
+        vec![
+            html! { a href=(realm::path(cx, &format!("logs/{}", item.id))) { (ui::address(&item.to)) } },
+            sender(&item.from),
+            html! { @if let Some(reply) = &item.last_reply { span.small { (reply) } } @else { span.muted { "Not tried yet" } } },
+            ui::time(item.received_at.0),
+            html! { @if let Some(at) = item.expires_at { (ui::date(at.0)) } @else { "Not for now" } },
+        ]
     };
     html! {
         @if !page.missing_datacenters.is_empty() {
             (ui::callout(Tone::Warn, html! { "This list lacks the mail in " (page.missing_datacenters.join(" and ")) ", which gave no answer." }))
         }
-        @if !page.items.is_empty() { ul.messages { @for item in &page.items { (row(item)) } } }
+        @if !page.items.is_empty() { (ui::table("Waiting mail", &["Recipient", "Sender", "Last attempt", "Received", "Expires"], page.items.iter().map(row).collect())) }
         @else if page.next.is_some() { (ui::empty("Nothing found so far", html! { "The next page looks further." })) }
         @else if page.missing_datacenters.is_empty() { (ui::empty("No mail waits", html! { "If your server is down, your mail waits here and goes when it is back." })) }
         (cx.pager(page.next.as_deref()))

@@ -1,12 +1,12 @@
-//! Pure. The activity: changes, looks, logins and refusals, for each customer and for staff.
+//! Pure. The activity: changes, looks, logins and refusals, for each realm.
 //!
 //! A log is a few bounded rings, one for each [`Topic`], so routine edits, looks and refusals never
 //! push out changes to relays, people or keys. Entries are named by inverted time, newest first.
 //! They are written without a read and conflict with nothing. After an hour they are
 //! [packed](super::history) into [blocks](super::activity_block).
 //!
-//! Staff have a second log that only US persons read. It takes all that marked staff do, except
-//! changes to people: when they log in, and what they ask for, may concern restricted customers.
+//! Staff and resellers have a second log that only US persons read. It takes all that these do,
+//! except changes to people: their logins and requests may concern restricted customers.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
@@ -36,8 +36,8 @@ pub const RETENTION_DAYS: u64 = 400;
 pub(super) const REPEAT_US: i64 = 3_600_000_000;
 /// Most characters in the text of an entry. The rest is cut.
 const TEXT_CHARS_MAX: usize = 400;
-/// The log of staff matters that only US persons read.
-const MARKED_LOG: &str = "marked-staff";
+/// The beginning of the name of a log that only US persons read.
+const MARKED: &str = "marked-";
 
 /// A part of a log with its own bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -135,8 +135,7 @@ impl RingId {
 
     /// Returns the realm whose activity it belongs to.
     pub fn realm(&self) -> Realm {
-        let is_of_staff = self.log == MARKED_LOG || self.log == Realm::Staff.to_string();
-        CustomerId::parse(&self.log).filter(|_| !is_of_staff).map_or(Realm::Staff, Realm::Customer)
+        Realm::parse(self.log.trim_start_matches(MARKED)).unwrap_or(Realm::Staff)
     }
 
     /// Returns the beginning of the keys of its single entries, or of its blocks.
@@ -249,7 +248,7 @@ pub fn reach(view: &View<'_>, realm: &Realm, us_person: bool) -> ServiceResult<V
 }
 
 fn logs_of(realm: &Realm, us_person: bool) -> Vec<String> {
-    let marked = (us_person && *realm == Realm::Staff).then(|| MARKED_LOG.into());
+    let marked = (us_person && realm.customer().is_none()).then(|| format!("{MARKED}{realm}"));
     std::iter::once(realm.to_string()).chain(marked).collect()
 }
 
@@ -304,14 +303,32 @@ pub struct Actor {
     pub name: String,
     /// True for the service's staff and their keys.
     pub is_staff: bool,
-    /// True for staff who are marked as US persons.
+    /// True for a reseller's people and their keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_reseller: bool,
+    /// True for those of either who are marked as US persons.
     pub us_person: bool,
 }
 
 impl Actor {
+    /// Returns an actor who is neither staff nor a reseller.
+    pub fn new(kind: ActorKind, name: String) -> Actor {
+        Actor { kind, name, is_staff: false, is_reseller: false, us_person: false }
+    }
+
     /// Returns the actor of what follows from a rule.
     pub fn service() -> Actor {
-        Actor { kind: ActorKind::Service, name: "Holdfast".into(), is_staff: false, us_person: false }
+        Actor::new(ActorKind::Service, "Holdfast".into())
+    }
+
+    /// True for staff and resellers, who act at a customer without speaking for it.
+    pub fn is_provider(&self) -> bool {
+        self.is_staff || self.is_reseller
+    }
+
+    /// True for those of them who must know nothing of restricted customers.
+    pub fn is_unmarked_provider(&self) -> bool {
+        self.is_provider() && !self.us_person
     }
 }
 
@@ -387,9 +404,9 @@ impl Event {
         Event::new(&Realm::Customer(customer.clone()), text)
     }
 
-    /// True unless the act is a matter of staff.
+    /// True unless the act is a matter of staff or of a reseller.
     pub fn concerns_customer(&self) -> bool {
-        self.realm != Realm::Staff
+        self.realm.customer().is_some()
     }
 
     /// Names the domain concerned, whose administrators then see the entry.
@@ -446,8 +463,8 @@ pub fn record(
 ) -> bool {
     let Event { realm, domain, subject, text, topic } = event;
     let changes_person = kind == ActivityKind::Change && subject.is_some();
-    let is_marked = realm == Realm::Staff && actor.us_person && !changes_person;
-    let log = if is_marked { MARKED_LOG.into() } else { realm.to_string() };
+    let is_marked = realm.customer().is_none() && actor.us_person && !changes_person;
+    let log = if is_marked { format!("{MARKED}{realm}") } else { realm.to_string() };
     let (ring, text, now_us) = (Ring::of(kind, actor, topic), one_line(&text), tx.wall.timestamp_micros());
     let prefix = ring.in_log(&log).prefix(Kind::Activity);
     let tag = if matches!(kind, ActivityKind::Look | ActivityKind::Refusal) {
@@ -594,10 +611,15 @@ fn rings(realm: &Realm) -> Vec<RingId> {
     logs_of(realm, true).iter().flat_map(|log| RINGS.iter().map(|ring| ring.in_log(log))).collect()
 }
 
+/// Copies a realm's entries within `times_us`.
+pub fn copies(view: &View<'_>, realm: &Realm, times_us: RangeInclusive<i64>) -> Vec<RingCopy> {
+    rings(realm).iter().map(|ring| ring.copy(view, times_us.clone())).collect()
+}
+
 /// Lists a realm's entries from after `after_us`, each with its time in microseconds.
 pub fn entries_after(view: &View<'_>, realm: &Realm, after_us: i64) -> Vec<(i64, Activity)> {
-    rings(realm)
-        .iter()
-        .flat_map(|ring| ring.copy(view, after_us.saturating_add(1)..=i64::MAX).entries())
+    copies(view, realm, after_us.saturating_add(1)..=i64::MAX)
+        .into_iter()
+        .flat_map(RingCopy::entries)
         .collect()
 }

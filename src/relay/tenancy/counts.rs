@@ -72,13 +72,13 @@ measures! {
     RefusedByFilter "Refused by the filter",
     Sent "Sent",
     Bounced "Bounced",
-    Greylisted "Put off by greylisting",
+    Greylisted "Deferred by greylisting",
     RefusedByList "Sender on a block list",
     RefusedByDmarc "Forged sender",
     Viruses "Viruses",
     RefusedWithoutTls "Sent without the required TLS",
     RefusedTooBig "Too large",
-    PutOff "Put off by us",
+    PutOff "Deferred by us",
     RefusedOtherwise "Other reasons",
 }
 

@@ -1,14 +1,15 @@
-//! Pure. Customers, and the two indexes that list them by name.
+//! Pure. Customers, and the indexes that list them by name, for staff and for each reseller.
 //!
-//! Restricted customers are missing from the open index. Staff without the mark read only that
-//! index, so neither their answers nor the work for them depends on restricted customers.
+//! Restricted customers are missing from the open indexes. People without the mark read only those,
+//! so neither their answers nor the work for them depends on restricted customers.
 
 use serde::{Deserialize, Serialize};
 
 use super::error::ServiceResult;
-use super::ids::CustomerId;
+use super::ids::{CustomerId, ResellerId};
 use super::kind::Kind;
 use super::record::{Key, Prefix};
+use super::reseller_terms::{MailAccess, Terms};
 use super::timestamp::Timestamp;
 use super::transaction::Transaction;
 use super::view::View;
@@ -16,7 +17,7 @@ use super::view::View;
 /// Characters of a name that decide its place in an index.
 const SORT_CHARS: usize = 40;
 
-/// An organisation whose mail is relayed.
+/// An organization whose mail is relayed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Customer {
     /// The id.
@@ -33,6 +34,9 @@ pub struct Customer {
     /// See [`confirming_domain`](super::confirming_domain).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirming_domain: Option<ConfirmingDomain>,
+    /// Its reseller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reseller: Option<Terms>,
     /// The time of creation.
     pub created_at: Timestamp,
 }
@@ -55,9 +59,20 @@ impl Customer {
         Key::new(Kind::Customer, &format!("{}/{id}", if restricted { "restricted" } else { "open" }))
     }
 
-    /// Returns the index of all customers, or of those that are not restricted.
-    pub fn index(with_restricted: bool) -> Prefix<CustomerId> {
-        Prefix::new(Kind::CustomerIndex, &format!("{}/", if with_restricted { "all" } else { "open" }))
+    /// Returns the index of all customers or of a reseller's, with or without the restricted ones.
+    pub fn index(reseller: Option<&ResellerId>, with_restricted: bool) -> Prefix<CustomerId> {
+        let owner = reseller.map(|id| format!("reseller/{id}/")).unwrap_or_default();
+        Prefix::new(Kind::CustomerIndex, &format!("{owner}{}/", if with_restricted { "all" } else { "open" }))
+    }
+
+    /// Returns what its reseller sees of its mail.
+    pub fn resellers_access(&self) -> MailAccess {
+        self.reseller.as_ref().map_or(MailAccess::None, |it| it.mail_access)
+    }
+
+    /// Returns the id of its reseller.
+    pub fn reseller_id(&self) -> Option<&ResellerId> {
+        self.reseller.as_ref().map(|it| &it.id)
     }
 
     /// Reads a customer, restricted or not. Requests go through `Principal::customer` instead.
@@ -78,24 +93,34 @@ impl Customer {
 
     /// Lists all customers, restricted or not. Decodes nothing.
     pub fn ids(view: &View<'_>) -> Vec<CustomerId> {
-        let index = Self::index(true);
+        Self::ids_in(view, &Self::index(None, true))
+    }
+
+    /// Lists the customers in an [index](Customer::index). Decodes nothing.
+    pub fn ids_in(view: &View<'_>, index: &Prefix<CustomerId>) -> Vec<CustomerId> {
         view.scan(index.as_str(), None)
             .filter_map(|(name, _)| CustomerId::parse(name.rsplit(' ').next()?))
             .collect()
     }
 
     /// Returns its name in the indexes.
-    pub(super) fn position(&self) -> String {
+    pub fn position(&self) -> String {
         format!("{}{}", sort_name(&self.name), self.id)
     }
 
-    pub(super) fn index_key(&self, with_restricted: bool) -> Key<CustomerId> {
-        Self::index(with_restricted).key(&self.position())
+    /// Returns its entries in the indexes.
+    pub(super) fn index_keys(&self) -> Vec<Key<CustomerId>> {
+        let owners = [None].into_iter().chain(self.reseller_id().map(Some));
+        let lists = owners.flat_map(|owner| [(owner, true), (owner, false)]);
+        let lists = lists.filter(|(_, with_restricted)| *with_restricted || !self.restricted);
+        lists
+            .map(|(owner, with_restricted)| Self::index(owner, with_restricted).key(&self.position()))
+            .collect()
     }
 
     /// Returns the customers of one index whose names sort as `name` does.
-    pub fn namesakes(view: &View<'_>, name: &str, with_restricted: bool) -> Vec<CustomerId> {
-        let start = Self::index(with_restricted).key(&sort_name(name));
+    pub fn namesakes(view: &View<'_>, name: &str, index: &Prefix<CustomerId>) -> Vec<CustomerId> {
+        let start = index.key(&sort_name(name));
         view.scan(start.as_str(), None).filter_map(|(id, _)| CustomerId::parse(id)).collect()
     }
 
@@ -109,18 +134,13 @@ impl Customer {
             tx.write(key.as_str(), bytes, None);
         }
         tx.put(&key, self)?;
-        tx.put(&self.index_key(true), &self.id)?;
-        if !self.restricted {
-            tx.put(&self.index_key(false), &self.id)?;
-        }
-        Ok(())
+        self.index_keys().iter().try_for_each(|key| tx.put(key, &self.id))
     }
 
     /// Deletes the customer and its index entries, which ends all its sessions and keys.
     pub fn delete(&self, tx: &mut Transaction<'_>) {
         tx.delete(&Self::key(&self.id, self.restricted));
-        tx.delete(&self.index_key(true));
-        tx.delete(&self.index_key(false));
+        self.index_keys().iter().for_each(|key| tx.delete(key));
     }
 
     /// True while the customer lets marked staff read the text of quarantined mail.

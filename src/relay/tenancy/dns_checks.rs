@@ -58,7 +58,7 @@ impl DnsRecord {
         let wrong: Vec<String> = wrong.take(VALUES_SHOWN).map(|text| shown(text)).collect();
         match wrong.is_empty() {
             true => format!(
-                "We see no TXT record with your proof at `{}` yet. A new one can take some minutes to appear.",
+                "We see no TXT record with your verification code at `{}` yet. A new one can take some minutes to appear.",
                 self.name
             ),
             false => format!(

@@ -40,7 +40,7 @@ pub const HELD: &str = "Mail for this domain is on hold, and new mail is refused
 pub const SUSPENDED: &str = "Your account is suspended, so we take no new mail. Senders try again for some days. \
                              Mail that we already have is still delivered, and does not expire. Ask support.";
 const CONTENT_REMEDY: &str = "Your server accepts the recipient, then rejects the message. Check its filters and \
-                              its size limit. Afterwards send a test mail, because a check sends no message.";
+                              its size limit. Afterward send a test mail, because a check sends no message.";
 const WAITS: &str = "Mail waits with us, and we keep trying.";
 
 /// The state of a domain's mail.
@@ -65,13 +65,15 @@ pub enum MailState {
     Rejecting,
 }
 
-/// The service's own faults, by the last poll of its nodes.
+/// The service's own faults by the last poll of its nodes, and its lifetime of mail.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Faults {
     /// True if the cluster accepts no mail.
     pub accepts_no_mail: bool,
     /// For each profile of the filter, true if every node that accepts mail lacks one of its scanners.
     pub lacks_scanner: [bool; 2],
+    /// The lifetime of mail whose route has none of its own; 0 if it is not known.
+    pub lifetime_s: u64,
 }
 
 /// Whether a domain's mail arrives, by the newest evidence.
@@ -92,6 +94,8 @@ pub struct DomainStatus {
     pub observed_at: Option<Timestamp>,
     /// The recipients whose mail waits with us.
     pub waiting: u64,
+    /// The time until which none of that mail is returned to its sender; null if none waits, or none expires for now.
+    pub safe_until: Option<Timestamp>,
     /// True if the relay's last check still tells how the server is.
     #[serde(skip)]
     pub agrees_with_check: bool,
@@ -120,7 +124,7 @@ impl DomainStatus {
         faults: Faults,
     ) -> ServiceResult<DomainStatus> {
         if claim.proven_at.is_none() {
-            return Ok(Self::new(MailState::Setup, "Needs proof", "The domain is not proven yet."));
+            return Ok(Self::new(MailState::Setup, "Not verified", "The domain is not verified yet."));
         }
         let Some((_, entry)) = view.queue().route(&claim.name).filter(|(name, _)| *name != "*") else {
             return Ok(Self::new(MailState::Setup, "Needs a relay", "No mail server is named yet."));
@@ -128,7 +132,17 @@ impl DomainStatus {
         let unscanned =
             entry.route.as_ref().filter(|it| it.filter && faults.lacks_scanner[it.filter_profile as usize]);
         let (is_interrupted, scanner_away) = (faults.accepts_no_mail, unscanned.map(|it| it.if_away));
-        Ok(judge(&Facts { is_interrupted, scanner_away, ..Facts::read(view, &claim.name)? }))
+        let facts = Facts { is_interrupted, scanner_away, ..Facts::read(view, &claim.name)? };
+        let status = judge(&facts);
+        let lifetime_s =
+            entry.route.as_ref().and_then(|it| it.lifetime_ms).map_or(faults.lifetime_s, |ms| ms / 1000);
+        let expires = lifetime_s > 0
+            && status.state != MailState::Paused
+            && !suspension::covers(view.queue(), &claim.name);
+        Ok(DomainStatus {
+            safe_until: facts.oldest_at.filter(|_| expires).map(|at| at.plus(lifetime_s)),
+            ..status
+        })
     }
 
     fn new(state: MailState, label: &'static str, detail: impl Into<String>) -> DomainStatus {
@@ -141,6 +155,7 @@ impl DomainStatus {
             reply,
             observed_at: None,
             waiting: 0,
+            safe_until: None,
             agrees_with_check: false,
         }
     }
@@ -178,6 +193,8 @@ struct Facts {
     /// The end of the pause, if it is the customer's own.
     own_pause_until: Option<Timestamp>,
     is_interrupted: bool,
+    /// True if mail may wait in a cell that does not answer.
+    has_silent_cell: bool,
     /// The domain's choice, while a scanner that it needs is away.
     scanner_away: Option<IfAway>,
     waiting: u64,
@@ -207,6 +224,7 @@ impl Facts {
             own_pause_until: if pause::is_running(queue, name) { pause::end(view, name)? } else { None },
             waiting: waiting.recipients,
             is_drained: !name.starts_with(['.', '*']) && view.is_drained(name),
+            has_silent_cell: !view.elsewhere().silent_cells.is_empty(),
             on_hold: waiting.on_hold,
             oldest_at: waiting.oldest_unix_s.map(Timestamp),
             is_tried: waiting.code.is_some(),
@@ -245,12 +263,19 @@ fn judge(facts: &Facts) -> DomainStatus {
         (None, Some(oldest)) if !server.is_trouble() && facts.is_overdue() => match facts.is_tried {
             true => DomainStatus {
                 reply: facts.overdue_reply.clone(),
-                ..delayed(format!("Some mail has been put off since {oldest}. We keep trying."))
+                ..delayed(format!("Some mail has been deferred since {oldest}. We keep trying."))
             },
             false => delayed(format!("Mail has waited for its turn with us since {oldest}.")),
         },
+        (None, _) if facts.has_silent_cell && server.state == MailState::Ok => {
+            DomainStatus::new(MailState::Delayed, "Mail may be delayed", "New mail is delivered.")
+        }
         (None, _) => server,
     };
+    if facts.has_silent_cell {
+        status.detail +=
+            " A part of our service does not answer, and mail that it has accepted waits until it is back.";
+    }
     if facts.scanner_away == Some(IfAway::Pass) {
         status.detail += " Our filter is out of order, so mail passes marked UNCHECKED, as you chose.";
     }
@@ -273,7 +298,7 @@ fn on_our_side(facts: &Facts) -> Option<DomainStatus> {
                       their mail and try again.";
         Some(DomainStatus::new(MailState::Interrupted, "Fault on our side", detail))
     } else if facts.scanner_away == Some(IfAway::Wait) {
-        let detail = "Our filter is out of order, so we put off new mail for this domain. Senders keep their \
+        let detail = "Our filter is out of order, so we defer new mail for this domain. Senders keep their \
                       mail and try again.";
         let remedy = Some("To get it unchecked meanwhile, let mail pass under Filter.".into());
         Some(DomainStatus {
@@ -328,7 +353,7 @@ fn of_check(facts: &Facts, check: &RelayCheck) -> DomainStatus {
 }
 
 fn of_attempts(facts: &Facts) -> DomainStatus {
-    let Evidence { outcome, reply, at, since, node, rejections, delivered_at, .. } = &facts.evidence;
+    let Evidence { outcome, reply, at, since, rejections, delivered_at, .. } = &facts.evidence;
     let unchecked = |detail: &str| DomainStatus::new(MailState::Setup, "Not checked", detail);
     let Some(outcome) = outcome else {
         return unchecked("Your mail server is named, but has not been checked yet.");
@@ -347,7 +372,7 @@ fn of_attempts(facts: &Facts) -> DomainStatus {
         ),
         Outcome::Deferred => delayed(format!("Your mail server asks us to try again later. {WAITS}")),
         Outcome::Unreachable => unreachable(format!(
-            "Your mail server cannot be reached from our node {node}, since {since}. {} {WAITS}",
+            "Your mail server has been unreachable since {since}. {} {WAITS}",
             explain(reply).0
         )),
         Outcome::Refused => refusing(format!(
@@ -415,6 +440,7 @@ mod tests {
                     "hold" => facts.on_hold = facts.waiting,
                     "full" => facts.is_interrupted = true,
                     "unscanned" => facts.scanner_away = Some(IfAway::Wait),
+                    "silence" => facts.has_silent_cell = true,
                     "drained" => facts.is_drained = true,
                     _ => panic!("unknown event {event}"),
                 }
@@ -452,6 +478,7 @@ mod tests {
             ("unreachable waits 20min", Unreachable, false),
             ("unreachable waits pause", Paused, false),
             ("delivered waits hold 20min", Paused, false),
+            ("delivered silence", Delayed, false),
             ("delivered full", Interrupted, false),
             ("delivered unscanned", Interrupted, false),
         ] {

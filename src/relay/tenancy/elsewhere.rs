@@ -1,9 +1,11 @@
 //! Pure. The mail that waits in the other clusters of a fleet, and its sum with this cluster's.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::backlog::DomainBacklog;
+use holdfast_core::queue::fleet::Cell;
 use serde::{Deserialize, Serialize};
 
 /// Hours, including the running one, in which a delivery counts as recent.
@@ -53,11 +55,26 @@ pub struct Elsewhere {
     domains: BTreeMap<String, Waiting>,
     /// The names of the clusters that may have mail, and did not answer.
     pub missing: Vec<String>,
+    /// The name of the cluster whose answer this is.
+    #[serde(default)]
+    cluster: String,
+    /// The cells that may have mail, and of which no cluster answers. No heir delivers that mail.
+    #[serde(skip)]
+    pub silent_cells: BTreeSet<Cell>,
+    /// Each cluster's last answer.
+    #[serde(skip)]
+    answers: Vec<Arc<Elsewhere>>,
 }
 
 /// The other clusters of a cluster that is in no fleet.
-pub(super) static NOTHING_ELSEWHERE: Elsewhere =
-    Elsewhere { recipients: 0, domains: BTreeMap::new(), missing: Vec::new() };
+pub(super) static NOTHING_ELSEWHERE: Elsewhere = Elsewhere {
+    recipients: 0,
+    domains: BTreeMap::new(),
+    missing: Vec::new(),
+    cluster: String::new(),
+    silent_cells: BTreeSet::new(),
+    answers: Vec::new(),
+};
 
 impl Elsewhere {
     /// Counts the mail in `queue`, for another cluster.
@@ -65,15 +82,23 @@ impl Elsewhere {
         let backlog = queue.backlog();
         let domains =
             backlog.domains().map(|(name, it)| (name.into(), Waiting::of(queue, name, it))).collect();
-        Elsewhere { recipients: backlog.recipients, domains, missing: Vec::new() }
+        let cluster = queue.fleet().map(|it| it.roster.name_of(it.own).into()).unwrap_or_default();
+        Elsewhere { recipients: backlog.recipients, domains, cluster, ..Elsewhere::default() }
     }
 
-    /// Adds the mail of a further cluster.
-    pub fn add(&mut self, other: Elsewhere) {
-        self.recipients += other.recipients;
-        for (name, waiting) in other.domains {
-            self.domains.entry(name).or_default().add(&waiting);
+    /// Adds up new `answers`. A `missing` cluster that comes with its silent cell counts as it last answered.
+    pub fn renewed(&self, answers: Vec<Elsewhere>, missing: BTreeMap<String, Option<Cell>>) -> Elsewhere {
+        let earlier = self.answers.iter().filter(|it| missing.contains_key(&it.cluster)).cloned();
+        let answers = Vec::from_iter(answers.into_iter().map(Arc::new).chain(earlier));
+        let mut sum = Elsewhere::default();
+        for answer in answers.iter().filter(|it| missing.get(&it.cluster) != Some(&None)) {
+            sum.recipients += answer.recipients;
+            for (name, waiting) in &answer.domains {
+                sum.domains.entry(name.clone()).or_default().add(waiting);
+            }
         }
+        let silent_cells = missing.values().flatten().copied().collect();
+        Elsewhere { answers, silent_cells, missing: missing.into_keys().collect(), ..sum }
     }
 
     /// Returns the number of recipients that wait here and in `queue`.

@@ -341,8 +341,13 @@ fn p8_full_settings_stop_no_login_release_digest_or_revocation() {
     bench.change(|tx| {
         let (act, at, [by, domain, mailbox]) = (QuarantineAct::Discard, tx.now(), ["a"; 3].map(String::from));
         let item = ItemId { message: MessageId(1), recipient: 0 };
-        Decision::save_all(tx, "small", &[(item, Decision { act, by, at, domain, mailbox })], &[].into())
-            .unwrap();
+        Decision::save_all(
+            tx,
+            "small",
+            &[(item, Decision { act, by, at, domain, mailbox, block: None })],
+            &[].into(),
+        )
+        .unwrap();
         Cursor::default().save(tx, &holder("small")).unwrap();
     });
     let list = senders::list(&holder("small"), Some("ann"));

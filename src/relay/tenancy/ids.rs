@@ -43,12 +43,13 @@ macro_rules! id {
 }
 
 id!(CustomerId, "The id of a customer.");
+id!(ResellerId, "The id of a reseller.");
 id!(PersonId, "The id of a person.");
 id!(DirectoryId, "The id of a directory.");
 id!(KeyId, "The id of an API key.");
 id!(CredentialId, "The id of a credential for sending.");
 
-/// The organisation to which people, keys and activity belong.
+/// The organization to which people, keys and activity belong.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Realm {
@@ -56,20 +57,48 @@ pub enum Realm {
     Staff,
     /// One customer.
     Customer(CustomerId),
+    /// One reseller.
+    Reseller(ResellerId),
+}
+
+/// A realm as a request names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RealmName<'a> {
+    /// The staff.
+    Staff,
+    /// The customer with this id.
+    Customer(&'a str),
+    /// The reseller with this id.
+    Reseller(&'a str),
 }
 
 impl Realm {
-    /// Returns the customer; `None` for staff.
+    /// Returns the customer, if the realm is one.
     pub fn customer(&self) -> Option<&CustomerId> {
-        match self {
-            Realm::Staff => None,
-            Realm::Customer(id) => Some(id),
+        if let Realm::Customer(id) = self { Some(id) } else { None }
+    }
+
+    /// Returns the reseller, if the realm is one.
+    pub fn reseller(&self) -> Option<&ResellerId> {
+        if let Realm::Reseller(id) = self { Some(id) } else { None }
+    }
+
+    /// Reads what [`fmt::Display`] has written.
+    pub fn parse(text: &str) -> Option<Realm> {
+        match text.strip_prefix("reseller-") {
+            Some(id) => ResellerId::parse(id).map(Realm::Reseller),
+            None if text == "staff" => Some(Realm::Staff),
+            None => CustomerId::parse(text).map(Realm::Customer),
         }
     }
 }
 
 impl fmt::Display for Realm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.customer().map_or("staff", CustomerId::as_str))
+        match self {
+            Realm::Staff => f.write_str("staff"),
+            Realm::Customer(id) => id.fmt(f),
+            Realm::Reseller(id) => write!(f, "reseller-{id}"),
+        }
     }
 }

@@ -63,9 +63,7 @@ impl Invited {
     pub fn by(mut self, tx: &mut Transaction<'_>, inviter: &Principal) -> ServiceResult<Invited> {
         let account = inviter.person.as_ref().map(|it| tx.get(&it.key())).transpose()?.flatten();
         self.person.inviter = account.map(|it| Inviter { person: it.reference(), epoch: it.key_epoch });
-        if self.person.realm.customer().is_some() {
-            self.person.withhold(inviter.withheld_from_accounts());
-        }
+        self.person.withhold(inviter.withheld_from_accounts(tx, &self.person.realm)?);
         self.person.save(tx).map(|()| self)
     }
 
@@ -73,12 +71,15 @@ impl Invited {
     ///
     /// An unmarked superuser can redirect the mail of unrestricted customers. A link that leads to a
     /// restricted customer therefore never goes to their domains.
-    pub fn send(&self, tx: &mut Transaction<'_>, Site { url, name, .. }: &Site) -> ServiceResult<bool> {
-        let (organisation, is_restricted) = match self.person.realm.customer() {
-            Some(id) => {
+    pub fn send(&self, tx: &mut Transaction<'_>, site: &Site) -> ServiceResult<bool> {
+        let realm = &self.person.realm;
+        let Site { url, name, .. } = &site.of(tx, realm)?;
+        let (organization, is_restricted) = match realm {
+            Realm::Customer(id) => {
                 Customer::load(tx, id)?.map(|it| (it.name, it.restricted)).ok_or(ServiceError::NotFound)?
             }
-            None => ("Staff".into(), self.person.us_person),
+            Realm::Reseller(_) => (name.clone(), self.person.us_person),
+            Realm::Staff => ("Staff".into(), self.person.us_person),
         };
         let (subject, news, unexpected) = match &self.reset_by {
             None => (
@@ -92,7 +93,7 @@ impl Invited {
                     "{by} has reset your account at {name}. Your password, second factor, recovery codes, \
                      sessions and personal API keys no longer work."
                 ),
-                "If you did not ask for this, tell your organisation and our support.",
+                "If you did not ask for this, tell your organization and our support.",
             ),
         };
         let task = match Sso::of(tx, &self.person.realm)? {
@@ -101,7 +102,7 @@ impl Invited {
         };
         let text = format!(
             "{news}\n\n\
-             Account: {organisation}\nRole:    {}\n\n\
+             Account: {organization}\nRole:    {}\n\n\
              Open this link to {task}:\n\n{}\n\n\
              The link works once, until {}.\n{unexpected}\n",
             self.person.role.label(),
@@ -113,7 +114,7 @@ impl Invited {
         if is_restricted && is_open_to_all_staff(tx, &to)? {
             return Ok(false);
         }
-        tx.send(Mail { to, subject, text });
+        tx.send(Mail::new(realm, to, subject, text));
         Ok(true)
     }
 }
@@ -136,6 +137,8 @@ pub fn invite(tx: &mut Transaction<'_>, field: &str, invitee: Invitee) -> Servic
         address,
         role: invitee.role,
         domains: invitee.domains,
+        customers: None,
+        declines_notices: false,
         us_person: invitee.us_person,
         password_hash: None,
         password_set_at: None,
@@ -187,9 +190,11 @@ pub fn find(view: &View<'_>, token: &str) -> ServiceResult<Person> {
 pub fn is_open(view: &View<'_>, person: &Person) -> bool {
     let may_invite = |by: &Inviter| {
         let account = view.get(&by.person.key()).ok().flatten();
-        account.is_some_and(|it| {
-            it.key_epoch == by.epoch && matches!(it.role, Role::CustomerAdmin | Role::Superuser)
-        })
+        let has_rights = |it: &Person| match person.realm.customer().filter(|_| it.role.is_of_reseller()) {
+            Some(id) => Customer::load(view, id).ok().flatten().is_some_and(|customer| it.serves(&customer)),
+            None => it.role.runs_realm(),
+        };
+        account.is_some_and(|it| it.key_epoch == by.epoch && has_rights(&it))
     };
     let is_own = |by: &Inviter| by.person.id == person.id;
     person.invitation.as_ref().is_some_and(|open| view.now() < open.expires_at)

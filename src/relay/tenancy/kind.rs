@@ -102,6 +102,8 @@ kinds! {
     RelayAllowance "relay-allowance" unsaved,
     RelayCheck "relay-check" saved,
     Request "request" unsaved,
+    Reseller "reseller" saved,
+    ResellerLogo "reseller-logo" saved,
     Retention "retention" saved,
     Secret "secret" saved,
     Sender "sender" saved,

@@ -24,6 +24,10 @@ pub enum LifeEvent {
     AliasEnds,
     /// A customer is removed.
     CustomerRemoved,
+    /// A customer leaves its reseller. It affects only what came through that reseller.
+    ResellerLeft,
+    /// A reseller is removed, once it has no customers.
+    ResellerRemoved,
 }
 
 /// What an event does to a record.
@@ -52,37 +56,44 @@ impl Fate {
 
 /// Returns the fates of a kind, in the order of [`LifeEvent`].
 #[rustfmt::skip]
-fn row(kind: Kind) -> [Fate; 7] {
+fn row(kind: Kind) -> [Fate; 9] {
     use Fate::*;
     use Kind::*;
     match kind {
-        // New holder; person removed; domain removed, moved; alias begins, ends; customer removed.
-        Sender =>    [SetAside, Stays, Ends, Ends,   Stays,   Copied, Ends],
-        Mailbox =>   [SetAside, Stays, Ends, Copied, Stays,   Copied, Ends],
-        Digest =>    [SetAside, Stays, Ends, Ends,   Stays,   Stays,  Ends],
-        Filter =>    [Stays,    Stays, Ends, Copied, Follows, Copied, Ends],
-        Protected => [Stays,    Stays, Ends, Ends,   Follows, Copied, Ends],
-        Addresses => [Stays,    Stays, Ends, Copied, Follows, Stays,  Ends],
+        // New holder; person removed; domain removed, moved; alias begins, ends; customer removed;
+        // reseller left, removed.
+        Sender =>    [SetAside, Stays, Ends, Ends,   Stays,   Copied, Ends, Stays, Ends],
+        Mailbox =>   [SetAside, Stays, Ends, Copied, Stays,   Copied, Ends, Stays, Stays],
+        Digest =>    [SetAside, Stays, Ends, Ends,   Stays,   Stays,  Ends, Stays, Stays],
+        Filter =>    [Stays,    Stays, Ends, Copied, Follows, Copied, Ends, Stays, Stays],
+        Protected => [Stays,    Stays, Ends, Ends,   Follows, Copied, Ends, Stays, Stays],
+        Addresses => [Stays,    Stays, Ends, Copied, Follows, Stays,  Ends, Stays, Stays],
         Request | Dkim | Sending | SendingCheck | Feed | FeedResult | Owner | Pause | RelayCheck
         | Delivery | DeliveryAlarm =>
-                     [Stays,    Stays, Ends, Ends,   Stays,   Stays,  Ends],
-        ListChange => [Stays,   Stays, Ends, Ends,   Ends,    Stays,  Ends],
-        Domain =>    [Stays,    Stays, Ends, Stays,  Stays,   Stays,  Ends],
-        Session =>   [Ends,     Ends,  Lapses, Lapses, Stays, Lapses, Lapses],
-        LoginLink => [Ends,     Stays, Lapses, Lapses, Stays, Lapses, Lapses],
+                     [Stays,    Stays, Ends, Ends,   Stays,   Stays,  Ends, Stays, Stays],
+        ListChange => [Stays,   Stays, Ends, Ends,   Ends,    Stays,  Ends, Stays, Stays],
+        Domain =>    [Stays,    Stays, Ends, Stays,  Stays,   Stays,  Ends, Stays, Stays],
+        Session =>   [Ends,     Ends,  Lapses, Lapses, Stays, Lapses, Lapses, Ends, Lapses],
+        LoginLink => [Ends,     Stays, Lapses, Lapses, Stays, Lapses, Lapses, Stays, Stays],
         Person | Address | ApiKey | KeyRealm | KeyUse | Invitation =>
-                     [Stays,    Ends,  Stays, Stays, Stays,   Stays,  Ends],
+                     [Stays,    Ends,  Stays, Stays, Stays,   Stays,  Ends, Ends,  Ends],
         PasswordLink | InvitationBounce | SentForms | SsoAttempt =>
-                     [Stays,    Lapses, Stays, Stays, Stays,  Stays,  Lapses],
-        Activity | ActivityBlock | Contacts | Counts | Credential | CredentialIndex | Customer | CustomerIndex
-        | Directory | DirectoryRuns | Outage | PlansTold | SendingLimits | Sso | SsoLogin | Suspended | Suspension =>
-                     [Stays,    Stays, Stays, Stays, Stays,   Stays,  Ends],
+                     [Stays,    Lapses, Stays, Stays, Stays,  Stays,  Lapses, Lapses, Lapses],
+        CustomerIndex | Sso | SsoLogin =>
+                     [Stays,    Stays, Stays, Stays, Stays,   Stays,  Ends, Ends,  Stays],
+        Activity | ActivityBlock =>
+                     [Stays,    Stays, Stays, Stays, Stays,   Stays,  Ends, Stays, Lapses],
+        Contacts | Counts | Credential | CredentialIndex | Customer | Directory | DirectoryRuns | Outage
+        | PlansTold | SendingLimits | Suspended | Suspension =>
+                     [Stays,    Stays, Stays, Stays, Stays,   Stays,  Ends, Stays, Stays],
         Allowance | Beginning | Decision | DecisionBell | DeliveryRetry | FormerDomain | FormerHolder
         | RelayAllowance | SendingRemoval | TestMail | TestMailWay | Webhook | WebhookResult =>
-                     [Stays,    Stays, Stays, Stays, Stays,   Stays,  Lapses],
+                     [Stays,    Stays, Stays, Stays, Stays,   Stays,  Lapses, Stays, Stays],
+        Reseller | ResellerLogo =>
+                     [Stays,    Stays, Stays, Stays, Stays,   Stays,  Stays, Stays, Ends],
         // These are the service's own. A customer's logs outlive it.
         Archiving | Awaited | Backup | Conflict | CountsSerial | Drill | Egress | FilterRemoval | Guard
-        | LogStore | Model | Outbox | Retention | Secret | Statements => [Stays; 7],
+        | LogStore | Model | Outbox | Retention | Secret | Statements => [Stays; 9],
     }
 }
 

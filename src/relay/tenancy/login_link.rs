@@ -8,6 +8,7 @@ use super::allowance::{Allowance, Renewal};
 use super::domain::Owner;
 use super::error::ServiceError::{self, NotFound};
 use super::error::ServiceResult;
+use super::ids::Realm;
 use super::kind::Kind;
 use super::mail::Mail;
 use super::principal::Principal;
@@ -39,7 +40,7 @@ fn key(token: &str) -> Key<LoginLink> {
 }
 
 /// Mails a link if `mailbox` may log in. The result must not reach the one who asked.
-pub fn send(tx: &mut Transaction<'_>, mailbox: &Mailbox, Site { url, name, .. }: &Site) -> ServiceResult<()> {
+pub fn send(tx: &mut Transaction<'_>, mailbox: &Mailbox, site: &Site) -> ServiceResult<()> {
     let customer = tx.get(&Owner::key(mailbox.domain()))?.ok_or(NotFound)?.customer;
     let address = mailboxes::address(&mailboxes::name(mailbox.local()), mailbox.domain());
     let subject = Subject::Mailbox { customer: customer.clone(), address: address.clone() };
@@ -48,7 +49,8 @@ pub fn send(tx: &mut Transaction<'_>, mailbox: &Mailbox, Site { url, name, .. }:
     PER_CUSTOMER.spend(tx, customer.as_str())?;
     let (token, expires_at) = (tx.new_token(), tx.now().plus(LINK_MINUTES * 60));
     tx.put_until(&key(&token), &LoginLink { subject, expires_at }, expires_at)?;
-    let shown = readable(&address);
+    let (shown, realm) = (readable(&address), Realm::Customer(customer));
+    let Site { url, name, .. } = site.of(tx, &realm)?;
     let text = format!(
         "Open this link to log in to {name} as {shown}:\n\n{url}/link/{token}\n\n\
          The link works once, for {LINK_MINUTES} minutes. Do not pass it on.\n\
@@ -56,7 +58,7 @@ pub fn send(tx: &mut Transaction<'_>, mailbox: &Mailbox, Site { url, name, .. }:
     );
     // The typed spelling could be another mailbox at the customer's server.
     let to = Mailbox::parse_international(&address).or(Err(NotFound))?;
-    tx.send(Mail { to, subject: format!("Your link to log in to {name}"), text });
+    tx.send(Mail::new(&realm, to, format!("Your link to log in to {name}"), text));
     Ok(())
 }
 

@@ -18,6 +18,7 @@ use super::kind::Kind;
 use super::permission::Role;
 use super::person::Person;
 use super::record::{decode, encode};
+use super::reseller_terms::Terms;
 use super::retention::Retention;
 
 /// The meaning of a record in a conflict.
@@ -44,8 +45,8 @@ impl Rule {
             }
             Beginning | FormerDomain | Retention | Suspended | Suspension | Pause | Owner | Sso => Rule::Hold,
             Addresses | Contacts | Customer | Directory | Dkim | Domain | Feed | Filter | FilterRemoval
-            | LogStore | Mailbox | Model | Protected | Secret | Sender | Sending | SendingLimits
-            | Statements => Rule::Setting,
+            | LogStore | Mailbox | Model | Protected | Reseller | ResellerLogo | Secret | Sender
+            | Sending | SendingLimits | Statements => Rule::Setting,
             Activity | ActivityBlock | Allowance | Archiving | FormerHolder | Awaited | Backup | Conflict
             | Counts | CountsSerial | CustomerIndex | Decision | DecisionBell | Delivery | DeliveryAlarm
             | DeliveryRetry | Digest | DirectoryRuns | Drill | Egress | FeedResult | Guard
@@ -161,6 +162,13 @@ fn shorter_consents(a: &mut Customer, b: &mut Customer) -> Customer {
         confirming_domain: confirming.cloned(),
         support_access_until: a.support_access_until.min(b.support_access_until),
         content_access_until: a.content_access_until.min(b.content_access_until),
+        // A reseller that either side has left stays out.
+        reseller: a
+            .reseller
+            .clone()
+            .zip(b.reseller.clone())
+            .filter(|(a, b)| a.id == b.id)
+            .map(|(a, b)| Terms { mail_access: a.mail_access.min(b.mail_access), ..a }),
         ..a.clone()
     }
 }
@@ -180,6 +188,7 @@ fn fewer_rights(a: &mut Person, b: &mut Person) -> Person {
     kept.has_lost_address = a.has_lost_address || b.has_lost_address;
     kept.withheld = a.withheld.into_iter().chain(b.withheld).min();
     kept.domains = if higher.domains.is_empty() { lower.domains.clone() } else { &a.domains & &b.domains };
+    kept.customers = a.customers.iter().chain(&b.customers).cloned().reduce(|a, b| &a & &b);
     if a.key_epoch == b.key_epoch {
         kept.recovery_codes.retain(|code| b.recovery_codes.contains(code));
     }
@@ -203,8 +212,7 @@ pub(crate) fn rebuild_indexes(records: &mut BTreeMap<String, RecordWrite>) {
     for write in records.values().filter(|it| Kind::of(&it.key) == Some(Kind::Customer)) {
         // The entries of a record that cannot be read are unknown.
         let Some(Ok(customer)) = write.value.as_deref().map(decode::<Customer>) else { return };
-        for with_restricted in BTreeSet::from([true, customer.restricted]) {
-            let key = customer.index_key(with_restricted).as_str().to_owned();
+        for key in customer.index_keys().iter().map(|key| key.as_str().to_owned()) {
             let value = Some(super::record::encode_new(&customer.id));
             wanted.insert(key.clone(), RecordWrite { key, value, ttl_ms: None });
         }

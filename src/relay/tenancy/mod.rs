@@ -12,6 +12,7 @@
 //! | `record`, `secret`, `view`, `transaction` | typed access to the table of records |
 //! | `permission`, `principal` | the matrix of roles; the rights of one caller |
 //! | `customer`, `domain`, `person`, `invitation`, `api_key`, `session` | records and their rules |
+//! | `reseller` | resellers, and their terms with each customer |
 //! | `customer_search` | the customers that a search means |
 //! | `ownership`, `dns_checks` | who gets a domain; its TXT and MX records |
 //! | `confirming_domain` | the domain whose TXT record confirms accounts |
@@ -41,9 +42,9 @@
 //! | `counts` | a domain's mail by hour and by day |
 //! | `notices` | who is told of an outage, and when |
 //! | `pause`, `suspension` | a customer's pause of a domain; our suspension of a customer |
-//! | `site` | the service's name and address, as people see them |
+//! | `site`, `logo` | the name, logo and address under which people know the service |
 //! | `zone` | time zones by name |
-//! | `mail`, `outbox` | the mail that belongs to a change; mail to all administrators |
+//! | `mail`, `mail_html`, `outbox` | the mail that belongs to a change; its design; mail to all administrators |
 
 pub mod activity;
 mod activity_block;
@@ -77,7 +78,10 @@ pub mod kind;
 pub mod lapsed_logins;
 pub mod life_events;
 pub mod login_link;
+pub mod logo;
 pub mod mail;
+mod mail_composing;
+pub mod mail_html;
 pub mod mailbox_user;
 pub mod mailboxes;
 pub(crate) mod merging;
@@ -101,6 +105,9 @@ pub mod redirection;
 pub mod relay;
 pub mod relay_advice;
 pub mod relay_host;
+pub mod reseller;
+pub mod reseller_parting;
+pub mod reseller_terms;
 pub mod retention;
 pub mod rewrite;
 pub mod roster;
@@ -124,11 +131,11 @@ pub mod zone;
 
 pub use activity::{Actor, ActorKind, Event};
 pub use error::{FieldError, ServiceError, ServiceResult, sentence};
-pub use ids::{CredentialId, CustomerId, DirectoryId, KeyId, PersonId, Realm};
+pub use ids::{CredentialId, CustomerId, DirectoryId, KeyId, PersonId, Realm, RealmName, ResellerId};
 pub use paging::{Page, PageRequest};
 pub use permission::{Detail, Permission, Permissions, Role};
 pub use principal::{Credential, DomainAccess, Principal};
-pub use record::{Key, Prefix, encode_new, is_too_new};
+pub use record::{Key, Prefix, deflate, encode_new, inflate, is_too_new};
 pub use timestamp::Timestamp;
 pub use transaction::{CustomerEvent, Effects, Transaction};
 pub use version::{Version, Versioned};

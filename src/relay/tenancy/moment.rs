@@ -4,6 +4,7 @@ use holdfast_core::queue::Message;
 use serde::{Deserialize, Serialize};
 
 use super::timestamp::Timestamp;
+use super::view::View;
 
 /// A moment in a mailbox's life. The default is before all mail.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -15,9 +16,11 @@ pub struct Beginning {
 }
 
 impl Beginning {
-    /// True if `message` came before it.
-    pub fn follows(self, message: &Message) -> bool {
-        (message.envelope.arrival_unix_s, message.accepted.1.0) < (self.at_ms / 1000, self.index)
+    /// True if `message` came before it. Another cell's log has other indexes, so there the whole second is earlier.
+    pub fn follows(self, view: &View<'_>, message: &Message) -> bool {
+        let is_elsewhere = view.queue().other_cell_of(message.id).is_some();
+        let index = if is_elsewhere { 0 } else { message.accepted.1.0 };
+        (message.envelope.arrival_unix_s, index) < (self.at_ms / 1000, self.index)
     }
 
     /// Returns its time; `None` if the mailbox is older than all marks.

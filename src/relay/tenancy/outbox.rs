@@ -28,6 +28,9 @@ struct Letter {
     to: String,
     subject: String,
     text: String,
+    /// The recipient's realm. Earlier versions wrote none.
+    #[serde(default)]
+    realm: Option<Realm>,
 }
 
 fn prefix() -> Prefix<Letter> {
@@ -80,6 +83,35 @@ pub fn administrators(view: &View<'_>, customer: &Customer, domain: &str) -> Ser
     people(view, customer, domain, &ADMINISTRATORS, |_| true)
 }
 
+/// Lists the people of a realm above `customer` who see it, and whom `is_fit` accepts.
+fn providers(
+    view: &View<'_>,
+    realm: &Realm,
+    customer: &Customer,
+    is_fit: impl Fn(&Person) -> bool,
+) -> ServiceResult<Vec<Mailbox>> {
+    let mut all = Vec::new();
+    for person in view.all(&Person::prefix(realm))?.iter().filter(|it| it.is_active() && is_fit(it)) {
+        if let Ok(to) = Mailbox::parse(&person.address)
+            && (!customer.restricted || person.us_person && !is_open_to_all_staff(view, &to)?)
+        {
+            all.push(to);
+        }
+    }
+    Ok(all)
+}
+
+/// Lists the people of a customer's reseller who are told of its outages.
+pub fn resellers_people(view: &View<'_>, customer: &Customer) -> ServiceResult<Vec<Mailbox>> {
+    let Some(id) = customer.reseller_id() else { return Ok(Vec::new()) };
+    providers(view, &Realm::Reseller(id.clone()), customer, |it| it.serves(customer) && !it.declines_notices)
+}
+
+/// Lists the staff who see a customer.
+pub fn staff(view: &View<'_>, customer: &Customer) -> ServiceResult<Vec<Mailbox>> {
+    providers(view, &Realm::Staff, customer, |_| true)
+}
+
 /// True if one of the [`administrators`] has an account that staff cannot have kept for themselves.
 pub fn has_confirmed_administrator(
     view: &View<'_>,
@@ -119,12 +151,13 @@ pub fn tell_administrators(
         activity::record(tx, ActivityKind::Change, &Actor::service(), None, event.under(Topic::Domains));
         tx.effects.counted.push(CustomerEvent::NobodyTold);
     }
-    tell(tx, &recipients, subject, text)
+    tell(tx, &Realm::Customer(customer.id.clone()), &recipients, subject, text)
 }
 
 /// Writes to each of `recipients`. The text must quote no message, because records are not erased.
 pub fn tell(
     tx: &mut Transaction<'_>,
+    realm: &Realm,
     recipients: &[Mailbox],
     subject: &str,
     text: &str,
@@ -132,7 +165,8 @@ pub fn tell(
     let end = tx.now().plus(KEPT_S);
     for to in recipients {
         let key = prefix().key(&format!("{:012}-{}", end.0, tx.new_token()));
-        tx.put_until(&key, &Letter { to: to.to_string(), subject: subject.into(), text: text.into() }, end)?;
+        let (to, realm) = (to.to_string(), Some(realm.clone()));
+        tx.put_until(&key, &Letter { to, subject: subject.into(), text: text.into(), realm }, end)?;
     }
     Ok(())
 }
@@ -148,10 +182,10 @@ pub fn send_next(tx: &mut Transaction<'_>) -> ServiceResult<()> {
     let Some(key) = tx.scan(prefix.as_str(), None).next().map(|(name, _)| prefix.key(name)) else {
         return Ok(());
     };
-    if let Some(Letter { to, subject, text }) = tx.get(&key)?
+    if let Some(Letter { to, subject, text, realm }) = tx.get(&key)?
         && let Ok(to) = Mailbox::parse(&to)
     {
-        tx.send(Mail { to, subject, text });
+        tx.send(Mail::new(&realm.unwrap_or(Realm::Staff), to, subject, text));
     }
     tx.delete(&key);
     Ok(())

@@ -62,8 +62,10 @@ pub fn accounts(view: &View<'_>, address: &str) -> ServiceResult<Vec<Person>> {
 }
 
 /// Mails a link if `address` has an account. The result must not reach the one who asked.
-pub fn send(tx: &mut Transaction<'_>, address: &str, Site { url, name, .. }: &Site) -> ServiceResult<()> {
-    let to = mailbox_of(tx, accounts(tx, address)?.first().ok_or(NotFound)?)?.ok_or(NotFound)?;
+pub fn send(tx: &mut Transaction<'_>, address: &str, site: &Site) -> ServiceResult<()> {
+    let person = accounts(tx, address)?.into_iter().next().ok_or(NotFound)?;
+    let (to, Site { url, name, .. }) =
+        (mailbox_of(tx, &person)?.ok_or(NotFound)?, site.of(tx, &person.realm)?);
     LINKS.spend(tx, address)?;
     let (token, expires_at) = (tx.new_token(), tx.now().plus(LINK_MINUTES * 60));
     tx.put_until(&key(&token), &PasswordLink { address: address.into(), expires_at }, expires_at)?;
@@ -72,7 +74,7 @@ pub fn send(tx: &mut Transaction<'_>, address: &str, Site { url, name, .. }: &Si
          You also need a code from your authenticator app, or a recovery code.\n\
          The link works once, for {LINK_MINUTES} minutes.\nIf you did not ask for it, ignore this message.\n"
     );
-    tx.send(Mail { to, subject: format!("Choose a new password for {name}"), text });
+    tx.send(Mail::new(&person.realm, to, format!("Choose a new password for {name}"), text));
     Ok(())
 }
 

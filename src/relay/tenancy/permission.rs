@@ -44,39 +44,41 @@ macro_rules! matrix {
             pub const ALL: &[Permission] = &[$(Permission::$name),*];
         }
 
-        const MATRIX: &[(&str, &str, [Cell; 6])] = &[$(($word, $label, [$(Cell::$cell),*])),*];
+        const MATRIX: &[(&str, &str, [Cell; 8])] = &[$(($word, $label, [$(Cell::$cell),*])),*];
     };
 }
 
-// Columns: mailbox user, quarantine manager, domain admin, customer admin, support, superuser.
+// Columns: mailbox user, quarantine manager, domain admin, customer admin, support, superuser,
+// technician, reseller admin.
 matrix! {
-    QuarantineView       "quarantine_view"        [Y Y Y Y C Y] "View quarantined mail",
-    QuarantineRead       "quarantine_read"        [Y Y Y Y C C] "Read quarantined mail",
-    QuarantineRecover    "quarantine_recover"     [Y Y Y Y N Y] "Recover quarantined mail",
-    VirusRecover         "virus_recover"          [N N Y Y N Y] "Recover mail with viruses",
-    SendersChange        "senders_change"         [Y Y Y Y N Y] "Allow and block senders",
-    MailboxFilterChange  "mailbox_filter_change"  [Y N Y Y N Y] "Change a mailbox's filter settings",
-    FilterView           "filter_view"            [N N Y Y Y Y] "View a domain's filter settings",
-    FilterChange         "filter_change"          [N N Y Y N Y] "Change a domain's filter settings",
-    LogsView             "logs_view"              [Y N Y Y C Y] "Search the log, and list waiting mail",
-    DomainView           "domain_view"            [N N Y Y Y Y] "View domains and their checks",
-    DomainChange         "domain_change"          [N N Y Y N Y] "Prove domains and change their settings",
-    DomainsManage        "domains_manage"         [N N N Y N Y] "Add and remove domains",
-    RouteView            "route_view"             [N N Y Y Y Y] "View the relay",
-    RouteChange          "route_change"           [N N Y Y N Y] "Change and test the relay",
-    MailboxesView        "mailboxes_view"         [N N Y Y Y Y] "View mailboxes",
-    MailboxesChange      "mailboxes_change"       [N N Y Y N Y] "Change mailboxes",
-    SendingView          "sending_view"           [N N Y Y Y Y] "View outgoing mail's setup and usage",
-    SendingChange        "sending_change"         [N N Y Y N Y] "Manage credentials, DKIM keys and senders",
-    ActivityView         "activity_view"          [N N Y Y C Y] "View the activity",
-    PeopleManage         "people_manage"          [N N N Y N Y] "Manage people",
-    KeysManage           "keys_manage"            [N N N Y N Y] "Manage API keys",
-    SettingsView         "settings_view"          [N N N Y Y Y] "View the customer's settings",
-    SettingsChange       "settings_change"        [N N N Y N Y] "Change the customer's settings",
-    CustomersView        "customers_view"         [N N N N Y Y] "List customers",
-    CustomersManage      "customers_manage"       [N N N N N Y] "Create, restrict and remove customers",
-    ClusterView          "cluster_view"           [N N N N Y Y] "View the cluster",
-    EgressPlan           "egress_plan"            [N N N N N Y] "Announce and withdraw planned addresses",
+    QuarantineView       "quarantine_view"        [Y Y Y Y C Y Y Y] "View quarantined mail",
+    QuarantineRead       "quarantine_read"        [Y Y Y Y C C C C] "Read quarantined mail",
+    QuarantineRecover    "quarantine_recover"     [Y Y Y Y N Y Y Y] "Release quarantined mail",
+    VirusRecover         "virus_recover"          [N N Y Y N Y Y Y] "Release mail with viruses",
+    SendersChange        "senders_change"         [Y Y Y Y N Y Y Y] "Allow and block senders",
+    MailboxFilterChange  "mailbox_filter_change"  [Y N Y Y N Y Y Y] "Change a mailbox's filter settings",
+    FilterView           "filter_view"            [N N Y Y Y Y Y Y] "View a domain's filter settings",
+    FilterChange         "filter_change"          [N N Y Y N Y Y Y] "Change a domain's filter settings",
+    LogsView             "logs_view"              [Y N Y Y C Y Y Y] "Search the log, and list waiting mail",
+    DomainView           "domain_view"            [N N Y Y Y Y Y Y] "View domains and their checks",
+    DomainChange         "domain_change"          [N N Y Y N Y Y Y] "Verify domains and change their settings",
+    DomainsManage        "domains_manage"         [N N N Y N Y Y Y] "Add and remove domains",
+    RouteView            "route_view"             [N N Y Y Y Y Y Y] "View the relay",
+    RouteChange          "route_change"           [N N Y Y N Y Y Y] "Change and test the relay",
+    MailboxesView        "mailboxes_view"         [N N Y Y Y Y Y Y] "View mailboxes",
+    MailboxesChange      "mailboxes_change"       [N N Y Y N Y Y Y] "Change mailboxes",
+    SendingView          "sending_view"           [N N Y Y Y Y Y Y] "View outgoing mail's setup and usage",
+    SendingChange        "sending_change"         [N N Y Y N Y Y Y] "Manage credentials, DKIM keys and senders",
+    ActivityView         "activity_view"          [N N Y Y C Y Y Y] "View the activity",
+    PeopleManage         "people_manage"          [N N N Y N Y Y Y] "Manage people",
+    KeysManage           "keys_manage"            [N N N Y N Y Y Y] "Manage API keys",
+    SettingsView         "settings_view"          [N N N Y Y Y Y Y] "View the customer's settings",
+    SettingsChange       "settings_change"        [N N N Y N Y Y Y] "Change the customer's settings",
+    CustomersView        "customers_view"         [N N N N Y Y Y Y] "List customers",
+    CustomersManage      "customers_manage"       [N N N N N Y N N] "Create, restrict and remove customers",
+    ClusterView          "cluster_view"           [N N N N Y Y N N] "View the cluster",
+    EgressPlan           "egress_plan"            [N N N N N Y N N] "Announce and withdraw planned addresses",
+    CustomersCreate      "customers_create"       [N N N N N N Y Y] "Create customers for a reseller",
 }
 
 impl Permission {
@@ -116,7 +118,7 @@ impl Permission {
     ///
     /// The set is fixed, so that a new permission takes no right from an existing key.
     pub fn guards_roles(self) -> bool {
-        self >= Permission::DomainView && !self.is_of_sending()
+        (Permission::DomainView..=Permission::EgressPlan).contains(&self) && !self.is_of_sending()
     }
 
     /// True for the permissions with which a key could give its holder new access.
@@ -146,17 +148,23 @@ pub enum Role {
     Support,
     /// Staff who run the service.
     Superuser,
+    /// Runs all or some of a reseller's customers.
+    Technician,
+    /// Runs a reseller and all its customers.
+    ResellerAdmin,
 }
 
 impl Role {
     /// All roles, in the order of the matrix's columns.
-    pub const ALL: [Role; 6] = [
+    pub const ALL: [Role; 8] = [
         Role::MailboxUser,
         Role::QuarantineManager,
         Role::DomainAdmin,
         Role::CustomerAdmin,
         Role::Support,
         Role::Superuser,
+        Role::Technician,
+        Role::ResellerAdmin,
     ];
 
     fn names(self) -> (&'static str, &'static str) {
@@ -167,6 +175,8 @@ impl Role {
             Role::CustomerAdmin => ("customer_admin", "Administrator"),
             Role::Support => ("support", "Support"),
             Role::Superuser => ("superuser", "Superuser"),
+            Role::Technician => ("technician", "Technician"),
+            Role::ResellerAdmin => ("reseller_admin", "Reseller administrator"),
         }
     }
 
@@ -188,6 +198,16 @@ impl Role {
     /// True for the roles of staff.
     pub fn is_staff(self) -> bool {
         matches!(self, Role::Support | Role::Superuser)
+    }
+
+    /// True for the roles of a reseller's people.
+    pub fn is_of_reseller(self) -> bool {
+        matches!(self, Role::Technician | Role::ResellerAdmin)
+    }
+
+    /// True for the role that runs its own realm, which always keeps one holder.
+    pub fn runs_realm(self) -> bool {
+        matches!(self, Role::CustomerAdmin | Role::Superuser | Role::ResellerAdmin)
     }
 
     /// True if the role counts only in the domains that are named with it.

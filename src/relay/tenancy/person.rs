@@ -1,4 +1,4 @@
-//! Pure. People with an account: staff, and the administrators of customers.
+//! Pure. People with an account: staff, and the people of customers and resellers.
 //!
 //! An address is unique only within its realm, so an invitation reveals nothing about other realms.
 
@@ -88,7 +88,13 @@ pub struct Person {
     pub role: Role,
     /// The domains of a role that counts per domain; otherwise empty.
     pub domains: BTreeSet<String>,
-    /// True for staff who may see restricted customers.
+    /// The only customers of a technician; `None` for all of the reseller's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub customers: Option<BTreeSet<CustomerId>>,
+    /// True if a reseller's person does not want its customers' outage notices.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub declines_notices: bool,
+    /// True for staff and resellers' people who may see restricted customers.
     pub us_person: bool,
     /// The password's hash; `None` until the invitation is accepted with one.
     pub password_hash: Option<String>,
@@ -166,6 +172,7 @@ impl Person {
             kind: ActorKind::Person,
             name: self.address.clone(),
             is_staff: self.realm == Realm::Staff,
+            is_reseller: self.realm.reseller().is_some(),
             us_person: self.us_person,
         }
     }

@@ -1,4 +1,4 @@
-//! Pure. The rights of one caller: role ∩ domains ∩ customer.
+//! Pure. The rights of one caller: role ∩ domains ∩ customers.
 //!
 //! Visibility is decided before permission, so a hidden object fails exactly as an absent one.
 
@@ -14,19 +14,21 @@ use super::domain::Domain;
 use super::error::ServiceError::{self, NotFound, Unauthenticated};
 use super::error::ServiceResult;
 use super::filter::settings::DomainFilter;
-use super::ids::{CustomerId, Realm};
+use super::ids::{CustomerId, Realm, RealmName, ResellerId};
 use super::input;
 use super::mailbox_user::MailboxUser;
 use super::paging::{Page, PageRequest};
 use super::permission::{Detail, Permission, Permissions, Role};
 use super::person::PersonRef;
-use super::record::Key;
+use super::record::{Key, Prefix};
+use super::reseller::Reseller;
+use super::reseller_terms::MailAccess;
 use super::session::{Session, Subject};
 use super::sso::settings::Sso;
 use super::view::View;
 
-const UNCONFIRMED: &str = "Our staff set up this account's login, so your organisation must confirm the account \
-                           first. An administrator does that under People.";
+const UNCONFIRMED: &str = "Our staff or your reseller set up this account's login, so your organization must confirm \
+                           the account first. An administrator does that under People.";
 
 /// The verified proof of a caller's identity.
 #[derive(Clone, Debug)]
@@ -46,17 +48,21 @@ pub enum Credential {
 pub struct Principal {
     /// The caller as the activity names them.
     pub actor: Actor,
-    /// The realm in which the caller acts. Only staff reach beyond it.
+    /// The realm in which the caller acts. Only staff and resellers reach beyond it.
     pub realm: Realm,
     /// The name of the realm's customer.
     pub customer_name: Option<String>,
+    /// The reseller for which the caller, or the key's maker, works.
+    pub reseller: Option<ResellerId>,
+    /// The customers to which a technician is limited; `None` for all.
+    pub customers: Option<BTreeSet<CustomerId>>,
     /// The role; for a key, that of its maker within the key's realm.
     pub role: Role,
     /// The permissions.
     pub permissions: Permissions,
     /// The domains to which the caller is limited; `None` for all.
     pub domains: Option<BTreeSet<String>>,
-    /// True for staff who see restricted customers.
+    /// True for staff and resellers' people who see restricted customers.
     pub us_person: bool,
     /// The person who is logged in, or who made the key.
     pub person: Option<PersonRef>,
@@ -89,7 +95,7 @@ impl DomainAccess {
 
     /// Refuses unless the claim is proven.
     pub fn require_owner(&self) -> ServiceResult<()> {
-        let refusal = || format!("Prove first that {} is yours, with its TXT record.", self.domain.name);
+        let refusal = || format!("Verify first that {} is yours, with its TXT record.", self.domain.name);
         self.is_owner().then_some(()).ok_or_else(|| ServiceError::Refused(refusal()))
     }
 
@@ -104,8 +110,11 @@ impl Principal {
     pub fn resolve(view: &View<'_>, credential: &Credential) -> ServiceResult<Principal> {
         match credential {
             Credential::Operator(name) => {
-                let actor =
-                    Actor { kind: ActorKind::Operator, name: name.clone(), is_staff: true, us_person: true };
+                let actor = Actor {
+                    is_staff: true,
+                    us_person: true,
+                    ..Actor::new(ActorKind::Operator, name.clone())
+                };
                 Self::with_role(view, actor, Realm::Staff, Role::Superuser)
             }
             Credential::Link(customer, address) => Self::of_mailbox(view, customer, address, false),
@@ -136,7 +145,9 @@ impl Principal {
             None => None,
         };
         Ok(Principal {
-            us_person: actor.us_person && realm == Realm::Staff,
+            us_person: actor.us_person && realm.customer().is_none(),
+            reseller: realm.reseller().cloned(),
+            customers: None,
             actor,
             realm,
             customer_name,
@@ -155,7 +166,7 @@ impl Principal {
     fn of_person(view: &View<'_>, reference: &PersonRef) -> ServiceResult<Principal> {
         let person = view.get(&reference.key())?.ok_or(Unauthenticated)?;
         let mut principal = Self::with_role(view, person.actor(), person.realm, person.role)?;
-        principal.withheld = person.withheld;
+        (principal.withheld, principal.customers) = (person.withheld, person.customers);
         principal.permissions.retain(|it| person.withheld.is_none_or(|least| it.detail() < Some(least)));
         let domains = person.role.is_per_domain().then_some(person.domains);
         Ok(Principal { domains, person: Some(reference.clone()), zone: person.zone, ..principal })
@@ -168,8 +179,7 @@ impl Principal {
         is_login: bool,
     ) -> ServiceResult<Principal> {
         let user = MailboxUser::find(view, customer, address, is_login)?.ok_or(Unauthenticated)?;
-        let actor =
-            Actor { kind: ActorKind::Mailbox, name: user.address(), is_staff: false, us_person: false };
+        let actor = Actor::new(ActorKind::Mailbox, user.address());
         let mut principal =
             Self::with_role(view, actor, Realm::Customer(customer.clone()), Role::MailboxUser)?;
         user.rights.narrow(&mut principal.permissions);
@@ -198,10 +208,10 @@ impl Principal {
         let mut role = maker.role;
         if let Some(customer) = key.realm.customer() {
             maker.visible_customer(view, customer.as_str()).or(Err(Unauthenticated))?;
-            role = if role == Role::Superuser { Role::CustomerAdmin } else { role };
+            role = if role == Role::Superuser || role.is_of_reseller() { Role::CustomerAdmin } else { role };
         }
-        // Unmarked staff read some acts of such a key, and its name may be that of a restricted customer.
-        let name = match maker.us_person && key.realm == Realm::Staff {
+        // Unmarked colleagues read some acts of such a key, and its name may be that of a restricted customer.
+        let name = match maker.us_person && key.realm.customer().is_none() {
             true => format!("key {} of {}", key.id, maker.actor.name),
             false => format!("key \"{}\" of {}", key.name, maker.actor.name),
         };
@@ -211,16 +221,17 @@ impl Principal {
             true => maker.domains.clone(),
             false => Some(key.domains.iter().filter(|name| maker.covers(name)).cloned().collect()),
         };
-        let ceiling = if principal.is_staff() { Role::Superuser } else { Role::CustomerAdmin }.permissions();
+        let ceiling =
+            if key.realm.customer().is_some() { Role::CustomerAdmin } else { maker.role }.permissions();
         principal.permissions = &(&maker.permissions & &key.permissions) & &ceiling;
         principal.permissions.retain(|permission| domains.is_none() || !permission.needs_all_domains());
-        Ok(Principal { domains, person: maker.person, withheld: maker.withheld, key: Some(key), ..principal })
+        let Principal { person, withheld, reseller, customers, .. } = maker;
+        Ok(Principal { domains, person, withheld, reseller, customers, key: Some(key), ..principal })
     }
 
     /// Reads the rights of a key that depends on no person.
     fn of_customers_key(view: &View<'_>, key: ApiKey) -> ServiceResult<Principal> {
-        let name = format!("key \"{}\"", key.name);
-        let actor = Actor { kind: ActorKind::Key, name, is_staff: false, us_person: false };
+        let actor = Actor::new(ActorKind::Key, format!("key \"{}\"", key.name));
         let mut principal = Self::with_role(view, actor, key.realm.clone(), Role::CustomerAdmin)?;
         principal.permissions = &principal.permissions & &key.permissions;
         principal.domains = Some(key.domains.clone()).filter(|domains| !domains.is_empty());
@@ -232,10 +243,19 @@ impl Principal {
         self.realm == Realm::Staff
     }
 
-    /// Returns the least detail of mail that an account must not see if the caller can get into it.
-    pub fn withheld_from_accounts(&self) -> Option<Detail> {
-        let of_staff = if self.actor.us_person { Detail::Content } else { Detail::Envelope };
-        self.withheld.into_iter().chain(self.actor.is_staff.then_some(of_staff)).min()
+    /// Returns the least detail of mail that an account in `realm` must not see if the caller can get into it.
+    pub fn withheld_from_accounts(&self, view: &View<'_>, realm: &Realm) -> ServiceResult<Option<Detail>> {
+        let sees_subjects = match realm {
+            Realm::Staff => return Ok(None),
+            _ if self.actor.is_staff => self.actor.us_person,
+            Realm::Customer(id) if self.actor.is_reseller => {
+                Customer::load(view, id)?.is_some_and(|it| it.resellers_access() > MailAccess::None)
+            }
+            Realm::Customer(_) | Realm::Reseller(_) => return Ok(self.withheld),
+        };
+        // A consent to reading can end, and an account would outlast it.
+        let own = if sees_subjects { Detail::Content } else { Detail::Envelope };
+        Ok(self.withheld.into_iter().chain([own]).min())
     }
 
     /// True if the caller has `permission` anywhere. See [`Principal::may`] for one customer.
@@ -288,6 +308,15 @@ impl Principal {
             "Staff must be marked as US persons to see who writes to a customer."
         } else if detail == Some(Detail::Content) && is_staff && !customer.admits_reading(view.now()) {
             "The customer has not allowed our staff to read its mail. Its administrator can do so under Settings."
+        } else if self.actor.is_reseller && detail > customer.resellers_access().detail() {
+            match customer.resellers_access() {
+                MailAccess::None => {
+                    "The customer does not let its reseller see its mail. Its administrator can allow that under Settings."
+                }
+                _ => {
+                    "The customer has not allowed its reseller to read its mail. Its administrator can do so under Settings."
+                }
+            }
         } else if self.role != Role::Support || !self.role.needs_consent(permission) {
             return Ok(());
         } else if permission == Permission::ActivityView && !self.us_person {
@@ -305,6 +334,11 @@ impl Principal {
         let id = CustomerId::parse(id).ok_or(NotFound)?;
         match &self.realm {
             Realm::Staff => Customer::find(view, &id, self.us_person)?.ok_or(NotFound),
+            Realm::Reseller(own) => {
+                let is_within = self.customers.as_ref().is_none_or(|all| all.contains(&id));
+                let found = Customer::find(view, &id, self.us_person)?;
+                found.filter(|it| is_within && it.reseller_id() == Some(own)).ok_or(NotFound)
+            }
             Realm::Customer(own) if *own == id => Customer::load(view, &id)?.ok_or(NotFound),
             Realm::Customer(_) => Err(NotFound),
         }
@@ -317,17 +351,35 @@ impl Principal {
         Ok(customer)
     }
 
-    /// Returns the realm of `customer`, or of staff for `None`, if the caller has `permission` there.
+    /// Returns the realm `name`, if the caller has `permission` there.
     pub fn realm(
         &self,
         view: &View<'_>,
-        customer: Option<&str>,
+        name: RealmName<'_>,
         permission: Permission,
     ) -> ServiceResult<Realm> {
-        match customer {
-            Some(id) => Ok(Realm::Customer(self.customer(view, id, permission)?.id)),
-            None if self.is_staff() => self.require(permission).map(|()| Realm::Staff),
-            None => Err(ServiceError::Forbidden("This is for the service's staff.".into())),
+        match name {
+            RealmName::Customer(id) => Ok(Realm::Customer(self.customer(view, id, permission)?.id)),
+            RealmName::Reseller(id) => Ok(Realm::Reseller(self.reseller(view, id, permission)?.id)),
+            RealmName::Staff if self.is_staff() => self.require(permission).map(|()| Realm::Staff),
+            RealmName::Staff => Err(ServiceError::Forbidden("This is for the service's staff.".into())),
+        }
+    }
+
+    /// Reads a reseller at which the caller has `permission`. Only its administrators and superusers do more than view it.
+    pub fn reseller(&self, view: &View<'_>, id: &str, permission: Permission) -> ServiceResult<Reseller> {
+        let refuse = |text: &str| Err(ServiceError::Forbidden(text.into()));
+        if self.realm.customer().is_some() {
+            return refuse("This is for resellers and the service's staff.");
+        }
+        let id = ResellerId::parse(id).filter(|id| self.is_staff() || self.realm.reseller() == Some(id));
+        let reseller = view.get(&Reseller::key(&id.ok_or(NotFound)?))?.ok_or(NotFound)?;
+        self.require(permission)?;
+        match permission {
+            Permission::CustomersView | Permission::SettingsView => Ok(reseller),
+            _ if self.is_staff() => self.require(Permission::CustomersManage).map(|()| reseller),
+            _ if self.role == Role::ResellerAdmin => Ok(reseller),
+            _ => refuse("This is for the reseller's administrators."),
         }
     }
 
@@ -346,12 +398,23 @@ impl Principal {
         Ok(DomainAccess { customer, domain })
     }
 
-    /// Reads a page of the customers that staff see, by name. It does not search.
-    pub fn customers(&self, view: &View<'_>, request: &PageRequest) -> ServiceResult<Page<Customer>> {
-        if !self.is_staff() {
+    /// Returns the index of the customers that the caller may see, or of those among them that `reseller` has.
+    pub fn customer_index(&self, reseller: Option<&ResellerId>) -> Prefix<CustomerId> {
+        Customer::index(self.reseller.as_ref().or(reseller), self.us_person)
+    }
+
+    /// Reads a page of these customers, by name. It does not search.
+    pub fn customers(
+        &self,
+        view: &View<'_>,
+        reseller: Option<&ResellerId>,
+        request: &PageRequest,
+    ) -> ServiceResult<Page<Customer>> {
+        if self.realm.customer().is_some() {
             return Err(NotFound);
         }
-        let page = view.page(&Customer::index(self.us_person), request, &|_| true)?;
+        let is_within = |id: &CustomerId| self.customers.as_ref().is_none_or(|all| all.contains(id));
+        let page = view.page(&self.customer_index(reseller), request, &is_within)?;
         let items = page.items.iter().map(|id| self.visible_customer(view, id.as_str()));
         Ok(Page { items: items.collect::<ServiceResult<_>>()?, next: page.next })
     }

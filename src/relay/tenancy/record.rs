@@ -63,11 +63,13 @@ impl<T> Prefix<T> {
     }
 }
 
-pub(super) fn deflate(bytes: &[u8]) -> Vec<u8> {
+/// Compresses bytes as raw deflate.
+pub fn deflate(bytes: &[u8]) -> Vec<u8> {
     miniz_oxide::deflate::compress_to_vec(bytes, 6)
 }
 
-pub(super) fn inflate(bytes: &[u8]) -> ServiceResult<Vec<u8>> {
+/// Undoes [`deflate`], up to a bound.
+pub fn inflate(bytes: &[u8]) -> ServiceResult<Vec<u8>> {
     miniz_oxide::inflate::decompress_to_vec_with_limit(bytes, INFLATED_BYTES_MAX)
         .or(Err(ServiceError::Unreadable))
 }

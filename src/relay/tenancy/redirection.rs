@@ -44,6 +44,7 @@ pub fn is_one(view: &View<'_>, claim: &Domain, new: &DomainSettings) -> ServiceR
 /// True if the customer has had the domain before, or has a quarantine of it.
 pub fn has_earlier_mail(view: &View<'_>, claim: &Domain) -> ServiceResult<bool> {
     Ok(view.queue().quarantined_in_fleet(Some(&place::holder_of(claim))) > 0
+        || !view.elsewhere().silent_cells.is_empty()
         || place::former_domains(view, &claim.customer)?.iter().any(|it| it.1 == claim.name))
 }
 
@@ -64,10 +65,11 @@ pub fn require_delivered(view: &View<'_>, holder: &Holder) -> ServiceResult<()> 
     for holder in place::family(view, holder) {
         let Some(at) = claim(view, &holder)?.and_then(|it| it.unread_recovery_at) else { continue };
         let oldest_s = view.waiting(&holder.domain).and_then(|it| it.oldest_unix_s);
-        if oldest_s.unwrap_or(view.now().0) <= at.plus(RECOVERY_S).0 {
+        if oldest_s.unwrap_or(view.now().0) <= at.plus(RECOVERY_S).0 || !view.elsewhere().missing.is_empty() {
             return Err(ServiceError::Refused(
-                "Mail that our staff have recovered from the quarantine may still wait. Until it is delivered, and for \
-                 a minute at least, only a confirmed administrator of the customer can change the servers."
+                "Mail that our staff or a reseller have released from the quarantine may still wait. Until all our \
+                 datacenters report it delivered, and for a minute at least, only a confirmed administrator of the \
+                 customer can change the servers."
                     .into(),
             ));
         }

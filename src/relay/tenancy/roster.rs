@@ -44,7 +44,7 @@ impl Person {
     }
 }
 
-/// Checks the domains to which a person or key is limited. Staff may name any domain.
+/// Checks the domains to which a person or key is limited. Staff and resellers may name any domain.
 pub fn check_domains(view: &View<'_>, realm: &Realm, typed: &[String]) -> ServiceResult<BTreeSet<String>> {
     if typed.len() > DOMAINS_MAX {
         return Err(ServiceError::invalid("domains", format!("Name at most {DOMAINS_MAX} domains.")));
@@ -66,7 +66,7 @@ pub fn check_domains(view: &View<'_>, realm: &Realm, typed: &[String]) -> Servic
 
 /// Refuses if the realm cannot do without `person`. An invited person replaces no active one.
 fn require_replacement(view: &View<'_>, person: &Person) -> ServiceResult<()> {
-    if !matches!(person.role, Role::CustomerAdmin | Role::Superuser) {
+    if !person.role.runs_realm() {
         return Ok(());
     }
     if Sso::of(view, &person.realm)?.is_some_and(|sso| sso.password_keeper.as_ref() == Some(&person.id)) {
@@ -144,8 +144,13 @@ pub fn reset(tx: &mut Transaction<'_>, mut person: Person, by_outsider: bool) ->
 }
 
 /// Removes a person with their sessions, keys and invitation.
-pub fn remove(tx: &mut Transaction<'_>, mut person: Person) -> ServiceResult<()> {
+pub fn remove(tx: &mut Transaction<'_>, person: Person) -> ServiceResult<()> {
     require_replacement(tx, &person)?;
+    remove_anyway(tx, person)
+}
+
+/// Removes a person even if nobody is left to run the realm.
+pub fn remove_anyway(tx: &mut Transaction<'_>, mut person: Person) -> ServiceResult<()> {
     session::end_all(tx, &person.subject(), None);
     end_keys(tx, &mut person)?;
     invitation::end(tx, &mut person);

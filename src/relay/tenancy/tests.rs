@@ -69,6 +69,7 @@ impl Bench {
                 support_access_until,
                 content_access_until: None,
                 confirming_domain: None,
+                reseller: None,
                 created_at,
             };
             customer.save(tx).unwrap();
@@ -251,7 +252,7 @@ fn restricted_customers_cost_unmarked_staff_no_work() {
         let support = Principal::resolve(&view, &credential).unwrap();
         let find = |q: &str| search.find(&PageRequest { q: Some(q.into()), ..Default::default() }, us_person);
         let found = ["clin", "nothing", hidden.as_str()].map(|q| find(q).unwrap().items);
-        let found = (found, support.customers(&view, &PageRequest::default()).unwrap().items);
+        let found = (found, support.customers(&view, None, &PageRequest::default()).unwrap().items);
         (found, support.visible_customer(&view, hidden.as_str()), view.touched())
     };
     assert_eq!(work(false, 50), work(false, 0));

@@ -183,6 +183,11 @@ impl<'a> Transaction<'a> {
         self.effects.mail = Some(mail);
     }
 
+    /// Takes that mail out, so that it is composed with this transaction's writes.
+    pub fn take_mail(&mut self) -> Option<Mail> {
+        self.effects.mail.take()
+    }
+
     /// Ends the transaction.
     pub fn finish(self) -> Effects {
         let seen = self.view.seen.into_inner().into_iter().collect();

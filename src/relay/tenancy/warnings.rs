@@ -70,6 +70,12 @@ fn quarantined(view: &View<'_>, holder: &Holder) -> usize {
     view.queue().quarantined_in_fleet(Some(holder)) as usize
 }
 
+/// Warns that counts of quarantined mail may be too low.
+fn uncounted(view: &View<'_>) -> Option<String> {
+    let text = "A part of our service does not answer. Its quarantined mail is affected too, and may be missing from these numbers.";
+    (!view.elsewhere().silent_cells.is_empty()).then(|| text.into())
+}
+
 fn route<'a>(view: &View<'a>, domain: &str) -> Option<&'a DomainSettings> {
     view.queue().routes().get(domain)?.route.as_ref()
 }
@@ -100,7 +106,7 @@ pub fn of_mailboxes(view: &View<'_>, holder: &Holder, names: Option<&[String]>) 
         )
     };
     let rest = names.map_or_else(|| of_parting(view, holder), |names| of_accounts(view, holder, names));
-    (count > 0 || has_uncounted).then(text).into_iter().chain(rest).collect()
+    (count > 0 || has_uncounted).then(text).into_iter().chain(uncounted(view)).chain(rest).collect()
 }
 
 /// Warns of the settings and senders that a mailbox loses with its holder.
@@ -151,7 +157,7 @@ pub fn of_regrouping(holder: &Holder, plan: &Regrouping) -> Vec<String> {
         plan.joined.keys().collect(),
         "address joins|addresses join",
         "That mailbox's user will see the address's earlier mail and senders. If it was somebody else's, give it to a \
-         new holder beforehand, or afterwards hide its earlier mail on the mailbox's page.",
+         new holder beforehand, or afterward hide its earlier mail on the mailbox's page.",
     );
     passed.into_iter().chain(joined).collect()
 }
@@ -165,12 +171,13 @@ pub fn of_lost_domain(view: &View<'_>, event: LifeEvent, holder: &Holder) -> Vec
             _ => ("You keep", " unless you add the domain again"),
         };
         format!(
-            "{whose} {} for the usual time, to read or delete. None can be delivered{unless}.",
+            "{whose} {} for the usual time, to read or delete. None can be released{unless}.",
             messages(count)
         )
     });
     quarantine
         .into_iter()
+        .chain(uncounted(view))
         .chain(deletions(view, event, &format!("{}/{}", holder.customer, holder.domain)))
         .collect()
 }
@@ -279,11 +286,17 @@ pub fn of_person(view: &View<'_>, person: &Person) -> ServiceResult<Vec<String>>
         (
             lasting.len(),
             format!(
-                "They have seen the secret of {} of the organisation. Revoke what they must not use.",
+                "They have seen the secret of {} of the organization. Revoke what they must not use.",
                 number(lasting.len(), "API key|API keys")
             ),
         ),
         (active.len(), format!("They invited {addresses}. Check that each such account is its owner's.")),
+        (
+            usize::from(person.realm.reseller().is_some() && person.is_active()),
+            "Accounts that they invited or reset at customers stay, and they may hold those. Have the customers review \
+             their unconfirmed accounts."
+                .into(),
+        ),
     ];
     Ok(cases.into_iter().filter(|(count, _)| *count > 0).map(|(_, text)| text).collect())
 }
@@ -292,5 +305,9 @@ pub fn of_person(view: &View<'_>, person: &Person) -> ServiceResult<Vec<String>>
 pub fn of_customer(view: &View<'_>, customer: &CustomerId) -> Vec<String> {
     let count = view.queue().holders_of(customer.as_str()).iter().map(|it| quarantined(view, it)).sum();
     let quarantine = (count > 0).then(|| format!("This erases {}. No sender is told.", messages(count)));
-    quarantine.into_iter().chain(deletions(view, LifeEvent::CustomerRemoved, customer.as_str())).collect()
+    quarantine
+        .into_iter()
+        .chain(uncounted(view))
+        .chain(deletions(view, LifeEvent::CustomerRemoved, customer.as_str()))
+        .collect()
 }

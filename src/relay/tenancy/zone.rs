@@ -8,6 +8,24 @@ use super::timestamp::Timestamp;
 /// Every zone's hours begin at a multiple of this.
 const QUARTER_S: u64 = 900;
 
+/// The one format of times on pages and in mail.
+pub const TIME: &str = "%b %-d, %Y, %H:%M %Z";
+/// The same with seconds.
+pub const MOMENT: &str = "%b %-d, %Y, %H:%M:%S %Z";
+
+/// Splits our own text after each time in it, such as `2027-01-31 14:05 UTC`. Returns each part without its time.
+pub fn split_at_times(text: &str) -> impl Iterator<Item = (&str, Option<Timestamp>)> {
+    let parse = |before: &str, length: usize| {
+        let (rest, time) = before.split_at_checked(before.len().checked_sub(length)?)?;
+        let seconds = if length == "2027-01-31 14:05".len() { ":00" } else { "" };
+        Some((rest.len(), Timestamp::try_from(format!("{}{seconds}Z", time.replace(' ', "T"))).ok()?))
+    };
+    text.split_inclusive(" UTC").map(move |part| {
+        let found = part.strip_suffix(" UTC").and_then(|before| parse(before, 16).or(parse(before, 19)));
+        found.map_or((part, None), |(end, time)| (&part[..end], Some(time)))
+    })
+}
+
 /// A time zone.
 pub struct Zone {
     name: &'static str,
@@ -63,6 +81,19 @@ impl Zone {
         let kind = self.rules.find_local_time_type(time.date_time().timestamp()).ok();
         time.date_time()
             .with_timezone(&kind.and_then(|it| FixedOffset::east_opt(it.ut_offset())).unwrap_or(Utc.fix()))
+    }
+
+    /// Formats a time in this zone. `%Z` is its abbreviation.
+    pub fn format(&self, time: Timestamp, format: &str) -> String {
+        self.local(time).format(&format.replace("%Z", self.abbreviation(time))).to_string()
+    }
+
+    /// Returns our own text with its times in this zone.
+    pub fn with_times(&self, text: &str) -> String {
+        let part = |(words, time): (&str, Option<Timestamp>)| {
+            words.to_owned() + &time.map(|it| self.format(it, TIME)).unwrap_or_default()
+        };
+        split_at_times(text).map(part).collect()
     }
 
     /// Returns the last time, up to `now`, at which one of `hours` began.

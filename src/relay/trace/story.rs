@@ -400,7 +400,9 @@ pub(super) fn missing_steps(story: &Story) -> Vec<String> {
 /// Names the nodes of one cluster that have left, are out of date, or have shortened their account.
 pub(super) fn missing_nodes(receipt: &Receipt, copies: &[NodeCopy], accounts: &Accounts<'_>) -> Vec<String> {
     let (mut missing, members) = (Vec::new(), members(receipt));
-    for NodeCopy { node, state, .. } in copies {
+    // A log store speaks for a silent cluster, and does not know its members.
+    let is_from_store = receipt.answers.iter().all(|it| it.statement.members.is_empty());
+    for NodeCopy { node, state, .. } in copies.iter().filter(|_| !is_from_store) {
         let account = accounts.iter().find(|(other, _)| other == node).map(|(_, account)| *account);
         if !members.contains(node) {
             missing.push(has_left(*node));

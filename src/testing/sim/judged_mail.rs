@@ -105,6 +105,7 @@ fn some_decisions(queue: &Queue, ledger: &Mutex<Ledger>, chance: &mut Chance, od
             let Some(number) = number_of(item).or(elsewhere.get(&(mailbox, item)).copied()) else { continue };
             lock(ledger).undecided.remove(&(number, address(mailbox)));
             let decision = Decision {
+                block: None,
                 act,
                 by: "a user".into(),
                 at: Timestamp(0),

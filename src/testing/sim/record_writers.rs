@@ -42,6 +42,8 @@ fn increment(queue: &Queue, number: u64, has_notice: bool) -> RecordChange {
         route: None,
         mailboxes: vec![ListWrite { domain: domain(number), change, only_if: LogIndex(0) }],
         notice: has_notice.then(|| Notice {
+            sender_name: String::new(),
+            html: None,
             sender: Mailbox::parse(&format!("s{number}@senders.test")).unwrap(),
             recipient: Mailbox::parse(&sites::anybody()).unwrap(),
             subject: "A change".into(),

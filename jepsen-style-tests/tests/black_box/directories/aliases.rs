@@ -16,7 +16,7 @@ fn an_alias_follows_relay_list_and_filter_and_only_its_own_customer() {
     let other = panel.relayed_customer("Other", "other.example", &["eve"]);
     let follow = |path: &str, main: &str| api.patch(path, json!({ "alias_of": main }));
     for (main, why) in [
-        ("other.example", "not among your proven"),
+        ("other.example", "not among your verified"),
         ("alias.example", "its own alias"),
         ("third.example", "no relay"),
     ] {

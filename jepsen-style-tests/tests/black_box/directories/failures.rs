@@ -91,7 +91,7 @@ fn a_directory_passes_the_guard_and_keeps_its_password_from_other_servers() {
         (json!({ "server": at("later.example") }), "needs it again"),
         (json!({ "password": "" }), "cannot be empty"),
         (json!({ "filter": "(a=b" }), "Write a filter"),
-        (json!({ "domains": ["other.example"] }), "not among your proven"),
+        (json!({ "domains": ["other.example"] }), "not among your verified"),
         (json!({ "always_accepted": people(0..401) }), "400 always accepted"),
     ] {
         panel.api().patch(&path, change).assert_status(422).assert_text(words);

@@ -59,9 +59,9 @@ fn a_crawler_changes_nothing_and_a_double_click_delivers_once() {
         });
         browser.open(&pages[page].path).text()
     };
-    assert_has(&press(0, ["deliver"; 3]), &["On its way"]);
-    let is_recovered = press(1, ["deliver", "delete", "delete"]).contains("On its way");
-    browser.submit(pages[2].form("Deliver and allow")).assert_text("allowed from now on");
+    assert_has(&press(0, ["deliver"; 3]), &["was released"]);
+    let is_recovered = press(1, ["deliver", "delete", "delete"]).contains("was released");
+    browser.submit(pages[2].form("Release and allow")).assert_text("allowed from now on");
     site.expect(&letter(ANN, "Next", SUSPICIOUS), "allowed");
     browser.submit(pages[3].form("Delete and block")).assert_text("blocked from now on");
     site.expect(&letter(ANN, "Last", "Hello"), "550 5.7.1");
@@ -137,4 +137,16 @@ fn digests_go_at_the_hours_of_the_domain_or_of_the_mailbox() {
         assert!(outside.contains("1 new message") && !outside.contains("Confidential"), "{outside}");
         assert_eq!([ANN, BOB].map(|to| panel.mails(to).len()), counts);
     }
+}
+
+#[test]
+fn a_new_domains_digests_go_in_its_administrators_morning() {
+    let panel = Panel::start_with_every_feature(&|_, text| text);
+    let acme = panel.unproven_customer("Acme", "acme.example", false);
+    let admin = panel.administrator(&acme).browser;
+    admin.submit(admin.open("/account").form_with("zone").set("zone", "America/Denver")).assert_ok();
+    panel.prove(&acme.domain_path);
+    panel.relay_mailboxes(&acme, &["ann"]);
+    let filter = panel.api().get(&format!("{}/filter", acme.domain_path)).json();
+    assert_eq!([&filter["digest_zone"], &filter["digest_hours"]], [&json!("America/Denver"), &json!([8])]);
 }

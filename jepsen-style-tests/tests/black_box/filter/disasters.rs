@@ -174,7 +174,7 @@ fn p1_quarantine_links_and_digests_outlive_the_primary_datacenter() {
         api.post(&format!("{}/filter/digests", acme.domain_path), Value::Null).status < 300
     });
     assert_has(&panel.wait_mail(ANN, 1).body, &["Untold"]);
-    browser.submit(browser.open(&link).form("Deliver and allow")).assert_ok();
+    browser.submit(browser.open(&link).form("Release and allow")).assert_ok();
     assert_has(&panel.wait_mail(ANN, 2).header, &["Told from la", "X-Holdfast-Filter: recovered", &id]);
     assert_eq!(fleet.run("lv", "quarantine list --json").lines().count(), 2);
     assert_eq!([ANN, BOB].map(|to| panel.mails(to).len()), [3, 1]);
@@ -205,7 +205,7 @@ fn p1_the_directories_of_level_17_open() {
     panel.server.set_down(false);
     let (api, browser) =
         (panel.key(&panel.staff("later", &["--superuser", "--us-person"]), &[]), panel.browser());
-    browser.submit(browser.open(&format!("/q/{token}")).form("Deliver and allow")).assert_ok();
+    browser.submit(browser.open(&format!("/q/{token}")).form("Release and allow")).assert_ok();
     let left = api.get(&format!("{customer}/quarantine"));
     assert!(left.json()["items"][1]["asked_at"].is_string() && left.json()["items"][2].is_null(), "{left}");
     said(&panel, &format!("quarantine recover {id} {}", left.string("/items/0/id")));

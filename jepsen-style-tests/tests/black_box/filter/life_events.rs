@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jepsen_style_tests::panel::filter::{STRANGER, letter};
-use jepsen_style_tests::panel::{Api, Browser, PATIENCE, Panel, Request, Tenant};
+use jepsen_style_tests::panel::{Api, Browser, PATIENCE, Panel, Person, Request, Reseller, Tenant};
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
 use jepsen_style_tests::random::{Random, suite_seed};
 use jepsen_style_tests::tools::wait_for;
@@ -47,6 +47,8 @@ struct Model {
     redirected: usize,
     /// True if the former alias has kept such a relay.
     is_alias_redirected: bool,
+    /// Each customer's reseller, and how many of envelopes, subjects and text that sees.
+    terms: [Option<(usize, usize)>; 2],
 }
 
 impl Model {
@@ -87,6 +89,8 @@ struct Login {
 struct World {
     panel: Panel,
     tenants: [Tenant; 2],
+    administrators: [Person; 2],
+    resellers: [Reseller; 2],
     /// Each key, with the customers whose envelopes, subjects and text it sees.
     keys: Vec<(Api, [Vec<usize>; 3])>,
     logins: Vec<Login>,
@@ -243,11 +247,23 @@ impl World {
         }
     }
 
+    /// Moves a customer to a reseller or to none, and has it choose what that sees.
+    fn change_terms(&mut self) {
+        let [customer, reseller] = [2, 3].map(|count| self.random.within(0, count) as usize);
+        let (id, path) = (self.resellers.get(reseller).map_or("", |it| &it.id), &self.tenants[customer].path);
+        self.panel.api().patch(&format!("{path}/reseller"), json!({ "id": id })).assert_ok();
+        let (mail_access, details) = *self.random.pick(&[("none", 0), ("subjects", 2), ("text", 3)]);
+        self.model.terms[customer] = (!id.is_empty()).then(|| {
+            self.administrators[customer].let_reseller_see(mail_access).assert_ok();
+            (reseller, details)
+        });
+    }
+
     fn play(&mut self) {
         self.step += 1;
         let listed = Vec::from_iter(self.model.listed.iter().copied());
         let (event, name, other) =
-            (self.random.within(0, 20), *self.random.pick(&listed), *self.random.pick(&listed));
+            (self.random.within(0, 24), *self.random.pick(&listed), *self.random.pick(&listed));
         let any = *self.random.pick(&NAMES);
         println!("step {}: event {event} with {name}, {other}, {any}", self.step);
         match event {
@@ -269,6 +285,7 @@ impl World {
             }
             17 if self.model.owner == 0 => self.toggle_alias(),
             18 | 19 if !self.model.has_alias => self.pass_on(event == 19),
+            20.. => self.change_terms(),
             _ => {}
         }
     }
@@ -306,13 +323,21 @@ impl World {
     }
 
     fn check_keys(&self, tried: usize) {
-        for (key, [envelopes, subjects, texts]) in &self.keys {
+        let of_resellers = [0, 1].map(|reseller| {
+            let sees = |customer: usize, detail| {
+                self.model.terms[customer].is_some_and(|it| it.0 == reseller && it.1 > detail)
+            };
+            let customers = [0, 1, 2].map(|detail| Vec::from_iter((0..2).filter(|it| sees(*it, detail))));
+            (self.resellers[reseller].api.clone(), customers)
+        });
+        for (key, [envelopes, subjects, texts]) in self.keys.iter().chain(&of_resellers) {
             let read = |page: &str| {
                 String::from_iter(self.tenants.iter().map(|it| key.get(&format!("{}/{page}", it.path)).body))
             };
             let of = |customers: &[usize]| self.model.numbers(|it| customers.contains(&it.customer));
             assert_eq!(marks(&read("quarantine"), "subject"), of(subjects));
             assert!(marks(&read("activity"), "from").is_subset(&of(envelopes)));
+            assert!(marks(&read("feed?since=2020-01-01T00:00:00Z"), "from").is_subset(&of(envelopes)));
             let text = read(&format!("quarantine/{}/text", self.model.mails[tried].item));
             assert_eq!(marks(&text, "text").contains(&tried), of(texts).contains(&tried));
         }
@@ -340,8 +365,19 @@ fn after_any_life_events_each_role_key_and_link_sees_what_the_model_allows() {
         (panel.key(&panel.staff("unmarked", &["--superuser"]), &[]), Default::default()),
     ];
     let (model, random) = (Model { listed: NAMES.into(), ..Model::default() }, Random::new(suite_seed()));
-    let mut world =
-        World { panel, tenants, keys, logins: Vec::new(), links: BTreeSet::new(), model, random, step: 1 };
+    let resellers = ["north", "south"].map(|it| panel.reseller(it, it));
+    let mut world = World {
+        panel,
+        tenants,
+        administrators,
+        resellers,
+        keys,
+        logins: Vec::new(),
+        links: BTreeSet::new(),
+        model,
+        random,
+        step: 1,
+    };
     world.begin(&NAMES, 0);
     world.send("ann");
     world.log_in("ann");

@@ -18,6 +18,7 @@ mod scanners;
 mod senders;
 mod sharing;
 mod staff;
+mod unblocking;
 
 use jepsen_style_tests::panel::filter::{FEATURE_LEVEL, STRANGER, letter_of, section};
 use jepsen_style_tests::panel::{Panel, Response, Tenant};

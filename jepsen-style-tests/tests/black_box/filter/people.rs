@@ -43,7 +43,9 @@ fn a_new_holder_gets_nothing_of_the_former_and_a_mistake_can_be_undone() {
     let item = panel.quarantine(ANN, "Biopsy");
     let (link, former) = (panel.digest(&acme, ANN).link(), panel.mailbox_user(ANN));
     former
-        .submit(former.click(&former.open("/"), "Senders").form("Block").set("sender", "pest.example"))
+        .submit(
+            former.click(&former.open("/"), "Allow and block").form("Block").set("sender", "pest.example"),
+        )
         .assert_ok();
     let (log, story) =
         (format!("{}/logs", acme.path), format!("{}/logs/{}", acme.path, item.trim_end_matches("-0")));
@@ -111,7 +113,7 @@ fn a_persons_addresses_share_one_digest_and_a_groups_goes_to_its_managers() {
     );
     let ann = panel.mailbox_user("nurse@acme.example");
     assert_has(&ann.open(&list).text(), &results);
-    ann.click(&ann.open("/"), "Senders").assert_text("pest.example");
+    ann.click(&ann.open("/"), "Allow and block").assert_text("pest.example");
     wait_for("the log", PATIENCE, || {
         all.iter().all(|to| ann.open(&format!("{}/logs", acme.path)).text().contains(to))
     });
@@ -254,7 +256,7 @@ fn a_withdrawn_right_ends_what_its_user_chose() {
     panel.set_filter(&acme, json!({ "refuse_at": 100 }));
     panel.dns.set("proven.example", "TXT", &["v=spf1 ip4:127.0.0.1 -all"]);
     let home = ann.open("/");
-    ann.submit(ann.click(&home, "Senders").form("Allow").set("sender", "proven.example")).assert_ok();
+    ann.submit(ann.click(&home, "Allow and block").form("Allow").set("sender", "proven.example")).assert_ok();
     assert_eq!([is_kept("lab@proven.example", ANN), is_kept(STRANGER, ANN)], [false, true]);
     ann.submit(ann.click(&home, "Filter").form("Save").set("quarantine_at", "99")).assert_ok();
     api.put(&format!("{}/mailboxes/bob/filter", acme.domain_path), json!({ "quarantine_at": 99 }))
@@ -372,9 +374,9 @@ fn open_archive(name: &str, seen: [&[&str]; 2]) {
             ["ann", "lee", "bob", "ward"].into_iter().filter(|it| page.contains(&format!("Result for {it}")));
         assert_eq!(Vec::from_iter(names), expected);
     }
-    users[0].click(&users[0].open("/"), "Senders").assert_text("pest.example");
+    users[0].click(&users[0].open("/"), "Allow and block").assert_text("pest.example");
     let browser = panel.browser();
-    browser.submit(browser.open(&format!("/q/{token}")).form("Deliver and allow")).assert_ok();
+    browser.submit(browser.open(&format!("/q/{token}")).form("Release and allow")).assert_ok();
     assert_has(&panel.wait_mail(ANN, 1).body, &[SUSPICIOUS]);
 
     let is_blocked = || send(&panel, "x@pest.example", ANN, "Hello").is_err_and(|it| it.contains("blocked"));

@@ -57,7 +57,7 @@ fn forgeries_are_kept_back_and_no_user_can_allow_one() {
     let page_of =
         |item: Value| ann.open(&format!("{}/quarantine/{}", acme.path, item["id"].as_str().unwrap()));
     let colleague = fate(&panel, &acme, STRANGER, &suspicious("boss@acme.example")).unwrap_err();
-    assert!(!page_of(colleague).assert_ok().body.contains("Deliver and allow"));
+    assert!(!page_of(colleague).assert_ok().body.contains("Release and allow"));
     let (admin, filter) = (panel.administrator(&acme).browser, format!("{}/filter", acme.domain_path));
     panel.dns.set("_dmarc.acme.example", "TXT", &["v=DMARC1; p=reject"]);
     assert!(!admin.open(&filter).body.contains("Keep forgeries back"));
@@ -72,8 +72,8 @@ fn forgeries_are_kept_back_and_no_user_can_allow_one() {
     panel.set_filter(&acme, json!({ "dmarc": "record" }));
     let forged = suspicious("desk@bank.example");
     let page = page_of(fate(&panel, &acme, STRANGER, &forged).unwrap_err());
-    assert!(!page.assert_text("says that this is not its mail").body.contains("Deliver and allow"));
-    let form = ann.click(&ann.open("/"), "Senders").form("Allow");
+    assert!(!page.assert_text("says that this is not its mail").body.contains("Release and allow"));
+    let form = ann.click(&ann.open("/"), "Allow and block").form("Allow");
     ann.submit(form.set("sender", "desk@bank.example").with("network", "127.0.0.1")).assert_ok();
     assert_eq!(class(&fate(&panel, &acme, STRANGER, &forged)), "kept as spam");
 }
@@ -82,7 +82,7 @@ fn forgeries_are_kept_back_and_no_user_can_allow_one() {
 fn allow_forger(panel: &Panel) -> Browser {
     panel.dns.set("_dmarc.bank.example", "TXT", &["v=DMARC1; p=reject"]);
     let ann = panel.mailbox_user(ANN);
-    let form = ann.click(&ann.open("/"), "Senders").form("Allow");
+    let form = ann.click(&ann.open("/"), "Allow and block").form("Allow");
     ann.submit(form.set("sender", "desk@bank.example").with("network", "127.0.0.1")).assert_ok();
     ann
 }
@@ -109,12 +109,12 @@ fn a_domain_without_the_protections_keeps_its_users_networks() {
 fn a_users_block_does_not_let_her_release_a_forgery() {
     let (panel, acme) = clinic();
     let ann = allow_forger(&panel);
-    let form = ann.click(&ann.open("/"), "Senders").form("Block");
+    let form = ann.click(&ann.open("/"), "Allow and block").form("Block");
     ann.submit(form.set("sender", "desk@bank.example")).assert_ok();
     panel.api().on(1).get("/customers").assert_ok();
     let id = panel.stranger(1).send(STRANGER, &format!("{ANN}, {BOB}"), &from("desk@bank.example")).unwrap();
     let page = ann.open(&format!("{}/quarantine/{id}-0", acme.path));
-    page.assert_text("Blocked sender").assert_text("Ask for it");
+    page.assert_text("Blocked sender").assert_text("Request release");
 }
 
 #[test]
@@ -140,12 +140,13 @@ fn an_impostor_is_marked_or_kept_back_and_the_reader_is_told_why() {
     assert_eq!(class(&send("billing@acrne.example")), "kept as impersonation");
     assert_has(&send("results@citylabs.example").unwrap_err().to_string(), &["looks like one that you know"]);
     let ann = panel.mailbox_user(ANN);
-    ann.submit(ann.click(&ann.open("/"), "Senders").form("Allow").set("sender", "home.example")).assert_ok();
+    ann.submit(ann.click(&ann.open("/"), "Allow and block").form("Allow").set("sender", "home.example"))
+        .assert_ok();
     let namesake = fate(&panel, &acme, "x@home.example", &from("Ann Lee <x@home.example>"));
     assert_eq!(class(&namesake), "kept as impersonation");
     let digest = panel.digest(&acme, ANN);
     assert_has(&digest.body, &["Impersonation", "looks like one that you know"]);
-    panel.browser().open(&digest.link()).assert_text("Ask for it");
+    panel.browser().open(&digest.link()).assert_text("Request release");
     panel.api().patch(&page, json!({ "protected_names": [{ "name": "x@far.example" }] })).assert_status(422);
 }
 
@@ -162,21 +163,23 @@ fn no_allowance_or_threshold_passes_a_banned_file_and_only_an_administrator_rele
     let item = send("invoice.pdf.exe", b"No program").unwrap_err();
     let path = format!("{}/quarantine/{}", acme.path, item["id"].as_str().unwrap());
     let (ann, admin) = (panel.mailbox_user(ANN), panel.administrator(&acme));
-    ann.submit(ann.open(&path).assert_text("not accepted: invoice.pdf.exe").form("Ask for it")).assert_ok();
+    ann.submit(ann.open(&path).assert_text("not accepted: invoice.pdf.exe").form("Request release"))
+        .assert_ok();
     assert_has(&panel.wait_mail(&admin.address, 1).body, &["risky attachment"]);
     let manager = panel.person(&acme, "desk", "quarantine_manager", &["acme.example"]);
     assert!(!manager.browser.open(&path).assert_ok().body.contains("value=\"deliver\""));
     panel.key(&admin, &[]).post(&format!("{path}/recover"), Value::Null).assert_ok();
 
     // A block outranks the ban, and must not lift it.
-    ann.submit(ann.click(&ann.open("/"), "Senders").form("Block").set("sender", STRANGER)).assert_ok();
+    ann.submit(ann.click(&ann.open("/"), "Allow and block").form("Block").set("sender", STRANGER))
+        .assert_ok();
     panel.api().on(1).get("/customers").assert_ok();
     let program = with_file("Your invoice.", "invoice.exe", b"No program");
     let id = panel.stranger(1).send("other@far.example", &format!("{ANN}, {BOB}"), &program).unwrap();
     ann.open(&format!("{}/quarantine/{id}-0", acme.path))
         .assert_text("Blocked sender")
-        .assert_text("Ask for it");
-    ann.submit(ann.click(&ann.open("/"), "Senders").form("Remove")).assert_ok();
+        .assert_text("Request release");
+    ann.submit(ann.click(&ann.open("/"), "Allow and block").form("Remove")).assert_ok();
 
     panel.set_filter(&acme, json!({ "banned_extensions": null }));
     assert_eq!(class(&send("a.exe", b"x")), "kept as banned");

@@ -15,7 +15,7 @@ fn an_administrator_turns_it_on_searches_reads_and_acts_in_bulk() {
     let form = admin.submit(page.form("Turn the filter on")).assert_text("The filter is on").form("Save");
     admin.submit(form.clone().set("digest_zone", "Mars")).assert_text("Name a zone");
     admin.submit(form.set("quarantine_at", "6,5").set("digest_hours", "none")).assert_text("saved");
-    let form = admin.click(&page, "Senders").form("Block");
+    let form = admin.click(&page, "Allow and block").form("Block");
     admin
         .submit(form.set("sender", "Pest, Inc. <a@pest.example>\r\n@junk.example"))
         .assert_text("Blocked 2 senders");
@@ -58,8 +58,8 @@ fn an_administrator_turns_it_on_searches_reads_and_acts_in_bulk() {
         .assert_text("Deleted: 2 messages")
         .assert_text("A late offer");
     let infected = site.quarantine("?class=virus").string("/items/0/id");
-    let review = admin.submit(list.form("Deliver selected…").with("ids", &late).with("ids", &infected));
-    admin.submit(review.assert_text("Left out: 1 message").form("Deliver 1 message")).assert_ok();
+    let review = admin.submit(list.form("Release selected…").with("ids", &late).with("ids", &infected));
+    admin.submit(review.assert_text("Left out: 1 message").form("Release 1 message")).assert_ok();
     assert_has(&panel.wait_mail(BOB, 0).header, &["A late offer"]);
     site.act(&offers[0], "recover").assert_status(409);
 
@@ -75,9 +75,9 @@ fn an_administrator_turns_it_on_searches_reads_and_acts_in_bulk() {
     assert_has(
         &activity,
         &[
-            "Looked at the quarantine",
+            "Viewed the quarantine",
             &format!("Read {infected}"),
-            &format!("Recovered {infected}"),
+            &format!("Released {infected}"),
             &format!("Deleted {}", offers[0]),
         ],
     );
@@ -105,7 +105,7 @@ fn a_mailbox_user_has_each_right_only_while_it_is_given() {
     let open = |id: &str| ann.open(&format!("{list}/{id}"));
     let home = ann.open("/").assert_text("Results");
     let deliver =
-        |id: &str| ann.submit(home.form("Deliver selected…").without("review").with("deliver", id)).status;
+        |id: &str| ann.submit(home.form("Release selected…").without("review").with("deliver", id)).status;
     for page in [&home, &ann.open(&format!("{list}?to={BOB}")), &ann.open(&format!("{list}?class=virus"))] {
         assert!(!page.body.contains(&of_bob) && !page.body.contains(&infected));
     }
@@ -115,7 +115,7 @@ fn a_mailbox_user_has_each_right_only_while_it_is_given() {
     );
     ann.open(&format!("{}/mailboxes/bob/senders", acme.domain_path)).assert_status(404);
     open(&item).assert_text(SUSPICIOUS);
-    let blocking = ann.click(&home, "Senders").form("Block").set("sender", "pest.example");
+    let blocking = ann.click(&home, "Allow and block").form("Block").set("sender", "pest.example");
     let score = || {
         let form =
             ann.click(&home, "Filter").form("Save").without("quarantine_at").with("quarantine_at", "12");
@@ -125,10 +125,10 @@ fn a_mailbox_user_has_each_right_only_while_it_is_given() {
     assert_eq!((score(), ann.submit(blocking.clone()).status), (Some(12.0), 200));
 
     grant(json!({ "read": false, "recover": "ask", "senders": false, "thresholds": false }));
-    assert!(!open(&item).assert_text("Ask for it").body.contains(SUSPICIOUS));
+    assert!(!open(&item).assert_text("Request release").body.contains(SUSPICIOUS));
     assert_eq!((score(), ann.submit(blocking).status, deliver(&item)), (None, 403, 403));
     grant(json!({ "recover": "no" }));
-    assert!(deliver(&item) == 403 && !open(&item).body.contains("Ask for it"));
+    assert!(deliver(&item) == 403 && !open(&item).body.contains("Request release"));
     grant(json!({ "view": false }));
     assert_eq!([ann.open(&list).status, open(&item).status, deliver(&item)], [403; 3]);
     grant(json!({}));

@@ -104,8 +104,8 @@ fn after_each_button_the_same_mail_meets_the_promised_fate() {
     }
 
     for (author, button, fate) in [
-        ("bills@shop.example", "Deliver and allow", "delivered"),
-        ("fax@bare.example", "Deliver and allow", "delivered"),
+        ("bills@shop.example", "Release and allow", "delivered"),
+        ("fax@bare.example", "Release and allow", "delivered"),
         ("prizes@shop.example", "Delete and block", "refused"),
     ] {
         let message = ["b6@shop.example", author, SUSPICIOUS];

@@ -35,7 +35,7 @@ fn staff_read_mail_only_with_the_mark_and_a_consent_that_they_cannot_give_themse
         !staff[1]
             .browser
             .open(&format!("{}/activity", acme.path))
-            .assert_text("Looked at")
+            .assert_text("Viewed")
             .body
             .contains(STRANGER)
     );
@@ -340,10 +340,10 @@ fn a_virus_is_told_and_without_an_administrator_the_postmaster_hears() {
     assert!(digest.contains("1 new message") && !digest.contains(STRANGER), "{digest}");
     panel.quarantine(ANN, "Results");
     let (browser, link) = (panel.browser(), panel.digest(acme, ANN).link());
-    browser.submit(browser.open(&link).form("Ask for it")).assert_text("Nobody was asked");
+    browser.submit(browser.open(&link).form("Request release")).assert_text("Nobody was asked");
 
     let admin = panel.administrator(acme);
-    browser.submit(browser.open(&link).form("Ask for it")).assert_text("We have asked");
+    browser.submit(browser.open(&link).form("Request release")).assert_text("We have requested");
     site.expect(&virus(), "quarantined as virus");
     assert_has(&panel.digest(acme, &admin.address).body, &["1 new message"]);
 }

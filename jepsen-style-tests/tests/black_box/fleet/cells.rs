@@ -95,7 +95,7 @@ fn p1_two_cells_have_one_quarantine_and_one_leaves_only_when_it_is_empty() {
     assert_has(&digest, &["First", "Second", "Third", "Fifth"]);
     let link = |subject| digest.split_once(subject).unwrap().1.lines().nth(2).unwrap();
     let browser = panel.browser();
-    browser.submit(browser.open(link("Second")).form("Deliver")).assert_ok();
+    browser.submit(browser.open(link("Second")).form("Release")).assert_ok();
     assert_has(&panel.wait_mail(ANN, 1).header, &["Second", "X-Holdfast-Filter: recovered"]);
     let sixth = quarantine_at(&fleet, "lv2", "Sixth");
     let next = panel.digest(&acme, ANN).body;
@@ -115,7 +115,7 @@ fn p1_two_cells_have_one_quarantine_and_one_leaves_only_when_it_is_empty() {
 
     fleet.run("la", "fleet drain --cell 2");
     assert_has(&refusal(&fleet, "fleet remove --cell 2"), &["still has 3 messages"]);
-    browser.submit(browser.open(link("Fifth")).form("Deliver")).assert_ok();
+    browser.submit(browser.open(link("Fifth")).form("Release")).assert_ok();
     assert_has(
         &fleet.run("la", &format!("quarantine recover {} {} {sixth}", ids[0], ids[2])),
         &["3 recipients recovered"],
@@ -128,6 +128,52 @@ fn p1_two_cells_have_one_quarantine_and_one_leaves_only_when_it_is_empty() {
     let count =
         |subject| mails.iter().filter(|it| it.header.contains(&format!("Subject: {subject}"))).count();
     assert_eq!(["First", "Second", "Third", "Canary", "Fifth", "Sixth"].map(count), [1, 1, 1, 0, 1, 1]);
+}
+
+#[test]
+fn p5_nothing_takes_a_silent_cell_for_an_empty_one() {
+    let (mut fleet, _dir) = start_service();
+    fleet.add_cell(2);
+    let panel = fleet.panel();
+    let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
+    panel.turn_filter_on(&acme);
+    fleet.wait_well();
+    let (api, domain) = (panel.api(), &acme.domain_path);
+    // The second cell's log runs ahead of the primary's.
+    let mut client = Submitter(Client::connect(1, &fleet.nodes("la2").smtp(1)).unwrap());
+    for _ in 0..150 {
+        client.send(STRANGER, ANN, &letter(ANN, "Filler", "Hello")).unwrap();
+    }
+    let earlier = [(); 3].map(|()| {
+        let id = quarantine_at(&fleet, "la2", "Earlier");
+        api.post(&format!("{domain}/mailboxes/ann/holder/new"), Value::Null).assert_ok();
+        let item = format!("{}/quarantine/{id}-0", acme.path);
+        assert_eq!(api.get(&item).json()["for_former_holder"], true);
+        (id, item)
+    });
+    fleet.wait_status("la2", "la2", |own| own["waiting"] == 0);
+    let status = || api.get(domain).json()["status"].clone();
+    wait_for("a good status", PATIENCE, || status()["state"] == "ok");
+
+    let (id, item) = &earlier[0];
+    fleet.run("la", "route pause acme.example --because test");
+    api.post(&format!("{item}/recover"), Value::Null).assert_ok();
+    wait_for("the released message", PATIENCE, || status()["waiting"] == 1);
+    fleet.of_cell(2).iter().for_each(|name| fleet.freeze(name, true));
+    fleet.run("la", "route resume acme.example");
+    wait_for("the silence", PATIENCE, || status()["detail"].to_string().contains("does not answer"));
+    assert_eq!([&status()["state"], &status()["waiting"]], [&json!("delayed"), &json!(1)]);
+    api.get(&format!("{}/logs/{id}", acme.path)).assert_status(503);
+    api.get(&format!("{}/warnings", acme.path)).assert_text("may be missing from these numbers");
+    panel.superuser().browser.open("/cluster").assert_text("No cluster of cell 2 answers");
+    // A node that has restarted remembers nothing of the cell, and the minute after a release has passed.
+    fleet.kill("la");
+    fleet.restart("la");
+    std::thread::sleep(Duration::from_secs(61));
+    let (panel, route) = (fleet.panel(), format!("{domain}/route"));
+    let hosts = [format!("other.example:{}", panel.server_port())];
+    panel.dns.set("other.example", "A", &["127.0.0.1"]);
+    panel.api().put(&route, json!({ "hosts": hosts })).assert_status(409).assert_text("may still wait");
 }
 
 #[test]

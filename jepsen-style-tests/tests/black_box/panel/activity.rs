@@ -119,7 +119,7 @@ fn pages_and_export_have_every_entry(panel: &Panel, tenant: &Tenant, admin: &Per
     let page = admin.browser.open(&format!("{}/activity", tenant.path));
     assert!(!page.body.contains("<script"));
     let changes = admin.browser.click(&page, "Changes").assert_text("from \"Harbour Clinic\" to \"<script>");
-    assert!(!changes.body.contains("Looked at"));
+    assert!(!changes.body.contains("Viewed"));
     let csv = admin.browser.click(&page, "Download CSV").assert_text("\"'=1+1@").assert_text(";'=2+2").body;
     assert!(!csv.contains("\"=") && !csv.contains(";="), "{csv}");
 

@@ -155,7 +155,7 @@ fn exports_of_other_programs_are_read(lists: &Lists) {
         .admin
         .submit(page.form_with("text").set("columns", "New"))
         .assert_text("Line 3")
-        .assert_text("tick “Skip");
+        .assert_text("check “Skip");
     lists
         .admin
         .submit(page.form_with("text").with("skip_other_domains", "on"))
@@ -199,7 +199,7 @@ fn a_file_that_is_cut_short_is_stopped(lists: &Lists) {
     ] {
         lists.put("", &file).assert_status(409).assert_text(reason).assert_text(first_to_go);
         let preview = lists.upload(&file).assert_text(reason).assert_text(first_to_go);
-        lists.admin.submit(preview.form("Confirm")).assert_status(409).assert_text("tick the box");
+        lists.admin.submit(preview.form("Confirm")).assert_status(409).assert_text("check the box");
         assert_eq!(lists.total(), 20);
     }
     lists.put("", users(0..16)).assert_ok();

@@ -1,5 +1,6 @@
-//! Non-interference: two clusters differ only in a restricted customer with traffic. Staff without
-//! the mark get the same answers from both, and each answer touches the same number of records.
+//! Non-interference: two clusters differ only in a restricted customer with traffic. Staff and
+//! resellers without the mark get the same answers from both, and each answer touches the same
+//! number of records.
 
 mod crawl;
 
@@ -21,8 +22,10 @@ struct World {
     panel: Panel,
     clinic: Tenant,
     issuer: OddIssuer,
-    /// Unmarked support and an unmarked superuser.
-    staff: [(Person, Api); 2],
+    /// The id of the reseller of the clinic, and of the restricted customer.
+    reseller: String,
+    /// Support, a superuser and the reseller's administrator, all unmarked.
+    readers: [(Person, Api); 3],
 }
 
 /// One read of the records, as a node logs it.
@@ -37,11 +40,20 @@ struct Work {
 
 #[test]
 fn a_restricted_customer_is_absent_for_unmarked_staff() {
+    assert_absent_for(0..2);
+}
+
+#[test]
+fn a_restricted_customer_is_absent_for_its_resellers_unmarked_people() {
+    assert_absent_for(2..3);
+}
+
+fn assert_absent_for(readers: std::ops::Range<usize>) {
     let worlds =
         std::thread::scope(|scope| [(); 2].map(|()| scope.spawn(World::start)).map(|it| it.join().unwrap()));
     let hidden = worlds[0].add_restricted_customer();
 
-    for member in 0..2 {
+    for member in readers {
         let [with, without] = in_both(&worlds, &|world| world.crawl(member, &hidden));
         let found = differences(&with, &without);
         assert!(found.is_empty(), "{} differences:\n{}", found.len(), found.join("\n"));
@@ -93,7 +105,7 @@ impl World {
         let clinic = panel.customer("Bay Clinic", "clinic.example");
         panel.unproven_customer("Valley Lab", "lab.example", false);
         // Only a superuser makes keys. Support keeps one from before, with the rights of support.
-        let staff = ["unmarked-support", "unmarked-superuser"].map(|name| {
+        let [support_key, superuser] = ["unmarked-support", "unmarked-superuser"].map(|name| {
             let person = panel.staff(name, &["--superuser"]);
             // Keys of the same name would be listed in the order of their random ids.
             let form = person.browser.open("/staff/keys/new").form_with("access").set("name", name);
@@ -102,7 +114,12 @@ impl World {
         });
         let support = panel.api().get("/staff/people?q=unmarked-support").string("/items/0/id");
         panel.api().patch(&format!("/staff/people/{support}"), json!({ "role": "support" })).assert_ok();
-        let world = World { panel, clinic, issuer, staff };
+        let reseller = panel.reseller("Partner", "unmarked-reseller");
+        // Queue ids and signatures differ between any two clusters.
+        let terms = json!({ "id": reseller.id, "mail_access": "none" });
+        panel.api().patch(&format!("{}/reseller", clinic.path), terms).assert_ok();
+        let readers = [support_key, superuser, (reseller.owner, reseller.api)];
+        let world = World { panel, clinic, issuer, reseller: reseller.id, readers };
         world.relay(world.panel.api(), &world.clinic.domain_path, "relay.example");
         world.send("desk@clinic.example");
         world.panel.nodes.wait_drained(PATIENCE);
@@ -125,6 +142,7 @@ impl World {
     fn add_restricted_customer(&self) -> Target {
         let panel = &self.panel;
         let tenant = panel.restricted_customer(NAME, DOMAIN);
+        panel.api().patch(&format!("{}/reseller", tenant.path), json!({ "id": self.reseller })).assert_ok();
         let key = panel.key(&panel.administrator(&tenant), &[]);
         self.relay(&key, &tenant.domain_path, "relay.example");
         key.put(&format!("{}/mailboxes", tenant.domain_path), json!({ "addresses": ["design", "bounce"] }))
@@ -169,30 +187,33 @@ impl World {
         key.post(&format!("{stalled}/queue/pause"), json!({ "hours": 4 })).assert_ok();
         assert!(panel.stranger(1).send_as("a@far.example", &format!("nobody@{DOMAIN}")).is_err());
         wait_figure(&key, &tenant.domain_path, "/total/refused", 1);
-        Target { customer: tenant.id, domain: DOMAIN.into(), items }
+        Target { reseller: self.reseller.clone(), customer: tenant.id, domain: DOMAIN.into(), items }
     }
 
     fn crawl(&self, member: usize, hidden: &Target) -> Crawler {
-        let (person, api) = &self.staff[member];
+        let (person, api) = &self.readers[member];
+        let hidden = &Target { reseller: self.reseller.clone(), ..hidden.clone() };
         let mut crawler = Crawler::new(&self.panel, &person.browser, api);
         self.lead_from_node_1();
         let at_clinic = |domain: &str| Target {
             customer: self.clinic.id.clone(),
             domain: domain.into(),
-            items: hidden.items.clone(),
+            ..hidden.clone()
         };
         let [by_id, by_person, by_key, by_address] =
             [hidden.customer.as_str(), &hidden.items[0], &hidden.items[1], ADMINISTRATOR]
                 .map(|it| format!("q={it}"));
         let queries = ["q=falcon", "q=example&limit=1", "limit=2", &by_id, &by_person, &by_key, &by_address];
         let mut searches = Vec::new();
-        for list in ["/customers", "/staff/people"] {
+        for list in ["/customers", "/staff/people", &format!("/resellers/{}/customers", self.reseller)] {
             searches.extend(
                 queries
                     .iter()
                     .flat_map(|query| [format!("{list}?{query}"), format!("/api/v1{list}?{query}")]),
             );
         }
+        searches
+            .extend(["trouble", "approval", "setup", "ok"].map(|it| format!("/api/v1/customers?state={it}")));
         for query in [format!("domain={DOMAIN}"), format!("to=info@{DOMAIN}"), "q=Results".into()] {
             searches
                 .extend(["", "/api/v1"].map(|base| format!("{base}{}/quarantine?{query}", self.clinic.path)));

@@ -29,7 +29,7 @@ fn start_ticks_five_steps_and_warns_of_a_wrong_mx() {
     assert_eq!(api.get(path).json()["proven"], false, "GET changes nothing");
     let page = admin
         .on(2)
-        .submit(page.form("Prove domain"))
+        .submit(page.form("Verify domain"))
         .assert_text("1 of 5")
         .assert_text("present MX mail.clinic.example");
 

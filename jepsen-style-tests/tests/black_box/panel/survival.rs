@@ -70,7 +70,7 @@ fn p1_the_directories_of_level_18_open() {
         ("logs", "typo@acme.example"),
         (&format!("logs/{id}"), "JST"),
         ("notices", "oncall@people.example"),
-        ("keys", "The organisation"),
+        ("keys", "The organization"),
     ] {
         browser.open(&format!("{customer}/{page}")).assert_text(text);
     }

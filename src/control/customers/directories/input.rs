@@ -274,7 +274,7 @@ impl DirectorySettings {
         if feeds.is_empty() {
             return Err(ServiceError::invalid(
                 "domains",
-                "Choose at least one proven domain that has no directory yet.",
+                "Choose at least one verified domain that has no directory yet.",
             ));
         }
         let invalid = |text: String| ServiceError::invalid("always_accepted", sentence(&text));
@@ -312,7 +312,7 @@ fn feed_for(view: &View<'_>, directory: &Directory, domain: &str) -> ServiceResu
     let is_proven =
         view.get(&Domain::key(&directory.customer, domain))?.is_some_and(|it| it.proven_at.is_some());
     let fault = match view.get(&Feed::key(&directory.customer, domain))? {
-        _ if !is_proven => "is not among your proven domains",
+        _ if !is_proven => "is not among your verified domains",
         _ if view.queue().alias_of(domain).is_some() => {
             "is an alias, and follows the list of its main domain"
         }

@@ -187,7 +187,7 @@ impl Job {
         Ok((state, news))
     }
 
-    /// Writes to the administrators. Contacts are outside the organisation, so they get no address.
+    /// Writes to the administrators. Contacts are outside the organization, so they get no address.
     fn tell(&self, tx: &mut Transaction<'_>, subject: &str, text: &str, site: &Site) -> ServiceResult<()> {
         let (customer, path) = (
             Customer::load(tx, &self.directory.customer)?.ok_or(ServiceError::Changed)?,

@@ -32,7 +32,7 @@ impl Facts<'_> {
     }
 
     pub(super) fn tls(&self) -> ServiceResult<Section> {
-        let mut it = Section::new("Was mail encrypted on its way?", "HIPAA 164.312(e); NIST 3.13.8");
+        let mut it = Section::new("Was mail encrypted in transit?", "HIPAA 164.312(e); NIST 3.13.8");
         let [mut sessions, mut domains, mut certificates] = <[Cases; 3]>::default();
         for (title, hop, nouns, counts) in [
             ("TLS from senders", "received", "received message|received messages", &self.figures.tls_in),
@@ -143,10 +143,15 @@ impl Facts<'_> {
                 nodes.add(&[&node_name(name, *id), datacenter, power, network, &key]);
             }
         }
+        let is_whole = self.answering().count() == self.censuses.len();
         it.answer(
             "Nodes",
             Configured,
-            format!("Waiting mail can lie on any of the {} below.", number(nodes.total, "node|nodes")),
+            format!(
+                "Waiting mail can lie on any of the {} below{}.",
+                number(nodes.total, "node|nodes"),
+                if is_whole { "" } else { ", and on those of the datacenters that did not answer" }
+            ),
         );
         it.list(
             "Copies at acceptance",

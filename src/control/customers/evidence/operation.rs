@@ -245,7 +245,7 @@ impl Facts<'_> {
             );
         }
         it.list("Outages", &["Began", "Seconds", "Measure"], outages);
-        it.list("Mail that was put off", &["Time", "Reason"], self.figures.put_off.clone());
+        it.list("Mail that was deferred", &["Time", "Reason"], self.figures.put_off.clone());
         it
     }
 }

@@ -10,6 +10,7 @@ use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::filter::place::holder_of;
 use holdfast_relay::tenancy::mailbox_user::MailboxUser;
 use holdfast_relay::tenancy::person::Person;
+use holdfast_relay::tenancy::reseller::Reseller;
 use holdfast_relay::tenancy::sso::settings::Sso;
 use holdfast_relay::tenancy::{Realm, Role, ServiceResult};
 use holdfast_relay::trace::evidence::document::Mark::{Configured, Measured, NoData, NotMet, Stated};
@@ -63,6 +64,56 @@ impl Facts<'_> {
         let (mark, nodes) = self
             .of_all_nodes(|it| it.settings.lines().any(|line| line == "panel.routing_needs_consent = true"));
         it.answer("Redirection by staff", mark, format!("{nodes} need the customer's consent before staff change where its mail goes, and a TXT record before they assign a domain. At any other node a superuser can get new and waiting mail in that way, and the activity shows it."));
+    }
+
+    /// Answers for the customer's reseller, if it has one, and lists its people who see the customer.
+    fn reseller(&self, it: &mut Section) -> ServiceResult<Option<Cases>> {
+        let (Some(customer), Some(reseller)) =
+            (&self.customer, self.read(|view| Reseller::of(view, &self.realm()))?)
+        else {
+            return Ok(None);
+        };
+        let mut people = Cases::default();
+        for person in self
+            .read(|view| view.all(&Person::prefix(&reseller.realm())))?
+            .iter()
+            .filter(|it| it.serves(customer))
+        {
+            people.add(&[&person.address, &person.role.label(), &yes(person.us_person)]);
+        }
+        let text = format!(
+            "{} manages this customer. {} change its settings, also by their API keys, and see {}.",
+            reseller.name,
+            number(people.total, "of its people can|of its people can"),
+            customer.resellers_access().label()
+        );
+        it.answer("The reseller", Configured, text);
+        Ok(Some(people))
+    }
+
+    /// Answers which of our staff see a customer.
+    fn staff(&self, customer: &Customer, it: &mut Section) -> ServiceResult<()> {
+        let staff = self.read(|view| view.all(&Person::prefix(&Realm::Staff)))?;
+        let [superusers, support] = [Role::Superuser, Role::Support].map(|role| {
+            staff
+                .iter()
+                .filter(|it| it.role == role && it.is_active() && (it.us_person || !customer.restricted))
+                .count() as u64
+        });
+        let limit = if customer.restricted {
+            "Only staff marked as US persons see this customer in the panel"
+        } else {
+            "All staff see this customer in the panel"
+        };
+        it.answer(
+                "The service's staff",
+                Configured,
+                format!(
+                    "{limit}: {}, and {support} in support, who need its consent to read logs. In the panel only US persons see senders and subjects, and all need a separate consent to read the text of mail. Staff saw the first invitation, so check that each account below is its owner's.",
+                    number(superusers, "superuser|superusers")
+                ),
+            );
+        Ok(())
     }
 
     pub(super) fn access(&self) -> ServiceResult<Section> {
@@ -134,27 +185,9 @@ impl Facts<'_> {
                     ),
                 }
             }
-            let staff = self.read(|view| view.all(&Person::prefix(&Realm::Staff)))?;
-            let [superusers, support] = [Role::Superuser, Role::Support].map(|role| {
-                staff
-                    .iter()
-                    .filter(|it| it.role == role && it.is_active() && (it.us_person || !customer.restricted))
-                    .count() as u64
-            });
-            let limit = if customer.restricted {
-                "Only staff marked as US persons see this customer in the panel"
-            } else {
-                "All staff see this customer in the panel"
-            };
-            it.answer(
-                "The service's staff",
-                Configured,
-                format!(
-                    "{limit}: {}, and {support} in support, who need its consent to read logs. In the panel only US persons see senders and subjects, and all need a separate consent to read the text of mail. Staff saw the first invitation, so check that each account below is its owner's.",
-                    number(superusers, "superuser|superusers")
-                ),
-            );
+            self.staff(customer, &mut it)?;
         }
+        let resellers_people = self.reseller(&mut it)?;
         self.redirection(&mut it);
         let is_restricted = self
             .customer
@@ -180,6 +213,13 @@ impl Facts<'_> {
             ],
             listed,
         );
+        if let Some(people) = resellers_people {
+            it.list(
+                "The reseller's people who see this customer",
+                &["Address", "Role", "Marked as US person"],
+                people,
+            );
+        }
         it.list("API keys", &["Name", "Permissions", "Expires", "Last used"], keys);
         it.list("Operators seen", &["Certificate", "Role", "Marked as US person"], operators);
         Ok(it)
@@ -259,6 +299,15 @@ impl Facts<'_> {
             );
         }
         it.list("Mail read by staff", &["Time", "Who", "What"], readings);
+        let mut of_reseller = Cases::default();
+        for look in
+            self.entries(false)?.iter().filter(|it| it.actor.is_reseller && it.text.starts_with("Read "))
+        {
+            of_reseller.add(&[&time(look.at), &look.actor.name, &what(look)]);
+        }
+        if of_reseller.total > 0 {
+            it.list("Mail read by a reseller", &["Time", "Who", "What"], of_reseller);
+        }
         it.list("Other looks by staff", &["Time", "Who", "What"], others);
         it.list("Looks in the panel", &["Time", "Who", "Staff", "What"], cases);
         it.list("Reads by operators", &["Time", "Certificate", "Command"], looks.clone());

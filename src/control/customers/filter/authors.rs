@@ -42,7 +42,7 @@ impl Service {
 
     async fn enter_all_authors(&self) -> ServiceResult<()> {
         self.operations.read_barrier().await?;
-        let customers = self.read(|view| view.all(&Customer::index(true)))?;
+        let customers = self.read(|view| view.all(&Customer::index(None, true)))?;
         let mut result = Ok(());
         for realm in customers.into_iter().map(Realm::Customer).chain([Realm::Staff]) {
             result = result.and(self.enter_authors_of(&realm).await);

@@ -1,6 +1,7 @@
 //! Lists, adds and removes allowed and blocked senders.
 
 use holdfast_core::queue::named_setting::quoted;
+use holdfast_core::queue::tables::mailboxes::MailboxList;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::tenancy::activity::ActivityKind;
 use holdfast_relay::tenancy::filter::packed_senders;
@@ -10,6 +11,9 @@ use holdfast_relay::tenancy::{Page, PageRequest, Permission, ServiceError, Servi
 use super::mailbox::Place;
 use super::settings::require_level;
 use crate::customers::caller::Caller;
+
+/// Most entries of mailboxes that a domain's page lists.
+pub const MAILBOX_ENTRIES_MAX: usize = 200;
 
 /// Senders to add to a list.
 pub struct NewSenders<'a> {
@@ -35,6 +39,25 @@ pub struct RefusedMessage<'a> {
     pub client: &'a str,
     /// True if a mailing list sent it.
     pub is_list: bool,
+}
+
+/// Reads senders as they were typed, or with `are_exact` as a message has them.
+pub(in crate::customers) fn read_senders(typed: &[&str], are_exact: bool) -> ServiceResult<Vec<String>> {
+    if !(1..=LIST_MAX).contains(&typed.len()) {
+        return Err(ServiceError::invalid("sender", format!("Enter 1 to {LIST_MAX} addresses or domains.")));
+    }
+    let read = |typed: &&str| {
+        let fault = || {
+            format!(
+                "{} is no address or domain. Write `news@example.org`, `news*@example.org`, `example.org`, \
+                     or a network of at most /16, such as `192.0.2.0/24`.",
+                quoted(typed)
+            )
+        };
+        let parse = if are_exact { senders::exactly } else { senders::parse };
+        parse(typed).ok_or_else(|| ServiceError::invalid("sender", fault()))
+    };
+    typed.iter().map(read).collect()
 }
 
 fn check_network(typed: &str, action: SenderAction) -> ServiceResult<String> {
@@ -67,6 +90,30 @@ impl Caller {
         )
     }
 
+    /// Lists the entries of a domain's mailboxes, each with its mailbox. Blocks come first.
+    pub fn mailboxes_senders(
+        &self,
+        place: Place<'_>,
+        request: &PageRequest,
+    ) -> ServiceResult<Vec<(String, SenderEntry)>> {
+        let permission = if self.principal.has(Permission::SendersChange) {
+            Permission::SendersChange
+        } else {
+            Permission::QuarantineView
+        };
+        let (holder, list) = self.read(|view| {
+            let scope = self.scope(view, Place { mailbox: None, ..place }, permission)?;
+            let list =
+                view.queue().list_for(&scope.holder.domain).filter(|_| scope.access.is_owner()).cloned();
+            Ok((scope.holder, list))
+        })?;
+        let entries =
+            self.read(|view| senders::of_mailboxes(view, &holder, &request.matcher(), MAILBOX_ENTRIES_MAX))?;
+        let list = list.filter(|_| !entries.is_empty());
+        let names = list.iter().flat_map(MailboxList::names);
+        Ok(senders::with_mailboxes(entries, names))
+    }
+
     /// Adds senders to a list, or changes their entries.
     pub async fn add_senders(
         &self,
@@ -74,24 +121,7 @@ impl Caller {
         NewSenders { typed, are_exact, action, network, drops_networks }: NewSenders<'_>,
     ) -> ServiceResult<Vec<SenderEntry>> {
         self.read(|view| self.scope(view, place, Permission::SendersChange))?;
-        if !(1..=LIST_MAX).contains(&typed.len()) {
-            return Err(ServiceError::invalid(
-                "sender",
-                format!("Enter 1 to {LIST_MAX} addresses or domains."),
-            ));
-        }
-        let read = |typed: &&str| {
-            let fault = || {
-                format!(
-                    "{} is no address or domain. Write `news@example.org`, `news*@example.org`, `example.org`, \
-                     or a network of at most /16, such as `192.0.2.0/24`.",
-                    quoted(typed)
-                )
-            };
-            let parse = if are_exact { senders::exactly } else { senders::parse };
-            parse(typed).ok_or_else(|| ServiceError::invalid("sender", fault()))
-        };
-        let names = typed.iter().map(read).collect::<ServiceResult<Vec<String>>>()?;
+        let names = read_senders(typed, are_exact)?;
         if action == SenderAction::Allow
             && self.principal.mailbox.is_some()
             && names.iter().any(|it| senders::narrow_network(it).is_some())

@@ -110,21 +110,26 @@ filter! {
 
 /// The places in which those settings are stored.
 #[derive(Clone)]
-struct Stored {
-    route: DomainSettings,
-    people: DomainFilter,
+pub(in crate::customers) struct Stored {
+    pub(in crate::customers) route: DomainSettings,
+    pub(in crate::customers) people: DomainFilter,
     protected: Protected,
     claim: Domain,
 }
 
 impl Stored {
-    fn of(view: &View<'_>, claim: &Domain) -> ServiceResult<Stored> {
+    pub(in crate::customers) fn of(view: &View<'_>, claim: &Domain) -> ServiceResult<Stored> {
         let people = DomainFilter::load(view, &holder_of(claim))?;
         let protected = Protected::load(view, &holder_of(claim))?;
         Ok(Stored { route: ShownSettings::of(view, claim).0, people, protected, claim: claim.clone() })
     }
 
-    fn shown(&self) -> Filter {
+    /// Returns the settings of a domain that has chosen nothing.
+    pub(in crate::customers) fn usual(&self) -> Filter {
+        Stored { route: DomainSettings::default(), people: DomainFilter::default(), ..self.clone() }.shown()
+    }
+
+    pub(in crate::customers) fn shown(&self) -> Filter {
         let Stored { route, people, protected, claim } = self;
         Filter {
             on: route.filter,
@@ -151,7 +156,7 @@ impl Stored {
         }
     }
 
-    fn with(&self, view: &View<'_>, update: &FilterUpdate) -> ServiceResult<Stored> {
+    pub(in crate::customers) fn with(&self, view: &View<'_>, update: &FilterUpdate) -> ServiceResult<Stored> {
         let start = match (update.on, update.recommended) {
             (Some(true), _) if !self.route.filter => self.route.before_filter_is_on(view.queue().tags()),
             (_, Some(true)) => self.route.with_protection(),
@@ -233,7 +238,7 @@ pub(super) fn require_level(view: &View<'_>) -> ServiceResult<()> {
 }
 
 /// Words each field in which two objects differ, for the activity.
-pub(super) fn differences(was: &Value, now: &Value) -> Vec<String> {
+pub(in crate::customers) fn differences(was: &Value, now: &Value) -> Vec<String> {
     let text = |value: &Value| if value.is_null() { "the domain's".into() } else { text_of(value) };
     let fields = now.as_object().into_iter().flatten().filter(|(name, value)| was[name] != **value);
     let words = fields.flat_map(|(name, value)| match value.is_object() {
@@ -365,7 +370,11 @@ impl Caller {
         let updated = self.commit(|tx| {
             let access = authorise(tx)?;
             let was = Stored::of(tx, &access.domain)?;
-            let now = was.with(tx, update)?;
+            let mut now = was.with(tx, update)?;
+            if !now.people.inheritance.is_empty() {
+                let shown = json!(now.shown());
+                now.people.inheritance.choose(&json!(was.shown()), &shown);
+            }
             was.versioned(tx)?.version.check(expected)?;
             self.check_filter_change(&access, &was.shown(), &now.shown())?;
             if now.route != was.route {

@@ -27,12 +27,16 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::stored::StoreSearch;
+use crate::customers::activity::csv_cell;
 use crate::customers::caller::Caller;
 use crate::operations::journals::{Answers, Purpose, Question};
 use crate::operations::waiting::WaitingItem;
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
+/// The rows and the time from which an export reads no further page.
+const EXPORT_ROWS_MAX: usize = 20_000;
+const EXPORT_TIME: Duration = Duration::from_secs(20);
 /// Fewest and most places of one round.
 const PLACES: (usize, usize) = (20, 300);
 /// Most domains, and most recipients of each, that a search reads in the queue while a node is away.
@@ -56,6 +60,8 @@ pub struct LogQuery {
     pub domain: Option<String>,
     /// `delivered`, `waiting`, `quarantined`, `refused`, `bounced`, `discarded` or `removed`.
     pub outcome: Option<String>,
+    /// The only direction.
+    pub direction: Option<Direction>,
     /// The earliest arrival: a day such as `2027-01-31`, or a time.
     pub from: Option<String>,
     /// The latest arrival, in the same forms. A day counts to its end.
@@ -65,6 +71,16 @@ pub struct LogQuery {
     /// Most items to return; 100 by default. A message's recipients stay on one page.
     #[schemars(range(min = 1, max = 1000))]
     pub limit: Option<usize>,
+}
+
+/// The way that a message takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Direction {
+    /// To the customer.
+    Incoming,
+    /// From the customer's server, through our smarthost.
+    Outgoing,
 }
 
 /// One recipient of a message, or one refusal.
@@ -80,6 +96,8 @@ pub struct LogItem {
     pub author: Option<String>,
     /// The recipient.
     pub to: String,
+    /// The direction.
+    pub direction: Direction,
     /// What became of it.
     pub outcome: Outcome,
     /// The deciding reply, the reason for waiting, or the class in the quarantine.
@@ -198,6 +216,32 @@ fn timestamp(time: Time) -> Timestamp {
     Timestamp(time.0 / 1000)
 }
 
+impl LogItem {
+    /// Marks as outgoing what goes from one of the customer's `domains` to another. A refusal has no other mark.
+    fn infer_direction(&mut self, domains: &[String]) {
+        let is_own =
+            |address: &str| address.rsplit_once('@').is_some_and(|it| domains.contains(&it.1.to_lowercase()));
+        if is_own(&self.from) && !is_own(&self.to) {
+            self.direction = Direction::Outgoing;
+        }
+    }
+
+    fn csv_row(&self) -> String {
+        let word = |value: serde_json::Value| value.as_str().unwrap_or_default().to_owned();
+        let outcome = if self.put_off { "deferred".into() } else { word(serde_json::json!(self.outcome)) };
+        let known = [
+            self.time.rfc3339(),
+            word(serde_json::json!(self.direction)),
+            self.from.clone(),
+            self.to.clone(),
+            outcome,
+        ];
+        let optional = [&self.author, &self.detail, &self.client, &self.message_id, &self.id]
+            .map(|it| it.clone().unwrap_or_default());
+        Vec::from_iter(known.iter().chain(&optional).map(|it| csv_cell(it))).join(",") + "\r\n"
+    }
+}
+
 impl From<Refusal> for LogItem {
     fn from(refusal: Refusal) -> LogItem {
         let put_off = refusal.is_temporary();
@@ -211,6 +255,7 @@ impl From<Refusal> for LogItem {
             remedy: remedy.as_deref().and_then(Remedy::parse).or(at_rcpt),
             from: sender,
             to: recipient,
+            direction: Direction::Incoming,
             outcome: Outcome::Refused,
             detail: Some(reply),
             message_id: message_id.filter(|id| id != "<>"),
@@ -247,7 +292,10 @@ fn items_of(story: Story, time: Time, wanted: &Wanted) -> Vec<LogItem> {
         story.recipients.iter().filter(|to| wanted.outcome.is_none_or(|outcome| outcome == to.state));
     let recipients =
         recipients.filter(|to| query.as_ref().is_none_or(|query| query.matches_address(&to.address)));
+    let is_mark = |step: &Step| matches!(step, Step::Note { text } if text.starts_with("outgoing,"));
+    let is_outgoing = story.events.iter().any(|it| is_mark(&it.event.step));
     let item = |to: &RecipientStory| LogItem {
+        direction: if is_outgoing { Direction::Outgoing } else { Direction::Incoming },
         id: Some(story.id.clone()),
         time: timestamp(arrival(&story).unwrap_or(time)),
         from: sender.unwrap_or_default().into(),
@@ -295,12 +343,15 @@ impl Caller {
         self.look(look).await?;
         let created_at =
             self.read(|view| self.principal.customer(view, customer, Permission::LogsView))?.created_at;
+        let domains = self.log_domains(customer)?;
         let (deadline, mut page) = (clock::after(ROUNDS_TIME), LogPage::default());
         loop {
             wanted.limit = (2 * (limit - page.items.len())).clamp(PLACES.0, PLACES.1);
             let (found, mut cursor) = self.search_round(&scope, &wanted, created_at, &mut page).await;
             let (mut is_full, mut shown) = (false, wanted.before.clone());
-            for (place, items) in found.into_iter().rev() {
+            for (place, mut items) in found.into_iter().rev() {
+                items.iter_mut().for_each(|item| item.infer_direction(&domains));
+                items.retain(|item| query.direction.is_none_or(|it| it == item.direction));
                 is_full = !page.items.is_empty() && page.items.len() + items.len() > limit;
                 if is_full {
                     cursor = Some(Cursor { before: shown, is_slow: cursor.is_some_and(|it| it.is_slow) });
@@ -319,6 +370,34 @@ impl Caller {
                     return Ok(LogPage { next: cursor.map(encode), ..page });
                 }
             }
+        }
+    }
+
+    /// Returns the result of a search as CSV. Its last rows name all that is missing.
+    pub async fn export_logs(&self, customer: &str, query: LogQuery) -> ServiceResult<String> {
+        let (mut query, deadline) = (LogQuery { limit: Some(LIMIT_MAX), ..query }, clock::after(EXPORT_TIME));
+        let (mut all, mut count) = (LogPage::default(), 0);
+        let mut csv = String::from(
+            "\u{feff}Time,Direction,Envelope sender,Recipient,Outcome,From,Detail,Client,Message-ID,Queue id\r\n",
+        );
+        loop {
+            let page = Box::pin(self.logs(customer, &query)).await?;
+            count += page.items.len();
+            csv.extend(page.items.iter().map(LogItem::csv_row));
+            all.add_gaps(page.gaps);
+            query.after = page.next;
+            if query.after.is_some() && (count >= EXPORT_ROWS_MAX || clock::now() > deadline) {
+                all.gaps.push(
+                    "The file ends here, and there is older mail. Choose fewer days, or narrow the search."
+                        .into(),
+                );
+            } else if query.after.is_some() {
+                continue;
+            }
+            return Ok(csv
+                + &String::from_iter(
+                    all.gaps.iter().map(|gap| format!(",,,,incomplete,,{},,,\r\n", csv_cell(gap))),
+                ));
         }
     }
 

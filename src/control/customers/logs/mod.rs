@@ -7,12 +7,14 @@
 //! | --- | --- |
 //! | `access` | the caller's scope; the nodes' statements within it |
 //! | `list` | the search |
+//! | `feed` | mail events and activity for a customer's SIEM |
 //! | `story` | one message's way, and its receipt |
 //! | `stored` | the stores' part of both |
 //! | `retention` | a customer's retention, hold and leaving |
 //! | `stores` | the stores' records and policy; export and destruction |
 
 mod access;
+pub mod feed;
 pub mod list;
 pub mod retention;
 mod stored;

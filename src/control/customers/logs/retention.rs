@@ -96,7 +96,7 @@ impl RetentionUpdate {
             it.choose(days, now);
             if let Some((customer, former)) = customer.zip(it.former) {
                 let text = format!(
-                    "{by} has shortened the retention of the mail logs of {} from {} to {}.\n\nOn {} we delete all older logs for good. To prevent that, choose a longer time in the panel, under Log, Retention.",
+                    "{by} has shortened the retention of the mail logs of {} from {} to {}.\n\nOn {} we delete all older logs for good. To prevent that, choose a longer time in the panel, under Compliance, Retention.",
                     customer.name,
                     in_words(former.days),
                     in_words(days),
@@ -132,10 +132,10 @@ impl RetentionUpdate {
             texts.push(if leaves { "Chose to leave the service" } else { "Chose to stay" }.into());
             if leaves {
                 let text = format!(
-                    "{by} has told us that {} leaves.\n\nAsk us for the export of your logs soon, because your retention still applies. After 30 days we may destroy them, and your accounts. To stay, go to Log, Retention in the panel.",
+                    "{by} has told us that {} leaves.\n\nAsk us for the export of your logs soon, because your retention still applies. After 30 days we may destroy them, and your accounts. To stay, go to Settings, Leave in the panel.",
                     customer.name
                 );
-                outbox::tell_administrators(tx, customer, "", "Your organisation is leaving", &text)?;
+                outbox::tell_administrators(tx, customer, "", "Your organization is leaving", &text)?;
             }
         }
         tx.put(&Retention::key(id), &it)?;

@@ -193,7 +193,7 @@ impl Caller {
         let wait_s = (CLEAR_DAYS * DAY_S).max(keep_s + keep_s / 16);
         Err(ServiceError::Refused(match it.left_at {
             _ if it.destroyed_at.is_some() => return Ok(()),
-            None => "the customer has not left; it does so under Log, Retention, or you with `holdfast logs retention CUSTOMER --leave`".into(),
+            None => "the customer has not left; it does so under Settings, Leave, or you with `holdfast logs retention CUSTOMER --leave`".into(),
             Some(left) if clock::unix_s() < left.0 + wait_s => format!("the customer left on {left}; its logs can be destroyed from {} on", left.plus(wait_s)),
             Some(left) if it.exported_at < Some(left) && !force => "the customer has had no export since it left; run `holdfast logs export`, or add --without-export".into(),
             Some(_) => return Ok(()),

@@ -14,6 +14,7 @@ use serde::Serialize;
 use super::stored::StoreSearch;
 use crate::customers::caller::Caller;
 use crate::operations::journals::Purpose;
+use holdfast_relay::tenancy::View;
 
 /// Rounds of signing. Each signature covers the list of nodes, so one that fails makes all void.
 const SIGNING_ROUNDS_MAX: usize = 3;
@@ -113,6 +114,17 @@ impl From<&Story> for LogStory {
 }
 
 impl Caller {
+    /// Returns `error`, unless the id is one of a silent cell. Whether such a message exists makes no difference.
+    fn unless_silent(&self, id: &str, error: ServiceError) -> ServiceError {
+        let cell = |view: &View<'_>| {
+            view.queue()
+                .other_cell_of(MessageId::parse(id.trim())?)
+                .filter(|it| view.elsewhere().silent_cells.contains(it))
+        };
+        let text = "The part of our service that would have this message does not answer. Try again later.";
+        self.service.view(cell).map_or(error, |_| ServiceError::Unavailable(text.into()))
+    }
+
     /// Finds a message that has a recipient within the caller's scope. Any other is not found.
     async fn find_story(
         &self,
@@ -130,7 +142,14 @@ impl Caller {
         let mut story = stories::of(&receipt)
             .pop()
             .filter(|story| !story.recipients.is_empty() && self.held_during(story))
-            .ok_or(ServiceError::NotFound)?;
+            .ok_or_else(|| self.unless_silent(typed, ServiceError::NotFound))?;
+        for AskedCluster { name, .. } in clusters.iter().filter(|it| it.nodes.is_empty()) {
+            if story.datacenters.iter().any(|it| it.name == *name && it.answered) {
+                story.missing.push(format!(
+                    "Datacenter {name} did not answer; its log store may lack the latest steps."
+                ));
+            }
+        }
         let [first, last] =
             [story.events.first(), story.events.last()].map(|it| it.map_or(Time(0), |it| it.event.time));
         story.missing.extend(Vec::from_iter(
@@ -154,7 +173,9 @@ impl Caller {
             if clusters == expected {
                 let is_known = stories::of(&receipt).iter().any(|it| !it.recipients.is_empty());
                 let gone = "A receipt is signed by the nodes that handled the message, and none that answers has its records any more.";
-                return is_known.then_some(receipt).ok_or(ServiceError::Refused(gone.into()));
+                return is_known
+                    .then_some(receipt)
+                    .ok_or_else(|| self.unless_silent(id, ServiceError::Refused(gone.into())));
             }
             expected = clusters;
         }

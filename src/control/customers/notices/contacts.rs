@@ -203,8 +203,8 @@ impl Caller {
             ..*old
         };
         let actor = &self.principal.actor;
-        new.is_by_unmarked_staff = !new.is_empty()
-            && (old.is_by_unmarked_staff || new != *old && actor.is_staff && !actor.us_person);
+        new.is_by_unmarked_staff =
+            !new.is_empty() && (old.is_by_unmarked_staff || new != *old && actor.is_unmarked_provider());
         Ok(new)
     }
 

@@ -11,8 +11,9 @@ use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::domain_status::Faults;
 use holdfast_relay::tenancy::kind::Kind;
 use holdfast_relay::tenancy::notices::contacts::Contacts;
-use holdfast_relay::tenancy::notices::outage::{self, Sighting, Surroundings};
+use holdfast_relay::tenancy::notices::outage::{self, Sighting};
 use holdfast_relay::tenancy::notices::{notice, webhook};
+use holdfast_relay::tenancy::reseller::Reseller;
 use holdfast_relay::tenancy::{CustomerId, ServiceResult, View};
 
 use crate::customers::context::Service;
@@ -30,8 +31,18 @@ fn customers_due(view: &View<'_>, seen: &mut SeenChanges, faults: Faults) -> Vec
     let changed = changed.filter(|names| names.iter().all(|name| view.has(&Contacts::prefix().key(name))));
     match changed.zip(outage::suspected_customers(view, faults)) {
         Some((changed, suspected)) => changed.into_iter().chain(suspected).collect(),
-        None => view.names(&Contacts::prefix()),
+        None => {
+            let resold = Reseller::all_customers(view).into_iter().map(|id| id.to_string());
+            view.names(&Contacts::prefix()).into_iter().chain(resold).collect()
+        }
     }
+}
+
+/// Reads a customer and its contacts, if it has any or a reseller.
+fn with_somebody_to_tell(view: &View<'_>, id: &CustomerId) -> ServiceResult<Option<(Customer, Contacts)>> {
+    let contacts = view.get(&Contacts::key(id))?.unwrap_or_default();
+    let customer = Customer::load(view, id)?.filter(|it| it.reseller.is_some() || !contacts.is_empty());
+    Ok(customer.map(|it| (it, contacts)))
 }
 
 impl Service {
@@ -44,7 +55,9 @@ impl Service {
                 seen = SeenChanges::default();
                 continue;
             }
-            if self.view(|view| view.is_empty(&Contacts::prefix())) || self.catch_up().await.is_err() {
+            let has_nobody =
+                |view: &View<'_>| view.is_empty(&Contacts::prefix()) && view.is_empty(&Reseller::prefix());
+            if self.view(has_nobody) || self.catch_up().await.is_err() {
                 continue;
             }
             let faults = self.faults();
@@ -62,19 +75,14 @@ impl Service {
     }
 
     async fn look_after(&self, id: &CustomerId) -> ServiceResult<()> {
-        let Some(contacts) = self.read(|view| view.peek(&Contacts::key(id)))?.filter(|it| !it.is_empty())
-        else {
-            return Ok(());
-        };
-        let (settings, lifetime_s) =
-            (self.settings(), self.operations.delivery.config().settings.lifetimes.mail / 1000);
-        let (around, mut sightings) = (Surroundings { faults: self.faults(), lifetime_s }, Vec::new());
-        for name in self.read(|view| outage::suspects(view, id, around.faults))? {
+        let Some((_, contacts)) = self.read(|view| with_somebody_to_tell(view, id))? else { return Ok(()) };
+        let (settings, faults, mut sightings) = (self.settings(), self.faults(), Vec::new());
+        for name in self.read(|view| outage::suspects(view, id, faults))? {
             // One lock for each domain, because Raft waits for the queue.
-            sightings.extend(self.read(|view| Sighting::of(view, id, &name, contacts.wait_s(), around))?);
+            sightings.extend(self.read(|view| Sighting::of(view, id, &name, contacts.wait_s(), faults))?);
         }
         let followed = self.commit(|tx| {
-            let Some((customer, contacts)) = Customer::load(tx, id)?.zip(tx.get(&Contacts::key(id))?) else {
+            let Some((customer, contacts)) = with_somebody_to_tell(tx, id)? else {
                 return Ok(());
             };
             outage::follow(tx, (&customer, &contacts), &sightings, &settings.site)?;

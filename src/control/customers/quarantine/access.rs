@@ -101,7 +101,7 @@ pub enum Found<T> {
 
 /// Words a decision for somebody who comes after it.
 pub fn decided(decision: &Decision) -> String {
-    let act = if decision.act == QuarantineAct::Recover { "recovered" } else { "deleted" };
+    let act = if decision.act == QuarantineAct::Recover { "released" } else { "deleted" };
     format!("This message was {act} by {} at {}.", decision.by, decision.at)
 }
 
@@ -179,7 +179,7 @@ impl Caller {
         let (me, domain, judged) = (&self.principal, &item.holder().domain, item.judged());
         Ok(me.covers_mailbox(domain, Some(&judged.mailbox))
             && self.sees_class(judged.class)
-            && !me.beginning(view, domain, &judged.mailbox)?.follows(&item.row))
+            && !me.beginning(view, domain, &judged.mailbox)?.follows(view, &item.row))
     }
 
     /// True if the caller is staff or an unconfirmed account, and may not read `item`.
@@ -192,7 +192,7 @@ impl Caller {
     /// True if such a caller's recovery would send `item` to a server that staff have chosen.
     pub(super) fn could_divert(&self, view: &View<'_>, item: &Item) -> ServiceResult<bool> {
         Ok(self.acts_unread(view, item)?
-            && redirection::of(view, item.holder())?.is_some_and(|it| it.follows(&item.row)))
+            && redirection::of(view, item.holder())?.is_some_and(|it| it.follows(view, &item.row)))
     }
 
     /// Returns the caller's right to recover `item`.
@@ -224,7 +224,7 @@ impl Caller {
             (self.right_to_recover(view, item)?, self.principal.has(Permission::QuarantineRecover));
         let of_former_domain = place::is_lost(view, item.holder())?;
         let for_former_holder =
-            beginnings::before(view, item.holder(), &item.judged().mailbox, None)?.follows(&item.row);
+            beginnings::before(view, item.holder(), &item.judged().mailbox, None)?.follows(view, &item.row);
         let lists = delete
             && !of_former_domain
             && !for_former_holder

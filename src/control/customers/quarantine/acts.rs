@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_core::queue::quarantine::{ITEMS_MAX, ItemId, QuarantineAct};
 use holdfast_relay::config::network::Network;
 use holdfast_relay::filter::reading::Heading;
+use holdfast_relay::tenancy::Realm;
 use holdfast_relay::tenancy::activity::ActivityKind;
 use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
-use holdfast_relay::tenancy::filter::decision::{Decision, Request};
+use holdfast_relay::tenancy::filter::decision::{Block, Decision, Request};
 use holdfast_relay::tenancy::filter::packed_senders;
 use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::filter::senders::{self, SenderAction, SenderEntry};
@@ -24,6 +25,7 @@ use serde::Serialize;
 
 use super::access::{Found, decided, event};
 use crate::customers::caller::Caller;
+use crate::customers::filter::mailbox::{Place, Scope};
 use crate::customers::filter::reports::{Label, REPORT_BYTES_MAX};
 use crate::customers::filter::senders::verb;
 use crate::operations::quarantine::{Fetched, Item};
@@ -32,13 +34,13 @@ use crate::operations::quarantine::{Fetched, Item};
 const REQUESTS: Allowance =
     Allowance { purpose: "recovery-requests", uses_max: 30, renewal: Renewal::AllAfter(86_400) };
 
-const NOBODY_TO_ASK: &str = "Nobody was asked, because no administrator of your organisation has a confirmed account \
+const NOBODY_TO_ASK: &str = "Nobody was asked, because no administrator of your organization has a confirmed account \
                              with us. Tell the person who runs your mail, or ask the sender to write again.";
-const DIVERTED: &str = "Our staff have changed the relay since this message came. So only somebody \
-                        who may read the message can have it delivered.";
+const DIVERTED: &str = "Our staff or your reseller have changed the relay since this message came. So only somebody \
+                        who may read the message can release it.";
 /// Why mail for a domain that the customer has lost stays where it is.
 pub const FORMER_DOMAIN: &str =
-    "Its domain is no longer yours, so it cannot be delivered. You can read or delete it.";
+    "Its domain is no longer yours, so it cannot be released. You can read or delete it.";
 
 /// An act with what goes with it.
 #[derive(Clone, Copy)]
@@ -106,7 +108,17 @@ impl Caller {
     /// Returns the caller's decision about `item`.
     pub(super) fn decision(&self, view: &View<'_>, item: &Item, act: QuarantineAct) -> (ItemId, Decision) {
         let (domain, mailbox) = (item.holder().domain.clone(), item.judged().mailbox.clone());
-        (item.id, Decision { act, by: self.principal.actor.name.clone(), at: view.now(), domain, mailbox })
+        (
+            item.id,
+            Decision {
+                act,
+                by: self.principal.actor.name.clone(),
+                at: view.now(),
+                domain,
+                mailbox,
+                block: None,
+            },
+        )
     }
 
     /// Acts on one item. Repeating an act changes nothing.
@@ -212,11 +224,13 @@ impl Caller {
                     RecoverRight::No if is_recovery => (
                         ItemState::Forbidden,
                         false,
-                        "Only an administrator can recover this message.".into(),
+                        "Only an administrator can release this message.".into(),
                     ),
-                    RecoverRight::Ask if is_recovery => {
-                        (ItemState::Forbidden, false, "You have to ask for this message.".into())
-                    }
+                    RecoverRight::Ask if is_recovery => (
+                        ItemState::Forbidden,
+                        false,
+                        "You have to request the release of this message.".into(),
+                    ),
                     _ => {
                         let verb = if is_recovery { "Recovered" } else { "Deleted" };
                         let verb =
@@ -225,15 +239,16 @@ impl Caller {
                         if is_recovery && self.acts_unread(tx, &item)? {
                             redirection::note_unread_recovery(tx, item.holder())?;
                         }
-                        decisions.push(self.decision(tx, &item, choice.act));
+                        let (id, mut decision) = self.decision(tx, &item, choice.act);
                         let mut detail = String::from(if is_recovery {
-                            "The message is on its way."
+                            "The message is released."
                         } else {
                             "The message is deleted."
                         });
                         if let Some(heading) = headings.get(&item.id).filter(|_| choice.lists_sender) {
-                            detail += &self.list_sender(tx, customer, (&item, heading), is_recovery)?;
+                            detail += &self.list_sender(tx, customer, (&item, heading), &mut decision)?;
                         }
+                        decisions.push((id, decision));
                         (choice.act.into(), true, detail)
                     }
                 },
@@ -250,8 +265,9 @@ impl Caller {
         tx: &mut Transaction<'_>,
         customer: &CustomerId,
         (item, heading): (&Item, &Heading),
-        allows: bool,
+        decision: &mut Decision,
     ) -> ServiceResult<String> {
+        let allows = decision.act == QuarantineAct::Recover;
         let (choices, main) =
             (self.describe_item(tx, item, heading)?.choices, place::followed(tx, item.holder()));
         // A person has one list, unless the caller's limits end at the alias.
@@ -275,7 +291,7 @@ impl Caller {
             network.as_ref().map(|it| format!(", for mail from the network {it}")).unwrap_or_default();
         let earlier = packed_senders::get(tx, &senders::list(holder, Some(mailbox)).key(&sender))?;
         let by_user = self.principal.mailbox.is_some();
-        let entry = SenderEntry::new(&sender, action, network.as_deref(), earlier, tx.now(), by_user);
+        let entry = SenderEntry::new(&sender, action, network.as_deref(), earlier.clone(), tx.now(), by_user);
         match entry.and_then(|entry| senders::put(tx, holder, Some(mailbox), &[entry])) {
             // A full list must not keep anybody from their mail.
             Err(ServiceError::Refused(why)) => return Ok(format!(" Its sender was not added. {why}")),
@@ -286,6 +302,10 @@ impl Caller {
             ActivityKind::Change,
             event(customer, item, &format!("{} {sender} because of", verb(action))),
         );
+        if !allows && !earlier.as_ref().is_some_and(SenderEntry::blocks) {
+            let (domain, mailbox) = (holder.domain.clone(), mailbox.clone());
+            decision.block = Some(Box::new(Block { domain, mailbox, sender, replaced: earlier }));
+        }
         let envelope = &item.row.envelope;
         let origin = heading
             .names
@@ -293,10 +313,51 @@ impl Caller {
         let is_overruled = allows
             && senders::matches(tx, item.holder(), mailbox, &origin)?.iter().any(|it| it.entry.blocks());
         Ok(match (allows, is_overruled) {
-            (true, true) => " Its sender stays blocked by another entry.".into(),
+            (true, true) => " Its sender stays blocked by another entry, which an administrator finds under Allow and block.".into(),
             (true, false) => format!(" Its sender is allowed from now on{place}."),
             (false, _) => " Its sender is blocked from now on.".into(),
         })
+    }
+
+    /// Finds the list in which the block of `decision` still stands, if the caller may change it.
+    fn standing_block<'d>(
+        &self,
+        view: &View<'_>,
+        customer: &str,
+        decision: &'d Decision,
+    ) -> ServiceResult<(Scope, &'d Block)> {
+        let block = decision.block.as_deref().ok_or(ServiceError::NotFound)?;
+        let place = Place { customer, domain: &block.domain, mailbox: Some(&block.mailbox) };
+        let scope = self.scope(view, place, Permission::SendersChange)?;
+        let entry = packed_senders::get(
+            view,
+            &senders::list(&scope.holder, scope.mailbox.as_deref()).key(&block.sender),
+        )?;
+        entry
+            .filter(|it| it.blocks() && it.changed_at == decision.at)
+            .map(|_| (scope, block))
+            .ok_or(ServiceError::NotFound)
+    }
+
+    /// True if the caller can take back a block that went with `decision`.
+    pub fn can_unblock(&self, customer: &str, decision: &Decision) -> bool {
+        self.read(|view| self.standing_block(view, customer, decision).map(drop)).is_ok()
+    }
+
+    /// Takes that block back, and restores any entry that it has replaced. The message stays deleted.
+    pub async fn unblock(&self, customer: &str, decision: &Decision) -> ServiceResult<()> {
+        self.change(|tx| {
+            let (scope, Block { sender, replaced, .. }) = self.standing_block(tx, customer, decision)?;
+            let mailbox = scope.mailbox.as_deref();
+            match replaced {
+                Some(entry) => senders::put(tx, &scope.holder, mailbox, std::slice::from_ref(entry))?,
+                None => {
+                    packed_senders::remove(tx, senders::list(&scope.holder, mailbox).key(sender).as_str())
+                }
+            }
+            Ok(((), scope.event(&format!("Removed the block of {sender} from the senders of"))))
+        })
+        .await
     }
 
     /// Asks the domain's quarantine managers to recover an item. Asking again changes nothing.
@@ -327,15 +388,21 @@ impl Caller {
             self.record(tx, ActivityKind::Change, event(&customer.id, &item, "Asked for"));
             let (name, url) = (readable(&self.principal.actor.name), &self.service.settings().site.url);
             let text = format!(
-                "{name} asks you to deliver a message that is in quarantine.\nThe reason: {}.\n\n\
-                 Look at it, and deliver or delete it:\n{url}/customers/{}/quarantine/{}\n\n\
+                "{name} asks you to release a message that is in quarantine.\nThe reason: {}.\n\n\
+                 Review it, and release or delete it:\n{url}/customers/{}/quarantine/{}\n\n\
                  If you do nothing, it is erased at {}.\n",
                 item.judged().class.label().to_lowercase(),
                 customer.id,
                 item.id,
                 item.expires_at,
             );
-            outbox::tell(tx, &managers, &format!("{name} asks for a quarantined message"), &text)
+            outbox::tell(
+                tx,
+                &Realm::Customer(customer.id),
+                &managers,
+                &format!("{name} asks for a quarantined message"),
+                &text,
+            )
         });
         asked.await.map(drop)
     }

@@ -1,9 +1,11 @@
-//! Pure. The wording of digests. They are plain text, and the only links in them are ours.
+//! Pure. The wording of digests. They have text and HTML, and the only links in them are ours.
 
 use holdfast_core::text::{counted, thousands};
 use holdfast_relay::filter::reading::{Heading, one_line};
+use holdfast_relay::tenancy::mail_html::{MUTED, PARAGRAPH, button};
 use holdfast_relay::tenancy::unicode::readable;
 use holdfast_relay::tenancy::zone::Zone;
+use maud::{Markup, html};
 
 use super::access::from_of;
 use crate::operations::quarantine::Item;
@@ -62,44 +64,101 @@ impl Digest<'_> {
         format!("Quarantine: {} for {}", self.messages(), readable(self.about))
     }
 
-    pub(super) fn text(&self) -> String {
-        let mut text = format!("We have kept back {} for {}", self.messages(), readable(self.about));
-        text += if self.is_for_manager { " that no mailbox user is told of.\n" } else { ".\n" };
-        if !self.lines.is_empty() {
-            text += "To get one, open its link. If you want none, do nothing.\n";
-        }
-        for ((item, heading), link) in &self.lines {
-            let subject =
-                if heading.subject.is_empty() { "(none)".into() } else { without_links(&heading.subject) };
+    fn opening(&self) -> String {
+        let whose = if self.is_for_manager { " No mailbox user is told of this mail." } else { "" };
+        let advice = if self.lines.is_empty() {
+            ""
+        } else {
+            "\nOpen a message's link to release it. If you want none, do nothing."
+        };
+        format!("We have quarantined {} for {}.{whose}{advice}", self.messages(), readable(self.about))
+    }
+
+    fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
+        self.lines.iter().map(|((item, heading), link)| {
             let from = format!("{} <{}>", without_links(&heading.name), address(&from_of(item, heading)));
-            text += &format!("\nFrom: {}\n", from.trim_start());
-            if self.is_for_manager || !item.to().to_string().eq_ignore_ascii_case(self.about) {
-                text += &format!("To: {}\n", address(&item.to().to_string()));
+            let to = Some(item.to().to_string())
+                .filter(|it| self.is_for_manager || !it.eq_ignore_ascii_case(self.about));
+            let time = self.zone.format(item.received_at(), "%a, %b %-d, %H:%M");
+            Entry {
+                from: from.trim_start().into(),
+                to: to.as_deref().map(address),
+                subject: if heading.subject.is_empty() {
+                    "(none)".into()
+                } else {
+                    without_links(&heading.subject)
+                },
+                reason: format!("{}, {time}", item.judged().class.label()),
+                warning: item.warning(),
+                link,
             }
-            let time = self.zone.local(item.received_at()).format("%a %-d %b, %H:%M");
-            text += &format!("Subject: {subject}\n{}, {time}\n", item.judged().class.label());
-            text.extend(item.warning().into_iter().chain([&**link]).flat_map(|it| [it, "\n"]));
-        }
-        match (self.count - self.lines.len(), &self.list_url) {
-            (0, None) => {}
-            (more, None) => {
-                text += &format!(
-                    "\n{} more are not listed. Your administrator can find them.\n",
-                    thousands(more as u64)
-                )
-            }
-            (_, Some(url)) => text += &format!("\nLog in to see all quarantined mail:\n{url}\n"),
-        }
-        text += &format!("\nEach message is erased after {}.", counted(self.days, "day"));
+        })
+    }
+
+    /// Words the messages that are neither listed nor behind a link.
+    fn unlisted(&self) -> Option<String> {
+        let more = Some(self.count - self.lines.len()).filter(|more| *more > 0 && self.list_url.is_none())?;
+        Some(format!("{} more are not listed. Your administrator can find them.", thousands(more as u64)))
+    }
+
+    fn closing(&self) -> String {
+        let mut text = format!("Each message is erased after {}.", counted(self.days, "day"));
         if !self.lines.is_empty() {
             text += &format!(" Times are in {}.", self.zone.name().replace('_', " "));
         }
         text + if self.is_for_manager {
-            "\n"
+            ""
         } else {
-            "\nThese links never ask for a password. Anybody who has them can use them.\n"
+            "\nThese links never ask for a password. Anybody who has them can use them."
         }
     }
+
+    pub(super) fn text(&self) -> String {
+        let mut text = self.opening() + "\n";
+        for Entry { from, to, subject, reason, warning, link } in self.entries() {
+            text += &format!("\nFrom: {from}\n");
+            text.extend(to.map(|to| format!("To: {to}\n")));
+            text += &format!("Subject: {subject}\n{reason}\n");
+            text.extend(warning.into_iter().chain([link]).flat_map(|it| [it, "\n"]));
+        }
+        text.extend(self.unlisted().map(|it| format!("\n{it}\n")));
+        text.extend(
+            self.list_url.as_ref().map(|url| format!("\nLog in to see all quarantined mail:\n{url}\n")),
+        );
+        format!("{text}\n{}\n", self.closing())
+    }
+
+    pub(super) fn html(&self) -> Markup {
+        html! {
+            p style=(PARAGRAPH) { (self.opening()) }
+            @for Entry { from, to, subject, reason, warning, link } in self.entries() {
+                div.rule style="padding:14px 0;border-top:1px solid #dde3e1" {
+                    div dir="auto" style="font-weight:600" { (subject) }
+                    div dir="auto" { (from) }
+                    div.muted style=(MUTED) { (reason) @if let Some(to) = to { ", to " (to) } }
+                    @if let Some(warning) = warning { div.warn style="color:#7c4d00;font-size:14px" { (warning) } }
+                    div style="margin-top:10px" { (button(link, "Review and release", warning.is_none())) }
+                }
+            }
+            div.rule style="padding-top:16px;border-top:1px solid #dde3e1" {
+                @if let Some(text) = self.unlisted() { p style=(PARAGRAPH) { (text) } }
+                @if let Some(url) = &self.list_url { p style=(PARAGRAPH) { (button(url, "See all quarantined mail", self.lines.is_empty())) } }
+                p.muted style={ (PARAGRAPH) ";" (MUTED) } { (self.closing()) }
+            }
+        }
+    }
+}
+
+/// The words about one message.
+struct Entry<'a> {
+    from: String,
+    /// The recipient, unless the whole digest is about that address.
+    to: Option<String>,
+    subject: String,
+    /// Its class, and the time of its arrival.
+    reason: String,
+    warning: Option<&'static str>,
+    link: &'a str,
 }
 
 #[cfg(test)]

@@ -178,7 +178,7 @@ impl Digests<'_> {
             && !mailbox_user::may_be_passed_on(&name)
             && addresses::is_listed(view, holder, &name)
             && mailbox_user::rights_in(view, holder, &name)?.is_some_and(|it| it.view)
-            && !beginnings::of(view, holder, &judged.mailbox)?.follows(&item.row);
+            && !beginnings::of(view, holder, &judged.mailbox)?.follows(view, &item.row);
         Ok(is_told.then_some(name))
     }
 
@@ -358,7 +358,9 @@ impl Digests<'_> {
             (Customer::load(view, customer)?.ok_or(ServiceError::NotFound)?, Vec::new());
         let mut manages = BTreeMap::new();
         let redirected = redirection::of(view, &home)?.unwrap_or_default();
-        for line @ (item, _) in items.iter().filter(|(item, _)| is_inside && !redirected.follows(&item.row)) {
+        for line @ (item, _) in
+            items.iter().filter(|(item, _)| is_inside && !redirected.follows(view, &item.row))
+        {
             let domain = &item.holder().domain;
             if is_for_manager && !manages.contains_key(domain) {
                 manages.insert(domain, outbox::managers(view, &record, domain)?.contains(&to));
@@ -375,6 +377,9 @@ impl Digests<'_> {
         }
         let (about, days) = (&about, view.queue().quarantine_days(holder).0);
         let digest = Digest { about, is_for_manager, count, lines, days, zone, list_url };
-        Ok(Some(Mail { subject: digest.subject(), text: digest.text(), to }))
+        Ok(Some(Mail {
+            html: Some(digest.html()),
+            ..Mail::new(&Realm::Customer(customer.clone()), to, digest.subject(), digest.text())
+        }))
     }
 }

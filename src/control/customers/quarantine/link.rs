@@ -10,7 +10,10 @@ use holdfast_relay::tenancy::filter::decision::Decision;
 use holdfast_relay::tenancy::filter::link;
 use holdfast_relay::tenancy::mailbox_user::MailboxUser;
 use holdfast_relay::tenancy::session::Subject;
-use holdfast_relay::tenancy::{Credential, CustomerId, Permission, Principal, ServiceError, ServiceResult};
+use holdfast_relay::tenancy::site::Site;
+use holdfast_relay::tenancy::{
+    Credential, CustomerId, Permission, Principal, Realm, ServiceError, ServiceResult,
+};
 
 use super::access::{Found, QuarantineItem, for_user};
 use super::acts::{Acted, Choice};
@@ -71,6 +74,43 @@ impl Service {
         let item = caller.describe_all(vec![item]).await?.pop();
         Ok(item
             .map_or(Found::Nothing, |item| Found::Quarantined(Link { item, may_log_in, caller, customer })))
+    }
+}
+
+impl Service {
+    /// Returns the face that the reader of a link sees.
+    pub fn site_of_link(&self, token: &str) -> ServiceResult<Site> {
+        self.read(|view| self.settings().site.of(view, &Realm::Customer(link::read(view, token)?.0)))
+    }
+
+    /// Returns the caller behind a link whose message is decided, with the customer and that decision.
+    fn after_decision(
+        self: &Arc<Self>,
+        token: &str,
+        client: IpAddr,
+    ) -> ServiceResult<(Caller, CustomerId, Decision)> {
+        let (customer, id) = self.read(|view| link::read(view, token))?;
+        let decision = self
+            .read(|view| view.get(&Decision::key(customer.as_str(), id)))?
+            .ok_or(ServiceError::NotFound)?;
+        let address = mailboxes::address(&decision.mailbox, &decision.domain);
+        let caller = self.caller(Credential::Link(customer.clone(), address), Some(client))?;
+        // A link undoes only what its own mailbox's user has done.
+        (decision.by == caller.principal.actor.name)
+            .then_some((caller, customer, decision))
+            .ok_or(ServiceError::NotFound)
+    }
+
+    /// True if the holder of a link can take back a block that went with its message's deletion.
+    pub fn link_can_unblock(self: &Arc<Self>, token: &str, client: IpAddr) -> bool {
+        let found = self.after_decision(token, client);
+        found.is_ok_and(|(caller, customer, decision)| caller.can_unblock(customer.as_str(), &decision))
+    }
+
+    /// Takes that block back.
+    pub async fn unblock_by_link(self: &Arc<Self>, token: &str, client: IpAddr) -> ServiceResult<()> {
+        let (caller, customer, decision) = self.after_decision(token, client)?;
+        caller.unblock(customer.as_str(), &decision).await
     }
 }
 

@@ -12,6 +12,7 @@ use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::filter::policy::filtered;
 use holdfast_relay::filter::reading::Reading;
+use holdfast_relay::tenancy::Realm;
 use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::filter::decision::Request;
@@ -216,7 +217,13 @@ impl Caller {
                 url = site.url,
                 id = customer.id,
             );
-            outbox::tell(tx, &administrators, "Our staff have read a quarantined message", &text)
+            outbox::tell(
+                tx,
+                &Realm::Customer(customer.id),
+                &administrators,
+                "Our staff have read a quarantined message",
+                &text,
+            )
         });
         announced.await.map(drop)
     }

@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 
 use holdfast_relay::config::parse_networks;
+use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
+use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::paging::LIMIT_MAX;
 use holdfast_relay::tenancy::sending::credential::{
     Bucket, CREDENTIALS_MAX, CredentialKind, SendingCredential,
@@ -14,12 +16,16 @@ use holdfast_relay::tenancy::{
     CredentialId, CustomerId, Event, Page, PageRequest, Permission, Realm, ServiceError, ServiceResult,
     Timestamp, View, input, roster, secret,
 };
+use holdfast_relay::tenancy::{Transaction, outbox};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::customers::caller::Caller;
 use crate::customers::keys::check_networks;
 
+/// The mails to staff about one customer's networks.
+const APPROVALS: Allowance =
+    Allowance { purpose: "network-approvals", uses_max: 3, renewal: Renewal::AllAfter(86_400) };
 /// Hexadecimal digits of a password. Many scanners and printers take no more.
 const PASSWORD_CHARS: usize = 32;
 
@@ -123,6 +129,15 @@ impl Caller {
         Page::of(found.map(|it| (format!("{}  {}", it.name.to_lowercase(), it.id), it)).collect(), request)
     }
 
+    /// True if a customer that the caller sees has any credential.
+    pub fn sends_mail(&self, customer: &str) -> bool {
+        let has_any = |view: &View<'_>| {
+            Ok(!view
+                .is_empty(&SendingCredential::prefix(&self.principal.visible_customer(view, customer)?.id)))
+        };
+        self.read(has_any) == Ok(true)
+    }
+
     /// Reads a credential.
     pub async fn credential(&self, customer: &str, id: &str) -> ServiceResult<CredentialInfo> {
         let found = self.read(|view| self.find_credential(view, customer, id, Permission::SendingView))?;
@@ -138,7 +153,8 @@ impl Caller {
     ) -> ServiceResult<CreatedCredential> {
         let kind = new.kind.unwrap_or_default();
         self.change(|tx| {
-            let customer = self.principal.customer(tx, customer, Permission::SendingChange)?.id;
+            let owner = self.principal.customer(tx, customer, Permission::SendingChange)?;
+            let customer = owner.id.clone();
             self.service.offer(tx)?;
             let (name, domains) =
                 (input::name("name", &new.name), self.check_sending_domains(tx, &customer, &new.domains));
@@ -171,15 +187,42 @@ impl Caller {
                 domains: domains?,
                 forwarding: new.forwarding,
                 awaits_approval: kind == CredentialKind::Network,
-                is_by_unmarked_staff: self.principal.actor.is_staff && !self.principal.actor.us_person,
+                is_by_unmarked_staff: self.principal.actor.is_unmarked_provider(),
                 expires_at: new.expires_at,
                 created_at: tx.now(),
             };
             credential.save(tx)?;
+            if credential.awaits_approval {
+                self.ask_for_approval(tx, &owner, &credential)?;
+            }
             let event = event(&credential, "Created");
             Ok((CreatedCredential { credential: self.describe(tx, credential), password }, event))
         })
         .await
+    }
+
+    /// Tells our staff of a network that awaits approval. The list of customers shows it in any case.
+    fn ask_for_approval(
+        &self,
+        tx: &mut Transaction<'_>,
+        customer: &Customer,
+        credential: &SendingCredential,
+    ) -> ServiceResult<()> {
+        if APPROVALS.spend(tx, customer.id.as_str()).is_err() {
+            return Ok(());
+        }
+        let text = format!(
+            "{} wants to send mail from {} without a login.\n\
+             A superuser approves that once it is certain that nobody else uses these addresses.\n\n\
+             {}/customers/{}/domains/{}/sending/credentials/{}\n",
+            customer.name,
+            credential.networks.join(", "),
+            self.service.settings().site.url,
+            customer.id,
+            credential.domains.iter().next().map_or("", |it| it),
+            credential.id,
+        );
+        outbox::tell(tx, &Realm::Staff, &outbox::staff(tx, customer)?, "A network awaits approval", &text)
     }
 
     /// Confirms that a credential's networks are the customer's alone.

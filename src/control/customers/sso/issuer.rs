@@ -56,7 +56,7 @@ pub(super) async fn discover(delivery: &DeliveryEngine, typed: &str) -> Result<(
     let issuer = url("issuer")?;
     if issuer.trim_end_matches('/') != base {
         return Err(format!(
-            "That server calls itself `{}`. Enter that URL if it is your organisation's.",
+            "That server calls itself `{}`. Enter that URL if it is your organization's.",
             quoted(issuer)
         ));
     }

@@ -91,7 +91,7 @@ pub struct OwnLogins {
     pub has_password: bool,
     /// True if it has our second factor.
     pub has_second_factor: bool,
-    /// The login address, if the organisation has single sign-on.
+    /// The login address, if the organization has single sign-on.
     pub sso_url: Option<String>,
     /// True if the account is linked to the issuer.
     pub is_linked: bool,
@@ -274,9 +274,9 @@ impl Caller {
         })
     }
 
-    /// Refuses unless the caller's organisation has single sign-on.
+    /// Refuses unless the caller's organization has single sign-on.
     pub fn require_sso(&self) -> ServiceResult<()> {
-        let refusal = || ServiceError::Forbidden("Your organisation has no single sign-on.".into());
+        let refusal = || ServiceError::Forbidden("Your organization has no single sign-on.".into());
         self.own_logins()?.sso_url.map(drop).ok_or_else(refusal)
     }
 

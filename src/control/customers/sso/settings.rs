@@ -188,9 +188,11 @@ impl Caller {
                     named_by: account.map(|it| (it.id, it.key_epoch)),
                     issuer,
                     client_id,
-                    is_by_unmarked_staff: actor.is_staff && !actor.us_person
+                    is_by_unmarked_staff: actor.is_unmarked_provider()
                         || earlier.is_some_and(|it| it.is_by_unmarked_staff),
-                    withheld: withheld.chain(self.principal.withheld_from_accounts()).min(),
+                    withheld: withheld
+                        .chain(self.principal.withheld_from_accounts(tx, &Realm::Customer(id.clone()))?)
+                        .min(),
                     ..Sso::default()
                 };
             }
@@ -237,7 +239,7 @@ impl Caller {
         let people = people(tx, customer)?;
         if people.iter().any(|it| it.identity.is_some()) && !people.iter().any(can_keep_password) {
             return Err(ServiceError::Refused(
-                "No administrator could log in afterwards. First invite one who chooses a password.".into(),
+                "No administrator could log in afterward. First invite one who chooses a password.".into(),
             ));
         }
         roster::end_sso(tx, customer)

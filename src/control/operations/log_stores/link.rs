@@ -17,8 +17,8 @@ use crate::operations::asking::{self, Pending, Silence};
 const CALL_TIME: Duration = Duration::from_secs(2);
 /// Time without a call after which a store is silent.
 const SILENT_AFTER: Duration = Duration::from_secs(6);
-/// Most stores of a service.
-pub const STORES_MAX: usize = 8;
+/// Most stores of a service: one for each cluster of the largest fleet, and some for removed ones.
+pub const STORES_MAX: usize = 64;
 /// Most open questions to one store.
 const OPEN_MAX: usize = 32;
 const ANSWER_BYTES_MAX: usize = 96 << 20;

@@ -187,7 +187,7 @@ fn activity(queue: &Mutex<Queue>, after_us: i64, until_us: i64) -> (i64, Vec<Act
     let row = |us: i64, (realm, mut entry): (Realm, Activity)| {
         entry.client.take_if(|_| entry.actor.is_staff && realm != Realm::Staff);
         ActRow {
-            owner: if realm == Realm::Staff { SERVICE.into() } else { realm.to_string() },
+            owner: realm.customer().map_or(SERVICE.into(), ToString::to_string),
             time: Time(us as u64 / 1000),
             place: format!("activity/{us}"),
             fields: json!({ "record": entry }),

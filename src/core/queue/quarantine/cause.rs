@@ -26,11 +26,11 @@ macro_rules! causes {
 }
 
 causes! {
-    BannedFile "HOLDFAST_BANNED_FILE" "It has a kind of file that your organisation does not accept.",
+    BannedFile "HOLDFAST_BANNED_FILE" "It has a kind of file that your organization does not accept.",
     PosesAsUs "HOLDFAST_POSES_AS_US" "It claims to come from this mail service, but does not.",
-    OwnDomain "HOLDFAST_OWN_DOMAIN" "It claims to come from your own organisation, but came from outside without proof.",
+    OwnDomain "HOLDFAST_OWN_DOMAIN" "It claims to come from your own organization, but came from outside without SPF or DKIM.",
     Forged "HOLDFAST_FORGED" "The sender's domain says that this is not its mail.",
-    ProtectedName "HOLDFAST_PROTECTED_NAME" "It shows the name of somebody in your organisation, but is not proven to come from them.",
+    ProtectedName "HOLDFAST_PROTECTED_NAME" "It shows the name of somebody in your organization, but is not proven to come from them.",
     LookAlike "HOLDFAST_LOOKALIKE" "The sender's domain looks like one that you know, but is another.",
     LookAlikeReply "HOLDFAST_LOOKALIKE_REPLY_TO" "Replies go to a domain that looks like one that you know, but is another.",
 }

@@ -274,7 +274,7 @@ async fn sync(cx: Context) -> PageResult {
             let why = if force {
                 "the directory has changed since. Review the new result"
             } else {
-                "tick the box to confirm them"
+                "check the box to confirm them"
             };
             return Reply::redirect(below(&cx, "")).notice(format!("The removals still wait: {why}.")).ok();
         }

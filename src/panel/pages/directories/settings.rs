@@ -87,7 +87,7 @@ async fn form(cx: Context) -> PageResult {
 fn fields(cx: &Context, form: &Form, kind: DirectoryKind, domains: &[String]) -> Result<Markup, Failure> {
     let choices = Vec::from_iter(domains.iter().map(|name| (name, readable(name))));
     let hint = if domains.is_empty() {
-        "You have no proven domain that is without a directory."
+        "You have no verified domain that is without a directory."
     } else {
         "Their aliases follow them."
     };

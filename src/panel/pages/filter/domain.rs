@@ -7,6 +7,7 @@ use holdfast_relay::tenancy::filter::settings::MailboxWithExceptions;
 use holdfast_relay::tenancy::{Page, Permission, Versioned};
 use serde_json::json;
 
+use super::fields::DEFAULTS;
 use super::fields::{
     HOURS, QUARANTINE_AT, REFUSE_AT, RIGHTS, choices_of_right, filled, posted, posted_hours, posted_rights,
 };
@@ -18,12 +19,14 @@ use crate::realm;
 use holdfast_control::customers::filter::mailbox::Place;
 use holdfast_control::customers::filter::reports::Label;
 use holdfast_control::customers::filter::settings::{Filter, FilterOffer, FilterUpdate};
+use holdfast_control::customers::resellers::defaults::Following;
 
 pub(super) fn routes(routes: &mut Routes) {
     let at = |rest: &str| format!("{DOMAIN}/filter{rest}");
     routes.page(&at(""), show);
     routes.form(&at(""), save);
     routes.form(&at("/switch"), save);
+    routes.form(&at("/defaults"), reset_to_defaults);
     routes.form(&at("/digests"), order_digests);
     routes.form(&at("/mailboxes"), open_mailbox);
     routes.form(&at("/reports"), report).upload();
@@ -64,6 +67,7 @@ async fn show(cx: Context) -> PageResult {
                 }))
             }
         }))
+        @if let Some(following) = caller.following(customer, name)? { (defaults_note(&cx, &following, may_change)) }
         @if is_protectable && may_change && filter.banned_extensions.is_none() { (protection::offer(&switch)) }
         @if is_forgeable { (protection::own_domains_offer(&switch)) }
         @if has_relay && (filter.on || !offer.profiles.is_empty()) {
@@ -80,6 +84,35 @@ async fn show(cx: Context) -> PageResult {
     let main = cx.caller()?.main_domain(cx.param("customer"), cx.param("domain"), Permission::FilterView)?;
     let note = main.map(|main| crate::pages::domains::alias_note(&cx, &main, "/filter"));
     Screen::new("Filter", note.unwrap_or(body)).ok()
+}
+
+fn defaults_note(cx: &Context, following: &Following, may_change: bool) -> Markup {
+    let labels = |names: &[String]| {
+        Vec::from_iter(
+            DEFAULTS.iter().filter(|it| names.iter().any(|name| name == it.0)).map(|it| it.1.to_lowercase()),
+        )
+        .join("; ")
+    };
+    ui::callout(
+        Tone::Info,
+        html! {
+            @if !following.followed.is_empty() { p { "These settings follow the defaults of " (following.reseller) " until you change them: " (labels(&following.followed)) "." } }
+            @if !following.differing.is_empty() {
+                p { "This domain has its own settings in place of the defaults of " (following.reseller) ": " (labels(&following.differing)) "." }
+                @if may_change { (ui::actions(cx.form(&below(cx, "/filter/defaults")).button("Use the defaults"))) }
+            }
+        },
+    )
+}
+
+async fn reset_to_defaults(cx: Context) -> PageResult {
+    match cx.caller()?.reset_to_defaults(cx.param("customer"), cx.param("domain")).await {
+        Ok(()) => {
+            return Reply::redirect(below(&cx, "/filter")).notice("The domain follows the defaults.").ok();
+        }
+        Err(error) => cx.reject(error)?,
+    }
+    show(cx).await
 }
 
 fn outage(if_away: IfAway) -> Markup {
@@ -101,7 +134,7 @@ fn state(filter: &Filter, offer: &FilterOffer) -> Markup {
                 p.muted { "The scanners ask nobody outside, so they know no sender's or link's reputation, and miss some spam. Keep the junk filter of your own server on." }
             }
         } @else {
-            p { (ui::badge(Tone::Neutral, "Off")) " Your mail passes through. No scanner sees it, and nothing new is kept back." }
+            p { (ui::badge(Tone::Neutral, "Off")) " Your mail passes through. No scanner sees it, and nothing new is quarantined." }
             @if offer.profiles.is_empty() { p.muted { "This service has no scanners for you." } }
         }
     }
@@ -132,7 +165,7 @@ fn quarantine_card(form: &Form) -> Markup {
         [("true", "Keep it in the quarantine"), ("false", "Deliver it, with its class in a header field")];
     let fields = html! {
         (form.radios("quarantine", "Suspicious mail", &choices))
-        (form.input("quarantine_at", QUARANTINE_AT).decimal().hint("Usually 7. A lower score keeps more back."))
+        (form.input("quarantine_at", QUARANTINE_AT).decimal().hint("Usually 7. A lower score quarantines more."))
         (form.input("refuse_at", REFUSE_AT).decimal().hint("Usually 15. The sender is told."))
         (form.input("quarantine_days", "Days until it is erased").numeric().hint("1 to 90. It also counts for what is there now."))
         (form.input("digest_hours", HOURS).hint("Such as `8, 12, 16`, or `none`."))

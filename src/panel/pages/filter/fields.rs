@@ -9,20 +9,29 @@ use serde_json::Value;
 use crate::prelude::*;
 
 /// The rights of mailbox users, each with its label.
-pub(super) const RIGHTS: [(&str, &str); 6] = [
+pub(in crate::pages) const RIGHTS: [(&str, &str); 6] = [
     ("log_in", "Log in"),
     ("view", "See their quarantine and get digests"),
     ("read", "Read the text of quarantined mail"),
-    ("recover", "Have quarantined mail delivered"),
+    ("recover", "Release quarantined mail"),
     ("senders", "Allow and block senders"),
     ("thresholds", "Set their own scores"),
 ];
-pub(super) const QUARANTINE_AT: &str = "Quarantine from a score of";
-pub(super) const REFUSE_AT: &str = "Refuse from a score of";
-pub(super) const HOURS: &str = "Hours of the digests";
+pub(in crate::pages) const QUARANTINE_AT: &str = "Quarantine from a score of";
+pub(in crate::pages) const REFUSE_AT: &str = "Refuse from a score of";
+pub(in crate::pages) const HOURS: &str = "Hours of the digests";
+/// The settings for which a reseller has defaults, each with its short name.
+pub(in crate::pages) const DEFAULTS: [(&str, &str); 6] = [
+    ("quarantine_at", "Score for the quarantine"),
+    ("refuse_at", "Score for refusal"),
+    ("quarantine_days", "Days in the quarantine"),
+    ("viruses", "Mail with a virus"),
+    ("if_away", "While a scanner is down"),
+    ("digest_hours", HOURS),
+];
 
 /// Returns the values of a right with their labels.
-pub(super) fn choices_of_right(name: &str) -> &'static [(&'static str, &'static str)] {
+pub(in crate::pages) fn choices_of_right(name: &str) -> &'static [(&'static str, &'static str)] {
     if name == "recover" {
         &[("yes", "Yes"), ("ask", "They must ask"), ("no", "No")]
     } else {
@@ -31,7 +40,7 @@ pub(super) fn choices_of_right(name: &str) -> &'static [(&'static str, &'static 
 }
 
 /// Returns a stored value as a person types it.
-pub(super) fn typed(value: &Value) -> String {
+pub(in crate::pages) fn typed(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
         Value::Array(items) if items.is_empty() => "none".into(),
@@ -42,7 +51,7 @@ pub(super) fn typed(value: &Value) -> String {
 }
 
 /// Gives `form` the fields of `stored`, and those of the objects in it.
-pub(super) fn filled(form: Form, stored: &Value) -> Form {
+pub(in crate::pages) fn filled(form: Form, stored: &Value) -> Form {
     let fields = stored.as_object().into_iter().flatten();
     fields.fold(
         form,
@@ -53,7 +62,7 @@ pub(super) fn filled(form: Form, stored: &Value) -> Form {
 }
 
 /// Reads a posted choice or number; `None` if it is empty.
-pub(super) fn posted<T: DeserializeOwned>(cx: &Context, name: &str) -> Result<Option<T>, Failure> {
+pub(in crate::pages) fn posted<T: DeserializeOwned>(cx: &Context, name: &str) -> Result<Option<T>, Failure> {
     let text = cx.field(name);
     let value = serde_json::from_str(&text.replace(',', ".")).unwrap_or(Value::from(text));
     (!text.is_empty()).then(|| T::deserialize(value)).transpose().map_err(|why| match why.to_string() {
@@ -63,7 +72,7 @@ pub(super) fn posted<T: DeserializeOwned>(cx: &Context, name: &str) -> Result<Op
 }
 
 /// Reads the posted hours, written as `8, 16`, `08:00` or `4pm`; `None` if the field is empty.
-pub(super) fn posted_hours(cx: &Context) -> Option<Vec<u8>> {
+pub(in crate::pages) fn posted_hours(cx: &Context) -> Option<Vec<u8>> {
     let text =
         cx.field("digest_hours").to_lowercase().replace(":00", "").replace(" am", "am").replace(" pm", "pm");
     let hour = |word: &str| match (word.strip_suffix("am"), word.strip_suffix("pm")) {
@@ -80,7 +89,7 @@ pub(super) fn posted_hours(cx: &Context) -> Option<Vec<u8>> {
     (!text.is_empty()).then(|| words.map(|word| hour(word).unwrap_or(u8::MAX)).collect())
 }
 
-pub(super) fn posted_rights(cx: &Context) -> Result<SomeRights, Failure> {
+pub(in crate::pages) fn posted_rights(cx: &Context) -> Result<SomeRights, Failure> {
     Ok(SomeRights {
         log_in: posted(cx, "log_in")?,
         view: posted(cx, "view")?,

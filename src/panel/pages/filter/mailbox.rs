@@ -34,7 +34,7 @@ async fn show(cx: Context) -> PageResult {
         (ui::card("", html! {
             (field("digest_hours", HOURS, &format!("Such as `8, 12, 16`, or `none`, in the time of {}.", domain.digest_zone)))
             @if sets_scores || !is_own {
-                (field("quarantine_at", QUARANTINE_AT, "A lower score keeps more back.").decimal())
+                (field("quarantine_at", QUARANTINE_AT, "A lower score quarantines more.").decimal())
                 (field("refuse_at", REFUSE_AT, "The sender is told.").decimal())
             }
             @if knows_bulk { (form.select("bulk", "Newsletters and advertising", &[&[("", "As the domain")], &TREATMENTS[..]].concat())) }
@@ -43,12 +43,12 @@ async fn show(cx: Context) -> PageResult {
         @if is_own || sets_scores { (ui::actions(ui::submit("Save"))) }
     } };
     let body = html! {
-        @if !domain.on { (ui::callout(Tone::Info, html! { "The domain's filter is off, so no new mail is kept back." })) }
+        @if !domain.on { (ui::callout(Tone::Info, html! { "The domain's filter is off, so no new mail is quarantined." })) }
         @if has_lapsed_score && !is_own { (ui::callout(Tone::Info, html! { "A score that its user chose does not count, because they may no longer set scores. Any other score that you enter counts." })) }
         (form.post(fields))
     };
     let links = html! {
-        (ui::link_button(&mailbox_page(cx.param("customer"), &address, "senders"), "Its senders"))
+        (ui::link_button(&mailbox_page(cx.param("customer"), &address, "senders"), "Its allowed and blocked senders"))
         (ui::link_button(&realm::path(&cx, &format!("quarantine?to={}", encode(&address))), "Its quarantine"))
     };
     let screen = Screen::new("Filter", body).lead(format!("The settings of {address}."));

@@ -1,10 +1,10 @@
 //! Pages for the filter: a domain's settings, a mailbox's exceptions, and sender lists.
 
 mod domain;
-mod fields;
+pub(super) mod fields;
 mod mailbox;
 mod protection;
-mod senders;
+pub(super) mod senders;
 
 use crate::routes::Routes;
 

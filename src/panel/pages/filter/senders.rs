@@ -1,14 +1,15 @@
 //! The page of a domain's or a mailbox's allowed and blocked senders.
 
 use holdfast_core::text::counted;
-use holdfast_relay::tenancy::filter::senders::{SenderAction, SenderEntry};
+use holdfast_relay::tenancy::filter::senders::{LIST_MAX, SenderAction, SenderEntry};
 use holdfast_relay::tenancy::pasted_list::Pasted;
-use holdfast_relay::tenancy::{Permission, Role};
+use holdfast_relay::tenancy::{PageRequest, Permission, Role};
 
+use crate::navigation::mailbox_page;
 use crate::pages::domains::{DOMAIN, may};
 use crate::prelude::*;
 use crate::realm::{self, place};
-use holdfast_control::customers::filter::senders::{NewSenders, RefusedMessage};
+use holdfast_control::customers::filter::senders::{MAILBOX_ENTRIES_MAX, NewSenders, RefusedMessage};
 
 pub(super) fn routes(routes: &mut Routes) {
     for base in [DOMAIN, &format!("{DOMAIN}/mailboxes/{{mailbox}}")] {
@@ -22,6 +23,25 @@ fn path(cx: &Context) -> &str {
     cx.path().trim_end_matches("/remove")
 }
 
+/// Renders what an entry does.
+pub(in crate::pages) fn action(entry: &SenderEntry) -> Markup {
+    if entry.blocks() { ui::badge(Tone::Bad, "Blocked") } else { ui::badge(Tone::Good, "Allowed") }
+}
+
+fn of_mailboxes(cx: &Context, entries: &[(String, SenderEntry)]) -> Markup {
+    let row = |(name, entry): &(String, SenderEntry)| {
+        let address = format!("{name}@{}", cx.param("domain"));
+        let mailbox = html! { @if name.is_empty() { span.muted { "Not in the list of mailboxes" } } @else {
+            a href=(mailbox_page(cx.param("customer"), &address, "senders")) { bdi { (address) } }
+        } };
+        vec![mailbox, html! { bdi { (entry.sender) } }, action(entry), ui::date(entry.changed_at.0)]
+    };
+    html! {
+        (ui::table("Senders of mailboxes", &["Mailbox", "Sender", "Action", "Since"], entries.iter().map(row).collect()))
+        @if entries.len() == MAILBOX_ENTRIES_MAX { p.muted { "These are the first " (MAILBOX_ENTRIES_MAX) ". Search for a sender to find others." } }
+    }
+}
+
 async fn show(cx: Context) -> PageResult {
     let (page, me) = (cx.caller()?.senders(place(&cx), &cx.page_request()).await?, cx.caller()?.principal());
     let (may_change, is_search, form) = (
@@ -32,13 +52,24 @@ async fn show(cx: Context) -> PageResult {
     let entry = |entry: &SenderEntry| {
         html! { li {
             span {
-                @if entry.blocks() { (ui::badge(Tone::Bad, "Blocked")) } @else { (ui::badge(Tone::Good, "Allowed")) }
+                (action(entry))
                 " " bdi { (entry.sender) }
                 @if entry.by_user == Some(true) && me.mailbox.is_none() { " " span.small.muted { "by its user; counts only while they may list senders" } }
-                @if entry.network.is_some() { " " span.small.muted { "also without proof from " (Vec::from_iter(entry.networks().cloned()).join(", ")) } }
+                @if entry.network.is_some() { " " span.small.muted { "also without SPF or DKIM from " (Vec::from_iter(entry.networks().cloned()).join(", ")) } }
             }
             @if may_change { button type="submit" name="sender" value=(entry.sender) aria-label={ "Remove " (entry.sender) } { "Remove" } }
         } }
+    };
+    let (mailboxes, inherited) = match place(&cx).mailbox {
+        Some(_) => Default::default(),
+        None => {
+            let (caller, search) =
+                (cx.caller()?, PageRequest { after: None, limit: Some(LIST_MAX), ..cx.page_request() });
+            (
+                caller.mailboxes_senders(place(&cx), &search)?,
+                caller.inherited_senders(cx.param("customer"), &search)?,
+            )
+        }
     };
     let domains = me.domains.as_ref().filter(|all| me.role == Role::QuarantineManager && all.len() > 1);
     let body = html! {
@@ -46,7 +77,7 @@ async fn show(cx: Context) -> PageResult {
             nav.actions aria-label="Domains" { @for name in domains { (ui::link_button(&realm::path(&cx, &format!("domains/{name}/senders")), name)) } }
         }
         (ui::card("", html! {
-            @if is_search || page.items.len() > 10 { (cx.search("Find a sender")) }
+            @if is_search || page.items.len() + mailboxes.len() + inherited.len() > 10 { (cx.search("Find a sender")) }
             @if !page.items.is_empty() {
                 (cx.form(&format!("{}/remove", path(&cx))).post(html! { ul.addresses { @for it in &page.items { (entry(it)) } } }))
             } @else if is_search {
@@ -67,12 +98,21 @@ async fn show(cx: Context) -> PageResult {
                     "Blocked mail is refused, even if the sender is also allowed. Allowed mail skips the spam check "
                     "if we can confirm its sender; viruses are still stopped."
                 }
-                p.small.muted { "Is an allowed sender still kept back? Open that message and press \"Deliver and allow\"." }
+                p.small.muted { "Is an allowed sender still quarantined? Open that message and press \"Release and allow\"." }
             })))
+        }
+        @if !mailboxes.is_empty() { (ui::card("Lists of single mailboxes", of_mailboxes(&cx, &mailboxes))) }
+        @if !inherited.is_empty() {
+            (ui::card("From your reseller", html! {
+                p { "These count unless the domain's own list names the sender." }
+                (ui::table("Your reseller's senders", &["Sender", "Action"], inherited.iter().map(|it| vec![html! { bdi { (it.sender) } }, action(it)]).collect()))
+            }))
         }
     };
     let whose = place(&cx).mailbox.map_or_else(|| format!("all of {}", cx.param("domain")), String::from);
-    Screen::new("Senders", body).lead(format!("Allowed and blocked for {whose}.")).ok()
+    Screen::new("Allow and block", body)
+        .lead(format!("The senders that are allowed or blocked for {whose}."))
+        .ok()
 }
 
 async fn add(cx: Context) -> PageResult {

@@ -1,6 +1,6 @@
 //! The page behind a digest's link. It needs no login, and only a pressed button changes anything.
 
-use super::message::{ASKED, card, outcome, posted_choice};
+use super::message::{ASKED, UNBLOCKED, card, outcome, posted_choice, unblock_form};
 use crate::failure::Kind;
 use crate::prelude::*;
 use holdfast_control::customers::quarantine::access::Found;
@@ -22,27 +22,41 @@ async fn open(cx: &Context) -> Result<Found<Link>, Failure> {
 }
 
 async fn show(cx: Context) -> PageResult {
-    match open(&cx).await? {
+    let screen = match open(&cx).await? {
         Found::Quarantined(link) => {
             let body = html! {
                 (card(&cx, &link.item))
                 @if link.may_log_in { p { a href="/login/link" { "Log in" } " to see all your quarantined mail." } }
             };
-            Screen::new("We kept this back", body).narrow().ok()
+            Screen::new("Quarantined message", body).narrow()
         }
-        Found::Decided(decision) => outcome(&decision, html! { p.muted { "You can close this page." } }).ok(),
+        Found::Decided(decision) => {
+            let can_unblock = cx.service().link_can_unblock(cx.param("token"), cx.client());
+            outcome(
+                &decision,
+                html! { @if can_unblock { (unblock_form(&cx)) } p.muted { "You can close this page." } },
+            )
+        }
         Found::Nothing => {
             let body = html! {
                 p { "The message has left the quarantine, or your administrator now looks after it." }
                 p { "If you need it, ask your administrator, or have the sender send it again." }
             };
-            Screen::new("This link no longer works", ui::card("", body)).narrow().ok()
+            Screen::new("This link no longer works", ui::card("", body)).narrow()
         }
-    }
+    };
+    screen.site(cx.service().site_of_link(cx.param("token"))?).ok()
 }
 
 async fn act(cx: Context) -> PageResult {
-    let Found::Quarantined(link) = open(&cx).await? else { return Reply::redirect(cx.path()).ok() };
+    let Found::Quarantined(link) = open(&cx).await? else {
+        let (service, token, reply) = (cx.service(), cx.param("token"), Reply::redirect(cx.path()));
+        if cx.field("act") != "unblock" || !service.link_can_unblock(token, cx.client()) {
+            return reply.ok();
+        }
+        service.unblock_by_link(token, cx.client()).await?;
+        return reply.notice(UNBLOCKED).ok();
+    };
     let done = match posted_choice(&cx)? {
         Some(choice) => link.act(choice).await.map(|acted| acted.detail),
         None => link.ask().await.map(|()| ASKED.into()),

@@ -53,7 +53,7 @@ async fn list(cx: Context) -> PageResult {
     let is_narrowed = here(&cx) != path;
     let body = html! {
         @if overview.requests > 0 && !query.asked {
-            (ui::callout(Tone::Info, html! { "People have asked for " a href={ (path) "?asked=true" } { (counted(overview.requests, "message")) } "." }))
+            (ui::callout(Tone::Info, html! { "People have requested the release of " a href={ (path) "?asked=true" } { (counted(overview.requests, "message")) } "." }))
         }
         @if !page.missing_cells.is_empty() {
             (ui::callout(Tone::Warn, html! {
@@ -73,7 +73,7 @@ async fn list(cx: Context) -> PageResult {
             } @else if is_narrowed {
                 (ui::empty("No message matches", html! { a href=(path) { "Show all quarantined mail" } }))
             } @else if overview.domains.is_empty() {
-                (ui::empty("The filter is off", html! { "No mail is scanned or kept back. An administrator turns it on under Filter, for each domain." }))
+                (ui::empty("The filter is off", html! { "No mail is scanned or quarantined. An administrator turns it on under Filter, for each domain." }))
             } @else {
                 (ui::empty("The quarantine is empty", html! { "Mail that looks like spam will wait here." }))
             }
@@ -81,9 +81,9 @@ async fn list(cx: Context) -> PageResult {
         }))
     };
     let lead = if query.asked {
-        "Mail whose delivery somebody has asked for."
+        "Mail whose release somebody has requested."
     } else {
-        "Mail that we kept back. What you leave here is erased by itself."
+        "Suspicious mail that we have not delivered. What you leave here is erased automatically."
     };
     Screen::new("Quarantine", body).lead(lead).ok()
 }
@@ -120,7 +120,7 @@ fn summary(caller: &Caller, item: &QuarantineItem, title: Markup) -> Markup {
             (class_badge(item.class)) " "
             @if item.unchecked.is_some() && !item.class.is_dangerous() { (ui::badge(Tone::Warn, "Unchecked")) " " }
             @if item.for_former_holder { (ui::badge(Tone::Warn, "Former holder")) " " }
-            @if item.asked_at.is_some() { (ui::badge(Tone::Info, "Asked for")) " " }
+            @if item.asked_at.is_some() { (ui::badge(Tone::Info, "Release requested")) " " }
             (ui::ago(item.received_at.0))
             @if !item.to.eq_ignore_ascii_case(&caller.principal().actor.name) || caller.principal().mailbox.is_none() { ", to " bdi { (item.to) } }
         }
@@ -141,8 +141,8 @@ fn messages(cx: &Context, caller: &Caller, items: &[QuarantineItem]) -> Markup {
         }
         (summary(caller, item, html! { a href=(realm::path(cx, &format!("quarantine/{}", item.id))) { (subject(item)) } }))
         @match item.recover {
-            RecoverRight::Yes if !item.class.may_harm(&item.rules) => (button(item, "deliver", "Deliver")),
-            RecoverRight::Ask if item.asked_at.is_none() => (button(item, "ask", "Ask for it")),
+            RecoverRight::Yes if !item.class.may_harm(&item.rules) => (button(item, "deliver", "Release")),
+            RecoverRight::Ask if item.asked_at.is_none() => (button(item, "ask", "Request release")),
             _ => {}
         }
     } } } };
@@ -152,7 +152,7 @@ fn messages(cx: &Context, caller: &Caller, items: &[QuarantineItem]) -> Markup {
     // These buttons come first, because Enter presses a form's first one, and they ask before they act.
     cx.form(&here(cx)).post(html! {
         div.actions.bulk {
-            @if items.iter().any(|item| item.recover == RecoverRight::Yes) { (ui::submit_as("review", "deliver", "Deliver selected…")) }
+            @if items.iter().any(|item| item.recover == RecoverRight::Yes) { (ui::submit_as("review", "deliver", "Release selected…")) }
             (ui::submit_as("review", "delete", "Delete selected…"))
             (ui::submit_as("review", "page", "Delete this page…"))
         }
@@ -193,16 +193,16 @@ fn review(cx: &Context, mut items: Vec<QuarantineItem>, act: QuarantineAct) -> P
     });
     if items.is_empty() {
         let fault = if chosen == 0 {
-            "Tick at least one message that is still in the quarantine."
+            "Check at least one message that is still in the quarantine."
         } else {
-            "These messages cannot be delivered from the list. Open each one."
+            "These messages cannot be released from the list. Open each one."
         };
         return Err(Failure::invalid("ids", fault));
     }
-    let (verb, count) = (if is_recovery { "Deliver" } else { "Delete" }, counted(items.len(), "message"));
+    let (verb, count) = (if is_recovery { "Release" } else { "Delete" }, counted(items.len(), "message"));
     let fields = html! {
-        @if chosen > items.len() { (ui::callout(Tone::Warn, html! { "Left out: " (counted(chosen - items.len(), "message")) " that cannot be delivered from the list." })) }
-        (ui::hidden("confirm", &verb.to_lowercase()))
+        @if chosen > items.len() { (ui::callout(Tone::Warn, html! { "Left out: " (counted(chosen - items.len(), "message")) " that cannot be released from the list." })) }
+        (ui::hidden("confirm", if is_recovery { "deliver" } else { "delete" }))
         ul.messages { @for item in &items { li { (ui::hidden("ids", &item.id)) (summary(caller, item, subject(item))) } } }
         (ui::actions(html! {
             @if is_recovery { (ui::submit(&format!("{verb} {count}"))) } @else { (ui::submit_danger(&format!("{verb} {count}"))) }
@@ -217,11 +217,11 @@ fn review(cx: &Context, mut items: Vec<QuarantineItem>, act: QuarantineAct) -> P
 /// Words the results of a bulk act.
 fn tally(results: &[Acted]) -> String {
     let kinds = [
-        (ItemState::Recovered, true, "On the way"),
+        (ItemState::Recovered, true, "Released"),
         (ItemState::Deleted, true, "Deleted"),
-        (ItemState::Recovered, false, "Recovered before"),
+        (ItemState::Recovered, false, "Released before"),
         (ItemState::Deleted, false, "Deleted before"),
-        (ItemState::Forbidden, false, "Not yours to deliver"),
+        (ItemState::Forbidden, false, "Not yours to release"),
         (ItemState::NotFound, false, "No longer there"),
     ];
     let sentences = kinds.into_iter().filter_map(|(state, changed, words)| {

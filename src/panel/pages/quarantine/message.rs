@@ -13,7 +13,11 @@ use holdfast_control::customers::quarantine::access::{Found, QuarantineItem};
 use holdfast_control::customers::quarantine::acts::{Choice, FORMER_DOMAIN};
 
 /// The confirmation of a request.
-pub(super) const ASKED: &str = "We have asked for it. It arrives in the mailbox once somebody agrees.";
+pub(super) const ASKED: &str =
+    "We have requested its release. It arrives in the mailbox once somebody agrees.";
+
+/// The confirmation that a block was taken back.
+pub(super) const UNBLOCKED: &str = "The sender is no longer blocked. The message stays deleted.";
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/customers/{customer}/quarantine/{item}", show);
@@ -69,11 +73,11 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
     };
     let buttons = html! {
         @match item.recover {
-            RecoverRight::Yes => (main("deliver", if is_risky { "Deliver anyway" } else { "Deliver" })),
-            RecoverRight::Ask if item.asked_at.is_none() => (main("ask", "Ask for it")),
+            RecoverRight::Yes => (main("deliver", if is_risky { "Release anyway" } else { "Release" })),
+            RecoverRight::Ask if item.asked_at.is_none() => (main("ask", "Request release")),
             RecoverRight::Ask | RecoverRight::No => {}
         }
-        @if choices.allow { (ui::submit_as("act", "allow", "Deliver and allow")) }
+        @if choices.allow { (ui::submit_as("act", "allow", "Release and allow")) }
         @if choices.block { (ui::submit_as("act", "block", "Delete and block")) }
         (ui::submit_as("act", "delete", "Delete"))
     };
@@ -85,16 +89,16 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
             (ui::callout(Tone::Warn, html! { "Our scanners could not check all of it. Take care with its attachments and links." }))
         }
         @if is_posing { (ui::callout(Tone::Warn, html! { "If it asks for money, data or a password, first reach the sender in a way that you already know." })) }
-        @if let Some(at) = item.asked_at { (ui::callout(Tone::Info, html! { "Its delivery was asked for " (ui::ago(at.0)) "." })) }
+        @if let Some(at) = item.asked_at { (ui::callout(Tone::Info, html! { "Its release was requested " (ui::ago(at.0)) "." })) }
         @if item.for_former_holder && !item.of_former_domain {
-            (ui::callout(Tone::Warn, html! { "It came before this address got its present holder. If you deliver it, somebody else may read it." }))
+            (ui::callout(Tone::Warn, html! { "It came before this address got its present holder. If you release it, somebody else may read it." }))
         }
         @if item.of_former_domain { p { (FORMER_DOMAIN) } }
-        @else if item.recover == RecoverRight::No { p { "Only an administrator can have it delivered." } }
+        @else if item.recover == RecoverRight::No { p { "Only an administrator can release it." } }
         @if choices.delete {
             (form.post(html! {
                 @if choices.report {
-                    (form.checkbox("report", "Report it: as not spam if I deliver it, as spam if I delete it")
+                    (form.checkbox("report", "Report it: as not spam if I release it, as spam if I delete it")
                         .hint("Our staff then keep a copy, and may read it to improve the filter."))
                 }
                 div.actions.choices { (buttons) }
@@ -130,7 +134,7 @@ pub(super) fn posted_choice(cx: &Context) -> Result<Option<Choice>, Failure> {
 pub(super) fn outcome(decision: &Decision, next_step: Markup) -> Screen {
     let (title, verb, sequel) = match decision.act {
         QuarantineAct::Recover => {
-            ("On its way", "recovered", "It arrives within moments, or as soon as your mail server is back.")
+            ("Released", "released", "It arrives within moments, or as soon as your mail server is back.")
         }
         QuarantineAct::Discard => (
             "Deleted",
@@ -144,6 +148,14 @@ pub(super) fn outcome(decision: &Decision, next_step: Markup) -> Screen {
         (next_step)
     };
     Screen::new(title, ui::card("", body)).narrow()
+}
+
+/// Renders the button that takes back a block which went with a deletion.
+pub(super) fn unblock_form(cx: &Context) -> Markup {
+    cx.form(cx.path()).post(html! {
+        p { "Its sender is blocked for this mailbox." }
+        (ui::actions(ui::submit_as("act", "unblock", "Unblock the sender")))
+    })
 }
 
 fn content(reading: &Reading) -> Markup {
@@ -168,7 +180,11 @@ async fn show(cx: Context) -> PageResult {
         .await?;
     let (item, reading) = match found {
         Found::Quarantined(found) => found,
-        Found::Decided(decision) => return outcome(&decision, ui::actions(back)).ok(),
+        Found::Decided(decision) => {
+            let can_unblock = cx.caller()?.can_unblock(cx.param("customer"), &decision);
+            return outcome(&decision, html! { @if can_unblock { (unblock_form(&cx)) } (ui::actions(back)) })
+                .ok();
+        }
         Found::Nothing => return Err(Failure::not_found()),
     };
     let caller = cx.caller()?;
@@ -202,6 +218,17 @@ async fn show(cx: Context) -> PageResult {
 async fn act(cx: Context) -> PageResult {
     let (caller, customer, id) = (cx.caller()?, cx.param("customer"), cx.param("item"));
     caller.require(customer, Permission::QuarantineRecover)?;
+    if cx.field("act") == "unblock" {
+        return match caller.quarantined(customer, id, false).await? {
+            Found::Decided(decision) if caller.can_unblock(customer, &decision) => {
+                caller.unblock(customer, &decision).await?;
+                Reply::redirect(cx.path()).notice(UNBLOCKED).ok()
+            }
+            _ => Reply::redirect(cx.path()).ok(),
+        };
+    }
+    // The page of a message whose sender was blocked can take that back.
+    let next = if cx.field("act") == "block" { cx.path().into() } else { realm::path(&cx, "quarantine") };
     let done = match posted_choice(&cx) {
         Ok(Some(choice)) => {
             caller.act_on(customer, id, choice).await.map(|acted| acted.detail).map_err(Failure::from)
@@ -210,7 +237,7 @@ async fn act(cx: Context) -> PageResult {
         Err(failure) => Err(failure),
     };
     match done {
-        Ok(notice) => return Reply::redirect(realm::path(&cx, "quarantine")).notice(notice).ok(),
+        Ok(notice) => return Reply::redirect(next).notice(notice).ok(),
         Err(error) => cx.reject(error)?,
     }
     show(cx).await

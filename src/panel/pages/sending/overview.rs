@@ -25,8 +25,8 @@ async fn show(cx: Context) -> PageResult {
     let (customer, name) = place(&cx);
     let Versioned { value: sending, version } = cx.caller()?.sending_overview(customer, name).await?;
     if !sending.proven {
-        let link = html! { "You can send once the domain is proven. " a href=(below(&cx, "")) { "Start" } " shows how." };
-        return Screen::new("Sending", ui::card("", ui::empty("Prove the domain first", link))).ok();
+        let link = html! { "You can send once the domain is verified. " a href=(below(&cx, "")) { "Start" } " shows how." };
+        return Screen::new("Outgoing mail", ui::card("", ui::empty("Verify the domain first", link))).ok();
     }
     let has_credential = sending.credentials.iter().any(|it| it.credential.state == CredentialState::Active);
     let steps = vec![
@@ -65,7 +65,7 @@ async fn show(cx: Context) -> PageResult {
             (ui::card("Encryption", encryption(&cx, &sending, &version)))
         }))
     };
-    Screen::new("Sending", body).lead(lead).ok()
+    Screen::new("Outgoing mail", body).lead(lead).ok()
 }
 
 fn step(title: &str, state: StepState, body: Markup) -> ui::Step {

@@ -38,7 +38,7 @@ pub(super) fn render(smarthost: &Smarthost, credential: &CredentialInfo, passwor
             li { "Under " strong { "Hosts" } ", add " code { (host) } " with port " code { (first.port) } ", and require TLS." }
             li { "Under " strong { "Routing" } ", add a rule for outbound messages that changes the route to that host." }
             li {
-                "In that rule, tick " strong { "Only affect specific envelope senders" } ", and match your domains. "
+                "In that rule, check " strong { "Only affect specific envelope senders" } ", and match your domains. "
                 "Google must send bounces and forwarded mail itself, because we cannot tell whose they are."
             }
         } },

@@ -35,7 +35,7 @@ fn to_issuer(link: &str, text: &str) -> Markup {
 async fn begin(cx: Context) -> PageResult {
     let link = cx.service().begin_sso(cx.param("login"), cx.browser_secret()).await?;
     let body = html! {
-        (to_issuer(&link, "Log in with the account that you have at your organisation."))
+        (to_issuer(&link, "Log in with the account that you have at your organization."))
         p { "Or " a href="/login" { "log in with a password" } "." }
     };
     Screen::new("Log in", body).narrow().ok()
@@ -59,7 +59,7 @@ async fn code_form(cx: Context) -> PageResult {
     let (title, field) = match &request.new_key {
         Some(key) => (
             "Add a second factor",
-            new_factor_fields(&cx, &form, key, &request.address, request.customer_name.as_deref()),
+            new_factor_fields(&cx.site(), &form, key, &request.address, request.customer_name.as_deref()),
         ),
         None => (
             "Enter your code",
@@ -96,7 +96,7 @@ async fn link(cx: Context) -> PageResult {
         Ok(link) => {
             let body = to_issuer(
                 &link,
-                "Now log in at your organisation, with the account that you want to use here.",
+                "Now log in at your organization, with the account that you want to use here.",
             );
             return Screen::new("Link your account", body).narrow().ok();
         }

@@ -44,8 +44,7 @@ async fn show(cx: Context) -> PageResult {
     };
     let body = html! { @if is_on { (ui::card("Logging in", state(&sso))) } (ui::card("Your identity provider", form.post(fields))) };
     Screen::new("Single sign-on", body)
-        .tab("People")
-        .lead("Let your administrators log in with their account at your organisation.")
+        .lead("Let your administrators log in with their account at your organization.")
         .ok()
 }
 
@@ -86,7 +85,7 @@ async fn ask_to_remove(cx: Context) -> PageResult {
     let version = cx.caller()?.sso(cx.param("customer")).await?.version;
     let text = html! { p { "All links end, and passwords work again. People without a password are logged out, and need a reset." } };
     let body = cx.form(cx.path()).version(&version).confirm(text, "Turn off", &realm::path(&cx, "sso"));
-    Screen::new("Turn single sign-on off?", body).tab("People").ok()
+    Screen::new("Turn single sign-on off?", body).ok()
 }
 
 async fn remove(cx: Context) -> PageResult {

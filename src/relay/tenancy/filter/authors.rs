@@ -77,7 +77,7 @@ impl Changes {
         let actor = &all.find(|it| it.at.plus(INVITATION_S) == open.expires_at && names_it(it))?.actor;
         let address = match actor.kind {
             ActorKind::Person => &actor.name,
-            // A key of the organisation has no maker after its quoted name.
+            // A key of the organization has no maker after its quoted name.
             ActorKind::Key if !actor.name.ends_with('"') => actor.name.rsplit_once(" of ")?.1,
             _ => return None,
         };

@@ -14,6 +14,7 @@ use holdfast_core::queue::tables::record_partitions::Partition;
 use serde::{Deserialize, Serialize};
 
 use super::place;
+use super::sender_entry::SenderEntry;
 use crate::tenancy::error::{ServiceError, ServiceResult};
 use crate::tenancy::kind::Kind;
 use crate::tenancy::record::{Key, Prefix, decode};
@@ -41,6 +42,22 @@ pub struct Decision {
     pub domain: String,
     /// The name of the item's mailbox.
     pub mailbox: String,
+    /// The block that went with a deletion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub block: Option<Box<Block>>,
+}
+
+/// A block of a message's sender, with all that is needed to take it back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Block {
+    /// The domain of the list.
+    pub domain: String,
+    /// Its mailbox.
+    pub mailbox: String,
+    /// The sender.
+    pub sender: String,
+    /// The entry that the block has replaced.
+    pub replaced: Option<SenderEntry>,
 }
 
 impl Decision {

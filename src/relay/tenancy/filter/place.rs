@@ -69,7 +69,7 @@ pub(super) fn check_quota(
     let prefix = kind.key(&format!("{}/", holder.customer));
     let fits = more == 0 || packed_senders::scan(view, &prefix).count() + more <= max;
     let refusal =
-        || format!("An organisation can have {} {items}. Remove some first.", thousands(max as u64));
+        || format!("An organization can have {} {items}. Remove some first.", thousands(max as u64));
     fits.then_some(()).ok_or_else(|| ServiceError::Refused(refusal()))
 }
 

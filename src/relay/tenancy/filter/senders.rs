@@ -1,4 +1,4 @@
-//! Pure. Allowed and blocked senders, of a domain or of one mailbox.
+//! Pure. Allowed and blocked senders, of a domain, of one mailbox, or of a reseller.
 //!
 //! Only the entries whose sender matches are decoded.
 //!
@@ -29,6 +29,7 @@ use crate::tenancy::error::{ServiceError, ServiceResult};
 use crate::tenancy::kind::Kind;
 use crate::tenancy::pasted;
 use crate::tenancy::record::Prefix;
+use crate::tenancy::reseller::Reseller;
 use crate::tenancy::transaction::Transaction;
 use crate::tenancy::view::View;
 
@@ -42,6 +43,41 @@ const LABELS_MAX: usize = 8;
 /// Returns the list of a mailbox, or of the whole domain.
 pub fn list(holder: &Holder, mailbox: Option<&str>) -> Prefix<SenderEntry> {
     Prefix::new(Kind::Sender, &format!("{}/{}/{}/", holder.customer, holder.domain, segment(mailbox)))
+}
+
+/// Reads up to `max` entries of a domain's mailboxes whose sender `is_meant` accepts, blocks first.
+///
+/// Each comes with the part of its key that stands for its mailbox.
+pub fn of_mailboxes(
+    view: &View<'_>,
+    holder: &Holder,
+    is_meant: &dyn Fn(&str) -> bool,
+    max: usize,
+) -> ServiceResult<Vec<(String, SenderEntry)>> {
+    let (prefix, mut found) = (place::prefix::<()>(Kind::Sender, holder), Vec::new());
+    for (parts, stored) in packed_senders::scan(view, prefix.as_str()) {
+        let key = parts.concat();
+        if let Some((mailbox, sender)) = key.split_once('/')
+            && mailbox != segment(None)
+            && is_meant(sender)
+        {
+            found.push((mailbox.to_owned(), stored));
+        }
+    }
+    found.sort_by_key(|(_, stored)| stored.allows());
+    found.into_iter().take(max).map(|(mailbox, stored)| Ok((mailbox, stored.entry()?))).collect()
+}
+
+/// Gives such entries the names of their mailboxes. One that `names` lacks gets an empty name.
+pub fn with_mailboxes<'n>(
+    entries: Vec<(String, SenderEntry)>,
+    names: impl Iterator<Item = &'n str>,
+) -> Vec<(String, SenderEntry)> {
+    let names = BTreeMap::from_iter(names.map(|name| (segment(Some(name)), name)));
+    entries
+        .into_iter()
+        .map(|(key, entry)| (names.get(&key).copied().unwrap_or_default().into(), entry))
+        .collect()
 }
 
 /// Returns an address as entries spell it.
@@ -153,6 +189,8 @@ fn covers(name: &str, address: &str) -> bool {
 }
 
 /// Applies the lists of an address's mailbox and of its domain. An alias adds those of its main domain.
+///
+/// The reseller's list counts unless a domain's list names the sender.
 pub fn matches(
     view: &View<'_>,
     holder: &Holder,
@@ -167,7 +205,12 @@ pub fn matches(
     };
     let (mailbox, here) = (&*addresses::mailbox_of(view, holder, mailbox)?, holder);
     let (main, mut found) = (Some(place::followed(view, holder)).filter(|main| main != holder), Vec::new());
-    for (holder, is_of_mailbox) in main.iter().chain([holder]).flat_map(|it| [(it, false), (it, true)]) {
+    let (of_reseller, mut is_named) = (Reseller::senders_of(view, holder)?, false);
+    let own = main.iter().chain([holder]).flat_map(|it| [(it, false), (it, true)]);
+    for (holder, is_of_mailbox) in own.chain(of_reseller.iter().map(|it| (it, false))) {
+        if is_named && Some(holder) == of_reseller.as_ref() {
+            break;
+        }
         let list = list(holder, is_of_mailbox.then_some(mailbox));
         for name in packed_senders::names(view, &list) {
             let is_covered = |address: &String| covers(name, address);
@@ -177,6 +220,7 @@ pub fn matches(
                 continue;
             }
             let Some(entry) = packed_senders::get(view, &list.key(name))? else { continue };
+            is_named |= !is_of_mailbox;
             if entry.by_user == Some(true) && !UserRights::of(view, here, false, mailbox)?.senders {
                 continue;
             }

@@ -8,6 +8,7 @@ use holdfast_core::queue::quarantine::protection::Treatment;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::defaults::Inheritance;
 use super::place::{self, segment};
 use crate::tenancy::customer::Customer;
 use crate::tenancy::error::{ServiceError, ServiceResult};
@@ -143,6 +144,9 @@ pub struct DomainFilter {
     /// True once somebody has chosen to leave the filter off.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_declined: bool,
+    /// The settings that follow a reseller's defaults.
+    #[serde(skip_serializing_if = "Inheritance::is_empty")]
+    pub inheritance: Inheritance,
     users: SomeRights,
 }
 
@@ -153,6 +157,7 @@ impl Default for DomainFilter {
             digest_zone: "UTC".into(),
             share_reports: false,
             is_declined: false,
+            inheritance: Inheritance::default(),
             users: SomeRights::default(),
         }
     }

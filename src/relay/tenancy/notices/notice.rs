@@ -17,7 +17,7 @@ use crate::tenancy::egress::PlannedAddress;
 use crate::tenancy::kind::Kind;
 use crate::tenancy::site::Site;
 use crate::tenancy::unicode::readable;
-use crate::tenancy::{Actor, Event, Key, ServiceResult, Timestamp, Transaction, outbox};
+use crate::tenancy::{Actor, Event, Key, Realm, ServiceResult, Timestamp, Transaction, outbox};
 
 /// Most domains that a notice describes.
 const DOMAINS_MAX: usize = 20;
@@ -107,10 +107,9 @@ impl Notice {
         }
     }
 
-    fn text(&self, customer: &Customer, site: &Site) -> String {
-        let base = format!("{}/customers/{}", site.url, customer.id);
-        let mut text = match self {
-            Notice::Outage(news, since, reports) => outage_text(*news, *since, reports, &base),
+    fn text(&self, base: &str, site: &Site) -> String {
+        match self {
+            Notice::Outage(news, since, reports) => outage_text(*news, *since, reports, base),
             Notice::Planned(planned) => {
                 let lines = planned
                     .iter()
@@ -132,10 +131,7 @@ impl Notice {
             Notice::Test => {
                 "This is a test. We write to this address when your mail does not arrive.\n".into()
             }
-        };
-        text +=
-            &format!("\nYou get this as a contact of {}. To change that:\n{base}/notices\n", customer.name);
-        text
+        }
     }
 
     /// Writes to each address and calls the webhook, as part of the change.
@@ -146,8 +142,26 @@ impl Notice {
         contacts: &Contacts,
         site: &Site,
     ) -> ServiceResult<()> {
-        let subject = self.subject();
-        outbox::tell(tx, &contacts.mailboxes(tx, customer)?, &subject, &self.text(customer, site))?;
+        let (Customer { id, name, .. }, subject) = (customer, self.subject());
+        let base = format!("{}/customers/{id}", site.url);
+        let (text, own) = (self.text(&base, site), contacts.mailboxes(tx, customer)?);
+        let reason = format!("You get this as a contact of {name}.\n{base}/notices");
+        outbox::tell(tx, &Realm::Customer(id.clone()), &own, &subject, &format!("{text}\n{reason}\n"))?;
+        if let (Notice::Outage(..), Some(reseller)) = (self, customer.reseller_id()) {
+            let mut people = outbox::resellers_people(tx, customer)?;
+            people.retain(|it| !own.contains(it));
+            let text = format!(
+                "This notice is for your customer {name}.\n\n{text}\n\
+                 Your administrator can turn these notices off for you, under People.\n"
+            );
+            outbox::tell(
+                tx,
+                &Realm::Reseller(reseller.clone()),
+                &people,
+                &format!("{name}: {subject}"),
+                &text,
+            )?;
+        }
         let mut data = json!({ "customer": customer.id, "summary": subject });
         match self {
             Notice::Outage(_, since, reports) => {
@@ -162,8 +176,11 @@ impl Notice {
             let body = json!({ "type": self.kind(), "timestamp": tx.now(), "data": data });
             webhook::add(tx, &customer.id, body.to_string())?;
         }
-        let event =
-            Event::customer(&customer.id, format!("Told the contacts: {subject}")).under(Topic::Domains);
+        let event = Event::customer(
+            &customer.id,
+            format!("Told the {}: {subject}", if contacts.is_empty() { "reseller" } else { "contacts" }),
+        )
+        .under(Topic::Domains);
         activity::record(tx, ActivityKind::Change, &Actor::service(), None, event);
         Ok(())
     }
@@ -207,7 +224,7 @@ pub fn tell_of_plans(
     let (mut planned, told) = (tx.all(&PlannedAddress::prefix())?, tx.get(&key)?.unwrap_or_default());
     let all = BTreeSet::from_iter(planned.iter().map(|it| (it.address, it.from)));
     planned.retain(|it| !told.contains(&(it.address, it.from)));
-    if planned.is_empty() {
+    if planned.is_empty() || contacts.is_empty() {
         return Ok(());
     }
     tx.put(&key, &all)?;

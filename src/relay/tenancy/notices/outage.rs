@@ -25,7 +25,7 @@ use crate::tenancy::kind::Kind;
 use crate::tenancy::record::to_json;
 use crate::tenancy::site::Site;
 use crate::tenancy::{
-    CustomerId, Prefix, ServiceResult, Timestamp, Transaction, View, evidence, pause, secret, suspension,
+    CustomerId, Prefix, ServiceResult, Timestamp, Transaction, View, evidence, pause, secret,
 };
 
 /// Time for which all must be well before the all-clear, unless the customer's own wait is shorter.
@@ -36,15 +36,6 @@ const WARNING_S: u64 = 2 * DAY_S;
 const CONFIRMED_S: u64 = 3;
 /// Precision of the arrival of waiting mail.
 const MINUTE_S: u64 = 60;
-
-/// What an outage must know of the service.
-#[derive(Clone, Copy)]
-pub struct Surroundings {
-    /// The service's own faults.
-    pub faults: Faults,
-    /// The lifetime of mail whose route has none of its own.
-    pub lifetime_s: u64,
-}
 
 /// How one domain is, or all those of an outage. The gravest comes last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,12 +65,12 @@ impl Sighting {
         customer: &CustomerId,
         name: &str,
         wait_s: u64,
-        around: Surroundings,
+        faults: Faults,
     ) -> ServiceResult<Option<Sighting>> {
         let Some(claim) = view.peek(&Domain::key(customer, name))?.filter(|it| it.proven_at.is_some()) else {
             return Ok(None);
         };
-        let (queue, status) = (view.queue(), DomainStatus::of_delivery(view, &claim, around.faults)?);
+        let (queue, status) = (view.queue(), DomainStatus::of_delivery(view, &claim, faults)?);
         let route = queue.route(name).and_then(|(_, entry)| entry.route.as_ref());
         let oldest = view.waiting(name).and_then(|it| it.oldest_unix_s).map(Timestamp);
         let waits_since = oldest.max(oldest.and(pause::end(view, name)?));
@@ -94,12 +85,10 @@ impl Sighting {
             MailState::Ok if view.elsewhere().missing.is_empty() => Condition::Well,
             _ => Condition::Unknown,
         };
-        let lifetime_s = route.and_then(|it| it.lifetime_ms).map_or(around.lifetime_s, |ms| ms / 1000);
-        let expires = status.state != MailState::Paused && !suspension::covers(queue, name);
-        let expires_at = oldest.filter(|_| expires).map(|at| at.plus(lifetime_s));
-        let DomainStatus { mut state, mut detail, remedy, reply, waiting, .. } = status;
+        let DomainStatus { mut state, mut detail, remedy, reply, waiting, safe_until: expires_at, .. } =
+            status;
         if condition == Condition::Failing && state <= MailState::Setup {
-            (state, detail) = (MailState::Delayed, "Some mail is put off. We keep trying.".into());
+            (state, detail) = (MailState::Delayed, "Some mail is deferred. We keep trying.".into());
         }
         Ok(Some(Sighting {
             condition,

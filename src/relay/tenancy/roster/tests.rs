@@ -60,6 +60,7 @@ impl Bench {
         self.change(|tx| {
             let (created_at, support_access_until) = (tx.now(), Some(tx.now().plus(60)));
             let customer = Customer {
+                reseller: None,
                 id: tx.new_id(),
                 name: "Clinic".into(),
                 restricted,

@@ -193,6 +193,11 @@ impl SendingCredential {
         buckets.into_iter().chain(unapproved).map(|bucket| self.index_key(bucket)).collect()
     }
 
+    /// True if one of a customer's networks awaits approval. Reads nothing of other customers.
+    pub fn any_awaits_approval(view: &View<'_>, customer: &CustomerId) -> bool {
+        view.scan(Bucket::Unapproved.prefix().key(&format!("{customer}/")).as_str(), None).next().is_some()
+    }
+
     /// Writes the credential and its index entries. Its kind and networks never change.
     pub fn save(&self, tx: &mut Transaction<'_>) -> ServiceResult<()> {
         tx.delete(&self.index_key(Bucket::Unapproved));

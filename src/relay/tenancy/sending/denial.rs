@@ -132,7 +132,7 @@ impl Denial {
             Self::Suspended => (
                 450,
                 "4.7.1",
-                "This sender is suspended; an administrator can resume it under Sending in the control panel",
+                "This sender is suspended; an administrator can resume it under Outgoing mail in the control panel",
             ),
             Self::Stopped => (450, "4.7.1", "Outgoing mail of this account is stopped; ask support"),
             Self::OverLimit(limit) => (

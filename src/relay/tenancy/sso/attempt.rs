@@ -143,7 +143,7 @@ impl Attempt {
         let refusal = match (&self.purpose, bound) {
             (Purpose::Login, Some(person)) => return Ok(person.clone()),
             (Purpose::Login, None) => {
-                "Your organisation knows you, but no account here is linked to you. Open your invitation, or log in with \
+                "Your organization knows you, but no account here is linked to you. Open your invitation, or log in with \
                  your password and link it under Account."
             }
             (Purpose::Invitation(id) | Purpose::Link(id), _) if bound.is_none_or(|it| it.id == *id) => {

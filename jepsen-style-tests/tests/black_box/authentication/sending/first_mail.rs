@@ -14,7 +14,7 @@ use jepsen_style_tests::tools::{files_contain, free_port, program, wait_for};
 use super::{ANN, Dkimpy, Sender, arrived, assert_refused, catch_up, said};
 
 pub(super) fn create_login(Person { browser, .. }: &Person, tenant: &Tenant) -> (Login, Response) {
-    let page = browser.open(&browser.open(&tenant.domain_path).link("Sending"));
+    let page = browser.open(&browser.open(&tenant.domain_path).link("Outgoing mail"));
     let form = browser.open(&page.link("Create a credential")).form("Create credential");
     let page = browser.submit(form.set("name", "Mail server"));
     (Login { user: page.text_of("user-name"), password: page.text_of("password") }, page)

@@ -4,6 +4,7 @@ use jepsen_style_tests::panel::PATIENCE;
 use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::smarthost::{self, Login, OURS, Submitter, letter};
 use jepsen_style_tests::run::sender::Client;
+use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
 
 use super::{ANN, Dkimpy, Sender, arrived, assert_refused, said};
@@ -92,6 +93,10 @@ fn a_credential_works_only_while_and_where_it_is_allowed() {
     let network = panel.credential(&tenant, json!({ "kind": "network", "networks": ["127.0.0.0/24"] }));
     assert_refused(stranger().send_as(ANN, "bob@far.example"), "450 4.7.1 Support has not approved");
     assert!(said(&panel, "sending list").contains(&format!("holdfast sending approve {}", network.user)));
+    wait_for("the mail to staff", PATIENCE, || {
+        panel.mails("root").iter().any(|it| it.body.contains(&network.user))
+    });
+    assert_eq!(panel.api().get("/customers?state=approval").string("/items/0/id"), tenant.id);
     let path = |it: &Login| format!("{}/credentials/{}", tenant.path, it.user);
     panel.api().post(&format!("{}/approval", path(&network)), Value::Null).assert_ok();
     stranger().send_as(ANN, "bob@far.example").unwrap();

@@ -7,7 +7,7 @@ use super::table::{Row, rows};
 use super::world::World;
 
 /// The callers, in the order of preference.
-const CALLERS: &str = "VARM";
+const CALLERS: &str = "VAREM";
 
 #[test]
 fn axe_passes_the_pages_of_a_customer_in_chromium() {
@@ -20,8 +20,15 @@ fn axe_passes_the_pages_of_the_staff_in_chromium() {
 }
 
 #[test]
+fn axe_passes_the_pages_of_resellers_in_chromium() {
+    audit_routes(|row| row.pattern.starts_with("/resellers"));
+}
+
+#[test]
 fn axe_passes_all_other_pages_in_chromium() {
-    audit_routes(|row| !row.takes("customer") && !row.pattern.starts_with("/staff"));
+    audit_routes(|row| {
+        !row.takes("customer") && !["/staff", "/resellers"].iter().any(|it| row.pattern.starts_with(it))
+    });
 }
 
 fn audit_routes(is_wanted: fn(&Row) -> bool) {

@@ -2,7 +2,9 @@
 
 use std::sync::{Arc, Mutex};
 
-use jepsen_style_tests::panel::{Browser, Endpoint, ORIGIN, Panel, Person, Request, Response, Tenant};
+use jepsen_style_tests::panel::{
+    Browser, Endpoint, ORIGIN, Panel, Person, Request, Reseller, Response, Tenant,
+};
 use serde_json::{Value, json};
 
 use super::table::{Call, is_api, unique};
@@ -23,8 +25,8 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Creates the caller of a column, at `tenant` or among staff.
-    pub fn create(panel: &Panel, tenant: &Tenant, column: char) -> Caller {
+    /// Creates the caller of a column, at `tenant`, its `reseller` or among staff.
+    pub fn create(panel: &Panel, tenant: &Tenant, reseller: &Reseller, column: char) -> Caller {
         let name = format!("desk{}", unique());
         let (person, role) = match column {
             'V' => return Caller::of_browser(panel, column, &panel.browser()),
@@ -35,6 +37,10 @@ impl Caller {
             'A' => (panel.administrator(tenant), None),
             'Q' => (panel.person(tenant, &name, "customer_admin", &[]), Some("quarantine_manager")),
             'D' => (panel.person(tenant, &name, "customer_admin", &[]), Some("domain_admin")),
+            'T' | 'E' => {
+                let person = panel.colleague(reseller, &name, json!({ "role": "reseller_admin" }));
+                (person, (column == 'T').then_some("technician"))
+            }
             's' | 'r' => (panel.staff(&name, &["--superuser"]), (column == 's').then_some("support")),
             _ => (panel.staff(&name, &["--superuser", "--us-person"]), (column == 'S').then_some("support")),
         };
@@ -114,7 +120,7 @@ impl Caller {
 fn demote(panel: &Panel, tenant: &Tenant, person: &Person, role: &str) {
     let people = format!("{}/people", person.scope);
     let id = panel.api().get(&format!("{people}?q={}", person.address)).string("/items/0/id");
-    let domains = Vec::from_iter((role != "support").then_some(&tenant.domain));
+    let domains = Vec::from_iter((person.scope == tenant.path).then_some(&tenant.domain));
     panel.api().patch(&format!("{people}/{id}"), json!({ "role": role, "domains": domains })).assert_ok();
 }
 

@@ -22,7 +22,7 @@ const PAYLOADS: [&str; 5] = [
     MARKUP,
 ];
 /// The callers, in the order of preference.
-const CALLERS: &str = "VRAM";
+const CALLERS: &str = "VRAEM";
 
 /// A place of a request that takes text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,7 +63,7 @@ fn hostile_text_in_any_field_stays_text() {
 fn form_fields(world: &World, rows: &[Row]) -> BTreeMap<(String, String), Vec<Input>> {
     let mut fields = BTreeMap::from([(("GET".into(), "/login".into()), vec![Input::Query("next".into())])]);
     for row in rows.iter().filter(|row| row.method == "GET" && !row.is_api() && row.uses_up.is_empty()) {
-        for form in world.permitted(row, "RAM").send(&row.call(world.values(row))).forms() {
+        for form in world.permitted(row, "RAEM").send(&row.call(world.values(row))).forms() {
             let input = if form.method == "GET" { Input::Query } else { Input::Field };
             let names = form.controls.into_iter().map(|(name, _)| name);
             // Any text ticks `restricted`, which would hide the customer from the maker of its keys.
@@ -143,7 +143,7 @@ fn from_files_and_dns(world: &World) -> [Response; 2] {
     let upload = browser.submit(form.upload("file", "<script>.csv", PAYLOADS.join("\n").as_bytes()));
     let unproven = panel.unproven_customer("Unproven", "unproven.example", false);
     panel.dns.set("_holdfast.unproven.example", "TXT", &["holdfast-proof=<script>\r\nInjected: yes"]);
-    let proof = browser.submit(browser.open(&unproven.domain_path).form("Prove domain"));
+    let proof = browser.submit(browser.open(&unproven.domain_path).form("Verify domain"));
     [upload.assert_text("<script>"), proof.assert_text("<script>")]
 }
 
@@ -151,6 +151,7 @@ fn from_files_and_dns(world: &World) -> [Response; 2] {
 fn stored_faults(world: &World, rows: &[Row]) -> Vec<String> {
     let World { panel, tenant, .. } = world;
     panel.api().patch(&tenant.path, json!({ "name": MARKUP })).assert_ok();
+    panel.api().patch(&world.reseller.path, json!({ "name": MARKUP, "support": MARKUP })).assert_ok();
     let formulas = json!({ "addresses": ["=2*3", "+2*3", "-2*3", format!("@{}", tenant.domain)] });
     panel.api().post(&format!("{}/mailboxes", tenant.domain_path), formulas).assert_ok();
     // The activity's export begins a cell with the name of whoever acted.
@@ -159,7 +160,7 @@ fn stored_faults(world: &World, rows: &[Row]) -> Vec<String> {
     let key = world.caller('A').with_key(panel, &tenant.path, MARKUP, terms);
     key.get(&format!("/api/v1{}", tenant.domain_path)).assert_ok();
     let read = |row: &Row| {
-        let caller = world.permitted(row, "RAM");
+        let caller = world.permitted(row, "RAEM");
         let mut values = world.fresh_values(row, caller);
         if row.takes("customer") {
             values.insert("key", key.key.split('_').nth(1).unwrap().into());
@@ -173,17 +174,22 @@ fn stored_faults(world: &World, rows: &[Row]) -> Vec<String> {
 }
 
 /// Has each kind of mail sent for a customer with a hostile name, and reads all mail so far.
-fn mail_faults(World { panel, .. }: &World) -> Vec<String> {
+fn mail_faults(World { panel, reseller, .. }: &World) -> Vec<String> {
     let (tenant, test_mails) = (panel.customer(MARKUP, "hostile.example"), panel.mails("sales").len());
+    panel.resell(&tenant, reseller);
     furnish(panel, &tenant);
     panel.furnish_sending(&tenant);
     panel.mailbox_user("info@hostile.example");
     wait_for("the test mail", PATIENCE, || panel.mails("sales").len() > test_mails);
     let mails: Vec<_> = panel.server.taken().iter().map(|taken| Mail::parse(&taken.octets)).collect();
     assert!(mails.iter().any(|mail| mail.body.contains("<script>")), "no mail names the customer");
+    assert!(mails.iter().any(|mail| mail.html.contains("&lt;script&gt;")), "no HTML names the customer");
     let is_forged = |text: &str| text.lines().any(|line| line.starts_with("Injected"));
     let is_bad = |mail: &&Mail| {
-        is_forged(&mail.header) || is_forged(&mail.body) || !mail.header.contains("Content-Type: text/plain")
+        is_forged(&mail.header)
+            || is_forged(&mail.body)
+            || mail.html.contains("<script")
+            || html::elements(&mail.html).any(|it| it.attribute("injected").is_some())
     };
     let commands = panel.server.commands().into_iter().filter(|command| is_forged(command));
     mails.iter().filter(is_bad).map(|mail| format!("{mail:?}")).chain(commands).collect()

@@ -27,13 +27,18 @@ const UNOWNED: [&str; 6] = ["login", "ip", "topic", "token", "mailbox", "sender"
 
 #[test]
 fn the_objects_of_others_are_absent_on_every_route() {
-    let world = World::start("MADsr");
+    let world = World::start("MADsrE");
     let World { panel, tenant, .. } = &world;
     let [other, restricted] = [
         panel.customer("Other", "other.example"),
         panel.restricted_customer("Restricted", "restricted.example"),
     ]
     .map(|it| Values::from_iter(furnish(panel, &it).into_iter().chain(panel.furnish_sending(&it))));
+    let (rival, partner) = (panel.reseller("Rival", "rival"), world.caller('E'));
+    for (customer, reseller) in [(&other, &rival), (&restricted, &world.reseller)] {
+        let terms = format!("/customers/{}/reseller", customer["customer"]);
+        panel.api().patch(&terms, json!({ "id": reseller.id })).assert_ok();
+    }
     panel.domain(tenant, "sibling.example");
     let [mailbox, admin, domain_admin, support, superuser] =
         ['M', 'A', 'D', 's', 'r'].map(|it| world.caller(it));
@@ -44,7 +49,8 @@ fn the_objects_of_others_are_absent_on_every_route() {
     let lent_key = superuser.with_key(panel, &tenant.path, "a key for one customer", terms);
     let mut faults = Vec::new();
     for row in &rows() {
-        let known = OWNED.iter().chain(&UNOWNED).chain(&["customer"]).filter(|name| row.takes(name));
+        let known =
+            OWNED.iter().chain(&UNOWNED).chain(&["customer", "reseller"]).filter(|name| row.takes(name));
         assert_eq!(known.count(), row.pattern.matches('{').count(), "classify the ids of {}", row.route());
         let with = |name: &'static str, id: &str| {
             let mut values = world.values(row).clone();
@@ -52,8 +58,9 @@ fn the_objects_of_others_are_absent_on_every_route() {
             values
         };
         let (limited, lent) = if row.is_api() { (&limited_key, &lent_key) } else { (mailbox, mailbox) };
-        faults.extend(compare(row, &[admin, domain_admin, lent], &other, "customer"));
-        faults.extend(compare(row, &[support, superuser], &restricted, "customer"));
+        faults.extend(compare(row, &[admin, domain_admin, lent, partner], &other, "customer"));
+        faults.extend(compare(row, &[support, superuser, partner], &restricted, "customer"));
+        faults.extend(compare(row, &[partner], &with("reseller", &rival.id), "reseller"));
         faults.extend(compare(row, &[domain_admin, limited], &with("domain", "sibling.example"), "domain"));
         for name in OWNED {
             let caller = if row.allows('A') { admin } else { superuser };

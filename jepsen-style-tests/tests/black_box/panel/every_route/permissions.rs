@@ -10,7 +10,7 @@ use super::callers::{Caller, for_each};
 use super::table::{Row, rows};
 use super::world::World;
 
-const EVERYBODY: &str = "VMAQDsSrR";
+const EVERYBODY: &str = "VMAQDsSrRTE";
 
 #[test]
 fn each_role_may_use_exactly_its_pages() {
@@ -60,11 +60,23 @@ fn each_permission_of_a_staff_key_opens_exactly_its_routes() {
     check_keys(&world, world.caller('R'), "/staff");
 }
 
+#[test]
+fn each_permission_of_a_resellers_key_opens_exactly_its_routes() {
+    let world = World::start("AE");
+    check_keys(&world, world.caller('E'), &world.reseller.path);
+}
+
 /// Tries each operation with each single permission, and with all but the one that it needs.
 fn check_keys(world: &World, maker: &Caller, scope: &str) {
     let all: Vec<String> =
         serde_json::from_value(maker.get("/api/v1/me").json()["permissions"].take()).unwrap();
-    let (rows, mut keys, mut faults) = (rows(), Vec::new(), Vec::new());
+    let (mut rows, mut keys, mut faults) = (rows(), Vec::new(), Vec::new());
+    for Row { key, .. } in &mut rows {
+        *key = match maker.column {
+            'E' => key.replace('*', "").replace("customers_manage", "customers_create"),
+            _ => key.replace('*', "+"),
+        };
+    }
     for permission in &all {
         // `filter::rights` tries the one permission that depends on the message.
         assert!(
@@ -139,13 +151,18 @@ fn asks_for_login(response: &Response) -> bool {
     response.status == 401 || target == Some("/login")
 }
 
-/// The newest changes in the activity of the customer and of staff.
-fn last_changes(world: &World) -> [String; 2] {
-    [world.tenant.path.as_str(), "/staff"].map(|scope| {
+/// The newest changes in the activity of the customer, its reseller and staff.
+fn last_changes(world: &World) -> [String; 3] {
+    [world.tenant.path.as_str(), &world.reseller.path, "/staff"].map(|scope| {
         let newest =
             world.panel.api().get(&format!("{scope}/activity?kind=change&limit=20")).assert_ok().json();
-        // The service tells of a planned address some seconds later.
+        // The service tells of a planned address, and applies defaults, some seconds later.
         let entries = newest["items"].as_array().unwrap().iter().map(|it| it.to_string());
-        entries.filter(|it| !it.contains("Told the contacts: We will deliver")).take(2).collect()
+        entries
+            .filter(|it| {
+                !it.contains("Told the contacts: We will deliver") && !it.contains("Applied the defaults")
+            })
+            .take(2)
+            .collect()
     })
 }

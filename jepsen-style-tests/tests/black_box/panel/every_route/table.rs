@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use serde_json::Value;
 
 /// The letters of the callers, in the order of the table's columns.
-const COLUMNS: &str = "VMQDAsSrR";
+const COLUMNS: &str = "VMQDAsSrRTE";
 
 /// Values for the placeholders in paths and bodies.
 pub type Values = BTreeMap<&'static str, String>;

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use jepsen_style_tests::panel::{Api, PASSWORD, Panel, Response, Tenant, Totp};
+use jepsen_style_tests::panel::{Api, PASSWORD, Panel, Reseller, Response, Tenant, Totp};
 use jepsen_style_tests::peers::odd_issuer::{CONTINUE, OddIssuer};
 use serde_json::json;
 
@@ -13,11 +13,15 @@ pub struct World {
     pub panel: Panel,
     /// The customer of the callers who are not staff.
     pub tenant: Tenant,
+    /// Its reseller.
+    pub reseller: Reseller,
     pub callers: Vec<Caller>,
     /// The objects of that customer.
     pub own: Values,
     /// The same, with a person and a key of staff.
     pub staff: Values,
+    /// The same, with those of the reseller.
+    pub resold: Values,
     /// An unmarked superuser. Only US persons could revoke the keys of a marked one.
     key_maker: Api,
     issuer: OddIssuer,
@@ -33,32 +37,37 @@ impl World {
                 .replace("[delivery]\n", &format!("[delivery]\npublic_addresses = [\"192.0.2.{id}\"]\n"))
         });
         let tenant = panel.customer("Acme", "acme.example");
+        let reseller = panel.reseller("Partner", "partner");
+        panel.resell(&tenant, &reseller);
         let mut own = furnish(&panel, &tenant);
+        own.insert("reseller", reseller.id.clone());
         own.extend(panel.furnish_sending(&tenant));
         let date = Command::new("date").args(["-d", "60 days", "+%F"]).output().unwrap().stdout;
         own.insert("date", String::from_utf8(date).unwrap().trim().into());
         own.insert("ip", new_ip(&panel, &own["date"]));
         let key_maker = panel.key(&panel.staff("oncall", &["--superuser"]), &[]);
-        own.insert("key", new_key(&key_maker, Some(&tenant)));
+        own.insert("key", new_key(&key_maker, &tenant.path));
         let login =
             panel.api().patch(&format!("{}/sso", tenant.path), issuer.settings()).string("/login_url");
         own.extend([("login", login.rsplit('/').next().unwrap().into()), ("issuer", issuer.url.clone())]);
         let mut staff = own.clone();
-        staff.insert("person", invite(&panel, None).string("/person/id"));
-        staff.insert("key", new_key(&key_maker, None));
-        let callers = columns.chars().map(|column| Caller::create(&panel, &tenant, column)).collect();
-        let world = World { panel, tenant, callers, own, staff, key_maker, issuer };
+        staff.insert("person", invite(&panel, "/staff", &tenant).string("/person/id"));
+        staff.insert("key", new_key(&key_maker, "/staff"));
+        let mut resold = own.clone();
+        resold.insert("person", invite(&panel, &reseller.path, &tenant).string("/person/id"));
+        resold.insert("key", new_key(&reseller.api, &reseller.path));
+        let callers =
+            columns.chars().map(|column| Caller::create(&panel, &tenant, &reseller, column)).collect();
+        let world = World { panel, tenant, reseller, callers, own, staff, resold, key_maker, issuer };
         let administrator = world.panel.api_with(&world.caller('A').key);
         administrator.patch(&world.tenant.path, json!({ "support_access_days": 1 })).assert_ok();
-        let allow = json!({ "content_access_days": "1" });
-        world
-            .caller('A')
-            .send(&Call {
-                method: "POST".into(),
-                path: format!("{}/settings/content", world.tenant.path),
-                body: allow,
-            })
-            .assert_status(303);
+        for (page, body) in [
+            ("content", json!({ "content_access_days": "1" })),
+            ("reseller", json!({ "mail_access": "text" })),
+        ] {
+            let path = format!("{}/settings/{page}", world.tenant.path);
+            world.caller('A').send(&Call { method: "POST".into(), path, body }).assert_status(303);
+        }
         let consent = json!({ "share_reports": true, "users": { "read": true, "thresholds": true } });
         administrator.patch(&format!("{}/filter", world.tenant.domain_path), consent).assert_ok();
         world
@@ -75,18 +84,27 @@ impl World {
 
     /// The lasting objects for a row.
     pub fn values(&self, row: &Row) -> &Values {
-        if row.pattern.contains("/staff/") { &self.staff } else { &self.own }
+        self.realm(row).1
+    }
+
+    /// The path and the objects of the realm that a row is about.
+    fn realm(&self, row: &Row) -> (&str, &Values) {
+        match row.pattern.contains("/staff/") {
+            true => ("/staff", &self.staff),
+            false if row.takes("reseller") => (&self.reseller.path, &self.resold),
+            false => (&self.tenant.path, &self.own),
+        }
     }
 
     /// The objects for a row, with a new one for what a success uses up.
     pub fn fresh_values(&self, row: &Row, caller: &Caller) -> Values {
         let (World { panel, tenant, .. }, mut values) = (self, self.values(row).clone());
-        let realm = (!row.pattern.contains("/staff/")).then_some(tenant);
+        let realm = self.realm(row).0;
         let name = format!("spare{}", unique());
         let domain = format!("{name}.example");
         let token = |link: String| ("token", link.rsplit('/').next().unwrap().to_string());
         values.extend(match row.uses_up.as_str() {
-            "" | "list" | "delivery" | "sso" | "holder" => vec![],
+            "" | "list" | "sso" | "holder" => vec![],
             "directory" => vec![("directory", panel.idle_directory(tenant, &domain))],
             "unfed" => {
                 let all = format!("{}/directories", tenant.path);
@@ -102,7 +120,7 @@ impl World {
                 vec![("fed", domain)]
             }
             "attempt" | "return" => {
-                let page = caller.get(&invite(panel, realm).string("/link"));
+                let page = caller.get(&invite(panel, realm, tenant).string("/link"));
                 let back = self.issuer.way_back(&page.link(CONTINUE), &name);
                 let query = |url: &str| ("query", url[url.find('?').unwrap()..].to_string());
                 if row.uses_up == "attempt" {
@@ -126,10 +144,17 @@ impl World {
                 vec![token(panel.wait_mail(&person.address, 1).link()), ("code", person.totp.next_code())]
             }
             "confirmed" => {
-                let id = panel.api().get(&format!("{}/people?q={}", tenant.path, tenant.administrator));
+                let first =
+                    if row.takes("reseller") { &self.reseller.owner.address } else { &tenant.administrator };
+                let id = panel.api().get(&format!("{realm}/people?q={first}"));
                 vec![("person", id.string("/items/0/id"))]
             }
-            "person" => vec![("person", invite(panel, realm).string("/person/id"))],
+            "person" => vec![("person", invite(panel, realm, tenant).string("/person/id"))],
+            "reseller" => {
+                let new = json!({ "name": name, "administrator": format!("{name}@people.example") });
+                vec![("reseller", panel.api().post("/resellers", new).string("/id"))]
+            }
+            "key" if row.takes("reseller") => vec![("key", new_key(&self.reseller.api, realm))],
             "key" => vec![("key", new_key(&self.key_maker, realm))],
             "ip" => vec![("ip", new_ip(panel, &self.own["date"]))],
             "customer" => vec![("customer", panel.unproven_customer("Spare", &domain, false).id)],
@@ -141,14 +166,10 @@ impl World {
             }
             "item" => vec![("item", panel.quarantine(&format!("info@{}", tenant.domain), "Spare"))],
             "sender" => {
-                for list in ["senders", "mailboxes/info/senders"] {
-                    panel
-                        .api()
-                        .post(
-                            &format!("{}/{list}", tenant.domain_path),
-                            json!({ "sender": domain, "action": "block" }),
-                        )
-                        .assert_ok();
+                let mailbox = format!("{}/mailboxes/info", tenant.domain_path);
+                for owner in [&tenant.domain_path, &mailbox, &self.reseller.path] {
+                    let entry = json!({ "sender": domain, "action": "block" });
+                    panel.api().post(&format!("{owner}/senders"), entry).assert_ok();
                 }
                 vec![("sender", domain)]
             }
@@ -160,7 +181,7 @@ impl World {
                 vec![("code", person.totp.next_code()), ("account", person.address)]
             }
             "invitation" => {
-                let link = invite(panel, realm).string("/link");
+                let link = invite(panel, realm, tenant).string("/link");
                 let page = panel.browser().open(&link);
                 let key = page.form_with("key").value("key").unwrap().into();
                 vec![token(link), ("totp", key), ("code", Totp::new(&page.text_of("totp-key")).next_code())]
@@ -170,14 +191,8 @@ impl World {
         values
     }
 
-    /// Puts the list of mailboxes or the issuer back, or resumes the delivery, if the row has used that up.
+    /// Puts the list of mailboxes or the issuer back, if the row has used that up.
     pub fn restore(&self, row: &Row) {
-        if row.uses_up == "delivery" {
-            self.panel
-                .api()
-                .post(&format!("{}/queue/resume", self.tenant.domain_path), json!(null))
-                .assert_ok();
-        }
         if row.uses_up == "sso" {
             self.panel.api().patch(&format!("{}/sso", self.tenant.path), self.issuer.settings()).assert_ok();
         }
@@ -217,8 +232,8 @@ pub fn furnish(panel: &Panel, tenant: &Tenant) -> Values {
         ("customer", tenant.id.clone()),
         ("domain", tenant.domain.clone()),
         ("mail", api.post(&format!("{path}/route/test-mail"), json!({ "to": mailbox })).string("/id")),
-        ("person", invite(panel, Some(tenant)).string("/person/id")),
-        ("key", new_key(api, Some(tenant))),
+        ("person", invite(panel, &tenant.path, tenant).string("/person/id")),
+        ("key", new_key(api, &tenant.path)),
         ("session", api.get("/sessions").string("/items/0/id")),
         ("mailbox", mailbox),
         ("relay", relay),
@@ -231,18 +246,20 @@ fn set_list(panel: &Panel, tenant: &Tenant) {
     panel.api().put(&path, json!({ "addresses": ["info", "sales"] })).assert_ok();
 }
 
-/// Invites somebody to a customer, or to staff.
-fn invite(panel: &Panel, tenant: Option<&Tenant>) -> Response {
+/// Invites somebody to the realm at `scope`: staff, a reseller or `tenant`.
+fn invite(panel: &Panel, scope: &str, tenant: &Tenant) -> Response {
     let name = format!("invited{}", unique());
-    match tenant {
-        Some(tenant) => panel.invite(&tenant.path, &name, "quarantine_manager", &[&tenant.domain]),
-        None => panel.invite("/staff", &name, "support", &[]),
+    match scope {
+        "/staff" => panel.invite(scope, &name, "support", &[]),
+        _ if scope == tenant.path => panel.invite(scope, &name, "quarantine_manager", &[&tenant.domain]),
+        _ => panel.invite(scope, &name, "technician", &[]),
     }
 }
 
-fn new_key(maker: &Api, tenant: Option<&Tenant>) -> String {
-    let keys = format!("{}/keys", tenant.map_or("/staff", |tenant| &tenant.path));
-    maker.post(&keys, json!({ "name": "Sync", "permissions": ["keys_manage"] })).string("/id")
+fn new_key(maker: &Api, scope: &str) -> String {
+    maker
+        .post(&format!("{scope}/keys"), json!({ "name": "Sync", "permissions": ["keys_manage"] }))
+        .string("/id")
 }
 
 fn new_ip(panel: &Panel, date: &str) -> String {

@@ -1,4 +1,4 @@
-//! Collects every answer that one member of staff can get, in a form that two clusters share.
+//! Collects every answer that one person can get, in a form that two clusters share.
 
 use std::collections::BTreeSet;
 
@@ -9,14 +9,16 @@ use serde_json::json;
 const PAGES_MAX: usize = 1500;
 
 /// Values for the parameters of routes.
+#[derive(Clone)]
 pub struct Target {
+    pub reseller: String,
     pub customer: String,
     pub domain: String,
     /// Values for any other parameter.
     pub items: Vec<String>,
 }
 
-/// A member of staff with a session and an API key.
+/// A person with a session and an API key.
 pub struct Crawler {
     pub browser: Browser,
     pub api: Api,
@@ -105,6 +107,7 @@ impl Crawler {
 
 fn fill(pattern: &str, target: &Target) -> Vec<String> {
     let path = pattern
+        .replace("{reseller}", &target.reseller)
         .replace("{customer}", &target.customer)
         .replace("{domain}", &target.domain)
         .replace("{mailbox}/", "info/");

@@ -1,6 +1,12 @@
-//! Pure. The service's own logo.
+//! Pure. The logo of the service, or of a reseller.
 
 use bytes::Bytes;
+use data_encoding::BASE64;
+
+use super::error::ServiceResult;
+use super::ids::ResellerId;
+use super::reseller::Reseller;
+use super::view::View;
 
 /// An image.
 #[derive(Clone, Debug)]
@@ -17,7 +23,21 @@ impl Logo {
     /// The largest file.
     pub const BYTES_MAX: usize = 256 << 10;
 
-    /// Recognises an image by its content.
+    /// The largest file in a mail, and of a reseller.
+    pub const MAILED_BYTES_MAX: usize = 40 << 10;
+
+    /// True if mail programs show it, and it is small enough to go with each mail.
+    pub fn fits_mail(&self) -> bool {
+        self.bytes.len() <= Logo::MAILED_BYTES_MAX && self.media_type != "image/svg+xml"
+    }
+
+    /// Reads a reseller's logo.
+    pub fn of_reseller(view: &View<'_>, id: &ResellerId) -> ServiceResult<Option<Logo>> {
+        let stored = view.peek(&Reseller::logo_key(id))?;
+        Ok(stored.and_then(|text| Logo::new(BASE64.decode(text.as_bytes()).ok()?).ok()))
+    }
+
+    /// Recognizes an image by its content.
     ///
     /// # Errors
     /// The remedy for a file that is too large or of another kind.

@@ -1,0 +1,205 @@
+//! A customer's terms with its reseller. The customer decides them.
+//!
+//! | who | may |
+//! | --- | --- |
+//! | a confirmed administrator, in the panel | move to any reseller, and allow it more |
+//! | anybody who changes the customer's settings | allow it less |
+//! | the customer's confirmed accounts and keys; the reseller's administrators | end the terms |
+//! | a superuser | also move the customer. The reseller then sees no more than that superuser does |
+
+use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::customer::Customer;
+use holdfast_relay::tenancy::person::Person;
+use holdfast_relay::tenancy::reseller::{self, Reseller};
+use holdfast_relay::tenancy::reseller_parting;
+use holdfast_relay::tenancy::reseller_terms::{MailAccess, Terms};
+use holdfast_relay::tenancy::{
+    Event, Permission, Realm, ResellerId, Role, ServiceError, ServiceResult, Transaction, Version, Versioned,
+    View,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::customers::caller::Caller;
+
+/// A customer's reseller.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct CustomersReseller {
+    /// The reseller's id; null if the customer has none.
+    pub id: Option<ResellerId>,
+    /// Its name.
+    pub name: Option<String>,
+    /// The way to reach its support.
+    pub support: Option<String>,
+    /// What it sees of the customer's mail.
+    pub mail_access: Option<MailAccess>,
+    /// The addresses of its people who see the customer.
+    pub people: Vec<String>,
+    /// The customer's unconfirmed accounts, which the reseller may hold. They are removed when the customer leaves it.
+    pub ending_accounts: Vec<String>,
+}
+
+/// A change of those terms. A missing field stays as it is.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TermsChange {
+    /// The id of the new reseller; empty for none. Only the panel and superusers name one.
+    #[schemars(example = &"")]
+    pub id: Option<String>,
+    /// What the reseller sees. Only the panel allows more.
+    pub mail_access: Option<MailAccess>,
+}
+
+fn describe(view: &View<'_>, customer: &Customer) -> ServiceResult<Versioned<CustomersReseller>> {
+    let version = view.version(&customer.reseller)?;
+    let Some(reseller) = Reseller::of(view, &Realm::Customer(customer.id.clone()))? else {
+        return Ok(Versioned { version, value: CustomersReseller::default() });
+    };
+    let people = view.all(&Person::prefix(&reseller.realm()))?.into_iter().filter(|it| it.serves(customer));
+    let mut people = Vec::from_iter(people.map(|it| it.address));
+    people.sort();
+    let value = CustomersReseller {
+        id: Some(reseller.id),
+        name: Some(reseller.name),
+        support: Some(reseller.support).filter(|it| !it.is_empty()),
+        mail_access: Some(customer.resellers_access()),
+        people,
+        ending_accounts: reseller_parting::ending_accounts(view, &customer.id)?
+            .into_iter()
+            .map(|it| it.address)
+            .collect(),
+    };
+    Ok(Versioned { version, value })
+}
+
+impl Caller {
+    /// Reads a customer's terms with its reseller.
+    pub async fn terms(&self, customer: &str) -> ServiceResult<Versioned<CustomersReseller>> {
+        let customer = self.read(|view| self.principal.customer(view, customer, Permission::SettingsView))?;
+        self.look(Event::customer(&customer.id, "Looked at the reseller")).await?;
+        self.read(|view| describe(view, &customer))
+    }
+
+    /// True if the caller may give a customer to a reseller.
+    pub fn may_choose_reseller(&self) -> bool {
+        self.may_admit_reading() || self.principal.has(Permission::CustomersManage)
+    }
+
+    /// True if the caller may take a customer from its reseller.
+    pub fn may_end_terms(&self) -> bool {
+        self.may_choose_reseller() || self.speaks_for_customer() || self.principal.role == Role::ResellerAdmin
+    }
+
+    /// Finds the reseller to which the caller may give a customer.
+    fn named_reseller(&self, view: &View<'_>, typed: &str) -> ServiceResult<Reseller> {
+        let id = ResellerId::parse(&typed.trim().to_lowercase());
+        let id = id.filter(|id| self.principal.reseller.as_ref().is_none_or(|own| own == id));
+        let found = id.map(|id| view.get(&Reseller::key(&id))).transpose()?.flatten();
+        found.ok_or_else(|| {
+            ServiceError::invalid("reseller", "No reseller has this id. Ask the reseller for it.")
+        })
+    }
+
+    /// Returns the name of the reseller to which the caller wants to move a customer.
+    pub fn name_of_reseller(&self, customer: &str, typed: &str) -> ServiceResult<String> {
+        self.read(|view| {
+            self.principal.customer(view, customer, Permission::SettingsChange)?;
+            self.require_may_choose()?;
+            Ok(self.named_reseller(view, typed)?.name)
+        })
+    }
+
+    fn require_may_choose(&self) -> ServiceResult<()> {
+        let refusal = "Only an administrator whose account the customer has confirmed can choose a reseller, in the panel.";
+        self.may_choose_reseller().then_some(()).ok_or_else(|| ServiceError::Forbidden(refusal.into()))
+    }
+
+    /// Returns the terms with which a customer begins at the reseller `typed`.
+    pub(in crate::customers) fn new_terms(
+        &self,
+        tx: &mut Transaction<'_>,
+        typed: &str,
+    ) -> ServiceResult<Terms> {
+        let (id, actor) = (self.named_reseller(tx, typed)?.id, &self.principal.actor);
+        reseller::admit_customer(tx, &id, self.principal.us_person)?;
+        // Staff can hold a reseller's account, and must gain nothing by it.
+        let mail_access =
+            if actor.is_staff && !actor.us_person { MailAccess::None } else { MailAccess::Subjects };
+        Ok(Terms { id, mail_access })
+    }
+
+    /// Changes a customer's terms, provided that they still have the version `expected`.
+    pub async fn change_terms(
+        &self,
+        customer: &str,
+        change: &TermsChange,
+        expected: Option<&Version>,
+    ) -> ServiceResult<Versioned<CustomersReseller>> {
+        let changed = self.commit(|tx| {
+            let old = self.principal.customer(tx, customer, Permission::SettingsChange)?;
+            let new = Customer { reseller: self.changed_terms(tx, &old, change)?, ..old.clone() };
+            tx.version(&old.reseller)?.check(expected)?;
+            let before = describe(tx, &old)?.value;
+            if new != old {
+                new.save(tx)?;
+            }
+            let mut texts = Vec::new();
+            if let Some((former, name)) =
+                old.reseller_id().filter(|it| new.reseller_id() != Some(it)).zip(before.name)
+            {
+                reseller_parting::leave(tx, &old.id, former)?;
+                texts.push(format!("Ended the management by the reseller \"{name}\""));
+                texts.extend(
+                    before
+                        .ending_accounts
+                        .iter()
+                        .map(|it| format!("Removed the unconfirmed account of {it}")),
+                );
+            }
+            if new != old && new.reseller.as_ref().is_some_and(|it| it.mail_access == MailAccess::None) {
+                reseller_parting::hide_mail(tx, &new.id)?;
+            }
+            let after = describe(tx, &new)?;
+            if let Some(name) = after.value.name.as_ref().filter(|_| new != old) {
+                texts.push(format!(
+                    "Let the reseller \"{name}\" manage the customer, and see {}",
+                    new.resellers_access().label()
+                ));
+            }
+            for text in texts {
+                self.record(tx, ActivityKind::Change, Event::customer(&new.id, text));
+            }
+            Ok(after)
+        });
+        Ok(changed.await?.0)
+    }
+
+    fn changed_terms(
+        &self,
+        tx: &mut Transaction<'_>,
+        old: &Customer,
+        change: &TermsChange,
+    ) -> ServiceResult<Option<Terms>> {
+        let present = old.reseller_id().map_or("", ResellerId::as_str);
+        let terms = match change.id.as_deref().map(str::trim).filter(|id| *id != present) {
+            None => old.reseller.clone(),
+            Some("") if self.may_end_terms() => None,
+            Some("") => {
+                let refusal = "Only a confirmed account of the customer, or an administrator of the reseller, can end the management. \
+                     Accounts are confirmed under Settings, People.";
+                return Err(ServiceError::Forbidden(refusal.into()));
+            }
+            Some(typed) => Some(self.require_may_choose().and_then(|()| self.new_terms(tx, typed))?),
+        };
+        match (terms, change.mail_access) {
+            (Some(terms), Some(wanted)) if wanted <= terms.mail_access || self.may_admit_reading() => {
+                Ok(Some(Terms { mail_access: wanted, ..terms }))
+            }
+            (Some(_), Some(_)) => Err(ServiceError::Forbidden(
+                "Only an administrator whose account the customer has confirmed can allow this, in the panel.".into(),
+            )),
+            (None, Some(_)) => Err(ServiceError::invalid("mail_access", "The customer has no reseller. Leave this out.")),
+            (terms, None) => Ok(terms),
+        }
+    }
+}
