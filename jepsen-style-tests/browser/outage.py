@@ -28,7 +28,7 @@ with Keyboard() as person:
     link = person.find_element("link text", "See what waits")
     assert link.location["y"] < 700, "what waits is on the first screen"
     person.press("See what waits")
-    person.see("Expires on", axe=True)
+    person.see("1 message is safe with us until", axe=True)
 
     ask("mend server")
     person.press("Deliver now")

@@ -12,13 +12,13 @@ with Keyboard() as person:
 
     person.get(FACTS["bob"])
     person.press("Request release")
-    person.see("We have asked for it")
+    person.see("We have requested its release")
 
     request = ask("read mail", "manager@people.example", 1)
     for cookie in FACTS["manager"].split("; "):
         name, value = cookie.split("=", 1)
         person.add_cookie({"name": name, "value": value, "secure": True})
     person.get(next(word for word in request.split() if word.startswith(ORIGIN)))
-    person.see("Its delivery was asked for", axe=True)
+    person.see("Its release was requested", axe=True)
     person.press("Release")
     person.see("The quarantine is empty", axe=True)

@@ -24,7 +24,7 @@ impl Interface {
     pub(super) fn skip_advice(self) -> &'static str {
         match self {
             Self::CommandLine => "say --skip-other-domains",
-            Self::Panel => "tick “Skip addresses of other domains”",
+            Self::Panel => "check “Skip addresses of other domains”",
             Self::Api => "set skip_other_domains=true",
         }
     }

@@ -67,7 +67,10 @@ fn staff_see_what_waits_for_their_customers_on_any_node() {
     }
     let administrator = panel.administrator(&clinic).browser;
     administrator.open("/cluster").assert_status(403);
-    administrator.open(&clinic.domain_path).assert_text("Waiting now 2").assert_text("cannot be reached");
+    administrator
+        .open(&clinic.domain_path)
+        .assert_text("2 messages are safe with us")
+        .assert_text("has been unreachable");
 
     servers[0].set_down(false);
     let page = page_with(&support.browser, "Mail flows", "Accepted 2 Delivered 2 Bounced 0 Waiting now 0");

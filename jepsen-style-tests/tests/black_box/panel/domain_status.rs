@@ -264,7 +264,7 @@ fn a_relay_that_refuses_is_saved_only_when_confirmed_while_mail_waits() {
     world.expect("ok", 0, "takes your mail");
     panel.server.set_down(true);
     world.send(&["bob"; 10]);
-    world.expect("unreachable", 10, "cannot be reached");
+    world.expect("unreachable", 10, "has been unreachable since");
 
     let stopped = set(panel, &world.acme, &refusing, "opportunistic").assert_status(409);
     stopped.assert_text(DENIED).assert_text("10 recipients").assert_text("force=true");
@@ -280,7 +280,7 @@ fn a_relay_that_refuses_is_saved_only_when_confirmed_while_mail_waits() {
 
     // A server that is only down stops no change. One that lacks the mailboxes does.
     set(panel, &world.acme, &server(panel), "opportunistic").assert_ok();
-    world.expect("unreachable", 10, "cannot be reached");
+    world.expect("unreachable", 10, "has been unreachable since");
     wait_for("the last attempt at the other server", PATIENCE, || world.other.is_idle());
     world.other.set_refusal("RCPT", None);
     for local in ["ann", "bob"] {

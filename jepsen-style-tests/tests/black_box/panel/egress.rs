@@ -74,7 +74,7 @@ fn the_list_follows_the_members_and_the_announcements() {
     let browser = panel.superuser().browser.clone();
     let form = browser.open("/addresses").form("Announce");
     for (address, day, answer) in [
-        ("127.0.1.4", "2999-01-31", "From 31 Jan 2999"),
+        ("127.0.1.4", "2999-01-31", "From Jan 31, 2999"),
         ("127.0.1.4", "2999-02-01", "is planned already"),
         ("::ffff:127.0.1.1", "2999-01-31", "127.0.1.1 is in use already"),
         ("192.0.2.0/24; reboot", "2999-01-31", "Enter one IP address"),

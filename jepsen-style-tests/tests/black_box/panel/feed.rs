@@ -81,8 +81,8 @@ fn the_feed_neither_skips_nor_repeats_and_names_what_is_late_or_lost() {
     let mut late = Reader::new(&api, &acme, "since=2020-01-01T00:00:00Z");
     wait_for("the same events", PATIENCE, || late.read(3).count("event", "accepted") == 31);
 
-    panel.nodes.stop(3);
-    std::fs::remove_dir_all(panel.nodes.data(3)).unwrap();
+    // A crash can lose the journal's last moments.
+    panel.nodes.kill(3);
     panel.nodes.start(3);
     wait_for("the gap", PATIENCE, || reader.read(1).count("kind", "gap") > 0);
 }

@@ -54,7 +54,12 @@ fn a_domain_that_is_set_up_opens_on_its_state_and_counts() {
     let home = browser.open(path);
     assert_has(
         &home.text(),
-        &["The last 24 hours", "Passed 4", "@acme.example 3 times", "From senders to us 25 %"],
+        &[
+            "The last 24 hours",
+            "Incoming 8 Passed 3 Quarantined 1 Refused 4",
+            "@acme.example 3 times",
+            "From senders to us 25 %",
+        ],
     );
     browser.click(&home, "Month").assert_text("The last 30 days").assert_text("Delivered 2");
     browser.click(&home, "Incoming mail").assert_text("of 5 steps");

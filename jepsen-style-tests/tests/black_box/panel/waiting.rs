@@ -37,7 +37,7 @@ fn waiting_mail_shows_its_reply_and_expiry_and_goes_at_a_press() {
 
     let (page, attempts) =
         (browser.open(&queue), || panel.logs().matches("to=<bob@acme.example>, relay").count());
-    assert_has(&page.text(), &["452 4.2.2 mailbox is full", "Expires on"]);
+    assert_has(&page.text(), &["452 4.2.2 mailbox is full", "2 messages are safe with us until"]);
     let before = attempts();
     browser.submit(page.form("Deliver now")).assert_text("We are trying your server now");
     wait_for("an attempt", PATIENCE, || attempts() > before);
@@ -59,7 +59,7 @@ fn a_pause_holds_mail_until_it_is_resumed_or_runs_out() {
     browser.submit(browser.open(&queue).form("Pause delivery")).assert_text("Delivery is paused");
     send(&panel, 1, "ann@acme.example").unwrap();
     post("retry", Value::Null).assert_status(409);
-    let page = browser.open(&queue).assert_text("Does not expire for now");
+    let page = browser.open(&queue).assert_text("Not for now");
     assert!(panel.mails("ann").is_empty() && !said(&panel, "config export").contains("planned work"));
     browser.submit(page.form("Resume delivery")).assert_text("Delivery is resumed");
     panel.wait_mail("ann", 0);

@@ -197,10 +197,10 @@ fn outage_text(news: News, since: Timestamp, reports: &[Report], base: &str) -> 
         let mut lines = vec![readable(&report.domain).to_string()];
         if news != News::Ended {
             lines.push(report.detail.clone());
-            lines.extend(report.reply.iter().map(|reply| format!("The last attempt: {reply}")));
+            lines.extend(report.reply.iter().map(|reply| format!("\nThe last attempt: {reply}")));
             lines.extend(report.remedy.clone());
             lines.extend(
-                (report.waiting > 0).then(|| format!("Recipients waiting: {}", thousands(report.waiting))),
+                (report.waiting > 0).then(|| format!("\nRecipients waiting: {}", thousands(report.waiting))),
             );
             lines.extend(
                 report.expires_at.map(|at| format!("The oldest mail is returned to its sender at {at}.")),
