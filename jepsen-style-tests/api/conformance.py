@@ -38,8 +38,9 @@ chance = random.Random(SEED)
 
 def example_body(operation, domain):
     """Returns a valid body, chosen by the last segment of the path."""
-    role = "support" if "/staff/" in operation.path else "customer_admin"
+    role = "support" if "/staff/" in operation.path else "technician" if "{reseller}" in operation.path else "customer_admin"
     return {
+        "resellers": {"name": "New", "administrator": f"partner.{domain}@people.example"},
         "customers": {"name": "New", "domain": "new." + domain, "administrator": "new@people.example"},
         "{customer}": {"name": "Renamed"},
         "domains": {"name": "second." + domain},
@@ -74,8 +75,9 @@ def order(operation):
     return {"GET": (1, depth), "DELETE": (2, -depth)}.get(method, (0, depth))
 
 
-def send(case):
+def send(case, key=SETUP["key"]):
     """Sends a request, and checks the answer against the description."""
+    session.headers["Authorization"] = "Bearer " + key
     deadline = time.monotonic() + PATIENCE_S
     # A busy machine can cause an election.
     while (response := case.call(session=session, verify=False, timeout=PATIENCE_S)).status_code == 503:
@@ -102,22 +104,24 @@ class Customer:
         if operation.path.endswith("{directory}/certificate"):
             ids.update(SETUP["microsoft"])
         if operation.path.endswith("/confirmation"):
-            ids["person"] = ids["administrator"]
+            ids["person"] = ids["resellers_owner" if "{reseller}" in operation.path else "administrator"]
         return {p.name: ids.get(p.name) or member(p.name) for p in operation.path_parameters}
 
     def send_example(self, operation):
         parts = {"path_parameters": self.path_parameters(operation), "headers": {"If-Match": "*"}}
+        # Only a reseller makes its keys.
+        key = self.ids["resellers_key"] if operation.path.endswith("{reseller}/keys") else SETUP["key"]
         if any(parameter.name == "force" for parameter in operation.query):
             parts["query"] = {"force": "true"}
         if list(operation.body):
             parts.update(body=example_body(operation, self.ids["domain"]), media_type="application/json")
         deadline = time.monotonic() + PATIENCE_S
-        while (response := send(operation.Case(**parts))).status_code >= 300:
+        while (response := send(operation.Case(**parts), key)).status_code >= 300:
             # A domain stays until its test mail has been delivered.
             may_wait = response.status_code == 409 and operation.path.endswith("{domain}")
             assert may_wait and time.monotonic() < deadline, f"{operation.label}: {response.text}"
             time.sleep(0.2)
-        if response.text.startswith("{"):
+        if response.text.startswith("{") and not operation.path.endswith("/feed"):
             answer = response.json()
             member = (answer.get("items") or [answer.get("person", answer)])[0]
             if isinstance(member, dict) and "id" in member:

@@ -157,12 +157,14 @@ def first_day(staff):
 def read_everything(staff):
     directory = {"kind": "ldap", "server": "ldaps://relay.example", "bind_dn": "cn=reader", "password": "secret"}
     staff.ids["directory"] = staff("add_directory", {**directory, "base_dn": "o=clinic", "domains": [DOMAIN]})["id"]
+    staff.ids["reseller"] = staff("create_reseller", {"name": "Example IT", "administrator": "owner@people.example"})["id"]
     sender = Program(staff.client, staff.key, **SETUP["sender"])
     sender.ids["message"] = sender.ids["item"].split("-")[0]
     for name, operation in OPERATIONS.items():
         staff.client.function(name)
-        if operation["method"] == "get":
-            if member := re.fullmatch(r"get_(staff_)?(key|person|member)", name):
+        # Only a reseller makes its keys.
+        if operation["method"] == "get" and name != "get_reseller_key":
+            if member := re.fullmatch(r"get_(staff_|reseller_)?(key|person|member)", name):
                 kind, plural = ("key", "keys") if member[2] == "key" else ("person", "people")
                 listing = f"list_{member[1] or ''}{plural}".replace("staff_people", "staff")
                 staff.ids[kind] = staff(listing)["items"][0]["id"]

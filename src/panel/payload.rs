@@ -193,15 +193,17 @@ impl Success for Verbatim {
 }
 
 /// One JSON object on each line.
+///
+/// Their type is `text/plain`, because generated clients cannot read `application/x-ndjson`.
 pub(super) struct JsonLines(pub(super) String);
 
 impl Success for JsonLines {
     fn write(self) -> Response {
-        response::build(Self::STATUS, "application/x-ndjson", self.0)
+        response::build(Self::STATUS, "text/plain; charset=utf-8", self.0)
     }
 
     fn describe(_: &mut SchemaGenerator) -> Value {
-        described("Success", "application/x-ndjson", json!({ "type": "string" }))
+        described("Success", "text/plain", json!({ "type": "string" }))
     }
 }
 

@@ -35,13 +35,14 @@ pub(super) fn callout(status: &DomainStatus) -> Markup {
     callout_with(status, html! {})
 }
 
-/// Renders the whole status, and `actions` below it.
+/// Renders the whole status, with `actions` after its finding.
 pub(super) fn callout_with(status: &DomainStatus, actions: Markup) -> Markup {
     let is_waiting = status.waiting > 0 && status.is_trouble() && status.state != MailState::Rejecting;
     let body = html! {
         @if is_waiting { p.verdict { strong { (safety(status)) } } }
         h2 id="domain-status" { (status.label) }
         p { (ui::with_times(&status.detail)) }
+        (actions)
         @if let Some(reply) = &status.reply {
             // Our own diagnostics begin with an enhanced status code.
             p {
@@ -56,7 +57,6 @@ pub(super) fn callout_with(status: &DomainStatus, actions: Markup) -> Markup {
                 @if status.waiting > 0 && !is_waiting { "Recipients waiting: " (ui::number(status.waiting)) "." }
             }
         }
-        (actions)
     };
     ui::callout(tone(status.state), body)
 }

@@ -52,7 +52,12 @@ fn schemathesis_gets_no_answer_that_the_description_lacks() {
             .assert_ok();
         let spare = ["recover", "delete"].map(|act| (act, panel.quarantine(&format!("info@{domain}"), act)));
         let ids = ids.into_iter().chain(spare).chain(panel.furnish_sending(&tenant));
+        let reseller = panel.reseller("Partner", &format!("owner.{domain}"));
+        let owner = reseller.api.get(&format!("{}/people", reseller.path)).string("/items/0/id");
         Value::from_iter(ids.chain([
+            ("reseller", reseller.id),
+            ("resellers_key", reseller.api.key),
+            ("resellers_owner", owner),
             ("customer", tenant.id),
             ("domain", domain.into()),
             ("administrator", account),

@@ -37,7 +37,7 @@ fn waiting_mail_shows_its_reply_and_expiry_and_goes_at_a_press() {
 
     let (page, attempts) =
         (browser.open(&queue), || panel.logs().matches("to=<bob@acme.example>, relay").count());
-    assert_has(&page.text(), &["452 4.2.2 mailbox is full", "2 messages are safe with us until"]);
+    assert_has(&page.text(), &["452 4.2.2 mailbox is full", "Received Expires"]);
     let before = attempts();
     browser.submit(page.form("Deliver now")).assert_text("We are trying your server now");
     wait_for("an attempt", PATIENCE, || attempts() > before);

@@ -43,6 +43,13 @@ impl Crawler {
         let headers: String = headers.map(|(name, value)| format!("{name}: {value}\n")).collect();
         let text = format!("{}\n{headers}\n{}", response.status, response.body);
         let text = text.replace(&self.form_token, "TOKEN").replace(&self.port, ":PORT");
+        // From here on, the evidence counts the cluster's seconds.
+        let text = text
+            .split("<dt>Availability</dt>")
+            .next()
+            .filter(|_| response.path.ends_with("/evidence"))
+            .unwrap_or(&text)
+            .to_owned();
         // A new second factor is random, and so are its code and its key.
         let factor = text
             .find("<svg")
@@ -121,9 +128,8 @@ fn fill(pattern: &str, target: &Target) -> Vec<String> {
 
 /// Replaces times and random tokens. Every other byte, and so every count, stays.
 fn normalise(text: &str) -> String {
-    const TIME_BYTES: usize = 20;
-    const TIMES: [&[u8; TIME_BYTES]; 2] = [b"0000-00-00T00:00:00Z", b"0000-00-00 00:00 UTC"];
-    let fits = |(form, byte): (&u8, u8)| *form == byte || (*form == b'0' && byte.is_ascii_digit());
+    const TIMES: [&str; 3] = ["0000-00-00T00:00:00Z", "0000-00-00 00:00 UTC", "0000-00-00 00:00:00 UTC"];
+    let fits = |(form, byte): (u8, u8)| form == byte || (form == b'0' && byte.is_ascii_digit());
     let (mut out, mut rest) = (String::new(), text);
     while let Some(first) = rest.chars().next() {
         if first != '<' && !first.is_ascii_hexdigit() {
@@ -134,9 +140,10 @@ fn normalise(text: &str) -> String {
         let digits = rest.bytes().take_while(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')).count();
         let (length, replacement) = if rest.starts_with("<time ") {
             (rest.find("</time>").unwrap(), "<time>".into())
-        } else if rest.len() >= TIME_BYTES && TIMES.iter().any(|time| time.iter().zip(rest.bytes()).all(fits))
+        } else if let Some(time) =
+            TIMES.iter().find(|it| rest.len() >= it.len() && it.bytes().zip(rest.bytes()).all(fits))
         {
-            (TIME_BYTES, "TIME".into())
+            (time.len(), "TIME".into())
         } else if digits >= 20 {
             (digits, token(&rest[..digits]))
         } else {
