@@ -99,13 +99,18 @@ pub(super) fn run(command: CustomerCommand) -> anyhow::Result<()> {
             Ok(())
         }
         CustomerCommand::Usage { month, reseller, csv, access } => {
-            access.show(
-                &access.call(Target::Any, &calls::customer_usage(month, reseller))?,
-                |all| match csv {
+            access.show(&access.call(Target::Any, &calls::customer_usage(month, reseller))?, |all| {
+                match csv {
                     true => print!("{}", Usage::csv(all)),
                     false => print_usage(all),
-                },
-            );
+                }
+                if let missing @ [_, ..] = Usage::missing(all) {
+                    eprintln!(
+                        "note: these figures may lack the mail in {}, which gave no answer",
+                        missing.join(" and ")
+                    );
+                }
+            });
             Ok(())
         }
     }

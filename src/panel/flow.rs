@@ -6,6 +6,15 @@ use maud::{Markup, html};
 use super::chart::{self, Chart};
 use super::ui;
 
+/// Names the clusters that figures leave out, if there are any.
+pub(crate) fn missing(clusters: &[String]) -> Markup {
+    html! {
+        @if !clusters.is_empty() {
+            p.muted id="missing" { "These figures may lack the mail in " (clusters.join(" and ")) ", which gave no answer." }
+        }
+    }
+}
+
 /// Renders the mail of one domain.
 pub(super) fn domain_card(flow: &Flow) -> Markup {
     ui::card("Mail in the last 24 hours", last_day(flow))
@@ -29,11 +38,7 @@ pub(super) fn last_day(flow: &Flow) -> Markup {
         figures.into_iter().chain((flow.quarantined > 0).then_some(("In quarantine", flow.quarantined)));
     html! {
         (ui::stats(figures.map(|(name, count)| (name, ui::number(count))).collect()))
-        @if !flow.missing_datacenters.is_empty() {
-            p.muted id="missing" {
-                "These figures may lack the mail in " (flow.missing_datacenters.join(" and ")) ", which gave no answer."
-            }
-        }
+        (missing(&flow.missing_datacenters))
         @if accepted + delivered > 0 {
             (plot(flow))
             (ui::details("Figures by hour", table(flow)))

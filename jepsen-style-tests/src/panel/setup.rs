@@ -154,7 +154,7 @@ impl Panel {
         if listed["items"][0]["needs_confirmation"] == true
             && self.api().get(&tenant.domain_path).json()["proven"] == true
         {
-            self.confirm(tenant, &person);
+            self.confirm(&person);
         }
         person
     }
@@ -178,15 +178,21 @@ impl Panel {
         administrator.browser.submit(form.set("content_access_days", "1")).assert_ok();
     }
 
+    /// The path of a person's account, for pages and for the API.
+    pub fn person_path(&self, person: &Person) -> String {
+        let people = format!("{}/people", person.scope);
+        format!(
+            "{people}/{}",
+            self.api().get(&format!("{people}?q={}", person.address)).string("/items/0/id")
+        )
+    }
+
     /// Confirms an account that staff have invited, by its TXT record.
-    pub fn confirm(&self, tenant: &Tenant, person: &Person) {
-        let people = format!("{}/people", tenant.path);
-        let id = self.api().get(&format!("{people}?q={}", person.address)).string("/items/0/id");
-        let record = |field| {
-            self.api().get(&format!("{people}/{id}")).string(&format!("/confirmation_record/{field}"))
-        };
+    pub fn confirm(&self, person: &Person) {
+        let path = self.person_path(person);
+        let record = |field| self.api().get(&path).string(&format!("/confirmation_record/{field}"));
         self.dns.set(&record("name"), "TXT", &[&record("value")]);
-        self.api().post(&format!("{people}/{id}/confirmation"), Value::Null).assert_ok();
+        self.api().post(&format!("{path}/confirmation"), Value::Null).assert_ok();
     }
 
     /// Logs a mailbox user in by a link. The domain must relay to [`Panel::server`] and allow it.

@@ -3,9 +3,12 @@
 //! Until then the account does not see what those staff may not see. An administrator whose own
 //! account has no such limit confirms it. Otherwise a TXT record in the confirming domain does. The
 //! record that first proves that domain serves for a customer's only account.
+//!
+//! A reseller often runs its customer's DNS. There a record confirms only the first administrator.
 
 use data_encoding::HEXLOWER;
 use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::dns_checks::DnsRecord;
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::filter::place;
@@ -13,10 +16,32 @@ use holdfast_relay::tenancy::person::Person;
 use holdfast_relay::tenancy::sso::settings::Sso;
 use holdfast_relay::tenancy::{
     Event, Permission, PersonId, Realm, RealmName, ServiceError, ServiceResult, Transaction, Version, View,
-    confirming_domain,
+    confirming_domain, outbox, reseller_parting,
 };
 
 use super::caller::Caller;
+
+/// Returns the reason why no TXT record confirms an account, if its customer's reseller could use one.
+pub(super) fn dns_refusal(view: &View<'_>, person: &Person) -> ServiceResult<Option<&'static str>> {
+    let customer = resold_customer(view, person)?;
+    let Some((customer, reseller)) = customer.as_ref().and_then(|it| Some((&it.id, it.reseller_id()?)))
+    else {
+        return Ok(None);
+    };
+    if reseller_parting::has_confirmed_administrator(view, customer)? {
+        return Ok(Some("Only a confirmed administrator of this organization can confirm this account."));
+    }
+    let staff = view.all(&Person::prefix(&Realm::Reseller(reseller.clone())))?;
+    Ok(staff.iter().any(|it| it.address.eq_ignore_ascii_case(&person.address)).then_some(
+        "This address belongs to the reseller. Invite the organization's own administrator, who can confirm it.",
+    ))
+}
+
+/// Returns the account's customer, if that has a reseller.
+fn resold_customer(view: &View<'_>, person: &Person) -> ServiceResult<Option<Customer>> {
+    let customer = person.realm.customer().map(|id| Customer::load(view, id)).transpose()?.flatten();
+    Ok(customer.filter(|it| it.reseller.is_some()))
+}
 
 /// Returns the customer's confirming domain, with the token that confirms just this account.
 fn proof(view: &View<'_>, person: &Person) -> ServiceResult<Option<Domain>> {
@@ -42,7 +67,8 @@ pub(super) fn version(view: &View<'_>, person: &Person) -> ServiceResult<Version
 
 /// Returns the TXT record that confirms the account, if it needs that.
 pub(super) fn record(view: &View<'_>, person: &Person) -> ServiceResult<Option<DnsRecord>> {
-    Ok(proof(view, person)?.as_ref().map(DnsRecord::proof))
+    let may_serve = dns_refusal(view, person)?.is_none();
+    Ok(proof(view, person)?.as_ref().filter(|_| may_serve).map(DnsRecord::proof))
 }
 
 /// Returns the issuer through which the account logs in, if staff may run it.
@@ -101,14 +127,28 @@ impl Caller {
                     && !self.principal.actor.is_reseller
                     && only.is_active()
                     && only.withheld.is_some()
-                    && unconfirmed_issuer(tx, &only)?.is_none() =>
+                    && unconfirmed_issuer(tx, &only)?.is_none()
+                    && dns_refusal(tx, &only)?.is_none() =>
             {
                 let event = confirmed(&only, " by the first domain's TXT record");
                 self.record(tx, ActivityKind::Change, event);
+                self.tell_of_confirmation(tx, &only)?;
                 lift(tx, only)
             }
             _ => Ok(()),
         }
+    }
+
+    /// Tells the administrators of a reseller's customer that a TXT record has confirmed an account.
+    fn tell_of_confirmation(&self, tx: &mut Transaction<'_>, person: &Person) -> ServiceResult<()> {
+        let Some(customer) = resold_customer(tx, person)? else { return Ok(()) };
+        let site = &self.service.settings().site;
+        let text = format!(
+            "A DNS record has confirmed the account of {}. It can now read your organization's quarantined mail.\n\n\
+             If that person did not set up the account, ask the support of {} to reset it.\n\n{}/customers/{}/people\n",
+            person.address, site.name, site.url, customer.id,
+        );
+        outbox::tell_administrators(tx, &customer, "", "An account was confirmed", &text).map(drop)
     }
 
     /// Returns the name of a customer's confirming domain.
@@ -154,7 +194,12 @@ impl Caller {
             ));
         }
         let is_by_word = self.speaks_for(&before.realm);
+        let require_dns_to_serve = |view: &View<'_>| match dns_refusal(view, &before)? {
+            Some(refusal) => Err(ServiceError::Refused(refusal.into())),
+            None => Ok(()),
+        };
         if !is_by_word {
+            self.read(require_dns_to_serve)?;
             let remedy = match before.realm {
                 Realm::Customer(_) => "Verify a domain first.",
                 _ => "Only a confirmed administrator of the reseller can confirm this account.",
@@ -173,6 +218,11 @@ impl Caller {
                      now. Ask its owner again, and then open the page anew."
                         .into(),
                 ));
+            }
+            if !is_by_word {
+                tx.guard(&Person::prefix(&person.realm));
+                require_dns_to_serve(tx)?;
+                self.tell_of_confirmation(tx, &person)?;
             }
             let how = if is_by_word { "" } else { " by a TXT record" };
             let event = confirmed(&person, how);

@@ -115,6 +115,8 @@ pub struct DomainCounts {
     pub periods: Vec<MailFigures>,
     /// The most refused unknown addresses of the period, within the last month. Needs `mailboxes_view`.
     pub unknown_addresses: Vec<UnknownAddress>,
+    /// The clusters that do not answer. Their latest mail is counted when they are back.
+    pub missing_datacenters: Vec<String>,
 }
 
 impl Caller {
@@ -163,6 +165,7 @@ impl Caller {
                     .filter(|it| may_see && it.last_at >= from && is_missing(it))
                     .take(UNKNOWN_SHOWN)
                     .collect(),
+                missing_datacenters: view.elsewhere().missing.clone(),
             })
         })
     }

@@ -76,6 +76,9 @@ pub struct PersonInfo {
     /// The issuer through which the account logs in, if staff named it. Check it before you confirm the account.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unconfirmed_issuer: Option<String>,
+    /// The reason why no TXT record confirms the account, if there is one.
+    #[serde(skip)]
+    pub dns_refusal: Option<&'static str>,
     /// The time of the first invitation.
     pub created_at: Timestamp,
 }
@@ -168,6 +171,7 @@ impl PersonInfo {
             needs_confirmation,
             confirmation_record: None,
             unconfirmed_issuer: None,
+            dns_refusal: None,
             created_at,
         }
     }
@@ -541,9 +545,15 @@ fn check_role(
 fn versioned(view: &View<'_>, person: Person, reader: &Principal) -> ServiceResult<Versioned<PersonInfo>> {
     let (version, confirmation_record) = (version(view, &person)?, confirmation::record(view, &person)?);
     let unconfirmed_issuer = confirmation::unconfirmed_issuer(view, &person)?;
+    let dns_refusal = confirmation::dns_refusal(view, &person)?;
     Ok(Versioned {
         version,
-        value: PersonInfo { confirmation_record, unconfirmed_issuer, ..PersonInfo::of(person, view, reader) },
+        value: PersonInfo {
+            confirmation_record,
+            unconfirmed_issuer,
+            dns_refusal,
+            ..PersonInfo::of(person, view, reader)
+        },
     })
 }
 

@@ -53,6 +53,9 @@ pub struct Usage {
     /// The people behind the mailboxes, as last counted. Aliases, groups and catch-alls do not count.
     #[serde(default)]
     pub people: usize,
+    /// The clusters that do not answer, in the two latest months. Their mail is counted when they are back.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_datacenters: Vec<String>,
 }
 
 impl Usage {
@@ -76,6 +79,7 @@ impl Usage {
                 *most = now.max(*most);
             }
         }
+        let may_grow = months(view.now()).iter().take(2).any(|it| it == month);
         Ok(Usage {
             month: month.into(),
             customer: customer.id.clone(),
@@ -88,7 +92,13 @@ impl Usage {
             refused: total.refused(),
             sent: total.get(Measure::Sent),
             people: people.values().sum(),
+            missing_datacenters: if may_grow { view.elsewhere().missing.clone() } else { Vec::new() },
         })
+    }
+
+    /// Returns the clusters whose mail any of these figures may lack.
+    pub fn missing(all: &[Usage]) -> &[String] {
+        all.iter().map(|it| &it.missing_datacenters[..]).find(|it| !it.is_empty()).unwrap_or_default()
     }
 
     /// The names of [`Usage::figures`].

@@ -58,6 +58,7 @@ async fn overview(cx: Context) -> PageResult {
                 } }
             }
             (outcomes(&counts, days == 1))
+            (crate::flow::missing(&counts.missing_datacenters))
         }
         (ui::grid(html! {
             (ui::card("Refusals", refusals(&cx, &counts.total)))

@@ -270,6 +270,8 @@ fn confirmation(cx: &Context, person: &PersonInfo, version: &Version) -> Result<
         } @else if let Some(record) = &person.confirmation_record {
             p { "Another administrator can confirm it. Otherwise, first add this TXT record, beside any other of that name. Many DNS providers want only the part of the name before your domain." }
             (ui::facts(vec![("Name", ui::value(&record.name)), ("Value", ui::value(&record.value))]))
+        } @else if let Some(refusal) = person.dns_refusal {
+            p { (refusal) }
         } @else if !is_customers(cx) {
             p { "Another administrator of the reseller can confirm it." }
         } @else {

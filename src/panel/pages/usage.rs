@@ -24,7 +24,10 @@ fn table(first: &str, all: &[Usage], name: fn(&Usage) -> Markup) -> Markup {
     let row = |it: &Usage| {
         [name(it)].into_iter().chain(it.figures().map(|figure| html! { (ui::number(figure)) })).collect()
     };
-    ui::table("Usage", &[&[first][..], &HEADINGS].concat(), all.iter().map(row).collect())
+    html! {
+        (crate::flow::missing(Usage::missing(all)))
+        (ui::table("Usage", &[&[first][..], &HEADINGS].concat(), all.iter().map(row).collect()))
+    }
 }
 
 fn month(cx: &Context) -> Option<String> {
@@ -57,7 +60,8 @@ async fn of_all(cx: Context) -> PageResult {
 
 async fn export(cx: Context) -> PageResult {
     let all = cx.caller()?.all_usage(reseller(&cx), month(&cx)).await?;
-    let name = all.first().map_or("usage.csv".into(), |it| format!("usage-{}.csv", it.month));
+    let mark = if Usage::missing(&all).is_empty() { "" } else { "-incomplete" };
+    let name = all.first().map_or("usage.csv".into(), |it| format!("usage-{}{mark}.csv", it.month));
     Reply::download(name, "text/csv; charset=utf-8", Usage::csv(&all).into_bytes()).ok()
 }
 

@@ -50,7 +50,8 @@ fn people_of(view: &View<'_>, customer: &CustomerId) -> ServiceResult<Vec<Person
     view.all(&Person::prefix(&Realm::Customer(customer.clone())))
 }
 
-fn has_confirmed_administrator(view: &View<'_>, customer: &CustomerId) -> ServiceResult<bool> {
+/// True if somebody speaks for the customer whose account no reseller or staff can hold.
+pub fn has_confirmed_administrator(view: &View<'_>, customer: &CustomerId) -> ServiceResult<bool> {
     Ok(people_of(view, customer)?.iter().any(is_confirmed_administrator))
 }
 

@@ -69,7 +69,7 @@ fn staff_read_mail_only_with_the_mark_and_a_consent_that_they_cannot_give_themse
         .browser
         .submit(admin.browser.open(&account).form("Confirm the account"))
         .assert_text("is confirmed");
-    panel.confirm(&acme, &further);
+    panel.confirm(&further);
     assert_eq!([&marked, &further].map(sees), [2, 2]);
 
     let page = admin.browser.submit(allow).assert_ok();

@@ -166,11 +166,20 @@ fn p5_nothing_takes_a_silent_cell_for_an_empty_one() {
     api.get(&format!("{}/logs/{id}", acme.path)).assert_status(503);
     api.get(&format!("{}/warnings", acme.path)).assert_text("may be missing from these numbers");
     panel.superuser().browser.open("/cluster").assert_text("No cluster of cell 2 answers");
+    for figures in [format!("{domain}/counts"), format!("{}/usage", acme.path)] {
+        api.get(&figures).assert_text(r#""missing_datacenters":["la2","lv2"]"#);
+    }
+    panel.superuser().browser.open("/usage").assert_text("may lack the mail in la2 and lv2");
     // A node that has restarted remembers nothing of the cell, and the minute after a release has passed.
     fleet.kill("la");
     fleet.restart("la");
-    std::thread::sleep(Duration::from_secs(61));
     let (panel, route) = (fleet.panel(), format!("{domain}/route"));
+    let (contact, notices) = (format!("it@{PEOPLE}"), format!("{}/notices", acme.path));
+    let contacts = json!({ "addresses": [contact], "after_minutes": 1 });
+    wait_for("the panel", PATIENCE, || panel.api().get(&notices).status == 200);
+    panel.api().patch(&notices, contacts).assert_ok();
+    std::thread::sleep(Duration::from_secs(61));
+    assert_has(&panel.wait_mail(&contact, 0).header, &["Subject: Mail for acme.example may be delayed"]);
     let hosts = [format!("other.example:{}", panel.server_port())];
     panel.dns.set("other.example", "A", &["127.0.0.1"]);
     panel.api().put(&route, json!({ "hosts": hosts })).assert_status(409).assert_text("may still wait");

@@ -193,6 +193,10 @@ fn the_panel_answers_everywhere_and_outlives_the_primary() {
     fleet.mend();
     fleet.wait_well();
 
+    let feed = format!("{}/feed", acme.path);
+    let last_line = api.get(&feed).assert_ok().body.lines().last().unwrap().to_owned();
+    let cursor = serde_json::from_str::<serde_json::Value>(&last_line).unwrap()["next"].clone();
+
     // Only the witness has the last login when the primary burns.
     let administrator = panel.administrator(&acme);
     let (browser, code) = (panel.browser().on(in_osl), administrator.totp.code_at(Totp::step() + 1));
@@ -219,6 +223,7 @@ fn the_panel_answers_everywhere_and_outlives_the_primary() {
             [0, 1, 2].map(|at| ["takes_mail", "is_primary"].map(|key| &cluster["datacenters"][at][key]));
         json!(states) == json!([[false, false], [true, true], [true, false]])
     });
+    api.get(&format!("{feed}?after={}", cursor.as_str().unwrap())).assert_text("has taken over the settings");
     assert_eq!(api.get(&acme.domain_path).string("/status/state"), "ok");
     assert_eq!(api.get("/egress").json()["addresses"].as_array().unwrap().len(), 9);
     let tests = format!("{route}/test-mail");

@@ -90,6 +90,13 @@ fn p5_the_customer_decides_what_its_reseller_reads_and_leaves_it_nothing() {
     let straws_key = panel.key(&straw, &[]);
     assert_eq!(seen(&straws_key), [200, 403]);
     straw.let_reseller_see("text").assert_status(403);
+    // Nor is the customer's DNS, which a reseller often runs.
+    let straws = panel.person_path(&straw);
+    assert_eq!(north.api.get(&straws).json()["confirmation_record"], Value::Null);
+    for api in [&north.api, &straws_key] {
+        let refused = api.post(&format!("{straws}/confirmation"), Value::Null);
+        refused.assert_status(409).assert_text("Only a confirmed administrator");
+    }
     let lent = json!({ "name": "Lent", "permissions": ["quarantine_view", "quarantine_read"] });
     let lent = panel.api_with(&north.api.post(&format!("{}/keys", acme.path), lent).string("/secret"));
     for (mail_access, statuses) in [("text", [200, 200]), ("none", [403, 403]), ("subjects", [200, 403])] {
@@ -98,9 +105,7 @@ fn p5_the_customer_decides_what_its_reseller_reads_and_leaves_it_nothing() {
         assert_eq!(seen(&straws_key), [if mail_access == "text" { 200 } else { 403 }, 403], "{mail_access}");
     }
     // Nor can either shut the owner out.
-    let people = format!("{}/people", acme.path);
-    let owner =
-        format!("{people}/{}", north.api.get(&format!("{people}?q={}", admin.address)).string("/items/0/id"));
+    let owner = panel.person_path(&admin);
     let demoted = json!({ "role": "domain_admin", "domains": [acme.domain] });
     for answer in [
         north.api.delete(&owner),
@@ -127,6 +132,33 @@ fn p5_the_customer_decides_what_its_reseller_reads_and_leaves_it_nothing() {
     assert!(names(&north.api, "/usage").is_empty());
     panel.key(&admin, &[]).patch(&terms, json!({ "id": "" })).assert_ok();
     assert_eq!(seen(&south.api), [404; 2]);
+}
+
+#[test]
+fn p5_dns_confirms_none_of_a_resellers_people_and_the_first_administrator_is_told() {
+    let panel = Panel::start();
+    let north = panel.reseller("North IT", "owner");
+    for (name, address, is_confirmed) in
+        [("Bay", "bay@people.example", true), ("Cove", "Owner@people.example", false)]
+    {
+        let mut customer = new_customer(name);
+        customer["administrator"] = address.into();
+        let created = north.api.post("/customers", customer.clone());
+        let scope = format!("/customers/{}", created.string("/id"));
+        let first =
+            Person::accept(panel.browser(), &created.string("/link"), &scope, &address.to_lowercase());
+        let domain = format!("{scope}/domains/{}", customer["domain"].as_str().unwrap());
+        let (record, key) = (north.api.get(&domain), panel.key(&first, &[]));
+        panel.dns.set(&record.string("/proof_record/name"), "TXT", &[&record.string("/proof_record/value")]);
+        key.post(&format!("{domain}/proof"), Value::Null).assert_ok();
+        let account = panel.person_path(&first);
+        assert_eq!(north.api.get(&account).json()["needs_confirmation"], !is_confirmed, "{name}");
+        if is_confirmed {
+            assert_has(&panel.wait_mail(address, 1).header, &["Subject: An account was confirmed"]);
+        } else {
+            key.post(&format!("{account}/confirmation"), Value::Null).assert_text("belongs to the reseller");
+        }
+    }
 }
 
 #[test]

@@ -49,6 +49,9 @@ struct Position {
     nodes: BTreeMap<String, Option<[Cursor; 2]>>,
     /// The backup from which the service was restored, if it was.
     backup: Option<String>,
+    /// The term of the fleet's primary, if there is a fleet.
+    #[serde(default)]
+    term: Option<u32>,
 }
 
 impl Position {
@@ -77,6 +80,10 @@ fn restored_backup(view: &View<'_>) -> Option<String> {
     Some(HEXLOWER.encode(&id[..6]))
 }
 
+fn primary_term(view: &View<'_>) -> Option<u32> {
+    view.queue().fleet().map(|it| it.roster.primary.term)
+}
+
 fn gap(of: &str, from: Time, to: Time, cause: &str) -> Value {
     json!({ "kind": "gap", "time": to, "of": of, "from": from, "to": to, "cause": cause })
 }
@@ -94,6 +101,7 @@ impl Caller {
                 activity_us: since.0 as i64 * 1000 - 1,
                 nodes: BTreeMap::new(),
                 backup: restored_backup(view),
+                term: primary_term(view),
             };
             let position = query.after.as_ref().map_or(Ok(start), |it| Position::read(view, &id, it))?;
             Ok((id, Time(view.now().0 * 1000), position))
@@ -103,11 +111,13 @@ impl Caller {
         // A second restore of the same backup shows only in the journals, which it lacks.
         let (backup, has_gap) =
             (self.service.view(restored_backup), lines.iter().any(|it| it["kind"] == "gap"));
+        let (term, from) = (self.service.view(primary_term), Time(position.activity_us.max(0) as u64 / 1000));
         if backup.is_some() && (backup != position.backup || has_gap && query.after.is_some()) {
-            let from = Time(position.activity_us.max(0) as u64 / 1000);
             lines.push(gap("activity", from, now, "the service was restored from a backup"));
+        } else if position.term.is_some() && position.term != term {
+            lines.push(gap("activity", from, now, "another datacenter has taken over the settings"));
         }
-        position.backup = backup;
+        (position.backup, position.term) = (backup, term);
         let has_more_activity = self.add_activity(&id, &mut position, now, &mut lines)?;
         lines.sort_by(|a, b| a["time"].as_str().cmp(&b["time"].as_str()));
         let next = self.read(|view| position.write(view, &id))?;

@@ -98,6 +98,9 @@ impl Notice {
         );
         let is_rejected = reports.iter().any(|it| it.state == MailState::Rejecting);
         match (news, is_rejected) {
+            (News::Began | News::Continues, _) if is_uncertain(reports) => {
+                format!("Mail for {names} may be delayed")
+            }
             (News::Began, false) => format!("Mail for {names} is waiting"),
             (News::Began, true) => format!("Mail for {names} is being rejected"),
             (News::Continues, false) => format!("Mail for {names} is still waiting"),
@@ -186,11 +189,20 @@ impl Notice {
     }
 }
 
+/// True if no mail is known to be affected, as when a cell has fallen silent.
+fn is_uncertain(reports: &[Report]) -> bool {
+    let is_certain = |it: &Report| matches!(it.state, MailState::Interrupted | MailState::Rejecting);
+    reports.iter().all(|it| it.waiting == 0 && !is_certain(it))
+}
+
 fn outage_text(news: News, since: Timestamp, reports: &[Report], base: &str) -> String {
     let mut text = match news {
         News::Ended => format!(
             "Your mail server takes your mail again, and none is overdue.\nThe outage began at {since}.\n"
         ),
+        _ if is_uncertain(reports) => {
+            format!("Some of your mail may have been waiting with us since {since}.\n")
+        }
         _ => format!("Your mail has not been reaching you since {since}.\n"),
     };
     for report in reports.iter().take(DOMAINS_MAX) {

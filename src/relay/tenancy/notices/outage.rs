@@ -3,6 +3,7 @@
 //! | a domain's condition | its outage |
 //! | --- | --- |
 //! | mail has waited the customer's minutes, or we have taken none for that long | is told |
+//! | a whole cell has been silent for that long, and may have its mail | is told |
 //! | its server rejects or refuses the mail | is told at once |
 //! | still so a day after the last notice | is told again |
 //! | mail expires within two days | is told once more |
@@ -42,7 +43,7 @@ const MINUTE_S: u64 = 60;
 enum Condition {
     Well,
     Unknown,
-    /// We take no mail, which is told once it has lasted.
+    /// We take no mail, or a cell is silent. That is told once it has lasted.
     Interrupted,
     /// The mail does not arrive.
     Failing,
@@ -82,6 +83,7 @@ impl Sighting {
             MailState::Rejecting => Condition::Failing,
             MailState::Refusing if status.waiting > 0 => Condition::Failing,
             MailState::Interrupted => Condition::Interrupted,
+            _ if route.is_some() && has_silent_cell(view) => Condition::Interrupted,
             MailState::Ok if view.elsewhere().missing.is_empty() => Condition::Well,
             _ => Condition::Unknown,
         };
@@ -157,8 +159,12 @@ impl Outage {
     }
 }
 
-fn concerns_all(faults: Faults) -> bool {
-    faults.accepts_no_mail || faults.lacks_scanner.contains(&true)
+fn has_silent_cell(view: &View<'_>) -> bool {
+    !view.elsewhere().silent_cells.is_empty()
+}
+
+fn concerns_all(view: &View<'_>, faults: Faults) -> bool {
+    faults.accepts_no_mail || faults.lacks_scanner.contains(&true) || has_silent_cell(view)
 }
 
 /// Lists the customers that may have [`suspects`]; `None` if all may. Its work follows the troubled domains.
@@ -167,12 +173,12 @@ pub fn suspected_customers(view: &View<'_>, faults: Faults) -> Option<BTreeSet<S
     let domains = view.elsewhere().domains(queue).into_iter().chain(evidence::alarmed(queue));
     let owners = domains.filter_map(|name| Some(view.peek(&Owner::key(name)).ok()??.customer.to_string()));
     let known = view.scan(&prefix, None).filter_map(|(name, _)| Some(name.split_once('/')?.0.to_owned()));
-    (!concerns_all(faults)).then(|| owners.chain(known).collect())
+    (!concerns_all(view, faults)).then(|| owners.chain(known).collect())
 }
 
 /// Lists the domains of a customer that have an outage, or may be beginning one. Decodes few records.
 pub fn suspects(view: &View<'_>, customer: &CustomerId, faults: Faults) -> ServiceResult<BTreeSet<String>> {
-    let has_fault = concerns_all(faults);
+    let has_fault = concerns_all(view, faults);
     let mut names = view.names(&Domain::prefix(customer));
     names.retain(|name| has_fault || view.waiting(name).is_some() || evidence::has_alarm(view.queue(), name));
     Ok(view.all(&Outage::prefix(customer))?.into_iter().flat_map(|it| it.domains).chain(names).collect())

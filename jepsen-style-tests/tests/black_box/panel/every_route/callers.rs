@@ -26,7 +26,13 @@ pub struct Caller {
 
 impl Caller {
     /// Creates the caller of a column, at `tenant`, its `reseller` or among staff.
-    pub fn create(panel: &Panel, tenant: &Tenant, reseller: &Reseller, column: char) -> Caller {
+    pub fn create(
+        panel: &Panel,
+        tenant: &Tenant,
+        reseller: &Reseller,
+        column: char,
+        earlier: &[Caller],
+    ) -> Caller {
         let name = format!("desk{}", unique());
         let (person, role) = match column {
             'V' => return Caller::of_browser(panel, column, &panel.browser()),
@@ -46,7 +52,9 @@ impl Caller {
         };
         // A key gets only the permissions that its maker has now.
         if "QD".contains(column) {
-            panel.confirm(tenant, &person);
+            let administrator = panel.api_with(&earlier.iter().find(|it| it.column == 'A').unwrap().key);
+            let confirmation = format!("{}/confirmation", panel.person_path(&person));
+            administrator.post(&confirmation, Value::Null).assert_ok();
         }
         let key = panel.key(&person, &[]).key;
         if let Some(role) = role {

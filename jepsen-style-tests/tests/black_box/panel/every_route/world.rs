@@ -56,8 +56,10 @@ impl World {
         let mut resold = own.clone();
         resold.insert("person", invite(&panel, &reseller.path, &tenant).string("/person/id"));
         resold.insert("key", new_key(&reseller.api, &reseller.path));
-        let callers =
-            columns.chars().map(|column| Caller::create(&panel, &tenant, &reseller, column)).collect();
+        let mut callers = Vec::new();
+        for column in columns.chars() {
+            callers.push(Caller::create(&panel, &tenant, &reseller, column, &callers));
+        }
         let world = World { panel, tenant, reseller, callers, own, staff, resold, key_maker, issuer };
         let administrator = world.panel.api_with(&world.caller('A').key);
         administrator.patch(&world.tenant.path, json!({ "support_access_days": 1 })).assert_ok();
