@@ -40,7 +40,7 @@ pub(super) enum MailboxCommand {
         /// Only show what would change
         #[arg(long)]
         dry_run: bool,
-        /// Proceed even if more than a fifth of the list would be removed
+        /// Proceed even if more than a fifth of the list, or its catch-all, would be removed
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -59,7 +59,7 @@ pub(super) enum MailboxCommand {
         /// The addresses, all of one domain
         #[arg(required = true)]
         addresses: Vec<String>,
-        /// Proceed even if more than a fifth of the list would be removed
+        /// Proceed even if more than a fifth of the list, or its catch-all, would be removed
         #[arg(long)]
         force: bool,
         #[command(flatten)]

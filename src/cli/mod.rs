@@ -193,7 +193,7 @@ enum Command {
     /// Approve networks, resume senders and set limits for customers' outgoing mail
     #[command(subcommand)]
     Sending(sending::SendingCommand),
-    /// List, recover and discard the mail that the filter keeps back
+    /// List, recover and discard the mail that the filter has quarantined
     #[command(subcommand)]
     Quarantine(quarantine::QuarantineCommand),
     /// Teach the filter's model, try its rules on a corpus, or fit new scores

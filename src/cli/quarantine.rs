@@ -26,7 +26,7 @@ pub(super) enum QuarantineCommand {
     },
     /// Deliver quarantined mail. It is not judged again
     Recover(ActOptions),
-    /// Erase quarantined mail. No sender is told
+    /// Erase quarantined mail. No sender is notified
     Discard(ActOptions),
 }
 

@@ -19,7 +19,7 @@ pages! {
     "log" "Find a message, see what waits, pause for planned work, and read the charts.",
     "retention" "Choose how long your logs are kept, or leave with them.",
     "evidence" "Get signed answers for your auditor.",
-    "notices" "Be told of an outage by mail or webhook.",
+    "notices" "Get notified of an outage by mail or webhook.",
     "quarantine" "Get a message back, and set up the filter.",
     "mailboxes" "Keep the list of your addresses.",
     "directories" "Sync that list from Active Directory, LDAP or Microsoft 365.",

@@ -215,7 +215,7 @@ impl Caller {
             {
                 return Err(ServiceError::Refused(
                     "This account was changed or reset since you opened the page, so somebody else may hold it \
-                     now. Ask its owner again, and then open the page anew."
+                     now. Ask its owner again, and then reload the page."
                         .into(),
                 ));
             }

@@ -146,7 +146,7 @@ impl Caller {
         })
     }
 
-    /// Claims a domain. The claim has no effect on mail until it is proven.
+    /// Claims a domain. The claim has no effect on mail until it is verified.
     pub async fn claim_domain(&self, customer: &str, name: &str) -> ServiceResult<DomainInfo> {
         self.change(|tx| {
             let id = self.principal.customer(tx, customer, Permission::DomainsManage)?.id;

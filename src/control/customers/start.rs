@@ -88,7 +88,7 @@ impl Caller {
         let proof = async {
             match claim.proven_at {
                 Some(at) => {
-                    StepCheck::new(Done, format!("Proven on {at}. The TXT record is no longer needed."))
+                    StepCheck::new(Done, format!("Verified on {at}. The TXT record is no longer needed."))
                 }
                 None => Box::pin(find_proof(&zone, &claim)).await,
             }

@@ -52,16 +52,17 @@ settings! {
         /// mandatory TLS.
         13 client_certificate: bool => None,
         /// The checks of SPF, DKIM and DMARC for incoming mail, whose results go into the field
-        /// Authentication-Results. Google's servers rely on their gateway to keep forged mail back.
+        /// Authentication-Results. Google's servers rely on their gateway to stop forged mail.
         14 dmarc: DmarcAction => Some("Forged senders"),
         /// Refuses senders that do not encrypt. Their mail is returned to them, and you never see
         /// it. Some printers, scanners and old laboratory systems cannot encrypt.
         15 require_sender_tls: bool => Some("Require TLS of senders"),
-        /// Scans incoming and outgoing mail for spam and viruses. Turning it off also ends greylisting.
+        /// Scans incoming and outgoing mail for spam and viruses. Turning it on also turns on the
+        /// recommended protections. Turning it off also ends greylisting.
         16 filter: bool => None,
         /// The instance of rspamd that scores the mail.
         17 filter_profile: Profile => None,
-        /// Keeps suspicious mail back. Without it such mail is delivered with its class in a
+        /// Quarantines suspicious mail. Without it such mail is delivered with its class in a
         /// header field, and viruses are refused.
         18 quarantine: UsuallyOn => None,
         /// The days after which quarantined mail is erased, from 1 to 90. A change also applies to
@@ -90,7 +91,7 @@ settings! {
         /// The treatment of mail with a protected name, or from a look-alike of a known domain.
         /// Unless this is off, mail that poses as the service's own is quarantined.
         29 impersonation: Treatment => None,
-        /// The files whose mail is kept back for administrators, whatever its sender and score.
+        /// The files whose mail is quarantined for administrators, whatever its sender and score.
         /// Besides extensions it takes `macros` and `encrypted-archive`. With `null`, a program adds 9 points.
         30 banned_extensions: Option<BannedExtensions> => None,
         /// The treatment of newsletters and advertising from proven senders.

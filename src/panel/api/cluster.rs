@@ -9,7 +9,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.get("/api/v1/cluster", "Get the state of the cluster", cluster).describe("Needs `cluster_view`.");
     routes
         .get("/api/v1/customers/{customer}/domains/{domain}/traffic", "Get the traffic of a domain", traffic)
-        .describe("Needs `domain_view`. All figures are zero until the domain is proven.");
+        .describe("Needs `domain_view`. All figures are zero until the domain is verified.");
 }
 
 async fn cluster(cx: Context, (): (), (): ()) -> ApiResult<Json<ClusterOverview>> {

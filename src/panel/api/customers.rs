@@ -19,7 +19,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes
         .delete(one, "Remove a customer", remove)
         .if_match()
-        .describe("Erases its people, keys, activity and quarantine. Remove its proven domains first.");
+        .describe("Erases its people, keys, activity and quarantine. Remove its verified domains first.");
     routes.get(&format!("{one}/warnings"), "Preview the removal of a customer", warnings);
 }
 

@@ -37,7 +37,9 @@ pub(super) fn routes(routes: &mut Routes) {
     let all = "/api/v1/customers/{customer}/domains";
     let one = &format!("{all}/{{domain}}");
     routes.get(all, "List domains", list);
-    routes.post(all, "Add a domain", claim).describe("The domain has no effect on mail until it is proven.");
+    routes
+        .post(all, "Add a domain", claim)
+        .describe("The domain has no effect on mail until it is verified.");
     routes.get(one, "Get a domain", get);
     routes.patch(one, "Change a domain", update).if_match();
 

@@ -41,7 +41,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.post(&at("/suspensions/{suspension}/resume"), "Resume a sender", resume);
     routes
         .post(&at("/suspensions/{suspension}/remove-mail"), "Remove waiting mail", remove_mail)
-        .describe("It is gone within seconds, and no sender is told. `waiting` shows the progress.");
+        .describe("It is gone within seconds, and no sender is notified. `waiting` shows the progress.");
 }
 
 async fn overview(cx: Context, (): (), (): ()) -> ApiResult<Tagged<Sending>> {

@@ -108,7 +108,7 @@ fn reach(topics: &[Reach], is_of_customer: bool) -> Markup {
             Topic::Domains => "Domain settings and test mails",
             Topic::Mailboxes => "Mailbox edits",
             Topic::StaffLooks => "Views by staff",
-            Topic::StaffReadings => "Mail read by staff",
+            Topic::StaffReadings => "Mail read by staff or a reseller",
             Topic::Looks => "Other views",
             Topic::Logins => "Logins",
             Topic::Refusals => "Refusals",

@@ -275,7 +275,7 @@ async fn ask_to_remove(cx: Context) -> PageResult {
     let form = cx.form(&below(&cx, "/settings/remove")).version(&version);
     let consequences = html! {
         @if domain.proven {
-            p { "We will refuse all mail for this domain. Its proof and its relay are deleted." }
+            p { "We will refuse all mail for this domain. Its verification and its relay are deleted." }
             @if let Some(count) = domain.mailboxes {
                 p { "The list of " (mailboxes(count)) " is deleted too. "
                     a href=(below(&cx, "/mailboxes.csv")) { "Export it" } " if you want to keep it." }

@@ -52,7 +52,7 @@ async fn show(cx: Context) -> PageResult {
 
 fn state(notices: &Notices, has_contacts: bool) -> Markup {
     html! {
-        @if !has_contacts { (ui::callout(Tone::Warn, html! { "Nobody is told of an outage yet." })) }
+        @if !has_contacts { (ui::callout(Tone::Warn, html! { "Nobody is notified of an outage yet." })) }
         @for outage in &notices.outages {
             (ui::callout(Tone::Warn, html! {
                 "An outage of " (outage.domains.join(", ")) " began at " (ui::time(outage.since.0)) ". The last notice went at " (ui::time(outage.told_at.0)) "."

@@ -67,7 +67,7 @@ async fn overview(cx: Context) -> PageResult {
             (ui::card("Encrypted with TLS", encryption(&counts.total)))
         }))
         @if caller.lacks_contacts(customer) {
-            p.muted { "Nobody is told if your mail stops arriving. " a href=(realm::path(&cx, "notices")) { "Name a contact" } "." }
+            p.muted { "Nobody is notified if your mail stops arriving. " a href=(realm::path(&cx, "notices")) { "Name a contact" } "." }
         }
     };
     let screen = Screen::new(&checks.domain.display_name, body).tab("Overview");

@@ -60,7 +60,7 @@ async fn show(cx: Context) -> PageResult {
         (notes(&it, archiving))
         (ui::card("Archives", html! { @if may_change {
             (form.post(html! {
-                (form.select("days", "Keep each day's log for", &choices).hint("Five years are usual under ITAR, and six under HIPAA. A shorter time takes effect after a week, and all administrators are told."))
+                (form.select("days", "Keep each day's log for", &choices).hint("Five years are usual under ITAR, and six under HIPAA. A shorter time takes effect after a week, and all administrators are notified."))
                 (ui::actions(ui::submit("Save")))
             }))
         } @else { p { "Each day's log is kept for " (in_words(it.days)) "." } } }))

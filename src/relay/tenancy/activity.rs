@@ -61,7 +61,7 @@ pub enum Topic {
     Quarantine,
     /// Looks into the quarantine, by others than staff.
     QuarantineLooks,
-    /// Quarantined messages that staff have read.
+    /// Quarantined messages that staff or the reseller have read.
     StaffReadings,
 }
 
@@ -479,7 +479,9 @@ pub fn record(
         tx.new_token()
     };
     let has_dropped = displace(tx, ring, &prefix);
-    tx.effects.counted.extend((topic == Topic::StaffReadings).then_some(CustomerEvent::StaffReading));
+    tx.effects
+        .counted
+        .extend((topic == Topic::StaffReadings && actor.is_staff).then_some(CustomerEvent::StaffReading));
     match (has_dropped, actor.kind) {
         (false, _) => {}
         (true, ActorKind::Service) => tx.effects.counted.push(CustomerEvent::ActivityDropped),

@@ -304,7 +304,7 @@ pub fn of_person(view: &View<'_>, person: &Person) -> ServiceResult<Vec<String>>
 /// Warns of a customer's removal.
 pub fn of_customer(view: &View<'_>, customer: &CustomerId) -> Vec<String> {
     let count = view.queue().holders_of(customer.as_str()).iter().map(|it| quarantined(view, it)).sum();
-    let quarantine = (count > 0).then(|| format!("This erases {}. No sender is told.", messages(count)));
+    let quarantine = (count > 0).then(|| format!("This erases {}. No sender is notified.", messages(count)));
     quarantine
         .into_iter()
         .chain(uncounted(view))

@@ -60,9 +60,9 @@ fn forgeries_are_kept_back_and_no_user_can_allow_one() {
     assert!(!page_of(colleague).assert_ok().body.contains("Release and allow"));
     let (admin, filter) = (panel.administrator(&acme).browser, format!("{}/filter", acme.domain_path));
     panel.dns.set("_dmarc.acme.example", "TXT", &["v=DMARC1; p=reject"]);
-    assert!(!admin.open(&filter).body.contains("Keep forgeries back"));
+    assert!(!admin.open(&filter).body.contains("Quarantine forgeries"));
     panel.dns.set("_dmarc.acme.example", "TXT", &["v=DMARC1; p=none"]);
-    admin.submit(admin.open(&filter).form("Keep forgeries back")).assert_ok();
+    admin.submit(admin.open(&filter).form("Quarantine forgeries")).assert_ok();
     panel.set_filter(&acme, json!({ "dmarc": "off" }));
     assert_eq!(class_of("boss@acme.example"), "kept as spoofed");
     panel.dns.set("app.acme.example", "TXT", &["v=spf1 ip4:127.0.0.1 -all"]);

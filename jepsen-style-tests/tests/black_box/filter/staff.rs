@@ -312,7 +312,7 @@ fn staff_cannot_take_the_place_of_an_administrator_unseen() {
     staff
         .get(&format!("{}/quarantine/{item}/text", acme.path))
         .assert_status(403)
-        .assert_text("could be told");
+        .assert_text("could be notified");
 }
 
 #[test]

@@ -104,6 +104,8 @@ fn p5_the_customer_decides_what_its_reseller_reads_and_leaves_it_nothing() {
         assert_eq!([seen(&north.api), seen(&lent)], [statuses; 2], "{mail_access}");
         assert_eq!(seen(&straws_key), [if mail_access == "text" { 200 } else { 403 }, 403], "{mail_access}");
     }
+    let readings = panel.key(&admin, &[]).get(&format!("{}/activity?topic=staff_readings", acme.path));
+    readings.assert_ok().assert_text("Read ");
     // Nor can either shut the owner out.
     let owner = panel.person_path(&admin);
     let demoted = json!({ "role": "domain_admin", "domains": [acme.domain] });

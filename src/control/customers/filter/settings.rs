@@ -70,7 +70,7 @@ filter! {
     on: bool,
     /// The scanners' profile.
     profile: Profile,
-    /// Keeps suspicious mail back. Without it such mail is delivered with its class in a header field.
+    /// Quarantines suspicious mail. Without it such mail is delivered with its class in a header field.
     quarantine: bool,
     /// The days after which quarantined mail is erased. A change also applies to what is there.
     quarantine_days: Days,

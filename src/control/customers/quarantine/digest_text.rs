@@ -65,7 +65,7 @@ impl Digest<'_> {
     }
 
     fn opening(&self) -> String {
-        let whose = if self.is_for_manager { " No mailbox user is told of this mail." } else { "" };
+        let whose = if self.is_for_manager { " No mailbox user is notified of this mail." } else { "" };
         let advice = if self.lines.is_empty() {
             ""
         } else {

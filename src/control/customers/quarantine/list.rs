@@ -196,7 +196,7 @@ impl Caller {
             let administrators = outbox::administrators(tx, &customer, &item.holder().domain)?;
             if !outbox::has_confirmed_administrator(tx, &customer, &item.holder().domain)? {
                 return Err(ServiceError::Forbidden(
-                    "No administrator of the customer could be told of this reading.".into(),
+                    "No administrator of the customer could be notified that you read this message.".into(),
                 ));
             }
             if !self.record(
@@ -346,6 +346,10 @@ impl Caller {
         };
         match reads && self.principal.actor.is_staff {
             true => self.announce_reading(&customer, &item).await?,
+            // Views must not push a reseller's reading out of the activity.
+            false if reads && self.principal.actor.is_reseller => {
+                self.required_look(event(&customer, &item, verb).under(Topic::StaffReadings)).await?;
+            }
             false => self.required_look(event(&customer, &item, verb)).await?,
         }
         let mut reading = None;

@@ -166,7 +166,7 @@ fn quarantine_card(form: &Form) -> Markup {
     let fields = html! {
         (form.radios("quarantine", "Suspicious mail", &choices))
         (form.input("quarantine_at", QUARANTINE_AT).decimal().hint("Usually 7. A lower score quarantines more."))
-        (form.input("refuse_at", REFUSE_AT).decimal().hint("Usually 15. The sender is told."))
+        (form.input("refuse_at", REFUSE_AT).decimal().hint("Usually 15. The sender gets a bounce."))
         (form.input("quarantine_days", "Days until it is erased").numeric().hint("1 to 90. It also counts for what is there now."))
         (form.input("digest_hours", HOURS).hint("Such as `8, 12, 16`, or `none`."))
         (form.input("digest_zone", "Time zone").hint("Such as `America/Chicago`."))

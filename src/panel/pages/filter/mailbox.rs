@@ -35,7 +35,7 @@ async fn show(cx: Context) -> PageResult {
             (field("digest_hours", HOURS, &format!("Such as `8, 12, 16`, or `none`, in the time of {}.", domain.digest_zone)))
             @if sets_scores || !is_own {
                 (field("quarantine_at", QUARANTINE_AT, "A lower score quarantines more.").decimal())
-                (field("refuse_at", REFUSE_AT, "The sender is told.").decimal())
+                (field("refuse_at", REFUSE_AT, "The sender gets a bounce.").decimal())
             }
             @if knows_bulk { (form.select("bulk", "Newsletters and advertising", &[&[("", "As the domain")], &TREATMENTS[..]].concat())) }
         }))

@@ -54,9 +54,9 @@ pub(super) fn offer(switch: &Form) -> Markup {
 /// Offers a domain without an enforcing DMARC policy what such a policy would give it.
 pub(super) fn own_domains_offer(switch: &Form) -> Markup {
     let body = html! {
-        p { "This domain has no DMARC policy against forgeries, so a stranger can pose as a colleague. We can keep such mail back. "
+        p { "This domain has no DMARC policy against forgeries, so a stranger can pose as a colleague. We can quarantine such mail. "
             "First check that SPF or DKIM covers each service that writes in your name, such as a web form." }
-        (switch.post(html! { (ui::hidden("protect_own_domains", "true")) (ui::submit("Keep forgeries back")) }))
+        (switch.post(html! { (ui::hidden("protect_own_domains", "true")) (ui::submit("Quarantine forgeries")) }))
     };
     ui::card("Anybody can write in your name", body)
 }
@@ -72,7 +72,7 @@ pub(super) fn cards(form: &Form, filter: &Filter) -> Markup {
             .hint("One person on each line, such as your director. Add any private address after the name."))
         (form.textarea("partner_domains", "Partners' domains").rows(2).optional()
             .hint("One on each line. Your own domains and those that you allow count anyway."))
-        (form.radios("protect_own_domains", "Unproven mail from outside that claims one of your domains", &own))
+        (form.radios("protect_own_domains", "Unauthenticated mail from outside that claims one of your domains", &own))
     };
     let content = html! {
         @if filter.banned_extensions.is_some() {

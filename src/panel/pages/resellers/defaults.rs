@@ -39,7 +39,7 @@ async fn show(cx: Context) -> PageResult {
     };
     let fields = html! { fieldset.bare disabled[!may_change(&cx)] {
         (form.input("quarantine_at", QUARANTINE_AT).optional().decimal().hint("Usually 7. A lower score quarantines more."))
-        (form.input("refuse_at", REFUSE_AT).optional().decimal().hint("Usually 15. The sender is told."))
+        (form.input("refuse_at", REFUSE_AT).optional().decimal().hint("Usually 15. The sender gets a bounce."))
         (form.input("quarantine_days", "Days until quarantined mail is erased").optional().numeric().hint("15 to 90. It never shortens a domain's time, which would erase mail."))
         (form.input("digest_hours", HOURS).optional().hint("Such as `8, 12, 16`, or `none`, in each domain's time zone. Usually 8."))
         (select("viruses", "Mail with a virus"))

@@ -51,7 +51,7 @@ async fn show(cx: Context) -> PageResult {
                 None => p { "We cannot count the waiting mail of " (party) " now." },
             }
             @if may_change && waiting != Some(0) {
-                p { "A removal takes all of it, including honest mail. It cannot be undone, and no sender is told." }
+                p { "A removal takes all of it, including honest mail. It cannot be undone, and no sender is notified." }
                 (form("remove-mail").post(ui::actions(ui::submit_danger("Remove waiting mail"))))
             }
         }))
@@ -60,7 +60,7 @@ async fn show(cx: Context) -> PageResult {
                 @if let Some(end) = it.until {
                     p { "Mail flows again from " (ui::time(end.0)) ". Support can raise the limit before that." }
                 } @else {
-                    p { "The sender's count begins anew, and your server sends what it has kept." }
+                    p { "The sender's count starts again at zero, and your server sends what it has kept." }
                     @if may_change { (form("resume").post(ui::actions(ui::submit("Resume")))) }
                 }
             }))
