@@ -2,8 +2,9 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | this one | pure files, crate boundaries, leftovers, and references in documents |
+//! | this one | pure files, crate boundaries, leftovers, and the code that documents cite |
 //! | `imports` | the order of modules, and import circles |
+//! | `manual` | links, commands and settings in documents |
 //! | `panel` | the panel's lack of rights of its own |
 //! | `programs` | the one way to run a foreign program |
 //! | `style` | function length and module heads |
@@ -12,6 +13,7 @@
 #![expect(clippy::disallowed_methods, reason = "it reads the source tree")]
 
 mod imports;
+mod manual;
 mod modules;
 mod panel;
 mod programs;
@@ -103,19 +105,6 @@ fn missing_names(page: &str, sources: &Sources) -> Vec<String> {
     cited_names(page).filter(|name| !exists(name)).map(|name| format!("there is no {name}")).collect()
 }
 
-fn broken_links(documents: &Sources) -> Vec<String> {
-    let mut offenders = Vec::new();
-    for (file, text) in documents {
-        for target in text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next()) {
-            let is_file = !target.is_empty() && !target.contains("://");
-            if is_file && !root().join(file).with_file_name(target).exists() {
-                offenders.push(format!("{file}: {target} leads nowhere"));
-            }
-        }
-    }
-    offenders
-}
-
 #[test]
 fn pure_files_touch_nothing() {
     let sources = other_sources();
@@ -159,11 +148,6 @@ fn decisions_are_where_the_architecture_page_says() {
 }
 
 #[test]
-fn links_in_documents_lead_somewhere() {
-    assert_none(&broken_links(&read_all("md")));
-}
-
-#[test]
 fn forbidden_words_are_caught() {
     let sources =
         forged(&[("a.rs", "//! Pure.\nuse tokio; \nuse openraft;"), ("b.rs", "use tokio; // FIXME")]);
@@ -180,6 +164,4 @@ fn dead_references_are_caught() {
     let missing =
         missing_names("`is_here` `is_gone` `src/lib.rs` `src/gone.rs`", &forged(&[("a.rs", "fn is_here()")]));
     assert_eq!(missing, ["there is no is_gone", "there is no src/gone.rs"]);
-    let documents = forged(&[("src/a.md", "[a](lib.rs#top) [b](gone.md) [c](#top)")]);
-    assert_eq!(broken_links(&documents), ["src/a.md: gone.md leads nowhere"]);
 }
