@@ -2,7 +2,7 @@
 //!
 //! Valgrind counts two runs of equal simulated length, which differ only in their number of
 //! messages. The count is that of a test build, with the simulated disk, network and client.
-//! A third of it is openraft's debug checks. A change in their inlining has moved it by 4 %.
+//! It leaves out the debug checks, which a release omits and whose inlining varies between builds.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -15,7 +15,17 @@ use super::world::World;
 use super::{judge, number, profile, sites};
 
 /// The count to keep. Lower it with each gain; raise it only for a reason that the commit gives.
-const INSTRUCTIONS: u64 = 1_875_000;
+const INSTRUCTIONS: u64 = 871_000;
+/// Parts of the names of the functions that do not count. A release zeroes buffers without `extend_with`.
+const DEBUG_ONLY: [&str; 7] = [
+    "validit",
+    "openraft::vote::",
+    "io_id::IOId",
+    "precondition_check",
+    "is_aligned_to",
+    "ub_checks",
+    "extend_with",
+];
 const CLIENTS: u64 = 12;
 /// Messages of each client in the two runs.
 const MESSAGES: (u64, u64) = (2, 22);
@@ -57,8 +67,10 @@ fn accept(messages: u64) -> Result<(), String> {
 
 /// Returns the instructions of a whole run, or `None` without Valgrind.
 fn count(messages: u64) -> Option<u64> {
+    let file = tempfile::NamedTempFile::new().unwrap();
     let output = Command::new(foreign_programs::program("valgrind")?)
-        .args(["--tool=cachegrind", "--cache-sim=no", "--cachegrind-out-file=/dev/null"])
+        .args(["--tool=cachegrind", "--cache-sim=no"])
+        .arg(format!("--cachegrind-out-file={}", file.path().display()))
         .arg(std::env::current_exe().unwrap())
         .args(["--exact", TEST])
         .env("HOLDFAST_MESSAGES", messages.to_string())
@@ -66,8 +78,14 @@ fn count(messages: u64) -> Option<u64> {
         .ok()?;
     let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
-    let total = said.lines().find_map(|line| line.split_once(" refs:")).expect(&said).1;
-    Some(total.trim().replace(',', "").parse().unwrap())
+    let counts = std::io::read_to_string(file.reopen().unwrap()).unwrap();
+    // Each function has its name, and then lines of the form `LINE COUNT`.
+    let functions = counts.split("\nfn=").skip(1).filter_map(|it| it.split_once('\n'));
+    let counted = functions.filter(|(name, _)| !DEBUG_ONLY.iter().any(|part| name.contains(part)));
+    let lines = counted
+        .flat_map(|(_, lines)| lines.lines())
+        .filter(|it| it.starts_with(|c: char| c.is_ascii_digit()));
+    Some(lines.map(|line| line.split(' ').nth(1).unwrap().parse::<u64>().unwrap()).sum())
 }
 
 #[test]
