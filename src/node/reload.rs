@@ -38,7 +38,7 @@ use super::signals::{SignalAction, Signals};
 use super::{preflight, supervisor, tls};
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 57] = [
+const RELOADABLE: [&str; 58] = [
     "acme.ca",
     "acme.contact",
     "acme.directory",
@@ -64,6 +64,7 @@ const RELOADABLE: [&str; 57] = [
     "panel.name",
     "panel.private_networks",
     "panel.proxy_from",
+    "panel.routing_needs_consent",
     "panel.sender",
     "panel.smarthost",
     "panel.microsoft_smarthost",
@@ -522,6 +523,7 @@ mod tests {
             &reference
                 .replace("erase_within = \"10s\"", "erase_within = \"5s\"")
                 .replace("lifetime = \"15d\"", "lifetime = \"3d\"")
+                .replace("routing_needs_consent = false", "routing_needs_consent = true")
                 .replace("max_sessions = 2000", "max_sessions = 20")
                 .replace("retry_min = \"1m\"", "retry_min = \"2m\""),
         );
@@ -532,6 +534,17 @@ mod tests {
         let known = old.settings();
         for name in RELOADABLE {
             assert!(known.keys().any(|key| key.starts_with(name)), "{name} is no setting");
+        }
+    }
+
+    #[test]
+    fn the_playbook_reloads_only_what_a_reload_applies() {
+        let role = include_str!("../../config/ansible/roles/holdfast/filter_plugins/holdfast.py");
+        let list = role.split("RELOADABLE = (").nth(1).unwrap().split(')').next().unwrap();
+        let names = Vec::from_iter(list.split('"').skip(1).step_by(2));
+        assert!(names.len() > 50);
+        for name in names {
+            assert!(is_reloadable(name) || MEMBERSHIP.contains(&name), "{name}");
         }
     }
 }
