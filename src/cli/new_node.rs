@@ -118,6 +118,14 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
     bundle::write(&archive, &files)
         .with_context(|| format!("writing {} (see --output)", archive.display()))?;
     write_new(&pki.join(format!("node-{id}.crt")), &certificate, 0o644)?;
+    // As after `init --domain`, the operator has a copy of each at-rest key.
+    let at_rest_key = crate::pki::bundle::at_rest_key_file(*id);
+    for (name, key, mode) in files.iter().filter(|it| it.0 == at_rest_key) {
+        let copy = pki.join(name.trim_start_matches("pki/"));
+        if !copy.exists() {
+            write_new(&copy, key, *mode)?;
+        }
+    }
     // `pki rotate-ca` makes the node's next bundle from this copy, which holds no secret.
     let (copy, (name, text, mode)) = (access.config.with_file_name(&files[0].0), &files[0]);
     if !copy.exists() {

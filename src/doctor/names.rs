@@ -80,15 +80,19 @@ async fn check_public_names(config: &Config, dns: &Dns, findings: &mut Findings)
         let is_direct = (is_own || !is_balanced && !is_steered) && name != panel.microsoft_smarthost;
         match timeout(LOOKUP_TIMEOUT, dns.published(&name)).await.unwrap_or(Err("no answer".into())) {
             Ok(found) => {
+                // The playbook looks for the first wording.
+                let is_absent = own.iter().all(|address| !found.contains(address));
+                let fault = if is_absent { "does not lead to" } else { "lacks an address of" };
                 for address in own.iter().filter(|address| is_direct && !found.contains(address)) {
-                    findings.warn(format!(
-                        "{name} does not lead to this node; publish {}",
-                        record(&name, address)
-                    ));
+                    findings.warn(format!("{name} {fault} this node; publish {}", record(&name, address)));
                 }
             }
             Err(_) if is_own => {}
-            Err(why) => findings.warn(format!("{name}: {why}; publish the addresses of all nodes under it")),
+            Err(why) => {
+                let advice = format!("{name}: {why}; publish the addresses of all nodes under it");
+                // A fleet that steers publishes them itself, once its nodes take mail.
+                if fleet.dns.is_some() { findings.warn(advice) } else { findings.fail(advice) }
+            }
         }
     }
     let sender = config.panel_sender().rsplit('@').next().filter(|_| panel.listen.is_some());

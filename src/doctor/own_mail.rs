@@ -78,11 +78,21 @@ pub(super) async fn check(
                         findings.warn(advice)
                     }
                 }
-                other => findings.warn(format!(
-                    "SPF of {domain} gives {} for {client}; its record needs {}",
-                    other.as_str(),
-                    term_of(&client)
-                )),
+                other => {
+                    let remedy = match other {
+                        Verdict::PermError => "publish exactly one valid record".into(),
+                        _ => format!("its record needs {}", term_of(&client)),
+                    };
+                    let advice = format!("SPF of {domain} gives {} for {client}; {remedy}", other.as_str());
+                    // Behind NAT, an address that the node has found itself is not the one that receivers see.
+                    let is_certain = other == Verdict::PermError
+                        || other != Verdict::TempError && delivery.public_addresses.contains(&client);
+                    if is_certain && Some(sender) == included.as_deref() {
+                        findings.fail(advice)
+                    } else {
+                        findings.warn(advice)
+                    }
+                }
             }
         }
     }

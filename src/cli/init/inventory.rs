@@ -1,6 +1,6 @@
 //! The playbook's inventory, which also tells `init --join` of the service so far.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -29,6 +29,9 @@ pub(super) struct Common {
     /// A mail configuration of Alertmanager.
     #[serde(skip_serializing_if = "Table::is_empty")]
     pub(super) holdfast_alerts: Table,
+    /// Only in a datacenter's group.
+    #[serde(skip_serializing)]
+    pub(super) holdfast_datacenter: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -46,21 +49,39 @@ struct Host {
     holdfast_public: Vec<IpAddr>,
 }
 
-/// Reads the common variables and all machines from the directory of the first datacenter.
-pub(super) fn read(home: &Path) -> anyhow::Result<(Common, Vec<Machine>)> {
-    let groups = |file: &Path| read_toml::<BTreeMap<String, Group>>(file);
-    let common = groups(&home.join(COMMON_FILE))?.remove("all").context("it lacks [all.vars]")?.vars;
+/// Reads the groups of all files of the inventory.
+fn groups(home: &Path) -> anyhow::Result<Vec<Group>> {
     let mut files = Vec::from_iter(std::fs::read_dir(home.join(DIR))?.flatten().map(|entry| entry.path()));
     files.retain(|file| file.extension().is_some_and(|ending| ending == "toml"));
     files.sort();
-    let mut machines = Vec::new();
+    let mut all = Vec::new();
     for file in files {
-        for (name, own) in groups(&file)?.into_values().flat_map(|group| group.hosts) {
-            let host = own.holdfast_host.unwrap_or_else(|| name.clone());
-            machines.push(Machine::new(name, &host, &own.holdfast_public, own.holdfast_id.is_some())?);
-        }
+        all.extend(read_toml::<BTreeMap<String, Group>>(&file)?.into_values());
+    }
+    Ok(all)
+}
+
+/// Reads the common variables and all machines from the directory of the first datacenter.
+pub(super) fn read(home: &Path) -> anyhow::Result<(Common, Vec<Machine>)> {
+    let mut common = read_toml::<BTreeMap<String, Group>>(&home.join(COMMON_FILE))?;
+    let common = common.remove("all").context("it lacks [all.vars]")?.vars;
+    let mut machines = Vec::new();
+    for (name, own) in groups(home)?.into_iter().flat_map(|group| group.hosts) {
+        let host = own.holdfast_host.unwrap_or_else(|| name.clone());
+        machines.push(Machine::new(name, &host, &own.holdfast_public, own.holdfast_id.is_some())?);
     }
     Ok((common, machines))
+}
+
+/// Lists the datacenters in the inventory.
+pub(super) fn datacenters(home: &Path) -> anyhow::Result<BTreeSet<String>> {
+    Ok(groups(home)?.into_iter().filter_map(|group| group.vars.holdfast_datacenter).collect())
+}
+
+/// True if Ansible or the role has a group like that of a cluster of this name.
+pub(super) fn is_reserved(name: &str) -> bool {
+    let group = name.replace(['.', '-'], "_");
+    ["all", "ungrouped", "holdfast", "holdfast_stores", "holdfast_in_turn"].contains(&&*group)
 }
 
 /// Returns the text of [`COMMON_FILE`].

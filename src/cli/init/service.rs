@@ -16,6 +16,7 @@ use holdfast_relay::tls::pem_file;
 use holdfast_relay::tls::x509::{self, X509};
 use toml::{Table, Value};
 
+const DATACENTERS_MAX: usize = 3;
 use super::inventory::{self, Common};
 use super::machine::Machine;
 use super::options::Options;
@@ -107,6 +108,11 @@ impl<'a> Service<'a> {
 
     fn check_room(&self) -> anyhow::Result<()> {
         self.store_name()?;
+        let name = self.options.name();
+        ensure!(
+            !self.options.has_inventory() || !inventory::is_reserved(name),
+            "the inventory has a group of its own named {name}; choose another name for the datacenter"
+        );
         let others = [ZONE_FILE, FIREWALL_FILE, "logs.toml", "ansible.cfg", inventory::DIR];
         let names = self.files.iter().map(|(name, ..)| *name).chain(others);
         for file in names.map(|name| self.options.dir.join(name)).chain([self.inventory_file()]) {
@@ -213,7 +219,7 @@ impl<'a> Service<'a> {
 
     fn warn_of_mistakes(&self) {
         let is_private = |it: &&IpAddr| matches!(it, IpAddr::V4(address) if address.is_private());
-        let mut public = self.machines.iter().filter(|it| it.is_node).flat_map(|it| &it.public);
+        let mut public = self.machines.iter().flat_map(|it| &it.public);
         if let Some(address) = public.find(is_private) {
             eprintln!(
                 "warning: {ZONE_FILE} publishes the private address {address}; name the real one with public="
@@ -316,6 +322,7 @@ fn found(
         holdfast_superuser_keys: vec![public_key],
         holdfast_operators_from: options.service.operators_from.clone(),
         holdfast_alerts: alerts.unwrap_or_default(),
+        holdfast_datacenter: None,
     })
 }
 
@@ -334,6 +341,12 @@ fn join(
     let wanted = home.canonicalize()?.with_file_name(options.name());
     let is_named = options.dir.file_name() == wanted.file_name();
     ensure!(is_named && parent(&options.dir) == parent(&wanted), "DIR must be {}", wanted.display());
+    let mut datacenters = inventory::datacenters(home)?;
+    datacenters.remove(options.datacenter());
+    ensure!(
+        datacenters.len() < DATACENTERS_MAX,
+        "a fleet has at most {DATACENTERS_MAX} datacenters; first remove one from the fleet and from the inventory"
+    );
     machines.extend(others);
     for name in [WRAPPING_KEY_FILE, FIRST_DKIM_KEY_FILE] {
         files.push((name, secret_file::read("its key", &home.join(name))?, 0o600));

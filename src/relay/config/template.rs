@@ -106,6 +106,14 @@ impl<'a> Template<'a> {
         }
     }
 
+    /// Returns the new node's name, if the member's is of the form `DATACENTER-ID.DOMAIN` from `init --domain`.
+    fn numbered_name(&self, members_name: &str) -> Option<String> {
+        let (host, domain) = members_name.split_once('.')?;
+        let (datacenter, number) = host.rsplit_once('-')?;
+        let is_numbered = number.parse::<u64>().is_ok() && domain == self.member.authentication.domain;
+        is_numbered.then(|| format!("{datacenter}-{}.{domain}", self.id))
+    }
+
     fn adapted(&self, key: &str, text: &str) -> String {
         let (id, cluster, ip) = (self.id, &self.member.cluster, self.host.parse::<IpAddr>());
         if let Some(listen) = text.parse::<SocketAddr>().ok().filter(|_| LISTEN_KEYS.contains(&key)) {
@@ -122,7 +130,9 @@ impl<'a> Template<'a> {
             _ if matches!(key, "hostname" | "helo") && text == self.member_host() && ip.is_err() => {
                 self.host.into()
             }
-            _ => text.replace(&format!("node-{}", self.member.node.id), &format!("node-{id}")),
+            _ => self.numbered_name(text).filter(|_| key == "hostname").unwrap_or_else(|| {
+                text.replace(&format!("node-{}", self.member.node.id), &format!("node-{id}"))
+            }),
         }
     }
 }

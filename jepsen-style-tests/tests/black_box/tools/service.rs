@@ -64,6 +64,16 @@ fn the_service_works_once_its_records_are_published_and_doctor_names_each_missin
         publish(record, values);
     }
 
+    // These keep all mail away, or make each customer's SPF fail.
+    let spf = ("_spf.relay.test".to_owned(), "TXT".to_owned());
+    let two = [zone[&spf][0].clone(), "v=spf1 -all".into()];
+    for (record, wrong) in [(spf, &two[..]), (("mx.relay.test".into(), "A".into()), &[])] {
+        publish(&record, wrong);
+        let report = said(&nodes.ask(&["doctor"]));
+        assert!(report.lines().any(|it| it.starts_with("FAILED") && it.contains(&record.0)), "{report}");
+        publish(&record, &zone[&record]);
+    }
+
     // A cluster that has never had a route defers all recipients.
     let route = nodes.ask(&["route", "set", "example.org", "--to", "127.0.0.1:9"]);
     assert!(route.status.success(), "{}", said(&route));
@@ -80,6 +90,8 @@ fn the_service_works_once_its_records_are_published_and_doctor_names_each_missin
         5,
         "a new node has the shared key, and one of its own"
     );
+    assert!(keys.contains(&fs::read_to_string(nodes.dir().join("pki/at-rest-node-4.key")).unwrap()));
+    assert!(shell(nodes.dir(), "tar -xOf node-4.tar node-4.toml").contains("\"dc1-4.relay.test\""));
 
     let public_key = shell(nodes.dir(), "age-keygen -y superuser.key");
     assert!(fs::read_to_string(nodes.dir().join("logs.toml")).unwrap().contains(public_key.trim()));
@@ -154,4 +166,9 @@ fn a_second_datacenter_shares_the_keys_and_enters_the_records_and_the_firewall()
     fs::write(path("etc/pki/at-rest-node-2.key"), "rotated").unwrap();
     assert!(install(&["--replace-certificates"]).status.success());
     assert_eq!(read("etc/pki/at-rest-node-2.key"), "rotated");
+
+    assert_fails(&init("all", 3, &["--join", &path("la")]), "choose another name");
+    let third = init("ny", 3, &["--join", &path("la")]);
+    assert!(third.status.success() && said(&third).contains("private address"), "{}", said(&third));
+    assert_fails(&init("sf", 4, &["--join", &path("la")]), "at most 3 datacenters");
 }

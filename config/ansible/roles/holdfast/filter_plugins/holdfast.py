@@ -315,6 +315,10 @@ def decide(found, wanted, version, status):
     needs += [("restart", f"{unit} runs code that was updated since") for unit in found["outdated_units"]]
     if not found["has_certificates"]:
         needs.append(("reload", "it lacks its certificates"))
+    # A reload ends the pause after a failed order.
+    faults = [it for key in ("problems", "warnings") for it in status.get(key, []) if "being ordered" not in it]
+    if any(it.startswith(f"node {found['id']}: ") and "certificate from ACME" in it for it in faults):
+        needs.append(("reload", "its last order of a certificate has failed"))
     if not found["is_enabled"]:
         needs.append(("reload", "its unit is not enabled"))
     if found["pending"]:

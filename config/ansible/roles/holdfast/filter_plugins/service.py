@@ -50,6 +50,8 @@ def public_ports(settings: Table) -> list[int]:
     smtp, panel = settings.get("smtp") or {}, settings.get("panel") or {}
     direct = [it["address"] for it in smtp.get("listener", []) if it.get("customers") and not it.get("proxy_from")]
     direct += [panel["listen"]] if panel.get("listen") and not panel.get("proxy_from") else []
+    acme = settings.get("acme") or {}
+    direct += [acme.get("listen", "0.0.0.0:80")] if acme.get("directory") and not panel.get("proxy_from") else []
     places = (address.rpartition(":") for address in direct)
     ports = {int(port) for host, _, port in places if host in ("0.0.0.0", "[::]")}
     return sorted({(settings.get("fleet") or {}).get("public_port", 25), *ports})

@@ -1,12 +1,12 @@
 #!/usr/bin/python
-"""Sends a test message through the node on this machine."""
+"""Sends a test message through the node on this machine, or to the mail server for alerts."""
 
 import re
 import smtplib
 import socket
 import ssl
 from email.message import EmailMessage
-from email.utils import formatdate, make_msgid
+from email.utils import formatdate, getaddresses, make_msgid, parseaddr
 
 from ansible.module_utils.basic import AnsibleModule
 
@@ -29,6 +29,12 @@ options:
     description: The address for the To field.
     type: str
     required: true
+  sender:
+    description: Send from this address to the one in `postmaster`, as Alertmanager does.
+    type: str
+  hello:
+    description: The name for EHLO. By default this machine's.
+    type: str
 """
 
 EXAMPLES = """
@@ -40,13 +46,14 @@ EXAMPLES = """
 """
 
 
-def message(node: str, postmaster: str) -> bytes:
-    """With the null sender and this author, the SPF record of the node's name lets it pass DMARC."""
+def message(author: str, machine: str, postmaster: str, is_alert: bool) -> bytes:
     mail = EmailMessage()
-    mail["From"], mail["To"] = f"Holdfast <MAILER-DAEMON@{node}>", postmaster
-    mail["Subject"], mail["Auto-Submitted"] = f"Test message through {node}", "auto-generated"
-    mail["Date"], mail["Message-ID"] = formatdate(), make_msgid(domain=node)
-    mail.set_content(f"The playbook has checked that {node} relays mail.\nThere is nothing to do.\n")
+    mail["From"], mail["To"] = f"Holdfast <{author}>", postmaster
+    mail["Subject"] = f"Test message {'from' if is_alert else 'through'} {machine}"
+    mail["Date"], mail["Message-ID"] = formatdate(), make_msgid(domain=machine)
+    mail["Auto-Submitted"] = "auto-generated"
+    act = "can send you alerts" if is_alert else "relays mail"
+    mail.set_content(f"The playbook has checked that {machine} {act}.\nThere is nothing to do.\n")
     return mail.as_bytes(policy=mail.policy.clone(linesep="\r\n"))
 
 
@@ -56,18 +63,26 @@ def expect(reply: tuple[int, bytes]) -> str:
     return reply[1].decode(errors="replace")
 
 
-def send(host: str, port: int, postmaster: str) -> str:
-    with smtplib.SMTP(host, port, socket.gethostname(), timeout=70) as session:
+def send(host: str, port: int, postmaster: str, sender: str | None, hello: str | None) -> str:
+    hello = hello or socket.gethostname()
+    with smtplib.SMTP(host, port, hello, timeout=70) as session:
         node = expect(session.ehlo()).split()[0]
         if session.has_extn("starttls"):
-            # The connection does not leave the machine, and `doctor` has checked the certificate.
+            # The message has no secret, and `doctor` or Alertmanager has checked the certificate.
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
             session.starttls(context=context)
             expect(session.ehlo())
+        if sender:
+            sender = parseaddr(sender)[1]
+            recipients = [address for _, address in getaddresses([postmaster])]
+            session.sendmail(sender, recipients, message(sender, hello, postmaster, True))
+            return ""
+        # With the null sender and this author, the SPF record of the node's name lets it pass DMARC.
         expect(session.docmd("MAIL FROM:<>"))
         expect(session.docmd("RCPT TO:<Postmaster>"))
-        return re.sub(r".*queued as (\w+).*", r"\1", expect(session.data(message(node, postmaster))))
+        reply = expect(session.data(message(f"MAILER-DAEMON@{node}", node, postmaster, False)))
+        return re.sub(r".*queued as (\w+).*", r"\1", reply)
 
 
 def main() -> None:
@@ -76,12 +91,14 @@ def main() -> None:
             "host": {"type": "str", "required": True},
             "port": {"type": "int", "required": True},
             "postmaster": {"type": "str", "required": True},
+            "sender": {"type": "str"},
+            "hello": {"type": "str"},
         }
     )
     try:
         module.exit_json(changed=False, id=send(**module.params))
     except OSError as error:
-        module.fail_json(msg=f"the node did not take the test message: {error}")
+        module.fail_json(msg=f"{module.params['host']} did not take the test message: {error}")
 
 
 if __name__ == "__main__":

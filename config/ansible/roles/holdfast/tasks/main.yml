@@ -13,6 +13,10 @@
   ansible.builtin.include_tasks: packages.yml
   when: holdfast_found.missing_packages | length > 0
 
+- name: Set up the virus scanner
+  ansible.builtin.include_tasks: clamav.yml
+  when: "'holdfast-clamd' in holdfast_units and not ansible_check_mode"
+
 - name: Install and start nodes that do not run
   ansible.builtin.include_tasks: start.yml
   when: holdfast_plan.action == 'start' and not ansible_check_mode

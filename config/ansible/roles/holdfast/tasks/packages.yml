@@ -27,7 +27,3 @@
         install_recommends: false
         update_cache: true
       diff: false
-
-    - name: Set up the virus scanner
-      ansible.builtin.include_tasks: clamav.yml
-      when: "'clamav-daemon' in holdfast_found.missing_packages"

@@ -8,6 +8,20 @@
     holdfast_smtp: "{{ holdfast_merged | holdfast_own_smtp_address(holdfast_member.host) }}"
     holdfast_postmaster: "{{ holdfast_merged.smtp.postmaster | default('', true) }}"
   block:
+    - name: Connect to the node's public ports from outside
+      holdfast_connect:
+        addresses: "{{ holdfast_merged.fleet.public }}"
+        ports: "{{ holdfast_merged | holdfast_public_ports }}"
+      delegate_to: "{{ holdfast_connect_from or 'localhost' }}"
+      become: false
+      register: holdfast_connected
+      when: holdfast_connect_from != '' and holdfast_merged.fleet.public | length > 0
+
+    - name: Name the addresses that could not be tried
+      ansible.builtin.debug:
+        msg: "{{ holdfast_connect_from }} has no route to {{ holdfast_connected.untried | join(' and ') }}; try that yourself"
+      when: holdfast_connected.untried | default([]) | length > 0
+
     # Certificates and virus signatures take a while to arrive.
     - name: Wait until `doctor` finds no fault
       ansible.builtin.command:
@@ -23,6 +37,16 @@
         msg: "{{ holdfast_doctor.stdout_lines | select('match', 'warning') }}"
       when: holdfast_doctor.stdout_lines | select('match', 'warning') | list | length > 0
 
+    # One node may be left out of DNS on purpose.
+    - name: Check that the public names lead to this cluster
+      ansible.builtin.assert:
+        that: holdfast_reports | reject('search', 'does not lead to this node') | list | length > 0
+        fail_msg: A public name leads to none of the nodes of {{ holdfast_name }}. Publish the records that the warnings name.
+        quiet: true
+      vars:
+        holdfast_reports: >-
+          {{ holdfast_cluster.nodes | map('extract', hostvars, ['holdfast_doctor', 'stdout']) | map('default', '') }}
+
     # Status 2 only tells of a certificate that will soon expire.
     - name: Wait until the cluster reports no problem
       ansible.builtin.command:
@@ -35,20 +59,6 @@
       retries: "{{ holdfast_retries }}"
       delay: 2
       changed_when: false
-
-    - name: Connect to the node's public ports from outside
-      holdfast_connect:
-        addresses: "{{ holdfast_merged.fleet.public }}"
-        ports: "{{ holdfast_merged | holdfast_public_ports }}"
-      delegate_to: "{{ holdfast_connect_from or 'localhost' }}"
-      become: false
-      register: holdfast_connected
-      when: holdfast_connect_from != '' and holdfast_merged.fleet.public | length > 0
-
-    - name: Name the addresses that could not be tried
-      ansible.builtin.debug:
-        msg: "{{ holdfast_connect_from }} has no route to {{ holdfast_connected.untried | join(' and ') }}; try that yourself"
-      when: holdfast_connected.untried | default([]) | length > 0
 
     - name: Send a message through the node, to the postmaster
       holdfast_send:

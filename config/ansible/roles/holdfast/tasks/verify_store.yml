@@ -90,6 +90,18 @@
             holdfast_failure: The test alert did not leave
             holdfast_failed_unit: prometheus-alertmanager
 
+    # Before version 0.28, Alertmanager counts a mail that is refused after DATA as sent.
+    - name: Check that the alerts' mail server accepts mail from this machine
+      holdfast_send:
+        host: "{{ holdfast_alerts.smarthost.rpartition(':')[0].strip('[]') }}"
+        port: "{{ holdfast_alerts.smarthost.rpartition(':')[2] }}"
+        postmaster: "{{ holdfast_alerts.to }}"
+        sender: "{{ holdfast_alerts['from'] }}"
+        hello: "{{ inventory_hostname }}"
+      when:
+        - holdfast_before.content is search('alertmanager_build_info.*version="0[.]2[0-7][.]')
+        - "'auth_username' not in holdfast_alerts and not holdfast_alerts.smarthost.endswith(':465')"
+
 - name: Note what has been tried
   ansible.builtin.copy:
     content: "{{ holdfast_digest }}"
