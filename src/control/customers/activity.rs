@@ -85,6 +85,19 @@ impl Service {
     }
 }
 
+/// Returns an entry with the verb that pages use. Stored entries keep the one that programs know.
+pub fn in_page_words(text: &str) -> String {
+    let verbs = [
+        ("Looked at the way of ", "Viewed the timeline of "),
+        ("Recovered ", "Released "),
+        ("Proved ", "Verified "),
+        ("Looked at ", "Viewed "),
+    ];
+    let reworded =
+        verbs.iter().find_map(|(stored, shown)| Some(format!("{shown}{}", text.strip_prefix(stored)?)));
+    reworded.unwrap_or_else(|| text.into())
+}
+
 impl Caller {
     /// Records an operator's change to `domain` for its customer, if it has one.
     pub async fn record_for_owner(&self, domain: &str, text: &str, topic: Topic) -> ServiceResult<()> {
@@ -194,7 +207,9 @@ impl Caller {
             let texts =
                 [Some(&entry.actor.name), Some(&entry.text), entry.domain.as_ref(), entry.subject.as_ref()];
             let is_shown = (is_own || (!scope.only_own && in_domains))
-                && (query.q.is_none() || texts.into_iter().flatten().any(|text| matches(text)));
+                && (query.q.is_none()
+                    || texts.into_iter().flatten().any(|text| matches(text))
+                    || matches(&in_page_words(&entry.text)));
             is_shown.then_some(entry)
         })?;
         // Customers learn which member of staff acted, but not from where.

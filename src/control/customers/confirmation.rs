@@ -3,8 +3,7 @@
 //! Until then the account does not see what those staff may not see. An administrator whose own
 //! account has no such limit confirms it. Otherwise a TXT record in the confirming domain does. The
 //! record that first proves that domain serves for a customer's only account.
-//!
-//! A reseller often runs its customer's DNS. There a record confirms only the first administrator.
+//! With a reseller, `reseller_accounts` limits what a record confirms.
 
 use data_encoding::HEXLOWER;
 use holdfast_relay::tenancy::activity::ActivityKind;
@@ -13,34 +12,19 @@ use holdfast_relay::tenancy::dns_checks::DnsRecord;
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::filter::place;
 use holdfast_relay::tenancy::person::Person;
+use holdfast_relay::tenancy::reseller_accounts::{DnsRule, reseller_of};
 use holdfast_relay::tenancy::sso::settings::Sso;
 use holdfast_relay::tenancy::{
     Event, Permission, PersonId, Realm, RealmName, ServiceError, ServiceResult, Transaction, Version, View,
-    confirming_domain, outbox, reseller_parting,
+    confirming_domain, outbox,
 };
 
 use super::caller::Caller;
 
 /// Returns the reason why no TXT record confirms an account, if its customer's reseller could use one.
 pub(super) fn dns_refusal(view: &View<'_>, person: &Person) -> ServiceResult<Option<&'static str>> {
-    let customer = resold_customer(view, person)?;
-    let Some((customer, reseller)) = customer.as_ref().and_then(|it| Some((&it.id, it.reseller_id()?)))
-    else {
-        return Ok(None);
-    };
-    if reseller_parting::has_confirmed_administrator(view, customer)? {
-        return Ok(Some("Only a confirmed administrator of this organization can confirm this account."));
-    }
-    let staff = view.all(&Person::prefix(&Realm::Reseller(reseller.clone())))?;
-    Ok(staff.iter().any(|it| it.address.eq_ignore_ascii_case(&person.address)).then_some(
-        "This address belongs to the reseller. Invite the organization's own administrator, who can confirm it.",
-    ))
-}
-
-/// Returns the account's customer, if that has a reseller.
-fn resold_customer(view: &View<'_>, person: &Person) -> ServiceResult<Option<Customer>> {
-    let customer = person.realm.customer().map(|id| Customer::load(view, id)).transpose()?.flatten();
-    Ok(customer.filter(|it| it.reseller.is_some()))
+    let rule = reseller_of(view, person)?.map(|id| DnsRule::of(view, &person.realm, &id)).transpose()?;
+    Ok(rule.and_then(|it| it.refusal(person)))
 }
 
 /// Returns the customer's confirming domain, with the token that confirms just this account.
@@ -105,6 +89,11 @@ impl Caller {
                 && self.principal.withheld.is_none()
     }
 
+    /// True if the caller is a reseller, or an unconfirmed account, which one could hold.
+    pub(crate) fn may_be_reseller(&self) -> bool {
+        !self.principal.actor.is_staff && !self.speaks_for_customer()
+    }
+
     /// Confirms the customer's only account, if it is in use and the proof of `claim` is the first of its confirming domain.
     ///
     /// With two accounts, or with a link that staff may still use, the proof does not say who has which.
@@ -141,7 +130,8 @@ impl Caller {
 
     /// Tells the administrators of a reseller's customer that a TXT record has confirmed an account.
     fn tell_of_confirmation(&self, tx: &mut Transaction<'_>, person: &Person) -> ServiceResult<()> {
-        let Some(customer) = resold_customer(tx, person)? else { return Ok(()) };
+        let customer = person.realm.customer().map(|id| Customer::load(tx, id)).transpose()?.flatten();
+        let Some(customer) = customer.filter(|it| it.reseller.is_some()) else { return Ok(()) };
         let site = &self.service.settings().site;
         let text = format!(
             "A DNS record has confirmed the account of {}. It can now read your organization's quarantined mail.\n\n\

@@ -14,11 +14,11 @@ use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
 use holdfast_relay::tenancy::dns_checks::DnsRecord;
 use holdfast_relay::tenancy::invitation::{self, Invited, Invitee};
 use holdfast_relay::tenancy::person::{Person, PersonRef};
+use holdfast_relay::tenancy::reseller_accounts::{is_owner, reseller_of};
 use holdfast_relay::tenancy::throttle::Pair;
 use holdfast_relay::tenancy::{
     ActorKind, CustomerId, Event, Page, PageRequest, Permission, PersonId, Principal, Realm, RealmName, Role,
-    ServiceError, ServiceResult, Timestamp, Transaction, Version, Versioned, View, input, reseller_parting,
-    roster, warnings,
+    ServiceError, ServiceResult, Timestamp, Transaction, Version, Versioned, View, input, roster, warnings,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -358,11 +358,16 @@ impl Caller {
     }
 
     /// Keeps a reseller, and the accounts that it may hold, from shutting out the customer.
-    fn spare_owner(&self, tx: &mut Transaction<'_>, person: &Person) -> ServiceResult<()> {
-        match self.principal.actor.is_staff || self.speaks_for_customer() {
-            true => Ok(()),
-            false => reseller_parting::require_other_owner(tx, person),
+    fn spare_owner(&self, view: &View<'_>, person: &Person) -> ServiceResult<()> {
+        let is_own = self.principal.person.as_ref() == Some(&person.reference());
+        if self.may_be_reseller() && !is_own && is_owner(person) && reseller_of(view, person)?.is_some() {
+            return Err(ServiceError::Refused(format!(
+                "{} is one of the customer's own administrators. Only another of them, or our support, can change, \
+                 reset or remove that account.",
+                person.address
+            )));
         }
+        Ok(())
     }
 
     /// Warns of a person's removal.

@@ -5,7 +5,7 @@ use holdfast_relay::tenancy::{ActorKind, PageRequest, RealmName};
 
 use crate::prelude::*;
 use crate::realm::{BASES, is_customers, realm};
-use holdfast_control::customers::activity::{ActivityFilter, ActivityQuery};
+use holdfast_control::customers::activity::{ActivityFilter, ActivityQuery, in_page_words};
 
 /// A choice of entries: its part of the query, its label, and its kind or topic.
 type Filter = (&'static str, &'static str, Option<ActivityKind>, Option<Topic>);
@@ -130,19 +130,6 @@ fn reach(topics: &[Reach], is_of_customer: bool) -> Markup {
 /// Renders entries of the activity.
 pub(super) fn table(entries: &[Activity]) -> Markup {
     ui::table("Activity", &["When", "Kind", "Who", "What"], entries.iter().map(row).collect())
-}
-
-/// Returns an entry with the verb that pages use. Stored entries keep the one that programs know.
-fn in_page_words(text: &str) -> String {
-    let verbs = [
-        ("Looked at the way of ", "Viewed the timeline of "),
-        ("Recovered ", "Released "),
-        ("Proved ", "Verified "),
-        ("Looked at ", "Viewed "),
-    ];
-    let reworded =
-        verbs.iter().find_map(|(stored, shown)| Some(format!("{shown}{}", text.strip_prefix(stored)?)));
-    reworded.unwrap_or_else(|| text.into())
 }
 
 fn row(entry: &Activity) -> Vec<Markup> {

@@ -250,6 +250,8 @@ fn an_entry_without_envelopes_names_no_sender() {
             "Removed lab@far.example from the senders of d.example",
             "Removed an entry from the senders of d.example",
         ),
+        ("Suspended sending: a@d.example wrote to 9", "Suspended sending: (hidden sender) wrote to 9"),
+        ("Removed the waiting mail of a@d.example", "Removed the waiting mail of (hidden sender)"),
         ("Searched the log for lab@far.example", "Searched the log"),
         ("Allowed mailbox users to log in", "Allowed mailbox users to log in"),
         ("Removed the mailbox ann@d.example", "Removed the mailbox ann@d.example"),

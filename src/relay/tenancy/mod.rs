@@ -106,6 +106,7 @@ pub mod relay;
 pub mod relay_advice;
 pub mod relay_host;
 pub mod reseller;
+pub mod reseller_accounts;
 pub mod reseller_parting;
 pub mod reseller_terms;
 pub mod retention;

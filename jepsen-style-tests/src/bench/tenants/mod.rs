@@ -97,7 +97,7 @@ fn pages(panel: &Panel, customers: &[Customer]) -> Figures {
     let open = |path: &String| seconds(|| drop(browser.open(path).assert_ok()));
     let search = format!("/customers?q={}", last.domain());
     let is_found = browser.open(&search).body.contains(&last.path);
-    browser.open(&format!("{}/activity?q=recovered", last.path)).assert_text(ENTRY_TEXT);
+    browser.open(&format!("{}/activity?q=released", last.path)).assert_text("Released the message");
     let pages = [
         ("Largest customer's page, ms", largest.path.clone()),
         ("Its mailboxes, ms", format!("{}/mailboxes", largest.domain_path())),

@@ -114,7 +114,12 @@ fn p5_the_customer_decides_what_its_reseller_reads_and_leaves_it_nothing() {
         north.api.post(&format!("{owner}/reset"), json!({})),
         north.api.patch(&owner, demoted),
     ] {
-        answer.assert_status(409).assert_text("last confirmed administrator");
+        answer.assert_status(409).assert_text("the customer's own administrators");
+    }
+    // Whoever runs the issuer gets into each linked account.
+    for api in [&north.api, &straws_key] {
+        let issuer = json!({ "issuer": "https://login.example", "client_id": "a", "client_secret": "b" });
+        api.patch(&format!("{}/sso", acme.path), issuer).assert_status(403);
     }
     assert!(straws_key.delete(&owner).status >= 400);
     let activity = admin.browser.open(&format!("{}/activity", acme.path));
@@ -160,6 +165,53 @@ fn p5_dns_confirms_none_of_a_resellers_people_and_the_first_administrator_is_tol
         } else {
             key.post(&format!("{account}/confirmation"), Value::Null).assert_text("belongs to the reseller");
         }
+    }
+}
+
+#[test]
+fn p5_a_resellers_accounts_stay_unconfirmed_while_the_owner_is_away() {
+    let panel = Panel::start();
+    let (north, acme) = (panel.reseller("North IT", "owner"), panel.customer("Acme", "acme.example"));
+    panel.resell(&acme, &north);
+    let spares = [("a", "customer_admin", vec![]), ("b", "quarantine_manager", vec![&acme.domain])].map(
+        |(name, role, domains)| {
+            let address = format!("{name}@people.example");
+            let invited = json!({ "address": address, "role": role, "domains": domains });
+            let link = north.api.post(&format!("{}/people", acme.path), invited).string("/link");
+            panel.person_path(&Person::accept(panel.browser(), &link, &acme.path, &address))
+        },
+    );
+    let stay_unconfirmed = || {
+        for spare in &spares {
+            north.api.post(&format!("{spare}/confirmation"), Value::Null).assert_text("Only a confirmed");
+        }
+    };
+    stay_unconfirmed();
+    let owner = panel.person_path(&panel.administrator(&acme));
+    let link = panel.api().post(&format!("{owner}/reset"), json!({})).string("/link");
+    stay_unconfirmed();
+    north.api.delete(&owner).assert_status(409);
+    north.api.patch(&format!("{}/reseller", acme.path), json!({ "id": "" })).assert_ok();
+    assert_eq!(spares.map(|it| panel.api().get(&it).status), [404; 2]);
+    panel.confirm(&Person::accept(panel.browser(), &link, &acme.path, &acme.administrator));
+}
+
+#[test]
+fn p5_a_reseller_that_sees_no_mail_sees_no_suspended_sender() {
+    let panel = Panel::start_with_every_feature(&|_, text| text);
+    let (north, acme) =
+        (panel.reseller("North IT", "owner"), panel.relayed_customer("Acme", "acme.example", &["ann"]));
+    panel.resell(&acme, &north);
+    panel.administrator(&acme).let_reseller_see("none").assert_ok();
+    panel.dkim_key(&acme.domain_path);
+    panel.limit(&acme, json!({ "sender_per_hour": 1 }));
+    let mut client = panel.credential(&acme, json!({})).connect(&panel.nodes, 1);
+    (0..3).for_each(|_| drop(client.send_as("lawyer@acme.example", "bob@far.example")));
+    let suspension = format!("{}/suspensions/{}", acme.path, panel.wait_suspension(&acme));
+    let [list, activity] = ["suspensions", "activity"].map(|it| format!("{}/{it}", acme.path));
+    for path in [suspension, list, activity, format!("{}/sending", acme.domain_path)] {
+        panel.api().get(&path).assert_text("lawyer@");
+        assert!(!north.api.get(&path).assert_ok().body.contains("lawyer@"), "{path}");
     }
 }
 

@@ -150,7 +150,11 @@ impl Caller {
             tx.version(&old)?.check(expected)?;
             let new = self.changed_contacts(tx, &customer, &old, update)?;
             if new.is_empty() {
-                contacts::erase(tx, id);
+                tx.delete(&Contacts::key(id));
+                contacts::forget_contacts_news(tx, id);
+                if customer.reseller.is_none() {
+                    contacts::forget_outages(tx, id);
+                }
             } else if new.webhook.as_ref().map(|it| &it.url) != old.webhook.as_ref().map(|it| &it.url) {
                 webhook::forget(tx, id);
             }

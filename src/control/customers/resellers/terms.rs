@@ -58,16 +58,14 @@ fn describe(view: &View<'_>, customer: &Customer) -> ServiceResult<Versioned<Cus
     let people = view.all(&Person::prefix(&reseller.realm()))?.into_iter().filter(|it| it.serves(customer));
     let mut people = Vec::from_iter(people.map(|it| it.address));
     people.sort();
+    let ending = reseller_parting::ending_accounts(view, &customer.id, &reseller.id)?;
     let value = CustomersReseller {
         id: Some(reseller.id),
         name: Some(reseller.name),
         support: Some(reseller.support).filter(|it| !it.is_empty()),
         mail_access: Some(customer.resellers_access()),
         people,
-        ending_accounts: reseller_parting::ending_accounts(view, &customer.id)?
-            .into_iter()
-            .map(|it| it.address)
-            .collect(),
+        ending_accounts: ending.into_iter().map(|it| it.address).collect(),
     };
     Ok(Versioned { version, value })
 }

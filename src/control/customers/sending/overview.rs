@@ -2,6 +2,7 @@
 
 use holdfast_core::queue::tables::sending::Refusal;
 use holdfast_relay::tenancy::activity::ActivityKind;
+use holdfast_relay::tenancy::activity::HIDDEN_SENDER;
 use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::sending::grant::domain_of;
 use holdfast_relay::tenancy::sending::settings::{DomainSending, SendingLimits};
@@ -138,12 +139,13 @@ impl Caller {
                 Ok(None) => usage.credentials.contains_key(&it.credential),
                 _ => domain_of(&it.sender) == name,
             };
+            let sees_senders = self.sees_senders(view, id)?;
             let shown = |Refusal { credential, sender, reply, client, unix_s, times }| SendingRefusal {
                 at: Timestamp(unix_s),
                 times,
                 credential,
                 client,
-                sender,
+                sender: if sees_senders || String::is_empty(&sender) { sender } else { HIDDEN_SENDER.into() },
                 reply,
             };
             let settings = view.get(&DomainSending::key(id, name))?.unwrap_or_default();

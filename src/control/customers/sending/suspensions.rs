@@ -2,12 +2,14 @@
 
 use holdfast_core::queue::outgoing::Limit;
 use holdfast_core::text::thousands;
-use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
+use holdfast_relay::tenancy::activity::{ActivityKind, HIDDEN_SENDER, Topic};
+use holdfast_relay::tenancy::customer::Customer;
+use holdfast_relay::tenancy::reseller_terms::MailAccess;
 use holdfast_relay::tenancy::sending::settings::SendingLimits;
 use holdfast_relay::tenancy::sending::suspension::{Removal, Suspension};
 use holdfast_relay::tenancy::{
-    CustomerId, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, Version,
-    Versioned, View,
+    CustomerId, Detail, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp,
+    Version, Versioned, View,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -80,8 +82,10 @@ impl LimitsUpdate {
     }
 }
 
-fn info(suspension: Suspension, now: Timestamp) -> SuspensionInfo {
-    let (id, reason, in_force) = (suspension.id(), suspension.reason(), suspension.is_in_force(now));
+fn info(suspension: Suspension, now: Timestamp, sees_senders: bool) -> SuspensionInfo {
+    let id = suspension.id();
+    let suspension = if sees_senders { suspension } else { suspension.without_sender() };
+    let (reason, in_force) = (suspension.reason(), suspension.is_in_force(now));
     let Suspension { excess, credential_name, since, until, .. } = suspension;
     let (limit, sender, credential) = (excess.limit, excess.account.sender, excess.account.credential);
     SuspensionInfo { id, limit, sender, credential, credential_name, reason, since, until, in_force }
@@ -172,7 +176,10 @@ impl Caller {
         self.look(Event::customer(&customer, "Looked at the suspended senders")).await?;
         let _turn = self.service.heavy_work.lock().await;
         let waiting = Box::pin(self.service.operations.count_outgoing(found.selection())).await;
-        self.read(|view| Ok(SuspensionDetails { suspension: info(found, view.now()), waiting }))
+        self.read(|view| {
+            let suspension = info(found, view.now(), self.sees_senders(view, &customer)?);
+            Ok(SuspensionDetails { suspension, waiting })
+        })
     }
 
     /// Lets a suspended sender go on. A repetition changes nothing.
@@ -212,13 +219,24 @@ impl Caller {
         request: &PageRequest,
         domain: Option<&str>,
     ) -> ServiceResult<Page<SuspensionInfo>> {
+        let sees_senders = self.sees_senders(view, customer)?;
         let keep = |it: &Suspension| {
             it.is_in_force(view.now())
                 && self.sees_suspension(it)
-                && request.matches(&it.excess.account.sender)
+                && request.matches(if sees_senders { &it.excess.account.sender } else { HIDDEN_SENDER })
                 && domain.is_none_or(|domain| !it.excess.limit.suspends() || it.domain() == domain)
         };
-        Ok(view.page(&Suspension::prefix(customer.as_str()), request, &keep)?.map(|it| info(it, view.now())))
+        Ok(view
+            .page(&Suspension::prefix(customer.as_str()), request, &keep)?
+            .map(|it| info(it, view.now(), sees_senders)))
+    }
+
+    /// False for a reseller to which the customer shows no mail, and for the accounts that it may hold.
+    pub(super) fn sees_senders(&self, view: &View<'_>, customer: &CustomerId) -> ServiceResult<bool> {
+        let terms = Customer::load(view, customer)?.and_then(|it| it.reseller);
+        let is_withheld = self.principal.withheld == Some(Detail::Envelope);
+        Ok(!self.may_be_reseller()
+            || terms.is_none_or(|it| it.mail_access > MailAccess::None && !is_withheld))
     }
 
     /// The limits of a credential and of the customer cover the mail of several domains.

@@ -110,8 +110,20 @@ fn set_requirement(
 impl Caller {
     /// Returns the customer, if the caller may decide how its administrators log in.
     fn for_sso_change(&self, view: &View<'_>, customer: &str) -> ServiceResult<CustomerId> {
-        let id = self.principal.customer(view, customer, Permission::PeopleManage)?.id;
-        self.may_handle(Role::CustomerAdmin, false).map(|()| id)
+        let customer = self.principal.customer(view, customer, Permission::PeopleManage)?;
+        if customer.reseller.is_some() && self.may_be_reseller() {
+            return Err(ServiceError::Forbidden(
+                "Only a confirmed administrator of the organization can change single sign-on, because whoever \
+                 runs the issuer can log in to each linked account."
+                    .into(),
+            ));
+        }
+        self.may_handle(Role::CustomerAdmin, false).map(|()| customer.id)
+    }
+
+    /// Returns the reason why the caller cannot change a customer's single sign-on, if there is one.
+    pub fn sso_refusal(&self, customer: &str) -> Option<String> {
+        self.read(|view| self.for_sso_change(view, customer)).err().map(|why| why.to_string())
     }
 
     fn sso_of(&self, view: &View<'_>, customer: &CustomerId) -> ServiceResult<Versioned<SingleSignOn>> {

@@ -96,7 +96,7 @@ async fn show(cx: Context) -> PageResult {
                 (ui::actions(html! { (ui::submit_as("action", "allow", "Allow")) (ui::submit_as("action", "block", "Block")) }))
                 p.small.muted {
                     "Blocked mail is refused, even if the sender is also allowed. Allowed mail skips the spam check "
-                    "if we can confirm its sender; viruses are still stopped."
+                    "if we can confirm its sender; viruses, banned files and mail that cannot be scanned are still stopped."
                 }
                 p.small.muted { "Is an allowed sender still quarantined? Open that message and press \"Release and allow\"." }
             })))

@@ -42,7 +42,11 @@ async fn show(cx: Context) -> PageResult {
         }
         (ui::actions(html! { (ui::submit("Save")) @if is_on { (ui::link_button(&realm::path(&cx, "sso/remove"), "Turn off…")) } }))
     };
-    let body = html! { @if is_on { (ui::card("Logging in", state(&sso))) } (ui::card("Your identity provider", form.post(fields))) };
+    let provider = match cx.caller()?.sso_refusal(cx.param("customer")) {
+        Some(refusal) => html! { p { (refusal) } },
+        None => form.post(fields),
+    };
+    let body = html! { @if is_on { (ui::card("Logging in", state(&sso))) } (ui::card("Your identity provider", provider)) };
     Screen::new("Single sign-on", body)
         .lead("Let your administrators log in with their account at your organization.")
         .ok()

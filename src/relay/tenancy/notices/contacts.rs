@@ -117,7 +117,17 @@ pub fn check_addresses(view: &View<'_>, customer: &Customer, typed: &[String]) -
 /// Deletes a customer's contacts, and all that waits for them.
 pub fn erase(tx: &mut Transaction<'_>, customer: &CustomerId) {
     tx.delete(&Contacts::key(customer));
+    forget_outages(tx, customer);
+    forget_contacts_news(tx, customer);
+}
+
+/// Deletes a customer's outages, once nobody is told of them.
+pub fn forget_outages(tx: &mut Transaction<'_>, customer: &CustomerId) {
     tx.delete_under(&Kind::Outage.key(&format!("{customer}/")));
+}
+
+/// Deletes what only the contacts get: the plans that they were told, and the calls that wait.
+pub fn forget_contacts_news(tx: &mut Transaction<'_>, customer: &CustomerId) {
     tx.delete(&Key::<()>::new(Kind::PlansTold, customer.as_str()));
     webhook::forget(tx, customer);
 }

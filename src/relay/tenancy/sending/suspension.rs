@@ -17,6 +17,7 @@ use crate::tenancy::error::ServiceResult;
 use crate::tenancy::ids::CustomerId;
 use crate::tenancy::kind::Kind;
 use crate::tenancy::record::{Key, Prefix};
+use crate::tenancy::reseller_terms::MailAccess;
 use crate::tenancy::timestamp::Timestamp;
 use crate::tenancy::transaction::Transaction;
 use crate::tenancy::view::View;
@@ -81,6 +82,12 @@ impl Suspension {
     /// True until it is resumed, or its period ends.
     pub fn is_in_force(&self, now: Timestamp) -> bool {
         self.next_round.is_none() && self.until.is_none_or(|end| now < end)
+    }
+
+    /// Returns it for a reader who may not see senders.
+    pub fn without_sender(mut self) -> Suspension {
+        self.excess.account.sender = activity::HIDDEN_SENDER.into();
+        self
     }
 
     /// Says in a sentence what has happened.
@@ -184,6 +191,12 @@ impl Suspension {
             customer.id,
             new.id(),
         );
+        // Some of the administrators may be the reseller's.
+        let is_hidden = customer.reseller.as_ref().is_some_and(|it| it.mail_access == MailAccess::None);
+        let [subject, text] = [subject, text].map(|it| match is_hidden && !account.sender.is_empty() {
+            true => it.replace(&account.sender, activity::HIDDEN_SENDER),
+            false => it,
+        });
         outbox::tell_administrators(tx, &customer, domain, &subject, &text)
     }
 }
