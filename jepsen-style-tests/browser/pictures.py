@@ -57,13 +57,13 @@ def main(program: str) -> None:
         subprocess.run(drill, check=True, stdout=subprocess.DEVNULL)
         with Chromium({"127.0.0.1": "127.0.0.1"}) as browser:
             browser.get(next(Path(reports).glob("*.html")).as_uri())
-            photograph(browser, "drill.png", 1000)
+            photograph(browser, "drill.png", 872)
             browser.get(tour["accounts"]["customer"]["link"])
             browser.get(browser.find_element("partial link text", "Quarantine").get_attribute("href"))
-            photograph(browser, "quarantine.png", 760)
+            photograph(browser, "quarantine.png", 675)
             browser.get(tour["accounts"]["superuser"]["link"])
             browser.get(tour["panels"][0] + "/cluster")
-            photograph(browser, "cluster.png", 900)
+            photograph(browser, "cluster.png", 786)
 
 
 if len(sys.argv) != 2:
