@@ -130,8 +130,10 @@ def each(verb, machines):
 
 def lint():
     run("shellcheck", HERE / "test", HERE / "install")
+    pictures = HERE.parent / "browser/pictures.py"
     for command in (["check"], ["format", "--check"]):
-        run("ruff", *command, "--no-cache", "--config", HERE / "ruff.toml", HERE, ANSIBLE)
+        run("ruff", *command, "--no-cache", "--config", HERE / "ruff.toml", HERE, ANSIBLE, pictures)
+    run("mypy", "--strict", "--follow-imports=skip", "--cache-dir=/dev/null", pictures)
     typed = [ANSIBLE / "roles/holdfast" / it for it in TYPED]
     run("mypy", "--strict", "--ignore-missing-imports", "--cache-dir=/dev/null", *typed)
     run("ansible-lint", cwd=ANSIBLE)
