@@ -14,7 +14,9 @@ use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
 use holdfast_relay::tenancy::dns_checks::DnsRecord;
 use holdfast_relay::tenancy::invitation::{self, Invited, Invitee};
 use holdfast_relay::tenancy::person::{Person, PersonRef};
-use holdfast_relay::tenancy::reseller_accounts::{is_owner, reseller_of};
+use holdfast_relay::tenancy::reseller_accounts::{
+    is_owner, may_be_resellers, require_other_owner, reseller_of,
+};
 use holdfast_relay::tenancy::throttle::Pair;
 use holdfast_relay::tenancy::{
     ActorKind, CustomerId, Event, Page, PageRequest, Permission, PersonId, Principal, Realm, RealmName, Role,
@@ -289,6 +291,20 @@ impl Caller {
             self.may_handle(role, us_person)?;
             if role != old.role {
                 self.spare_owner(tx, &old)?;
+                require_other_owner(tx, &old)?;
+            }
+            // An open invitation for a higher role is issued again below, as the caller's.
+            let widens = if role > old.role {
+                old.invitation.is_none()
+            } else {
+                !domains.is_subset(&old.domains) && old.role.is_per_domain()
+            };
+            if widens && self.may_be_reseller() && !may_be_resellers(&old) && reseller_of(tx, &old)?.is_some()
+            {
+                return Err(ServiceError::Refused(
+                    "Only a confirmed administrator of the organization can give this account more rights."
+                        .into(),
+                ));
             }
             let mut person = Person { us_person, ..old.clone() };
             let changes_mark = us_person != old.us_person;
@@ -349,6 +365,7 @@ impl Caller {
         self.change(|tx| {
             let person = self.person_to_remove(tx, place, id)?;
             self.spare_owner(tx, &person)?;
+            require_other_owner(tx, &person)?;
             let warnings = Warnings { warnings: warnings::of_person(tx, &person)? };
             version(tx, &person)?.check(seen)?;
             let event = event(&person, "Removed", &format!(", who was {}", rights(&person)));

@@ -354,11 +354,6 @@ pub struct Activity {
 /// Stands for a sender's address that the reader may not see.
 pub const HIDDEN_SENDER: &str = "(hidden sender)";
 
-fn without_addresses(text: &str) -> String {
-    Vec::from_iter(text.split(' ').map(|word| if word.contains('@') { HIDDEN_SENDER } else { word }))
-        .join(" ")
-}
-
 impl Activity {
     /// Returns it without the senders that it names, and without what was searched for.
     ///
@@ -373,9 +368,13 @@ impl Activity {
             "Allowed" | "Blocked" if names_senders => {
                 last(" because of ").or(last(" for ")).or(Some(format!("{verb} senders")))
             }
-            "Suspended" | "Resumed" => Some(without_addresses(text)),
-            "Removed" if rest.starts_with("the waiting mail of ") => Some(without_addresses(text)),
-            "Found" if rest.contains("Sending is suspended for ") => Some(without_addresses(text)),
+            "Suspended" | "Resumed" if rest.contains('@') => Some(format!("{verb} a sender")),
+            "Removed" if rest.starts_with("the waiting mail of ") && rest.contains('@') => {
+                Some("Removed the waiting mail of a sender".into())
+            }
+            "Found" if rest.contains("Sending is suspended for ") => {
+                Some("Found nobody to tell of a suspended sender".into())
+            }
             "Removed" => rest
                 .rsplit_once(" from the senders of ")
                 .map(|(_, list)| format!("Removed an entry from the senders of {list}")),

@@ -3,18 +3,21 @@
 //! A reseller sees the links that it issues, and often runs the customer's DNS. So it must not be
 //! able to confirm an account, nor to take away those who can.
 //!
-//! | account | a TXT record confirms it | the reseller removes, demotes or resets it |
-//! | --- | --- | --- |
-//! | confirmed, or last invited by our staff | yes | only if it is no administrator |
-//! | the oldest administrator, while none is of the first kind | yes | yes |
-//! | any other | no | yes |
+//! An *owner* is an administrator who is confirmed, or whom our staff invited last. The last one stays.
+//!
+//! | the customer has | a TXT record confirms |
+//! | --- | --- |
+//! | a confirmed administrator who can log in | nobody |
+//! | only other owners | the accounts that our staff invited last |
+//! | no owner yet | those, and its oldest administrator |
 
 use super::customer::Customer;
-use super::error::ServiceResult;
+use super::error::{ServiceError, ServiceResult};
 use super::ids::{Realm, ResellerId};
 use super::permission::Role;
 use super::person::Person;
 use super::timestamp::Timestamp;
+use super::transaction::Transaction;
 use super::view::View;
 
 /// True for an administrator whose account no reseller can hold.
@@ -22,7 +25,8 @@ pub fn is_owner(person: &Person) -> bool {
     person.role == Role::CustomerAdmin && !may_be_resellers(person)
 }
 
-fn may_be_resellers(person: &Person) -> bool {
+/// True for an unconfirmed account whose last invitation did not come from our staff.
+pub fn may_be_resellers(person: &Person) -> bool {
     person.withheld.is_some() && person.inviter.as_ref().is_some_and(|it| it.person.realm != Realm::Staff)
 }
 
@@ -32,10 +36,28 @@ pub fn reseller_of(view: &View<'_>, person: &Person) -> ServiceResult<Option<Res
     Ok(customer.and_then(|it| it.reseller).map(|it| it.id))
 }
 
+/// Refuses if `person` is the last owner of a reseller's customer.
+pub fn require_other_owner(tx: &mut Transaction<'_>, person: &Person) -> ServiceResult<()> {
+    if !is_owner(person) || reseller_of(tx, person)?.is_none() {
+        return Ok(());
+    }
+    let people = Person::prefix(&person.realm);
+    tx.guard(&people);
+    match tx.all(&people)?.iter().any(|it| it.id != person.id && is_owner(it)) {
+        true => Ok(()),
+        false => Err(ServiceError::Refused(format!(
+            "{} is the last of the organization's own administrators. Invite or confirm another first.",
+            person.address
+        ))),
+    }
+}
+
 /// Decides which accounts of a reseller's customer a TXT record confirms.
 pub struct DnsRule {
     /// The time at which the first administrator was invited, while the customer has no owner.
     first_at: Option<Timestamp>,
+    /// True if an administrator can confirm accounts.
+    has_confirmed: bool,
     resellers_people: Vec<Person>,
 }
 
@@ -45,6 +67,7 @@ impl DnsRule {
         let people = view.all(&Person::prefix(realm))?;
         let administrators = people.iter().filter(|it| it.role == Role::CustomerAdmin);
         Ok(DnsRule {
+            has_confirmed: administrators.clone().any(|it| it.withheld.is_none() && it.is_active()),
             first_at: administrators.map(|it| it.created_at).min().filter(|_| !people.iter().any(is_owner)),
             resellers_people: view.all(&Person::prefix(&Realm::Reseller(reseller.clone())))?,
         })
@@ -52,9 +75,10 @@ impl DnsRule {
 
     /// Returns the reason why no TXT record confirms this account, if there is one.
     pub fn refusal(&self, person: &Person) -> Option<&'static str> {
-        if !may_be_resellers(person) {
+        let is_first = person.role == Role::CustomerAdmin && self.first_at == Some(person.created_at);
+        if person.withheld.is_none() {
             None
-        } else if person.role != Role::CustomerAdmin || self.first_at != Some(person.created_at) {
+        } else if self.has_confirmed || may_be_resellers(person) && !is_first {
             Some("Only a confirmed administrator of this organization can confirm this account.")
         } else if self.resellers_people.iter().any(|it| it.address == person.address) {
             Some(

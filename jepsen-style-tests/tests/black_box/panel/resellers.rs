@@ -116,6 +116,20 @@ fn p5_the_customer_decides_what_its_reseller_reads_and_leaves_it_nothing() {
     ] {
         answer.assert_status(409).assert_text("the customer's own administrators");
     }
+    panel.api().delete(&owner).assert_status(409).assert_text("the last of the organization's own");
+    let people = format!("{}/people", acme.path);
+    let helpdesk =
+        json!({ "address": "desk@people.example", "role": "domain_admin", "domains": [acme.domain] });
+    let link = panel.key(&admin, &[]).post(&people, helpdesk).string("/link");
+    let helpdesk =
+        panel.person_path(&Person::accept(panel.browser(), &link, &acme.path, "desk@people.example"));
+    north.api.patch(&helpdesk, json!({ "role": "customer_admin" })).assert_text("more rights");
+    // An invitation that support sends again does not make the account the customer's.
+    let again = json!({ "address": "again@people.example", "role": "customer_admin" });
+    let again = format!("{people}/{}", north.api.post(&people, again).string("/person/id"));
+    let link = panel.api().post(&format!("{again}/reset"), json!({})).string("/link");
+    Person::accept(panel.browser(), &link, &acme.path, "again@people.example");
+    north.api.post(&format!("{again}/confirmation"), Value::Null).assert_text("Only a confirmed");
     // Whoever runs the issuer gets into each linked account.
     for api in [&north.api, &straws_key] {
         let issuer = json!({ "issuer": "https://login.example", "client_id": "a", "client_secret": "b" });
@@ -208,8 +222,9 @@ fn p5_a_reseller_that_sees_no_mail_sees_no_suspended_sender() {
     let mut client = panel.credential(&acme, json!({})).connect(&panel.nodes, 1);
     (0..3).for_each(|_| drop(client.send_as("lawyer@acme.example", "bob@far.example")));
     let suspension = format!("{}/suspensions/{}", acme.path, panel.wait_suspension(&acme));
+    north.api.get(&suspension).assert_status(404);
     let [list, activity] = ["suspensions", "activity"].map(|it| format!("{}/{it}", acme.path));
-    for path in [suspension, list, activity, format!("{}/sending", acme.domain_path)] {
+    for path in [list, activity, format!("{}/sending", acme.domain_path)] {
         panel.api().get(&path).assert_text("lawyer@");
         assert!(!north.api.get(&path).assert_ok().body.contains("lawyer@"), "{path}");
     }

@@ -222,7 +222,7 @@ impl Caller {
         let sees_senders = self.sees_senders(view, customer)?;
         let keep = |it: &Suspension| {
             it.is_in_force(view.now())
-                && self.sees_suspension(it)
+                && self.sees_suspension(it, sees_senders)
                 && request.matches(if sees_senders { &it.excess.account.sender } else { HIDDEN_SENDER })
                 && domain.is_none_or(|domain| !it.excess.limit.suspends() || it.domain() == domain)
         };
@@ -231,18 +231,22 @@ impl Caller {
             .map(|it| info(it, view.now(), sees_senders)))
     }
 
-    /// False for a reseller to which the customer shows no mail, and for the accounts that it may hold.
+    /// False for a reseller to which the customer shows no mail, for the accounts that it may hold, and for those that see no mail.
     pub(super) fn sees_senders(&self, view: &View<'_>, customer: &CustomerId) -> ServiceResult<bool> {
         let terms = Customer::load(view, customer)?.and_then(|it| it.reseller);
         let is_withheld = self.principal.withheld == Some(Detail::Envelope);
-        Ok(!self.may_be_reseller()
-            || terms.is_none_or(|it| it.mail_access > MailAccess::None && !is_withheld))
+        let is_shown = terms.is_none_or(|it| it.mail_access > MailAccess::None);
+        Ok(!self.may_be_reseller() || is_shown && !is_withheld)
     }
 
     /// The limits of a credential and of the customer cover the mail of several domains.
-    fn sees_suspension(&self, suspension: &Suspension) -> bool {
-        self.principal.domains.is_none()
-            || suspension.excess.limit.suspends() && self.principal.covers(suspension.domain())
+    ///
+    /// The id of a sender's suspension follows from the address, so it would confirm a guess.
+    fn sees_suspension(&self, suspension: &Suspension, sees_senders: bool) -> bool {
+        match suspension.excess.limit.suspends() {
+            true => sees_senders && self.principal.covers(suspension.domain()),
+            false => self.principal.domains.is_none(),
+        }
     }
 
     fn find_suspension(
@@ -253,8 +257,10 @@ impl Caller {
         permission: Permission,
     ) -> ServiceResult<(CustomerId, Suspension)> {
         let customer = self.principal.customer(view, customer, permission)?.id;
-        let found =
-            view.get(&Suspension::prefix(customer.as_str()).key(id))?.filter(|it| self.sees_suspension(it));
+        let sees_senders = self.sees_senders(view, &customer)?;
+        let found = view
+            .get(&Suspension::prefix(customer.as_str()).key(id))?
+            .filter(|it| self.sees_suspension(it, sees_senders));
         Ok((customer, found.ok_or(ServiceError::NotFound)?))
     }
 }
