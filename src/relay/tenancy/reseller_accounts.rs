@@ -3,7 +3,7 @@
 //! A reseller sees the links that it issues, and often runs the customer's DNS. So it must not be
 //! able to confirm an account, nor to take away those who can.
 //!
-//! An *owner* is an administrator who is confirmed, or whom our staff invited last. The last one stays.
+//! An *owner* is an administrator who is confirmed, or whom our staff invited last. One must stay.
 //!
 //! | the customer has | a TXT record confirms |
 //! | --- | --- |

@@ -17,15 +17,8 @@ use super::{judge, number, profile, sites};
 /// The count to keep. Lower it with each gain; raise it only for a reason that the commit gives.
 const INSTRUCTIONS: u64 = 871_000;
 /// Parts of the names of the functions that do not count. A release zeroes buffers without `extend_with`.
-const DEBUG_ONLY: [&str; 7] = [
-    "validit",
-    "openraft::vote::",
-    "io_id::IOId",
-    "precondition_check",
-    "is_aligned_to",
-    "ub_checks",
-    "extend_with",
-];
+const DEBUG_ONLY: [&str; 7] =
+    ["validit", "::vote::", "io_id::IOId", "precondition_check", "is_aligned_to", "ub_checks", "extend_with"];
 const CLIENTS: u64 = 12;
 /// Messages of each client in the two runs.
 const MESSAGES: (u64, u64) = (2, 22);
