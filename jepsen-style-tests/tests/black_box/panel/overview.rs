@@ -27,7 +27,7 @@ fn a_domain_that_is_set_up_opens_on_its_state_and_counts() {
     let panel = Panel::start_with_every_feature(&|_, text| text);
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann", "bounce"]);
     let (browser, api, path) = (panel.administrator(&acme).browser, panel.api(), &acme.domain_path);
-    browser.open(path).assert_text("of 5 steps").assert_text("Prove");
+    browser.open(path).assert_text("of 5 steps").assert_text("Verify that the domain");
     api.patch(path, json!({ "locked_down": true })).assert_ok();
     panel.turn_filter_on(&acme);
     let mut encrypted = Submitter(Client::connect_encrypted(2, &panel.nodes.smtp(2)).unwrap());
