@@ -173,7 +173,7 @@ fn p5_dns_confirms_none_of_a_resellers_people_and_the_first_administrator_is_tol
         panel.dns.set(&record.string("/proof_record/name"), "TXT", &[&record.string("/proof_record/value")]);
         key.post(&format!("{domain}/proof"), Value::Null).assert_ok();
         let account = panel.person_path(&first);
-        assert_eq!(north.api.get(&account).json()["needs_confirmation"], !is_confirmed, "{name}");
+        assert_eq!(north.api.get(&account).json()["needs_confirmation"] == true, !is_confirmed, "{name}");
         if is_confirmed {
             assert_has(&panel.wait_mail(address, 1).header, &["Subject: An account was confirmed"]);
         } else {
