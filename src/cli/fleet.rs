@@ -318,7 +318,7 @@ fn wait_for_copies(primary: &Access, name: &str) -> anyhow::Result<(FleetStatus,
             (most, deadline) = (copies, clock::after(STALL_TIMEOUT));
         } else if clock::now() >= deadline {
             let problems = String::from_iter(status.problems.iter().map(|problem| format!("\n  {problem}")));
-            bail!("{name} has joined, but does not catch up; mend the cause, then run this again{problems}");
+            bail!("{name} has joined, but does not catch up; fix the cause, then run this again{problems}");
         }
         if clock::now() >= next_report {
             let rest = if is_copying { "; it still copies the settings" } else { "" };

@@ -24,7 +24,7 @@ fn warn_of_living(given: &Access, status: &FleetStatus) -> anyhow::Result<Vec<St
     let living = answering(given, status, &unheard)?;
     for name in &living {
         eprintln!(
-            "WARNING: {name} is running and answers you; {own} is only cut off from it. Mend the link instead."
+            "WARNING: {name} is running and answers you; {own} is only cut off from it. Repair the link instead."
         );
     }
     Ok(living)
@@ -102,7 +102,7 @@ pub(super) fn agree_to_removal_of_cell(
     if force {
         let names = Vec::from_iter(status.in_cell(cell).map(|it| it.name.clone()));
         let living = answering(at, status, &names)?.join(" and ");
-        ensure!(living.is_empty(), "{living} answers you, so cell {cell} is only cut off; mend the link");
+        ensure!(living.is_empty(), "{living} answers you, so cell {cell} is only cut off; repair the link");
         eprintln!(
             "All waiting and quarantined mail of cell {cell} is LOST, unless you export it from its disks."
         );

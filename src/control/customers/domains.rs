@@ -421,6 +421,10 @@ impl Caller {
             let route = view.queue().routes().get(&access.domain.name).filter(|_| access.is_owner());
             if access.is_owner() {
                 alias::require_unfollowed(view.queue(), &access.domain.name)?;
+                // A reseller could verify the domain again for another customer, and set any relay there.
+                if access.customer.reseller.is_some() && self.may_be_reseller() {
+                    self.require_may_route(view, &access.customer)?;
+                }
             }
             Ok((access, route.map(|entry| entry.made_by)))
         };

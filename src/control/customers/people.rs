@@ -15,7 +15,7 @@ use holdfast_relay::tenancy::dns_checks::DnsRecord;
 use holdfast_relay::tenancy::invitation::{self, Invited, Invitee};
 use holdfast_relay::tenancy::person::{Person, PersonRef};
 use holdfast_relay::tenancy::reseller_accounts::{
-    is_owner, may_be_resellers, require_other_owner, reseller_of,
+    require_no_owner, require_no_wider_rights, require_other_owner,
 };
 use holdfast_relay::tenancy::throttle::Pair;
 use holdfast_relay::tenancy::{
@@ -293,18 +293,8 @@ impl Caller {
                 self.spare_owner(tx, &old)?;
                 require_other_owner(tx, &old)?;
             }
-            // An open invitation for a higher role is issued again below, as the caller's.
-            let widens = if role > old.role {
-                old.invitation.is_none()
-            } else {
-                !domains.is_subset(&old.domains) && old.role.is_per_domain()
-            };
-            if widens && self.may_be_reseller() && !may_be_resellers(&old) && reseller_of(tx, &old)?.is_some()
-            {
-                return Err(ServiceError::Refused(
-                    "Only a confirmed administrator of the organization can give this account more rights."
-                        .into(),
-                ));
+            if self.may_be_reseller() {
+                require_no_wider_rights(tx, &old, role, &domains)?;
             }
             let mut person = Person { us_person, ..old.clone() };
             let changes_mark = us_person != old.us_person;
@@ -342,7 +332,10 @@ impl Caller {
     ) -> ServiceResult<IssuedInvitation> {
         self.change(|tx| {
             let person = self.person_to_change(tx, place, id)?;
-            self.spare_owner(tx, &person)?;
+            // An unconfirmed owner who reset their own account would no longer be one.
+            if self.may_be_reseller() {
+                require_no_owner(tx, &person)?;
+            }
             let by_outsider = person.realm != self.principal.realm;
             if person.us_person {
                 self.spend_own_code(tx, code)?;
@@ -377,14 +370,7 @@ impl Caller {
     /// Keeps a reseller, and the accounts that it may hold, from shutting out the customer.
     fn spare_owner(&self, view: &View<'_>, person: &Person) -> ServiceResult<()> {
         let is_own = self.principal.person.as_ref() == Some(&person.reference());
-        if self.may_be_reseller() && !is_own && is_owner(person) && reseller_of(view, person)?.is_some() {
-            return Err(ServiceError::Refused(format!(
-                "{} is one of the customer's own administrators. Only another of them, or our support, can change, \
-                 reset or remove that account.",
-                person.address
-            )));
-        }
-        Ok(())
+        if self.may_be_reseller() && !is_own { require_no_owner(view, person) } else { Ok(()) }
     }
 
     /// Warns of a person's removal.

@@ -116,7 +116,7 @@ fn state_words(state: TestMailState) -> (Tone, &'static str) {
 fn hand_off(mail: &TestMail) -> Markup {
     let outlook = match mail.state {
         TestMailState::Waiting if mail.attempts.is_empty() => {
-            "The first attempt is under way, unless our operators have paused delivery."
+            "The first attempt is under way, unless delivery to this domain is paused."
         }
         TestMailState::Waiting => {
             "We keep trying, and try at once after a good check or a change of the relay."

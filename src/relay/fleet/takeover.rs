@@ -111,7 +111,7 @@ async fn close_with_witness(context: &FleetContext, home: ClusterNumber, epoch: 
                 return Err(format!("{why}; if both are gone, add --force, which may deliver mail twice"));
             }
             (_, waited) if waited > CLOSE_TIMEOUT => {
-                return Err(format!("the witness still hears {name}; mend the link, or drain {name}"));
+                return Err(format!("the witness still hears {name}; repair the link, or drain {name}"));
             }
             _ => tokio::time::sleep(POLL_INTERVAL).await,
         }

@@ -118,7 +118,7 @@ pub struct Person {
     pub key_epoch: u64,
     /// The open invitation.
     pub invitation: Option<OpenInvitation>,
-    /// The sender of the last invitation; `None` for an operator.
+    /// The sender of the last invitation; `None` for an operator, or one who no longer matters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inviter: Option<Inviter>,
     /// The least that the account does not see of mail, because staff may hold it. The customer can lift that.
@@ -140,6 +140,16 @@ impl Person {
     /// Withholds `least` from the account, unless more is withheld already.
     pub fn withhold(&mut self, least: Option<Detail>) {
         self.withheld = self.withheld.into_iter().chain(least).min();
+    }
+
+    /// The same for an account that gets linked to an issuer, from whose accounts `least` is withheld.
+    ///
+    /// A confirmed account forgets its inviter, who would otherwise count as a possible holder again.
+    pub fn withhold_for_issuer(&mut self, least: Option<Detail>) {
+        if self.withheld.is_none() && least.is_some() {
+            self.inviter = None;
+        }
+        self.withhold(least);
     }
 
     /// Returns the key of a person.

@@ -11,6 +11,8 @@
 //! | only other owners | the accounts that our staff invited last |
 //! | no owner yet | those, and its oldest administrator |
 
+use std::collections::BTreeSet;
+
 use super::customer::Customer;
 use super::error::{ServiceError, ServiceResult};
 use super::ids::{Realm, ResellerId};
@@ -21,12 +23,12 @@ use super::transaction::Transaction;
 use super::view::View;
 
 /// True for an administrator whose account no reseller can hold.
-pub fn is_owner(person: &Person) -> bool {
+fn is_owner(person: &Person) -> bool {
     person.role == Role::CustomerAdmin && !may_be_resellers(person)
 }
 
 /// True for an unconfirmed account whose last invitation did not come from our staff.
-pub fn may_be_resellers(person: &Person) -> bool {
+fn may_be_resellers(person: &Person) -> bool {
     person.withheld.is_some() && person.inviter.as_ref().is_some_and(|it| it.person.realm != Realm::Staff)
 }
 
@@ -43,12 +45,47 @@ pub fn require_other_owner(tx: &mut Transaction<'_>, person: &Person) -> Service
     }
     let people = Person::prefix(&person.realm);
     tx.guard(&people);
-    match tx.all(&people)?.iter().any(|it| it.id != person.id && is_owner(it)) {
+    let replaces =
+        |it: &Person| it.id != person.id && is_owner(it) && (it.is_active() || !person.is_active());
+    match tx.all(&people)?.iter().any(replaces) {
         true => Ok(()),
         false => Err(ServiceError::Refused(format!(
-            "{} is the last of the organization's own administrators. Invite or confirm another first.",
+            "{} is the last of the organization's own administrators. First confirm another, or invite \
+             one and wait until the invitation is accepted.",
             person.address
         ))),
+    }
+}
+
+/// Refuses if `person` is an owner of a reseller's customer. A reseller must not change, reset or remove one.
+pub fn require_no_owner(view: &View<'_>, person: &Person) -> ServiceResult<()> {
+    match is_owner(person) && reseller_of(view, person)?.is_some() {
+        true => Err(ServiceError::Refused(format!(
+            "{} is one of the customer's own administrators. Only another of them, or our support, can change, \
+             reset or remove that account.",
+            person.address
+        ))),
+        false => Ok(()),
+    }
+}
+
+/// Refuses if `role` and `domains` give more rights to an account that a reseller's customer holds itself.
+pub fn require_no_wider_rights(
+    view: &View<'_>,
+    person: &Person,
+    role: Role,
+    domains: &BTreeSet<String>,
+) -> ServiceResult<()> {
+    let widens = match role > person.role {
+        // An open invitation is issued again for the higher role, and then counts as the reseller's.
+        true => person.invitation.is_none(),
+        false => !domains.is_subset(&person.domains) && person.role.is_per_domain(),
+    };
+    match widens && !may_be_resellers(person) && reseller_of(view, person)?.is_some() {
+        true => Err(ServiceError::Refused(
+            "Only a confirmed administrator of the organization can give this account more rights.".into(),
+        )),
+        false => Ok(()),
     }
 }
 
@@ -73,6 +110,11 @@ impl DnsRule {
         })
     }
 
+    /// True if the account ends when the customer leaves its reseller.
+    pub fn ends_with_reseller(&self, person: &Person) -> bool {
+        may_be_resellers(person) && self.refusal(person).is_some()
+    }
+
     /// Returns the reason why no TXT record confirms this account, if there is one.
     pub fn refusal(&self, person: &Person) -> Option<&'static str> {
         let is_first = person.role == Role::CustomerAdmin && self.first_at == Some(person.created_at);
@@ -80,9 +122,12 @@ impl DnsRule {
             None
         } else if self.has_confirmed || may_be_resellers(person) && !is_first {
             Some("Only a confirmed administrator of this organization can confirm this account.")
-        } else if self.resellers_people.iter().any(|it| it.address == person.address) {
+        } else if may_be_resellers(person)
+            && self.resellers_people.iter().any(|it| it.address == person.address)
+        {
             Some(
-                "This address belongs to the reseller. Invite the organization's own administrator, and remove this account.",
+                "This address belongs to the reseller. Invite the organization's own administrator and remove this \
+                 account, or ask our support to reset it.",
             )
         } else {
             None

@@ -38,7 +38,7 @@ impl Reseller {
     }
 }
 
-/// Lists the accounts that end when a customer leaves `reseller`: those that no TXT record confirms.
+/// Lists the accounts that end when a customer leaves `reseller`, who may hold them.
 pub fn ending_accounts(
     view: &View<'_>,
     customer: &CustomerId,
@@ -46,7 +46,7 @@ pub fn ending_accounts(
 ) -> ServiceResult<Vec<Person>> {
     let rule = DnsRule::of(view, &Realm::Customer(customer.clone()), reseller)?;
     let mut all = people_of(view, customer)?;
-    all.retain(|it| rule.refusal(it).is_some());
+    all.retain(|it| rule.ends_with_reseller(it));
     Ok(all)
 }
 
@@ -65,12 +65,20 @@ pub fn hide_mail(tx: &mut Transaction<'_>, customer: &CustomerId) -> ServiceResu
     sso.map_or(Ok(()), |it| tx.put(&Sso::key(customer), &Sso { withheld, ..it }))
 }
 
+/// Returns the issuer that ends when a customer leaves its reseller: one that it has not confirmed.
+pub fn ending_issuer(view: &View<'_>, customer: &CustomerId) -> ServiceResult<Option<String>> {
+    Ok(view.get(&Sso::key(customer))?.filter(|it| it.withheld.is_some()).map(|it| it.issuer))
+}
+
 /// Ends all ways into a customer that its `former` reseller may have.
 pub fn leave(tx: &mut Transaction<'_>, customer: &CustomerId, former: &ResellerId) -> ServiceResult<()> {
     let realm = Realm::Customer(customer.clone());
     tx.guard(&Person::prefix(&realm));
     for person in ending_accounts(tx, customer, former)? {
         roster::remove_anyway(tx, person)?;
+    }
+    if ending_issuer(tx, customer)?.is_some() {
+        roster::end_sso(tx, customer)?;
     }
     hide_mail(tx, customer)?;
     tx.guard(&ApiKey::prefix(&realm));

@@ -3,11 +3,11 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use jepsen_style_tests::panel::{Browser, Chromium, PASSWORD, Panel, Response, Tenant, Totp};
+use jepsen_style_tests::panel::{Browser, Chromium, PASSWORD, Panel, Person, Response, Tenant, Totp};
 use jepsen_style_tests::peers::odd_issuer::{CONTINUE, OddIssuer, SECRET};
 use jepsen_style_tests::peers::tls_server::Certificate;
 use jepsen_style_tests::tools::{program, unpacked};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::acme;
 use crate::authentication::said;
@@ -159,6 +159,53 @@ fn nothing_outlasts_an_issuer_of_staff_and_a_confirmation_covers_ones_own() {
             true
         );
     }
+}
+
+#[test]
+fn p5_an_unconfirmed_issuer_does_not_outlast_a_reseller() {
+    let (issuer, panel, acme, login) = start();
+    let (north, first) = (panel.reseller("North IT", "owner"), panel.administrator(&acme));
+    let [terms, sso] = ["reseller", "sso"].map(|it| format!("{}/{it}", acme.path));
+    let (admin, leave) = (panel.key(&first, &[]), json!({ "id": "" }));
+    panel.resell(&acme, &north);
+    for api in [&admin, &north.api] {
+        api.patch(&terms, leave.clone()).assert_status(409).assert_text("has not confirmed");
+    }
+    let page = first.browser.open(&format!("{}/settings/reseller", acme.path));
+    first.browser.submit(page.form("Continue without a reseller")).assert_text("has not confirmed");
+
+    panel.api().patch(&terms, leave.clone()).assert_ok();
+    panel.browser().open(&login).assert_status(404);
+    admin.get(&format!("{}/activity", acme.path)).assert_text("Turned single sign-on off");
+
+    // A confirmed one stays.
+    panel.api().patch(&sso, issuer.settings()).assert_ok();
+    panel.resell(&acme, &north);
+    admin.patch(&sso, json!({})).assert_ok();
+    admin.patch(&terms, leave).assert_ok();
+    assert!(admin.get(&sso).json()["issuer"].is_string());
+}
+
+#[test]
+fn p5_an_owner_who_links_an_unconfirmed_issuer_stays_the_owner() {
+    let (issuer, panel, acme, _) = start();
+    let north = panel.reseller("North IT", "owner");
+    panel.resell(&acme, &north);
+    let admin = panel.key(&panel.administrator(&acme), &[]);
+    let invitee = json!({ "address": "bob@people.example", "role": "customer_admin" });
+    let invited = north.api.post(&format!("{}/people", acme.path), invitee);
+    let bob = Person::accept(panel.browser(), &invited.string("/link"), &acme.path, "bob@people.example");
+    let (account, code) = (panel.person_path(&bob), &bob.recovery_codes()[0]);
+    admin.post(&format!("{account}/confirmation"), Value::Null).assert_ok();
+    let form = bob.browser.open("/account/sso").form_with("current_code").set("current_code", code);
+    let link = bob.browser.submit(form.set("current_password", PASSWORD)).link(CONTINUE);
+    bob.browser.open(&issuer.way_back(&link, "bob")).assert_text("is linked");
+    assert_eq!(admin.get(&account).json()["needs_confirmation"], true);
+    north
+        .api
+        .post(&format!("{account}/reset"), json!({}))
+        .assert_status(409)
+        .assert_text("own administrators");
 }
 
 #[test]

@@ -211,6 +211,62 @@ fn p5_a_resellers_accounts_stay_unconfirmed_while_the_owner_is_away() {
 }
 
 #[test]
+fn p5_a_customer_keeps_an_administrator_of_its_own() {
+    let panel = Panel::start();
+    let (north, acme) = (panel.reseller("North IT", "owner"), panel.customer("Acme", "acme.example"));
+    let (first, people) = (panel.administrator(&acme), format!("{}/people", acme.path));
+    let (owner, key) = (panel.person_path(&first), panel.key(&first, &[]));
+    panel.resell(&acme, &north);
+    let administrator =
+        |name: &str| json!({ "address": format!("{name}@people.example"), "role": "customer_admin" });
+    let link = north.api.post(&people, administrator("straw")).string("/link");
+    Person::accept(panel.browser(), &link, &acme.path, "straw@people.example");
+    let successor = key.post(&people, administrator("next")).string("/person/id");
+    key.delete(&owner).assert_status(409).assert_text("the last of the organization's own");
+    key.delete(&format!("{people}/{successor}")).assert_ok();
+
+    // The reseller gives the owner's address to one of its own people, and then ends the management.
+    let link = panel.api().post(&format!("{owner}/reset"), json!({})).string("/link");
+    let again = Person::accept(panel.browser(), &link, &acme.path, &acme.administrator);
+    let twin = json!({ "address": acme.administrator, "role": "technician" });
+    north.api.post(&format!("{}/people", north.path), twin).assert_ok();
+    panel.key(&again, &[]).post(&format!("{owner}/reset"), json!({})).assert_status(409);
+    panel.confirm(&again);
+    let supports = panel.api().post(&people, administrator("second")).string("/person/id");
+    north.api.patch(&format!("{}/reseller", acme.path), json!({ "id": "" })).assert_ok();
+    panel.api().get(&format!("{people}/{supports}")).assert_ok();
+    assert!(!panel.api().get(&people).assert_text(&acme.administrator).body.contains("straw@"));
+}
+
+#[test]
+fn p5_a_reseller_keeps_no_way_to_mail_that_it_may_no_longer_redirect() {
+    let panel = Panel::start_with_every_feature(&|_, text| {
+        text.replace("[panel]\n", "[panel]\nrouting_needs_consent = true\n")
+    });
+    let (north, acme) = (panel.reseller("North IT", "owner"), panel.customer("Acme", "acme.example"));
+    let admin = panel.administrator(&acme);
+    let set_relay = |api: &Api, host: &str| {
+        let relay = json!({ "hosts": [format!("{host}:{}", panel.server_port())], "tls": "opportunistic" });
+        api.put(&format!("{}/route", acme.domain_path), relay).assert_ok();
+    };
+    set_relay(&panel.key(&admin, &[]), "relay.example");
+    let mailboxes = format!("{}/mailboxes?force=true", acme.domain_path);
+    panel.api().post(&mailboxes, json!({ "addresses": ["ann"] })).assert_ok();
+    panel.api().patch(&acme.domain_path, json!({ "mailbox_login": true })).assert_ok();
+    panel.resell(&acme, &north);
+    north.api.delete(&format!("{}?force=true", acme.domain_path)).assert_status(403);
+
+    panel.dns.set("other.example", "A", &["127.0.0.1"]);
+    admin.let_reseller_see("text").assert_ok();
+    set_relay(&north.api, "other.example");
+    let intruder = panel.mailbox_user(ANN);
+    set_relay(&north.api, "relay.example");
+    assert!(!intruder.open("/").path.starts_with("/login"));
+    admin.let_reseller_see("subjects").assert_ok();
+    assert!(intruder.open("/").path.starts_with("/login"));
+}
+
+#[test]
 fn p5_a_reseller_that_sees_no_mail_sees_no_suspended_sender() {
     let panel = Panel::start_with_every_feature(&|_, text| text);
     let (north, acme) =

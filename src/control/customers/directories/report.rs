@@ -128,7 +128,7 @@ impl Job {
                 }
                 Ok(_) if !news.is_empty() => {
                     let text = format!(
-                        "{}\nMend the directory, or review and confirm the change:",
+                        "{}\nFix the directory, or review and confirm the change:",
                         news[..news.len().min(MAILED_MAX.1)].join("\n")
                     );
                     self.tell(tx, &format!("The sync of \"{name}\" needs your decision"), &text, site)?;

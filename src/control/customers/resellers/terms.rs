@@ -6,16 +6,21 @@
 //! | anybody who changes the customer's settings | allow it less |
 //! | the customer's confirmed accounts and keys; the reseller's administrators | end the terms |
 //! | a superuser | also move the customer. The reseller then sees no more than that superuser does |
+//!
+//! An unconfirmed issuer ends with the terms, which may lock everybody out. So only staff, who can
+//! reset accounts, end the terms while there is one.
 
 use holdfast_relay::tenancy::activity::ActivityKind;
 use holdfast_relay::tenancy::customer::Customer;
+use holdfast_relay::tenancy::domain::Domain;
+use holdfast_relay::tenancy::filter::place::holder_of;
 use holdfast_relay::tenancy::person::Person;
 use holdfast_relay::tenancy::reseller::{self, Reseller};
 use holdfast_relay::tenancy::reseller_parting;
 use holdfast_relay::tenancy::reseller_terms::{MailAccess, Terms};
 use holdfast_relay::tenancy::{
-    Event, Permission, Realm, ResellerId, Role, ServiceError, ServiceResult, Transaction, Version, Versioned,
-    View,
+    CustomerId, Event, Permission, Realm, ResellerId, Role, ServiceError, ServiceResult, Transaction,
+    Version, Versioned, View,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -37,6 +42,10 @@ pub struct CustomersReseller {
     pub people: Vec<String>,
     /// The customer's unconfirmed accounts, which the reseller may hold. They are removed when the customer leaves it.
     pub ending_accounts: Vec<String>,
+    /// The issuer for single sign-on, if the customer has not confirmed it. Only staff can then end the management,
+    /// which turns single sign-on off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unconfirmed_issuer: Option<String>,
 }
 
 /// A change of those terms. A missing field stays as it is.
@@ -66,6 +75,7 @@ fn describe(view: &View<'_>, customer: &Customer) -> ServiceResult<Versioned<Cus
         mail_access: Some(customer.resellers_access()),
         people,
         ending_accounts: ending.into_iter().map(|it| it.address).collect(),
+        unconfirmed_issuer: reseller_parting::ending_issuer(view, &customer.id)?,
     };
     Ok(Versioned { version, value })
 }
@@ -86,6 +96,18 @@ impl Caller {
     /// True if the caller may take a customer from its reseller.
     pub fn may_end_terms(&self) -> bool {
         self.may_choose_reseller() || self.speaks_for_customer() || self.principal.role == Role::ResellerAdmin
+    }
+
+    /// Refuses unless the caller may end terms together with an unconfirmed `issuer`.
+    pub fn require_may_end_issuer(&self, issuer: &str) -> ServiceResult<()> {
+        match self.principal.actor.is_staff {
+            true => Ok(()),
+            false => Err(ServiceError::Refused(format!(
+                "The organization has not confirmed {issuer} for single sign-on, so the reseller might keep access \
+                 through it. A confirmed administrator must first save the single sign-on settings, or turn single \
+                 sign-on off. Otherwise ask our support."
+            ))),
+        }
     }
 
     /// Finds the reseller to which the caller may give a customer.
@@ -145,6 +167,10 @@ impl Caller {
             if let Some((former, name)) =
                 old.reseller_id().filter(|it| new.reseller_id() != Some(it)).zip(before.name)
             {
+                if let Some(issuer) = &before.unconfirmed_issuer {
+                    self.require_may_end_issuer(issuer)?;
+                    texts.push(format!("Turned single sign-on off, because {issuer} was not confirmed"));
+                }
                 reseller_parting::leave(tx, &old.id, former)?;
                 texts.push(format!("Ended the management by the reseller \"{name}\""));
                 texts.extend(
@@ -167,9 +193,24 @@ impl Caller {
             for text in texts {
                 self.record(tx, ActivityKind::Change, Event::customer(&new.id, text));
             }
-            Ok(after)
+            let has_lost_access = old.reseller_id().is_some_and(|it| new.reseller_id() != Some(it))
+                || new.resellers_access() < old.resellers_access();
+            Ok((after, has_lost_access.then_some(new.id)))
         });
-        Ok(changed.await?.0)
+        let (after, narrowed) = changed.await?.0;
+        if let Some(customer) = narrowed {
+            Box::pin(self.end_redirected_logins(&customer)).await?;
+        }
+        Ok(after)
+    }
+
+    /// Logs out the mailbox users of each domain whose login links may have gone to a server of the reseller.
+    async fn end_redirected_logins(&self, customer: &CustomerId) -> ServiceResult<()> {
+        let domains = self.read(|view| view.all(&Domain::prefix(customer)))?;
+        for domain in domains.iter().filter(|it| it.redirected.is_some()) {
+            self.service.end_all_logins(&holder_of(domain)).await?;
+        }
+        Ok(())
     }
 
     fn changed_terms(

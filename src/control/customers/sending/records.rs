@@ -195,7 +195,7 @@ impl<'a> Published<'a> {
         }
         let text = format!(
             "Your SPF record is malformed, has names that lead nowhere or to over ten MX hosts, or needs more than \
-             {most} lookups. It therefore fails for some of your senders. Mend it, and check again."
+             {most} lookups. It therefore fails for some of your senders. Fix it, and check again."
         );
         RecordCheck::new(Problem, text)
     }

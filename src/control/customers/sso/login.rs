@@ -117,7 +117,7 @@ fn admit(
     tx.put_until(&attempt.key(), &Returned { awaits_code: None }, attempt.expires_at)?;
     if attempt.purpose != Purpose::Login {
         invitation::end(tx, &mut person);
-        person.withhold(attempt.sso.withheld);
+        person.withhold_for_issuer(attempt.sso.withheld);
         record(tx, ActivityKind::Change, &person, client, "Accepted the invitation by single sign-on");
     }
     person.save(tx)?;
@@ -180,7 +180,7 @@ impl Service {
                 Purpose::Link(_) => {
                     let session = caller.and_then(|it| it.principal.session.as_ref()).ok_or_else(over)?;
                     tx.get(&session.key())?.filter(|it| it.subject == person.subject()).ok_or_else(over)?;
-                    person.withhold(attempt.sso.withheld);
+                    person.withhold_for_issuer(attempt.sso.withheld);
                     person.save(tx)?;
                     record(
                         tx,

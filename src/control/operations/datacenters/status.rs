@@ -319,7 +319,7 @@ impl FleetStatus {
         self.notes.insert(
             0,
             format!(
-                "{} is cut off from {}, which you can reach: mend the link, and force no takeover",
+                "{} is cut off from {}, which you can reach: repair the link, and do not force a takeover",
                 self.asked,
                 names.join(" and ")
             ),

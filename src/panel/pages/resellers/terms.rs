@@ -115,6 +115,10 @@ async fn change_reseller(cx: Context) -> PageResult {
         return apply(cx.clone(), change, "The reseller is changed.").await;
     }
     let Versioned { value: terms, version } = caller.terms(customer).await?;
+    if let Some(Err(error)) = terms.unconfirmed_issuer.as_ref().map(|it| caller.require_may_end_issuer(it)) {
+        cx.reject(error)?;
+        return show(cx).await;
+    }
     let fields = html! {
         @for field in ["to", "reseller"] { (ui::hidden(field, cx.field(field))) }
         (ui::hidden("confirmed", "1"))
@@ -139,6 +143,11 @@ fn consequences(terms: &CustomersReseller, new: Option<&str>) -> Markup {
                 (ui::callout(Tone::Warn, html! {
                     p { "These accounts are removed, because the reseller may hold them. To keep one, first confirm it under People." }
                     ul { @for address in &terms.ending_accounts { li { (address) } } }
+                }))
+            }
+            @if let Some(issuer) = &terms.unconfirmed_issuer {
+                (ui::callout(Tone::Warn, html! {
+                    p { "Single sign-on is turned off, because the customer has not confirmed " (issuer) ". People without a password will need a reset." }
                 }))
             }
             p { "Afterward, review what it has set up: relays, contacts for notices, directories, and credentials for outgoing mail." }

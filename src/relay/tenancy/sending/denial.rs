@@ -124,10 +124,10 @@ impl Denial {
                 "The message lacks your tenant's id, or its DKIM signature of the last three days",
             ),
             Self::NoKey => {
-                (450, "4.7.1", "The domain has no active DKIM key; see Sending in the control panel")
+                (450, "4.7.1", "The domain has no active DKIM key; see Outgoing mail in the control panel")
             }
             Self::KeyUnpublished => {
-                (450, "4.7.1", "The domain's DKIM record is gone; see Sending in the control panel")
+                (450, "4.7.1", "The domain's DKIM record is gone; see Outgoing mail in the control panel")
             }
             Self::Suspended => (
                 450,
