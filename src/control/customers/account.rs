@@ -129,8 +129,10 @@ impl Caller {
             if !has_password(&person, &current_hash) {
                 return Err(ServiceError::invalid("current_password", "This is not your current password."));
             }
-            Person { password_hash: Some(new_hash.clone()), password_set_at: Some(tx.now()), ..person }
-                .save(tx)?;
+            let person =
+                Person { password_hash: Some(new_hash.clone()), password_set_at: Some(tx.now()), ..person };
+            person.save(tx)?;
+            self.service.tell_person(tx, &person, "A new password was set", Some(client))?;
             session::end_all(tx, &session.subject, Some(&session.id));
             Ok(((), own_event(&self.principal, "Changed the password")))
         });

@@ -49,7 +49,7 @@ impl Service {
             client.map(|client| format!(", from {client}")).unwrap_or_default(),
         );
         let text = format!(
-            "{what} for your account {} at {}{from}.\nRecovery codes left: {}\n\n\
+            "{what} for your account {} on {}{from}.\nRecovery codes left: {}\n\n\
              If that was not you, have an administrator or our support reset your account at once.\n\n{}/account\n",
             person.address,
             tx.now(),

@@ -90,7 +90,7 @@ impl Invited {
             Some(by) => (
                 format!("Your account at {name} was reset"),
                 format!(
-                    "{by} has reset your account at {name}. Your password, second factor, recovery codes, \
+                    "Your account at {name} was reset by {by}. Your password, second factor, recovery codes, \
                      sessions and personal API keys no longer work."
                 ),
                 "If you did not ask for this, tell your organization and our support.",
@@ -131,6 +131,11 @@ pub fn invite(tx: &mut Transaction<'_>, field: &str, invitee: Invitee) -> Servic
         return Err(ServiceError::invalid(field, format!("{address} is already in the list of people.")));
     }
     tx.reserve(&Person::prefix(&invitee.realm), PEOPLE_MAX, "people")?;
+    // The oldest account of a customer must be known, even if the next is invited in the same second.
+    let oldest_at = match invitee.realm {
+        Realm::Customer(_) => tx.all(&Person::prefix(&invitee.realm))?.iter().map(|it| it.created_at).min(),
+        _ => None,
+    };
     let person = Person {
         realm: invitee.realm,
         id: tx.new_id(),
@@ -152,7 +157,7 @@ pub fn invite(tx: &mut Transaction<'_>, field: &str, invitee: Invitee) -> Servic
         inviter: None,
         withheld: None,
         has_lost_address: false,
-        created_at: tx.now(),
+        created_at: oldest_at.map_or(tx.now(), |at| tx.now().max(at.plus(1))),
     };
     tx.put(&address_key, &person.reference())?;
     renew(tx, person)

@@ -18,7 +18,7 @@ const DARK: &str = "@media (prefers-color-scheme:dark){body,.ground{background:#
     .sheet{background:#162226!important;color:#e3ecec!important}.sheet,.rule{border-color:#2b3c42!important}\
     .muted{color:#a0b3b7!important}.plain{color:#63cfc2!important}.warn{color:#f0c56f!important}}";
 /// The label of a link, by a part of its path. The first that matches counts.
-const LABELS: [(&str, &str); 12] = [
+const LABELS: [(&str, &str); 15] = [
     ("/invitation/", "Set up your account"),
     ("/password/", "Choose a new password"),
     ("/link/", "Log in"),
@@ -26,9 +26,12 @@ const LABELS: [(&str, &str); 12] = [
     ("/quarantine/", "Review the message"),
     ("/directories", "Open the directory"),
     ("/suspensions/", "Review the outgoing mail"),
+    ("/sending/credentials/", "Review the credential"),
     ("/sending", "Open outgoing mail"),
     ("/notices", "Change who is notified"),
     ("/addresses", "See our addresses"),
+    ("/retention", "Change the retention"),
+    ("/people", "Review the accounts"),
     ("/settings", "Open the settings"),
     ("/account", "Open your account"),
 ];

@@ -4,21 +4,21 @@
 //! able to confirm an account, nor to take away those who can.
 //!
 //! An *owner* is an administrator who is confirmed, or whom our staff invited last. One must stay.
+//! Until there is one, the *first administrator* stands for the customer: its oldest account.
 //!
 //! | the customer has | a TXT record confirms |
 //! | --- | --- |
 //! | a confirmed administrator who can log in | nobody |
 //! | only other owners | the accounts that our staff invited last |
-//! | no owner yet | those, and its oldest administrator |
+//! | no owner yet | those, and its first administrator |
 
 use std::collections::BTreeSet;
 
 use super::customer::Customer;
 use super::error::{ServiceError, ServiceResult};
-use super::ids::{Realm, ResellerId};
+use super::ids::{PersonId, Realm, ResellerId};
 use super::permission::Role;
 use super::person::Person;
-use super::timestamp::Timestamp;
 use super::transaction::Transaction;
 use super::view::View;
 
@@ -57,9 +57,22 @@ pub fn require_other_owner(tx: &mut Transaction<'_>, person: &Person) -> Service
     }
 }
 
-/// Refuses if `person` is an owner of a reseller's customer. A reseller must not change, reset or remove one.
+/// Returns the first administrator among all of a customer's `people`, unless it has an owner.
+fn first_administrator(people: &[Person]) -> Option<&Person> {
+    let first = people.iter().min_by_key(|it| it.created_at)?;
+    let is_alone = people.iter().all(|it| it.id == first.id || it.created_at > first.created_at);
+    (is_alone && first.role == Role::CustomerAdmin && !people.iter().any(is_owner)).then_some(first)
+}
+
+/// Refuses if a reseller must not change, reset or remove `person`: an owner, or an active first administrator.
 pub fn require_no_owner(view: &View<'_>, person: &Person) -> ServiceResult<()> {
-    match is_owner(person) && reseller_of(view, person)?.is_some() {
+    if reseller_of(view, person)?.is_none() {
+        return Ok(());
+    }
+    let people = view.all(&Person::prefix(&person.realm))?;
+    match is_owner(person)
+        || first_administrator(&people).is_some_and(|it| it.id == person.id && it.is_active())
+    {
         true => Err(ServiceError::Refused(format!(
             "{} is one of the customer's own administrators. Only another of them, or our support, can change, \
              reset or remove that account.",
@@ -91,8 +104,8 @@ pub fn require_no_wider_rights(
 
 /// Decides which accounts of a reseller's customer a TXT record confirms.
 pub struct DnsRule {
-    /// The time at which the first administrator was invited, while the customer has no owner.
-    first_at: Option<Timestamp>,
+    /// The first administrator, while the customer has no owner.
+    first: Option<PersonId>,
     /// True if an administrator can confirm accounts.
     has_confirmed: bool,
     resellers_people: Vec<Person>,
@@ -102,10 +115,11 @@ impl DnsRule {
     /// Reads the rule for a customer's `realm`.
     pub fn of(view: &View<'_>, realm: &Realm, reseller: &ResellerId) -> ServiceResult<DnsRule> {
         let people = view.all(&Person::prefix(realm))?;
-        let administrators = people.iter().filter(|it| it.role == Role::CustomerAdmin);
+        let may_confirm =
+            |it: &Person| it.role == Role::CustomerAdmin && it.withheld.is_none() && it.is_active();
         Ok(DnsRule {
-            has_confirmed: administrators.clone().any(|it| it.withheld.is_none() && it.is_active()),
-            first_at: administrators.map(|it| it.created_at).min().filter(|_| !people.iter().any(is_owner)),
+            has_confirmed: people.iter().any(may_confirm),
+            first: first_administrator(&people).map(|it| it.id.clone()),
             resellers_people: view.all(&Person::prefix(&Realm::Reseller(reseller.clone())))?,
         })
     }
@@ -117,7 +131,7 @@ impl DnsRule {
 
     /// Returns the reason why no TXT record confirms this account, if there is one.
     pub fn refusal(&self, person: &Person) -> Option<&'static str> {
-        let is_first = person.role == Role::CustomerAdmin && self.first_at == Some(person.created_at);
+        let is_first = self.first.as_ref() == Some(&person.id);
         if person.withheld.is_none() {
             None
         } else if self.has_confirmed || may_be_resellers(person) && !is_first {
@@ -126,8 +140,8 @@ impl DnsRule {
             && self.resellers_people.iter().any(|it| it.address == person.address)
         {
             Some(
-                "This address belongs to the reseller. Invite the organization's own administrator and remove this \
-                 account, or ask our support to reset it.",
+                "This address belongs to the reseller. Log in as this account, invite the organization's own \
+                 administrator, and then remove this account. Or ask our support to invite that administrator.",
             )
         } else {
             None

@@ -30,7 +30,7 @@ fn each_period_ends_on_its_day_and_a_wrong_clock_deletes_nothing() {
     browser
         .submit(browser.open(&page).form_with("days").set("days", "30"))
         .assert_text("we delete all logs older than 30 days");
-    assert_has(&panel.wait_mail(&acme.administrator, 1).body, &["shortened"]);
+    assert_has(&panel.wait_mail(&acme.administrator, 1).body, &["shortened", "/retention"]);
     panel.api().patch(&page, json!({ "days": 29 })).assert_status(422);
     panel.api().patch(&page, json!({ "leaving": true })).assert_text("Remove all domains first");
     panel.api().patch(&page, json!({ "days": 33 })).assert_ok();

@@ -30,6 +30,7 @@ fn sessions_end_on_all_nodes_at_once() {
     assert!(is_logged_in(&other));
     change_password(&browser, PASSWORD).assert_text("Your password is changed");
     assert!(!is_logged_in(&other));
+    assert!(panel.wait_mail("password@people.example", 0).header.contains("A new password was set"));
 
     let Person { browser, address, totp, .. } = panel.staff("logout", &["--support"]);
     change_password(&browser, PASSWORD).assert_ok();

@@ -211,6 +211,34 @@ fn p5_a_resellers_accounts_stay_unconfirmed_while_the_owner_is_away() {
 }
 
 #[test]
+fn p5_no_other_account_takes_the_place_of_the_first_administrator() {
+    let panel = Panel::start();
+    let north = panel.reseller("North IT", "owner");
+    let created = north.api.post("/customers", new_customer("Bay"));
+    let scope = format!("/customers/{}", created.string("/id"));
+    // This is nearly always within the same second.
+    let second = json!({ "address": "straw@people.example", "role": "customer_admin" });
+    let link = north.api.post(&format!("{scope}/people"), second).string("/link");
+    let straw = Person::accept(panel.browser(), &link, &scope, "straw@people.example");
+    let first = Person::accept(panel.browser(), &created.string("/link"), &scope, "bay@people.example");
+    panel.prove(&format!("{scope}/domains/bay.example"));
+    let account = panel.person_path(&first);
+    let demoted = json!({ "role": "quarantine_manager", "domains": ["bay.example"] });
+    for api in [&north.api, &panel.key(&straw, &[])] {
+        for answer in [
+            api.patch(&account, demoted.clone()),
+            api.delete(&account),
+            api.post(&format!("{account}/reset"), json!({})),
+        ] {
+            assert!(matches!(answer.status, 403 | 409), "{answer}");
+        }
+    }
+    let straws = format!("{}/confirmation", panel.person_path(&straw));
+    north.api.post(&straws, Value::Null).assert_text("Only a confirmed");
+    panel.confirm(&first);
+}
+
+#[test]
 fn p5_a_customer_keeps_an_administrator_of_its_own() {
     let panel = Panel::start();
     let (north, acme) = (panel.reseller("North IT", "owner"), panel.customer("Acme", "acme.example"));

@@ -77,8 +77,10 @@ impl RetentionUpdate {
         tx: &mut Transaction<'_>,
         id: &CustomerId,
         customer: Option<&Customer>,
-        by: &str,
+        caller: &Caller,
     ) -> ServiceResult<String> {
+        let by = &caller.principal.actor.name;
+        let pages = format!("{}/customers/{id}", caller.service.settings().site.url);
         require_level(tx, feature_level::LOG_STORES)?;
         let (mut it, now, mut texts) = (Retention::load(tx, id)?, tx.now(), Vec::new());
         if let Some(days) = self.days.filter(|days| *days != it.days) {
@@ -96,7 +98,9 @@ impl RetentionUpdate {
             it.choose(days, now);
             if let Some((customer, former)) = customer.zip(it.former) {
                 let text = format!(
-                    "{by} has shortened the retention of the mail logs of {} from {} to {}.\n\nOn {} we delete all older logs for good. To prevent that, choose a longer time in the panel, under Compliance, Retention.",
+                    "The retention of the mail logs of {} was shortened from {} to {}, by {by}.\n\n\
+                     On {} we delete all older logs for good. To prevent that, choose a longer time:\n\n\
+                     {pages}/retention\n",
                     customer.name,
                     in_words(former.days),
                     in_words(days),
@@ -132,7 +136,10 @@ impl RetentionUpdate {
             texts.push(if leaves { "Chose to leave the service" } else { "Chose to stay" }.into());
             if leaves {
                 let text = format!(
-                    "{by} has told us that {} leaves.\n\nAsk us for the export of your logs soon, because your retention still applies. After 30 days we may destroy them, and your accounts. To stay, go to Settings, Leave in the panel.",
+                    "We were told by {by} that {} is leaving the service.\n\n\
+                     Ask us for the export of your logs soon, because your retention still applies. After 30 days we \
+                     may destroy your logs and your accounts. To stay, cancel this in the settings:\n\n\
+                     {pages}/settings/leave\n",
                     customer.name
                 );
                 outbox::tell_administrators(tx, customer, "", "Your organization is leaving", &text)?;
@@ -187,7 +194,7 @@ impl Caller {
                 self.principal.require(Permission::CustomersManage)?;
             }
             tx.version(&Retention::load(tx, &customer.id)?)?.check(expected)?;
-            let text = update.apply(tx, &customer.id, Some(&customer), &self.principal.actor.name)?;
+            let text = update.apply(tx, &customer.id, Some(&customer), self)?;
             Ok((customer.id.clone(), Event::customer(&customer.id, text)))
         });
         self.service.retention_of(id.await?)

@@ -167,9 +167,7 @@ impl Caller {
             (_, Some(at)) => {
                 return Err(ServiceError::Refused(format!("this customer's logs were destroyed on {at}")));
             }
-            (RetentionStep::Update(update), _) => {
-                update.apply(tx, id, customer.as_ref(), &self.principal.actor.name)?
-            }
+            (RetentionStep::Update(update), _) => update.apply(tx, id, customer.as_ref(), self)?,
             (RetentionStep::Exported(sha256), _) => {
                 tx.put(&key, &Retention { exported_at: Some(tx.now()), ..it })?;
                 format!("Finished the export, whose SHA-256 is {sha256}")

@@ -390,7 +390,7 @@ impl Caller {
             let text = format!(
                 "{name} asks you to release a message that is in quarantine.\nThe reason: {}.\n\n\
                  Review it, and release or delete it:\n{url}/customers/{}/quarantine/{}\n\n\
-                 If you do nothing, it is erased at {}.\n",
+                 If you do nothing, it is erased on {}.\n",
                 item.judged().class.label().to_lowercase(),
                 customer.id,
                 item.id,

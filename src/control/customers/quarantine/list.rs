@@ -208,7 +208,7 @@ impl Caller {
             }
             let (site, reader) = (&self.service.settings().site, &self.principal.actor.name);
             let text = format!(
-                "{reader}, of the staff of {}, has read a message in your quarantine:\n\
+                "A message in your quarantine was read by {reader}, of the staff of {}:\n\
                  {url}/customers/{id}/quarantine/{}\n\n\
                  An administrator of yours has allowed that for a limited time. To end it:\n\
                  {url}/customers/{id}/settings\n",

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use holdfast_relay::config::parse_networks;
 use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
 use holdfast_relay::tenancy::customer::Customer;
+use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::paging::LIMIT_MAX;
 use holdfast_relay::tenancy::sending::credential::{
     Bucket, CREDENTIALS_MAX, CredentialKind, SendingCredential,
@@ -211,6 +212,10 @@ impl Caller {
         if APPROVALS.spend(tx, customer.id.as_str()).is_err() {
             return Ok(());
         }
+        // A credential for all domains has its page below any of them.
+        let mut domains = tx.all(&Domain::prefix(&customer.id))?;
+        domains.retain(|it| credential.domains.is_empty() || credential.domains.contains(&it.name));
+        let Some(domain) = domains.iter().min_by_key(|it| it.proven_at.is_none()) else { return Ok(()) };
         let text = format!(
             "{} wants to send mail from {} without a login.\n\
              A superuser approves that once it is certain that nobody else uses these addresses.\n\n\
@@ -219,7 +224,7 @@ impl Caller {
             credential.networks.join(", "),
             self.service.settings().site.url,
             customer.id,
-            credential.domains.iter().next().map_or("", |it| it),
+            domain.name,
             credential.id,
         );
         outbox::tell(tx, &Realm::Staff, &outbox::staff(tx, customer)?, "A network awaits approval", &text)

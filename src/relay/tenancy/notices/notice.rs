@@ -130,7 +130,7 @@ impl Notice {
                 site.url
             ),
             Notice::Suspension(true) => format!("{SUSPENDED}\n"),
-            Notice::Suspension(false) => "We take mail for you and from you again.\n".into(),
+            Notice::Suspension(false) => "We accept your incoming and outgoing mail again.\n".into(),
             Notice::Test => {
                 "This is a test. We write to this address when your mail does not arrive.\n".into()
             }
@@ -198,7 +198,7 @@ fn is_uncertain(reports: &[Report]) -> bool {
 fn outage_text(news: News, since: Timestamp, reports: &[Report], base: &str) -> String {
     let mut text = match news {
         News::Ended => format!(
-            "Your mail server takes your mail again, and none is overdue.\nThe outage began at {since}.\n"
+            "Your mail server takes your mail again, and none is overdue.\nThe outage began on {since}.\n"
         ),
         _ if is_uncertain(reports) => {
             format!("Some of your mail may have been waiting with us since {since}.\n")
@@ -215,7 +215,7 @@ fn outage_text(news: News, since: Timestamp, reports: &[Report], base: &str) -> 
                 (report.waiting > 0).then(|| format!("\nRecipients waiting: {}", thousands(report.waiting))),
             );
             lines.extend(
-                report.expires_at.map(|at| format!("The oldest mail is returned to its sender at {at}.")),
+                report.expires_at.map(|at| format!("The oldest mail is returned to its sender on {at}.")),
             );
         }
         writeln!(text, "\n{}\n{base}/domains/{}/overview", lines.join("\n"), report.domain)

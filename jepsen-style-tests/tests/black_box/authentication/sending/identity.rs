@@ -96,6 +96,8 @@ fn a_credential_works_only_while_and_where_it_is_allowed() {
     wait_for("the mail to staff", PATIENCE, || {
         panel.mails("root").iter().any(|it| it.body.contains(&network.user))
     });
+    let mail = panel.mails("root").into_iter().find(|it| it.body.contains(&network.user)).unwrap();
+    panel.superuser().browser.open(&mail.link()).assert_ok().assert_text("Approve addresses");
     assert_eq!(panel.api().get("/customers?state=approval").string("/items/0/id"), tenant.id);
     let path = |it: &Login| format!("{}/credentials/{}", tenant.path, it.user);
     panel.api().post(&format!("{}/approval", path(&network)), Value::Null).assert_ok();
