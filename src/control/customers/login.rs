@@ -10,6 +10,7 @@ use holdfast_relay::tenancy::activity::{self, ActivityKind};
 use holdfast_relay::tenancy::filter::digest_zone;
 use holdfast_relay::tenancy::person::{Person, PersonRef};
 use holdfast_relay::tenancy::recovery_codes::Factor;
+use holdfast_relay::tenancy::reseller_accounts::appoint_owner;
 use holdfast_relay::tenancy::session::{self, Subject};
 use holdfast_relay::tenancy::site::Site;
 use holdfast_relay::tenancy::sso::attempt::Purpose;
@@ -116,6 +117,7 @@ impl Service {
             self.require_password_login(tx, &person)?;
             invitation::end(tx, &mut person);
             person.save(tx)?;
+            appoint_owner(tx, &person.realm)?;
             digest_zone::follow_first_login(tx, &person)?;
             let event = Event::new(&person.realm, "Accepted the invitation").about(&address);
             activity::record(tx, ActivityKind::Change, &person.actor(), Some(client), event);

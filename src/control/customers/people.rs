@@ -15,7 +15,7 @@ use holdfast_relay::tenancy::dns_checks::DnsRecord;
 use holdfast_relay::tenancy::invitation::{self, Invited, Invitee};
 use holdfast_relay::tenancy::person::{Person, PersonRef};
 use holdfast_relay::tenancy::reseller_accounts::{
-    require_no_owner, require_no_wider_rights, require_other_owner,
+    appoint_owner, require_no_owner, require_no_wider_rights, require_other_owner,
 };
 use holdfast_relay::tenancy::throttle::Pair;
 use holdfast_relay::tenancy::{
@@ -317,6 +317,7 @@ impl Caller {
                 self.mail_invitation(tx, invited)?;
                 person = tx.get(&key)?.ok_or(ServiceError::NotFound)?;
             }
+            appoint_owner(tx, &person.realm)?;
             let event = event(&person, "Changed", &format!(" from {} to {}", rights(&old), rights(&person)));
             Ok((versioned(tx, person, &self.principal)?, event))
         })
@@ -362,7 +363,9 @@ impl Caller {
             let warnings = Warnings { warnings: warnings::of_person(tx, &person)? };
             version(tx, &person)?.check(seen)?;
             let event = event(&person, "Removed", &format!(", who was {}", rights(&person)));
-            roster::remove(tx, person).map(|()| (warnings, event))
+            let realm = person.realm.clone();
+            roster::remove(tx, person)?;
+            appoint_owner(tx, &realm).map(|()| (warnings, event))
         })
         .await
     }

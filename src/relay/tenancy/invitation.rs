@@ -131,11 +131,13 @@ pub fn invite(tx: &mut Transaction<'_>, field: &str, invitee: Invitee) -> Servic
         return Err(ServiceError::invalid(field, format!("{address} is already in the list of people.")));
     }
     tx.reserve(&Person::prefix(&invitee.realm), PEOPLE_MAX, "people")?;
-    // The oldest account of a customer must be known, even if the next is invited in the same second.
-    let oldest_at = match invitee.realm {
-        Realm::Customer(_) => tx.all(&Person::prefix(&invitee.realm))?.iter().map(|it| it.created_at).min(),
-        _ => None,
-    };
+    // The order of a customer's administrators must be known, even if they are invited in one second.
+    let mut created_at = tx.now();
+    if invitee.role == Role::CustomerAdmin {
+        let earlier =
+            tx.all(&Person::prefix(&invitee.realm))?.into_iter().filter(|it| it.role == invitee.role);
+        created_at = earlier.map(|it| it.created_at.plus(1)).fold(created_at, Ord::max);
+    }
     let person = Person {
         realm: invitee.realm,
         id: tx.new_id(),
@@ -157,7 +159,7 @@ pub fn invite(tx: &mut Transaction<'_>, field: &str, invitee: Invitee) -> Servic
         inviter: None,
         withheld: None,
         has_lost_address: false,
-        created_at: oldest_at.map_or(tx.now(), |at| tx.now().max(at.plus(1))),
+        created_at,
     };
     tx.put(&address_key, &person.reference())?;
     renew(tx, person)

@@ -3,26 +3,26 @@
 //! A reseller sees the links that it issues, and often runs the customer's DNS. So it must not be
 //! able to confirm an account, nor to take away those who can.
 //!
-//! An *owner* is an administrator who is confirmed, or whom our staff invited last. One must stay.
-//! Until there is one, the *first administrator* stands for the customer: its oldest account.
+//! An *owner* is an administrator who is confirmed, whom our staff invited last, or who has accepted
+//! as the *first administrator*: the oldest one whose address is not the reseller's. One must stay.
 //!
 //! | the customer has | a TXT record confirms |
 //! | --- | --- |
 //! | a confirmed administrator who can log in | nobody |
-//! | only other owners | the accounts that our staff invited last |
-//! | no owner yet | those, and its first administrator |
+//! | only other owners | those, and other accounts that our staff invited last |
+//! | no owner yet | the same, and its first administrator |
 
 use std::collections::BTreeSet;
 
 use super::customer::Customer;
 use super::error::{ServiceError, ServiceResult};
-use super::ids::{PersonId, Realm, ResellerId};
+use super::ids::{Realm, ResellerId};
 use super::permission::Role;
 use super::person::Person;
 use super::transaction::Transaction;
 use super::view::View;
 
-/// True for an administrator whose account no reseller can hold.
+/// True for an administrator who counts as the customer's own.
 fn is_owner(person: &Person) -> bool {
     person.role == Role::CustomerAdmin && !may_be_resellers(person)
 }
@@ -57,22 +57,20 @@ pub fn require_other_owner(tx: &mut Transaction<'_>, person: &Person) -> Service
     }
 }
 
-/// Returns the first administrator among all of a customer's `people`, unless it has an owner.
-fn first_administrator(people: &[Person]) -> Option<&Person> {
-    let first = people.iter().min_by_key(|it| it.created_at)?;
-    let is_alone = people.iter().all(|it| it.id == first.id || it.created_at > first.created_at);
-    (is_alone && first.role == Role::CustomerAdmin && !people.iter().any(is_owner)).then_some(first)
+/// Makes the first administrator of a reseller's customer its owner, once that account is in use.
+///
+/// Follows each acceptance, removal and change of a role. Later changes then cannot displace that person.
+pub fn appoint_owner(tx: &mut Transaction<'_>, realm: &Realm) -> ServiceResult<()> {
+    let customer = realm.customer().map(|id| Customer::load(tx, id)).transpose()?.flatten();
+    let Some(terms) = customer.and_then(|it| it.reseller) else { return Ok(()) };
+    tx.guard(&Person::prefix(realm));
+    let first = DnsRule::of(tx, realm, &terms.id)?.first.filter(Person::is_active);
+    first.map_or(Ok(()), |it| Person { inviter: None, ..it }.save(tx))
 }
 
-/// Refuses if a reseller must not change, reset or remove `person`: an owner, or an active first administrator.
+/// Refuses if `person` is an owner of a reseller's customer. A reseller must not change, reset or remove one.
 pub fn require_no_owner(view: &View<'_>, person: &Person) -> ServiceResult<()> {
-    if reseller_of(view, person)?.is_none() {
-        return Ok(());
-    }
-    let people = view.all(&Person::prefix(&person.realm))?;
-    match is_owner(person)
-        || first_administrator(&people).is_some_and(|it| it.id == person.id && it.is_active())
-    {
+    match is_owner(person) && reseller_of(view, person)?.is_some() {
         true => Err(ServiceError::Refused(format!(
             "{} is one of the customer's own administrators. Only another of them, or our support, can change, \
              reset or remove that account.",
@@ -105,10 +103,10 @@ pub fn require_no_wider_rights(
 /// Decides which accounts of a reseller's customer a TXT record confirms.
 pub struct DnsRule {
     /// The first administrator, while the customer has no owner.
-    first: Option<PersonId>,
+    first: Option<Person>,
     /// True if an administrator can confirm accounts.
     has_confirmed: bool,
-    resellers_people: Vec<Person>,
+    resellers_addresses: BTreeSet<String>,
 }
 
 impl DnsRule {
@@ -117,10 +115,15 @@ impl DnsRule {
         let people = view.all(&Person::prefix(realm))?;
         let may_confirm =
             |it: &Person| it.role == Role::CustomerAdmin && it.withheld.is_none() && it.is_active();
+        let resellers_people = view.all(&Person::prefix(&Realm::Reseller(reseller.clone())))?;
+        let resellers_addresses = BTreeSet::from_iter(resellers_people.into_iter().map(|it| it.address));
+        let may_be_first =
+            |it: &&Person| it.role == Role::CustomerAdmin && !resellers_addresses.contains(&it.address);
+        let oldest = people.iter().filter(may_be_first).min_by_key(|it| it.created_at);
         Ok(DnsRule {
             has_confirmed: people.iter().any(may_confirm),
-            first: first_administrator(&people).map(|it| it.id.clone()),
-            resellers_people: view.all(&Person::prefix(&Realm::Reseller(reseller.clone())))?,
+            first: oldest.filter(|_| !people.iter().any(is_owner)).cloned(),
+            resellers_addresses,
         })
     }
 
@@ -131,20 +134,13 @@ impl DnsRule {
 
     /// Returns the reason why no TXT record confirms this account, if there is one.
     pub fn refusal(&self, person: &Person) -> Option<&'static str> {
-        let is_first = self.first.as_ref() == Some(&person.id);
-        if person.withheld.is_none() {
+        let is_first = self.first.as_ref().is_some_and(|it| it.id == person.id);
+        if person.withheld.is_none() || !self.has_confirmed && (is_first || !may_be_resellers(person)) {
             None
-        } else if self.has_confirmed || may_be_resellers(person) && !is_first {
-            Some("Only a confirmed administrator of this organization can confirm this account.")
-        } else if may_be_resellers(person)
-            && self.resellers_people.iter().any(|it| it.address == person.address)
-        {
-            Some(
-                "This address belongs to the reseller. Log in as this account, invite the organization's own \
-                 administrator, and then remove this account. Or ask our support to invite that administrator.",
-            )
+        } else if !self.has_confirmed && self.resellers_addresses.contains(&person.address) {
+            Some("This address belongs to the reseller. Invite the organization's own administrator instead.")
         } else {
-            None
+            Some("Only a confirmed administrator of this organization can confirm this account.")
         }
     }
 }

@@ -235,7 +235,25 @@ fn p5_no_other_account_takes_the_place_of_the_first_administrator() {
     }
     let straws = format!("{}/confirmation", panel.person_path(&straw));
     north.api.post(&straws, Value::Null).assert_text("Only a confirmed");
+    panel.key(&first, &[]).delete(&account).assert_text("the last of the organization's own");
+    let twin = json!({ "address": "bay@people.example", "role": "technician" });
+    north.api.post(&format!("{}/people", north.path), twin).assert_ok();
     panel.confirm(&first);
+
+    // A mistyped address and a placeholder make way for the administrator who has accepted.
+    for (name, wrong) in [("Cove", "typo@people.example"), ("Dale", "owner@people.example")] {
+        let mut customer = new_customer(name);
+        let right = customer["administrator"].take();
+        customer["administrator"] = wrong.into();
+        let scope = format!("/customers/{}", north.api.post("/customers", customer).string("/id"));
+        let people = format!("{scope}/people");
+        let wrong = format!("{people}/{}", north.api.get(&people).string("/items/0/id"));
+        let link =
+            north.api.post(&people, json!({ "address": right, "role": "customer_admin" })).string("/link");
+        let right = Person::accept(panel.browser(), &link, &scope, right.as_str().unwrap());
+        north.api.delete(&wrong).assert_ok();
+        north.api.post(&format!("{}/reset", panel.person_path(&right)), json!({})).assert_status(409);
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ use holdfast_relay::clock;
 use holdfast_relay::tenancy::activity::{self, ActivityKind};
 use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
 use holdfast_relay::tenancy::person::{Identity, Person};
+use holdfast_relay::tenancy::reseller_accounts::appoint_owner;
 use holdfast_relay::tenancy::sso::attempt::{Attempt, Purpose, Returned, over};
 use holdfast_relay::tenancy::sso::settings::Sso;
 use holdfast_relay::tenancy::sso::token;
@@ -121,6 +122,9 @@ fn admit(
         record(tx, ActivityKind::Change, &person, client, "Accepted the invitation by single sign-on");
     }
     person.save(tx)?;
+    if attempt.purpose != Purpose::Login {
+        appoint_owner(tx, &person.realm)?;
+    }
     record(tx, ActivityKind::Login, &person, client, "Logged in by single sign-on");
     session::begin(tx, &person.subject(), client)
 }
