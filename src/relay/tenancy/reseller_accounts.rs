@@ -59,7 +59,7 @@ pub fn require_other_owner(tx: &mut Transaction<'_>, person: &Person) -> Service
 
 /// Makes the first administrator of a reseller's customer its owner, once that account is in use.
 ///
-/// Follows each acceptance, removal and change of a role. Later changes then cannot displace that person.
+/// Follows each acceptance, removal, and change of role or reseller. Nothing displaces that person afterward.
 pub fn appoint_owner(tx: &mut Transaction<'_>, realm: &Realm) -> ServiceResult<()> {
     let customer = realm.customer().map(|id| Customer::load(tx, id)).transpose()?.flatten();
     let Some(terms) = customer.and_then(|it| it.reseller) else { return Ok(()) };
@@ -68,9 +68,11 @@ pub fn appoint_owner(tx: &mut Transaction<'_>, realm: &Realm) -> ServiceResult<(
     first.map_or(Ok(()), |it| Person { inviter: None, ..it }.save(tx))
 }
 
-/// Refuses if `person` is an owner of a reseller's customer. A reseller must not change, reset or remove one.
+/// Refuses if a reseller must not change, reset or remove `person`: an owner, or one who is due to be.
 pub fn require_no_owner(view: &View<'_>, person: &Person) -> ServiceResult<()> {
-    match is_owner(person) && reseller_of(view, person)?.is_some() {
+    let Some(reseller) = reseller_of(view, person)? else { return Ok(()) };
+    let first = DnsRule::of(view, &person.realm, &reseller)?.first;
+    match is_owner(person) || first.is_some_and(|it| it.id == person.id && it.is_active()) {
         true => Err(ServiceError::Refused(format!(
             "{} is one of the customer's own administrators. Only another of them, or our support, can change, \
              reset or remove that account.",
@@ -139,6 +141,11 @@ impl DnsRule {
             None
         } else if !self.has_confirmed && self.resellers_addresses.contains(&person.address) {
             Some("This address belongs to the reseller. Invite the organization's own administrator instead.")
+        } else if self.first.as_ref().is_some_and(|it| !it.is_active()) {
+            Some(
+                "Only a confirmed administrator of this organization can confirm this account. If its first \
+                 invitation went to a wrong address, remove that account.",
+            )
         } else {
             Some("Only a confirmed administrator of this organization can confirm this account.")
         }

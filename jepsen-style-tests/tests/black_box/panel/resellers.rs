@@ -254,6 +254,15 @@ fn p5_no_other_account_takes_the_place_of_the_first_administrator() {
         north.api.delete(&wrong).assert_ok();
         north.api.post(&format!("{}/reset", panel.person_path(&right)), json!({})).assert_status(409);
     }
+
+    // An address that was the reseller's only while the invitation was accepted.
+    let (created, people) =
+        (north.api.post("/customers", new_customer("Elm")), format!("{}/people", north.path));
+    let twin = north.api.post(&people, json!({ "address": "elm@people.example", "role": "technician" }));
+    let scope = format!("/customers/{}", created.string("/id"));
+    let first = Person::accept(panel.browser(), &created.string("/link"), &scope, "elm@people.example");
+    north.api.delete(&format!("{people}/{}", twin.string("/person/id"))).assert_ok();
+    north.api.post(&format!("{}/reset", panel.person_path(&first)), json!({})).assert_status(409);
 }
 
 #[test]

@@ -16,6 +16,7 @@ use holdfast_relay::tenancy::domain::Domain;
 use holdfast_relay::tenancy::filter::place::holder_of;
 use holdfast_relay::tenancy::person::Person;
 use holdfast_relay::tenancy::reseller::{self, Reseller};
+use holdfast_relay::tenancy::reseller_accounts::appoint_owner;
 use holdfast_relay::tenancy::reseller_parting;
 use holdfast_relay::tenancy::reseller_terms::{MailAccess, Terms};
 use holdfast_relay::tenancy::{
@@ -183,6 +184,7 @@ impl Caller {
             if new != old && new.reseller.as_ref().is_some_and(|it| it.mail_access == MailAccess::None) {
                 reseller_parting::hide_mail(tx, &new.id)?;
             }
+            appoint_owner(tx, &Realm::Customer(new.id.clone()))?;
             let after = describe(tx, &new)?;
             if let Some(name) = after.value.name.as_ref().filter(|_| new != old) {
                 texts.push(format!(
