@@ -38,7 +38,7 @@ async fn show(cx: Context) -> PageResult {
         @if egress.complete { (rules(&all)) }
     };
     Screen::new("Our addresses", body)
-        .lead("Your mail can come from any of these addresses. Admit all of them, including planned ones.")
+        .lead("Your mail can come from any of these addresses. Allow all of them, including planned ones.")
         .ok()
 }
 

@@ -62,5 +62,5 @@ async fn show(cx: Context) -> PageResult {
         } }))
         @if let Some(evidence) = &evidence { (answers(&cx, evidence)) }
     };
-    Screen::new("Evidence", body).lead("Answers for your auditor, from our records and settings. The downloads are signed. They are no certification.").ok()
+    Screen::new("Evidence", body).lead("Answers for your auditor, from our records and settings. The downloads are signed. They are not a certification.").ok()
 }

@@ -60,7 +60,7 @@ fn facts(key: &KeyInfo) -> Markup {
             "Last use",
             html! { (last_use(key)) @if let Some(last) = &key.last_use { ", from " (last.client.to_string()) } },
         ),
-        ("Ends", ui::time(key.expires_at.0)),
+        ("Expires", ui::time(key.expires_at.0)),
         ("Domains", limit(&Vec::from_iter(key.domains.clone()))),
         ("Networks", limit(&key.networks)),
         (
@@ -89,7 +89,7 @@ async fn list(cx: Context) -> PageResult {
                 "Create one for each program, so that you can revoke them separately."
             }))
         } @else {
-            (ui::table("API keys", &["Name", "Belongs to", "Domains", "Last use", "Ends", "State"],
+            (ui::table("API keys", &["Name", "Belongs to", "Domains", "Last use", "Expires", "State"],
                 page.items.iter().map(row).collect()))
         }
         (cx.pager(page.next.as_deref()))
@@ -131,7 +131,7 @@ async fn key_form(cx: Context) -> PageResult {
         }
         (form.textarea("networks", "Only from these networks").optional().rows(2).mono()
             .hint("One on each line, such as `192.0.2.7` or `192.0.2.0/24`."))
-        (form.input("days", "Days until the key ends").numeric())
+        (form.input("days", "Days until the key expires").numeric())
         (ui::actions(html! { (ui::submit("Create key")) (ui::link_button(&path(&cx, "keys"), "Cancel")) }))
     };
     let lead = "A new key never has more rights than you.";

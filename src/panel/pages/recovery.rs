@@ -22,7 +22,7 @@ pub(super) fn proof_fields(cx: &Context, form: &Form) -> Result<Markup, Failure>
         @if cx.caller()?.own_logins()?.has_password {
             (form.password("current_password", "Password").autocomplete("current-password"))
         }
-        (form.input("current_code", "Present code").numeric().autocomplete("off").hint("A new code from the app that you use now, or a recovery code."))
+        (form.input("current_code", "Current code").numeric().autocomplete("off").hint("A new code from the app that you use now, or a recovery code."))
     })
 }
 
@@ -36,7 +36,7 @@ fn buttons(label: &str) -> Markup {
 
 async fn codes_form(cx: Context) -> PageResult {
     let (left, form) = (cx.caller()?.recovery_codes_left()?, cx.form("/account/recovery-codes"));
-    let fields = html! { @if left > 0 { p { "Your present codes then stop working." } } (proof_fields(&cx, &form)?) (buttons("Create codes")) };
+    let fields = html! { @if left > 0 { p { "Your current codes then stop working." } } (proof_fields(&cx, &form)?) (buttons("Create codes")) };
     let lead = "Each code lets you log in once without your phone. You still need your password.";
     Screen::new("Create recovery codes", ui::card("", form.post(fields))).lead(lead).narrow().ok()
 }

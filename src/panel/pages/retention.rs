@@ -79,7 +79,7 @@ async fn show(cx: Context) -> PageResult {
         }
     };
     Screen::new("Retention", body)
-        .lead("Your log can be searched for 30 days. After that it is only in encrypted archives.")
+        .lead("Your log can be searched for 30 days. After that it is only in encrypted archives, if this service keeps them.")
         .ok()
 }
 

@@ -3,8 +3,8 @@
 //! A reseller sees the links that it issues, and often runs the customer's DNS. So it must not be
 //! able to confirm an account, nor to take away those who can.
 //!
-//! An *owner* is an administrator who is confirmed, whom our staff invited last, or who has accepted
-//! as the *first administrator*: the oldest one whose address is not the reseller's. One must stay.
+//! An *owner* is an administrator who is confirmed, whom our staff invited last, or who has
+//! accepted as the *first administrator*: the oldest without a reseller's address. One must stay.
 //!
 //! | the customer has | a TXT record confirms |
 //! | --- | --- |

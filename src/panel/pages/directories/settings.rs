@@ -119,7 +119,7 @@ fn ldap_fields(cx: &Context, form: &Form, kind: DirectoryKind) -> Result<Markup,
         (ui::grid(html! {
             (ui::card("A private certificate", html! {
                 (form.textarea("authority", "Your certificate authority").optional().mono().rows(2).hint("Its certificate in PEM (Base-64)."))
-                (form.input("certificate_name", "Name in the certificate").optional().hint("If that is an inner one, such as `dc1.corp.local`."))
+                (form.input("certificate_name", "Name in the certificate").optional().hint("If it is an internal name, such as `dc1.corp.local`."))
                 (form.input("pin", "Or pin the server's key").optional().mono().hint("Its SHA-256. A failed run shows it."))
             }))
             (ui::card("Search", html! {

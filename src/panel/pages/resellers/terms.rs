@@ -141,7 +141,7 @@ fn consequences(terms: &CustomersReseller, new: Option<&str>) -> Markup {
             p { strong { (name) } " loses all access at once, and its lists of senders no longer count. Your mail flows on, and your settings stay." }
             @if !terms.ending_accounts.is_empty() {
                 (ui::callout(Tone::Warn, html! {
-                    p { "These accounts are removed, because the reseller may hold them. To keep one, first confirm it under People." }
+                    p { "These accounts are removed, because the reseller may hold them. To keep one, first confirm it under People. If its invitation is still open, invite that person again afterward." }
                     ul { @for address in &terms.ending_accounts { li { (address) } } }
                 }))
             }

@@ -140,7 +140,7 @@ async fn show(cx: Context) -> PageResult {
         ("Forwarded mail", html! { @if credential.forwarding { "Allowed" } @else { "Refused" } }),
         ("Created", ui::date(credential.created_at.0)),
     ];
-    facts.extend(credential.expires_at.map(|end| ("Ends", ui::time(end.0))));
+    facts.extend(credential.expires_at.map(|end| ("Expires", ui::time(end.0))));
     facts.extend(credential.tenant.iter().map(|tenant| ("Tenant ID", html! { code { (tenant) } })));
     let body = html! {
         @if credential.state == CredentialState::Unapproved {

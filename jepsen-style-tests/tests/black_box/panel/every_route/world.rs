@@ -63,6 +63,7 @@ impl World {
         let world = World { panel, tenant, reseller, callers, own, staff, resold, key_maker, issuer };
         let administrator = world.panel.api_with(&world.caller('A').key);
         administrator.patch(&world.tenant.path, json!({ "support_access_days": 1 })).assert_ok();
+        world.confirm_issuer();
         for (page, body) in [
             ("content", json!({ "content_access_days": "1" })),
             ("reseller", json!({ "mail_access": "text" })),
@@ -73,6 +74,12 @@ impl World {
         let consent = json!({ "share_reports": true, "users": { "read": true, "thresholds": true } });
         administrator.patch(&format!("{}/filter", world.tenant.domain_path), consent).assert_ok();
         world
+    }
+
+    /// Without this, the customer could not leave its reseller.
+    fn confirm_issuer(&self) {
+        let path = format!("{}/sso", self.tenant.path);
+        self.panel.api_with(&self.caller('A').key).patch(&path, json!({})).assert_ok();
     }
 
     pub fn caller(&self, column: char) -> &Caller {
@@ -197,6 +204,7 @@ impl World {
     pub fn restore(&self, row: &Row) {
         if row.uses_up == "sso" {
             self.panel.api().patch(&format!("{}/sso", self.tenant.path), self.issuer.settings()).assert_ok();
+            self.confirm_issuer();
         }
         if row.uses_up == "list" {
             set_list(&self.panel, &self.tenant);

@@ -56,7 +56,14 @@ impl Crawler {
             .zip(text.find("The six digits"))
             .filter(|_| response.path == "/account/second-factor");
         let text = factor.map_or(text.clone(), |(from, to)| [&text[..from], &text[to..]].concat());
-        self.answers.push((format!("{method} {}", normalise(&response.path)), normalise(&text)));
+        let mut text = normalise(&text);
+        // The evidence sorts rows by their second and then by their text, so the order depends on timing.
+        if response.path.contains("/evidence?") && response.path.ends_with(".csv") {
+            let mut rows = Vec::from_iter(text.lines());
+            rows.sort_unstable();
+            text = rows.join("\n");
+        }
+        self.answers.push((format!("{method} {}", normalise(&response.path)), text));
         response
     }
 
