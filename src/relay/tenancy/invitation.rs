@@ -159,6 +159,7 @@ pub fn invite(tx: &mut Transaction<'_>, field: &str, invitee: Invitee) -> Servic
         inviter: None,
         withheld: None,
         has_lost_address: false,
+        had_resellers_address: false,
         created_at,
     };
     tx.put(&address_key, &person.reference())?;

@@ -186,6 +186,7 @@ fn fewer_rights(a: &mut Person, b: &mut Person) -> Person {
     };
     (kept.role, kept.us_person) = (lower.role, a.us_person && b.us_person);
     kept.has_lost_address = a.has_lost_address || b.has_lost_address;
+    kept.had_resellers_address = a.had_resellers_address || b.had_resellers_address;
     kept.withheld = a.withheld.into_iter().chain(b.withheld).min();
     kept.domains = if higher.domains.is_empty() { lower.domains.clone() } else { &a.domains & &b.domains };
     kept.customers = a.customers.iter().chain(&b.customers).cloned().reduce(|a, b| &a & &b);

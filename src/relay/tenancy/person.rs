@@ -127,6 +127,9 @@ pub struct Person {
     /// True if the address has left its list or got a new holder, so that somebody else may get its mail.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_lost_address: bool,
+    /// True if a customer's administrator was in use while its reseller had a person with this address.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub had_resellers_address: bool,
     /// The time of the first invitation.
     pub created_at: Timestamp,
 }

@@ -60,12 +60,21 @@ pub fn require_other_owner(tx: &mut Transaction<'_>, person: &Person) -> Service
 /// Makes the first administrator of a reseller's customer its owner, once that account is in use.
 ///
 /// Follows each acceptance, removal, and change of role or reseller. Nothing displaces that person afterward.
+/// Also marks the accounts of the reseller's own people, who stay excluded after they have left it.
 pub fn appoint_owner(tx: &mut Transaction<'_>, realm: &Realm) -> ServiceResult<()> {
     let customer = realm.customer().map(|id| Customer::load(tx, id)).transpose()?.flatten();
     let Some(terms) = customer.and_then(|it| it.reseller) else { return Ok(()) };
     tx.guard(&Person::prefix(realm));
-    let first = DnsRule::of(tx, realm, &terms.id)?.first.filter(Person::is_active);
-    first.map_or(Ok(()), |it| Person { inviter: None, ..it }.save(tx))
+    let rule = DnsRule::of(tx, realm, &terms.id)?;
+    for person in tx.all(&Person::prefix(realm))? {
+        let is_candidate =
+            person.role == Role::CustomerAdmin && person.is_active() && may_be_resellers(&person);
+        if is_candidate && !person.had_resellers_address && rule.resellers_addresses.contains(&person.address)
+        {
+            Person { had_resellers_address: true, ..person }.save(tx)?;
+        }
+    }
+    rule.first.filter(Person::is_active).map_or(Ok(()), |it| Person { inviter: None, ..it }.save(tx))
 }
 
 /// Refuses if a reseller must not change, reset or remove `person`: an owner, or one who is due to be.
@@ -118,7 +127,9 @@ impl DnsRule {
         let may_confirm =
             |it: &Person| it.role == Role::CustomerAdmin && it.withheld.is_none() && it.is_active();
         let resellers_people = view.all(&Person::prefix(&Realm::Reseller(reseller.clone())))?;
-        let resellers_addresses = BTreeSet::from_iter(resellers_people.into_iter().map(|it| it.address));
+        let former = people.iter().filter(|it| it.had_resellers_address);
+        let resellers_addresses =
+            BTreeSet::from_iter(resellers_people.iter().chain(former).map(|it| it.address.clone()));
         let may_be_first =
             |it: &&Person| it.role == Role::CustomerAdmin && !resellers_addresses.contains(&it.address);
         let oldest = people.iter().filter(may_be_first).min_by_key(|it| it.created_at);

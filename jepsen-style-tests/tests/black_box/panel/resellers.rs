@@ -211,6 +211,31 @@ fn p5_a_resellers_accounts_stay_unconfirmed_while_the_owner_is_away() {
 }
 
 #[test]
+fn p5_who_leaves_a_reseller_does_not_become_the_owner_of_its_customer() {
+    let panel = Panel::start();
+    let north = panel.reseller("North IT", "owner");
+    let technician = panel.colleague(&north, "tech", json!({ "role": "technician" }));
+    let mut customer = new_customer("Bay");
+    customer["administrator"] = "tech@people.example".into();
+    let created = north.api.post("/customers", customer);
+    let scope = format!("/customers/{}", created.string("/id"));
+    let placeholder =
+        Person::accept(panel.browser(), &created.string("/link"), &scope, "tech@people.example");
+    let placeholder = panel.person_path(&placeholder);
+    north.api.delete(&panel.person_path(&technician)).assert_ok();
+    north
+        .api
+        .post(&format!("{placeholder}/confirmation"), Value::Null)
+        .assert_text("belongs to the reseller");
+
+    let invited = json!({ "address": "bay@people.example", "role": "customer_admin" });
+    let link = north.api.post(&format!("{scope}/people"), invited).string("/link");
+    let first = panel.person_path(&Person::accept(panel.browser(), &link, &scope, "bay@people.example"));
+    north.api.delete(&placeholder).assert_ok();
+    north.api.post(&format!("{first}/reset"), json!({})).assert_status(409);
+}
+
+#[test]
 fn p5_no_other_account_takes_the_place_of_the_first_administrator() {
     let panel = Panel::start();
     let north = panel.reseller("North IT", "owner");
@@ -255,14 +280,15 @@ fn p5_no_other_account_takes_the_place_of_the_first_administrator() {
         north.api.post(&format!("{}/reset", panel.person_path(&right)), json!({})).assert_status(409);
     }
 
-    // An address that was the reseller's only while the invitation was accepted.
+    // An account that was accepted while its address was the reseller's never becomes the first.
     let (created, people) =
         (north.api.post("/customers", new_customer("Elm")), format!("{}/people", north.path));
     let twin = north.api.post(&people, json!({ "address": "elm@people.example", "role": "technician" }));
     let scope = format!("/customers/{}", created.string("/id"));
     let first = Person::accept(panel.browser(), &created.string("/link"), &scope, "elm@people.example");
     north.api.delete(&format!("{people}/{}", twin.string("/person/id"))).assert_ok();
-    north.api.post(&format!("{}/reset", panel.person_path(&first)), json!({})).assert_status(409);
+    let confirmation = format!("{}/confirmation", panel.person_path(&first));
+    north.api.post(&confirmation, Value::Null).assert_text("belongs to the reseller");
 }
 
 #[test]
