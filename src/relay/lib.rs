@@ -17,6 +17,7 @@
 //! http          an HTTP client, and a responder for health checks and metrics
 //! import        mailbox lists as other programs export them
 //! tls           keys and certificates
+//! stand_ins     DNS and scanners for the simulation
 //! config        the node file
 //! tenancy       customers, people and their rights
 //! background    lasting loops: their start, restart and health
@@ -54,6 +55,8 @@ pub mod reloadable;
 pub mod report;
 pub mod schedule;
 pub mod signing;
+#[cfg(feature = "sim")]
+pub mod stand_ins;
 pub mod sync;
 pub mod tenancy;
 pub mod tls;

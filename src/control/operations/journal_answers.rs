@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use holdfast_cluster::Cluster;
 use holdfast_core::queue::{Queue, feature_level};
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
@@ -26,6 +27,13 @@ struct RecordedOwners {
     applied_at: [u64; 2],
 }
 
+/// Returns the owners of domains by the records in `queue`.
+pub fn recorded_owners(cluster: &Cluster, queue: Arc<Mutex<Queue>>) -> Box<dyn Ownership> {
+    let applied = cluster.applied();
+    let applied_at = [*applied.borrow(); 2];
+    Box::new(RecordedOwners { queue, applied, applied_at })
+}
+
 impl Ownership for RecordedOwners {
     fn begin_batch(&mut self) -> bool {
         self.applied_at = [self.applied_at[1], *self.applied.borrow()];
@@ -47,13 +55,7 @@ impl Ownership for RecordedOwners {
 impl Operations {
     /// Has the journal mark its records with their owners, and answers questions to it. Precedes all mail.
     pub fn serve_journal(self: &Arc<Self>) {
-        let applied = self.cluster.applied();
-        let applied_at = [*applied.borrow(); 2];
-        self.journal.set_ownership(Box::new(RecordedOwners {
-            queue: self.queue.clone(),
-            applied,
-            applied_at,
-        }));
+        self.journal.set_ownership(recorded_owners(&self.cluster, self.queue.clone()));
         let (operations, runtime) = (Arc::downgrade(self), tokio::runtime::Handle::current());
         self.cluster.set_answerer(Box::new(move |question| {
             let operations = operations.upgrade();

@@ -60,7 +60,7 @@ pub(crate) mod fleet_hosts;
 mod fleet_mail;
 mod fleet_mail_answers;
 mod jobs;
-mod journal_answers;
+pub mod journal_answers;
 pub mod journals;
 pub mod log_stores;
 pub mod looks;

@@ -78,6 +78,10 @@ impl Lookups<'_> {
 
 impl Resolver for Lookups<'_> {
     fn texts<'a>(&'a self, name: &'a str) -> Lookup<'a, Vec<u8>> {
+        #[cfg(feature = "sim")]
+        if let Some(zone) = crate::stand_ins::SENDERS_ZONE.get() {
+            return zone.texts(name);
+        }
         self.records(name.into(), RecordType::TXT, |data| match data {
             RData::TXT(txt) => Some(txt.txt_data.concat()),
             _ => None,

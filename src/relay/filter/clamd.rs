@@ -4,9 +4,8 @@ use std::path::Path;
 
 use chrono::NaiveDateTime;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::UnixStream;
 
-use super::source::{ScanError, Source, connect, name};
+use super::source::{Connection, ScanError, Source, connect, name};
 
 /// Longest answer.
 const ANSWER_BYTES_MAX: u64 = 1024;
@@ -80,7 +79,7 @@ pub fn parse(answer: &str) -> Result<Finding, ScanError> {
     }
 }
 
-async fn read_answer(stream: UnixStream) -> Result<String, ScanError> {
+async fn read_answer(stream: impl Connection) -> Result<String, ScanError> {
     let (mut reader, mut answer) = (BufReader::new(stream.take(ANSWER_BYTES_MAX)), Vec::new());
     let read = reader.read_until(0, &mut answer).await;
     match (answer.pop(), read) {

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use holdfast_cluster::{Cluster, LogIndex};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 
 use crate::cause::plain;
@@ -64,8 +65,19 @@ impl ScanError {
     }
 }
 
-pub(super) async fn connect(socket: &Path) -> Result<UnixStream, ScanError> {
-    UnixStream::connect(socket).await.map_err(|why| ScanError::Unreachable(plain(why)))
+/// A connection to a scanner.
+pub(super) trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
+
+pub(super) async fn connect(socket: &Path) -> Result<Box<dyn Connection>, ScanError> {
+    #[cfg(feature = "sim")]
+    if let Some(serve) = crate::stand_ins::SCANNER.get() {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        serve(far);
+        return Ok(Box::new(near));
+    }
+    Ok(Box::new(UnixStream::connect(socket).await.map_err(|why| ScanError::Unreachable(plain(why)))?))
 }
 
 /// Returns the name of a rule or a virus as one short word, fit for rows, replies and logs.

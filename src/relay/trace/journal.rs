@@ -139,8 +139,8 @@ impl Journal {
         lock(&self.writer).parts[Part::Messages as usize].0.note_clusters(clusters, clock::wall().into());
     }
 
-    /// Writes the waiting lines.
-    pub(super) fn flush(&self) {
+    /// Writes the waiting lines. Blocks.
+    pub fn flush(&self) {
         let Writer { parts, ownership } = &mut *lock(&self.writer);
         let (now, retention) = (clock::wall().into(), lock(&self.new_retention).take());
         let mut ownership = ownership.as_mut().and_then(|it| it.begin_batch().then_some(it));

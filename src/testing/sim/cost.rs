@@ -1,4 +1,4 @@
-//! Counts the instructions that three nodes execute to accept one message.
+//! Counts the instructions that a message takes, and guards the count of accepting on three nodes.
 //!
 //! Valgrind counts two runs of equal simulated length, which differ only in their number of
 //! messages. The count is that of a test build, with the simulated disk, network and client.
@@ -19,9 +19,10 @@ const INSTRUCTIONS: u64 = 871_000;
 /// Parts of the names of the functions that do not count. A release zeroes buffers without `extend_with`.
 const DEBUG_ONLY: [&str; 7] =
     ["validit", "::vote::", "io_id::IOId", "precondition_check", "is_aligned_to", "ub_checks", "extend_with"];
-const CLIENTS: u64 = 12;
-/// Messages of each client in the two runs.
-const MESSAGES: (u64, u64) = (2, 22);
+/// The number of clients that send at once.
+pub(super) const CLIENTS: u64 = 12;
+/// The variable that passes both runs what is too random to make under Valgrind.
+pub(super) const INPUT: &str = "HOLDFAST_COST_INPUT";
 const TEST: &str = "testing::sim::cost::accepting_a_message_takes_no_more_instructions_than_before";
 
 /// Has each client send `messages` of 4 KiB for a customer whose server is down.
@@ -58,15 +59,16 @@ fn accept(messages: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the instructions of a whole run, or `None` without Valgrind.
-fn count(messages: u64) -> Option<u64> {
+/// Returns the instructions of a whole run of `test`, or `None` without Valgrind.
+fn count(test: &str, messages: u64, input: &str) -> Option<u64> {
     let file = tempfile::NamedTempFile::new().unwrap();
     let output = Command::new(foreign_programs::program("valgrind")?)
         .args(["--tool=cachegrind", "--cache-sim=no"])
         .arg(format!("--cachegrind-out-file={}", file.path().display()))
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", TEST])
+        .args(["--exact", test])
         .env("HOLDFAST_MESSAGES", messages.to_string())
+        .env(INPUT, input)
         .output()
         .ok()?;
     let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
@@ -81,18 +83,24 @@ fn count(messages: u64) -> Option<u64> {
     Some(lines.map(|line| line.split(' ').nth(1).unwrap().parse::<u64>().unwrap()).sum())
 }
 
-#[test]
-fn accepting_a_message_takes_no_more_instructions_than_before() {
-    if let Some(messages) = number("HOLDFAST_MESSAGES") {
-        return std::thread::spawn(move || accept(messages)).join().unwrap().unwrap();
-    }
+/// Runs `test` with a `few` and with `many` messages for each client, and compares the cost of one with `kept`.
+pub(super) fn guard(test: &str, (few, many): (u64, u64), input: &str, kept: u64) {
     let is_comparable = cfg!(all(target_arch = "x86_64", debug_assertions)) && profile().is_empty();
-    let Some((few, many)) = is_comparable.then(|| count(MESSAGES.0).zip(count(MESSAGES.1))).flatten() else {
+    let counts = is_comparable.then(|| count(test, few, input).zip(count(test, many, input))).flatten();
+    let Some((shorter, longer)) = counts else {
         return foreign_programs::skip("valgrind, and a test build for x86-64");
     };
-    let each = (many - few) / (CLIENTS * (MESSAGES.1 - MESSAGES.0));
-    println!("{each} instructions per message, and {few} for the shorter run");
-    let percent = each * 100 / INSTRUCTIONS;
-    assert!(percent < 105, "{each} instructions per message: {percent} % of {INSTRUCTIONS}");
+    let each = (longer - shorter) / (CLIENTS * (many - few));
+    println!("{each} instructions per message, and {shorter} for the shorter run");
+    let percent = each * 100 / kept;
+    assert!(percent < 105, "{each} instructions per message: {percent} % of {kept}");
     assert!(percent > 90, "only {each} instructions per message: lower INSTRUCTIONS to keep the gain");
+}
+
+#[test]
+fn accepting_a_message_takes_no_more_instructions_than_before() {
+    match number("HOLDFAST_MESSAGES") {
+        Some(messages) => std::thread::spawn(move || accept(messages)).join().unwrap().unwrap(),
+        None => guard(TEST, (2, 22), "", INSTRUCTIONS),
+    }
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_cluster::{Bytes, Cluster, Fence, PeerTls};
+use holdfast_control::operations::journal_answers::recorded_owners;
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::command::Command;
@@ -19,7 +20,9 @@ use holdfast_relay::config::{Config, Size, Span};
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::fleet::Fleet;
 use holdfast_relay::maillog::MailLog;
+use holdfast_relay::receive::intake::Intake;
 use holdfast_relay::sync::lock;
+use holdfast_relay::trace::journal::Journal;
 use holdfast_storage::Keyring;
 use holdfast_storage::disk::sim::SimDisk;
 use holdfast_storage::index::sim::SimIndexStore;
@@ -80,6 +83,7 @@ pub(super) struct Running {
     pub(super) cluster: Cluster,
     pub(super) queue: Arc<Mutex<Queue>>,
     pub(super) fleet: Fleet,
+    pub(super) intake: Arc<Intake>,
     pub(super) delivery: Arc<DeliveryEngine>,
 }
 
@@ -109,6 +113,8 @@ pub(super) type Shown = Arc<Mutex<Seen>>;
 /// The settings and certificates of all nodes.
 pub(super) struct Files {
     configs: BTreeMap<u64, (Config, PeerTls)>,
+    keys: Keyring,
+    has_journals: bool,
     _dir: tempfile::TempDir,
 }
 
@@ -116,7 +122,21 @@ impl Files {
     pub(super) fn new(clusters: u64) -> Files {
         let dir = tempfile::tempdir().unwrap();
         let of = |place: u64| Files::of_cluster(&dir.path().join(place.to_string()), place, clusters > 1);
-        Files { configs: (0..clusters).flat_map(of).collect(), _dir: dir }
+        let configs = (0..clusters).flat_map(of).collect();
+        Files { configs, keys: Keyring::default(), has_journals: false, _dir: dir }
+    }
+
+    /// Turns on what customers' mail passes: the checks, a scanner, the journal and encryption at rest.
+    ///
+    /// The first two need [`holdfast_relay::stand_ins`]. The journals are real files.
+    pub(super) fn serve_customers(&mut self) {
+        (self.keys, self.has_journals) = (Keyring::new(&[[7; _]]).unwrap(), true);
+        for (config, _) in self.configs.values_mut() {
+            config.smtp.relay_networks.clear();
+            config.authentication.domain = "service.test".into();
+            config.filter.local = "stand-in".into();
+            std::fs::create_dir_all(&config.node.data_dir).unwrap();
+        }
     }
 
     fn of_cluster(dir: &Path, place: u64, is_in_fleet: bool) -> Vec<(u64, (Config, PeerTls))> {
@@ -171,19 +191,22 @@ impl Files {
         ledger: Arc<Mutex<Ledger>>,
     ) -> impl Future<Output = ()> + Send + 'static {
         let (config, tls) = self.configs[&id].clone();
+        let (keys, has_journal) = (self.keys.clone(), self.has_journals);
         async move {
             let queue = Arc::new(Mutex::new(Queue::default()));
-            let log = Arc::new(MailLog::discarding("sim"));
+            let journal = has_journal
+                .then(|| Journal::open(&config.node.data_dir, keys.clone(), config.trace.clone(), 0));
+            let log = MailLog::discarding("sim");
+            let log = Arc::new(match &journal {
+                Some(journal) => log.with_journal(journal.feed()),
+                None => log,
+            });
             let end = {
                 let shown = shown.clone();
                 move |why: &str| lock(&shown).ended = Some(why.to_owned())
             };
-            let place = NodeStorage {
-                disk: Arc::new(disk),
-                index: Box::new(shelf),
-                keys: Keyring::default(),
-                end: Arc::new(end),
-            };
+            let place =
+                NodeStorage { disk: Arc::new(disk), index: Box::new(shelf), keys, end: Arc::new(end) };
             let settings = cluster_settings(&config, tls, place, &log, &queue);
             let (tell, told) = tokio::sync::oneshot::channel();
             tokio::spawn(holdfast_cluster::run(settings, queue.clone(), |started| drop(tell.send(started))));
@@ -192,6 +215,10 @@ impl Files {
                 Ok(Err(e)) => return lock(&shown).ended = Some(e.to_string()),
                 Err(_) => return lock(&shown).ended = Some("it did not start".into()),
             };
+            if let Some(journal) = journal {
+                journal.set_ownership(recorded_owners(&cluster, queue.clone()));
+                tokio::spawn(write_batches(journal));
+            }
             let ended = shown.clone();
             let relay = MailService::new(
                 &config,
@@ -221,7 +248,7 @@ impl Files {
                 shown.orders = Some(orders);
                 let (intake, delivery) = relay.intake_and_delivery();
                 let fleet = intake.fleet().clone();
-                shown.running = Some(Running { cluster: cluster.clone(), queue, fleet, delivery });
+                shown.running = Some(Running { cluster: cluster.clone(), queue, fleet, intake, delivery });
             }
             while let Some(order) = given.recv().await {
                 match order {
@@ -239,6 +266,14 @@ impl Files {
             }
             std::future::pending::<()>().await;
         }
+    }
+}
+
+/// Does the work of the journal's thread, by the simulated clock.
+async fn write_batches(journal: Journal) {
+    loop {
+        journal.flush();
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 

@@ -64,7 +64,7 @@ pub(super) struct World {
     /// The node to whose files damage is done.
     pub(super) rotten: u64,
     watch: Watch,
-    files: Files,
+    pub(super) files: Files,
     now: Duration,
     trace: u64,
 }

@@ -6,8 +6,10 @@
 //! | `operator` | forming, taking over, draining and removing |
 //! | `episodes` | the faults of datacenters |
 //! | `cells` | fleets of several cells |
+//! | `cost` | the instructions that a customer's message takes |
 
 mod cells;
+mod cost;
 mod episodes;
 mod operator;
 
@@ -24,7 +26,11 @@ const TEST: &str = "testing::sim::fleet::p1_no_datacenter_loses_mail";
 
 /// Starts clusters, of which the first has the routes.
 fn unformed(seed: u64, clusters: u64) -> Result<World, String> {
-    let mut world = World::with_clusters(seed, clusters);
+    booted(World::with_clusters(seed, clusters))
+}
+
+/// Starts the clusters of `world`, and waits until the first has the routes.
+fn booted(mut world: World) -> Result<World, String> {
     episodes::mend(&world);
     world.boot_all();
     world.wait_until(Duration::from_secs(60), "a leader and routes", |world| {
