@@ -90,6 +90,9 @@ struct Service {
     /// How long things are broken; a datacenter burns halfway through
     #[arg(long, default_value_t = 3600)]
     seconds: u64,
+    /// Cells, each with a cluster in each datacenter
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=2))]
+    cells: u64,
     /// Messages a second, half of them customers' mail
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(2..=200))]
     rate: u64,
@@ -272,7 +275,7 @@ fn run_fleet(run: &Run) -> ExitCode {
     conclude(&options, &fleet::trial::run(&options, &nemeses, &folder), &folder).report()
 }
 
-fn run_service(&Service { seconds, rate, seed, ref dir }: &Service) -> ExitCode {
+fn run_service(&Service { seconds, cells, rate, seed, ref dir }: &Service) -> ExitCode {
     if !hosts::is_inside() {
         return usage("the soak takes namespaces, which cannot be had here");
     }
@@ -286,8 +289,9 @@ fn run_service(&Service { seconds, rate, seed, ref dir }: &Service) -> ExitCode 
         fleet_rate: Some(rate),
     };
     let folder = fresh_folder(&options, dir);
-    eprintln!("nine nodes of {}, seed {seed}", nodes::binary().display());
-    let Some((mut history, findings)) = jepsen_style_tests::service::soak::run(&mut options, &folder) else {
+    eprintln!("{} nodes of {}, seed {seed}", 9 * cells, nodes::binary().display());
+    let Some((mut history, findings)) = jepsen_style_tests::service::soak::run(&mut options, cells, &folder)
+    else {
         return usage("the soak takes root and the programs of `.ci/install`, which cannot be had here");
     };
     for finding in findings {

@@ -96,14 +96,19 @@ impl Trial {
 
     /// Lets a nemesis strike `victim`, and waits until the fleet is well. Returns false if it never is.
     pub fn inflict(&mut self, nemesis: &Nemesis, victim: &str) -> bool {
+        let other = self.fleet.names().into_iter().rfind(|name| name != victim).expect("a second datacenter");
+        self.inflict_and_mend_at(nemesis, victim, &other)
+    }
+
+    /// Does the same, with the operator's commands at the cluster `other`.
+    pub(crate) fn inflict_and_mend_at(&mut self, nemesis: &Nemesis, victim: &str, other: &str) -> bool {
         self.destinations.away.set_down(true);
         self.pause(1_500, 3_000);
-        let other = self.fleet.names().into_iter().rfind(|name| name != victim).expect("a second datacenter");
         let number = self.fault.take().map_or(1, |last| last.number + 1);
         let name = nemesis.name.into();
         self.fault =
             Some(Fault { number, nemesis: name, begins: true, nodes: Vec::new(), what: String::new() });
-        (nemesis.act)(self, victim, &other);
+        (nemesis.act)(self, victim, other);
         self.end_outage();
         let health = self.fleet.becomes_well(PATIENCE);
         if let Err(why) = &health {

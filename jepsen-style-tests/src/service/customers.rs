@@ -1,14 +1,17 @@
 //! Three customers, and what their administrators do between two faults.
 //!
-//! Acme has a directory and sends mail, Clinic has the filter, and Defence is restricted.
+//! Acme has a directory and sends mail. Clinic has the filter, and two people who log in. Defence
+//! is restricted. Clinic and Defence share a reseller, and Acme has another.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use super::traffic::ALIAS;
 use crate::fleet::{Fleet, PATIENCE, polled};
-use crate::panel::Tenant;
+use crate::panel::filter::write_lessons;
 use crate::panel::smarthost::Login;
+use crate::panel::{Api, Browser, Tenant};
 use crate::peers::ldap_servers::{BASE, LdapServer};
 
 pub(super) struct Customers {
@@ -16,6 +19,10 @@ pub(super) struct Customers {
     pub(super) tenants: [Tenant; 3],
     pub(super) login: Login,
     directory: (LdapServer, String),
+    /// The keys of Clinic's reseller and of Acme's.
+    resellers: [Api; 2],
+    /// Clinic's Ann, whose alias gets the suspicious mail, and her colleague.
+    mailbox_users: [Browser; 2],
     /// Rounds of [`Customers::work`] so far.
     pub(super) rounds: usize,
     /// The work that failed.
@@ -28,6 +35,14 @@ fn person(name: &str) -> String {
     format!("dn: cn={name},{BASE}\nobjectClass: inetOrgPerson\nsn: {name}\nmail: {name}@acme.example\n\n")
 }
 
+fn all_use_the_learned_model(fleet: &Fleet, at: &str) -> bool {
+    let report: Value =
+        serde_json::from_slice(&fleet.ask(at, "filter model --json").stdout).unwrap_or_default();
+    let nodes = report["nodes"].as_array().into_iter().flatten();
+    let users = nodes.filter(|it| it["model"]["version"] == report["version"]).count();
+    report["version"] != "seed" && users == fleet.addresses().len()
+}
+
 impl Customers {
     /// Returns `None` without slapd.
     pub(super) fn sign_up(fleet: &Fleet) -> Option<Customers> {
@@ -35,10 +50,20 @@ impl Customers {
             (fleet.panel(), LdapServer::slapd(&["ann", "bounce"].map(person).concat())?, 10_000_000);
         fleet.run("la", &format!("route set * --to {}", panel.server.address()));
         let acme = panel.relayed_customer("Acme", "acme.example", &["info"]);
-        let clinic = panel.relayed_customer("Clinic", "clinic.example", &["ann"]);
+        let clinic = panel.relayed_customer("Clinic", "clinic.example", &["ann", "a.lee", "bob"]);
         let defence = panel.restricted_customer("Defence", "defence.example");
         panel.relay_mailboxes(&defence, &["ann"]);
         panel.turn_filter_on(&clinic);
+        fleet.run("la", &format!("mailbox join ann@clinic.example {ALIAS}"));
+        panel.api().patch(&clinic.domain_path, json!({ "mailbox_login": true })).assert_ok();
+        let mailbox_users = ["ann", "bob"].map(|name| panel.mailbox_user(&format!("{name}@clinic.example")));
+        let [north, south] = [panel.reseller("North IT", "north"), panel.reseller("South IT", "south")];
+        [(&clinic, &north), (&defence, &north), (&acme, &south)]
+            .iter()
+            .for_each(|it| panel.resell(it.0, it.1));
+        let lessons = panel.nodes.dir();
+        write_lessons(lessons);
+        fleet.run("la", &format!("filter learn --ham {0}/ham --spam {0}/spam", lessons.display()));
         panel.dkim_key(&acme.domain_path);
         panel.limit(&acme, json!({ "sender_per_hour": most, "credential_per_hour": most, "credential_per_day": most, "customer_per_day": most }));
         let (login, path) =
@@ -48,13 +73,15 @@ impl Customers {
             tenants: [acme, clinic, defence],
             login,
             directory: (server, path),
+            resellers: [north.api, south.api],
+            mailbox_users,
             rounds: 0,
             failures: Vec::new(),
             recovered: BTreeSet::new(),
         })
     }
 
-    /// Adds a person to the directory, and recovers a message, at the panel of the datacenter `at`.
+    /// Adds a person to the directory, and has the reseller release a message, at the panel of the cluster `at`.
     pub(super) fn work(&mut self, fleet: &Fleet, at: &str) {
         self.rounds += 1;
         let (api, name) = (fleet.panel().api().on(fleet.number(at, 1)), format!("new{}", self.rounds));
@@ -65,14 +92,41 @@ impl Customers {
         if !polled(PATIENCE, is_synced) || !polled(PATIENCE, || fleet.names().iter().all(is_known)) {
             self.failures.push(format!("{name} got no mailbox"));
         }
+        if !polled(PATIENCE, || all_use_the_learned_model(fleet, at)) {
+            self.failures.push(format!("not all nodes had the learned model in round {}", self.rounds));
+        }
         let Some(id) = self.quarantined(fleet, at).into_iter().find(|id| !self.recovered.contains(id)) else {
             return;
         };
-        let path = format!("{}/quarantine/{id}-0/recover", self.tenants[1].path);
-        if !polled(PATIENCE, || api.post(&path, Value::Null).status < 300) {
-            self.failures.push(format!("{id} could not be recovered"));
+        let (item, node) = (format!("{}/quarantine/{id}-0", self.tenants[1].path), fleet.number(at, 1));
+        self.check_who_sees(&item, node);
+        let release =
+            || self.resellers[0].on(node).post(&format!("{item}/recover"), Value::Null).status < 300;
+        if !polled(PATIENCE, release) {
+            self.failures.push(format!("{id} could not be released"));
         }
         self.recovered.insert(id);
+    }
+
+    /// Checks that only Ann and Clinic's reseller see `item`, and that this reseller does not see Defence.
+    fn check_who_sees(&mut self, item: &str, node: u64) {
+        let [ann, bob] = self.mailbox_users.each_ref().map(|it| it.on(node));
+        let [own, other] = self.resellers.each_ref().map(|it| it.on(node));
+        let mut statuses = [0; 5];
+        // Only an answer that the service is unavailable may be tried again.
+        polled(PATIENCE, || {
+            let page = |browser: &Browser| {
+                Some(browser.open(item)).filter(|it| it.path == item).map_or(401, |it| it.status)
+            };
+            let restricted = own.get(&self.tenants[2].path).status;
+            statuses = [page(&ann), own.get(item).status, page(&bob), other.get(item).status, restricted];
+            !statuses.contains(&503)
+        });
+        if statuses != [200, 200, 404, 404, 404] {
+            let who =
+                "Ann, her reseller, her colleague, another reseller, and hers for a restricted customer";
+            self.failures.push(format!("{item} gave {statuses:?} to {who}"));
+        }
     }
 
     /// Returns the queue ids in Clinic's quarantine, as its API lists them.

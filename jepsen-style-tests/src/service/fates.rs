@@ -24,7 +24,7 @@ impl Fates {
         for Taken { recipient, octets, .. } in taken {
             let text = String::from_utf8_lossy(&octets);
             match text.split_once("canary-").and_then(|it| it.1.split_once("-line")) {
-                Some((name, _)) if recipient == "ann" => {
+                Some((name, _)) if ["ann", "a.lee"].contains(&&*recipient) => {
                     fates.copies.entry(name.into()).or_default().push(text.to_string())
                 }
                 _ => drop(fates.reported.insert(recipient)),

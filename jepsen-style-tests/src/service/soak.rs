@@ -33,12 +33,12 @@ const FAULTS: [(&str, usize); 9] = [
 /// Longest wait for memory and disk. The pieces of a broken-off message are kept for ten minutes.
 const LEVEL_WITHIN: Duration = Duration::from_secs(720);
 
-/// Runs the soak, and adds each fault to `options`. Returns `None` if a program is missing.
-pub fn run(options: &mut Options, folder: &Path) -> Option<(History, Vec<Finding>)> {
+/// Runs the soak on so many `cells`, and adds each fault to `options`. Returns `None` if a program is missing.
+pub fn run(options: &mut Options, cells: u64, folder: &Path) -> Option<(History, Vec<Finding>)> {
     crate::machines::hosts::run("ip link set lo up").expect("a network of our own");
     let (mut site, rate, mut random) =
         (Site::start()?, options.fleet_rate?.div_ceil(2), Random::new(options.seed));
-    let fleet = site.fleet(Setup::new(&NAMES), 636, |_, text| text);
+    let fleet = site.fleet(Setup::of_cells(&NAMES, cells), 636, |_, text| text);
     let (mut stores, mut customers) = (Stores::start(&fleet)?, Customers::sign_up(&fleet)?);
     let mut trial = Trial::start(fleet, rate, options.seed);
     let traffic = Traffic::start(&trial.fleet, &customers.login, rate, &trial.record);
@@ -47,10 +47,12 @@ pub fn run(options: &mut Options, folder: &Path) -> Option<(History, Vec<Finding
     while !has_burnt || began.elapsed() < length {
         let burns = !has_burnt && began.elapsed() >= length / 2;
         let (name, choices) = if burns { ("burn", 1) } else { faults.next()? };
-        let victim = *random.pick(&NAMES[..choices]);
+        let cell = trial.fleet.of_cell(if burns { 1 } else { random.within(1, cells + 1) });
+        let victim = random.pick(&cell[..choices]).as_str();
+        let other = cell.iter().rfind(|it| *it != victim)?;
         let files = trial.fleet.nodes(victim).dir().to_owned();
         options.nemeses.extend((!options.nemeses.iter().any(|it| it == name)).then(|| name.into()));
-        if !trial.inflict(&nemesis::named(name)?, victim) {
+        if !trial.inflict_and_mend_at(&nemesis::named(name)?, victim, other) {
             break;
         }
         match customers.rounds % 8 {
@@ -83,7 +85,8 @@ pub fn run(options: &mut Options, folder: &Path) -> Option<(History, Vec<Finding
     keep(folder, "letters", &letters);
 
     let text = format!(
-        "after each of {} faults a new person got a mailbox; {} messages were recovered",
+        "after each of {} faults a new person got a mailbox, all nodes had the learned model, and each saw \
+         only their own; a reseller released {} messages",
         customers.rounds,
         customers.recovered.len()
     );

@@ -24,13 +24,16 @@ pub(super) enum Kind {
     Restricted,
 }
 
+/// An alias of `ann@clinic.example`.
+pub(super) const ALIAS: &str = "a.lee@clinic.example";
+
 /// Each kind with the index of its customer, and its recipient.
 pub(super) const KINDS: [(Kind, usize, &str); 7] = [
     (Kind::Synced, 0, "ann@acme.example"),
     (Kind::Bouncing, 0, "bounce@acme.example"),
     (Kind::Outgoing, 0, "ann@far.example"),
     (Kind::Clean, 1, "ann@clinic.example"),
-    (Kind::Suspicious, 1, "ann@clinic.example"),
+    (Kind::Suspicious, 1, ALIAS),
     (Kind::Spam, 1, "ann@clinic.example"),
     (Kind::Restricted, 2, "ann@defence.example"),
 ];
@@ -110,13 +113,14 @@ impl Traffic {
     /// Sends up to `rate` messages a second in all. Only Defence always gets its mail by TLS.
     pub(super) fn start(fleet: &Fleet, login: &Login, rate: u64, record: &Record) -> Traffic {
         let (stop, mut senders) = (Arc::<AtomicBool>::default(), Vec::new());
+        let pause_ms = 1_000 * fleet.addresses().len() as u64 / rate;
         for (name, id) in fleet.names().iter().flat_map(|name| [1, 2, 3].map(|id| (name, id))) {
             let (nodes, node) = (fleet.nodes(name), fleet.number(name, id));
             let addresses = [nodes.smtp(id), format!("{}:2587", smarthost::host(nodes, id))];
             let (stop, login, record) = (stop.clone(), login.clone(), record.clone());
             senders.push(std::thread::spawn(move || {
                 let one = |count: usize| {
-                    std::thread::sleep(Duration::from_millis(9_000 / rate + node));
+                    std::thread::sleep(Duration::from_millis(pause_ms + node));
                     let (name, (kind, customer, to)) =
                         (format!("letter{node}x{count}"), KINDS[count % KINDS.len()]);
                     let has_tls =

@@ -95,6 +95,8 @@ pub(super) struct Setting<'a> {
     pub(super) node: u64,
     /// The TLS of an attempt's connection.
     pub(super) tls: Option<&'a str>,
+    /// True for a message that the panel has written, so that no sender waited for its copies.
+    pub(super) is_from_panel: bool,
     /// For a node's first erasure of a message: the time since settlement, and the time allowed.
     pub(super) erasure_ms: Option<(u64, u64)>,
 }
@@ -103,7 +105,7 @@ impl Figures {
     pub(super) fn measure(
         &mut self,
         event: &MailEvent<'_>,
-        Setting { time, node, tls, erasure_ms }: Setting<'_>,
+        Setting { time, node, tls, is_from_panel, erasure_ms }: Setting<'_>,
     ) {
         match event {
             MailEvent::Envelope { id, greeting: Some(greeting), .. } => {
@@ -124,7 +126,7 @@ impl Figures {
             MailEvent::RefusedRecipient { reason, code: 400..500, .. } if OWN_FAULTS.contains(reason) => {
                 self.put_off.add(&[&time, reason]);
             }
-            MailEvent::Durable { nodes, power, network, copies, .. } => {
+            MailEvent::Durable { nodes, power, network, copies, .. } if !is_from_panel => {
                 let nodes = Vec::from_iter(nodes.iter().map(u64::to_string)).join("+");
                 count(&mut self.placements, &[&*nodes, *power, *network, copies.unwrap_or("")].join("\t"), 1);
             }

@@ -201,7 +201,13 @@ impl Splitter {
                 &record,
                 owners,
                 place,
-                Setting { time: Time(record.unix_ms), node: *node, tls: None, erasure_ms },
+                Setting {
+                    time: Time(record.unix_ms),
+                    node: *node,
+                    tls: None,
+                    is_from_panel: false,
+                    erasure_ms,
+                },
                 out,
             );
             false
@@ -211,6 +217,7 @@ impl Splitter {
 
     fn sort(&mut self, frame: &Frame, out: &mut Sorted) {
         let (records, mut tls) = (Vec::from_iter(Record::all(&frame.records)), None);
+        let mut from_panel = None;
         let (node, (file, begun), part) =
             (frame.node, frame.cursor.file, if frame.of_refusals { "refusals" } else { "trace" });
         for (at, (record, text)) in records.iter().enumerate() {
@@ -230,10 +237,18 @@ impl Splitter {
                 tls = Some((record.id(), session.unwrap_or(NO_TLS)));
             }
             let tls = tls.filter(|it| it.0 == record.id()).map(|it| it.1);
+            if record.kind() == Kind::CreatedByPanel {
+                from_panel = Some(record.id());
+            }
+            let is_from_panel = from_panel == Some(record.id());
             match self.owners_of(&records, at) {
-                Some(owners) => {
-                    emit(record, owners, &place, Setting { time, node, tls, erasure_ms: None }, out)
-                }
+                Some(owners) => emit(
+                    record,
+                    owners,
+                    &place,
+                    Setting { time, node, tls, is_from_panel, erasure_ms: None },
+                    out,
+                ),
                 None => self.waiting.push((node, place, (*text).into())),
             }
         }
