@@ -274,7 +274,7 @@ fn a_flapping_datacenter_stays_out_until_it_has_a_healthy_minute() {
         most.unwrap()
     });
     println!("changes in a minute by server: {:?}; listed again after {back:.1?}", Vec::from_iter(busiest));
-    world.finish_unnoticed("la");
+    world.finish_after_return("la", &["ny"]);
 }
 
 /// The TLSA record `3 1 1` for the key that a node presents, in hexadecimal.

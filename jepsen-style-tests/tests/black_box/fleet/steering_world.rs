@@ -177,9 +177,18 @@ impl World {
 
     /// As [`World::finish`]. Also checks that nothing was deferred, and that `at` counts no gap.
     pub fn finish_unnoticed(self, at: &str) {
+        self.finish_after_return(at, &[]);
+    }
+
+    /// Does the same after these datacenters have `returned` from the dark.
+    ///
+    /// A sender with an old DNS answer can reach one before it has a keeper again. It must then defer.
+    pub fn finish_after_return(self, at: &str, returned: &[&str]) {
         let availability = self.fleet.availability_until_now(at, self.began);
         assert_eq!(availability.unavailable_s, 0, "{availability:?}");
-        let deferred = self.finish().deferred;
+        let (theirs, mut deferred) = (self.public(returned), self.finish().deferred);
+        let is_theirs = |line: &str| theirs.iter().any(|ip| line.contains(&format!("[{ip}]")));
+        deferred.retain(|line| !(is_theirs(line) && line.contains("no second datacenter")));
         assert!(deferred.is_empty(), "{deferred:#?}");
     }
 }
