@@ -44,7 +44,7 @@ if (-not $env:HOLDFAST_API_KEY) { throw 'Put an API key into the environment var
 [string] $api = $Url.TrimEnd('/') + '/api/v1'
 [hashtable] $headers = @{ Authorization = "Bearer $($env:HOLDFAST_API_KEY.Trim())" }
 [string] $customer = (Invoke-RestMethod -Uri "$api/me" -Headers $headers).customer
-if (-not $customer) { throw 'This key belongs to staff. Use a key of your organisation.' }
+if (-not $customer) { throw 'This key belongs to staff. Use a key of your organization.' }
 
 [object[]] $recipients = @(Get-Recipient -ResultSize Unlimited -ErrorAction Stop)
 # Exchange Online lists Microsoft 365 groups only on request.

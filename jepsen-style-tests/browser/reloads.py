@@ -34,7 +34,7 @@ with Mouse() as person:
     person.fill("First domain", "https://www.bücher.example/impressum")
     person.fill("Administrator's address", "Help Desk <desk@people.example>")
     person.press("Create customer")
-    person.see("on its way to desk@people.example")
+    person.see("mailing the invitation to desk@people.example")
     person.press("Open the customer")
     person.see("steps done for bücher.example")
     person.press("Bookshop")

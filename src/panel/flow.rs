@@ -17,7 +17,11 @@ pub(crate) fn missing(clusters: &[String]) -> Markup {
 
 /// Renders the mail of one domain.
 pub(super) fn domain_card(flow: &Flow) -> Markup {
-    ui::card("Mail in the last 24 hours", last_day(flow))
+    let body = html! {
+        (last_day(flow))
+        p.small.muted { "Accepted and Delivered also count test messages and our own notices." }
+    };
+    ui::card("Mail in the last 24 hours", body)
 }
 
 /// Renders why mail waits.

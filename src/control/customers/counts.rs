@@ -59,7 +59,7 @@ pub struct MailFigures {
     pub bounced: u64,
     /// Put in quarantine.
     pub quarantined: u64,
-    /// Judged as spam or as otherwise unwanted, whatever was done with it.
+    /// Classified as spam or as otherwise unwanted, whatever was done with it.
     pub spam: u64,
     /// Found to have a virus.
     pub viruses: u64,

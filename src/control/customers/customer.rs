@@ -127,7 +127,7 @@ pub struct CreatedCustomer {
     /// The settings.
     #[serde(flatten)]
     pub customer: CustomerInfo,
-    /// The first domain, which is not proven yet.
+    /// The first domain, which is not verified yet.
     pub domain: String,
     /// The address to which the invitation was sent.
     pub administrator: String,

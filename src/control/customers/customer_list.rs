@@ -55,7 +55,7 @@ pub struct CustomerSummary {
     pub domains: Vec<String>,
     /// The number of its domains.
     pub domain_count: usize,
-    /// The addresses in the lists of its proven domains.
+    /// The addresses in the lists of its verified domains.
     pub mailbox_count: usize,
     /// The gravest status among its domains; null without a domain.
     pub status: Option<GravestStatus>,

@@ -33,17 +33,17 @@ pub struct DomainInfo {
     pub name: String,
     /// The name as people read it.
     pub display_name: String,
-    /// True once the domain is proven or assigned. Relay and mailboxes need that.
+    /// True once the domain is verified or assigned. Relay and mailboxes need that.
     pub proven: bool,
-    /// The time of the proof.
+    /// The time of the verification.
     pub proven_at: Option<Timestamp>,
-    /// The TXT record that proves the claim.
+    /// The TXT record that verifies the domain.
     pub proof_record: DnsRecord,
-    /// True if the domain is proven and has a relay.
+    /// True if the domain is verified and has a relay.
     pub has_relay: bool,
     /// Whether its mail arrives.
     pub status: DomainStatus,
-    /// Number of mailboxes; null unless the domain is proven and has a list in force.
+    /// Number of mailboxes; null unless the domain is verified and has a list in force.
     pub mailboxes: Option<usize>,
     /// True if the owners of listed mailboxes may log in by a link.
     pub mailbox_login: bool,
@@ -275,7 +275,7 @@ impl Caller {
                 access.domain.redirected = Some(self.service.beginning_now());
             }
             ownership::grant(tx, &mut access.domain)?;
-            let how = if needs_record { "after a check of its TXT record" } else { "without proof" };
+            let how = if needs_record { "after a check of its TXT record" } else { "without verifying it" };
             self.record(tx, ActivityKind::Change, access.event(format!("Assigned the domain {how}")));
             DomainInfo { warnings, ..self.domain_info(tx, &access.domain)? }.with_version(tx, &access.domain)
         });

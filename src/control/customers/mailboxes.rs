@@ -259,7 +259,8 @@ impl Caller {
                 self.service.plan_regrouping(&holder, description, [added, removed]).await?;
             planned.plan.warnings.extend(warnings::of_regrouping(&holder, &regrouping));
         } else if is_whole && self.read(|view| addresses::count_further(view, &holder))? > 0 {
-            let text = "This list names no further addresses, so those that are joined stay joined. Part them on their mailbox's page.";
+            let text =
+                "This list names no aliases, so the existing ones stay. Remove them on their mailbox's page.";
             planned.plan.warnings.push(text.into());
         }
         Ok((planned, feed))

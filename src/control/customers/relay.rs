@@ -49,7 +49,7 @@ pub struct Relay {
     pub state: RelayState,
     /// The servers in the order in which they are tried. A missing port is 25.
     pub hosts: Vec<String>,
-    /// The encryption towards them.
+    /// The encryption toward them.
     pub tls: RelayTls,
     /// True if an operator named the servers, so that the limits on addresses do not apply.
     pub set_by_operator: bool,
@@ -66,7 +66,7 @@ pub struct Relay {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RelayState {
-    /// The domain must be proven first.
+    /// The domain must be verified first.
     Unproven,
     /// No server is named yet.
     Unset,
@@ -76,7 +76,7 @@ pub enum RelayState {
     Held,
 }
 
-/// The encryption towards a relay. Mail waits while the server does not meet it.
+/// The encryption toward a relay. Mail waits while the server does not meet it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RelayTls {

@@ -27,7 +27,7 @@ pub struct DomainChecks {
     pub domain: DomainInfo,
     /// Number of steps that are done, of five.
     pub done: usize,
-    /// Step 1: the domain is proven.
+    /// Step 1: the domain is verified.
     pub proof: StepCheck,
     /// Step 2: the domain's status is `ok`.
     pub relay: StepCheck,

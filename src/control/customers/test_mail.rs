@@ -30,7 +30,7 @@ pub struct NewTestMail {
     pub to: String,
 }
 
-/// A test mail and its way.
+/// A test mail and its timeline.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct TestMail {
     /// The id, which is also in the mail's text.

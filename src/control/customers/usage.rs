@@ -36,7 +36,7 @@ pub struct Usage {
     pub customer: CustomerId,
     /// Its name.
     pub name: String,
-    /// The proven domains that it had at any time in the month.
+    /// The verified domains that it had at any time in the month.
     pub domains: usize,
     /// The sum of each domain's largest number of listed mailboxes.
     pub mailboxes: usize,

@@ -5,9 +5,9 @@ use crate::realm::realm;
 use holdfast_control::customers::activity::{ActivityFilter, ActivityPage, ActivityQuery};
 
 pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .get("/api/v1/customers/{customer}/activity", "List activity", list)
-        .describe("Changes, looks, logins and refusals, newest first. The same look is listed once an hour.");
+    routes.get("/api/v1/customers/{customer}/activity", "List activity", list).describe(
+        "Changes, views, logins and refusals, newest first. Repeated views are listed once an hour.",
+    );
     routes.get("/api/v1/customers/{customer}/activity/export", "Export activity", export);
     routes.get("/api/v1/staff/activity", "List staff activity", list);
     routes.get("/api/v1/staff/activity/export", "Export staff activity", export);

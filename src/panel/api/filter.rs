@@ -25,7 +25,7 @@ struct NewSender {
     network: Option<String>,
 }
 
-/// A message that the filter judged wrongly.
+/// A message that the filter classified incorrectly.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Report {

@@ -125,7 +125,7 @@ async fn create(cx: Context) -> PageResult {
 }
 
 fn created_screen(created: &CreatedCustomer) -> Screen {
-    let sent = html! { p { "The invitation is on its way to " strong { (created.administrator) } "." } };
+    let sent = html! { p { "We are mailing the invitation to " strong { (created.administrator) } "." } };
     let body = html! {
         @if created.mailed { (ui::callout(Tone::Good, sent)) } @else { (super::people::withheld()) }
         p {
@@ -264,7 +264,7 @@ fn content_access(
         }
         @if let Some(until) = customer.content_access_until {
             p { (ui::badge(Tone::Warn, "Allowed")) " until " (ui::time(until.0)) }
-            @if let Some(form) = &form { (form.post(ui::submit_as("content_access_days", "0", "Stop the reading now"))) }
+            @if let Some(form) = &form { (form.post(ui::submit_as("content_access_days", "0", "End reading access now"))) }
         } @else {
             p { (ui::badge(Tone::Neutral, "Not allowed")) }
             @if cx.caller().is_ok_and(|it| it.principal().withheld.is_some()) {

@@ -32,7 +32,37 @@ const HINTS: [(&str, &str); 3] = [
         "Mail that is not encrypted goes back to its sender, and you never see it. Some printers and older systems cannot encrypt.",
     ),
 ];
-const AUTO: &str = "Use the service's default, which records the results";
+
+/// Returns the values of a named setting with their labels; none if its value is typed.
+pub(super) fn choices_of(setting: &str) -> &'static [(&'static str, &'static str)] {
+    match setting {
+        "subaddress_delimiter" => {
+            &[("+", "Plus, as in ann+news"), ("-", "Hyphen, as in ann-news"), ("+-", "Both")]
+        }
+        "dmarc" => &[
+            ("auto", "Use the service's default, which records the results"),
+            ("off", "Check nothing"),
+            ("record", "Record the results, and pass all mail on"),
+            ("follow", "Refuse or quarantine forged mail, as its domain asks; refuses some mailing lists"),
+            ("quarantine", "Quarantine forged mail, and never refuse it; recommended, and needs the filter"),
+        ],
+        "require_sender_tls" => &[("true", "Yes"), ("false", "No")],
+        "filter_profile" => &[
+            ("local", "Local: the scanners query no outside service"),
+            ("full", "Full: they also look up senders and links in outside lists"),
+        ],
+        "viruses" => &[("quarantine", "Quarantine it, for administrators only"), ("refuse", "Refuse it")],
+        "if_away" => {
+            &[("wait", "Defer mail, so that senders retry"), ("pass", "Pass the mail on, marked UNCHECKED")]
+        }
+        "recipient_check" => &[
+            ("list", "Check the list of mailboxes"),
+            ("ask", "Ask the mail server, and accept the mail if it gives no answer"),
+            ("list_then_ask", "Check the list, and ask the mail server about addresses that are not in it"),
+        ],
+        _ => &[],
+    }
+}
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/customers/{customer}", home);
@@ -163,7 +193,7 @@ async fn settings(cx: Context) -> PageResult {
             (ui::actions(ui::submit("Save")))
         })))
         @if domain.proven {
-            (ui::card("Follow another domain", alias.post(html! {
+            (ui::card("Domain alias", alias.post(html! {
                 p { "An alias has the relay, the mailboxes and the settings of its main domain. We rewrite no address, so your server must know both." }
                 (alias.input("alias_of", "Main domain").optional().hint("Another of your domains. Leave it empty for no alias."))
                 (ui::actions(ui::submit_as("save", "alias", "Set main domain")))
@@ -194,9 +224,8 @@ async fn settings(cx: Context) -> PageResult {
 fn named_settings(form: &Form, checks_senders: bool, is_filtered: bool) -> Markup {
     html! {
         @for (setting, label) in offered().filter(|(it, _)| !SET_APART.contains(&it.name) && (checks_senders || it.name != "dmarc")) {
-            @let choices = setting.choices().into_iter().filter(|(word, _)| is_filtered || word != "quarantine");
-            @let choices = Vec::from_iter(choices.map(|(word, text)| (word.clone(), if word == "auto" { AUTO.into() } else { text })));
-            @let hint = HINTS.iter().find(|it| it.0 == setting.name).map_or(setting.help(), |it| it.1);
+            @let choices = Vec::from_iter(choices_of(setting.name).iter().copied().filter(|it| is_filtered || it.0 != "quarantine"));
+            @let hint = HINTS.iter().find(|it| it.0 == setting.name).map_or("", |it| it.1);
             @if choices.is_empty() {
                 (form.input(setting.name, label).hint(hint))
             } @else {
@@ -236,7 +265,7 @@ async fn save_alias(cx: Context) -> PageResult {
         let main = cx.field("alias_of");
         let (title, label) = match main {
             "" => ("End the alias?".into(), "End the alias"),
-            _ => (format!("Follow {main}?"), "Make it an alias"),
+            _ => (format!("Make this an alias of {main}?"), "Make it an alias"),
         };
         let consequences =
             html! { (ui::warnings(&all)) (ui::hidden("alias_of", main)) (ui::hidden("confirmed", "on")) };
@@ -299,4 +328,24 @@ async fn remove(cx: Context) -> PageResult {
         Err(error) => cx.reject(error)?,
     }
     ask_to_remove(cx).await
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_core::queue::DomainSettings;
+
+    use super::{HINTS, SET_APART, choices_of, offered};
+
+    #[test]
+    fn every_shown_setting_has_its_labels_and_hint() {
+        let others = ["filter_profile", "viruses", "if_away"].map(|it| DomainSettings::named(it).unwrap());
+        for setting in offered().map(|(it, _)| it).chain(others) {
+            let words = Vec::from_iter(setting.choices().into_iter().map(|(word, _)| word));
+            let labeled = Vec::from_iter(choices_of(setting.name).iter().map(|it| it.0));
+            assert_eq!(words, labeled, "{}", setting.name);
+        }
+        for (setting, _) in offered().filter(|(it, _)| !SET_APART.contains(&it.name)) {
+            assert!(HINTS.iter().any(|it| it.0 == setting.name), "{}", setting.name);
+        }
+    }
 }

@@ -35,10 +35,10 @@ async fn show(cx: Context) -> PageResult {
         }
     };
     let addresses = html! { fieldset.bare disabled[!may_change] {
-        (form.textarea("aliases", "Further addresses").hint(hint).rows(3).optional())
+        (form.textarea("aliases", "Aliases").hint(hint).rows(3).optional())
         @if !holder.is_from_directory {
             (form.checkbox("same_person", "The addresses that I add were already this person's")
-                .hint("Its user then sees their mail from the time at which each entered the list. Leave this off for the address of a former colleague."))
+                .hint("The user then also sees earlier mail to them, back to when each was added. Leave this off for the address of a former colleague."))
         }
         (form.checkbox("is_group", "This is a group").hint("Its members get no digests, and cannot log in as the group."))
         (form.textarea("managers", "The group's managers").hint("They get its digests. Without any, the quarantine managers do.").rows(2).optional())
@@ -49,20 +49,20 @@ async fn show(cx: Context) -> PageResult {
     };
     let change = html! {
         @if let Some(since) = holder.since {
-            p { "Its user sees the quarantine, the log and the activity of " (holder.newest.join(", ")) " from " (ui::time(since.0)) " on. Administrators see all." }
+            p { "The user sees the quarantine, log and activity of " (holder.newest.join(", ")) " since " (ui::time(since.0)) ". Administrators see everything." }
         } @else {
-            p { "Its user sees all of its quarantine, log and activity." }
+            p { "The user sees this mailbox's whole quarantine, log and activity." }
         }
         @if may_change {
             (ui::warnings(&holder.warnings))
             (ui::details("Somebody new has this address…", html! {
-                p { "They will see nothing from before in the panel. The former holder is logged out, the links in their digests end, and "
+                p { "They will see nothing from before in the panel. The former holder is logged out, their digest links stop working, and "
                     "their senders, scores and rights are set aside for 30 days. Mail that still waits for your server is delivered "
                     "to the address, whoever has it then." }
                 (act("new", "Give it to a new holder"))
             }))
             @if !holder.aliases.is_empty() {
-                (ui::details("A further address was somebody else's…", html! {
+                (ui::details("An alias belonged to someone else…", html! {
                     p { "The user will not see that address's mail from before now. All else stays as it is." }
                     @for address in &holder.aliases {
                         @let form = cx.form(&mailbox_page(cx.param("customer"), address, "holder/hide")).version(&version);
@@ -72,9 +72,9 @@ async fn show(cx: Context) -> PageResult {
             }
             @if holder.since.is_some() {
                 (ui::details("It is the same person as before…", html! {
-                    p { "This undoes a removal or a new holder. Its user is logged out, then sees "
-                        @if let Some(since) = holder.since_if_undone { "the mail from " (ui::time(since.0)) " on" } @else { "all earlier mail" }
-                        " to " (holder.newest.join(", ")) ", and gets back "
+                    p { "This undoes a removal or a new holder. The user is logged out, then sees "
+                        @if let Some(since) = holder.since_if_undone { "the mail received since " (ui::time(since.0)) } @else { "all earlier mail" }
+                        " for " (holder.newest.join(", ")) ", and gets back "
                         "the senders and settings that were set aside. Do this only if the address has not changed hands." }
                     (act("same", "Show them the earlier mail"))
                 }))
@@ -82,7 +82,7 @@ async fn show(cx: Context) -> PageResult {
         }
     };
     let links = html! {
-        @if may(&cx, Permission::FilterView) { (ui::link_button(&mailbox_page(cx.param("customer"), &holder.address, "filter"), "Its filter settings")) }
+        @if may(&cx, Permission::FilterView) { (ui::link_button(&mailbox_page(cx.param("customer"), &holder.address, "filter"), "Filter settings")) }
         (ui::link_button(&below(&cx, "/mailboxes"), "Back to the list"))
     };
     let body = html! { (ui::card("Addresses", form.post(addresses))) (ui::card("Holder", change)) };

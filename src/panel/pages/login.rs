@@ -211,7 +211,7 @@ fn qr_code(text: &str) -> Markup {
 async fn link_form(cx: Context) -> PageResult {
     if !cx.query("sent").is_empty() {
         let body = html! {
-            p { "If this mailbox may log in, a link is on its way." }
+            p { "If this mailbox may log in, we are mailing it a link." }
             p { "It works once, for " (LINK_MINUTES) " minutes." }
             p { "No message? Look in your junk folder, or ask your administrator to allow logins." }
             (ui::actions(ui::link_button("/login/link", "Try again")))

@@ -202,7 +202,10 @@ fn step(step: &LogStep, names_node: bool) -> Markup {
         "acknowledged" => ("Accepted", "info"),
         "deferred" => ("Deferred", "warn"),
         "note" if step.text.starts_with("sender checked") => ("Sender checked", "neutral"),
+        "judged" => ("Rated", "neutral"),
         "quarantined" => ("Quarantined", "warn"),
+        "recovered" => ("Released", "neutral"),
+        "discarded" => ("Deleted", "neutral"),
         word @ ("bounced" | "refused") => (word, "bad"),
         word => (word, "neutral"),
     };
@@ -235,7 +238,7 @@ fn summary(cx: &Context, story: &LogStory) -> Markup {
         .filter(|from| story.author.as_ref().is_some_and(|it| !it.eq_ignore_ascii_case(from)));
     facts.extend(other.map(|from| ("Envelope sender", sender(from))));
     facts.extend(story.message_id.as_ref().map(|id| ("Message-ID", ui::value(id))));
-    facts.push(("Queue id", ui::value(&story.id)));
+    facts.push(("Queue ID", ui::value(&story.id)));
     facts.extend(story.size.map(|bytes| ("Size", html! { (ui::number(bytes.div_ceil(1024))) " KiB" })));
     ui::facts(facts)
 }
@@ -249,12 +252,12 @@ async fn show(cx: Context) -> PageResult {
             li.(if story.erased_at.is_some() { "good" } else { "neutral" }) {
                 @match story.copies.strip_prefix("Erased").filter(|_| story.erased_at.is_some()) {
                     Some(places) => p { strong { "Erased" } (places) },
-                    None => p { strong { "Our copies:" } " " (story.copies) },
+                    None => p { strong { "Storage:" } " " (story.copies) },
                 }
                 @if let Some(at) = story.erased_at { p.small.muted { (ui::moment(at.0)) } }
             }
         }
-        (ui::details("Every record of our nodes", html! { ol.timeline { @for it in &story.steps { (step(it, true)) } } }))
+        (ui::details("Technical details", html! { ol.timeline { @for it in &story.steps { (step(it, true)) } } }))
     };
     let body = html! {
         (gaps("This timeline may be incomplete", &story.gaps))

@@ -274,7 +274,7 @@ async fn preview(cx: &Context, edit: Edit) -> PageResult {
         ("Now", plan.before),
         ("To add", plan.added_count),
         ("To remove", plan.removed_count),
-        ("Afterwards", plan.after),
+        ("Afterward", plan.after),
     ];
     let body = html! {
         @if let Some(page) = meanwhile {
@@ -294,7 +294,7 @@ async fn preview(cx: &Context, edit: Edit) -> PageResult {
         @for note in &plan.notes { (ui::callout(Tone::Info, html! { p { (ui::prose(note)) } })) }
         (ui::stats(figures.map(|(label, count)| (label, ui::number(count as u64))).into()))
         (ui::grid(html! {
-            (changes("Leaving the list", &plan.removed, plan.removed_count))
+            (changes("To be removed", &plan.removed, plan.removed_count))
             (changes("New in the list", &plan.added, plan.added_count))
         }))
         @if entries.is_empty() && addressees.is_empty() {
@@ -371,8 +371,8 @@ fn confirmation(plan: &MailboxPlan) -> String {
 async fn ask_to_delete(cx: Context) -> PageResult {
     let Some(page) = load(&cx, Permission::MailboxesChange).await? else { return needs_proof(&cx) };
     let consequences = html! {
-        p { "The list of " (mailboxes(page.value.total)) " is deleted. We then pass on mail to any address, and "
-            "return what your server refuses. Mailbox users can no longer log in." }
+        p { "The list of " (mailboxes(page.value.total)) " will be deleted. We then accept mail for any address, and "
+            "bounce what your server refuses. Mailbox users can no longer log in." }
         (ui::warnings(&cx.caller()?.list_warnings(cx.param("customer"), cx.param("domain"))?.warnings))
         (last_change(&page.value))
     };

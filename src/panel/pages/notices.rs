@@ -102,7 +102,7 @@ async fn test(cx: Context) -> PageResult {
     match cx.caller()?.test_notices(cx.param("customer")).await {
         Ok(()) => {
             return Reply::redirect(realm::path(&cx, "notices"))
-                .notice("The test notice is on its way.")
+                .notice("We are sending the test notice.")
                 .ok();
         }
         Err(error) => cx.reject(error)?,

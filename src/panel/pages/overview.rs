@@ -122,15 +122,15 @@ fn outcomes(counts: &DomainCounts, is_hourly: bool) -> Markup {
     let MailFigures { delivered, bounced, put_off, sent, .. } = counts.total;
     html! {
         (ui::stats(stats.map(|(name, count)| (name, ui::number(count))).collect()))
-        @if total.iter().all(|sum| *sum == 0) { p.muted { "No mail came in this time." } } @else {
+        @if total.iter().all(|sum| *sum == 0) { p.muted { "No mail arrived in this period." } } @else {
             (chart.render())
             (ui::details(&format!("Figures by {}", period.to_lowercase()), chart::table("Recipients", period, &names, &chart.periods)))
         }
-        h3 { "In the same time" }
+        h3 { "In the same period" }
         (ui::facts(vec![
             ("Delivered", html! { (ui::number(delivered)) span.muted { ", including earlier mail, released mail and our own notices" } }),
             ("Bounced", html! { (ui::number(bounced)) span.muted { ", rejected by your server or expired" } }),
-            ("Deferred", html! { (ui::number(put_off)) span.muted { " attempts that senders were told to repeat" } }),
+            ("Deferred", html! { (ui::number(put_off)) span.muted { @if put_off == 1 { " attempt that a sender was told to repeat" } @else { " attempts that senders were told to repeat" } } }),
             ("Outgoing", html! { (ui::number(sent)) }),
         ]))
     }
@@ -146,7 +146,7 @@ fn refusals(cx: &Context, total: &MailFigures) -> Markup {
     let count = |(measure, word): (Measure, &str)| Some((measure.label(), *total.refusals.get(word)?));
     let mut reasons = Vec::from_iter(Measure::REFUSALS.into_iter().filter_map(count));
     reasons.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-    html! { @if reasons.is_empty() { p.muted { "We refused nothing in this time." } } @else {
+    html! { @if reasons.is_empty() { p.muted { "No mail was refused in this period." } } @else {
         (chart::shares(reasons.into_iter().map(|(label, count)| (html! { (label) }, ui::number(count), count, total.refused + total.put_off)).collect()))
         @if may(cx, Permission::LogsView) { p.small { (log_link(cx, "outcome=refused", html! { "See the refusals" })) } }
     } }
@@ -161,7 +161,7 @@ fn unknown(cx: &Context, counts: &DomainCounts) -> Markup {
             log_link(cx, &format!("q={}", encode(&it.address)), html! { bdi { (local) wbr; "@" (domain) } });
         (link, counted(ui::number(it.refusals), "time"), it.refusals, most)
     });
-    html! { @if all.is_empty() { p.muted { "Nobody wrote to an address that your list lacks." } } @else {
+    html! { @if all.is_empty() { p.muted { "No mail was sent to unknown addresses." } } @else {
         (chart::shares(rows.collect()))
         p.small.muted { "A forgotten alias? Add it under " a href=(below(cx, "/mailboxes")) { "Mailboxes" } "." }
     } }

@@ -3,7 +3,7 @@
 use holdfast_core::queue::named_setting::text_of;
 use holdfast_relay::tenancy::{Permission, Versioned};
 
-use super::domains::{DOMAIN, alias_note, below, may, place, save_named};
+use super::domains::{DOMAIN, alias_note, below, choices_of, may, place, save_named};
 use crate::prelude::*;
 use holdfast_control::customers::domain_settings::offered;
 use holdfast_control::customers::recipient_check::{ServerTest, ServerTestState};
@@ -37,7 +37,7 @@ async fn show(cx: Context) -> PageResult {
         .with(NAMES[1], settings.control_address.as_deref().unwrap_or_default());
     let fields = html! {
         @for (setting, label) in offered() {
-            @if setting.name == NAMES[0] { (form.radios(setting.name, label, &setting.choices())) }
+            @if setting.name == NAMES[0] { (form.radios(setting.name, label, choices_of(setting.name))) }
             @if setting.name == NAMES[1] { (form.email(setting.name, label).optional().hint("To have us ask your server, name an address that always exists, other than postmaster. We trust the server's refusals only while it accepts this one.")) }
         }
         (ui::actions(html! { (ui::submit("Save and test")) (ui::link_button(&below(&cx, "/mailboxes"), "Back to the list")) }))

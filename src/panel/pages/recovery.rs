@@ -85,7 +85,7 @@ async fn change_factor(cx: Context) -> PageResult {
 async fn forgot(cx: Context) -> PageResult {
     if !cx.query("sent").is_empty() {
         let body = html! {
-            p { "If this address has an account, a link is on its way. It works once, for " (LINK_MINUTES) " minutes." }
+            p { "If this address has an account, we are mailing it a link. The link works once, for " (LINK_MINUTES) " minutes." }
             p { "No message? Look in your junk folder. While your mail server is down, ask another administrator or support." }
         };
         return Screen::new("Check your inbox", ui::card("", body)).narrow().ok();

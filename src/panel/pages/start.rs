@@ -39,7 +39,7 @@ pub(super) async fn start(cx: Context) -> PageResult {
             html! { (finding(&checks.mailboxes)) (mailboxes(&cx, &checks.mailboxes)) },
         ),
         step("Point the MX records here", &checks.mx, html! { (finding(&checks.mx)) (mx(&cx, &checks)) }),
-        step("Take mail from us alone", &checks.lockdown, lockdown(&cx, &checks, &version)),
+        step("Accept mail only from us", &checks.lockdown, lockdown(&cx, &checks, &version)),
     ];
     let body = html! {
         @if checks.domain.has_relay || mail.is_trouble() { (status::callout(mail)) }
@@ -199,7 +199,7 @@ fn mx(cx: &Context, checks: &DomainChecks) -> Markup {
     }
     html! {
         (ui::callout(Tone::Info, html! {
-            p { strong { "Prepare your server first. " } a href="/addresses" { "Our addresses" } " has lines to copy." }
+            p { strong { "Prepare your server first. " } "Copy the settings from " a href="/addresses" { "Our addresses" } "." }
             ul { @for change in &checks.before_mx { li { (change) } } }
         }))
         @if checks.has_mta_sts {

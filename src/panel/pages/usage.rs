@@ -9,8 +9,9 @@ use holdfast_control::customers::usage::{Usage, UsageQuery, months};
 
 const HEADINGS: [&str; 8] =
     ["#Domains", "#Mailboxes", "#Received", "#Delivered", "#Quarantined", "#Refused", "#Sent", "#People"];
-const LEAD: &str = "Mail is counted in recipients, and months in UTC. Mailboxes are the month's largest number of addresses. \
-     People are those without aliases and groups.";
+const LEAD: &str = "A message counts once for each recipient, and months are in UTC.";
+const NOTES: &str = "Delivered also counts our own notices and digests, and mail that was received in an earlier month. \
+     Mailboxes is the month's largest number of addresses. People is that number without aliases and groups.";
 
 pub(super) fn routes(routes: &mut Routes) {
     for base in ["", "/resellers/{reseller}"] {
@@ -27,6 +28,7 @@ fn table(first: &str, all: &[Usage], name: fn(&Usage) -> Markup) -> Markup {
     html! {
         (crate::flow::missing(Usage::missing(all)))
         (ui::table("Usage", &[&[first][..], &HEADINGS].concat(), all.iter().map(row).collect()))
+        p.small.muted { (NOTES) }
     }
 }
 

@@ -53,9 +53,9 @@ async fn show(cx: Context) -> PageResult {
         @else { p.muted { "Only those who may search the customer's log see the single messages." } }
         @if let Some(page) = outgoing.filter(|it| !it.items.is_empty() || !it.gaps.is_empty()) { (ui::card("Outgoing mail that waits", outgoing_list(&cx, &page))) }
         @if may_steer {
-            (ui::card("Planned work", form.post(html! {
+            (ui::card("Planned maintenance", form.post(html! {
                 p { "While delivery is paused, we keep taking your mail. Nothing expires, and your contacts get no notice." }
-                (form.select("hours", if is_paused { "Resume by itself, from now on, after" } else { "Resume by itself after" }, &HOURS))
+                (form.select("hours", if is_paused { "Resume automatically in" } else { "Resume automatically after" }, &HOURS))
                 (ui::actions(ui::submit_as("pause", "1", if is_paused { "Change the pause" } else { "Pause delivery" })))
             })))
         }
@@ -105,7 +105,7 @@ fn list(cx: &Context, page: &WaitingPage) -> Markup {
         }
         @if !page.items.is_empty() { (ui::table("Waiting mail", &["Recipient", "Sender", "Last attempt", "Received", "Expires"], page.items.iter().map(row).collect())) }
         @else if page.next.is_some() { (ui::empty("Nothing found so far", html! { "The next page looks further." })) }
-        @else if page.missing_datacenters.is_empty() { (ui::empty("No mail waits", html! { "If your server is down, your mail waits here and goes when it is back." })) }
+        @else if page.missing_datacenters.is_empty() { (ui::empty("The queue is empty", html! { "If your server goes down, we queue your mail here and deliver it when the server is back." })) }
         (cx.pager(page.next.as_deref()))
     }
 }

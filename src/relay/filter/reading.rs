@@ -201,7 +201,7 @@ pub struct Reading {
     pub links: Vec<String>,
     /// The names of its attachments.
     pub attachments: Vec<String>,
-    /// The files that its domain bans, if it is kept back for them.
+    /// The files that its domain bans, if it is quarantined for them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub banned_files: Vec<String>,
     /// True if the message goes on beyond what is shown.

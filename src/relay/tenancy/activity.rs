@@ -49,9 +49,9 @@ pub enum Topic {
     Domains,
     /// Edits of mailbox lists.
     Mailboxes,
-    /// Looks by staff.
+    /// Views by staff.
     StaffLooks,
-    /// Other looks.
+    /// Other views.
     Looks,
     /// Logins and logouts.
     Logins,
@@ -59,7 +59,7 @@ pub enum Topic {
     Refusals,
     /// Acts on quarantined mail, sender lists, and users' own settings.
     Quarantine,
-    /// Looks into the quarantine, by others than staff.
+    /// Views of the quarantine, by others than staff.
     QuarantineLooks,
     /// Quarantined messages that staff or the reseller have read.
     StaffReadings,
@@ -258,7 +258,7 @@ fn logs_of(realm: &Realm, us_person: bool) -> Vec<String> {
 pub enum ActivityKind {
     /// Something was changed.
     Change,
-    /// Something was looked at.
+    /// Something was viewed.
     Look,
     /// Somebody logged in or out.
     Login,

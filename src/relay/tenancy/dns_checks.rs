@@ -88,7 +88,7 @@ pub enum StepState {
     Done,
     /// The step can be done now.
     Open,
-    /// The TXT record was found, and the proof needs only to be confirmed.
+    /// The TXT record was found, and the verification needs only to be confirmed.
     Found,
     /// An earlier step comes first.
     Blocked,

@@ -49,7 +49,7 @@ const WAITS: &str = "Mail waits with us, and we keep trying.";
 pub enum MailState {
     /// The server took the last mail, or passed a newer check.
     Ok,
-    /// The domain lacks its proof or its relay, or nothing is known of the relay yet.
+    /// The domain is not verified or has no relay, or nothing is known of the relay yet.
     Setup,
     /// Mail waits although the server answers.
     Delayed,

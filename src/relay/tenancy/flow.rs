@@ -94,7 +94,7 @@ impl WaitReason {
 pub struct WaitingDomain {
     /// The domain.
     pub domain: String,
-    /// The id of the customer who has proven the domain.
+    /// The id of the customer who has verified the domain.
     pub customer: Option<String>,
     /// That customer's name.
     pub customer_name: Option<String>,

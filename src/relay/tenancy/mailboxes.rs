@@ -299,7 +299,7 @@ impl Edit {
         } else if removed > 0 && difference.after() == 0 {
             "The list would be empty, and all mail refused except the postmaster's.".into()
         } else if difference.is_drastic() && !is_one_by_name {
-            let cause = if self.mode == Mode::Replace { " The new list may be cut short." } else { "" };
+            let cause = if self.mode == Mode::Replace { " The new list may be incomplete." } else { "" };
             format!("{} of {before} would be removed, more than a fifth.{cause}", thousands(removed as u64))
         } else if starts_refusing && self.mode == Mode::Add {
             "This would be the whole list, and mail to every other address would be refused.".into()

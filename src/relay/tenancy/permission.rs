@@ -144,7 +144,7 @@ pub enum Role {
     DomainAdmin,
     /// Runs a customer.
     CustomerAdmin,
-    /// Staff who look and change nothing.
+    /// Staff who can view, but change nothing.
     Support,
     /// Staff who run the service.
     Superuser,

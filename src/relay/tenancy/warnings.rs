@@ -3,6 +3,7 @@
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::quarantine::{Holder, Position};
 use holdfast_core::queue::tables::mailboxes::MailboxList;
+use holdfast_core::queue::tables::routes::TlsPolicy;
 use holdfast_core::text::thousands;
 
 use super::activity;
@@ -30,6 +31,16 @@ const SHOWN_MAX: usize = 5;
 fn number(count: usize, nouns: &str) -> String {
     let (one, many) = nouns.split_once('|').unwrap_or((nouns, nouns));
     format!("{} {}", thousands(count as u64), if count == 1 { one } else { many })
+}
+
+fn tls_in_words(policy: TlsPolicy) -> &'static str {
+    match policy {
+        TlsPolicy::None => "never",
+        TlsPolicy::Opportunistic => "if the server offers it",
+        TlsPolicy::Require => "always, with any certificate",
+        TlsPolicy::Verify => "always, and check the certificate",
+        TlsPolicy::Dane => "always, and check by DANE",
+    }
 }
 
 fn messages(count: usize) -> String {
@@ -102,7 +113,7 @@ pub fn of_mailboxes(view: &View<'_>, holder: &Holder, names: Option<&[String]>) 
             _ => format!("{}{}", if is_partial { "at least " } else { "" }, messages(count)),
         };
         format!(
-            "Mailbox users lose sight of {what}, also if an address is added again. Administrators still see all of it."
+            "Mailbox users lose access to {what}, even if the address is added back. Administrators still see all of it."
         )
     };
     let rest = names.map_or_else(|| of_parting(view, holder), |names| of_accounts(view, holder, names));
@@ -122,8 +133,8 @@ pub fn of_new_holder(view: &View<'_>, holder: &Holder, name: &str) -> ServiceRes
 fn of_parting(view: &View<'_>, holder: &Holder) -> Option<String> {
     let count = addresses::count_further(view, holder).ok().filter(|count| *count > 0)?;
     Some(format!(
-        "This parts {} from the mailboxes. Each keeps the settings and, within your quota, the blocks. Groups lose their managers.",
-        number(count, "further address|further addresses")
+        "This separates {} from the mailboxes. Each keeps the settings and, within your quota, the blocks. Groups lose their managers.",
+        number(count, "alias|aliases")
     ))
 }
 
@@ -205,8 +216,8 @@ pub fn of_new_alias(view: &View<'_>, holder: &Holder, main: &str) -> ServiceResu
         main.domain
     );
     let days = format!(
-        "Quarantined mail is erased after {} days, not {}. It has {} now.",
-        new.quarantine_days.0,
+        "Quarantined mail is erased after {}, not {}. It has {} now.",
+        number(new.quarantine_days.0.into(), "day|days"),
         own.quarantine_days.0,
         messages(quarantined(view, holder))
     );
@@ -228,10 +239,10 @@ pub fn of_new_alias(view: &View<'_>, holder: &Holder, main: &str) -> ServiceResu
         (
             (own.tls, own.tls_min, &own.pins) != (new.tls, new.tls_min, &new.pins),
             format!(
-                "TLS toward your server changes from `{}` to that of {}, `{}`.",
-                own.tls.word(),
+                "TLS toward your server changes from \"{}\" to that of {}, \"{}\".",
+                tls_in_words(own.tls),
                 main.domain,
-                new.tls.word()
+                tls_in_words(new.tls)
             ),
         ),
         (own.filter && !new.filter, "The filter is turned off, so spam and viruses are delivered.".into()),
@@ -293,8 +304,8 @@ pub fn of_person(view: &View<'_>, person: &Person) -> ServiceResult<Vec<String>>
         (active.len(), format!("They invited {addresses}. Check that each such account is its owner's.")),
         (
             usize::from(person.realm.reseller().is_some() && person.is_active()),
-            "Accounts that they invited or reset at customers stay, and they may hold those. Have the customers review \
-             their unconfirmed accounts."
+            "Accounts that they invited or reset at customers stay, and they may have access to those. Have the \
+             customers review their unconfirmed accounts."
                 .into(),
         ),
     ];

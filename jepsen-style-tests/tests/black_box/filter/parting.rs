@@ -28,7 +28,7 @@ fn assert_protected(panel: &Panel, tenant: &Tenant) {
     let address = |name: &str| format!("{name}@{}", tenant.domain);
     assert_has(&send(panel, STRANGER, &address("kim.ray"), "Hello").unwrap_err(), &["blocked sender"]);
     let imported = upload(panel, tenant, &NAMES.map(address).join("\n"));
-    assert!(!warnings(&imported).contains("stay joined"));
+    assert!(!warnings(&imported).contains("the existing ones stay"));
     let browser = panel.browser();
     for name in &NAMES[1..] {
         let form = browser.open("/login/link").form_with("address").set("address", &address(name));
@@ -58,13 +58,13 @@ fn further_addresses_keep_bars_and_blocks_however_their_list_ends() {
             true => said(&panel, "route set old.example --alias-of= --json"),
             false => warnings(&api.patch(&old.domain_path, json!({ "alias_of": null }))),
         };
-        assert_has(&ended, &["parts 2 further addresses"]);
+        assert_has(&ended, &["separates 2 aliases"]);
         assert_protected(&panel, &old);
         match by_operator {
             true => drop(said(&panel, "mailbox drop acme.example")),
             false => assert_has(
                 &warnings(&api.delete(&format!("{}/mailboxes", acme.domain_path))),
-                &["parts 2 further addresses"],
+                &["separates 2 aliases"],
             ),
         }
         assert_protected(&panel, &acme);

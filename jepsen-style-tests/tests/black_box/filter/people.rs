@@ -1,7 +1,7 @@
 //! Mail belongs to a person: new holders, several addresses, groups, and what a domain's events leave.
 
 use jepsen_style_tests::kept;
-use jepsen_style_tests::panel::filter::{STRANGER, letter};
+use jepsen_style_tests::panel::filter::{PROTECTION_LEVEL, STRANGER, letter};
 use jepsen_style_tests::panel::{PATIENCE, Panel, Request, Response, Tenant};
 use jepsen_style_tests::peers::odd_scanner::SUSPICIOUS;
 use jepsen_style_tests::peers::zone_server::ZoneServer;
@@ -63,7 +63,7 @@ fn a_new_holder_gets_nothing_of_the_former_and_a_mistake_can_be_undone() {
     panel.browser().open(&link).assert_text("no longer works");
     send(&panel, "lab@pest.example", ANN, "Hello").unwrap();
     let admin = panel.administrator(&acme).browser;
-    admin.open(&format!("{list}/{item}")).assert_text("somebody else may read it");
+    admin.open(&format!("{list}/{item}")).assert_text("the new user can read it");
 
     let page = admin.click(&admin.open(&format!("{}/mailboxes", acme.domain_path)), ANN);
     let page =
@@ -143,7 +143,7 @@ fn a_persons_addresses_share_one_digest_and_a_groups_goes_to_its_managers() {
     assert!(!panel.mailbox_user(BOB).open(&list).assert_text("For the next nurse").body.contains("Result"));
     assert_has(
         &warnings(&upload(&panel, &acme, &format!("{ANN}\n{BOB}\nnurse@acme.example\n"))),
-        &["stay joined"],
+        &["the existing ones stay"],
     );
 }
 
@@ -381,6 +381,8 @@ fn open_archive(name: &str, seen: [&[&str]; 2]) {
 
     let is_blocked = || send(&panel, "x@pest.example", ANN, "Hello").is_err_and(|it| it.contains("blocked"));
     assert!(is_blocked());
+    // The filter's ETag changes when the cluster reaches this level.
+    panel.nodes.wait_level(PROTECTION_LEVEL);
     let filter = format!("{customer}/domains/acme.example/filter");
     panel.api().patch(&filter, json!({ "users": { "senders": false } })).assert_ok();
     wait_for("the end of Ann's block", PATIENCE, || !is_blocked());

@@ -51,7 +51,7 @@ fn an_administrator_turns_it_on_searches_reads_and_acts_in_bulk() {
     assert_eq!(site.quarantine(&format!("?after={next}")).string("/items/0/id"), offers[0]);
 
     let found = admin.submit(list.form("Search").set("q", "offer"));
-    let review = admin.submit(found.form("Delete this page…"));
+    let review = admin.submit(found.form("Delete all on this page…"));
     let late = panel.quarantine(BOB, "A late offer");
     admin
         .submit(review.form("Delete 2 messages"))
@@ -95,7 +95,7 @@ fn a_mailbox_user_has_each_right_only_while_it_is_given() {
         panel.api().put(&format!("{own}/filter"), json!({ "rights": rights })).assert_ok()
     };
     grant(json!({}));
-    panel.superuser().browser.open(&format!("{own}/filter")).assert_text("As the domain");
+    panel.superuser().browser.open(&format!("{own}/filter")).assert_text("Domain default");
     panel.dns.set("_dmarc.bank.example", "TXT", &["v=DMARC1; p=reject"]);
     let forged = letter(ANN, "Your account", "Hello").replace("@far.example", "@bank.example");
     let [forged, infected] = [forged, virus()].map(|it| site.send_at(1, ANN, &it).unwrap() + "-0");

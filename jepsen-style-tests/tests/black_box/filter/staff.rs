@@ -84,7 +84,7 @@ fn staff_read_mail_only_with_the_mark_and_a_consent_that_they_cannot_give_themse
     let metrics = String::from_iter((1..=3).filter_map(|id| panel.nodes.metrics(id)));
     let counts = metrics.lines().filter_map(|it| it.split_once("{event=\"staff_reading\"} "));
     assert_eq!(counts.map(|it| it.1.parse::<u32>().unwrap()).sum::<u32>(), 2);
-    admin.browser.submit(page.form("Stop the reading now")).assert_ok();
+    admin.browser.submit(page.form("End reading access now")).assert_ok();
     assert_eq!(sees(&staff[3]), 1);
 }
 

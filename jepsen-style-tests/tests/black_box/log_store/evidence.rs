@@ -157,7 +157,7 @@ fn the_files_are_signed_and_strangers_text_stays_text() {
         &run(&format!("receipt verify pack/evidence.html --ca-fingerprint {}", "0".repeat(64))),
         &["NOT valid"],
     );
-    let page = browser.open(&format!("{}/evidence", acme.path)).assert_text("travelled in the clear");
+    let page = browser.open(&format!("{}/evidence", acme.path)).assert_text("traveled in the clear");
     assert_has(&browser.open(&page.link("Hops in the clear")).body, &["\"received\""]);
     std::fs::write(
         dir.join("own.html"),

@@ -187,7 +187,7 @@ fn the_first_list_starts_refusals(lists: &Lists) {
         .set("addresses", "Info, user000001@d.example");
     let list = admin.submit(admin.submit(typed).assert_text("Already in the list").form("Confirm"));
     wait_rcpt(panel, "info@d.example", 250);
-    let preview = admin.submit(list.form("Remove")).assert_text("Leaving the list info@d.example");
+    let preview = admin.submit(list.form("Remove")).assert_text("To be removed info@d.example");
     admin.submit(preview.form("Confirm")).assert_ok();
     wait_rcpt(panel, "info@d.example", 550);
 }
@@ -217,7 +217,7 @@ fn the_second_of_two_administrators_is_asked_again(lists: &Lists) {
         .submit(preview.form("Confirm"))
         .assert_status(412)
         .assert_text("Added the mailbox new@d.example");
-    admin.submit(again.assert_text("Leaving the list new@d.example").form("Confirm")).assert_ok();
+    admin.submit(again.assert_text("To be removed new@d.example").form("Confirm")).assert_ok();
 
     let at_once = |request: &dyn Fn(u64) -> Request| {
         let sent = [1, 2, 3]

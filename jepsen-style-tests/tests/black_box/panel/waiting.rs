@@ -16,7 +16,7 @@ fn waiting_mail_shows_its_reply_and_expiry_and_goes_at_a_press() {
     panel.relayed_customer("Other", "other.example", &["secret"]);
     let (browser, queue) = (panel.administrator(&acme).browser, format!("{}/queue", acme.domain_path));
     panel.nodes.wait_drained(PATIENCE);
-    browser.open(&queue).assert_text("No mail waits");
+    browser.open(&queue).assert_text("The queue is empty");
     panel.server.set_refusal("RCPT", Some("452 4.2.2 mailbox is full"));
     let ids =
         ["ann@acme.example, secret@other.example", "bob@acme.example"].map(|to| send(&panel, 1, to).unwrap());

@@ -33,7 +33,7 @@ pub struct DirectorySettings {
     pub kind: Option<DirectoryKind>,
     /// The name for people; by default that of the kind.
     pub name: Option<String>,
-    /// The domains whose lists it feeds; by default all proven ones that are no aliases and have no directory.
+    /// The domains whose lists it feeds; by default all verified ones, except aliases and those already fed.
     pub domains: Option<Vec<String>>,
     /// Addresses that the lists have whatever the directory says: up to 400 for each domain.
     pub always_accepted: Option<Vec<String>>,

@@ -43,7 +43,7 @@ impl Facts<'_> {
                 [NO_TLS, UNKNOWN_TLS].map(|word| counts.get(word).copied().unwrap_or(0)),
             );
             let text = format!(
-                "Of {}, {} had TLS and {} travelled in the clear.",
+                "Of {}, {} had TLS and {} traveled in the clear.",
                 number(all, nouns),
                 thousands(all - clear - unknown),
                 thousands(clear)

@@ -261,14 +261,14 @@ impl Facts<'_> {
         let rest = if self.customer.is_some() {
             format!(", {by_staff} of them by the service's staff")
         } else {
-            " by staff. Their looks at a customer are in that customer's evidence".into()
+            " by staff. What they viewed of a customer is in that customer's evidence".into()
         };
         it.answer(
             "In the panel",
             if cases.total > 0 || self.has_records && reach.is_empty() { Measured } else { NoData },
             format!(
-                "{}{rest}. The same look counts once an hour.{reach}",
-                number(cases.total, "look, login or refusal|looks, logins and refusals")
+                "{}{rest}. Repeated views of the same page count once an hour.{reach}",
+                number(cases.total, "view, login or refusal|views, logins and refusals")
             ),
         );
         let unmarked: u64 =
@@ -308,8 +308,8 @@ impl Facts<'_> {
         if of_reseller.total > 0 {
             it.list("Mail read by a reseller", &["Time", "Who", "What"], of_reseller);
         }
-        it.list("Other looks by staff", &["Time", "Who", "What"], others);
-        it.list("Looks in the panel", &["Time", "Who", "Staff", "What"], cases);
+        it.list_as("other-looks-by-staff.csv", "Other views by staff", &["Time", "Who", "What"], others);
+        it.list_as("looks-in-the-panel.csv", "Views in the panel", &["Time", "Who", "Staff", "What"], cases);
         it.list("Reads by operators", &["Time", "Certificate", "Command"], looks.clone());
         Ok(it)
     }

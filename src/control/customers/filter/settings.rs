@@ -98,7 +98,7 @@ filter! {
     protect_own_domains: bool,
     /// The files whose mail only administrators release, with `macros` and `encrypted-archive`. It is null until the domain has a list; a program then only adds points.
     banned_extensions: Option<BannedExtensions>,
-    /// The treatment of newsletters and advertising from proven senders.
+    /// The treatment of newsletters and advertising from verified senders.
     bulk: Treatment,
     /// The hours at which digests are sent, from 0 to 23. Empty for no digests.
     digest_hours: Vec<u8>,

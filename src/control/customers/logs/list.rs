@@ -73,7 +73,7 @@ pub struct LogQuery {
     pub limit: Option<usize>,
 }
 
-/// The way that a message takes.
+/// The direction of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Direction {

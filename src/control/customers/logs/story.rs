@@ -40,7 +40,7 @@ pub struct LogStory {
     pub copies: String,
     /// The time of the last erasure, once no node has a copy.
     pub erased_at: Option<Timestamp>,
-    /// What the story may lack.
+    /// What the timeline may lack.
     pub gaps: Vec<String>,
 }
 

@@ -61,15 +61,15 @@ pub struct QuarantineItem {
     pub received_at: Timestamp,
     /// The time from which it is erased.
     pub expires_at: Timestamp,
-    /// The time at which somebody asked for its recovery.
+    /// The time at which somebody requested its release.
     pub asked_at: Option<Timestamp>,
-    /// True if its address has changed hands since it came, so that a recovery would reach somebody else.
+    /// True if its address has changed hands since it came, so that a release would reach somebody else.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub for_former_holder: bool,
-    /// True if its domain is no longer the customer's. It can be read and deleted, but not recovered.
+    /// True if its domain is no longer the customer's. It can be read and deleted, but not released.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub of_former_domain: bool,
-    /// The caller's right to recover it.
+    /// The caller's right to release it.
     pub recover: RecoverRight,
     /// The caller's other choices.
     #[serde(skip)]

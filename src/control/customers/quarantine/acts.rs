@@ -78,7 +78,7 @@ pub enum ItemState {
     Recovered,
     /// It is being erased.
     Deleted,
-    /// It stays, because the caller may not recover it.
+    /// It stays, because the caller may not release it.
     Forbidden,
     /// It is unknown, or its time is over.
     NotFound,
@@ -385,7 +385,7 @@ impl Caller {
             }
             REQUESTS.spend(tx, &format!("{}/{}@{}", customer.id, item.judged().mailbox, holder.domain))?;
             Request::save(tx, holder, item.id, item.expires_at)?;
-            self.record(tx, ActivityKind::Change, event(&customer.id, &item, "Asked for"));
+            self.record(tx, ActivityKind::Change, event(&customer.id, &item, "Requested the release of"));
             let (name, url) = (readable(&self.principal.actor.name), &self.service.settings().site.url);
             let text = format!(
                 "{name} asks you to release a message that is in quarantine.\nThe reason: {}.\n\n\
@@ -400,7 +400,7 @@ impl Caller {
                 tx,
                 &Realm::Customer(customer.id),
                 &managers,
-                &format!("{name} asks for a quarantined message"),
+                &format!("{name} requests the release of a message"),
                 &text,
             )
         });

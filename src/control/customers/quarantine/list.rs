@@ -46,7 +46,7 @@ pub struct QuarantineQuery {
     pub from: Option<String>,
     /// Only this class, such as `spam` or `virus`.
     pub class: Option<String>,
-    /// Only mail whose recovery somebody has asked for.
+    /// Only mail whose release somebody has requested.
     #[serde(default)]
     pub asked: bool,
     /// Text in the subject, the sender, the recipient or the id.

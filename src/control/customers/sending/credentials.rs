@@ -56,7 +56,7 @@ pub struct CredentialInfo {
     pub kind: CredentialKind,
     /// The state.
     pub state: CredentialState,
-    /// The domains as which it sends; empty for all proven ones.
+    /// The domains as which it sends; empty for all verified ones.
     pub domains: BTreeSet<String>,
     /// The networks from which it works; empty for all.
     pub networks: Vec<String>,
@@ -79,7 +79,7 @@ pub struct NewCredential {
     pub name: String,
     /// The kind; `login` by default.
     pub kind: Option<CredentialKind>,
-    /// The domains as which it sends; empty for all proven ones, including future ones.
+    /// The domains as which it sends; empty for all verified ones, including future ones.
     #[serde(default)]
     pub domains: Vec<String>,
     /// The addresses or networks from which it works. The kind `network` needs them.

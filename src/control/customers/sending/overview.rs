@@ -61,7 +61,7 @@ pub struct SendingRefusal {
 /// A domain's outgoing mail.
 #[derive(Serialize, JsonSchema)]
 pub struct Sending {
-    /// True if the domain is proven. It cannot send before.
+    /// True if the domain is verified. It cannot send before.
     pub proven: bool,
     /// The DNS zone that holds the domain.
     pub zone: String,

@@ -1,6 +1,5 @@
 //! The page of a domain's filter.
 
-use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::quarantine::options::{IfAway, Profile};
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_relay::tenancy::filter::settings::MailboxWithExceptions;
@@ -13,7 +12,7 @@ use super::fields::{
 };
 use super::protection;
 use crate::navigation::mailbox_page;
-use crate::pages::domains::{DOMAIN, below, may, place};
+use crate::pages::domains::{DOMAIN, below, choices_of, may, place};
 use crate::prelude::*;
 use crate::realm;
 use holdfast_control::customers::filter::mailbox::Place;
@@ -131,7 +130,7 @@ fn state(filter: &Filter, offer: &FilterOffer) -> Markup {
         @if filter.on {
             p { (ui::badge(Tone::Info, "On")) " Each message is scanned" @if !sought.is_empty() { " for " (sought) } " before we accept it. Subject and body never change." }
             @if offer.finds_spam && (filter.profile == Profile::Local || !offer.profiles.contains(&Profile::Full)) {
-                p.muted { "The scanners ask nobody outside, so they know no sender's or link's reputation, and miss some spam. Keep the junk filter of your own server on." }
+                p.muted { "The scanners use no external blocklists or reputation services, so they miss some spam. Keep your own server's junk filter on." }
             }
         } @else {
             p { (ui::badge(Tone::Neutral, "Off")) " Your mail passes through. No scanner sees it, and nothing new is quarantined." }
@@ -142,7 +141,7 @@ fn state(filter: &Filter, offer: &FilterOffer) -> Markup {
 
 /// Renders the choices of the domain's setting `setting` as the field `name`.
 fn radios<'a>(form: &'a Form, name: &str, setting: &str, label: &str) -> Field<'a> {
-    form.radios(name, label, &DomainSettings::named(setting).map(|it| it.choices()).unwrap_or_default())
+    form.radios(name, label, choices_of(setting))
 }
 
 fn mail_card(form: &Form, offer: &FilterOffer) -> Markup {
@@ -161,13 +160,12 @@ fn mail_card(form: &Form, offer: &FilterOffer) -> Markup {
 }
 
 fn quarantine_card(form: &Form) -> Markup {
-    let choices =
-        [("true", "Keep it in the quarantine"), ("false", "Deliver it, with its class in a header field")];
+    let choices = [("true", "Keep it in the quarantine"), ("false", "Deliver it, tagged with a header")];
     let fields = html! {
         (form.radios("quarantine", "Suspicious mail", &choices))
         (form.input("quarantine_at", QUARANTINE_AT).decimal().hint("Usually 7. A lower score quarantines more."))
         (form.input("refuse_at", REFUSE_AT).decimal().hint("Usually 15. The sender gets a bounce."))
-        (form.input("quarantine_days", "Days until it is erased").numeric().hint("1 to 90. It also counts for what is there now."))
+        (form.input("quarantine_days", "Days in quarantine").numeric().hint("1 to 90. This also applies to mail that is already there."))
         (form.input("digest_hours", HOURS).hint("Such as `8, 12, 16`, or `none`."))
         (form.input("digest_zone", "Time zone").hint("Such as `America/Chicago`."))
     };
@@ -178,7 +176,7 @@ fn people_card(form: &Form, asks_consent: bool) -> Markup {
     let consent =
         [("false", "Keep none of our mail"), ("true", "Keep what our people report as spam or as not spam")];
     let fields = html! {
-        p.muted { "They never see mail with a virus, and must always ask for mail with a forged sender, an impersonation or a banned file." }
+        p.muted { "They never see mail with a virus, and must always request the release of mail with a forged sender, an impersonation or a banned file." }
         div.columns { @for (name, label) in RIGHTS { (form.select(name, label, choices_of_right(name))) } }
         @if asks_consent {
             (form.radios("share_reports", "Reports", &consent).hint("Our staff may read reported mail to improve the rules. It is erased when you withdraw this."))
@@ -206,7 +204,7 @@ fn report_card(cx: &Context) -> Markup {
         (form.file("message", "Message").hint("Save it from your mail program as an `.eml` file."))
         (ui::actions(html! { (ui::submit_as("label", "spam", "Report as spam")) (ui::submit_as("label", "ham", "Report as not spam")) }))
     };
-    ui::card("Report a message that we judged wrongly", form.post(fields))
+    ui::card("Report a message that we classified incorrectly", form.post(fields))
 }
 
 fn posted_update(cx: &Context) -> Result<FilterUpdate, Failure> {

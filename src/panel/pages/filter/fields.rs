@@ -17,9 +17,9 @@ pub(in crate::pages) const RIGHTS: [(&str, &str); 6] = [
     ("senders", "Allow and block senders"),
     ("thresholds", "Set their own scores"),
 ];
-pub(in crate::pages) const QUARANTINE_AT: &str = "Quarantine from a score of";
-pub(in crate::pages) const REFUSE_AT: &str = "Refuse from a score of";
-pub(in crate::pages) const HOURS: &str = "Hours of the digests";
+pub(in crate::pages) const QUARANTINE_AT: &str = "Quarantine threshold (spam score)";
+pub(in crate::pages) const REFUSE_AT: &str = "Refusal threshold (spam score)";
+pub(in crate::pages) const HOURS: &str = "Digest hours";
 /// The settings for which a reseller has defaults, each with its short name.
 pub(in crate::pages) const DEFAULTS: [(&str, &str); 6] = [
     ("quarantine_at", "Score for the quarantine"),
@@ -33,7 +33,7 @@ pub(in crate::pages) const DEFAULTS: [(&str, &str); 6] = [
 /// Returns the values of a right with their labels.
 pub(in crate::pages) fn choices_of_right(name: &str) -> &'static [(&'static str, &'static str)] {
     if name == "recover" {
-        &[("yes", "Yes"), ("ask", "They must ask"), ("no", "No")]
+        &[("yes", "Yes"), ("ask", "On request"), ("no", "No")]
     } else {
         &[("true", "Yes"), ("false", "No")]
     }

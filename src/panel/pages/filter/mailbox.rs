@@ -32,14 +32,14 @@ async fn show(cx: Context) -> PageResult {
     let knows_bulk = cx.caller()?.knows_protection();
     let fields = html! { fieldset.bare disabled[!is_own && !sets_scores] {
         (ui::card("", html! {
-            (field("digest_hours", HOURS, &format!("Such as `8, 12, 16`, or `none`, in the time of {}.", domain.digest_zone)))
+            (field("digest_hours", HOURS, &format!("Such as `8, 12, 16`, or `none`, in the time zone {}.", domain.digest_zone)))
             @if sets_scores || !is_own {
                 (field("quarantine_at", QUARANTINE_AT, "A lower score quarantines more.").decimal())
                 (field("refuse_at", REFUSE_AT, "The sender gets a bounce.").decimal())
             }
-            @if knows_bulk { (form.select("bulk", "Newsletters and advertising", &[&[("", "As the domain")], &TREATMENTS[..]].concat())) }
+            @if knows_bulk { (form.select("bulk", "Newsletters and advertising", &[&[("", "Domain default")], &TREATMENTS[..]].concat())) }
         }))
-        @if !is_own { (ui::card("What its user may do", rights(&form, &usual["users"]))) }
+        @if !is_own { (ui::card("What the user may do", rights(&form, &usual["users"]))) }
         @if is_own || sets_scores { (ui::actions(ui::submit("Save"))) }
     } };
     let body = html! {
@@ -48,8 +48,8 @@ async fn show(cx: Context) -> PageResult {
         (form.post(fields))
     };
     let links = html! {
-        (ui::link_button(&mailbox_page(cx.param("customer"), &address, "senders"), "Its allowed and blocked senders"))
-        (ui::link_button(&realm::path(&cx, &format!("quarantine?to={}", encode(&address))), "Its quarantine"))
+        (ui::link_button(&mailbox_page(cx.param("customer"), &address, "senders"), "Allow and block"))
+        (ui::link_button(&realm::path(&cx, &format!("quarantine?to={}", encode(&address))), "View the quarantine"))
     };
     let screen = Screen::new("Filter", body).lead(format!("The settings of {address}."));
     if !is_own && may(&cx, Permission::QuarantineView) { screen.actions(links).ok() } else { screen.ok() }
@@ -59,7 +59,7 @@ fn rights(form: &Form, of_domain: &Value) -> Markup {
     html! { div.columns { @for (name, label) in RIGHTS {
         @let choices = choices_of_right(name);
         @let usual = choices.iter().find(|(value, _)| *value == typed(&of_domain[name])).map_or("", |(_, text)| text);
-        (form.select(name, label, &[&[("", &*format!("As the domain: {}", usual.to_lowercase()))], choices].concat()))
+        (form.select(name, label, &[&[("", &*format!("Domain default: {}", usual.to_lowercase()))], choices].concat()))
     } } }
 }
 

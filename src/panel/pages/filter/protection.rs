@@ -54,16 +54,16 @@ pub(super) fn offer(switch: &Form) -> Markup {
 /// Offers a domain without an enforcing DMARC policy what such a policy would give it.
 pub(super) fn own_domains_offer(switch: &Form) -> Markup {
     let body = html! {
-        p { "This domain has no DMARC policy against forgeries, so a stranger can pose as a colleague. We can quarantine such mail. "
-            "First check that SPF or DKIM covers each service that writes in your name, such as a web form." }
+        p { "This domain has no enforcing DMARC policy, so a stranger can pose as a colleague. The setting for forged senders does not stop such mail, but we can quarantine it too. "
+            "First check that SPF or DKIM covers each service that sends as your domain, such as a web form." }
         (switch.post(html! { (ui::hidden("protect_own_domains", "true")) (ui::submit("Quarantine forgeries")) }))
     };
-    ui::card("Anybody can write in your name", body)
+    ui::card("Your domain can be spoofed", body)
 }
 
 pub(super) fn cards(form: &Form, filter: &Filter) -> Markup {
     let own = [
-        ("true", "Quarantine it. First check that SPF or DKIM covers all services that write in your name"),
+        ("true", "Quarantine it. First check that SPF or DKIM covers all services that send as your domain"),
         ("false", "Go by the DMARC policy of that domain"),
     ];
     let senders = html! {

@@ -50,15 +50,15 @@ async fn show(cx: Context) -> PageResult {
         cx.form(path(&cx)).with("sender", cx.query("sender")),
     );
     let entry = |entry: &SenderEntry| {
-        html! { li {
-            span {
-                (action(entry))
-                " " bdi { (entry.sender) }
-                @if entry.by_user == Some(true) && me.mailbox.is_none() { " " span.small.muted { "by its user; counts only while they may list senders" } }
-                @if entry.network.is_some() { " " span.small.muted { "also without SPF or DKIM from " (Vec::from_iter(entry.networks().cloned()).join(", ")) } }
-            }
+        let sender = html! {
+            bdi { (entry.sender) }
+            @if entry.by_user == Some(true) && me.mailbox.is_none() { br; span.small.muted { "added by the user; applies only while they may allow and block senders" } }
+            @if entry.network.is_some() { br; span.small.muted { "also without SPF or DKIM from " (Vec::from_iter(entry.networks().cloned()).join(", ")) } }
+        };
+        let remove = html! {
             @if may_change { button type="submit" name="sender" value=(entry.sender) aria-label={ "Remove " (entry.sender) } { "Remove" } }
-        } }
+        };
+        vec![sender, action(entry), ui::date(entry.changed_at.0), remove]
     };
     let (mailboxes, inherited) = match place(&cx).mailbox {
         Some(_) => Default::default(),
@@ -79,11 +79,11 @@ async fn show(cx: Context) -> PageResult {
         (ui::card("", html! {
             @if is_search || page.items.len() + mailboxes.len() + inherited.len() > 10 { (cx.search("Find a sender")) }
             @if !page.items.is_empty() {
-                (cx.form(&format!("{}/remove", path(&cx))).post(html! { ul.addresses { @for it in &page.items { (entry(it)) } } }))
+                (cx.form(&format!("{}/remove", path(&cx))).post(ui::table("Senders", &["Sender", "Action", "Since", ""], page.items.iter().map(entry).collect())))
             } @else if is_search {
                 (ui::empty("No sender matches", html! { "Try a shorter part of the address." }))
             } @else {
-                (ui::empty("Nobody is allowed or blocked", html! { "Each message is judged by its score." }))
+                (ui::empty("Nobody is allowed or blocked", html! { "Each message is filtered by its score." }))
             }
             (cx.pager(page.next.as_deref()))
         }))
@@ -101,10 +101,10 @@ async fn show(cx: Context) -> PageResult {
                 p.small.muted { "Is an allowed sender still quarantined? Open that message and press \"Release and allow\"." }
             })))
         }
-        @if !mailboxes.is_empty() { (ui::card("Lists of single mailboxes", of_mailboxes(&cx, &mailboxes))) }
+        @if !mailboxes.is_empty() { (ui::card("Mailboxes' own lists", of_mailboxes(&cx, &mailboxes))) }
         @if !inherited.is_empty() {
             (ui::card("From your reseller", html! {
-                p { "These count unless the domain's own list names the sender." }
+                p { "These apply unless the domain's own list names the sender." }
                 (ui::table("Your reseller's senders", &["Sender", "Action"], inherited.iter().map(|it| vec![html! { bdi { (it.sender) } }, action(it)]).collect()))
             }))
         }

@@ -111,18 +111,30 @@ fn search(cx: &Context, caller: &Caller, overview: &Overview) -> Markup {
     }
 }
 
+/// Renders why an item is in quarantine, and what else its reader should know.
+fn badges(item: &QuarantineItem) -> Markup {
+    html! {
+        (class_badge(item.class)) " "
+        @if item.unchecked.is_some() && !item.class.is_dangerous() { (ui::badge(Tone::Warn, "Unchecked")) " " }
+        @if item.for_former_holder { (ui::badge(Tone::Warn, "For a previous user")) " " }
+        @if item.asked_at.is_some() { (ui::badge(Tone::Info, "Release requested")) " " }
+    }
+}
+
+/// True if the item is to the address with which a mailbox user has logged in.
+fn is_to_caller(caller: &Caller, item: &QuarantineItem) -> bool {
+    caller.principal().mailbox.is_some() && item.to.eq_ignore_ascii_case(&caller.principal().actor.name)
+}
+
 /// Renders the lines about an item. `title` is its subject, perhaps as a link.
 fn summary(caller: &Caller, item: &QuarantineItem, title: Markup) -> Markup {
     html! { div {
         p.line { strong { (title) } }
         p { (sender(item)) }
         p.small.muted {
-            (class_badge(item.class)) " "
-            @if item.unchecked.is_some() && !item.class.is_dangerous() { (ui::badge(Tone::Warn, "Unchecked")) " " }
-            @if item.for_former_holder { (ui::badge(Tone::Warn, "Former holder")) " " }
-            @if item.asked_at.is_some() { (ui::badge(Tone::Info, "Release requested")) " " }
+            (badges(item))
             (ui::ago(item.received_at.0))
-            @if !item.to.eq_ignore_ascii_case(&caller.principal().actor.name) || caller.principal().mailbox.is_none() { ", to " bdi { (item.to) } }
+            @if !is_to_caller(caller, item) { ", to " bdi { (item.to) } }
         }
     } }
 }
@@ -134,18 +146,29 @@ fn messages(cx: &Context, caller: &Caller, items: &[QuarantineItem]) -> Markup {
             button type="submit" name=(name) value=(item.id) aria-label={ (label) ": " (item.subject) } { (label) }
         }
     };
-    let list = html! { ul.messages { @for item in items { li {
-        @if may_act {
-            (ui::hidden("page", &item.id))
-            label.choice { input type="checkbox" name="ids" value=(item.id); span.visually-hidden { "Select " (subject(item)) } }
-        }
-        (summary(caller, item, html! { a href=(realm::path(cx, &format!("quarantine/{}", item.id))) { (subject(item)) } }))
-        @match item.recover {
-            RecoverRight::Yes if !item.class.may_harm(&item.rules) => (button(item, "deliver", "Release")),
-            RecoverRight::Ask if item.asked_at.is_none() => (button(item, "ask", "Request release")),
-            _ => {}
-        }
-    } } } };
+    let shows_to = !items.iter().all(|item| is_to_caller(caller, item));
+    let row = |item: &QuarantineItem| {
+        let message = html! { div.message {
+            @if may_act {
+                (ui::hidden("page", &item.id))
+                label.choice { input type="checkbox" name="ids" value=(item.id); span.visually-hidden { "Select " (subject(item)) } }
+            }
+            div {
+                p { strong { a href=(realm::path(cx, &format!("quarantine/{}", item.id))) { (subject(item)) } } }
+                p { (sender(item)) }
+            }
+        } };
+        let action = match item.recover {
+            RecoverRight::Yes if !item.class.may_harm(&item.rules) => button(item, "deliver", "Release"),
+            RecoverRight::Ask if item.asked_at.is_none() => button(item, "ask", "Request release"),
+            _ => html! {},
+        };
+        let to = shows_to.then(|| html! { bdi { (item.to) } });
+        [message].into_iter().chain(to).chain([badges(item), ui::ago(item.received_at.0), action]).collect()
+    };
+    let headings =
+        ["Message", "To", "Reason", "Received", ""].into_iter().filter(|it| shows_to || *it != "To");
+    let list = ui::table("Quarantined mail", &Vec::from_iter(headings), items.iter().map(row).collect());
     if !may_act {
         return list;
     }
@@ -154,7 +177,7 @@ fn messages(cx: &Context, caller: &Caller, items: &[QuarantineItem]) -> Markup {
         div.actions.bulk {
             @if items.iter().any(|item| item.recover == RecoverRight::Yes) { (ui::submit_as("review", "deliver", "Release selected…")) }
             (ui::submit_as("review", "delete", "Delete selected…"))
-            (ui::submit_as("review", "page", "Delete this page…"))
+            (ui::submit_as("review", "page", "Delete all on this page…"))
         }
         (list)
     })

@@ -91,7 +91,7 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
         @if is_posing { (ui::callout(Tone::Warn, html! { "If it asks for money, data or a password, first reach the sender in a way that you already know." })) }
         @if let Some(at) = item.asked_at { (ui::callout(Tone::Info, html! { "Its release was requested " (ui::ago(at.0)) "." })) }
         @if item.for_former_holder && !item.of_former_domain {
-            (ui::callout(Tone::Warn, html! { "It came before this address got its present holder. If you release it, somebody else may read it." }))
+            (ui::callout(Tone::Warn, html! { "This message arrived before the address was reassigned. If you release it, the new user can read it." }))
         }
         @if item.of_former_domain { p { (FORMER_DOMAIN) } }
         @else if item.recover == RecoverRight::No { p { "Only an administrator can release it." } }
@@ -109,7 +109,7 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
                 (if choices.allow { "Allowing or blocking" } else { "Blocking" }) " counts for this sender's further mail to this mailbox. "
             }
             @if choices.block && !item.authenticated { "If the address is forged, blocking also stops its real owner. " }
-            "The message came " (ui::ago(item.received_at.0)) ", and is erased on " (ui::date(item.expires_at.0)) "."
+            "The message arrived " (ui::ago(item.received_at.0)) ", and will be erased on " (ui::date(item.expires_at.0)) "."
         }
     };
     ui::card("", body)

@@ -1,6 +1,5 @@
 //! The pages of a reseller's defaults for the filter, and of its allowed and blocked senders.
 
-use holdfast_core::queue::DomainSettings;
 use holdfast_core::text::counted;
 use holdfast_relay::tenancy::filter::defaults::FilterDefaults;
 use holdfast_relay::tenancy::filter::senders::{SenderAction, SenderEntry};
@@ -8,6 +7,7 @@ use holdfast_relay::tenancy::pasted_list::Pasted;
 use holdfast_relay::tenancy::{Permission, Versioned};
 use serde_json::json;
 
+use crate::pages::domains::choices_of;
 use crate::pages::filter::fields::{HOURS, QUARANTINE_AT, REFUSE_AT, filled, posted, posted_hours};
 use crate::pages::filter::senders::action;
 use crate::prelude::*;
@@ -30,12 +30,8 @@ async fn show(cx: Context) -> PageResult {
     let Versioned { value: reseller, version } = cx.caller()?.reseller(cx.param("reseller"))?;
     let form = filled(cx.form(cx.path()).version(&version), &json!(reseller.defaults));
     let select = |name: &str, label: &str| {
-        let own = DomainSettings::named(name).map(|it| it.choices()).unwrap_or_default();
-        form.select(
-            name,
-            label,
-            &Vec::from_iter([(String::new(), "No default".to_owned())].into_iter().chain(own)),
-        )
+        let choices = [&[("", "No default")][..], choices_of(name)].concat();
+        form.select(name, label, &choices)
     };
     let fields = html! { fieldset.bare disabled[!may_change(&cx)] {
         (form.input("quarantine_at", QUARANTINE_AT).optional().decimal().hint("Usually 7. A lower score quarantines more."))

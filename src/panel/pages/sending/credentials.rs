@@ -49,18 +49,18 @@ async fn form(cx: Context) -> PageResult {
     let fields = html! {
         (form.input("name", "Name").autocomplete("off").hint("The server or device that will use it."))
         (form.radios("kind", "Kind", &Vec::from_iter(kinds.iter().map(|kind| kind.names())))
-            .hint("A login works at once. Fixed addresses need no password, and support approves them."))
-        (form.textarea("networks", "Your server's public addresses").optional().rows(2).mono()
-            .hint("One on each line, such as `192.0.2.7`. Required for fixed addresses. A login with addresses works only from these."))
+            .hint("A login works at once. Fixed IP addresses need no password, but support must approve them."))
+        (form.textarea("networks", "Your server's public IP addresses").optional().rows(2).mono()
+            .hint("One on each line, such as `192.0.2.7`. Required for fixed IP addresses. For a login, they limit where it works."))
         @if kinds.contains(&CredentialKind::Microsoft) {
             (form.input("tenant", "Tenant ID").optional().mono().hint("Only for Microsoft 365."))
         }
         @if cx.caller()?.principal().domains.is_none() {
-            (form.checkbox("all_domains", "Also for our other domains, including future ones"))
+            (form.checkbox("all_domains", "Use it for all your domains, including future ones"))
         }
         (form.checkbox("forwarding", "Allow forwarded mail")
             .hint("A mail server needs this for aliases, groups, redirects and forwarded meetings. A printer or a program does not."))
-        (form.input("days", "Days until it ends").optional().numeric())
+        (form.input("days", "Expires after (days)").optional().numeric())
         (ui::actions(html! { (ui::submit("Create credential")) (ui::link_button(&below(&cx, "/sending"), "Cancel")) }))
     };
     let lead = "Create one for each server or device, so that you can revoke them separately.";
@@ -136,7 +136,7 @@ async fn show(cx: Context) -> PageResult {
         ("State", state(&credential)),
         ("Kind", html! { (credential.kind.names().1) }),
         ("Domains", limit(&Vec::from_iter(credential.domains.clone()))),
-        ("Addresses", limit(&credential.networks)),
+        ("IP addresses", limit(&credential.networks)),
         ("Forwarded mail", html! { @if credential.forwarding { "Allowed" } @else { "Refused" } }),
         ("Created", ui::date(credential.created_at.0)),
     ];

@@ -129,7 +129,7 @@ fn server(cx: &Context, sending: &Sending) -> Markup {
                 html! { (ui::number((*recipients_this_day).into())) },
             ]
         };
-    let headings = ["Credential", "Kind", "State", "#Recipients this hour", "#This day"];
+    let headings = ["Credential", "Kind", "State", "#Recipients this hour", "#Today"];
     let button = if sending.credentials.is_empty() { ui::primary_link } else { ui::link_button };
     html! {
         p {
@@ -169,11 +169,10 @@ fn refusals(sending: &Sending) -> Markup {
 }
 
 fn usage(cx: &Context, sending: &Sending) -> Markup {
-    let limits = SendingLimits::NAMES.iter().zip(sending.limits.values());
-    let rows =
-        limits.map(|((_, label), value)| vec![html! { (label) }, html! { (ui::number(value.into())) }]);
+    let limits = SendingLimits::LABELS.iter().zip(sending.limits.values());
+    let rows = limits.map(|(label, value)| vec![html! { (label) }, html! { (ui::number(value.into())) }]);
     html! {
-        (ui::stats(vec![("Recipients of all domains this day", ui::number(sending.recipients_this_day.into()))]))
+        (ui::stats(vec![("Recipients today, for all domains", ui::number(sending.recipients_this_day.into()))]))
         @if !sending.complete {
             p { "These counts lack the mail in " (sending.missing_datacenters.join(" and ")) ", which gave no answer." }
         }

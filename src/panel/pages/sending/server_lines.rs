@@ -25,7 +25,7 @@ pub(super) fn render(smarthost: &Smarthost, credential: &CredentialInfo, passwor
             @if let Some(host) = &smarthost.microsoft_host {
                 p { "Turn on DKIM for your domain in Microsoft Defender first." }
                 (ui::copy("Exchange Online PowerShell", &format!(
-                    "New-OutboundConnector -Name Holdfast -ConnectorType Partner -RecipientDomains * `\n  \
+                    "New-OutboundConnector -Name Smarthost -ConnectorType Partner -RecipientDomains * `\n  \
                      -UseMXRecord $false -SmartHosts {host} -TlsSettings DomainValidation -TlsDomain {host}")))
             } @else {
                 (ui::callout(Tone::Warn, html! {
@@ -112,6 +112,6 @@ fn exchange(host: &str, port: u16, login: Option<(&str, &str)>) -> String {
         )
     });
     format!(
-        "New-SendConnector -Name Holdfast -AddressSpaces * -DNSRoutingEnabled $false `\n  -SmartHosts {host} -Port {port} `\n  {security}"
+        "New-SendConnector -Name Smarthost -AddressSpaces * -DNSRoutingEnabled $false `\n  -SmartHosts {host} -Port {port} `\n  {security}"
     )
 }

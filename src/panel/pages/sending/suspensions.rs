@@ -39,24 +39,24 @@ async fn show(cx: Context) -> PageResult {
     };
     let body = html! {
         (ui::card("", ui::facts(vec![
-            ("State", if it.in_force { ui::badge(Tone::Bad, "New mail is deferred") } else { ui::badge(Tone::Neutral, "Over") }),
+            ("State", if it.in_force { ui::badge(Tone::Bad, "New mail is deferred") } else { ui::badge(Tone::Neutral, "Ended") }),
             ("Began", ui::time(it.since.0)),
             ("Credential", html! { (it.credential_name) }),
         ])))
         (ui::card("If this mail was not yours", html! {
             p { "Change the password of the sender's mailbox, or revoke the credential. Empty your own server's queue too." }
             @match waiting {
-                Some(0) => p { "No mail of " (party) " waits with us." },
+                Some(0) => p { "No mail from " (party) " is queued." },
                 Some(count) => p { "We still hold " strong { (counted(ui::number(count as u64), "message")) } " of " (party) ", and keep trying to deliver." },
                 None => p { "We cannot count the waiting mail of " (party) " now." },
             }
             @if may_change && waiting != Some(0) {
-                p { "A removal takes all of it, including honest mail. It cannot be undone, and no sender is notified." }
+                p { "A removal takes all of it, including legitimate mail. It cannot be undone, and no sender is notified." }
                 (form("remove-mail").post(ui::actions(ui::submit_danger("Remove waiting mail"))))
             }
         }))
         @if it.in_force {
-            (ui::card("If all is well", html! {
+            (ui::card("If this mail was legitimate", html! {
                 @if let Some(end) = it.until {
                     p { "Mail flows again from " (ui::time(end.0)) ". Support can raise the limit before that." }
                 } @else {
@@ -89,7 +89,7 @@ async fn limits(cx: Context) -> PageResult {
     let form =
         stored.fold(cx.form(cx.path()).version(&version), |form, ((name, _), value)| form.with(name, value));
     let fields = html! {
-        @for (name, label) in SendingLimits::NAMES { (form.input(name, label).numeric()) }
+        @for ((name, _), label) in SendingLimits::NAMES.into_iter().zip(SendingLimits::LABELS) { (form.input(name, label).numeric()) }
         (ui::actions(ui::submit("Save")))
     };
     let lead = "Each limit holds for all datacenters together. 0 in the last field stops all outgoing mail.";

@@ -22,7 +22,7 @@ use crate::tenancy::view::View;
 /// Most mailboxes with exceptions that one customer has.
 pub(super) const EXCEPTIONS_MAX: usize = 10_000;
 
-/// A mailbox user's right to recover mail.
+/// A mailbox user's right to release mail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RecoverRight {
@@ -30,7 +30,7 @@ pub enum RecoverRight {
     No,
     /// The user can ask the quarantine managers.
     Ask,
-    /// The user recovers mail.
+    /// The user releases mail.
     Yes,
 }
 
@@ -43,7 +43,7 @@ pub struct UserRights {
     pub view: bool,
     /// Read its text.
     pub read: bool,
-    /// Recover and delete it.
+    /// Release and delete it.
     pub recover: RecoverRight,
     /// Allow and block senders.
     pub senders: bool,
@@ -61,7 +61,7 @@ pub struct SomeRights {
     pub view: Option<bool>,
     /// Read its text.
     pub read: Option<bool>,
-    /// Recover and delete it.
+    /// Release and delete it.
     pub recover: Option<RecoverRight>,
     /// Allow and block senders.
     pub senders: Option<bool>,

@@ -21,7 +21,7 @@ use crate::tenancy::view::View;
 /// Most credentials of one customer.
 pub const CREDENTIALS_MAX: usize = 100;
 
-/// The way in which a client proves a credential.
+/// How a client authenticates with a credential.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum CredentialKind {
@@ -44,7 +44,7 @@ impl CredentialKind {
     pub fn names(self) -> (&'static str, &'static str) {
         match self {
             Self::Login => ("login", "Login"),
-            Self::Network => ("network", "Fixed addresses"),
+            Self::Network => ("network", "Fixed IP addresses"),
             Self::Microsoft => ("microsoft", "Microsoft 365"),
             Self::Google => ("google", "Google Workspace"),
         }

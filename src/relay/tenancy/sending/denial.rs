@@ -111,9 +111,11 @@ impl Denial {
             Self::Expired => (450, "4.7.1", "This credential has expired"),
             Self::WrongNetwork => (530, "5.7.0", "This login may not be used from this address"),
             Self::Unapproved => (450, "4.7.1", "Support has not approved this address yet"),
-            Self::ForeignSender => (550, "5.7.1", "The sender is not in a proven domain of this credential"),
+            Self::ForeignSender => {
+                (550, "5.7.1", "The sender is not in a verified domain of this credential")
+            }
             Self::ForeignAuthor => {
-                (550, "5.7.1", "The address in From is not in a proven domain of this credential")
+                (550, "5.7.1", "The address in From is not in a verified domain of this credential")
             }
             Self::NoAuthor => {
                 (550, "5.7.1", "The message needs one From field with exactly one address, with its domain")

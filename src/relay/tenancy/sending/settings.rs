@@ -49,7 +49,16 @@ impl From<Quota> for SendingLimits {
 }
 
 impl SendingLimits {
-    /// Each limit's field and its words for people, in the order of [`SendingLimits::values`].
+    /// The panel's labels, in the order of [`SendingLimits::values`].
+    pub const LABELS: [&str; 5] = [
+        "Recipients per sender per hour",
+        "Rejected recipients per sender per hour",
+        "Recipients per credential per hour",
+        "Recipients per credential per day",
+        "Recipients per day, for all domains",
+    ];
+
+    /// Each limit's field and its words in the command line, in the order of [`SendingLimits::values`].
     pub const NAMES: [(&str, &str); 5] = [
         ("sender_per_hour", "Recipients of one sender an hour"),
         ("rejected_per_hour", "Rejected recipients of one sender an hour"),

@@ -117,14 +117,16 @@ impl Section {
         self.answers.push(Finding { title: title.into(), mark, text: text.into() });
     }
 
-    /// Adds a sorted list, unless it is empty.
-    pub fn list(&mut self, title: &str, columns: &[&str], mut cases: Cases) {
+    /// Adds a sorted list, unless it is empty. Its file is named after the title.
+    pub fn list(&mut self, title: &str, columns: &[&str], cases: Cases) {
+        self.list_as(&(title.to_lowercase().replace(' ', "-") + ".csv"), title, columns, cases);
+    }
+
+    /// Does the same under another file name, which scripts may rely on.
+    pub fn list_as(&mut self, file: &str, title: &str, columns: &[&str], mut cases: Cases) {
         if cases.total > 0 {
             cases.rows.sort();
-            let (file, columns) = (
-                title.to_lowercase().replace(' ', "-") + ".csv",
-                columns.iter().map(ToString::to_string).collect(),
-            );
+            let (file, columns) = (file.into(), columns.iter().map(ToString::to_string).collect());
             self.lists.push(List { title: title.into(), file, sha256: String::new(), columns, cases });
         }
     }

@@ -38,7 +38,7 @@ pub(super) fn render(evidence: &Evidence, signer: &Statement) -> String {
         div.summary {
             h1 { (title) }
             p { strong { (from) " to " (to) } " (UTC). Made by the mail service " (service) " on " (made_at) ", at the request of " (made_for) "." }
-            p { "This document reports records and settings. It is no certification: whether they satisfy a rule is the auditor's judgement." }
+            p { "This document reports records and settings. It is not a certification: the auditor decides whether they satisfy a rule." }
             table.key { @for (mark, _, meaning) in Mark::ALL {
                 tr { td { (badge(mark)) } td.number { (evidence.marked(mark).len()) } td { (meaning) } }
             } }
