@@ -280,6 +280,17 @@ fn p5_no_other_account_takes_the_place_of_the_first_administrator() {
         north.api.post(&format!("{}/reset", panel.person_path(&right)), json!({})).assert_status(409);
     }
 
+    // A first administrator who is not appointed yet, as in the data of earlier versions.
+    let scope = format!("/customers/{}", north.api.post("/customers", new_customer("Fir")).string("/id"));
+    let second = json!({ "address": "second@people.example", "role": "customer_admin" });
+    let link = north.api.post(&format!("{scope}/people"), second).string("/link");
+    let second = panel.person_path(&Person::accept(panel.browser(), &link, &scope, "second@people.example"));
+    for address in ["fir@people.example", "second@people.example"] {
+        let twin = json!({ "address": address, "role": "technician" });
+        north.api.post(&format!("{}/people", north.path), twin).assert_ok();
+    }
+    north.api.post(&format!("{second}/reset"), json!({})).assert_status(409);
+
     // An account that was accepted while its address was the reseller's never becomes the first.
     let (created, people) =
         (north.api.post("/customers", new_customer("Elm")), format!("{}/people", north.path));
