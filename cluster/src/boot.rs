@@ -242,6 +242,8 @@ impl StartingNode {
             isolation: Default::default(),
             shared_settings: settings.shared_settings.clone(),
             moves: Mutex::default(),
+            kept_bodies: Default::default(),
+            forwarders: Default::default(),
         });
         let peers = peers_of(&local, &settings.members);
         Ok(StartingNode { settings, machine, began, local, fence, peers })

@@ -26,6 +26,7 @@ pub(crate) async fn run(cluster: Cluster, keep_entries: u64, checkpoint_after: D
     let mut requested = 0;
     loop {
         tokio::time::sleep(POLL_INTERVAL.min(checkpoint_after)).await;
+        cluster.inner.local.kept_bodies.expire();
         let (log, purged) = {
             let metrics = raft.metrics();
             let m = metrics.borrow_watched();

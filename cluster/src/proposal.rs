@@ -151,6 +151,7 @@ impl Cluster {
         };
         let left_ms = left.as_millis() as u64;
         let request = PeerRequest::Propose { command: proposal.command.len() as u32, term, placed, left_ms };
+        let _kept = self.inner.local.kept_bodies.keep(proposal);
         match peer.ask(request, vec![proposal.command.clone(), proposal.body.clone()], left).await {
             Ok((PeerResponse::Proposed { at, nodes }, outcome)) => {
                 let members = || self.raft().server_metrics().borrow_watched().membership_config.clone();

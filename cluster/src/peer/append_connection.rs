@@ -10,7 +10,7 @@ use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::time::timeout_at;
 
 use super::client::{LocalNode, Reader, Writer, connect};
-use super::frame::{self, AppendAnswer, Purpose};
+use super::frame::{self, AppendAnswer, OMITS_BODIES, Purpose};
 use super::outbox::Outbox;
 use crate::clock;
 use crate::lease::{SentAppend, UnansweredAppends};
@@ -28,6 +28,8 @@ pub(super) struct AppendConnection {
     unanswered: UnansweredAppends,
     /// Start of the wait for the next answer.
     waiting_since: Instant,
+    /// True once the follower has said that it takes appends that omit bodies.
+    may_omit_bodies: bool,
 }
 
 impl AppendConnection {
@@ -41,6 +43,7 @@ impl AppendConnection {
             out: Outbox::default(),
             unanswered: UnansweredAppends::default(),
             waiting_since: clock::now(),
+            may_omit_bodies: false,
         })
     }
 
@@ -55,17 +58,24 @@ impl AppendConnection {
     }
 
     /// Sends a request. Cancelling this call leaves the connection unusable.
-    pub(super) async fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<(), String> {
+    pub(super) async fn send(&mut self, mut request: AppendEntriesRequest<TypeConfig>) -> Result<(), String> {
         let (vote, now) = (stored_vote(&request.vote), clock::now());
         if self.in_flight() == 0 {
             self.waiting_since = now;
         }
         self.unanswered.push(SentAppend { term: vote.term, at: now });
+        let omitted = match self.may_omit_bodies {
+            true => self.local.forwarders.omit_bodies(self.target, &mut request.entries),
+            false => Vec::new(),
+        };
         let entries: Vec<_> = request.entries.into_iter().map(entry_to_stored).collect();
         let previous = request.prev_log_id.as_ref().map(position);
         let commit = request.leader_commit.as_ref().map(position);
         let (head, raw) = frame::append(vote, previous, commit, entries);
-        self.out.put(0, &head, raw);
+        match omitted.is_empty() {
+            true => self.out.put(0, &head, raw),
+            false => self.out.put(OMITS_BODIES, &(head, omitted), raw),
+        }
         self.out.send(&mut self.writer, APPEND_TIMEOUT).await
     }
 
@@ -74,6 +84,7 @@ impl AppendConnection {
         let deadline = self.waiting_since + APPEND_TIMEOUT;
         let frame =
             timeout_at(deadline.into(), self.reader.next()).await.map_err(|_| "no answer to an append")??;
+        self.may_omit_bodies = frame.id == OMITS_BODIES;
         let answer = match frame.head("append answer").map_err(|e| e.to_string())? {
             AppendAnswer::Durable(at) => Ok(at.map(log_id)),
             AppendAnswer::Conflict(at) => Err(AppendError::Conflict { log_id: log_id(at), hint: None }),

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::forwarded::{Forwarders, KeptBodies};
 use super::frame::{self, Frame, Hello, PROTOCOL, PeerRequest, PeerResponse, Purpose};
 use super::isolation::{Isolation, PeerStream};
 use super::outbox::Outbox;
@@ -36,6 +37,8 @@ pub(crate) struct LocalNode {
     pub(crate) shared_settings: BTreeMap<String, String>,
     /// Current addresses by node and former address. openraft's streams outlive a change of address.
     pub(crate) moves: Mutex<BTreeMap<(u64, String), String>>,
+    pub(crate) kept_bodies: KeptBodies,
+    pub(crate) forwarders: Forwarders,
 }
 
 impl LocalNode {

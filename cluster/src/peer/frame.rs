@@ -8,7 +8,8 @@
 //! | head | bincode; must decode completely |
 //! | entries or body | raw bytes |
 //!
-//! The first frame of a connection is a [`Hello`].
+//! The first frame of a connection is a [`Hello`]. Appends and their answers need no id, and use
+//! that field for [`OMITS_BODIES`].
 
 use std::collections::BTreeMap;
 
@@ -49,6 +50,25 @@ pub(crate) struct AppendHead {
     pub(crate) previous: Option<LogPosition>,
     pub(crate) commit: Option<LogPosition>,
     pub(crate) entries: Vec<(LogPosition, u32, u32)>,
+}
+
+/// On an append's answer: the follower takes appends that omit bodies. On an append: a list of
+/// [`OmittedBody`] follows the [`AppendHead`]. Earlier versions send 0, and ignore the field.
+pub(crate) const OMITS_BODIES: u64 = 1;
+
+/// A body that an append omits. See [`super::forwarded`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub(crate) struct OmittedBody {
+    /// The place of its entry in the append, from 0.
+    pub(crate) place: u32,
+    bytes: u32,
+    crc: u32,
+}
+
+impl OmittedBody {
+    pub(crate) fn of(place: u32, body: &[u8]) -> OmittedBody {
+        OmittedBody { place, bytes: body.len() as u32, crc: crc32fast::hash(body) }
+    }
 }
 
 /// The answer to an append.

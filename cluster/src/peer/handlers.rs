@@ -74,6 +74,7 @@ pub(super) async fn respond(cluster: &Cluster, request: PeerRequest, raw: Bytes,
             };
             let fence = term.map_or(Fence::Any, Fence::Term);
             let left = Duration::from_millis(left_ms).min(PROPOSAL_TIMEOUT_MAX);
+            let _noted = cluster.inner.local.forwarders.note(from, &proposal);
             proposal_response(cluster.propose_locally(proposal, fence, placed, left).await)
         }
         (PeerRequest::Digest(index), Some(_)) => digest(cluster, index, from),

@@ -12,6 +12,7 @@
 //! | `access` | authorization by membership |
 //! | `client`, `network` | outgoing requests, and openraft's network on top |
 //! | `append_connection`, `heartbeat` | outgoing appends and heartbeats |
+//! | `forwarded` | bodies that do not return to the node that has forwarded them |
 //! | `server`, `pending_handshakes` | incoming connections |
 //! | `handlers` | the answer to each request |
 //! | `room`, `refused_body` | whether the disk takes an append |
@@ -20,6 +21,7 @@
 mod access;
 mod append_connection;
 pub(crate) mod client;
+mod forwarded;
 pub(crate) mod frame;
 mod handlers;
 mod heartbeat;

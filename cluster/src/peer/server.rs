@@ -13,8 +13,10 @@ use tokio_rustls::server::TlsStream;
 
 use super::access;
 use super::client::FrameReader;
+use super::forwarded::KeptBodies;
 use super::frame::{
-    self, AppendAnswer, AppendHead, Frame, Hello, PROTOCOL, PeerRequest, PeerResponse, Purpose,
+    self, AppendAnswer, AppendHead, Frame, Hello, OMITS_BODIES, OmittedBody, PROTOCOL, PeerRequest,
+    PeerResponse, Purpose,
 };
 use super::handlers::{access_of, respond};
 use super::isolation::PeerStream;
@@ -115,14 +117,20 @@ async fn serve_connection(
 type Reader = FrameReader<tokio::io::ReadHalf<TlsStream<PeerStream>>>;
 type Writer = tokio::io::WriteHalf<TlsStream<PeerStream>>;
 
-fn parse_append(frame: Frame) -> Result<AppendEntriesRequest<TypeConfig>, String> {
-    let head: AppendHead = frame.head("append").map_err(|e| e.to_string())?;
+fn parse_append(frame: Frame, kept: &KeptBodies) -> Result<AppendEntriesRequest<TypeConfig>, String> {
+    let head = match frame.id {
+        OMITS_BODIES => frame.head("append"),
+        _ => frame.head("append").map(|head| (head, Vec::new())),
+    };
+    let (head, omitted): (AppendHead, Vec<OmittedBody>) = head.map_err(|e| e.to_string())?;
     let entries = frame::entries(&head, frame.raw).map_err(|e| e.to_string())?;
     let entries: Result<Vec<_>, _> = entries.into_iter().map(entry_from_stored).collect();
+    let mut entries = entries.map_err(|e| e.to_string())?;
+    kept.restore(&mut entries, &omitted)?;
     Ok(AppendEntriesRequest {
         vote: raft_vote(&head.vote),
         prev_log_id: head.previous.map(log_id),
-        entries: entries.map_err(|e| e.to_string())?,
+        entries,
         leader_commit: head.commit.map(log_id),
     })
 }
@@ -143,7 +151,7 @@ async fn serve_appends(
             let frame = reader.next().await.inspect_err(|_| {
                 tokio::spawn(early_election::after_disconnect(receiver.clone(), from));
             });
-            let request = parse_append(frame?)?;
+            let request = parse_append(frame?, &receiver.inner.local.kept_bodies)?;
             if !access_of(&receiver, from, Some(stored_vote(&request.vote).term)).may_lead() {
                 return Err(access::not_a_member(from));
             }
@@ -170,7 +178,7 @@ async fn serve_appends(
                 Err(AppendError::Conflict { log_id: at, hint: _ }) => AppendAnswer::Conflict(position(&at)),
                 Err(AppendError::HigherVote(vote)) => AppendAnswer::HigherVote(stored_vote(&vote)),
             };
-            out.put(0, &answer, Vec::new());
+            out.put(OMITS_BODIES, &answer, Vec::new());
             // One sync completes several appends, whose answers share a write.
             if answers.as_mut().peek().now_or_never().flatten().is_none_or(Result::is_err) {
                 out.send(&mut writer, REQUEST_TIMEOUT).await?;

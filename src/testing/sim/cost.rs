@@ -25,15 +25,16 @@ pub(super) const CLIENTS: u64 = 12;
 pub(super) const INPUT: &str = "HOLDFAST_COST_INPUT";
 const TEST: &str = "testing::sim::cost::accepting_a_message_takes_no_more_instructions_than_before";
 
-/// Has each client send `messages` of 4 KiB for a customer whose server is down.
-fn accept(messages: u64) -> Result<(), String> {
+/// Has each client send `messages` of `kib` for a customer whose server is down.
+/// Returns the bytes that the nodes have sent each other meanwhile.
+fn accept(messages: u64, kib: usize) -> Result<u64, String> {
     let seed = number("HOLDFAST_SEED").unwrap_or(1);
     holdfast_seeded::follow(seed);
     let mut world = World::new(seed);
     (1..=NODES).for_each(|id| world.boot(id));
     world.wait_until(Duration::from_secs(60), "a leader and routes", judge::is_ready)?;
     let accepted = Arc::new(AtomicU64::new(0));
-    let text = format!("Subject: cost\r\n\r\n{}.", format!("{:062}\r\n", 0).repeat(64));
+    let text = format!("Subject: cost\r\n\r\n{}.", format!("{:062}\r\n", 0).repeat(16 * kib));
     let (rcpt, counter) = (format!("RCPT TO:<{}>", sites::anybody()), accepted.clone());
     let client = move |n: u64| {
         let (rcpt, text, counter) = (rcpt.clone(), text.clone(), counter.clone());
@@ -49,6 +50,7 @@ fn accept(messages: u64) -> Result<(), String> {
             }
         }
     };
+    world.net.take_sent();
     let host = world.others.get_mut(&sites::client_address()).expect("the clients' host");
     host.start(1, |_| async move {
         (0..CLIENTS).for_each(|n| drop(tokio::spawn(client(n))));
@@ -56,7 +58,8 @@ fn accept(messages: u64) -> Result<(), String> {
     });
     world.go_on(Duration::from_secs(2))?;
     assert_eq!(accepted.load(Ordering::Relaxed), CLIENTS * messages);
-    Ok(())
+    let (sent, is_node) = (world.net.take_sent().into_iter(), |it| relay::number(it).is_some());
+    Ok(sent.filter(|((from, to), _)| is_node(*from) && is_node(*to)).map(|(_, bytes)| bytes).sum())
 }
 
 /// Returns the instructions of a whole run of `test`, or `None` without Valgrind.
@@ -100,7 +103,15 @@ pub(super) fn guard(test: &str, (few, many): (u64, u64), input: &str, kept: u64)
 #[test]
 fn accepting_a_message_takes_no_more_instructions_than_before() {
     match number("HOLDFAST_MESSAGES") {
-        Some(messages) => std::thread::spawn(move || accept(messages)).join().unwrap().unwrap(),
+        Some(messages) => _ = std::thread::spawn(move || accept(messages, 4)).join().unwrap().unwrap(),
         None => guard(TEST, (2, 22), "", INSTRUCTIONS),
     }
+}
+
+/// Two thirds of the mail is forwarded. If its bodies returned, the nodes would send 2.67 copies.
+#[test]
+fn each_node_gets_a_body_once() {
+    let sent = std::thread::spawn(|| accept(4, 32)).join().unwrap().unwrap();
+    let copies = sent as f64 / (CLIENTS * 4 * (32 << 10)) as f64;
+    assert!((2.0..2.3).contains(&copies), "the nodes have sent each other {copies:.2} copies of each body");
 }

@@ -8,7 +8,7 @@
 //! | `nemesis`, `schedules`, `handoffs`, `outgoing`, `quarantine`, `models`, `hold` | random faults and fixed scenarios |
 //! | `mail`, `watch`, `succession`, `judge` | the evidence and its checks |
 //! | `fleet`, `datacenters` | three clusters under the faults of datacenters; their evidence |
-//! | `cost` | the instructions that a message takes |
+//! | `cost` | the instructions and the traffic that a message takes |
 #![expect(clippy::disallowed_methods, reason = "the test reads its environment and runs itself")]
 
 mod chance;
