@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 use super::attachments::{find_banned, find_banned_quickly};
 use super::model::features::Features;
 use super::model::weights::Model;
-use super::reading::{Heading, Reading};
+use super::reading::Reading;
 use super::source::Source;
 
 /// Most large checks at once. Each may hold a whole message and an unpacked archive in memory.
@@ -55,9 +55,8 @@ impl Wanted {
         }
         let banned_files = self.banned.map_or(Some(Vec::new()), |it| search(&message, &it))?;
         let points = self.model.and_then(|model| {
-            let reading = Reading::of(&message);
-            (!self.is_encrypted || has_readable_text(&reading.text))
-                .then(|| model.points(&Features::of_read(&Heading::of(&message), &reading)))
+            (!self.is_encrypted || has_readable_text(&Reading::of(&message).text))
+                .then(|| model.points(&Features::of(&message)))
         });
         Some(Found { points, banned_files })
     }

@@ -215,21 +215,35 @@ pub struct Reading {
 impl Reading {
     /// Reads a whole message.
     pub fn of(message: &[u8]) -> Reading {
+        Reading::of_start(message, usize::MAX)
+    }
+
+    /// As [`Reading::of`], but the text ends with the line in which it reaches `chars` characters.
+    pub(super) fn of_start(message: &[u8], chars: usize) -> Reading {
         let mut excerpt = Excerpt::default();
         excerpt.update(message);
-        Reading::of_excerpt(excerpt)
+        Reading::read(excerpt, chars)
     }
 
     /// Reads what was kept of one.
     pub fn of_excerpt(excerpt: Excerpt) -> Reading {
+        Reading::read(excerpt, usize::MAX)
+    }
+
+    fn read(excerpt: Excerpt, mut chars_wanted: usize) -> Reading {
         let (message, is_cut) = excerpt.finish();
         let mut reading = Reading { is_cut, ..Reading::default() };
         let all = reading.walk(&message, 0);
         let chars = visible(all.trim()).filter(|c| *c != '\r');
         let mut chars = chars.map(|c| if c != '\n' && c.is_whitespace() { ' ' } else { c });
-        for line in String::from_iter(chars.by_ref().take(TEXT_CHARS_MAX)).lines().map(str::trim_end) {
+        let (mut shown, mut line) = (chars.by_ref().take(TEXT_CHARS_MAX).peekable(), String::new());
+        while chars_wanted > 0 && shown.peek().is_some() {
+            line.clear();
+            line.extend(shown.by_ref().take_while(|c| *c != '\n'));
+            let line = line.trim_end();
             if !line.is_empty() || !reading.text.ends_with("\n\n") {
                 reading.text.extend([line, "\n"]);
+                chars_wanted = chars_wanted.saturating_sub(line.chars().count() + 1);
             }
         }
         reading.is_cut |= chars.next().is_some();

@@ -28,11 +28,10 @@ fn stands_alone(c: char) -> bool {
 impl Features {
     /// Reads them from a whole message.
     pub fn of(message: &[u8]) -> Features {
-        Features::of_read(&Heading::of(message), &Reading::of(message))
+        Features::of_read(&Heading::of(message), &Reading::of_start(message, TEXT_CHARS_MAX))
     }
 
-    /// Takes them from a message that is read already.
-    pub fn of_read(heading: &Heading, reading: &Reading) -> Features {
+    fn of_read(heading: &Heading, reading: &Reading) -> Features {
         let mut all = Features::default();
         let end = reading.text.char_indices().nth(TEXT_CHARS_MAX).map_or(reading.text.len(), |it| it.0);
         let text = &reading.text[..end];
@@ -117,6 +116,18 @@ mod tests {
         assert_eq!(of("Content-Type: text/html\r\n", "<b>P</b>ay $250 now"), plain);
         assert_eq!(of("", "请付款").slots().len(), 5);
         assert_eq!(of("", &"a".repeat(50 << 20)).slots().len(), 2);
+    }
+
+    #[test]
+    fn the_start_of_a_text_gives_the_features_of_the_whole() {
+        let numbers = (0..2000_u32).map(|n| format!("w{} ", char::from_u32(0x100 + n).unwrap()));
+        let words = Vec::from_iter(numbers);
+        for (per_line, end) in [(1, "\r\n"), (7, "   \r\n\r\n\r\n\r\n"), (2000, "")] {
+            let text = String::from_iter(words.chunks(per_line).map(|line| line.concat() + end));
+            let message = format!("Content-Type: text/plain; charset=utf-8\r\n\r\n{text}").into_bytes();
+            let whole = Features::of_read(&Heading::of(&message), &Reading::of(&message));
+            assert!(whole.slots().len() > 500 && Features::of(&message) == whole, "{per_line}");
+        }
     }
 
     /// Stored models need the same slots.
