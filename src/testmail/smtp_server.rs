@@ -89,7 +89,8 @@ pub(crate) async fn serve(
             ("EHLO", Some(_)) => b"250-sink.holdfast.invalid\r\n250-STARTTLS\r\n250 PIPELINING\r\n",
             ("STARTTLS", Some(tls)) => {
                 client.write(b"220 Go ahead\r\n").await?;
-                let handshake = Box::pin(tls.accept(client.0.into_inner()));
+                // The reader stays below TLS, because rustls would ask the socket for 4 KiB at a time.
+                let handshake = Box::pin(tls.accept(client.0));
                 client = Connection::new(Box::new(timeout(IO_TIMEOUT, handshake).await??));
                 continue;
             }

@@ -15,6 +15,7 @@ use super::context::ListenerContext;
 use super::limits::pace::{IDLE_MAX_UNDER_LOAD, IdleLimit, POLL_INTERVAL, drain_time_left, is_too_slow};
 use super::refused_command::RefusedCommand;
 use super::session::SessionSettings;
+use super::tls::ReadAhead;
 use crate::cause::plain;
 use crate::clock;
 use crate::config::Cloud;
@@ -366,7 +367,7 @@ impl Client {
     pub(crate) async fn encrypt(&mut self, context: &ListenerContext) -> SessionResult {
         let acceptor = context.tls.as_ref().ok_or("no certificate")?;
         let time_max = IO_TIMEOUT.min(self.idle_limit(context).silence);
-        let plaintext = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
+        let plaintext = ReadAhead::new(std::mem::replace(&mut self.stream, Box::new(tokio::io::empty())));
         let handshake = timeout(time_max, Box::pin(super::tls::accept(acceptor, plaintext))).await;
         self.wait_for_name().await;
         let stream = match handshake.map_err(|_| "timed out".to_owned()).and_then(|done| done.map_err(plain))

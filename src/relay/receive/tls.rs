@@ -3,6 +3,7 @@
 //! A client gets the first certificate that matches its SNI name (RFC 6066 §3), or else the first
 //! of all. Certificates whose signature schemes it does not support are skipped.
 
+mod read_ahead;
 mod server_name;
 
 use std::path::Path;
@@ -18,6 +19,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use tokio_rustls::TlsAcceptor;
 
+pub(super) use self::read_ahead::ReadAhead;
 pub use self::server_name::accept;
 use crate::tls::certificate;
 use crate::tls::raw_key::RawKeyVerifier;

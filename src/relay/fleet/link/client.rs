@@ -14,7 +14,7 @@ use super::hello::{Hello, Refusal, printable};
 use super::outbox::{Outbox, Ticket};
 use super::trust::{Admitted, Trust};
 use super::vocabulary::{Caller, LinkError, Service};
-use super::wire::{End, Ended, HANDSHAKE_TIMEOUT, Wire, misplaced};
+use super::wire::{End, Ended, HANDSHAKE_TIMEOUT, Wire, buffered, misplaced};
 use crate::clock;
 use crate::sync::lock;
 
@@ -128,8 +128,7 @@ async fn connect(trust: &Trust, to: Caller, service: Service) -> Result<(Wire, A
     let connector = identity.connector(member).map_err(|error| unreachable(&error.to_string()))?;
     let name = ServerName::try_from(node_name(to.node)).map_err(|error| unreachable(&error.to_string()))?;
     let handshake = async {
-        let stream = net::connect(address).await?;
-        stream.set_nodelay()?;
+        let stream = buffered(net::connect(address).await?)?;
         let mut wire = Wire::new(connector.connect(name, stream).await?.into());
         wire.send(view.hello(trust.node, to.cluster, service).frame()).await;
         let peer = Hello::of(&wire.first_frame().await?).and_then(|hello| view.admit(&hello, &wire.chain));

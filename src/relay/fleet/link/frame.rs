@@ -17,6 +17,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 pub const HEADER_BYTES: usize = 17;
 /// Longest request or answer.
 pub const PAYLOAD_BYTES_MAX: usize = 64 << 20;
+/// Most room that is made for the part of a frame that has not arrived.
+const RESERVED_BYTES_MAX: usize = 512 << 10;
 
 /// The purpose of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -112,7 +114,9 @@ impl FrameReader {
         if length > payload_bytes_max {
             return Err(FrameError::TooLong(length));
         }
-        if self.input.len() < HEADER_BYTES + length {
+        if let missing @ 1.. = (HEADER_BYTES + length).saturating_sub(self.input.len()) {
+            // A buffer that grows in small steps is copied at each.
+            self.input.reserve(missing.min(RESERVED_BYTES_MAX));
             return Ok(None);
         }
         self.sequence = self.sequence.wrapping_add(1);

@@ -17,7 +17,7 @@ use super::hello::{Hello, Refusal};
 use super::outbox::Outbox;
 use super::trust::{Admitted, Trust};
 use super::vocabulary::{Caller, Handler, Service};
-use super::wire::{End, Ended, HANDSHAKE_TIMEOUT, Wire, misplaced};
+use super::wire::{End, Ended, HANDSHAKE_TIMEOUT, Wire, buffered, misplaced};
 use crate::clock;
 use crate::sync::lock;
 
@@ -96,8 +96,7 @@ impl Server {
         let view = (self.trust.view)();
         let acceptor = identity.acceptor(view.as_ref().map(|view| &view.roster));
         let acceptor = acceptor.map_err(|error| Ended::Refusing(Refusal::new(error)))?;
-        stream.set_nodelay()?;
-        let mut wire = Wire::new(acceptor.accept(stream).await?.into());
+        let mut wire = Wire::new(acceptor.accept(buffered(stream)?).await?.into());
         let first = match wire.first_frame().await {
             Err(Ended::Refusing(refusal)) => Err(refusal),
             first => Ok(first?),

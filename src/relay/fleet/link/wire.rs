@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use holdfast_cluster::net::Stream;
 use rustls::pki_types::CertificateDer;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio_rustls::TlsStream;
 
 use super::frame::{Frame, FrameReader, FrameWriter, Kind, PAYLOAD_BYTES_MAX};
@@ -25,6 +25,12 @@ const TICK: Duration = Duration::from_secs(1);
 const SILENT_TICKS_MAX: u32 = 6;
 /// Bytes that are read, or gathered for one write, at a time.
 const BATCH_BYTES: usize = 32 << 10;
+
+/// Prepares a connection for TLS. rustls would ask the socket for 4 KiB at a time.
+pub(super) fn buffered(stream: Stream) -> io::Result<BufReader<Stream>> {
+    stream.set_nodelay()?;
+    Ok(BufReader::with_capacity(BATCH_BYTES, stream))
+}
 
 /// The reason why a connection ends.
 #[derive(Debug)]
@@ -60,18 +66,18 @@ pub(super) struct Wire {
 }
 
 struct Reading {
-    stream: ReadHalf<TlsStream<Stream>>,
+    stream: ReadHalf<TlsStream<BufReader<Stream>>>,
     frames: FrameReader,
 }
 
 struct Writing {
-    stream: WriteHalf<TlsStream<Stream>>,
+    stream: WriteHalf<TlsStream<BufReader<Stream>>>,
     frames: FrameWriter,
     batch: BytesMut,
 }
 
 impl Wire {
-    pub(super) fn new(stream: TlsStream<Stream>) -> Wire {
+    pub(super) fn new(stream: TlsStream<BufReader<Stream>>) -> Wire {
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
         let (read, write) = tokio::io::split(stream);
         Wire {
@@ -140,7 +146,7 @@ impl Reading {
                 None => {}
             }
             let input = &mut self.frames.input;
-            if input.capacity() - input.len() < BATCH_BYTES / 8 {
+            if input.capacity() == input.len() {
                 input.reserve(BATCH_BYTES);
             }
             match self.stream.read_buf(input).await {
