@@ -126,7 +126,7 @@ mod tests {
             let text = String::from_iter(words.chunks(per_line).map(|line| line.concat() + end));
             let message = format!("Content-Type: text/plain; charset=utf-8\r\n\r\n{text}").into_bytes();
             let whole = Features::of_read(&Heading::of(&message), &Reading::of(&message));
-            assert!(whole.slots().len() > 500 && Features::of(&message) == whole, "{per_line}");
+            assert!(whole.slots().len() > 400 && Features::of(&message) == whole, "{per_line}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! Reads up to a whole TLS record from a socket at a time. rustls would ask for 4 KiB with each call.
+//! Reads up to a whole TLS record from a socket at once. rustls would ask for 4 KiB at a time.
 //!
 //! The buffer exists only while it holds bytes, so an idle client takes no memory for it.
 
