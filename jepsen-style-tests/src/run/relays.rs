@@ -7,7 +7,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use crate::machines::links::{Links, Unavailable};
@@ -20,7 +20,7 @@ use crate::tools::lock;
 const BEHIND: u16 = 3;
 /// How long a call may wait: nodes give up a connection that is not made by then.
 const CALL: Duration = Duration::from_secs(2);
-/// How often a connection looks at what became of its link.
+/// How often a connection that is cut looks at what became of its link.
 const LOOK: Duration = Duration::from_millis(20);
 /// What a packet that was lost takes longer: it is sent again (RFC 6298 §2, as Linux has it).
 const SENT_AGAIN: Duration = Duration::from_millis(200);
@@ -39,10 +39,14 @@ struct Fates {
     random: Random,
 }
 
+/// The sender and the receiver of what is read from a socket.
+type Reader = ((u64, u64), Weak<TcpStream>);
+
 /// What all threads share.
 struct Shared {
     fates: Mutex<Fates>,
     has_ended: AtomicBool,
+    readers: Mutex<Vec<Reader>>,
     /// Which node has the other end of a connection to one of our ports, by that end's port and ours.
     who: Box<dyn Fn(u16, u16) -> Option<u64> + Send + Sync>,
 }
@@ -93,7 +97,8 @@ impl Relays {
         who: Box<dyn Fn(u16, u16) -> Option<u64> + Send + Sync>,
     ) -> std::io::Result<Relays> {
         let fates = Mutex::new(Fates { of: BTreeMap::new(), loses: 0, random: Random::new(seed) });
-        let shared = Arc::new(Shared { fates, has_ended: AtomicBool::new(false), who });
+        let shared =
+            Arc::new(Shared { fates, has_ended: AtomicBool::new(false), readers: Mutex::default(), who });
         let mut ports = Vec::new();
         for (id, port, target) in listeners.iter().copied() {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
@@ -131,6 +136,7 @@ impl Links for Relays {
 
     fn reset(&self, from: u64, to: u64) -> Result<(), Unavailable> {
         self.set(from, to, Fate::Resets);
+        self.shared.wake(|link| link == (from, to));
         Ok(())
     }
 
@@ -145,6 +151,7 @@ impl Links for Relays {
 impl Drop for Relays {
     fn drop(&mut self) {
         self.shared.has_ended.store(true, Ordering::SeqCst);
+        self.shared.wake(|_| true);
         // Whoever waits for a call gets one.
         for port in &self.ports {
             drop(TcpStream::connect((Ipv4Addr::LOCALHOST, *port)));
@@ -158,7 +165,7 @@ impl Shared {
     }
 
     /// One connection, both ways, until an end of it closes or is reset.
-    fn hand_on(self: &Arc<Shared>, call: TcpStream, own: u16, to: u64, target: u16) {
+    fn hand_on(&self, call: TcpStream, own: u16, to: u64, target: u16) {
         let connect = || TcpStream::connect((Ipv4Addr::LOCALHOST, target));
         // Finding the caller is costly. While no link is cut, the many calls for a dead node end before that.
         let is_whole = lock(&self.fates).of.is_empty();
@@ -172,29 +179,27 @@ impl Shared {
             return;
         }
         let Ok(other) = early.map_or_else(connect, Ok) else { return };
-        let (Ok(call_again), Ok(other_again)) = (call.try_clone(), other.try_clone()) else { return };
-        let back = self.clone();
-        let back = std::thread::spawn(move || back.pump(other_again, call_again, to, from));
-        self.pump(call, other, from, to);
-        drop(back.join());
+        let (call, other) = (Arc::new(call), Arc::new(other));
+        std::thread::scope(|scope| {
+            scope.spawn(|| self.pump(&other, &call, to, from));
+            self.pump(&call, &other, from, to);
+        });
     }
 
     /// Hands on what one end sends the other.
-    fn pump(&self, mut from: TcpStream, mut to: TcpStream, sender: u64, receiver: u64) {
-        let mut piece = [0; 16 << 10];
-        if [&from, &to].iter().all(|end| end.set_nodelay(true).is_ok())
-            && from.set_read_timeout(Some(LOOK)).is_ok()
+    fn pump(&self, from: &Arc<TcpStream>, mut to: &TcpStream, sender: u64, receiver: u64) {
         {
+            let mut readers = lock(&self.readers);
+            readers.retain(|(_, it)| it.strong_count() > 0);
+            readers.push(((sender, receiver), Arc::downgrade(from)));
+        }
+        let (mut from, mut piece) = (&**from, [0; 16 << 10]);
+        let is_over = self.has_ended() || self.fate(sender, receiver) == Some(Fate::Resets);
+        if !is_over && [from, to].iter().all(|end| end.set_nodelay(true).is_ok()) {
             loop {
                 let count = match from.read(&mut piece) {
-                    Ok(count) => count,
-                    Err(e) if [ErrorKind::WouldBlock, ErrorKind::TimedOut].contains(&e.kind()) => {
-                        if self.has_ended() || self.fate(sender, receiver) == Some(Fate::Resets) {
-                            break;
-                        }
-                        continue;
-                    }
-                    Err(_) => 0,
+                    Err(e) if e.kind() == ErrorKind::Interrupted => continue,
+                    read => read.unwrap_or(0),
                 };
                 // Nor is the end of a connection heard of through a link that is cut.
                 if !self.passes(sender, receiver) || count == 0 {
@@ -208,6 +213,13 @@ impl Shared {
         }
         for end in [from, to] {
             drop(end.shutdown(Shutdown::Both));
+        }
+    }
+
+    /// Ends the reads on the links that `is_meant` chooses by sender and receiver.
+    fn wake(&self, is_meant: impl Fn((u64, u64)) -> bool) {
+        for (_, stream) in lock(&self.readers).iter().filter(|(link, _)| is_meant(*link)) {
+            drop(stream.upgrade().map(|it| it.shutdown(Shutdown::Read)));
         }
     }
 
@@ -246,14 +258,25 @@ fn caller(dir: &Path, port: u16, own: u16) -> Option<u64> {
 /// The number that `number_of` gives to a word in the command line of the process that has the end `port` of a
 /// connection to our port `own`.
 pub(crate) fn caller_by(port: u16, own: u16, number_of: impl Fn(&Path) -> Option<u64>) -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/net/tcp").ok()?;
-    let inode = inode(&text, port, own)?;
-    let socket = PathBuf::from(format!("socket:[{inode}]"));
+    let socket = socket_of(port, own)?;
     std::fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.path()).find_map(|process| {
         let words = std::fs::read_to_string(process.join("cmdline")).ok()?;
         let number = words.split('\0').find_map(|word| number_of(Path::new(word)))?;
         has_open(&process, &socket).then_some(number)
     })
+}
+
+/// Returns the name of the socket at the end `port` of a connection to our port `own`.
+///
+/// The kernel's table is costly, so all who wait for it share the next reading.
+fn socket_of(port: u16, own: u16) -> Option<PathBuf> {
+    static TABLE: Mutex<Option<(Instant, String)>> = Mutex::new(None);
+    let asked = Instant::now();
+    let mut table = lock(&TABLE);
+    if table.as_ref().is_none_or(|(read, _)| *read < asked) {
+        *table = Some((Instant::now(), std::fs::read_to_string("/proc/net/tcp").ok()?));
+    }
+    Some(format!("socket:[{}]", inode(&table.as_ref()?.1, port, own)?).into())
 }
 
 /// The socket that is bound to a port of loopback and connected to another one there (proc_net(5)).
