@@ -87,10 +87,34 @@ pub(super) fn check(
 pub(super) fn check_availability(evidence: &Value, mut acknowledged_at: Vec<u64>) -> Finding {
     acknowledged_at.sort_unstable();
     let silent_s: u64 = acknowledged_at.windows(2).map(|pair| (pair[1] - pair[0]) / 1000).sum();
-    let (_, text, numbers) = answer(evidence, "Availability");
+    let (_, text, _) = answer(evidence, "Availability");
+    // A count of deferred recipients may come first.
+    let down_s =
+        text.split_once("down for ").and_then(|it| it.1.split(' ').next()?.replace(',', "").parse().ok());
     let text = format!(
         "\"Availability\" is {}; the pauses between two 250s would allow up to {silent_s}",
         text.split(" since").next().unwrap_or(text)
     );
-    Finding { holds: numbers.first().is_some_and(|down_s| *down_s as u64 <= silent_s), text }
+    Finding { holds: down_s.is_some_and(|down_s: u64| down_s <= silent_s), text }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_downtime_is_compared_and_no_other_number() {
+        for (text, holds) in [
+            ("18 recipients' mail had to be sent again. Apart from that, 100.0000 %: down for 0 of 9", true),
+            (
+                "1 recipient's mail had to be sent again. Apart from that, 9.0000 %: down for 1,000 of 9",
+                false,
+            ),
+            ("Nothing was measured in these days.", false),
+        ] {
+            let answers = serde_json::json!([{ "title": "Availability", "text": text }]);
+            let evidence = serde_json::json!({ "sections": [{ "answers": answers }] });
+            assert_eq!(check_availability(&evidence, vec![0, 7000]).holds, holds, "{text}");
+        }
+    }
 }
