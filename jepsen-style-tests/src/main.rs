@@ -45,6 +45,8 @@ enum Command {
     Soak(Soak),
     /// Soak the whole service: three datacenters with customers, filter, sending, a directory and log stores; needs root
     Service(Service),
+    /// Measure all figures of performance.md with one build, and write them into that page; needs root
+    Figures(bench::figures::Options),
     /// Measure Holdfast and the installed Postfix, NATS and etcd by turns; needs root
     Compare(bench::compare::Options),
     /// Measure the checks of senders, and signing beside Postfix with OpenDKIM; needs root
@@ -53,6 +55,8 @@ enum Command {
     Filter(bench::filter::Options),
     /// Fill the journals, and measure a customer's searches
     Log(bench::log::Options),
+    /// Measure how fast a new log store fetches the journals
+    LogStore(bench::log_store::Options),
     /// Fill a quarantine, and measure what its size costs
     Quarantine(bench::quarantine::Options),
     /// Fill clusters with more and more customers, and measure what their number and their history cost
@@ -199,40 +203,33 @@ fn main() -> ExitCode {
         }
         Command::Service(service) => prepare(false).unwrap_or_else(|| run_service(&service)),
         Command::Soak(soak) => soak.until_broken(),
-        Command::Compare(_)
-        | Command::Authentication(_)
-        | Command::Filter(_)
-        | Command::Log(_)
-        | Command::Quarantine(_)
-        | Command::Tenants(_)
-        | Command::Scale(_)
-            if !build() =>
-        {
-            usage("the program could not be built")
+        Command::Figures(options) => {
+            prepare(false).unwrap_or_else(|| measure(|| bench::figures::run(&options)))
         }
-        Command::Compare(options) => {
-            bench::compare::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
-        }
-        Command::Filter(options) => {
-            bench::filter::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
-        }
-        Command::Log(options) => {
-            bench::log::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
-        }
-        Command::Quarantine(options) => {
+        Command::Compare(options) => measure(|| bench::compare::run(&options)),
+        Command::Authentication(options) => measure(|| bench::authentication::run(&options)),
+        Command::Filter(options) => measure(|| bench::filter::run(&options)),
+        Command::Log(options) => measure(|| bench::log::run(&options)),
+        Command::LogStore(options) => measure(|| bench::log_store::run(&options)),
+        Command::Quarantine(options) => measure(|| {
             bench::quarantine::run(&options);
-            ExitCode::SUCCESS
-        }
-        Command::Authentication(options) => {
-            bench::authentication::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
-        }
-        Command::Tenants(options) => {
-            bench::tenants::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
-        }
-        Command::Scale(options) => {
-            bench::scale::run(&options).map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
-        }
+            Ok(())
+        }),
+        Command::Tenants(options) => measure(|| bench::tenants::run(&options)),
+        Command::Scale(options) => measure(|| bench::scale::run(&options)),
     }
+}
+
+/// Builds the program, and runs a benchmark of it.
+fn measure(benchmark: impl FnOnce() -> Result<(), String>) -> ExitCode {
+    if hosts::is_inside() {
+        if let Err(why) = hosts::prepare_namespaces() {
+            return usage(&why.to_string());
+        }
+    } else if !build() {
+        return usage("the program could not be built");
+    }
+    benchmark().map_or_else(|why| usage(&why), |()| ExitCode::SUCCESS)
 }
 
 /// Builds the program, arranges the cleaning up, and runs this command again in namespaces unless it is to

@@ -73,15 +73,17 @@ pub fn run(options: &Options) -> Result<(), String> {
         nodes: Some(&plain),
         message: &format!("{}\r\n\r\n{}", signed.header, signed.body),
         count: options.messages,
+        rate: None,
         proof: "",
     };
     let signing = Case {
-        title: "Signed",
+        title: "Signed for a customer",
         connect: &|id| login.connect(&panel.nodes, id),
         nodes: Some(&panel.nodes),
         message,
         count: options.messages / 4,
         proof: "d=acme.example",
+        ..off
     };
     let cases = [
         Case {
@@ -92,7 +94,7 @@ pub fn run(options: &Options) -> Result<(), String> {
         },
         off,
         Case {
-            title: "Checks on",
+            title: "SPF, DKIM and DMARC checked",
             connect: &|id| at_mx(&panel.nodes, id),
             nodes: signing.nodes,
             proof: "dkim=pass",
@@ -106,6 +108,7 @@ pub fn run(options: &Options) -> Result<(), String> {
             ..signing
         },
     ];
-    take_turns(&cases[usize::from(earlier.is_none())..], options.runs, sink);
+    let rows = Vec::from_iter(cases[usize::from(earlier.is_none())..].iter().map(|case| case.row(sink)));
+    take_turns(&rows, options.runs, &[[cases[2].title, off.title], [signing.title, cases[4].title]]);
     Ok(())
 }

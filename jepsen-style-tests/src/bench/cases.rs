@@ -15,11 +15,11 @@ pub(super) struct Case {
 }
 
 pub(super) const ACCEPT: Case =
-    Case { name: "accept", title: "Accepted", load: "", fewer: 1, relays: false, storage: None };
-pub(super) const RELAY: Case = Case { name: "relay", title: "Relayed to the end", relays: true, ..ACCEPT };
+    Case { name: "accept", title: "4 KiB, only accepted", load: "", fewer: 1, relays: false, storage: None };
+pub(super) const RELAY: Case = Case { name: "relay", title: "4 KiB", relays: true, ..ACCEPT };
 const WIDE: Case = Case {
     name: "wide",
-    title: "Accepted over 200 connections",
+    title: "4 KiB, only accepted, over 200 connections",
     load: "--connections 200",
     storage: Some(""),
     ..ACCEPT
@@ -43,19 +43,17 @@ pub(super) const MANY: Case = Case {
     ..RELAY
 };
 pub(super) const DEAD: Case = Case { name: "dead", title: "The same beside 100 dead or silent ones", ..MANY };
-pub(super) const SERVICE: Case = Case {
-    name: "service",
-    title: "Real mail through a fleet of nine nodes, checked and filtered",
-    fewer: 40,
-    storage: Some(""),
-    ..REAL
-};
-pub(super) const CASES: [Case; 12] = [
-    ACCEPT,
-    RELAY,
-    Case { name: "starttls", title: "Relayed, STARTTLS in and out", load: "--starttls", fewer: 2, ..RELAY },
-    Case { name: "large", title: "Relayed, 64 KiB", load: "--size 64KiB", fewer: 8, ..RELAY },
+pub(super) const AT_REST: Case =
+    Case { name: "at-rest", title: "Real mail, encrypted at rest", storage: Some(""), ..REAL };
+pub(super) const SERVICE: Case =
+    Case { name: "service", title: "Real mail through a fleet", fewer: 40, storage: Some(""), ..REAL };
+pub(super) const CASES: [Case; 13] = [
     REAL,
+    AT_REST,
+    RELAY,
+    Case { name: "starttls", title: "4 KiB with STARTTLS", load: "--starttls", fewer: 2, ..RELAY },
+    Case { name: "large", title: "64 KiB", load: "--size 64KiB", fewer: 8, ..RELAY },
+    ACCEPT,
     FAR,
     MANY,
     DEAD,

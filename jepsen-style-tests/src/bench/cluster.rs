@@ -17,6 +17,7 @@ pub(super) const NOWHERE: &str = "127.0.0.1:1";
 
 /// The nodes 1 to 3; they are killed with this value.
 pub(super) struct Cluster {
+    program: PathBuf,
     dir: PathBuf,
     base_port: u16,
     nodes: [Option<Child>; 3],
@@ -25,10 +26,16 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Starts the cluster in `dir`. A new one gets `settings`, with `{id}` for each node's id.
     pub(super) fn open(dir: &Path, base_port: u16, settings: &str) -> Result<Cluster, String> {
-        let mut cluster = Cluster { dir: dir.into(), base_port, nodes: Default::default() };
+        Cluster::of(&binary(), dir, base_port, settings)
+    }
+
+    /// As [`Cluster::open`], with another program.
+    pub(super) fn of(program: &Path, dir: &Path, base_port: u16, settings: &str) -> Result<Cluster, String> {
+        let mut cluster =
+            Cluster { program: program.into(), dir: dir.into(), base_port, nodes: Default::default() };
         if !cluster.config(1).exists() {
             let port = base_port.to_string();
-            succeed(Command::new(binary()).arg("init").arg(dir).args(["--base-port", &port]))?;
+            succeed(Command::new(program).arg("init").arg(dir).args(["--base-port", &port]))?;
             for id in 1..=3 {
                 let more = settings.replace("{id}", &id.to_string());
                 let file = File::options().append(true).open(cluster.config(id));
@@ -49,7 +56,7 @@ impl Cluster {
 
     pub(super) fn start(&mut self, id: usize) -> Result<(), String> {
         let log = File::options().create(true).append(true).open(self.dir.join(format!("node-{id}.err")));
-        let mut command = Command::new(binary());
+        let mut command = Command::new(&self.program);
         command.args(["run", "--config"]).arg(self.config(id)).stdin(Stdio::null());
         let node = log.and_then(|log| command.stderr(log).spawn());
         self.nodes[id - 1] = Some(node.map_err(|e| format!("starting node {id}: {e}"))?);
@@ -60,6 +67,15 @@ impl Cluster {
         if let Some(mut node) = self.nodes[id - 1].take() {
             drop(node.kill().and_then(|()| node.wait()));
         }
+    }
+
+    /// Deletes the segments' summaries of the stopped node `id`, so that its next start reads all.
+    pub(super) fn delete_summaries(&self, id: usize) -> Result<(), String> {
+        let data = self.dir.join(format!("data/node-{id}"));
+        let failed = |why| format!("{}: {why}", data.display());
+        let files = data.read_dir().map_err(failed)?.flatten();
+        let mut summaries = files.filter(|file| file.file_name().to_string_lossy().starts_with("summary-"));
+        summaries.try_for_each(|file| std::fs::remove_file(file.path())).map_err(failed)
     }
 
     pub(super) fn pids(&self) -> Vec<u32> {
@@ -74,7 +90,7 @@ impl Cluster {
 
     /// Prepares an operator's command, given as words separated by spaces.
     pub(super) fn command(&self, words: &str) -> Command {
-        let mut command = Command::new(binary());
+        let mut command = Command::new(&self.program);
         command.args(words.split(' ')).arg("--config").arg(self.config(1)).stdin(Stdio::null());
         command
     }
@@ -109,6 +125,11 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         (1..=3).for_each(|id| self.kill(id));
     }
+}
+
+/// Returns what `program --version` prints.
+pub(super) fn version(program: &Path) -> Result<String, String> {
+    succeed(Command::new(program).arg("--version")).map(|it| it.trim().into())
 }
 
 fn succeed(command: &mut Command) -> Result<String, String> {

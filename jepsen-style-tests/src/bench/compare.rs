@@ -3,33 +3,36 @@
 //! Each turn starts its system afresh and warms it up. Postfix has its own spool, no
 //! `in_flow_delay`, and otherwise its defaults.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::cases::{ACCEPT, CASES, Case, DEAD, FAR, MANY, REAL, REAL_BYTES, RELAY, SERVICE};
-use super::cluster::{Cluster, NOWHERE};
+use super::cases::{ACCEPT, AT_REST, CASES, Case, DEAD, FAR, MANY, REAL, REAL_BYTES, RELAY, SERVICE};
+use super::cluster::{Cluster, NOWHERE, version};
 use super::disk::{JournaledDisk, bytes_written};
 use super::distance::away_from;
-use super::load::{Load, Report};
-use super::meter::{cpu_seconds, figure, hardware, median, peak_mib};
-use super::plot;
+use super::load::Load;
+use super::meter::{cpu_seconds, hardware, peak_mib};
+use super::results::{HOLDFAST, Results};
 use super::stores::{self, Kind, Store};
 use super::turns::with_default_storage;
 use crate::fleet::Setup;
 use crate::fleet::trial::NAMES;
 use crate::peers::postfix::Postfix;
+use crate::run::nodes::binary;
 use crate::service::site::Site;
-use crate::tools::{is_installed, program};
+use crate::tools::{is_installed, program, secret};
 
-const HOLDFAST: &str = "Holdfast, three nodes";
+const FLEET: &str = "Holdfast, nine nodes";
 /// The other systems get this many times fewer messages, so that turns take about as long.
 const FEWER: u64 = 8;
 
 /// The options of `compare`.
 #[derive(clap::Args)]
 pub struct Options {
+    /// An earlier program, which also takes turns; may be repeated
+    #[arg(long)]
+    before: Vec<PathBuf>,
     /// Gets `compare.md`, `compare.json` and `compare.svg`
     #[arg(long, default_value = "target/compare")]
     dir: PathBuf,
@@ -50,61 +53,6 @@ pub struct Options {
     base_port: u16,
 }
 
-/// The runs of each system, by the name of what was measured.
-#[derive(Default)]
-struct Results {
-    systems: Vec<String>,
-    rows: Vec<(String, BTreeMap<String, Vec<f64>>)>,
-}
-
-impl Results {
-    fn add(&mut self, system: &str, case: Case, measure: &str, value: f64) {
-        let name = format!("{}, {measure}", case.title);
-        eprintln!("{system}: {name}: {}", figure(value));
-        if !self.systems.iter().any(|known| known == system) {
-            self.systems.push(system.into());
-        }
-        let row = self.rows.iter().position(|(known, _)| *known == name).unwrap_or_else(|| {
-            self.rows.push((name, BTreeMap::new()));
-            self.rows.len() - 1
-        });
-        self.rows[row].1.entry(system.into()).or_default().push(value);
-    }
-
-    /// Adds the measures of an SMTP load that cost `cpu` seconds.
-    fn add_load(&mut self, system: &str, case: Case, report: &Report, cpu: f64) {
-        let rate = report.number(if case.relays { "delivered/per_second" } else { "accepted/per_second" });
-        self.add(system, case, "messages/s", rate);
-        if [ACCEPT.name, RELAY.name, REAL.name].contains(&case.name) {
-            self.add(system, case, "CPU s per 1,000", 1000.0 * cpu / report.number("accepted/messages"));
-            self.add(system, case, "final reply p99 ms", report.number("accepted/latency_ms/p99"));
-        }
-    }
-
-    fn table(&self) -> String {
-        let postfix = self.systems.iter().find(|name| name.starts_with("Postfix"));
-        let ratio = if postfix.is_some() { " Holdfast / Postfix |" } else { "" };
-        let columns = 1 + self.systems.len() + usize::from(postfix.is_some());
-        let mut table = format!("| | {} |{ratio}\n|{}\n", self.systems.join(" | "), " --- |".repeat(columns));
-        for (name, runs) in &self.rows {
-            let of = |system: &str| runs.get(system).map_or(f64::NAN, |runs| median(runs));
-            let values = self.systems.iter().map(|system| of(system));
-            let cells = values.chain(postfix.map(|postfix| of(HOLDFAST) / of(postfix))).map(figure);
-            table += &format!("| {name} | {} |\n", Vec::from_iter(cells).join(" | "));
-        }
-        table
-    }
-
-    fn plot(&self, caption: &str) -> String {
-        let rates = self.rows.iter().filter(|(name, runs)| name.ends_with("messages/s") && runs.len() > 1);
-        let groups = rates.map(|(name, runs)| {
-            let systems = self.systems.iter().filter_map(|system| Some((&**system, &**runs.get(system)?)));
-            (&**name, systems.collect())
-        });
-        plot::bars(&Vec::from_iter(groups), caption)
-    }
-}
-
 struct Bench<'a> {
     options: &'a Options,
     disk: &'a Path,
@@ -112,6 +60,13 @@ struct Bench<'a> {
     /// The same sink, 70 ms away.
     far_sink: String,
     results: Results,
+}
+
+/// Writes a key for encryption at rest into `dir`, and returns the setting that names it.
+fn at_rest_key(dir: &Path) -> String {
+    let key = dir.join("at-rest.key");
+    secret(&key, &"5a".repeat(32));
+    format!("key_file = \"{}\"", key.display())
 }
 
 impl Bench<'_> {
@@ -125,7 +80,7 @@ impl Bench<'_> {
     }
 
     /// Gives each subdomain a destination of its own: a first host, and a second that is never up.
-    fn many(&mut self, case: Case, cluster: &Cluster, dir: &Path) -> Result<(), String> {
+    fn many(&mut self, system: &str, case: Case, cluster: &Cluster, dir: &Path) -> Result<(), String> {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").map_err(|e| e.to_string())?;
         let silent = listener.local_addr().map_err(|e| e.to_string())?.to_string();
         let route = |n: u32, domain: &str, to: &str| {
@@ -139,10 +94,10 @@ impl Bench<'_> {
         if case.name == DEAD.name {
             Load::run(&servers, "--domain dead.test --subdomains 100 --messages 3000")?;
         }
-        self.smtp(HOLDFAST, case, &servers, &cluster.pids(), messages)?;
+        self.smtp(system, case, &servers, &cluster.pids(), messages)?;
         let report = Load::run(&servers, &(self.load_of(case, messages / 20) + " --rate 500"))?;
         self.results.add(
-            HOLDFAST,
+            system,
             case,
             "p99 ms to the server at 500/s",
             report.number("delivered/latency_ms/p99"),
@@ -150,12 +105,19 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Sends to all nodes of a fleet, for a customer whose mail is checked and scanned.
+    /// Sends to all nodes of a fleet, for a customer whose mail is checked, scanned and encrypted.
     fn service(&mut self) -> Result<(), String> {
         let port = self.options.base_port + 99;
-        let Some(site) = Site::start() else { return Ok(()) };
-        let fleet = site.fleet(Setup::new(&NAMES).without_relays(), port, with_default_storage);
+        let Some(site) = Site::start() else {
+            let is_named = !self.options.only.is_empty();
+            return if is_named { Err("no scanners; `.ci/install` unpacks them".into()) } else { Ok(()) };
+        };
+        let dir = tempfile::tempdir().map_err(|e| e.to_string())?;
+        let storage = format!("[storage]\n{}", at_rest_key(dir.path()));
+        let edit = move |id, text| with_default_storage(id, text).replace("[storage]", &storage);
+        let fleet = site.fleet(Setup::new(&NAMES).without_relays(), port, edit);
         let (panel, domain) = (fleet.panel(), "clinic.example");
+        panel.dns.set_ttl(3600);
         let clinic = panel.relayed_customer("Clinic", domain, &["user1"]);
         // The load must be delivered, whatever points the model gives it.
         panel.set_filter(&clinic, serde_json::json!({ "on": true, "quarantine_at": 50, "refuse_at": 50 }));
@@ -168,14 +130,24 @@ impl Bench<'_> {
                 &format!("{} --domain {domain} --from lab@far.example", self.load_of(SERVICE, messages)),
             )
         };
-        let report = send(self.options.messages / 10).and_then(|_| send(self.options.messages))?;
+        send(self.options.messages / 10)?;
+        let nodes = NAMES.iter().flat_map(|name| (1..=3).filter_map(|id| fleet.nodes(name).pid(id)));
+        let processes = [Vec::from_iter(nodes), site.scanner_pids()];
+        let before = processes.each_ref().map(|pids| cpu_seconds(pids));
+        let report = send(self.options.messages)?;
+        std::thread::sleep(Duration::from_secs(2));
+        let after = processes.each_ref().map(|pids| cpu_seconds(pids));
         let log = NAMES.map(|name| fleet.maillog(name)).concat();
         for proof in ["dmarc=pass", "score="] {
             if (log.matches(proof).count() as f64) < report.number("accepted/messages") {
                 return Err(format!("the fleet has relayed mail without `{proof}` in its log"));
             }
         }
-        self.results.add_load(HOLDFAST, SERVICE, &report, f64::NAN);
+        self.results.add_load(FLEET, SERVICE, &report, f64::NAN);
+        for (n, whose) in ["the nodes", "rspamd and clamd"].into_iter().enumerate() {
+            let cpu_us = (after[n] - before[n]) * 1e6 / report.number("accepted/messages");
+            self.results.add(FLEET, SERVICE, &format!("CPU µs for one in {whose}"), cpu_us);
+        }
         Ok(())
     }
 
@@ -189,7 +161,7 @@ impl Bench<'_> {
         messages: u64,
     ) -> Result<(), String> {
         Load::run(servers, &self.load_of(case, messages / 10))?;
-        if case.name == REAL.name {
+        if [REAL.name, AT_REST.name].contains(&case.name) {
             std::thread::sleep(Duration::from_secs(2));
         }
         let (written, before) = (bytes_written(self.disk), cpu_seconds(pids));
@@ -199,7 +171,7 @@ impl Bench<'_> {
         self.results.add_load(system, case, &report, cpu_seconds(pids) - before);
         if case.name == REAL.name {
             // Segments are recycled after the next checkpoints.
-            std::thread::sleep(Duration::from_secs(if system == HOLDFAST { 10 } else { 0 }));
+            std::thread::sleep(Duration::from_secs(if system.starts_with("Postfix") { 0 } else { 10 }));
             let mail = REAL_BYTES * report.number("accepted/messages");
             self.results.add(
                 system,
@@ -211,15 +183,19 @@ impl Bench<'_> {
         Ok(())
     }
 
-    fn holdfast(&mut self, case: Case) -> Result<(), String> {
+    fn holdfast(&mut self, system: &str, program: &Path, case: Case) -> Result<(), String> {
         let dir = tempfile::tempdir_in(self.disk).map_err(|e| e.to_string())?;
-        let storage = case.storage.unwrap_or_default();
+        let storage = match case.name == AT_REST.name {
+            true => at_rest_key(dir.path()),
+            false => case.storage.unwrap_or_default().into(),
+        };
         let settings = format!(
             "[log]\noutput = \"mail-{{id}}.log\"\n[storage]\nreserve_bytes = \"128MiB\"\n{storage}\n"
         );
-        let mut cluster = Cluster::open(&dir.path().join("cluster"), self.options.base_port, &settings)?;
+        let mut cluster =
+            Cluster::of(program, &dir.path().join("cluster"), self.options.base_port, &settings)?;
         if case.load == MANY.load {
-            return self.many(case, &cluster, dir.path());
+            return self.many(system, case, &cluster, dir.path());
         }
         cluster.ask(&format!(
             "route set bench.test --to {}",
@@ -232,12 +208,12 @@ impl Bench<'_> {
             std::thread::sleep(Duration::from_millis(1000));
             cluster.kill(leader);
             let gap = load.report()?.number("accepted/longest_gap_ms");
-            self.results.add(HOLDFAST, case, "seconds to the next 250", gap / 1000.0);
+            self.results.add(system, case, "seconds to the next 250", gap / 1000.0);
             return Ok(());
         }
-        self.smtp(HOLDFAST, case, &servers, &cluster.pids(), self.options.messages)?;
+        self.smtp(system, case, &servers, &cluster.pids(), self.options.messages)?;
         if case.name == RELAY.name {
-            self.results.add(HOLDFAST, case, "peak MiB of a node", peak_mib(&cluster.pids()));
+            self.results.add(system, case, "peak MiB of a node", peak_mib(&cluster.pids()));
         }
         Ok(())
     }
@@ -303,8 +279,8 @@ impl Bench<'_> {
         self.results.add(
             &name,
             ACCEPT,
-            "CPU s per 1,000",
-            (cpu_seconds(&store.pids()) - before) * 1000.0 / count as f64,
+            "CPU µs for one",
+            (cpu_seconds(&store.pids()) - before) * 1e6 / count as f64,
         );
         self.results.add(&name, ACCEPT, "final reply p99 ms", p99);
         Ok(())
@@ -314,7 +290,10 @@ impl Bench<'_> {
         if case.name == SERVICE.name {
             return self.service();
         }
-        self.holdfast(case)?;
+        self.holdfast(HOLDFAST, &binary(), case)?;
+        for program in &self.options.before {
+            self.holdfast(&version(program)?, program, case)?;
+        }
         if case.storage.is_none() && is_installed("postfix") {
             self.postfix(case)?;
         }
@@ -333,7 +312,7 @@ impl Bench<'_> {
 /// # Errors
 /// The reason, if a system or a load fails.
 pub fn run(options: &Options) -> Result<(), String> {
-    let disk = JournaledDisk::within(&options.scratch)?;
+    let disk = JournaledDisk::within(&options.scratch, 3)?;
     let sink = format!("127.0.0.1:{}", options.base_port + 99);
     let far_sink = away_from(sink.clone(), Duration::from_millis(70)).map_err(|e| e.to_string())?;
     let mut bench = Bench { options, disk: &disk.mount, sink, far_sink, results: Results::default() };
@@ -345,12 +324,13 @@ pub fn run(options: &Options) -> Result<(), String> {
     let caption = format!("Medians of {} turns on {}, which all processes share.", options.runs, hardware());
     let (results, dir) = (bench.results, &options.dir);
     let table = format!("{}\n{caption}\n", results.table());
-    let json =
-        serde_json::json!({ "hardware": hardware(), "runs": BTreeMap::from_iter(results.rows.clone()) });
     let files = [
         ("md", table.clone()),
-        ("json", format!("{json:#}\n")),
-        ("svg", results.plot(&format!("{caption} Lines span the turns."))),
+        ("json", format!("{:#}\n", results.json())),
+        (
+            "svg",
+            results.plot(&format!("Messages a second, relayed to the end. Lines span the turns.\n{caption}")),
+        ),
     ];
     let write = |(end, text): (&str, String)| std::fs::write(dir.join("compare").with_extension(end), text);
     let written = std::fs::create_dir_all(dir).and_then(|()| files.into_iter().try_for_each(write));

@@ -15,14 +15,14 @@ pub(super) struct JournaledDisk {
 
 /// The image is written whole, so that no run pays for allocating its blocks.
 const MAKE: &str = r#"set -e; chmod 755 .; mkdir mount
-dd if=/dev/zero of=image bs=4M count=768 conv=fsync status=none
+dd if=/dev/zero of=image bs=4M count=$(($0 * 256)) conv=fsync status=none
 mkfs.ext4 -q -F -E nodiscard,lazy_itable_init=0,lazy_journal_init=0 image
 mount -o loop,noatime image mount
 losetup --direct-io=on "$(findmnt -n -o SOURCE -M mount)""#;
 
 impl JournaledDisk {
-    /// Makes a file system of 3 GiB below `parent`.
-    pub(super) fn within(parent: &Path) -> Result<JournaledDisk, String> {
+    /// Makes a file system of `gib` below `parent`.
+    pub(super) fn within(parent: &Path, gib: u32) -> Result<JournaledDisk, String> {
         let missing = ["mkfs.ext4", "mount", "umount", "losetup", "findmnt"]
             .into_iter()
             .find(|name| !is_installed(name));
@@ -31,7 +31,7 @@ impl JournaledDisk {
         }
         let dir = tempfile::Builder::new().prefix("holdfast-compare-").tempdir_in(parent);
         let dir = dir.map_err(|e| format!("{}: {e}", parent.display()))?;
-        let made = Command::new("sh").args(["-c", MAKE]).current_dir(dir.path()).status();
+        let made = Command::new("sh").args(["-c", MAKE, &gib.to_string()]).current_dir(dir.path()).status();
         let disk = JournaledDisk { mount: dir.path().join("mount"), _dir: dir };
         let is_made = made.is_ok_and(|status| status.success());
         is_made

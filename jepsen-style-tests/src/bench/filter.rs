@@ -1,18 +1,22 @@
 //! Measures by turns what the filter costs, and what a flood for one domain costs the others.
 
 use std::path::PathBuf;
+use std::time::Instant;
 
 use super::load::Load;
 use super::meter::{figure, median};
-use super::turns::{Case, at_mx, plain_cluster, take_turns, with_default_storage};
+use super::turns::{CONNECTIONS, Case, SENDER, at_mx, plain_cluster, take_turns, with_default_storage};
 use crate::panel::Panel;
-use crate::panel::filter::{FEATURE_LEVEL, letter, section};
+use crate::panel::filter::{FEATURE_LEVEL, STRANGER, letter, section};
 use crate::panel::smarthost::Submitter;
 use crate::peers::postfix::Postfix;
 use crate::peers::scanners::{Clamd, Rspamd};
 use crate::run::nodes::binary;
 use crate::run::sender::Client;
 use crate::tools::free_port;
+
+const POSTFIX: &str = "One Postfix with that rspamd as a milter";
+const ALONE: &str = "That rspamd alone, without relaying";
 
 /// The options of `filter`.
 #[derive(clap::Args)]
@@ -39,6 +43,9 @@ fn filtering(section: &str, door: &str, sink: Option<&str>) -> Panel {
         with_default_storage(id, text) + section + &listener
     });
     panel.dns.set_ttl(3600);
+    // This name server's denials cannot be cached, so each lookup gets a record.
+    panel.dns.set("acme.example", "TXT", &["v=spf1 ip4:127.0.0.0/8 -all"]);
+    panel.dns.set("_dmarc.acme.example", "TXT", &["v=DMARC1; p=reject"]);
     panel.nodes.wait_level(FEATURE_LEVEL);
     // Learned points could take the flood below its threshold.
     for (domain, from, learned) in [("test.example", "50", "true"), ("flooded.example", "1", "false")] {
@@ -60,6 +67,19 @@ fn filtering(section: &str, door: &str, sink: Option<&str>) -> Panel {
         );
     }
     panel
+}
+
+/// Returns the scans a second, if each client of a turn asks rspamd itself `count` times.
+fn scan_rate(rspamd: &Rspamd, message: &str, count: u64) -> f64 {
+    let facts = format!("From: <{SENDER}>\r\nRcpt: <bob@test.example>\r\nHelo: far.example\r\nIP: 127.0.0.9");
+    let request =
+        format!("POST /checkv2 HTTP/1.0\r\n{facts}\r\nContent-Length: {}\r\n\r\n{message}", message.len());
+    let scan = |_| assert!(rspamd.ask(&request).is_ok_and(|it| it.contains("\"symbols\"")), "no score");
+    let began = Instant::now();
+    std::thread::scope(|scope| {
+        (0..CONNECTIONS).for_each(|_| drop(scope.spawn(|| (0..count).for_each(scan))))
+    });
+    (CONNECTIONS * count) as f64 / began.elapsed().as_secs_f64()
 }
 
 fn flood(panel: &Panel, door: &str) -> Result<(), String> {
@@ -98,25 +118,12 @@ pub fn run(options: &Options) -> Result<(), String> {
     let (dir, milter) = (tempfile::tempdir().map_err(|why| why.to_string())?, free_port());
     let (rspamd, clamd) =
         Rspamd::start_with_milter(dir.path(), milter).zip(Clamd::start(dir.path())).ok_or("no scanners")?;
-    let doors = [(); 3].map(|()| format!("[::1]:{}", free_port()));
+    let doors = [(); 2].map(|()| format!("[::1]:{}", free_port()));
     let scoring = filtering(&section(rspamd.socket(), "".as_ref()), &doors[0], None);
     let sink = &scoring.server;
     let both = filtering(&section(rspamd.socket(), clamd.socket()), &doors[1], Some(sink.address()));
-    let unlearned = filtering(&section(rspamd.socket(), "".as_ref()), &doors[2], Some(sink.address()));
-    unlearned.nodes.set_route("test.example", &["--learned", "false"]);
     let (plain, earlier) =
         (plain_cluster(binary(), sink), options.before.clone().map(|it| plain_cluster(it, sink)));
-    let owned = Panel::start_with(&with_default_storage);
-    owned.dns.set_ttl(3600);
-    let tenant = owned.customer("Test", "test.example");
-    owned.nodes.route("test.example", sink.address());
-    owned
-        .api()
-        .post(
-            &format!("{}/mailboxes?force=true", tenant.domain_path),
-            serde_json::json!({ "addresses": ["bob"] }),
-        )
-        .assert_ok();
     let settings = format!(
         "relayhost = [127.0.0.1]:{}\nin_flow_delay = 0\nsmtpd_milters = inet:127.0.0.1:{milter}\nmilter_default_action = tempfail\n",
         scoring.server_port()
@@ -126,53 +133,52 @@ pub fn run(options: &Options) -> Result<(), String> {
         "bob@test.example",
         "Results",
         &"The values of this sample lie within their usual range.\r\n".repeat(68),
-    );
+    )
+    .replace(STRANGER, SENDER);
     let off = Case {
-        title: "Off",
+        title: "Filter off",
         connect: &|id| at_mx(&plain, id),
         nodes: Some(&plain),
         message,
         count: options.messages,
+        rate: None,
         proof: "",
     };
     let on = Case {
-        title: "rspamd",
+        title: "With rspamd",
         connect: &|id| scoring.stranger(id),
         nodes: Some(&scoring.nodes),
         message,
         count: options.messages / 10,
         proof: "X-Holdfast-Filter: clean",
+        ..off
     };
     let cases = [
         Case {
-            title: "Off, earlier program",
+            title: "Filter off, earlier program",
             connect: &|id| at_mx(earlier.as_ref().unwrap_or(&plain), id),
             nodes: earlier.as_ref(),
             ..off
         },
         off,
-        Case {
-            title: "Off, a customer's domain",
-            connect: &|id| owned.stranger(id),
-            nodes: Some(&owned.nodes),
-            ..off
-        },
+        Case { title: "Filter off, held to 200 a second", count: on.count, rate: Some(200), ..off },
         on,
         Case {
-            title: "rspamd, without the learned model",
-            connect: &|id| unlearned.stranger(id),
-            nodes: Some(&unlearned.nodes),
+            title: "With rspamd and clamd",
+            connect: &|id| both.stranger(id),
+            nodes: Some(&both.nodes),
             ..on
         },
-        Case { title: "rspamd and clamd", connect: &|id| both.stranger(id), nodes: Some(&both.nodes), ..on },
         Case {
-            title: "Postfix with that rspamd as a milter",
+            title: POSTFIX,
             connect: &|id| Submitter(Client::connect(id, &postfix.address()).expect("Postfix")),
             nodes: None,
             proof: "",
             ..on
         },
     ];
-    take_turns(&cases[usize::from(earlier.is_none())..], options.runs, sink);
+    let mut rows = Vec::from_iter(cases[usize::from(earlier.is_none())..].iter().map(|case| case.row(sink)));
+    rows.push((ALONE, Box::new(|| [scan_rate(&rspamd, message, on.count), f64::NAN])));
+    take_turns(&rows, options.runs, &[[on.title, POSTFIX], [on.title, ALONE]]);
     flood(&scoring, &doors[0])
 }

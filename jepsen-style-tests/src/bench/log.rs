@@ -62,18 +62,20 @@ pub fn run(options: &Options) -> Result<(), String> {
         format!("--domain busy.example --connections 96 --recipients 10 --messages {messages} --sink {sink}");
     Load::start(&all, &load)?.report()?;
     wait_idle(&Vec::from_iter((1..=3).filter_map(|id| panel.nodes.pid(id))));
-    println!("| Search | Seconds |\n| --- | --- |");
+    println!("| A customer's search | Seconds |\n| --- | --- |");
     for (title, customer, query) in [
-        ("The newest 50 lines", &busy, ""),
-        ("In vain, for the customer with all the mail", &busy, "nobody@far.example"),
-        ("In vain, for another customer", &quiet, "nobody@far.example"),
+        ("The newest 50 lines, for the customer with all the mail", &busy, ""),
+        ("Without a match, for the customer with all the mail", &busy, "nobody@far.example"),
+        ("Without a match, for another customer", &quiet, "nobody@far.example"),
     ] {
         println!(
             "| {title} | {} |",
             figure(median(&[query; 3].map(|it| search(&panel, &customer.path, it).0)))
         );
     }
-    for (title, local) in [("A new message shows after", "new"), ("A new refusal shows after", "typo")] {
+    for (title, local) in
+        [("From sending a message until it is found", "new"), ("From a refusal until it is found", "typo")]
+    {
         let seconds = [0, 1, 2].map(|n| {
             let (to, began) = (format!("{local}{n}@quiet.example"), Instant::now());
             drop(panel.stranger(n + 1).send_as(STRANGER, &to));

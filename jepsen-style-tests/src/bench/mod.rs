@@ -2,10 +2,11 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `compare`, `cases`, `plot` | Holdfast beside other systems, by turns |
+//! | `figures` | all that `performance.md` publishes, with one build |
+//! | `compare`, `cases`, `results`, `plot` | Holdfast beside other systems, by turns |
 //! | `authentication`, `filter`, `turns` | the cost of checking and signing; of scanning; their method |
 //! | `scale`, `quarantine`, `log` | the cost of a long queue; of a full quarantine; of full journals |
-//! | `tenants` | the cost of many customers |
+//! | `tenants`, `log_store` | the cost of many customers; of fetching their logs |
 //! | `cluster`, `load` | three nodes in a given directory; the load generator |
 //! | `stores` | NATS and etcd, with their clients |
 //! | `disk`, `distance`, `meter` | a file system with a journal; a far server; CPU, memory and medians |
@@ -16,12 +17,15 @@ mod cluster;
 pub mod compare;
 mod disk;
 mod distance;
+pub mod figures;
 pub mod filter;
 pub(crate) mod load;
 pub mod log;
+pub mod log_store;
 pub(crate) mod meter;
 mod plot;
 pub mod quarantine;
+mod results;
 pub mod scale;
 mod stores;
 pub mod tenants;

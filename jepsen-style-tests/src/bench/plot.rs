@@ -4,20 +4,19 @@ use super::meter::{figure, median};
 
 const WIDTH: f64 = 760.0;
 /// Room for the names on the left, and for the figures on the right.
-const LEFT: f64 = 250.0;
+const LEFT: f64 = 220.0;
 const RIGHT: f64 = 70.0;
 const ROW: f64 = 22.0;
 
 /// A title, and each system's name with its runs. The first system is highlighted.
-pub(super) type Group<'a> = (&'a str, Vec<(&'a str, &'a [f64])>);
+pub(super) type Group<'a> = (String, Vec<(&'a str, &'a [f64])>);
 
-/// Draws `groups` on one scale.
+/// Draws `groups`, each on a scale of its own, above the lines of `caption`.
 pub(super) fn bars(groups: &[Group], caption: &str) -> String {
-    let all = groups.iter().flat_map(|(_, systems)| systems).flat_map(|(_, runs)| *runs);
-    let most = all.copied().fold(1.0, f64::max);
-    let x = |value: f64| LEFT + value / most * (WIDTH - LEFT - RIGHT);
     let (mut marks, mut y) = (String::new(), 0.0);
     for (title, systems) in groups {
+        let most = systems.iter().flat_map(|(_, runs)| *runs).copied().fold(1.0, f64::max);
+        let x = |value: f64| LEFT + value / most * (WIDTH - LEFT - RIGHT);
         y += 1.5 * ROW;
         marks += &format!(r#"<text x="16" y="{y}" font-weight="bold">{title}</text>"#);
         for (n, (name, runs)) in systems.iter().enumerate() {
@@ -41,13 +40,16 @@ pub(super) fn bars(groups: &[Group], caption: &str) -> String {
             );
         }
     }
-    let height = y + 2.5 * ROW;
+    y += 0.7 * ROW;
+    for line in caption.lines() {
+        y += 0.75 * ROW;
+        marks += &format!("<text x=\"16\" y=\"{y:.0}\" font-size=\"11\" fill=\"#59636e\">{line}</text>\n");
+    }
+    let height = (y + 0.8 * ROW).round();
     format!(
         r##"<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" font-family="sans-serif" font-size="13" fill="#1f2328">
 <rect width="100%" height="100%" fill="#fff"/>
-{marks}<text x="16" y="{}" font-size="11" fill="#59636e">{caption}</text>
-</svg>
-"##,
-        height - 0.8 * ROW
+{marks}</svg>
+"##
     )
 }

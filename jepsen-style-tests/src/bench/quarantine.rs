@@ -77,7 +77,8 @@ pub fn run(options: &Options) {
         panel.turn_filter_on(&tenant);
     }
     println!(
-        "| Quarantined | Peak MiB | Page, ms | Of a mailbox | Of an absent class | Vain search | Failover, s | Start, s |"
+        "| Quarantined | Peak MiB of a node | First page, ms | One mailbox, ms | A class that none has, ms \
+         | A search without a match, ms | Failover, s | Start, s |"
     );
     println!("|{}", " --- |".repeat(8));
     for (from, to) in [0].iter().chain(&options.steps).zip(&options.steps) {
@@ -88,11 +89,8 @@ pub fn run(options: &Options) {
         });
         let figures =
             Vec::from_iter(measure(&mut panel, &format!("{}/quarantine", acme.path)).into_iter().map(figure));
-        println!(
-            "| {} | {} |",
-            panel.nodes.wait_healthy()["nodes"][0]["filter"]["quarantined"],
-            figures.join(" | ")
-        );
+        let count = panel.nodes.wait_healthy()["nodes"][0]["filter"]["quarantined"].as_f64();
+        println!("| {} | {} |", count.map(figure).unwrap_or_default(), figures.join(" | "));
     }
     println!("\nOn {}.", hardware());
 }

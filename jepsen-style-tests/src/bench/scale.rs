@@ -121,6 +121,17 @@ impl Bench<'_> {
         })
     }
 
+    /// Starts a follower without summaries. Returns the time to its first 250, and its peak memory.
+    fn full_read(&mut self) -> Result<(f64, f64), String> {
+        let follower = [self.full.leader()? % 3 + 1];
+        self.full.kill(follower[0]);
+        self.full.delete_summaries(follower[0])?;
+        let seconds = self.next_250(&[], &follower, &follower)?;
+        let found = (seconds, peak_mib(&self.full.pids()[follower[0] - 1..][..1]));
+        // That peak must not count for the next step.
+        self.next_250(&follower, &follower, &follower).map(|_| found)
+    }
+
     fn measure(&mut self) -> Result<Column, String> {
         wait_idle(&self.full.pids());
         let mut memory = peak_mib(&self.full.pids());
@@ -137,8 +148,10 @@ impl Bench<'_> {
         let list = seconds(|| self.first_lines())?;
         let shape = seconds(|| self.full.ask("queue shape").map(drop))?;
         let (removal, gap) = self.remove()?;
+        memory = memory.max(peak_mib(&self.full.pids()));
+        let (full_read, full_read_mib) = self.full_read()?;
         Ok(vec![
-            ("Peak memory of any node, MiB", memory.max(peak_mib(&self.full.pids()))),
+            ("Peak memory of any node, MiB", memory),
             ("Accepting while relaying, messages/s", rate),
             ("The same with an empty queue", empty_rate),
             ("Another customer's mail, client to destination, p50 ms", latency),
@@ -150,6 +163,8 @@ impl Bench<'_> {
             ("`queue shape`, s", shape),
             ("Removing a tenth by domain, s", removal),
             ("Longest gap between 250s meanwhile, ms", gap),
+            ("A start that reads the whole log after that, s", full_read),
+            ("Peak memory of that start, MiB", full_read_mib),
         ])
     }
 }

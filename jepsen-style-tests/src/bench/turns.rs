@@ -1,6 +1,5 @@
 //! Has several systems relay the same load by turns, and prints their rates and their CPU.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -12,7 +11,7 @@ use crate::run::nodes::Nodes;
 use crate::run::sender::Client;
 use crate::tools::wait_for;
 
-const CONNECTIONS: u64 = 48;
+pub(super) const CONNECTIONS: u64 = 48;
 pub(super) const SENDER: &str = "ann@acme.example";
 
 /// One system under one load.
@@ -24,22 +23,31 @@ pub(super) struct Case<'a> {
     pub(super) nodes: Option<&'a Nodes>,
     pub(super) message: &'a str,
     pub(super) count: u64,
+    /// The messages a second of all connections together; as many as are answered if `None`.
+    pub(super) rate: Option<u32>,
     /// Text that each relayed message must contain.
     pub(super) proof: &'static str,
 }
 
-impl Case<'_> {
+impl<'a> Case<'a> {
+    pub(super) fn row(self, sink: &'a Customer) -> Row<'a> {
+        (self.title, Box::new(move || self.turn(sink)))
+    }
+
     /// Returns the messages in a second, and the nodes' microseconds of CPU for one.
     fn turn(self, sink: &Customer) -> [f64; 2] {
-        let Case { message, count, .. } = self;
+        let Case { message, count, rate, .. } = self;
         let pids = Vec::from_iter((1..=3).filter_map(|id| self.nodes?.pid(id)));
         let clients = Vec::from_iter((0..CONNECTIONS).map(|n| (self.connect)(1 + n % 3)));
         let (began, cpu, all) = (Instant::now(), cpu_seconds(&pids), (count * CONNECTIONS) as usize);
         std::thread::scope(|scope| {
-            for mut client in clients {
+            for (first, mut client) in (0..).zip(clients) {
                 scope.spawn(move || {
-                    (0..count)
-                        .for_each(|_| drop(client.send(SENDER, "bob@test.example", message).expect("a 250")))
+                    for number in (0..count).map(|n| first + n * CONNECTIONS) {
+                        let due = rate.map(|rate| Duration::from_secs(number) / rate).unwrap_or_default();
+                        std::thread::sleep(due.saturating_sub(began.elapsed()));
+                        client.send(SENDER, "bob@test.example", message).expect("a 250");
+                    }
                 });
             }
         });
@@ -76,19 +84,31 @@ pub(super) fn plain_cluster(program: PathBuf, sink: &Customer) -> Nodes {
     nodes
 }
 
-/// Gives each case a turn that warms up, then `runs` more, and prints the medians.
-pub(super) fn take_turns(cases: &[Case<'_>], runs: usize, sink: &Customer) {
-    let mut turns = BTreeMap::<_, Vec<_>>::new();
-    for case in (0..=runs).flat_map(|_| cases) {
-        let figures = case.turn(sink);
-        eprintln!("{}: {}", case.title, figures.map(figure).join(" "));
-        turns.entry(case.title).or_default().push(figures);
+/// A row's title, and the turn that measures its rate and its CPU.
+pub(super) type Row<'a> = (&'static str, Box<dyn Fn() -> [f64; 2] + 'a>);
+
+/// Gives each row a turn that warms up, then `runs` more, and prints the medians.
+///
+/// For each pair of titles in `ratios`, a second table divides their rates within each round.
+pub(super) fn take_turns(rows: &[Row<'_>], runs: usize, ratios: &[[&str; 2]]) {
+    let turn = |(title, turn): &Row<'_>| {
+        let figures = turn();
+        eprintln!("{title}: {}", figures.map(figure).join(" "));
+        figures
+    };
+    let rounds = Vec::from_iter((0..=runs).map(|_| Vec::from_iter(rows.iter().map(turn)))).split_off(1);
+    println!("| Relayed to the end | Messages/s | CPU µs for one, on three nodes |\n| --- | --- | --- |");
+    for (row, (title, _)) in rows.iter().enumerate() {
+        let of = |column: usize| figure(median(&Vec::from_iter(rounds.iter().map(|it| it[row][column]))));
+        println!("| {title} | {} | {} |", of(0), of(1));
     }
-    println!("| | Messages/s | CPU µs for one |\n| --- | --- | --- |");
-    for (title, turns) in turns {
-        let medians =
-            [0, 1].map(|column| figure(median(&Vec::from_iter(turns[1..].iter().map(|it| it[column])))));
-        println!("| {title} | {} |", medians.join(" | "));
+    println!("\n| The rate of | Divided by that of | Median | Range |\n| --- | --- | --- | --- |");
+    for [own, other] in ratios {
+        let [a, b] = [own, other].map(|it| rows.iter().position(|row| row.0 == *it).expect("a row's title"));
+        let mut found = Vec::from_iter(rounds.iter().map(|it| it[a][0] / it[b][0]));
+        found.sort_by(f64::total_cmp);
+        let [low, high] = [found.first(), found.last()].map(|it| it.copied().map(figure).unwrap_or_default());
+        println!("| {own} | {other} | {} | {low} to {high} |", figure(median(&found)));
     }
-    println!("\nMedians of {} turns on {}, which all processes share.", runs, hardware());
+    println!("\nMedians of {runs} turns on {}, which all processes share.", hardware());
 }

@@ -284,9 +284,9 @@ fn reply(options: &Options, fleet: &History, table: &mut Table) {
         let both = median_reply_ms(fleet, index).zip(alone);
         let above = |(own, alone): (u64, u64)| own.saturating_sub(alone);
         table.row(
-            &format!("Final reply in {} (p50), above one cluster's", NAMES[index]),
+            &format!("Median final reply in `{}`, {nearest} ms from the nearest datacenter", NAMES[index]),
             &both.map_or("not seen".into(), |both| {
-                format!("{} ms: {} against {}", above(both), both.0, both.1)
+                format!("{} ms more than one cluster's {} ms", above(both), both.1)
             }),
             &format!("{nearest} + 10 ms"),
             both.is_some_and(|both| above(both) <= nearest + 10),
@@ -312,7 +312,11 @@ fn erasure(options: &Options, history: &History, table: &mut Table) {
     }));
     lags.sort_unstable();
     let is_clean = verdict::judge(history, &[]).offences.iter().all(|offence| offence.promise != "P3");
-    table.time("Settlement to erasure on all nine nodes (p99)", part(&lags, 99).filter(|_| is_clean), 2_000);
+    table.time(
+        "From delivery to erasure on all nine nodes (p99)",
+        part(&lags, 99).filter(|_| is_clean),
+        2_000,
+    );
 }
 
 /// The SMTP addresses of all nodes, separated by commas.
@@ -337,7 +341,12 @@ fn rate(options: &Options, table: &mut Table) -> Result<(), String> {
     }
     let [one, all] = rates.map(|rates| rates.into_iter().fold(0.0, f64::max));
     let measured = format!("{:.0} %: {all:.0} against {one:.0} a second", 100.0 * all / one);
-    table.row("Highest rate without delays, of one cluster's", &measured, "30 %", all >= 0.3 * one);
+    table.row(
+        "Highest rate without distance, as a share of one cluster's",
+        &measured,
+        "30 %",
+        all >= 0.3 * one,
+    );
     Ok(())
 }
 
@@ -388,12 +397,11 @@ fn take_over(options: &Options, table: &mut Table) -> Result<(), String> {
     let since_closing = |at: Option<i64>| Some((at? - closed_ms?).max(0) as u64);
     let adopted = fleet.nodes(heir).status().and_then(|status| status["queue"]["totals"]["adopted"].as_u64());
     let (count, has_all) = (options.waiting, adopted == Some(options.waiting));
-    table.time(
-        &format!("Takeover of {count} messages: closing to first delivery"),
-        since_closing(first_ms),
-        2_000,
-    );
-    table.time("The same, until all are adopted", since_closing(has_all.then_some(returned_ms)), 30_000);
+    let title = format!("Takeover of {count} messages: from `fleet take-over` to the first delivery");
+    let whole = first_ms.map_or("not seen".into(), |at| format!("{:.0} s", (at - burnt_ms) as f64 / 1000.0));
+    table.row(&title, &whole, "none", first_ms.is_some());
+    table.time("From the end of the old leases to the first delivery", since_closing(first_ms), 2_000);
+    table.time("From then until all are adopted", since_closing(has_all.then_some(returned_ms)), 30_000);
     Ok(())
 }
 

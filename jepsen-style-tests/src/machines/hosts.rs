@@ -48,6 +48,14 @@ pub fn are_own() -> bool {
 
 /// Runs this program with these words within namespaces of its own. Nothing if none can be had.
 fn again(words: impl Iterator<Item = OsString>) -> Option<ExitCode> {
+    let inside = secluded_self()?.args(words).status();
+    // One that was ended from outside has nothing to say.
+    let code = inside.ok().and_then(|status| status.code()).unwrap_or(Answer::Unknown as i32);
+    Some(ExitCode::from(code as u8))
+}
+
+/// Prepares this program to run within namespaces of its own. Nothing if none can be had.
+pub(crate) fn secluded_self() -> Option<Command> {
     let own = std::env::current_exe().ok()?;
     if !["ip", "nft", "setpriv", "unshare", "mount", "umount"].into_iter().all(tools::is_installed) {
         return None;
@@ -66,10 +74,9 @@ fn again(words: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     if !possible.is_ok_and(|status| status.success()) {
         return None;
     }
-    let inside = secluded().arg(own).args(words).env(INSIDE, "1").env(scratch::RUN, scratch::run()).status();
-    // One that was ended from outside has nothing to say.
-    let code = inside.ok().and_then(|status| status.code()).unwrap_or(Answer::Unknown as i32);
-    Some(ExitCode::from(code as u8))
+    let mut command = secluded();
+    command.arg(own).env(INSIDE, "1").env(scratch::RUN, scratch::run());
+    Some(command)
 }
 
 /// Whether this process has namespaces of its own.
@@ -89,6 +96,15 @@ pub fn is_root() -> bool {
     *CAN.get_or_init(|| is_inside() && can().is_some())
 }
 
+/// Gives new namespaces a loopback interface, and a place for what libfaketime leaves behind.
+///
+/// # Errors
+/// If a command fails; its name and its words.
+pub fn prepare_namespaces() -> Result<(), Unavailable> {
+    run("mount -t tmpfs tmpfs /dev/shm")?;
+    run("ip link set lo up")
+}
+
 /// The machines.
 pub struct Hosts {
     count: u64,
@@ -103,9 +119,7 @@ impl Hosts {
     /// If a command fails; its name and its words.
     pub fn new(count: u64, wires: Option<u64>) -> Result<Hosts, Unavailable> {
         run("mount -t tmpfs tmpfs /run")?;
-        // What libfaketime leaves there goes with us.
-        run("mount -t tmpfs tmpfs /dev/shm")?;
-        run("ip link set lo up")?;
+        prepare_namespaces()?;
         let no_tap = |why: std::io::Error| Unavailable { what: "a tap device".into(), why: why.to_string() };
         let switch = wires.map(|seed| Switch::start(count as usize + 1, seed)).transpose().map_err(no_tap)?;
         let outside = match &switch {

@@ -125,6 +125,19 @@ impl Daemon {
         &self.socket
     }
 
+    /// Returns the id of its first process, if it runs.
+    pub fn pid(&self) -> Option<u32> {
+        self.leader.as_ref().map(Child::id)
+    }
+
+    /// Sends a request, and returns the answer up to the end of the connection.
+    ///
+    /// # Errors
+    /// If the socket refuses, or stays silent for 5 s.
+    pub fn ask(&self, request: &str) -> io::Result<String> {
+        ask(&self.socket, request)
+    }
+
     /// Stops all its processes. The socket still takes connections.
     pub fn freeze(&self) {
         assert!(self.signal("STOP"), "the scanner does not run");

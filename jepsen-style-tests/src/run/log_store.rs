@@ -105,6 +105,11 @@ impl LogStore {
         }
     }
 
+    /// Returns its process id, if it was started.
+    pub fn pid(&self) -> Option<u32> {
+        self.process.as_ref().map(Child::id)
+    }
+
     /// True if it runs.
     pub fn is_running(&mut self) -> bool {
         self.process.as_mut().is_some_and(|it| it.try_wait().is_ok_and(|it| it.is_none()))

@@ -23,8 +23,17 @@ impl Site {
         Some(Site { rspamd: Rspamd::start(dir.path())?, clamd: Clamd::start(dir.path())?, dir })
     }
 
+    pub(crate) fn scanner_pids(&self) -> Vec<u32> {
+        [self.rspamd.pid(), self.clamd.pid()].into_iter().flatten().collect()
+    }
+
     /// Starts a fleet whose customers may name `port`. Mail of `far.example` passes SPF and DMARC.
-    pub(crate) fn fleet(&self, setup: Setup, port: u16, edit: fn(u64, String) -> String) -> Fleet {
+    pub(crate) fn fleet(
+        &self,
+        setup: Setup,
+        port: u16,
+        edit: impl Fn(u64, String) -> String + Send + 'static,
+    ) -> Fleet {
         let (filter, key) =
             (section(self.rspamd.socket(), self.clamd.socket()), self.dir.path().join(KEY_FILE));
         let fleet = Fleet::unformed(setup.with_panel().with_edit(move |_, id, text| {

@@ -96,19 +96,18 @@ fn pages(panel: &Panel, customers: &[Customer]) -> Figures {
         (&panel.superuser().browser, &customers[0], &customers[customers.len() - 1]);
     let open = |path: &String| seconds(|| drop(browser.open(path).assert_ok()));
     let search = format!("/customers?q={}", last.domain());
-    let is_found = browser.open(&search).body.contains(&last.path);
+    assert!(browser.open(&search).body.contains(&last.path), "the search misses the last customer");
     browser.open(&format!("{}/activity?q=released", last.path)).assert_text("Released the message");
     let pages = [
         ("Largest customer's page, ms", largest.path.clone()),
         ("Its mailboxes, ms", format!("{}/mailboxes", largest.domain_path())),
         ("Its quarantine, ms", format!("{}/quarantine", largest.path)),
         ("Its activity, ms", format!("{}/activity", largest.path)),
-        ("Staff's list, ms", "/customers".into()),
+        ("Staff's list of customers, ms", "/customers".into()),
         ("The month's usage, ms", "/usage".into()),
         ("Staff's search, ms", search),
     ];
-    let times = pages.map(|(title, path)| (title, 1000.0 * median(&[&path; 9].map(open))));
-    [&times[..], &[("1 if that finds the last customer at once", is_found.into())]].concat()
+    pages.map(|(title, path)| (title, 1000.0 * median(&[&path; 9].map(open)))).into()
 }
 
 fn directories(panel: &Panel, customers: &[Customer]) -> Figures {

@@ -97,8 +97,12 @@ fn measuring_the_customers_fills_each_row() {
 fn measuring_beside_postfix_gives_a_ratio_and_a_plot() {
     if programs(&["postfix", "losetup"]).is_some() && SmallDisk::new(16).is_some() && network::is_own() {
         let (table, dir) = harness("compare --only relay --runs 1 --messages 400");
-        let row = table.lines().find(|row| row.contains("to the end, messages/s")).expect(&table);
-        assert_eq!(row.split('|').filter(|cell| cell.contains(char::is_numeric)).count(), 3, "{table}");
+        let row = table.lines().find(|row| row.contains("4 KiB, messages/s")).expect(&table);
+        assert_eq!(
+            row.split('|').skip(2).filter(|cell| cell.contains(char::is_numeric)).count(),
+            3,
+            "{table}"
+        );
         assert!(std::fs::read_to_string(dir.path().join("compare.svg")).unwrap().contains("Postfix"));
     }
 }

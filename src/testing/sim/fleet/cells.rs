@@ -171,7 +171,6 @@ fn traffic(
     Ok(sums.map(|bytes| bytes / u64::from(SECONDS)))
 }
 
-/// `performance.md` has the figures that this prints.
 #[test]
 fn the_traffic_of_sixteen_idle_cells_is_bounded() {
     const CLUSTERS: u64 = 48;
