@@ -483,6 +483,20 @@ impl Nodes {
         }
     }
 
+    /// Removes the selected messages, and returns their number. The command skips a message
+    /// during a delivery attempt, so it is given again until it has skipped none.
+    pub fn remove_queued(&self, selector: &[&str]) -> u64 {
+        let mut removed = 0;
+        wait_for("a removal between two attempts", Duration::from_secs(20), || {
+            let output = self.insist(&[&["queue", "remove", "--yes", "--json"], selector].concat());
+            assert!(output.status.success(), "{output:?}");
+            let counts: Value = serde_json::from_slice(&output.stdout).expect("the counts are JSON");
+            removed += counts["removed"].as_u64().expect("a count");
+            counts["in_transit"] == 0
+        });
+        removed
+    }
+
     /// `status --json` of a running node.
     pub fn status(&self) -> Option<Value> {
         let output = self.ask(&["status", "--json"]);

@@ -107,10 +107,7 @@ fn who_logs_in_may_send_anywhere() {
             )
             .0
     );
-    for (selector, expected) in [(&["--user", "ann"][..], "1 removed\n"), (&["--all"], "1 removed\n")] {
-        let output = far.insist(&[&["queue", "remove", "--yes"], selector].concat());
-        assert_eq!(String::from_utf8_lossy(&output.stdout), expected);
-    }
+    assert_eq!([far.remove_queued(&["--user", "ann"]), far.remove_queued(&["--all"])], [1, 1]);
 
     // Another cluster has it as its way out, and says its password to no host that it does not know.
     let Some(digest) = key_digest(&far.dir().join("pki/node-1.crt")) else { return };

@@ -25,16 +25,12 @@ fn p1_what_is_removed_for_one_domain_stays_for_others() {
         assert_eq!(client.transact(name, &to, &message(name, 500)).outcome, Outcome::Ok);
     }
     wait_for("the one that can go", Duration::from_secs(20), || customer.count() == 1);
-    let remove = |domain: &str| {
-        let removed = nodes.insist(&["queue", "remove", "--to-domain", domain, "--yes"]);
-        String::from_utf8_lossy(&removed.stdout).trim().to_string()
-    };
-    wait_for("word of that", Duration::from_secs(20), || remove("here.example") == "0 removed");
-    assert_eq!(remove("away.example"), "1 removed");
+    let remove = |domain: &str| nodes.remove_queued(&["--to-domain", domain]);
+    assert_eq!((remove("here.example"), remove("away.example")), (0, 1));
     assert_eq!(nodes.queued(), Some(2));
     let listed = nodes.ask(&["queue", "list", "--json", "--to-domain", "far.example"]);
     assert_eq!(String::from_utf8_lossy(&listed.stdout).lines().count(), 2, "{listed:?}");
-    assert_eq!(remove("far.example"), "2 removed");
+    assert_eq!(remove("far.example"), 2);
     nodes.wait_drained(Duration::from_secs(10));
     // Who names a message that is not there hears so, and who has read enough hears nothing.
     assert_eq!(nodes.ask(&["queue", "list", "--id", "00000000000000ZZ"]).status.code(), Some(1));

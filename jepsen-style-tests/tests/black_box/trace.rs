@@ -116,7 +116,7 @@ fn a_story_is_told_from_arrival_to_erasure_and_its_receipt_verifies_offline() {
 
     let stuck = send(&nodes, entry, "stuck", &["inbox@down.example"]);
     expect(nodes.ask(&["trace", "inbox@down.example"]), 0, &[&stuck, "Waiting for 1 recipient. Queued on"]);
-    expect(nodes.insist(&["queue", "remove", "--id", &stuck, "--yes"]), 0, &[]);
+    assert_eq!(nodes.remove_queued(&["--id", &stuck]), 1);
     let removed = story_when_gone(&nodes, &stuck, 3);
     assert_eq!(column(&removed["recipients"], "state"), ["removed"]);
     assert_eq!(events(&removed, "operator")[0]["by"], "operator");

@@ -55,7 +55,7 @@ fn selectors_are_parsed_as_what_they_are() {
             assert_refused(nodes.ask(&["queue", command, option, value]), words);
         }
     }
-    printed(nodes.insist(&["queue", "remove", "--yes", "--from", "<>", "--to-domain", "Test.Example."]));
+    assert_eq!(nodes.remove_queued(&["--from", "<>", "--to-domain", "Test.Example."]), 1);
     assert_eq!(printed(nodes.insist(&["queue", "list", "--json"])).lines().count(), 2);
 }
 

@@ -169,12 +169,17 @@ fn lists_and_changes_cover_both(operator: &Operator, [first, second]: [&str; 2])
     assert_eq!(operator.column("queue list", "id"), json!([first, second]));
     assert_eq!(operator.column("queue list --limit 1", "home"), json!(["fra"]));
     assert_eq!(operator.column("queue shape", "recipients"), json!([2]));
+    // A hold does not count a message during a delivery attempt.
+    wait_for("a hold between two attempts", PATIENCE, || {
+        let said = operator.expect("queue hold --all --limit 1 --yes", 0, " held");
+        operator.expect("queue release --all --yes", 0, "1 released (1 in fra)");
+        said.contains("1 held (1 in fra)")
+    });
     let unknown = "0000000000000001";
     for (command, status, part) in [
         (format!("queue show {first} --config fleet/ams/node-3.toml"), 0, "in fra  from <first@"),
         ("queue hold --all --dry-run".into(), 0, "2 would be held (1 in ams, 1 in fra)"),
         ("queue hold --all".into(), 1, "Put 2 messages on hold?"),
-        ("queue hold --all --limit 1 --yes".into(), 0, "1 held (1 in fra)"),
         (format!("queue hold {first} {second} {unknown} --yes"), 1, "1 named message is not in the queue"),
         (format!("queue remove {unknown} --yes"), 1, "no such message in ams and fra"),
         (format!("queue release {first} {second} --yes"), 0, "2 released"),
