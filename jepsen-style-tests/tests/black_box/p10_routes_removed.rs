@@ -109,4 +109,11 @@ fn p10_a_removed_route_holds_or_returns_mail_and_loses_none() {
     }
     let listed = nodes.ask(&["route", "list", "--json"]).stdout;
     assert_eq!(String::from_utf8_lossy(&listed).lines().count(), 2, "nothing of the route is left");
+
+    // The sender is in the removed domain, so the notice is bounced too. It does not count.
+    nodes.route("client.test.example", away.address());
+    let mut client = Client::connect(2, &nodes.smtp(2)).unwrap();
+    assert_eq!(client.transact("own", &["r@client.test.example"], &message("own", 900)).outcome, Outcome::Ok);
+    let returned = nodes.insist(&["route", "remove", "client.test.example", "--bounce", "--json"]).stdout;
+    assert_eq!(serde_json::from_slice::<serde_json::Value>(&returned).unwrap()["bounced"], 1);
 }

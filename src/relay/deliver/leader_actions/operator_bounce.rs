@@ -136,6 +136,7 @@ impl OperatorBounces {
     }
 
     /// Bounces the free recipients that are held under `route`, and returns their number.
+    /// It leaves out mail without a sender, such as the DSNs of this call, which goes to nobody.
     pub(crate) async fn bounce_route(
         &self,
         route: &str,
@@ -151,7 +152,8 @@ impl OperatorBounces {
                 return Err(ProposeError::NotTaken);
             }
             let claimed = self.claim_held(route, ids, &why);
-            count += claimed.iter().map(|(_, failed)| failed.len()).sum::<usize>();
+            let returned = claimed.iter().filter(|(message, _)| message.envelope.sender.0.is_some());
+            count += returned.map(|(_, failed)| failed.len()).sum::<usize>();
             let (this, why, by) = (self.clone(), why.clone(), by.clone());
             let task = tokio::spawn(async move {
                 for claimed in claimed {
