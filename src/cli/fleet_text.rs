@@ -175,7 +175,7 @@ pub(super) fn risk_of_force(plan: &Changed, status: &FleetStatus) -> String {
     );
     if status.cluster(name).is_some_and(ClusterLine::is_working) {
         text += &format!(
-            "\n{name} answers now; `holdfast fleet drain {name}` moves its mail without a duplicate."
+            "\n{name} answered a few seconds ago. If it still does, `holdfast fleet drain {name}` moves its mail without a duplicate."
         );
     }
     text
