@@ -26,8 +26,8 @@ use crate::node::at_rest_keys::named_keyring;
 
 #[derive(Subcommand)]
 pub(super) enum BackupCommand {
-    /// Write all replicated state but mail into one file: routes, lists, customers, people, keys,
-    /// revocations and the audit log
+    /// Write routes, lists, customers, people, keys, revocations and the audit log into one file.
+    /// It has no mail and no learned model
     Backup {
         /// Without a quorum, take what the answering node has, which may lack the last changes
         #[arg(long)]
