@@ -136,7 +136,7 @@ impl OperatorBounces {
     }
 
     /// Bounces the free recipients that are held under `route`, and returns their number.
-    /// It leaves out mail without a sender, such as the DSNs of this call, which goes to nobody.
+    /// Mail without a sender, such as a DSN of this call, returns to nobody and is not counted.
     pub(crate) async fn bounce_route(
         &self,
         route: &str,
