@@ -49,6 +49,8 @@ enum Command {
     Figures(bench::figures::Options),
     /// Measure Holdfast and the installed Postfix, NATS and etcd by turns; needs root
     Compare(bench::compare::Options),
+    /// Measure new TLS connections from senders with and without post-quantum key exchange
+    KeyExchange(bench::key_exchange::Options),
     /// Measure the checks of senders, and signing beside Postfix with OpenDKIM; needs root
     Authentication(bench::authentication::Options),
     /// Measure the filter beside Postfix with the same rspamd, and a flood; needs root
@@ -207,6 +209,7 @@ fn main() -> ExitCode {
             prepare(false).unwrap_or_else(|| measure(|| bench::figures::run(&options)))
         }
         Command::Compare(options) => measure(|| bench::compare::run(&options)),
+        Command::KeyExchange(options) => measure(|| bench::key_exchange::run(&options)),
         Command::Authentication(options) => measure(|| bench::authentication::run(&options)),
         Command::Filter(options) => measure(|| bench::filter::run(&options)),
         Command::Log(options) => measure(|| bench::log::run(&options)),

@@ -2,10 +2,13 @@
 
 use std::io::{Error, Read, Result, Write};
 use std::net::TcpStream;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock};
 
+use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{
+    CryptoProvider, SupportedKxGroup, aws_lc_rs, verify_tls12_signature, verify_tls13_signature,
+};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, SignatureScheme, StreamOwned};
 
@@ -18,13 +21,11 @@ pub(crate) enum Stream {
 impl Stream {
     /// Encrypts what follows, after STARTTLS.
     pub(crate) fn encrypt(stream: TcpStream) -> Result<Stream> {
-        static CONFIG: OnceLock<Arc<ClientConfig>> = OnceLock::new();
-        let config = match CONFIG.get() {
-            Some(config) => config.clone(),
-            None => {
-                CONFIG.get_or_init(|| Arc::new(config().expect("a provider knows its own suites"))).clone()
-            }
-        };
+        Stream::encrypt_with(stream, usual())
+    }
+
+    /// As [`Stream::encrypt`], with another configuration.
+    pub(crate) fn encrypt_with(stream: TcpStream, config: Arc<ClientConfig>) -> Result<Stream> {
         let name = ServerName::try_from("node.test.example").map_err(Error::other)?;
         let connection = ClientConnection::new(config, name).map_err(Error::other)?;
         let mut stream = StreamOwned::new(connection, stream);
@@ -60,8 +61,25 @@ impl Write for Stream {
     }
 }
 
-fn config() -> std::result::Result<ClientConfig, rustls::Error> {
-    let provider = Arc::new(aws_lc_rs::default_provider());
+/// Returns the configuration that all ordinary clients share, with its sessions.
+pub(crate) fn usual() -> Arc<ClientConfig> {
+    static CONFIG: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
+        Arc::new(config(aws_lc_rs::default_provider()).expect("a provider knows its own suites"))
+    });
+    CONFIG.clone()
+}
+
+/// Returns a configuration that offers only `groups`, and remembers nothing of earlier handshakes.
+pub(crate) fn offering(
+    groups: &[&'static dyn SupportedKxGroup],
+) -> std::result::Result<Arc<ClientConfig>, rustls::Error> {
+    let mut config = config(CryptoProvider { kx_groups: groups.to_vec(), ..aws_lc_rs::default_provider() })?;
+    config.resumption = Resumption::disabled();
+    Ok(Arc::new(config))
+}
+
+fn config(provider: CryptoProvider) -> std::result::Result<ClientConfig, rustls::Error> {
+    let provider = Arc::new(provider);
     let anybody = Arc::new(Anybody(provider.clone()));
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     Ok(builder.dangerous().with_custom_certificate_verifier(anybody).with_no_client_auth())

@@ -9,7 +9,7 @@ use super::turns::{Case, SENDER, at_mx, plain_cluster, take_turns, with_default_
 use crate::panel::Panel;
 use crate::panel::smarthost::{Submitter, letter};
 use crate::peers::milter::Milter;
-use crate::peers::postfix::Postfix;
+use crate::peers::postfix::{Postfix, USUAL_KEY_EXCHANGE};
 use crate::run::nodes::binary;
 use crate::run::sender::Client;
 use crate::tools::{free_port, programs};
@@ -41,7 +41,7 @@ fn signing_postfix(dir: &Path, sink_port: u16) -> Option<(Postfix, Milter)> {
          smtpd_tls_security_level = encrypt\nsmtpd_tls_chain_files = {dir}/pki/node-1.key, {dir}/pki/node-1.crt\n",
         milter.port
     );
-    Some((Postfix::start_with(free_port(), &settings)?, milter))
+    Some((Postfix::start_with(free_port(), &(settings + USUAL_KEY_EXCHANGE))?, milter))
 }
 
 /// Runs all turns, and prints the table.

@@ -1,7 +1,7 @@
 //! Measures Holdfast and the installed Postfix, NATS and etcd by turns, on one file system.
 //!
 //! Each turn starts its system afresh and warms it up. Postfix has its own spool, no
-//! `in_flow_delay`, and otherwise its defaults.
+//! `in_flow_delay`, X25519 as its key exchange, and otherwise its defaults.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,7 +18,7 @@ use super::stores::{self, Kind, Store};
 use super::turns::with_default_storage;
 use crate::fleet::Setup;
 use crate::fleet::trial::NAMES;
-use crate::peers::postfix::Postfix;
+use crate::peers::postfix::{Postfix, USUAL_KEY_EXCHANGE};
 use crate::run::nodes::binary;
 use crate::service::site::Site;
 use crate::tools::{is_installed, program, secret};
@@ -244,6 +244,7 @@ impl Bench<'_> {
                 "smtpd_tls_security_level = may\nsmtp_tls_security_level = may\nsmtpd_tls_chain_files = {}\n",
                 pem.display()
             );
+            settings += USUAL_KEY_EXCHANGE;
         }
         let postfix =
             Postfix::start_within(self.disk, self.options.base_port + 98, &settings).ok_or("no Postfix")?;

@@ -29,8 +29,9 @@ const COMPARED: [(&str, &str); 3] =
     [("postfix", "postfix"), ("nats-server", "nats-server"), ("etcd", "etcd-server")];
 
 /// Each place with its command. `{dir}` stands for a folder of its own.
-const BENCHMARKS: [(&str, &str); 13] = [
+const BENCHMARKS: [(&str, &str); 14] = [
     (PLOTTED, "compare --only real,at-rest,relay,starttls,large,far --runs 5 --dir {dir}"),
+    ("key-exchange", "key-exchange"),
     ("stores", "compare --only accept --dir {dir}"),
     ("alone", "compare --only many,dead,wide,slow-disk,failover --dir {dir}"),
     ("authentication", "authentication --runs 5"),

@@ -4,7 +4,8 @@
 //! | --- | --- |
 //! | `figures` | all that `performance.md` publishes, with one build |
 //! | `compare`, `cases`, `results`, `plot` | Holdfast beside other systems, by turns |
-//! | `authentication`, `filter`, `turns` | the cost of checking and signing; of scanning; their method |
+//! | `authentication`, `filter`, `key_exchange` | the cost of checking and signing; of scanning; of a handshake |
+//! | `turns` | the method of those three |
 //! | `scale`, `quarantine`, `log` | the cost of a long queue; of a full quarantine; of full journals |
 //! | `tenants`, `log_store` | the cost of many customers; of fetching their logs |
 //! | `cluster`, `load` | three nodes in a given directory; the load generator |
@@ -19,6 +20,7 @@ mod disk;
 mod distance;
 pub mod figures;
 pub mod filter;
+pub mod key_exchange;
 pub(crate) mod load;
 pub mod log;
 pub mod log_store;

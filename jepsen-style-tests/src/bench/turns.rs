@@ -34,34 +34,45 @@ impl<'a> Case<'a> {
         (self.title, Box::new(move || self.turn(sink)))
     }
 
-    /// Returns the messages in a second, and the nodes' microseconds of CPU for one.
     fn turn(self, sink: &Customer) -> [f64; 2] {
         let Case { message, count, rate, .. } = self;
-        let pids = Vec::from_iter((1..=3).filter_map(|id| self.nodes?.pid(id)));
         let clients = Vec::from_iter((0..CONNECTIONS).map(|n| (self.connect)(1 + n % 3)));
-        let (began, cpu, all) = (Instant::now(), cpu_seconds(&pids), (count * CONNECTIONS) as usize);
-        std::thread::scope(|scope| {
-            for (first, mut client) in (0..).zip(clients) {
-                scope.spawn(move || {
-                    for number in (0..count).map(|n| first + n * CONNECTIONS) {
-                        let due = rate.map(|rate| Duration::from_secs(number) / rate).unwrap_or_default();
-                        std::thread::sleep(due.saturating_sub(began.elapsed()));
-                        client.send(SENDER, "bob@test.example", message).expect("a 250");
-                    }
-                });
-            }
-        });
-        wait_for("the deliveries", PATIENCE, || sink.count() >= all);
-        // Erasing and indexing count too.
-        std::thread::sleep(Duration::from_secs(2));
-        let (cpu, taken) = (self.nodes.map_or(f64::NAN, |_| cpu_seconds(&pids) - cpu), sink.drain());
-        assert!(
-            taken.iter().all(|(_, it)| String::from_utf8_lossy(&it.octets).contains(self.proof)),
-            "{}",
-            self.title
-        );
-        [all as f64 / (taken[all - 1].0 - began).as_secs_f64(), cpu * 1e6 / all as f64]
+        measure(self.title, self.nodes, sink, (count * CONNECTIONS) as usize, self.proof, || {
+            let began = Instant::now();
+            std::thread::scope(|scope| {
+                for (first, mut client) in (0..).zip(clients) {
+                    scope.spawn(move || {
+                        for number in (0..count).map(|n| first + n * CONNECTIONS) {
+                            let due = rate.map(|rate| Duration::from_secs(number) / rate).unwrap_or_default();
+                            std::thread::sleep(due.saturating_sub(began.elapsed()));
+                            client.send(SENDER, "bob@test.example", message).expect("a 250");
+                        }
+                    });
+                }
+            });
+        })
     }
+}
+
+/// Returns the messages in a second, and the nodes' microseconds of CPU for one. `load` sends
+/// `all` messages, each of which must reach `sink` with the text `proof`.
+pub(super) fn measure(
+    title: &str,
+    nodes: Option<&Nodes>,
+    sink: &Customer,
+    all: usize,
+    proof: &str,
+    load: impl FnOnce(),
+) -> [f64; 2] {
+    let pids = Vec::from_iter((1..=3).filter_map(|id| nodes?.pid(id)));
+    let (began, cpu) = (Instant::now(), cpu_seconds(&pids));
+    load();
+    wait_for("the deliveries", PATIENCE, || sink.count() >= all);
+    // Erasing and indexing count too.
+    std::thread::sleep(Duration::from_secs(2));
+    let (cpu, taken) = (nodes.map_or(f64::NAN, |_| cpu_seconds(&pids) - cpu), sink.drain());
+    assert!(taken.iter().all(|(_, it)| String::from_utf8_lossy(&it.octets).contains(proof)), "{title}");
+    [all as f64 / (taken[all - 1].0 - began).as_secs_f64(), cpu * 1e6 / all as f64]
 }
 
 pub(super) fn at_mx(nodes: &Nodes, id: u64) -> Submitter {

@@ -7,6 +7,10 @@ use std::time::Duration;
 
 use crate::tools::{program, wait_for};
 
+/// Keeps a benchmark fair. Our clients and servers would make Postfix use P-384, which with OpenSSL
+/// 3.0 doubles its processor time for a message. Its usual peers agree on X25519.
+pub(crate) const USUAL_KEY_EXCHANGE: &str = "tls_eecdh_auto_curves = X25519\n";
+
 /// A running Postfix; it ends with this value.
 pub struct Postfix {
     dir: tempfile::TempDir,

@@ -2,11 +2,14 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use rustls::ClientConfig;
 
 use crate::checkers::NAME;
 use crate::checkers::history::{Outcome, Sent, digest};
-use crate::tls::Stream;
+use crate::tls::{self, Stream};
 
 /// A connection to a node.
 pub struct Client {
@@ -77,12 +80,24 @@ impl Client {
     /// # Errors
     /// As there.
     pub fn connect_encrypted_behind(node: u64, address: &str, more: &str) -> std::io::Result<Client> {
-        let mut client = Client::connect(node, address)?;
+        Client::start_tls(Client::connect(node, address)?, more, tls::usual())
+    }
+
+    /// As [`Client::connect_encrypted`], with another TLS configuration.
+    pub(crate) fn connect_encrypted_with(
+        node: u64,
+        address: &str,
+        config: Arc<ClientConfig>,
+    ) -> std::io::Result<Client> {
+        Client::start_tls(Client::connect(node, address)?, "", config)
+    }
+
+    fn start_tls(mut client: Client, more: &str, config: Arc<ClientConfig>) -> std::io::Result<Client> {
         let code = client.say(&format!("STARTTLS\r\n{more}"))?;
         let left = client.reader.buffer().len();
         match client.reader.into_inner() {
             Stream::Clear(stream) if code == 220 && left == 0 => {
-                client.reader = BufReader::new(Stream::encrypt(stream)?);
+                client.reader = BufReader::new(Stream::encrypt_with(stream, config)?);
                 client.greet()?;
                 Ok(client)
             }

@@ -193,6 +193,28 @@ fn posttls_finger_verifies_a_listener() {
     assert!(!said.contains("Verified") && said.contains("Untrusted TLS connection established"), "{said}");
 }
 
+/// The order comes from rustls, where an update can change it. `tls.md` and the benchmarks rely on it.
+#[test]
+fn key_exchanges_are_preferred_in_the_manuals_order() {
+    let groups = rustls::crypto::aws_lc_rs::default_provider().kx_groups;
+    let names = Vec::from_iter(groups.iter().map(|group| format!("{:?}", group.name())));
+    assert_eq!(names, ["X25519MLKEM768", "secp384r1", "X25519", "secp256r1"]);
+
+    let Some(openssl) = program("openssl") else { return };
+    let nodes = Nodes::start_all("127.0.0.1:1");
+    for (offered, chosen) in
+        [("X25519:P-256:P-384", "secp384r1"), ("X25519:P-256", "X25519"), ("P-256", "prime256v1")]
+    {
+        for version in ["-tls1_2", "-tls1_3"] {
+            let words =
+                format!("s_client -starttls smtp {version} -groups {offered} -connect {}", nodes.smtp(1));
+            let output = Command::new(&openssl).args(words.split(' ')).stdin(Stdio::null()).output().unwrap();
+            let said = String::from_utf8_lossy(&output.stdout);
+            assert!(said.lines().any(|it| it.contains("Temp Key") && it.contains(chosen)), "{words}: {said}");
+        }
+    }
+}
+
 /// testssl.sh looks for old protocols and weak ciphers, and for who chooses among them.
 #[test]
 fn testssl_has_nothing_against_a_listener() {

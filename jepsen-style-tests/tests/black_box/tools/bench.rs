@@ -94,6 +94,16 @@ fn measuring_the_customers_fills_each_row() {
 }
 
 #[test]
+fn measuring_the_key_exchanges_gives_a_ratio() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_jepsen-style-tests"));
+    command.args("key-exchange --runs 1 --messages 1".split(' ')).env("HOLDFAST_BINARY", binary());
+    let output = command.output().unwrap();
+    let table = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && !table.contains("|  |"), "{}", said(&output));
+    assert!(table.contains("| From a sender without ML-KEM | From a sender with ML-KEM | "), "{table}");
+}
+
+#[test]
 fn measuring_beside_postfix_gives_a_ratio_and_a_plot() {
     if programs(&["postfix", "losetup"]).is_some() && SmallDisk::new(16).is_some() && network::is_own() {
         let (table, dir) = harness("compare --only relay --runs 1 --messages 400");
