@@ -42,8 +42,8 @@ fn a_handshake_that_fails_is_remembered() {
         nodes.wait_drained(Duration::from_secs(20));
     }
     let said = |what: &str| heard.lock().unwrap().iter().filter(|line| line.ends_with(what)).count();
-    // Each leader finds out for itself.
-    assert!(said(" .") >= 15 && (1..=3).contains(&said("STARTTLS")), "{:?}", heard.lock().unwrap());
+    // Each leader finds out for itself, in two handshakes.
+    assert!(said(" .") >= 15 && (1..=6).contains(&said("STARTTLS")), "{:?}", heard.lock().unwrap());
     let log = log(&nodes);
     assert!(log.contains("offered, and did not come about ("), "{log}");
     assert!(log.contains("; wanted: TLS if it is offered (policy opportunistic"), "{log}");
@@ -73,7 +73,7 @@ fn a_refusal_is_not_put_off_for_want_of_tls_again_and_again() {
 /// A host with TLS that is odd in one way. What it hears goes to standard output, with whether it came in the clear. Its arguments are certificate,
 /// key, port and that way: `talkative` says more behind its 220 than it should, as somebody between might; `busy` ends the first two sessions
 /// within TLS with 421; `mute` ends all of them without a word; `stalled` says nothing behind its 220; `old` knows no TLS 1.3; `first` begins
-/// with it, and listens on port 465.
+/// with it, and listens on port 465. `resets` and `drops` have a firewall that does so with a large ClientHello, and `first` has the former.
 const TLS_HOST: &str = "
 import socket, ssl, sys, threading, time
 context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -101,9 +101,17 @@ def talk(stream, where):
         chunks = b'250-CHUNKING\\r\\n' if how == 'talkative' else b''
         stream.sendall(b'250-odd.example\\r\\n' + chunks + b'250 STARTTLS\\r\\n' if is_offer else b'354 go\\r\\n' if is_data else b'250 ok\\r\\n')
 
+def pass_firewall(plain):
+    if how in ('first', 'resets', 'drops') and int.from_bytes(plain.recv(5, socket.MSG_PEEK)[3:], 'big') > 1000:
+        print('large hello', flush=True)
+        time.sleep(60 if how == 'drops' else 0)
+        plain.close()
+        raise OSError('firewall')
+
 def serve(plain):
     try:
         if how == 'first':
+            pass_firewall(plain)
             secret = context.wrap_socket(plain, server_side=True)
             secret.sendall(b'220 odd.example\\r\\n')
             return talk(secret, 'secret')
@@ -113,6 +121,7 @@ def serve(plain):
         plain.sendall(b'220 go\\r\\n' + (b'250-evil.example\\r\\n250 CHUNKING\\r\\n' if how == 'talkative' else b''))
         if how == 'stalled':
             time.sleep(60)
+        pass_firewall(plain)
         secret = context.wrap_socket(plain, server_side=True)
         if how != 'mute':
             talk(secret, 'secret')
@@ -179,7 +188,19 @@ fn tls_that_does_not_come_about_is_done_without() {
     for how in ["mute", "stalled"] {
         let Some(heard) = mail_to_tls_host(how) else { return };
         let tries = heard.matches("STARTTLS").count();
-        assert!(heard.contains("clear MAIL") && (1..=3).contains(&tries), "{how}: {heard}");
+        assert!(heard.contains("clear MAIL") && (1..=6).contains(&tries), "{how}: {heard}");
+    }
+}
+
+/// Post-quantum key exchange is tried first, and a host that cannot take its size still gets TLS.
+#[test]
+fn a_firewall_that_stops_a_large_hello_is_no_reason_to_go_without_tls() {
+    for (how, policy) in [("resets", "opportunistic"), ("drops", "require")] {
+        let words = || vec!["--tls".to_owned(), policy.to_owned()];
+        let make = |pki: &Path| (pki.join("node-1.crt"), pki.join("node-1.key"), words());
+        let Some(heard) = mail_to_host_of_key(how, make) else { return };
+        assert!(heard.contains("large hello") && heard.contains("secret DATA\n"), "{how}: {heard}");
+        assert!(!heard.contains("clear MAIL"), "{how}: {heard}");
     }
 }
 

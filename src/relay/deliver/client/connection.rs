@@ -82,6 +82,8 @@ enum PlaintextCause {
     Remembered,
 }
 
+/// The port of implicit TLS (RFC 8314 §3.3).
+const SUBMISSIONS_PORT: u16 = 465;
 /// Longest reason, characters.
 const REASON_CHARS_MAX: usize = 400;
 

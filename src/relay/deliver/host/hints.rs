@@ -43,6 +43,7 @@ struct HintTable {
 pub struct HostHints {
     chunks: HintTable,
     tls: HintTable,
+    short_hello: HintTable,
     failures: HintTable,
     silence: HintTable,
     single_domain: HintTable,
@@ -61,6 +62,7 @@ impl Default for HostHints {
         HostHints {
             chunks: table(24 * 60),
             tls: table(15),
+            short_hello: table(15),
             failures: table(10),
             silence: table(5),
             single_domain: table(24 * 60),
@@ -174,6 +176,16 @@ impl HostHints {
     /// Whether the TLS that it offers did not come about lately.
     pub fn fails_tls(&self, host: (&str, SocketAddr), now: Instant) -> bool {
         self.tls.get(host, now) == Some(false)
+    }
+
+    /// Remembers that TLS with the address worked only without post-quantum key exchange.
+    pub(crate) fn note_short_hello(&self, host: SocketAddr, now: Instant) {
+        self.short_hello.note(("", host), true, now);
+    }
+
+    /// True for some minutes after [`HostHints::note_short_hello`].
+    pub(crate) fn needs_short_hello(&self, host: SocketAddr, now: Instant) -> bool {
+        self.short_hello.get(("", host), now).is_some()
     }
 
     /// A transaction with it broke off.

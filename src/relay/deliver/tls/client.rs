@@ -145,6 +145,17 @@ impl ClientTls {
         self.judge.verify_server_cert(leaf, others, name, &[], now).map(drop)
     }
 
+    /// Returns configurations without post-quantum key exchange. Their ClientHello fits into one
+    /// packet.
+    ///
+    /// # Errors
+    /// Fails if the cryptography provider lacks TLS 1.2 or 1.3.
+    pub(crate) fn with_short_hello(&self) -> Result<ClientTls, rustls::Error> {
+        let mut provider = CryptoProvider::clone(&self.provider);
+        provider.kx_groups.retain(|group| !group.name().post_quantum_secure());
+        ClientTls::build(Arc::new(provider), self.judge.clone(), self.own.clone())
+    }
+
     /// Returns the configuration for the check `trust` and the minimum version `oldest`.
     ///
     /// # Errors

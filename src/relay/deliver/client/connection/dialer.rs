@@ -16,7 +16,9 @@ use holdfast_core::smtp::auth::Credentials;
 use tokio::io::DuplexStream;
 use tokio::time::timeout;
 
-use super::{Connection, ConnectionError, HostStream, PlaintextCause, broken, reply_timed_out};
+use super::{
+    Connection, ConnectionError, HostStream, PlaintextCause, SUBMISSIONS_PORT, broken, reply_timed_out,
+};
 use crate::clock;
 use crate::deliver::client::credentials::HostCredentials;
 use crate::deliver::client::envelope::Capabilities;
@@ -31,8 +33,6 @@ use crate::deliver::tls::report_counts::TlsReportCounts;
 use crate::deliver::tls::requirement::TlsRequirement;
 use crate::tenancy::relay_advice::session_refusal;
 
-/// The port of implicit TLS (RFC 8314 §3.3).
-const SUBMISSIONS_PORT: u16 = 465;
 /// An AUTH command that is longer goes in two lines (RFC 4954 §4).
 const COMMAND_BYTES_MAX: usize = 510;
 
@@ -149,8 +149,7 @@ impl Dialer {
                 &CertificateCheck::Any
             };
             let wanted = format!("; {} needs {} [{}]", host.name, host.tls_requirement, host.tls_reason);
-            let encrypted =
-                connection.handshake(check, tls_min, self).await.map_err(|why| why.and(&wanted))?;
+            let encrypted = connection.encrypt(check, tls_min, self).await.map_err(|why| why.and(&wanted))?;
             return encrypted.greet(self).await?.check_requiretls().await;
         }
         let connection = connection.greet(self).await?;
@@ -205,6 +204,12 @@ impl Dialer {
                 }
             }
         }
+    }
+
+    /// Opens a connection as far as STARTTLS, or as the handshake of implicit TLS.
+    pub(super) async fn connect_for_tls(&self, host: &Host) -> Result<Connection, ConnectionError> {
+        let connection = self.connect(host).await?;
+        if host.address.port() == SUBMISSIONS_PORT { Ok(connection) } else { connection.greet(self).await }
     }
 
     /// Opens a TCP connection from this node's source address.
