@@ -74,6 +74,7 @@ fn a_refusal_is_not_put_off_for_want_of_tls_again_and_again() {
 /// key, port and that way: `talkative` says more behind its 220 than it should, as somebody between might; `busy` ends the first two sessions
 /// within TLS with 421; `mute` ends all of them without a word; `stalled` says nothing behind its 220; `old` knows no TLS 1.3; `first` begins
 /// with it, and listens on port 465. `resets` and `drops` have a firewall that does so with a large ClientHello, and `first` has the former.
+/// `limits` resets too, and then refuses the next connection.
 const TLS_HOST: &str = "
 import socket, ssl, sys, threading, time
 context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -102,9 +103,10 @@ def talk(stream, where):
         stream.sendall(b'250-odd.example\\r\\n' + chunks + b'250 STARTTLS\\r\\n' if is_offer else b'354 go\\r\\n' if is_data else b'250 ok\\r\\n')
 
 def pass_firewall(plain):
-    if how in ('first', 'resets', 'drops') and int.from_bytes(plain.recv(5, socket.MSG_PEEK)[3:], 'big') > 1000:
+    if how in ('first', 'resets', 'drops', 'limits') and int.from_bytes(plain.recv(5, socket.MSG_PEEK)[3:], 'big') > 1000:
         print('large hello', flush=True)
         time.sleep(60 if how == 'drops' else 0)
+        busy.extend([1] if how == 'limits' else [])
         plain.close()
         raise OSError('firewall')
 
@@ -115,6 +117,10 @@ def serve(plain):
             secret = context.wrap_socket(plain, server_side=True)
             secret.sendall(b'220 odd.example\\r\\n')
             return talk(secret, 'secret')
+        if how == 'limits' and busy:
+            busy.pop()
+            plain.sendall(b'421 busy\\r\\n')
+            return plain.close()
         plain.sendall(b'220 odd.example\\r\\n')
         if not talk(plain, 'clear'):
             return plain.close()
@@ -195,7 +201,7 @@ fn tls_that_does_not_come_about_is_done_without() {
 /// Post-quantum key exchange is tried first, and a host that cannot take its size still gets TLS.
 #[test]
 fn a_firewall_that_stops_a_large_hello_is_no_reason_to_go_without_tls() {
-    for (how, policy) in [("resets", "opportunistic"), ("drops", "require")] {
+    for (how, policy) in [("resets", "opportunistic"), ("drops", "require"), ("limits", "opportunistic")] {
         let words = || vec!["--tls".to_owned(), policy.to_owned()];
         let make = |pki: &Path| (pki.join("node-1.crt"), pki.join("node-1.key"), words());
         let Some(heard) = mail_to_host_of_key(how, make) else { return };

@@ -82,8 +82,14 @@ enum PlaintextCause {
     Remembered,
 }
 
-/// The port of implicit TLS (RFC 8314 §3.3).
-const SUBMISSIONS_PORT: u16 = 465;
+/// The ClientHello to send. With post-quantum key exchange it is larger than one packet, which some
+/// firewalls and servers cannot handle.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Hello {
+    PostQuantum,
+    Short,
+}
+
 /// Longest reason, characters.
 const REASON_CHARS_MAX: usize = 400;
 

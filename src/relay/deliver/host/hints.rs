@@ -178,7 +178,7 @@ impl HostHints {
         self.tls.get(host, now) == Some(false)
     }
 
-    /// Remembers that TLS with the address worked only without post-quantum key exchange.
+    /// Remembers that a handshake with the address broke off or stalled after a large ClientHello.
     pub(crate) fn note_short_hello(&self, host: SocketAddr, now: Instant) {
         self.short_hello.note(("", host), true, now);
     }

@@ -1,5 +1,6 @@
 //! Opens a connection to one host and makes it ready for transactions.
 //!
+//! A handshake that breaks off or stalls is first repeated with a short ClientHello.
 //! With opportunistic TLS, a failed or stalled handshake is followed by a plaintext connection.
 //! With required TLS the mail waits. Everything received before the handshake is discarded
 //! (RFC 3207 §4.2).
@@ -16,9 +17,7 @@ use holdfast_core::smtp::auth::Credentials;
 use tokio::io::DuplexStream;
 use tokio::time::timeout;
 
-use super::{
-    Connection, ConnectionError, HostStream, PlaintextCause, SUBMISSIONS_PORT, broken, reply_timed_out,
-};
+use super::{Connection, ConnectionError, Hello, HostStream, PlaintextCause, broken, reply_timed_out};
 use crate::clock;
 use crate::deliver::client::credentials::HostCredentials;
 use crate::deliver::client::envelope::Capabilities;
@@ -33,6 +32,8 @@ use crate::deliver::tls::report_counts::TlsReportCounts;
 use crate::deliver::tls::requirement::TlsRequirement;
 use crate::tenancy::relay_advice::session_refusal;
 
+/// The port of implicit TLS (RFC 8314 §3.3).
+const SUBMISSIONS_PORT: u16 = 465;
 /// An AUTH command that is longer goes in two lines (RFC 4954 §4).
 const COMMAND_BYTES_MAX: usize = 510;
 
@@ -141,6 +142,28 @@ impl Dialer {
     }
 
     async fn encrypted(&self, host: &Host, tls_min: TlsMin) -> Result<Connection, ConnectionError> {
+        if !self.needs_short_hello(host) {
+            match self.encrypted_with(Hello::PostQuantum, host, tls_min).await {
+                Err(why) if self.needs_short_hello(host) => {
+                    let why = why.0.text;
+                    tracing::info!(host = host.name, why, "trying TLS without post-quantum key exchange");
+                }
+                result => return result,
+            }
+        }
+        self.encrypted_with(Hello::Short, host, tls_min).await
+    }
+
+    fn needs_short_hello(&self, host: &Host) -> bool {
+        self.hints.needs_short_hello(host.address, clock::now())
+    }
+
+    async fn encrypted_with(
+        &self,
+        hello: Hello,
+        host: &Host,
+        tls_min: TlsMin,
+    ) -> Result<Connection, ConnectionError> {
         let connection = self.connect(host).await?;
         if host.address.port() == SUBMISSIONS_PORT && host.tls_requirement != TlsRequirement::Clear {
             let check = if let TlsRequirement::Always(check) = &host.tls_requirement {
@@ -149,7 +172,8 @@ impl Dialer {
                 &CertificateCheck::Any
             };
             let wanted = format!("; {} needs {} [{}]", host.name, host.tls_requirement, host.tls_reason);
-            let encrypted = connection.encrypt(check, tls_min, self).await.map_err(|why| why.and(&wanted))?;
+            let encrypted =
+                connection.handshake(hello, check, tls_min, self).await.map_err(|why| why.and(&wanted))?;
             return encrypted.greet(self).await?.check_requiretls().await;
         }
         let connection = connection.greet(self).await?;
@@ -166,7 +190,13 @@ impl Dialer {
             }
             TlsRequirement::Opportunistic => {
                 // An old version is better than none.
-                let why = match connection.encrypt(&CertificateCheck::Any, TlsMin::default(), self).await {
+                let encrypted =
+                    connection.encrypt(hello, &CertificateCheck::Any, TlsMin::default(), self).await;
+                let why = match encrypted {
+                    // The short ClientHello comes before plaintext.
+                    Err(why) if hello == Hello::PostQuantum && self.needs_short_hello(host) => {
+                        return Err(why);
+                    }
                     Err(why) => why,
                     Ok(mut connection) => match connection.ehlo(self).await {
                         Ok(()) => return Ok(connection),
@@ -196,7 +226,7 @@ impl Dialer {
             }
             TlsRequirement::Always(check) => {
                 let wanted = format!("; {} needs {} [{}]", host.name, host.tls_requirement, host.tls_reason);
-                let encrypted = connection.encrypt(check, tls_min, self).await;
+                let encrypted = connection.encrypt(hello, check, tls_min, self).await;
                 let mut connection = encrypted.map_err(|why| why.and(&wanted))?;
                 match connection.ehlo(self).await {
                     Ok(()) => connection.check_requiretls().await,
@@ -204,12 +234,6 @@ impl Dialer {
                 }
             }
         }
-    }
-
-    /// Opens a connection as far as STARTTLS, or as the handshake of implicit TLS.
-    pub(super) async fn connect_for_tls(&self, host: &Host) -> Result<Connection, ConnectionError> {
-        let connection = self.connect(host).await?;
-        if host.address.port() == SUBMISSIONS_PORT { Ok(connection) } else { connection.greet(self).await }
     }
 
     /// Opens a TCP connection from this node's source address.

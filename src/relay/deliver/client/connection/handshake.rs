@@ -9,7 +9,7 @@ use rustls::pki_types::ServerName;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::{Connection, ConnectionError, Dialer, SUBMISSIONS_PORT, broken};
+use super::{Connection, ConnectionError, Dialer, Hello, broken};
 use crate::cause::plain;
 use crate::clock;
 use crate::deliver::client::remedy::explained;
@@ -20,66 +20,14 @@ use crate::deliver::tls::report::TlsFailure;
 use crate::deliver::tls::requirement::TlsRequirement;
 use crate::tls::certificate;
 
-/// The ClientHello to send. With post-quantum key exchange it is larger than one packet, which some
-/// firewalls and servers cannot handle.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Hello {
-    PostQuantum,
-    Short,
-}
-
-/// The reason that TLS did not start.
-struct Failure {
-    why: ConnectionError,
-    /// True if the size of the ClientHello may be the cause.
-    may_be_size: bool,
-}
-
-impl From<ConnectionError> for Failure {
-    fn from(why: ConnectionError) -> Failure {
-        Failure { why, may_be_size: false }
-    }
-}
-
 impl Connection {
-    /// Starts TLS, by STARTTLS unless the port has implicit TLS. If the handshake breaks off or
-    /// stalls, tries a new connection with a short ClientHello.
     pub(super) async fn encrypt(
-        self,
-        check: &CertificateCheck,
-        tls_min: TlsMin,
-        dialer: &Dialer,
-    ) -> Result<Connection, ConnectionError> {
-        let host = self.host.clone();
-        let is_short = dialer.hints.needs_short_hello(host.address, clock::now());
-        let hello = if is_short { Hello::Short } else { Hello::PostQuantum };
-        let first = match self.start_tls(hello, check, tls_min, dialer).await {
-            Err(Failure { why, may_be_size: true }) if hello == Hello::PostQuantum => why,
-            result => return result.map_err(|failure| failure.why),
-        };
-        let Ok(connection) = dialer.connect_for_tls(&host).await else { return Err(first) };
-        // The shorter limit leaves time for a plaintext connection.
-        let second = Box::pin(connection.start_tls(Hello::Short, check, tls_min, dialer));
-        let second = timeout(dialer.connect_timeout / 3, second).await.map_err(|_| first)?;
-        let connection = second.map_err(|failure| failure.why)?;
-        tracing::info!(host = host.name, "TLS works only without post-quantum key exchange");
-        dialer.hints.note_short_hello(host.address, clock::now());
-        Ok(connection)
-    }
-
-    async fn start_tls(
-        self,
+        mut self,
         hello: Hello,
         check: &CertificateCheck,
         tls_min: TlsMin,
         dialer: &Dialer,
-    ) -> Result<Connection, Failure> {
-        let is_implicit = self.host.address.port() == SUBMISSIONS_PORT;
-        let connection = if is_implicit { self } else { self.send_starttls(dialer).await? };
-        connection.handshake(hello, check, tls_min, dialer).await
-    }
-
-    async fn send_starttls(mut self, dialer: &Dialer) -> Result<Connection, ConnectionError> {
+    ) -> Result<Connection, ConnectionError> {
         self.send(b"STARTTLS\r\n").await?;
         // Opportunistic TLS waits only briefly, to leave time for a plaintext connection.
         let is_needed = matches!(self.host.tls_requirement, TlsRequirement::Always(_));
@@ -95,42 +43,48 @@ impl Connection {
             );
             return Err(self.quit_and_fail(why).await);
         }
-        Ok(self)
+        self.handshake(hello, check, tls_min, dialer).await
     }
 
-    async fn handshake(
+    /// Begins TLS. If the handshake breaks off or stalls, the host gets a short ClientHello next.
+    pub(super) async fn handshake(
         self,
         hello: Hello,
         check: &CertificateCheck,
         tls_min: TlsMin,
         dialer: &Dialer,
-    ) -> Result<Connection, Failure> {
+    ) -> Result<Connection, ConnectionError> {
         let config = match hello {
             Hello::PostQuantum => dialer.tls.config(check, tls_min),
             Hello::Short => dialer.tls.with_short_hello().and_then(|tls| tls.config(check, tls_min)),
         };
         let config = config.map_err(|e| broken(EnhancedStatus::TLS_FAILED, format!("TLS: {}", plain(e))))?;
+        let address = self.host.address;
+        let suspect_size = || {
+            if hello == Hello::PostQuantum {
+                dialer.hints.note_short_hello(address, clock::now());
+            }
+        };
         let name = server_name(check, (&self.host.name, self.host.address.ip()))?;
         let handshake = TlsConnector::from(config).connect(name, self.stream);
         let stream = timeout(dialer.connect_timeout, handshake)
             .await
             .map_err(|_| {
                 dialer.reports.note(&self.host, self.from, Err(TlsFailure::ValidationFailure));
-                Failure {
-                    why: broken(EnhancedStatus::TLS_FAILED, "TLS handshake timed out"),
-                    may_be_size: true,
-                }
+                suspect_size();
+                broken(EnhancedStatus::TLS_FAILED, "TLS handshake timed out")
             })?
             .map_err(|e| {
                 let error = e.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
+                if matches!(error, None | Some(rustls::Error::AlertReceived(AlertDescription::DecodeError))) {
+                    suspect_size();
+                }
                 dialer.reports.note(&self.host, self.from, Err(TlsFailure::of(error)));
                 let status = match self.host.must_require_tls && is_of_certificate(&e) {
                     true => EnhancedStatus::REQUIRETLS_UNMET,
                     false => EnhancedStatus::TLS_FAILED,
                 };
-                let may_be_size =
-                    matches!(error, None | Some(rustls::Error::AlertReceived(AlertDescription::DecodeError)));
-                Failure { why: broken(status, format!("TLS handshake: {}", explained(&e))), may_be_size }
+                broken(status, format!("TLS handshake: {}", explained(&e)))
             })?;
         dialer.reports.note(
             &self.host,
