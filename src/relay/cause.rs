@@ -31,7 +31,7 @@ const RULES: [(&str, Rule); 13] = [
 ];
 
 const NOT_TLS: &str = "the other side does not speak TLS here";
-const NO_VERSION: &str = "no common TLS version; 1.2 or later is needed";
+const NO_VERSION: &str = "no common TLS version; those before 1.2 are never used";
 const NO_CIPHER: &str = "no common cipher; ECDHE with AES-GCM or ChaCha20 is needed";
 
 /// Whole phrases and their replacements.

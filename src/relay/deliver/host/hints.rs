@@ -178,14 +178,19 @@ impl HostHints {
         self.tls.get(host, now) == Some(false)
     }
 
-    /// Remembers that a handshake with the address broke off or stalled after a large ClientHello.
-    pub(crate) fn note_short_hello(&self, host: SocketAddr, now: Instant) {
-        self.short_hello.note(("", host), true, now);
+    /// Remembers that a handshake with the host broke off or stalled after a large ClientHello.
+    pub(crate) fn note_short_hello(&self, host: (&str, SocketAddr), now: Instant) {
+        self.short_hello.note(host, true, now);
+    }
+
+    /// Forgets that, because the short ClientHello did not help.
+    pub(crate) fn forget_short_hello(&self, host: (&str, SocketAddr)) {
+        self.short_hello.forget(host);
     }
 
     /// True for some minutes after [`HostHints::note_short_hello`].
-    pub(crate) fn needs_short_hello(&self, host: SocketAddr, now: Instant) -> bool {
-        self.short_hello.get(("", host), now).is_some()
+    pub(crate) fn needs_short_hello(&self, host: (&str, SocketAddr), now: Instant) -> bool {
+        self.short_hello.get(host, now).is_some()
     }
 
     /// A transaction with it broke off.

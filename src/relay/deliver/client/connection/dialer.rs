@@ -155,7 +155,7 @@ impl Dialer {
     }
 
     fn needs_short_hello(&self, host: &Host) -> bool {
-        self.hints.needs_short_hello(host.address, clock::now())
+        self.hints.needs_short_hello((&host.name, host.address), clock::now())
     }
 
     async fn encrypted_with(
@@ -171,7 +171,7 @@ impl Dialer {
             } else {
                 &CertificateCheck::Any
             };
-            let wanted = format!("; {} needs {} [{}]", host.name, host.tls_requirement, host.tls_reason);
+            let wanted = wanted_tls(host, tls_min);
             let encrypted =
                 connection.handshake(hello, check, tls_min, self).await.map_err(|why| why.and(&wanted))?;
             return encrypted.greet(self).await?.check_requiretls().await;
@@ -225,7 +225,7 @@ impl Dialer {
                 Err(connection.quit_and_fail(broken(status, why)).await)
             }
             TlsRequirement::Always(check) => {
-                let wanted = format!("; {} needs {} [{}]", host.name, host.tls_requirement, host.tls_reason);
+                let wanted = wanted_tls(host, tls_min);
                 let encrypted = connection.encrypt(hello, check, tls_min, self).await;
                 let mut connection = encrypted.map_err(|why| why.and(&wanted))?;
                 match connection.ehlo(self).await {
@@ -295,6 +295,12 @@ impl Dialer {
             tls: None,
         })
     }
+}
+
+/// Says what TLS `host` must provide and why, for the end of an error.
+fn wanted_tls(host: &Host, tls_min: TlsMin) -> String {
+    let version = if tls_min == TlsMin::default() { "" } else { ", and version 1.3 [--tls-min]" };
+    format!("; {} needs {} [{}]{version}", host.name, host.tls_requirement, host.tls_reason)
 }
 
 impl Connection {

@@ -1,6 +1,7 @@
 //! STARTTLS and the TLS handshake of a connection, with their results for TLS reports.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use holdfast_core::queue::tables::routes::TlsMin;
@@ -19,6 +20,10 @@ use crate::deliver::tls::client::CertificateCheck;
 use crate::deliver::tls::report::TlsFailure;
 use crate::deliver::tls::requirement::TlsRequirement;
 use crate::tls::certificate;
+
+/// Time for a handshake with post-quantum key exchange. It is short, so that the second handshake
+/// fits into the time that checks and notices allow for a host.
+const POST_QUANTUM_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Connection {
     pub(super) async fn encrypt(
@@ -59,27 +64,35 @@ impl Connection {
             Hello::Short => dialer.tls.with_short_hello().and_then(|tls| tls.config(check, tls_min)),
         };
         let config = config.map_err(|e| broken(EnhancedStatus::TLS_FAILED, format!("TLS: {}", plain(e))))?;
-        let address = self.host.address;
-        let suspect_size = || {
-            if hello == Hello::PostQuantum {
-                dialer.hints.note_short_hello(address, clock::now());
+        let note_failure = |failure, may_be_due_to_size: bool| {
+            let key = (self.host.name.as_str(), self.host.address);
+            match hello {
+                // Only the result of the second handshake is reported.
+                Hello::PostQuantum if may_be_due_to_size => {
+                    return dialer.hints.note_short_hello(key, clock::now());
+                }
+                Hello::PostQuantum => {}
+                Hello::Short => dialer.hints.forget_short_hello(key),
             }
+            dialer.reports.note(&self.host, self.from, Err(failure));
+        };
+        let time_limit = match hello {
+            Hello::PostQuantum => dialer.connect_timeout.min(POST_QUANTUM_TIMEOUT),
+            Hello::Short => dialer.connect_timeout,
         };
         let name = server_name(check, (&self.host.name, self.host.address.ip()))?;
         let handshake = TlsConnector::from(config).connect(name, self.stream);
-        let stream = timeout(dialer.connect_timeout, handshake)
+        let stream = timeout(time_limit, handshake)
             .await
             .map_err(|_| {
-                dialer.reports.note(&self.host, self.from, Err(TlsFailure::ValidationFailure));
-                suspect_size();
+                note_failure(TlsFailure::ValidationFailure, true);
                 broken(EnhancedStatus::TLS_FAILED, "TLS handshake timed out")
             })?
             .map_err(|e| {
                 let error = e.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
-                if matches!(error, None | Some(rustls::Error::AlertReceived(AlertDescription::DecodeError))) {
-                    suspect_size();
-                }
-                dialer.reports.note(&self.host, self.from, Err(TlsFailure::of(error)));
+                let has_broken_off =
+                    matches!(error, None | Some(rustls::Error::AlertReceived(AlertDescription::DecodeError)));
+                note_failure(TlsFailure::of(error), has_broken_off);
                 let status = match self.host.must_require_tls && is_of_certificate(&e) {
                     true => EnhancedStatus::REQUIRETLS_UNMET,
                     false => EnhancedStatus::TLS_FAILED,
