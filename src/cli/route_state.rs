@@ -141,6 +141,10 @@ fn host_line(checked: &CheckedHost) -> String {
         (.., Some(Some(why))) => format!("good: in the clear, as TLS failed: {why}"),
         _ => "good: in the clear".into(),
     };
+    let state = match &checked.why_unconfirmed {
+        Some(reply) => format!("{state}; but it did not accept the test recipient: {reply}"),
+        None => state,
+    };
     let host = &checked.host;
     let Some(address) = &checked.address else { return format!("{host}  {state}") };
     let (wants, grounds) = (or_dash(checked.wants.as_ref()), or_dash(checked.grounds.as_ref()));

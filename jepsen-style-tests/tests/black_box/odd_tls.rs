@@ -70,6 +70,70 @@ fn a_refusal_is_not_put_off_for_want_of_tls_again_and_again() {
     assert!(log(&nodes).matches("status=deferred (550").count() <= 1, "{:?}", heard.lock().unwrap());
 }
 
+/// `route check` and `doctor` must not call a host good that takes no mail without TLS.
+#[test]
+fn a_check_fails_where_the_session_is_too_weak_for_the_host() {
+    const OFFER: &str = "250-odd.example\r\n250 STARTTLS\r\n";
+    let nodes = Nodes::start_all("127.0.0.1:1");
+    nodes.route("test.example", &host(OFFER, |_, line| broken_tls(line)).0);
+    let cases = [
+        ("a.example", "opportunistic", "RCPT", "550 no\r\n", "would come back: 550 no; sent in the clear"),
+        (
+            "b.example",
+            "opportunistic",
+            "MAIL",
+            "530 5.7.0 STARTTLS first\r\n",
+            "would wait: 4.7.1 it wants TLS",
+        ),
+        ("c.example", "opportunistic", "RCPT", "451 4.7.0 later\r\n", "would wait: 451 4.7.0 later"),
+        ("d.example", "opportunistic", "MAIL", "!", "would wait"),
+        (
+            "e.example",
+            "none",
+            "RCPT",
+            "550 5.7.1 Must use TLS\r\n",
+            "would come back: 550 5.7.1 Must use TLS",
+        ),
+        ("f.example", "none", "MAIL", "530 5.7.0 log in\r\n", "would wait: 4.7.1 it wants TLS or a login"),
+        ("j.example", "none", "RCPT", "550 5.7.1 Authentication required\r\n", "would come back"),
+        (".k.example", "none", "MAIL", "530 5.7.0 log in\r\n", "would wait"),
+        (".g.example", "opportunistic", "RCPT", "550 no\r\n", "would come back"),
+        ("h.example", "opportunistic", "RCPT", "550 5.1.1 nobody\r\n", "test recipient: 550 5.1.1 nobody"),
+        ("i.example", "opportunistic", "RCPT", "250 ok\r\n", "good: in the clear, as TLS failed"),
+    ];
+    for (route, policy, command, reply, words) in cases {
+        let rule = move |_, line: &str| if line.starts_with(command) { reply } else { broken_tls(line) };
+        let (address, heard) = host(OFFER, rule);
+        nodes.set_route(route, &["--to", &address, "--tls", policy]);
+        let domain = if route.starts_with('.') { format!("sub{route}") } else { route.into() };
+        let output = nodes.ask(&["route", "check", &domain]);
+        let (text, is_good) = (String::from_utf8_lossy(&output.stdout), !words.starts_with("would"));
+        assert!(text.contains(words) && output.status.success() == is_good, "{route}: {text}");
+        assert!(!heard.lock().unwrap().iter().any(|line| line.ends_with("DATA")));
+    }
+    let output = nodes.ask(&["doctor"]);
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("a.example takes mail from no node now: 550 no; sent in the clear"), "{text}");
+    // The domain under a wide route is made up, so only the replies to MAIL count there.
+    assert!(
+        text.contains(".k.example takes mail from no node") && !text.contains(".g.example takes"),
+        "{text}"
+    );
+
+    // Delivery does not go on to a second host after such a reply.
+    let (first, _) =
+        host(OFFER, |_, line| if line.starts_with("MAIL") { "530 no\r\n" } else { broken_tls(line) });
+    let (second, _) = host(OFFER, |_, line| broken_tls(line));
+    nodes.set_route("two.example", &["--to", &format!("{first},{second}")]);
+    let output = nodes.ask(&["route", "check", "two.example"]);
+    assert!(!output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+}
+
+/// The replies of a good host whose handshakes all fail.
+fn broken_tls(line: &str) -> &'static str {
+    if line == "STARTTLS" { "220 2.0.0 go\r\nwhat is this\r\n!" } else { good(line) }
+}
+
 /// A host with TLS that is odd in one way. What it hears goes to standard output, with whether it came in the clear. Its arguments are certificate,
 /// key, port and that way: `talkative` says more behind its 220 than it should, as somebody between might; `busy` ends the first two sessions
 /// within TLS with 421; `mute` ends all of them without a word; `stalled` says nothing behind its 220; `old` knows no TLS 1.3; `first` begins
@@ -149,8 +213,9 @@ fn mail_to_tls_host(how: &str) -> Option<String> {
 fn mail_to_host_of_key(how: &str, make: impl Fn(&Path) -> (PathBuf, PathBuf, Vec<String>)) -> Option<String> {
     let python = program("python3")?;
     let port = if how == "first" { 465 } else { free_port() };
-    let nodes =
-        Nodes::start_with(|_, text| text.replace("[delivery]", "[delivery]\nconnect_timeout = \"8s\""));
+    // A dropped ClientHello must be survived with the default timeout, also by the quick checks.
+    let timeout = if how == "drops" { "[delivery]" } else { "[delivery]\nconnect_timeout = \"8s\"" };
+    let nodes = Nodes::start_with(|_, text| text.replace("[delivery]", timeout));
     let (certificate, key, more) = make(&nodes.dir().join("pki"));
     let to = format!("127.0.0.1:{port}");
     let words: Vec<&str> = ["--to", &to].into_iter().chain(more.iter().map(String::as_str)).collect();
@@ -167,10 +232,13 @@ fn mail_to_host_of_key(how: &str, make: impl Fn(&Path) -> (PathBuf, PathBuf, Vec
     let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         nodes.wait_drained(Duration::from_secs(60))
     }));
+    let doctor =
+        (how == "drops").then(|| String::from_utf8_lossy(&nodes.ask(&["doctor"]).stdout).into_owned());
     drop(child.kill());
     drop(child.wait());
     let heard = std::fs::read_to_string(heard).unwrap();
     assert!(done.is_ok(), "{heard}\n{}", log(&nodes));
+    assert!(doctor.as_ref().is_none_or(|text| text.contains("tried from each of 3 nodes")), "{doctor:?}");
     Some(heard)
 }
 

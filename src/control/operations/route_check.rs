@@ -9,7 +9,7 @@ use holdfast_core::queue::tables::pauses::RoutePause;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::client::connection::{Connection, ConnectionError, Tunnel};
-use holdfast_relay::deliver::client::recipient_probe::{self, ProbePlan};
+use holdfast_relay::deliver::client::recipient_probe::{self, ProbePlan, ProbeResult};
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::deliver::host::candidate::{Host, Hosts, RejectedHost, ResolveError};
 use holdfast_relay::deliver::host::next_hop::{NextHop, has_chosen_server, next_hop_for};
@@ -18,7 +18,7 @@ use holdfast_relay::deliver::tls::requirement::trust_word;
 use holdfast_relay::schedule::DestinationId;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::View;
-use holdfast_relay::tenancy::evidence::{Watch, listed, waiting_recipient, without_addresses};
+use holdfast_relay::tenancy::evidence::{Watch, listed, waiting_recipient};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -40,10 +40,37 @@ const WOULD_LOOP: &str = "this relay is preferred to it, or as much: mail would 
 
 /// The recipients that a check asks a host for.
 enum Asked {
-    /// Addresses that the host took before; there may be none.
+    /// Addresses that the host took before.
     Taken(Vec<Mailbox>),
-    /// A waiting or listed recipient or the postmaster, whom the host may not know. Only a denial of this node counts.
+    /// A waiting or listed recipient or the postmaster, whom the host may not know.
     Unproven(Mailbox),
+    /// No recipient, because the domain is made up. The host is only given senders.
+    Senders,
+}
+
+impl Asked {
+    /// Returns the error if the host's `answers` show that it refuses us.
+    fn refusal(&self, answers: &ProbeResult) -> Option<ConnectionError> {
+        if let Some(why) = answers.temporary_denial.clone().filter(|_| answers.taken.is_none()) {
+            return Some(ConnectionError(why));
+        }
+        let reply = answers.obstacle().filter(|_| answers.is_refused)?;
+        match self {
+            Asked::Taken(_) => Some(ConnectionError::refuses_all(&reply)),
+            Asked::Unproven(_) | Asked::Senders => {
+                answers.denies_client.then(|| ConnectionError::denies_client(&reply))
+            }
+        }
+    }
+}
+
+/// What a check asks the hosts of one domain.
+struct Questions {
+    /// `None` if no recipient is known, or the host is a stranger's.
+    usual: Option<Asked>,
+    /// What a host that the route names, or whose TLS failed, is asked otherwise. `None` if the
+    /// result steers mail, because a doubt must not rule out the only way to a host.
+    for_report: Option<Asked>,
 }
 
 /// The way on which a check reaches hosts.
@@ -51,6 +78,8 @@ enum Asked {
 pub(super) enum Way<'a> {
     /// From this node.
     Direct,
+    /// From this node, for a comparison with the other nodes of its cluster.
+    AmongNodes,
     /// From this node, for a comparison with other datacenters.
     Compared,
     /// Through another datacenter.
@@ -85,6 +114,10 @@ pub struct ProbedSession {
     pub trust: Option<&'static str>,
     /// The TLS failure that led to plaintext.
     pub why_clear: Option<String>,
+    /// The reply of a host that accepted no test recipient, but may take other mail.
+    pub why_unconfirmed: Option<String>,
+    /// True if the host refuses mail for want of TLS or a login. Delivery then tries no other host.
+    pub holds_mail_up: bool,
 }
 
 /// The result for a domain.
@@ -200,7 +233,7 @@ impl Operations {
         sink: Option<&dyn Sink<HostCheck>>,
     ) -> Result<Result<(), ResolveError>, OperationError> {
         let time_limit = if sink.is_some() { HOST_TIMEOUT } else { QUICK_HOST_TIMEOUT };
-        let asked = self.addresses_to_ask(domain, way);
+        let questions = self.questions(domain, way, sink.is_some());
         let tunnel = if let Way::Through(tunnel) = way { Some(tunnel) } else { None };
         let report = |check| sink.map_or_else(|| ready(Ok(())).boxed(), |sink| sink.send(check));
         let found = self.delivery.hosts(target).await;
@@ -210,9 +243,9 @@ impl Operations {
         for RejectedHost { name, why, .. } in refused {
             report(HostCheck { name, problem: Some(why.text), probe: None }).await?;
         }
-        let (mut is_good, mut bounce) = (false, None);
+        let (mut is_good, mut obstacle) = (false, None);
         for host in hosts {
-            if (is_good || bounce.is_some()) && sink.is_none() {
+            if (is_good || obstacle.is_some()) && sink.is_none() {
                 break;
             }
             let name = host.name.clone();
@@ -220,25 +253,39 @@ impl Operations {
                 report(HostCheck { name, problem: Some(WOULD_LOOP.into()), probe: None }).await?;
                 continue;
             }
-            let (probe, error) = Box::pin(self.probe(host, target, tunnel, &asked, time_limit)).await;
+            let (probe, error) = Box::pin(self.probe(host, target, tunnel, &questions, time_limit)).await;
             let mut problem = error.as_ref().map(|error| error.0.text.clone());
             match error {
                 None if tried.answers(&probe.host) => is_good = true,
                 None => problem = Some(WOULD_LOOP.into()),
                 // A delivery tries no further host after a permanent reply.
                 Some(denial) if probe.session.is_some() && !is_good && denial.0.text.starts_with('5') => {
-                    bounce = bounce.or(Some(ResolveError::Failed(denial.0)));
+                    obstacle = obstacle.or(Some(ResolveError::Failed(denial.0)));
+                }
+                Some(error) if !is_good && probe.session.as_ref().is_some_and(|it| it.holds_mail_up) => {
+                    obstacle = obstacle.or(Some(ResolveError::Temporary(error.0)));
                 }
                 Some(error) => tried.fails(&probe.host, error),
             }
             report(HostCheck { name, problem, probe: Some(probe) }).await?;
         }
-        Ok(bounce
+        Ok(obstacle
             .or_else(|| (!is_good).then(|| tried.verdict(target, &lock(&self.queue))))
             .map_or(Ok(()), Err))
     }
 
-    fn addresses_to_ask(&self, domain: &str, way: Way<'_>) -> Asked {
+    /// Chooses the questions. An operator who names the domain vouches that it exists.
+    fn questions(&self, domain: &str, way: Way<'_>, is_named: bool) -> Questions {
+        let exists = is_named || lock(&self.queue).route(domain).is_some_and(|(name, _)| name == domain);
+        let postmaster = postmaster_of(domain).ok().filter(|_| exists);
+        let is_report = is_named || matches!(way, Way::Direct);
+        Questions {
+            usual: self.addresses_to_ask(domain, way),
+            for_report: is_report.then(|| postmaster.map_or(Asked::Senders, Asked::Unproven)),
+        }
+    }
+
+    fn addresses_to_ask(&self, domain: &str, way: Way<'_>) -> Option<Asked> {
         let queue = lock(&self.queue);
         let view = View::new(&queue, clock::wall());
         let postmaster = postmaster_of(domain).ok();
@@ -250,36 +297,33 @@ impl Operations {
             let taken = taken.unwrap_or_default();
             let is_proof = |it: &Mailbox| waiting.is_none() || Some(it) != postmaster.as_ref();
             if taken.iter().any(is_proof) || queue.fleet().is_none() {
-                return Asked::Taken(taken);
+                return (!taken.is_empty()).then_some(Asked::Taken(taken));
             }
         }
         // The domain under a wide route may be made up, so its denial tells only in a comparison.
-        let route = queue.route(domain).filter(|(name, _)| *name == domain || !matches!(way, Way::Direct));
+        let route = queue
+            .route(domain)
+            .filter(|(name, _)| *name == domain || !matches!(way, Way::Direct | Way::AmongNodes));
         // A stranger's MX is not ours to question.
         let has_own_hosts =
             route.and_then(|(_, it)| it.route.as_ref()).is_some_and(|it| !it.hosts.is_empty());
         let known = listed(&queue, domain, 1).pop().filter(|_| queue.fleet().is_some()).or(postmaster);
-        waiting.or(known.filter(|_| has_own_hosts)).map_or(Asked::Taken(Vec::new()), Asked::Unproven)
+        waiting.or(known.filter(|_| has_own_hosts)).map(Asked::Unproven)
     }
 
-    /// Asks for the addresses, and returns the error if the host's replies show that it refuses us.
-    async fn refusal(&self, connection: &mut Connection, asked: &Asked) -> Option<ConnectionError> {
+    /// Asks the host, as far as RCPT.
+    async fn ask(&self, connection: &mut Connection, asked: &Asked) -> ProbeResult {
         let (recipients, postmaster) = match asked {
-            Asked::Taken(taken) => (&taken[..], postmaster_of(taken.first()?.domain()).ok()),
+            Asked::Taken(taken) => (&taken[..], taken.first().and_then(|it| postmaster_of(it.domain()).ok())),
+            Asked::Senders => (&[][..], None),
             Asked::Unproven(address) => (&[][..], Some(address.clone())),
         };
         let config = self.delivery.config();
         let senders = [config.settings.postmaster.as_str(), ""];
         let plan = ProbePlan { senders: &senders, recipients, postmaster: postmaster.as_ref() };
         let answers = recipient_probe::probe(connection, &plan, clock::after(RECIPIENTS_TIMEOUT)).await;
-        if let Some(why) = answers.temporary_denial.filter(|_| answers.taken.is_none()) {
-            return Some(ConnectionError(why));
-        }
-        let reply = without_addresses(&answers.refusal.filter(|_| answers.is_refused)?);
-        match asked {
-            Asked::Taken(_) => Some(ConnectionError::refuses_all(&reply)),
-            Asked::Unproven(_) => answers.denies_client.then(|| ConnectionError::denies_client(&reply)),
-        }
+        // A host may refuse one sender, such as the null sender, and take other mail.
+        if matches!(asked, Asked::Senders) && answers.took_sender { ProbeResult::default() } else { answers }
     }
 
     /// Connects, greets and encrypts as a delivery would, asks for the addresses, and quits.
@@ -288,7 +332,7 @@ impl Operations {
         host: Host,
         next_hop: &NextHop,
         tunnel: Option<&Tunnel>,
-        asked: &Asked,
+        questions: &Questions,
         time_limit: Duration,
     ) -> (HostProbe, Option<ConnectionError>) {
         let began = clock::now();
@@ -298,12 +342,25 @@ impl Operations {
         let took = clock::now().duration_since(began);
         match opened {
             Ok(mut connection) => {
+                let for_report = questions.for_report.as_ref();
+                let may_ask = host.is_of_route || connection.why_clear.is_some();
+                let asked = questions.usual.as_ref().or(for_report.filter(|_| may_ask));
+                let answers = match asked {
+                    Some(asked) => self.ask(&mut connection, asked).await,
+                    None => ProbeResult::default(),
+                };
+                let refusal = asked.and_then(|asked| asked.refusal(&answers));
+                let weakness =
+                    answers.weak_session(&connection).filter(|_| for_report.is_some() && refusal.is_none());
+                let holds_mail_up = weakness.is_some() && !answers.is_cut;
+                let refusal = refusal.or(weakness);
                 let session = ProbedSession {
                     tls: connection.tls.clone(),
                     trust: connection.tls.as_ref().map(|_| trust_word(&host.tls_requirement, host.is_proven)),
                     why_clear: connection.why_clear.clone(),
+                    why_unconfirmed: answers.obstacle().filter(|_| refusal.is_none()),
+                    holds_mail_up,
                 };
-                let refusal = self.refusal(&mut connection, asked).await;
                 connection.quit().await;
                 (HostProbe { host, took, session: Some(session) }, refusal)
             }

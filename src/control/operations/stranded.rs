@@ -234,7 +234,7 @@ impl Watch {
         self.attempts.retain(|domain, _| domains.contains(domain));
         let now = clock::now();
         domains.retain(|domain| self.attempts.get(domain).is_none_or(|last| now >= last.at + last.lifetime));
-        for (domain, result) in operations.try_domains(domains, Way::Direct).await {
+        for (domain, result) in operations.try_domains(domains, Way::AmongNodes).await {
             let lifetime = match self.attempts.get(&domain).filter(|last| last.result.is_err()) {
                 _ if result.is_ok() => SUCCESS_LIFETIME,
                 Some(failure) => FAILURE_LIFETIME_MAX.min(2 * failure.lifetime),

@@ -42,6 +42,9 @@ pub struct CheckedHost {
     /// The trust in the certificate; absent without a session.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub trust: Option<Option<String>>,
+    /// The reply of a host that accepted no test recipient, but may take other mail.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub why_unconfirmed: Option<String>,
     /// The reason why mail would not go to the host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
@@ -95,6 +98,7 @@ impl From<HostCheck> for CheckedHost {
             tls: session.map(|session| session.tls.clone()),
             why_clear: session.map(|session| session.why_clear.clone()),
             trust: session.map(|session| session.trust.map(String::from)),
+            why_unconfirmed: session.and_then(|session| session.why_unconfirmed.clone()),
             why: check.problem,
         }
     }

@@ -8,10 +8,10 @@ use std::time::Instant;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_core::smtp::reply::ReceivedReply;
 
-use super::connection::Connection;
+use super::connection::{Connection, ConnectionError};
 use super::reply_policy::mentions;
 use crate::clock;
-use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
+use crate::deliver::diagnostic::{Diagnostic, DiagnosticCode, EnhancedStatus};
 use crate::tenancy::evidence::without_addresses;
 
 /// Recipients that each sender after the first tries. Hosts slow down or close after many errors.
@@ -42,12 +42,46 @@ pub struct ProbeResult {
     pub denies_client: bool,
     /// The first temporary reply that says so, without addresses.
     pub temporary_denial: Option<Diagnostic>,
+    /// The first reply that demands TLS or a login, without addresses.
+    pub security_demand: Option<Diagnostic>,
+    /// True if some reply to RCPT says that a recipient or its domain does not exist.
+    pub has_unknown_recipient: bool,
     /// True if some sender was accepted.
     pub took_sender: bool,
     /// The first temporary reply, or the reason why the connection ended.
     pub failure: Option<String>,
     /// True if the connection is no longer usable.
     pub is_cut: bool,
+}
+
+impl ProbeResult {
+    /// Returns the reply that kept all recipients from being accepted, without addresses.
+    pub fn obstacle(&self) -> Option<String> {
+        let reply = if self.is_refused { &self.refusal } else { &self.failure };
+        reply.as_deref().filter(|_| self.taken.is_none()).map(without_addresses)
+    }
+
+    /// Returns the error if the host takes no mail over `connection`, for want of TLS or a login.
+    ///
+    /// After failed TLS, the host must accept a recipient or call it unknown.
+    /// Otherwise only an express demand counts.
+    pub fn weak_session(&self, connection: &Connection) -> Option<ConnectionError> {
+        if self.taken.is_some() || self.has_unknown_recipient {
+            return None;
+        }
+        let doubt = || self.obstacle().filter(|_| connection.why_clear.is_some()).map(Diagnostic::parse);
+        let reply = self.security_demand.clone().or_else(doubt)?;
+        let cause =
+            connection.why_clear.as_ref().map(|why| format!("; sent in the clear, as TLS failed: {why}"));
+        let text = reply.text + &cause.unwrap_or_default();
+        // Mail waits after a 530, unlike after other permanent replies.
+        Some(ConnectionError(match reply.code {
+            DiagnosticCode::Reply(530) => {
+                Diagnostic::local(EnhancedStatus::BLOCKED, &format!("it wants TLS or a login: {text}"))
+            }
+            code => Diagnostic { code, text },
+        }))
+    }
 }
 
 /// Runs `plan` over a connection that is ready for MAIL, until `deadline` at most.
@@ -105,8 +139,16 @@ impl Probe<'_> {
     /// Sends MAIL or RCPT, and notes any reply but an acceptance.
     async fn is_accepted(&mut self, command: &str) -> bool {
         let Some(reply) = self.ask(command).await else { return false };
+        if (200..=299).contains(&reply.code) {
+            return true;
+        }
+        let is_unknown = matches!(EnhancedStatus::of_reply(&reply), EnhancedStatus(_, 1, 1 | 2 | 10));
+        self.result.has_unknown_recipient |= is_unknown && command.starts_with("RCPT");
+        if demands_login(&reply) || self.connection.tls.is_none() && demands_tls(&reply) {
+            let text = without_addresses(&reply.one_line());
+            self.result.security_demand.get_or_insert(Diagnostic { text, ..Diagnostic::of_reply(&reply) });
+        }
         match reply.code {
-            200..=299 => return true,
             500..=599 => {
                 let is_by_policy = denies_relay(&reply) || EnhancedStatus::of_reply(&reply).1 == 7;
                 self.result.denies_client |= denies_client(&reply.one_line());
@@ -148,6 +190,16 @@ impl Probe<'_> {
         }
         replied.ok().map(ReceivedReply::shortened)
     }
+}
+
+/// True if a reply asks for a login (RFC 4954 §6). RFC 3207 §4 uses the same code for TLS.
+fn demands_login(reply: &ReceivedReply) -> bool {
+    let phrases = [" authentication required ", " authentication is required ", " must authenticate "];
+    reply.code == 530 || mentions(reply, &phrases)
+}
+
+fn demands_tls(reply: &ReceivedReply) -> bool {
+    mentions(reply, &[" tls ", " starttls ", " encrypt"])
 }
 
 fn denies_relay(reply: &ReceivedReply) -> bool {
