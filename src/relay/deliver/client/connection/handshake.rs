@@ -64,11 +64,11 @@ impl Connection {
             Hello::Short => dialer.tls.with_short_hello().and_then(|tls| tls.config(check, tls_min)),
         };
         let config = config.map_err(|e| broken(EnhancedStatus::TLS_FAILED, format!("TLS: {}", plain(e))))?;
-        let note_failure = |failure, may_be_due_to_size: bool| {
+        let note_failure = |failure, is_hello_suspect: bool| {
             let key = (self.host.name.as_str(), self.host.address);
             match hello {
                 // Only the result of the second handshake is reported.
-                Hello::PostQuantum if may_be_due_to_size => {
+                Hello::PostQuantum if is_hello_suspect => {
                     return dialer.hints.note_short_hello(key, clock::now());
                 }
                 Hello::PostQuantum => {}
@@ -90,9 +90,7 @@ impl Connection {
             })?
             .map_err(|e| {
                 let error = e.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
-                let has_broken_off =
-                    matches!(error, None | Some(rustls::Error::AlertReceived(AlertDescription::DecodeError)));
-                note_failure(TlsFailure::of(error), has_broken_off);
+                note_failure(TlsFailure::of(error), may_be_due_to_hello(error));
                 let status = match self.host.must_require_tls && is_of_certificate(&e) {
                     true => EnhancedStatus::REQUIRETLS_UNMET,
                     false => EnhancedStatus::TLS_FAILED,
@@ -112,6 +110,17 @@ impl Connection {
         let (stream, buffer) = (Box::new(stream), BytesMut::new());
         Ok(Connection { stream, buffer, tls, is_tls_confirmed, ..self })
     }
+}
+
+/// True if the connection broke, or the host sent an alert that a large ClientHello can cause.
+fn may_be_due_to_hello(error: Option<&rustls::Error>) -> bool {
+    use AlertDescription::{DecodeError, HandshakeFailure, IllegalParameter, RecordOverflow};
+    matches!(
+        error,
+        None | Some(rustls::Error::AlertReceived(
+            DecodeError | HandshakeFailure | IllegalParameter | RecordOverflow
+        ))
+    )
 }
 
 /// True if the handshake failed because of the host's certificate.
