@@ -142,7 +142,7 @@ fn host_line(checked: &CheckedHost) -> String {
         _ => "good: in the clear".into(),
     };
     let state = match &checked.why_unconfirmed {
-        Some(reply) => format!("{state}; but it did not accept the test recipient: {reply}"),
+        Some(reply) => format!("{state}; but it did not accept a test: {reply}"),
         None => state,
     };
     let host = &checked.host;

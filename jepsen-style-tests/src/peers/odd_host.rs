@@ -18,7 +18,19 @@ pub fn host(
     offers: &'static str,
     rule: impl Fn(usize, &str) -> &'static str + Send + Sync + 'static,
 ) -> (String, Arc<Mutex<Vec<String>>>) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a socket");
+    host_at("127.0.0.1:0", offers, rule)
+}
+
+/// As [`host`], at this address.
+///
+/// # Panics
+/// If the address is taken.
+pub fn host_at(
+    address: &str,
+    offers: &'static str,
+    rule: impl Fn(usize, &str) -> &'static str + Send + Sync + 'static,
+) -> (String, Arc<Mutex<Vec<String>>>) {
+    let listener = TcpListener::bind(address).expect("a socket");
     let address = listener.local_addr().expect("it is bound").to_string();
     let (heard, rule) = (Arc::new(Mutex::new(Vec::new())), Arc::new(rule));
     let all = heard.clone();

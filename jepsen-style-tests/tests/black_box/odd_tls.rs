@@ -77,7 +77,7 @@ fn a_check_fails_where_the_session_is_too_weak_for_the_host() {
     let nodes = Nodes::start_all("127.0.0.1:1");
     nodes.route("test.example", &host(OFFER, |_, line| broken_tls(line)).0);
     let cases = [
-        ("a.example", "opportunistic", "RCPT", "550 no\r\n", "would come back: 550 no; sent in the clear"),
+        ("a.example", "opportunistic", "RCPT", "550 no\r\n", "would come back: 550 no; this answers a test"),
         (
             "b.example",
             "opportunistic",
@@ -97,8 +97,11 @@ fn a_check_fails_where_the_session_is_too_weak_for_the_host() {
         ("f.example", "none", "MAIL", "530 5.7.0 log in\r\n", "would wait: 4.7.1 it wants TLS or a login"),
         ("j.example", "none", "RCPT", "550 5.7.1 Authentication required\r\n", "would come back"),
         (".k.example", "none", "MAIL", "530 5.7.0 log in\r\n", "would wait"),
+        ("l.example", "none", "MAIL", "550 5.7.1 go away\r\n", "would come back"),
+        ("m.example", "none", "MAIL", "550 5.1.8 bad sender\r\n", "accept a test: 550 5.1.8"),
+        ("n.example", "opportunistic", "RCPT", "550 No such user here\r\n", "accept a test: 550 No"),
         (".g.example", "opportunistic", "RCPT", "550 no\r\n", "would come back"),
-        ("h.example", "opportunistic", "RCPT", "550 5.1.1 nobody\r\n", "test recipient: 550 5.1.1 nobody"),
+        ("h.example", "opportunistic", "RCPT", "550 5.1.1 nobody\r\n", "accept a test: 550 5.1.1 nobody"),
         ("i.example", "opportunistic", "RCPT", "250 ok\r\n", "good: in the clear, as TLS failed"),
     ];
     for (route, policy, command, reply, words) in cases {
@@ -113,7 +116,7 @@ fn a_check_fails_where_the_session_is_too_weak_for_the_host() {
     }
     let output = nodes.ask(&["doctor"]);
     let text = String::from_utf8_lossy(&output.stdout);
-    assert!(text.contains("a.example takes mail from no node now: 550 no; sent in the clear"), "{text}");
+    assert!(text.contains("a.example takes mail from no node now: 550 no; this answers a test"), "{text}");
     // The domain under a wide route is made up, so only the replies to MAIL count there.
     assert!(
         text.contains(".k.example takes mail from no node") && !text.contains(".g.example takes"),
@@ -138,7 +141,7 @@ fn broken_tls(line: &str) -> &'static str {
 /// key, port and that way: `talkative` says more behind its 220 than it should, as somebody between might; `busy` ends the first two sessions
 /// within TLS with 421; `mute` ends all of them without a word; `stalled` says nothing behind its 220; `old` knows no TLS 1.3; `first` begins
 /// with it, and listens on port 465. `resets` and `drops` have a firewall that does so with a large ClientHello, and `first` has the former.
-/// `limits` resets too, and then refuses the next connection.
+/// `limits` resets too, and then refuses the next connection. `alerts` answers such a ClientHello with an alert.
 const TLS_HOST: &str = "
 import socket, ssl, sys, threading, time
 context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -167,10 +170,13 @@ def talk(stream, where):
         stream.sendall(b'250-odd.example\\r\\n' + chunks + b'250 STARTTLS\\r\\n' if is_offer else b'354 go\\r\\n' if is_data else b'250 ok\\r\\n')
 
 def pass_firewall(plain):
-    if how in ('first', 'resets', 'drops', 'limits') and int.from_bytes(plain.recv(5, socket.MSG_PEEK)[3:], 'big') > 1000:
+    if how in ('first', 'resets', 'drops', 'limits', 'alerts') and int.from_bytes(plain.recv(5, socket.MSG_PEEK)[3:], 'big') > 1000:
         print('large hello', flush=True)
         time.sleep(60 if how == 'drops' else 0)
         busy.extend([1] if how == 'limits' else [])
+        if how == 'alerts':
+            plain.recv(4096)
+            plain.sendall(bytes([21, 3, 3, 0, 2, 2, 40]))
         plain.close()
         raise OSError('firewall')
 
@@ -269,7 +275,12 @@ fn tls_that_does_not_come_about_is_done_without() {
 /// Post-quantum key exchange is tried first, and a host that cannot take its size still gets TLS.
 #[test]
 fn a_firewall_that_stops_a_large_hello_is_no_reason_to_go_without_tls() {
-    for (how, policy) in [("resets", "opportunistic"), ("drops", "require"), ("limits", "opportunistic")] {
+    for (how, policy) in [
+        ("resets", "opportunistic"),
+        ("drops", "require"),
+        ("limits", "opportunistic"),
+        ("alerts", "opportunistic"),
+    ] {
         let words = || vec!["--tls".to_owned(), policy.to_owned()];
         let make = |pki: &Path| (pki.join("node-1.crt"), pki.join("node-1.key"), words());
         let Some(heard) = mail_to_host_of_key(how, make) else { return };

@@ -68,6 +68,26 @@ fn printed(nodes: &Nodes, command: &str) -> String {
 }
 
 #[test]
+fn a_check_tries_senders_but_no_recipient_at_an_mx() {
+    if !network::is_own() {
+        return;
+    }
+    let Some(knot) = Knot::start(RECORDS) else { return };
+    let (_, heard) = odd_host::host_at("127.0.0.2:25", odd_host::PIPELINING, |_, line| odd_host::good(line));
+    odd_host::host_at("127.0.0.3:25", odd_host::PIPELINING, |_, line| {
+        if line.starts_with("MAIL") { "530 5.7.0 STARTTLS first\r\n" } else { odd_host::good(line) }
+    });
+    let dns = format!("\n[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n", knot.address());
+    let nodes = Nodes::start_with(|_, text| text + &dns);
+    nodes.set_route(".plain.test", &["--mx"]);
+    for (domain, verdict) in [("m-slow", "would go now"), ("implicit", "would come back: 530")] {
+        let said = printed(&nodes, &format!("route check {domain}.plain.test"));
+        assert!(said.contains(verdict), "{said}");
+    }
+    assert!(!heard.lock().unwrap().iter().any(|line| line.contains("RCPT")));
+}
+
+#[test]
 fn mail_goes_where_mx_records_say() {
     if !network::is_own() {
         return;

@@ -44,7 +44,7 @@ enum Asked {
     Taken(Vec<Mailbox>),
     /// A waiting or listed recipient or the postmaster, whom the host may not know.
     Unproven(Mailbox),
-    /// No recipient, because the domain is made up. The host is only given senders.
+    /// No recipient, because the domain is made up or the host is a stranger's. Only senders are tried.
     Senders,
 }
 
@@ -344,7 +344,8 @@ impl Operations {
             Ok(mut connection) => {
                 let for_report = questions.for_report.as_ref();
                 let may_ask = host.is_of_route || connection.why_clear.is_some();
-                let asked = questions.usual.as_ref().or(for_report.filter(|_| may_ask));
+                let otherwise = for_report.map(|asked| if may_ask { asked } else { &Asked::Senders });
+                let asked = questions.usual.as_ref().or(otherwise);
                 let answers = match asked {
                     Some(asked) => self.ask(&mut connection, asked).await,
                     None => ProbeResult::default(),

@@ -46,6 +46,8 @@ pub struct ProbeResult {
     pub security_demand: Option<Diagnostic>,
     /// True if some reply to RCPT says that a recipient or its domain does not exist.
     pub has_unknown_recipient: bool,
+    /// True if some reply to MAIL was temporary, or blamed the sender's address.
+    pub may_take_other_sender: bool,
     /// True if some sender was accepted.
     pub took_sender: bool,
     /// The first temporary reply, or the reason why the connection ended.
@@ -64,19 +66,24 @@ impl ProbeResult {
     /// Returns the error if the host takes no mail over `connection`, for want of TLS or a login.
     ///
     /// After failed TLS, the host must accept a recipient or call it unknown.
-    /// Otherwise only an express demand counts.
+    /// Otherwise only an express demand counts, or a permanent refusal of every sender.
     pub fn weak_session(&self, connection: &Connection) -> Option<ConnectionError> {
         if self.taken.is_some() || self.has_unknown_recipient {
             return None;
         }
-        let doubt = || self.obstacle().filter(|_| connection.why_clear.is_some()).map(Diagnostic::parse);
+        let refuses_senders = self.is_refused && !self.took_sender && !self.may_take_other_sender;
+        let is_doubtful = refuses_senders || connection.why_clear.is_some();
+        let doubt = || self.obstacle().filter(|_| is_doubtful).map(Diagnostic::parse);
         let reply = self.security_demand.clone().or_else(doubt)?;
-        let cause =
-            connection.why_clear.as_ref().map(|why| format!("; sent in the clear, as TLS failed: {why}"));
+        let cause = connection
+            .why_clear
+            .as_ref()
+            .map(|why| format!("; this answers a test in the clear, as TLS failed: {why}"));
         let text = reply.text + &cause.unwrap_or_default();
-        // Mail waits after a 530, unlike after other permanent replies.
+        // As in a delivery, a 530 defers mail if an operator or another handshake may mend it.
+        let may_be_mended = connection.host.is_of_route || connection.why_clear.is_some();
         Some(ConnectionError(match reply.code {
-            DiagnosticCode::Reply(530) => {
+            DiagnosticCode::Reply(530) if may_be_mended => {
                 Diagnostic::local(EnhancedStatus::BLOCKED, &format!("it wants TLS or a login: {text}"))
             }
             code => Diagnostic { code, text },
@@ -142,8 +149,11 @@ impl Probe<'_> {
         if (200..=299).contains(&reply.code) {
             return true;
         }
-        let is_unknown = matches!(EnhancedStatus::of_reply(&reply), EnhancedStatus(_, 1, 1 | 2 | 10));
-        self.result.has_unknown_recipient |= is_unknown && command.starts_with("RCPT");
+        if command.starts_with("RCPT") {
+            self.result.has_unknown_recipient |= knows_no_recipient(&reply);
+        } else if reply.code < 500 || EnhancedStatus::of_reply(&reply).1 == 1 {
+            self.result.may_take_other_sender = true;
+        }
         if demands_login(&reply) || self.connection.tls.is_none() && demands_tls(&reply) {
             let text = without_addresses(&reply.one_line());
             self.result.security_demand.get_or_insert(Diagnostic { text, ..Diagnostic::of_reply(&reply) });
@@ -194,12 +204,37 @@ impl Probe<'_> {
 
 /// True if a reply asks for a login (RFC 4954 §6). RFC 3207 §4 uses the same code for TLS.
 fn demands_login(reply: &ReceivedReply) -> bool {
-    let phrases = [" authentication required ", " authentication is required ", " must authenticate "];
+    let phrases = [
+        " authentication required ",
+        " authentication is required ",
+        " must authenticate ",
+        " not authenticated ",
+        " smtp auth",
+        " not logged in ",
+        " log in ",
+        " login required ",
+    ];
     reply.code == 530 || mentions(reply, &phrases)
 }
 
 fn demands_tls(reply: &ReceivedReply) -> bool {
-    mentions(reply, &[" tls ", " starttls ", " encrypt"])
+    mentions(reply, &[" tls", " ssl ", " starttls ", " encrypt"])
+}
+
+/// True if a reply to RCPT says that the mailbox or its domain does not exist.
+fn knows_no_recipient(reply: &ReceivedReply) -> bool {
+    let phrases = [
+        " no such ",
+        " unknown user ",
+        " user unknown ",
+        " unknown recipient ",
+        " recipient unknown ",
+        " does not exist ",
+        " user not found ",
+        " unrouteable ",
+    ];
+    let has_code = matches!(EnhancedStatus::of_reply(reply), EnhancedStatus(_, 1, 1 | 2 | 10));
+    (has_code || mentions(reply, &phrases)) && !mentions(reply, &[" sender "])
 }
 
 fn denies_relay(reply: &ReceivedReply) -> bool {
