@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::random::Random;
+use crate::run::nodes::holdfast;
 
 /// How each record's header begins.
 const MAGIC: &[u8] = b"HFR1";
@@ -42,19 +43,24 @@ pub(crate) const ALL: [Damage; 6] = [
 ];
 
 impl Damage {
-    /// Does it to a data directory, and says what and where. Nothing if there is nothing to do it to.
+    /// Does it to a data directory with `all` as its [`log_files`], and says what and where.
+    /// Nothing if there is nothing to do it to.
     ///
     /// # Errors
     /// If the files cannot be read or written.
-    pub(crate) fn inflict(self, data: &Path, random: &mut Random) -> std::io::Result<Option<String>> {
-        let all = segments(data)?;
+    pub(crate) fn inflict(
+        self,
+        data: &Path,
+        all: &[PathBuf],
+        random: &mut Random,
+    ) -> std::io::Result<Option<String>> {
         if self == Damage::Superblock {
             let path = data.join("superblock");
             let length = std::fs::metadata(&path)?.len() as usize;
             std::fs::write(path, vec![0xee; length])?;
             return Ok(Some("both copies in superblock are garbage".into()));
         }
-        let Some(path) = (!all.is_empty()).then(|| random.pick(&all)) else { return Ok(None) };
+        let Some(path) = (!all.is_empty()).then(|| random.pick(all)) else { return Ok(None) };
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let mut octets = std::fs::read(path)?;
         let headers = headers(&octets);
@@ -108,16 +114,33 @@ impl Damage {
     }
 }
 
-/// Flips a bit in one to three places of a node's segment files, where something was written, the first of them in the header of a
+/// Lists the segment files that hold a stopped node's log. A recycled file is left out: it keeps its
+/// records until it is zeroed, but the node never reads them, so damage there needs no repair.
+///
+/// # Panics
+/// If the program lists no record.
+pub(crate) fn log_files(data: &Path) -> Vec<PathBuf> {
+    let dump = holdfast(&["store", "dump", "--json", &data.to_string_lossy()]);
+    let files = files_in_dump(data, &String::from_utf8_lossy(&dump.stdout));
+    assert!(!files.is_empty(), "no log in {}: {}", data.display(), String::from_utf8_lossy(&dump.stderr));
+    files
+}
+
+fn files_in_dump(data: &Path, dump: &str) -> Vec<PathBuf> {
+    let file =
+        |line| Some(data.join(serde_json::from_str::<serde_json::Value>(line).ok()?["file"].as_str()?));
+    BTreeSet::from_iter(dump.lines().filter_map(file)).into_iter().collect()
+}
+
+/// Flips a bit in one to three places of a node's [`log_files`], where something was written, the first of them in the header of a
 /// record. Says where.
 ///
 /// # Errors
 /// If the files cannot be read or written.
-pub(crate) fn flip_bits(data: &Path, random: &mut Random) -> std::io::Result<Vec<String>> {
-    let all = segments(data)?;
+pub(crate) fn flip_bits(all: &[PathBuf], random: &mut Random) -> std::io::Result<Vec<String>> {
     let mut done = BTreeSet::new();
     for n in 0..random.within(1, 4) {
-        let Some(path) = (!all.is_empty()).then(|| random.pick(&all)) else { break };
+        let Some(path) = (!all.is_empty()).then(|| random.pick(all)) else { break };
         let mut octets = std::fs::read(path)?;
         let Some(written) = octets.iter().rposition(|octet| *octet != 0) else { continue };
         let headers = headers(&octets);
@@ -226,7 +249,10 @@ mod tests {
             for seed in 0..20 {
                 let dir = directory();
                 let before = files(dir.path());
-                let what = damage.inflict(dir.path(), &mut Random::new(seed)).unwrap().unwrap();
+                let what = damage
+                    .inflict(dir.path(), &segments(dir.path()).unwrap(), &mut Random::new(seed))
+                    .unwrap()
+                    .unwrap();
                 let after = files(dir.path());
                 let changed: Vec<&PathBuf> =
                     before.iter().filter(|file| !after.contains(file)).map(|(path, _)| path).collect();
@@ -242,7 +268,21 @@ mod tests {
         let empty = Scratch::new();
         std::fs::write(empty.path().join("superblock"), [7; 8192]).unwrap();
         for damage in ALL.into_iter().filter(|damage| *damage != Damage::Superblock) {
-            assert_eq!(damage.inflict(empty.path(), &mut Random::new(1)).unwrap(), None, "{damage:?}");
+            assert_eq!(damage.inflict(empty.path(), &[], &mut Random::new(1)).unwrap(), None, "{damage:?}");
+        }
+    }
+
+    #[test]
+    fn a_recycled_file_is_spared() {
+        for (seed, damage) in (0..20).zip(ALL.into_iter().cycle()) {
+            let dir = directory();
+            let recycled = dir.path().join("segment-000001");
+            let before = std::fs::read(&recycled).unwrap();
+            let all = files_in_dump(dir.path(), &"{\"file\":\"segment-000002\"}\n".repeat(2));
+            assert_eq!(all, [dir.path().join("segment-000002")]);
+            assert!(!flip_bits(&all, &mut Random::new(seed)).unwrap().is_empty());
+            damage.inflict(dir.path(), &all, &mut Random::new(seed)).unwrap();
+            assert!(std::fs::read(&recycled).unwrap() == before, "{damage:?} {seed}");
         }
     }
 
@@ -251,7 +291,7 @@ mod tests {
         for seed in 0..20 {
             let dir = directory();
             let before = files(dir.path());
-            let said = flip_bits(dir.path(), &mut Random::new(seed)).unwrap();
+            let said = flip_bits(&segments(dir.path()).unwrap(), &mut Random::new(seed)).unwrap();
             assert!(!said.is_empty());
             let after = files(dir.path());
             let bits: u32 = before

@@ -492,7 +492,8 @@ impl Nemesis {
             Harm::FlipBits => {
                 let victim = *random.pick(&all);
                 nodes.kill(victim);
-                let places = damage::flip_bits(&nodes.data(victim), random).expect("files of our own");
+                let files = damage::log_files(&nodes.data(victim));
+                let places = damage::flip_bits(&files, random).expect("files of our own");
                 broken(
                     &[victim],
                     &[victim],
@@ -502,7 +503,9 @@ impl Nemesis {
             Harm::DamageFiles => {
                 let (victim, damage) = (*random.pick(&all), *random.pick(&damage::ALL));
                 nodes.kill(victim);
-                let what = damage.inflict(&nodes.data(victim), random).expect("files of our own");
+                let data = nodes.data(victim);
+                let what =
+                    damage.inflict(&data, &damage::log_files(&data), random).expect("files of our own");
                 let what = what.unwrap_or_else(|| "nothing to damage".into());
                 broken(&[victim], &[victim], format!("killed {victim}: {what}"))
             }
