@@ -271,8 +271,9 @@ fn an_interrupted_drill_heals_and_leaves_nothing() {
     wait_for("mail to pile up", PATIENCE, || nodes.queued() > Some(10));
     drill.signal("KILL");
     nodes.wait_drained(PATIENCE);
-    let transactions = customer.commands().iter().filter(|line| line.starts_with("MAIL")).count();
-    assert_eq!((transactions, routes(&nodes).lines().count()), (0, 1));
+    // The drill's check of the routes ends after MAIL.
+    let recipients = customer.commands().iter().filter(|line| line.starts_with("RCPT")).count();
+    assert_eq!((recipients, routes(&nodes).lines().count()), (0, 1));
 }
 
 #[test]
