@@ -61,13 +61,15 @@ struct OtherNode {
     /// `None` if the node did not try.
     verdict: Option<Verdict>,
     why: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    why_unconfirmed: Option<String>,
 }
 
 impl OtherNode {
     fn new(node: u64, answer: anyhow::Result<CheckItem>) -> OtherNode {
         let why = match answer {
-            Ok(CheckItem::Domain(CheckedDomain { verdict, why, .. })) => {
-                return OtherNode { node, verdict: Some(verdict), why };
+            Ok(CheckItem::Domain(CheckedDomain { verdict, why, why_unconfirmed, .. })) => {
+                return OtherNode { node, verdict: Some(verdict), why, why_unconfirmed };
             }
             Ok(CheckItem::Host(_)) => "it gave no verdict".into(),
             Err(why) if why.downcast_ref::<RequestFailed>().is_some_and(|failed| failed.0.not_leader) => {
@@ -75,13 +77,15 @@ impl OtherNode {
             }
             Err(why) => holdfast_relay::cause::plain(format_args!("{why:#}")),
         };
-        OtherNode { node, verdict: None, why: Some(why) }
+        OtherNode { node, verdict: None, why: Some(why), why_unconfirmed: None }
     }
 
     fn line(&self) -> String {
         let why = self.why.as_ref().map_or(String::new(), |why| format!(": {why}"));
         match self.verdict {
-            Some(Verdict::Good) => format!("if node {} led, it would go", self.node),
+            Some(Verdict::Good) => {
+                format!("if node {} led, it would go{}", self.node, caveat(self.why_unconfirmed.as_deref()))
+            }
             Some(verdict) => format!("if node {} led, it {}{why}", self.node, verdict_words(verdict)),
             None => format!("node {} was not checked{why}", self.node),
         }
@@ -123,9 +127,15 @@ fn verdict_line(CheckedDomain { domain, route, verdict, why, .. }: &CheckedDomai
     format!("mail for {domain} {words}{why} (by {route})")
 }
 
-fn datacenter_line(DatacenterCheck { datacenter, addresses, good, why }: &DatacenterCheck) -> String {
+/// Returns the end of a line for the reply of a host that passed, but did not accept the test.
+fn caveat(reply: Option<&str>) -> String {
+    reply.map_or(String::new(), |reply| format!("; but the host did not accept a test: {reply}"))
+}
+
+fn datacenter_line(check: &DatacenterCheck) -> String {
+    let DatacenterCheck { datacenter, addresses, good, why, why_unconfirmed } = check;
     match good {
-        Some(true) => format!("from {datacenter}, it would go"),
+        Some(true) => format!("from {datacenter}, it would go{}", caveat(why_unconfirmed.as_deref())),
         Some(false) => format!("from {datacenter} ({addresses}), it would not go: {}", or_dash(why.as_ref())),
         None => format!(
             "{datacenter} was not checked: {}",
@@ -143,6 +153,9 @@ fn host_line(checked: &CheckedHost) -> String {
     };
     let state = match &checked.why_unconfirmed {
         Some(reply) => format!("{state}; but it did not accept a test: {reply}"),
+        None if checked.no_recipient_tried && checked.why.is_none() => {
+            format!("{state}; no recipient was tried")
+        }
         None => state,
     };
     let host = &checked.host;

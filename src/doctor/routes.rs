@@ -47,6 +47,10 @@ fn judge(surveys: &BTreeMap<u64, RouteSurvey>, findings: &mut Findings) {
     if failing.len() > NAMED_MAX {
         findings.warn(format!("{} more routes fail", failing.len() - NAMED_MAX));
     }
+    let passing = || {
+        names.iter().filter(|name| surveys.values().all(|it| !matches!(it.routes.get(**name), Some(Some(_)))))
+    };
+    warn_of_declined_tests(surveys, passing().map(|name| name.as_str()), findings);
     if let Some(untried) = surveys.values().map(|survey| survey.untried).max().filter(|count| *count > 0) {
         findings.warn(format!(
             "{} with little mail were not tried; use `route check`",
@@ -54,10 +58,35 @@ fn judge(surveys: &BTreeMap<u64, RouteSurvey>, findings: &mut Findings) {
         ));
     }
     if !names.is_empty() {
+        let is_unconfirmed = |name: &str| surveys.values().any(|it| !it.confirmed.contains(name));
+        let caveat = match passing().filter(|name| is_unconfirmed(name)).count() {
+            0 => String::new(),
+            count => format!("; for {count}, the test had no recipient that the host knows"),
+        };
         findings.else_ok(format!(
-            "{} tried from each of {}",
+            "{} tried from each of {}{caveat}",
             counted(names.len(), "route"),
             counted(surveys.len(), "node")
         ));
+    }
+}
+
+/// Names those of `routes` whose host refused or deferred the test in words that may spare other mail.
+fn warn_of_declined_tests<'a>(
+    surveys: &BTreeMap<u64, RouteSurvey>,
+    routes: impl Iterator<Item = &'a str>,
+    findings: &mut Findings,
+) {
+    let mut warnings = routes.filter_map(|name| {
+        let replies = || surveys.iter().filter_map(|(id, survey)| Some((*id, survey.declined.get(name)?)));
+        let (_, reply) = replies().next()?;
+        let nodes = name_nodes(&replies().map(|(id, _)| id).collect());
+        Some(format!(
+            "{name} did not accept a test from {nodes} ({reply}); send it a real message to be sure"
+        ))
+    });
+    warnings.by_ref().take(NAMED_MAX).for_each(|warning| findings.warn(warning));
+    if let more @ 1.. = warnings.count() {
+        findings.warn(format!("{} did not accept a test", counted(more, "more route")));
     }
 }

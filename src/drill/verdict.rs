@@ -424,7 +424,8 @@ mod tests {
                 waiting: 0,
             };
             let routes = |leader| {
-                let survey = RouteSurvey { routes: [("a.example".into(), None)].into(), untried: 0 };
+                let survey =
+                    RouteSurvey { routes: [("a.example".into(), None)].into(), ..Default::default() };
                 Routes { leader: Some(leader), surveys: [1, 2, 3].map(|id| (id, survey.clone())).into() }
             };
             let fault = FaultRecord {

@@ -60,6 +60,7 @@ mod real_peers;
 mod recipient_replies;
 mod require_tls;
 mod rescue;
+mod route_checks;
 mod route_set;
 mod routing;
 mod runs;

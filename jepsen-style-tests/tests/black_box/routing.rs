@@ -80,7 +80,7 @@ fn a_check_tries_senders_but_no_recipient_at_an_mx() {
     let dns = format!("\n[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n", knot.address());
     let nodes = Nodes::start_with(|_, text| text + &dns);
     nodes.set_route(".plain.test", &["--mx"]);
-    for (domain, verdict) in [("m-slow", "would go now"), ("implicit", "would come back: 530")] {
+    for (domain, verdict) in [("m-slow", "no recipient was tried"), ("implicit", "would come back: 530")] {
         let said = printed(&nodes, &format!("route check {domain}.plain.test"));
         assert!(said.contains(verdict), "{said}");
     }

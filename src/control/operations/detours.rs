@@ -15,7 +15,7 @@ use holdfast_relay::schedule::DestinationId;
 use holdfast_relay::sync::lock;
 
 use super::context::Operations;
-use super::route_check::Way;
+use super::route_check::{Purpose, Way};
 use super::tunnel::Exit;
 
 /// First and longest pause between two checks of a domain.
@@ -43,7 +43,7 @@ pub(super) struct Detours(BTreeMap<String, Checked>);
 impl Operations {
     /// Returns those of `domains` that this node does not reach, each with the reason.
     pub(super) async fn unreached_directly(&self, domains: Vec<String>) -> BTreeMap<String, String> {
-        let mut tried = self.try_domains(domains.clone(), Way::Compared).await;
+        let mut tried = self.try_domains(domains.clone(), Way::Compared, Purpose::Steering).await;
         let failure = |domain: String| {
             tried
                 .remove(&domain)
@@ -57,8 +57,11 @@ impl Operations {
     /// Returns those of `domains` that another datacenter reaches, each with the first that does.
     pub(super) async fn reached_elsewhere(&self, domains: &[String]) -> BTreeMap<String, Exit> {
         let (exits, mut reached) = (self.exits().0, BTreeMap::new());
-        let tries =
-            Vec::from_iter(exits.iter().map(|it| self.try_domains(domains.into(), Way::Through(&it.tunnel))));
+        let tries = Vec::from_iter(
+            exits
+                .iter()
+                .map(|it| self.try_domains(domains.into(), Way::Through(&it.tunnel), Purpose::Steering)),
+        );
         for (exit, results) in exits.iter().zip(join_all(tries).await) {
             let passed = results.into_iter().filter(|(_, result)| result.is_ok());
             for (domain, _) in passed.filter(|it| !self.is_denied_late(&it.0, Some(exit))) {

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use futures_util::future::{FutureExt, join_all, ready};
 use holdfast_cluster::ClusterReport;
+use holdfast_core::queue::Queue;
 use holdfast_core::queue::message::{Recipient, TlsRequest};
 use holdfast_core::queue::tables::pauses::RoutePause;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::client::connection::{Connection, ConnectionError, Tunnel};
-use holdfast_relay::deliver::client::recipient_probe::{self, ProbePlan, ProbeResult};
+use holdfast_relay::deliver::client::recipient_probe::{self, Doubt, ProbePlan, ProbeResult};
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::deliver::host::candidate::{Host, Hosts, RejectedHost, ResolveError};
 use holdfast_relay::deliver::host::next_hop::{NextHop, has_chosen_server, next_hop_for};
@@ -73,13 +74,22 @@ struct Questions {
     for_report: Option<Asked>,
 }
 
+/// What a check is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// A report on a domain that an operator named, and so vouches for.
+    NamedDomain,
+    /// A report on all routes. The domain under a wide route is made up.
+    Survey,
+    /// The choice of the node or datacenter that delivers.
+    Steering,
+}
+
 /// The way on which a check reaches hosts.
 #[derive(Clone, Copy)]
 pub(super) enum Way<'a> {
     /// From this node.
     Direct,
-    /// From this node, for a comparison with the other nodes of its cluster.
-    AmongNodes,
     /// From this node, for a comparison with other datacenters.
     Compared,
     /// Through another datacenter.
@@ -114,8 +124,8 @@ pub struct ProbedSession {
     pub trust: Option<&'static str>,
     /// The TLS failure that led to plaintext.
     pub why_clear: Option<String>,
-    /// The reply of a host that accepted no test recipient, but may take other mail.
-    pub why_unconfirmed: Option<String>,
+    /// What a host that passed leaves in doubt.
+    pub doubt: Option<Doubt>,
     /// True if the host refuses mail for want of TLS or a login. Delivery then tries no other host.
     pub holds_mail_up: bool,
 }
@@ -135,7 +145,7 @@ pub enum RouteCheck {
         /// The operator's pause that holds the mail, whatever the hosts say.
         pause: Option<RoutePause>,
         /// `Ok` if the hosts would take mail now; otherwise the reason why it would wait or bounce.
-        verdict: Result<(), ResolveError>,
+        verdict: Result<Option<Doubt>, ResolveError>,
         /// The results from the fleet's other datacenters.
         elsewhere: Vec<DatacenterCheck>,
     },
@@ -152,6 +162,14 @@ pub struct DatacenterCheck {
     pub good: Option<bool>,
     /// The reason why they would not.
     pub why: Option<String>,
+    /// The reply of a host that did not accept the test, but may take other mail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why_unconfirmed: Option<String>,
+}
+
+/// True if `domain` has a route in its own name, not only a wide one.
+pub(super) fn has_exact_route(queue: &Queue, domain: &str) -> bool {
+    queue.route(domain).is_some_and(|(name, _)| name == domain)
 }
 
 /// Tells the guard the source addresses of the members that answered in `report`.
@@ -190,7 +208,7 @@ impl Operations {
         };
         let way = if lock(&self.queue).fleet().is_some() { Way::Compared } else { Way::Direct };
         let (verdict, elsewhere) = tokio::join!(
-            Box::pin(self.try_hosts(mailbox.domain(), &target, way, Some(sink))),
+            Box::pin(self.try_hosts(mailbox.domain(), &target, way, Purpose::NamedDomain, Some(sink))),
             Box::pin(self.check_elsewhere(mailbox.domain()))
         );
         Ok(RouteCheck::Tried {
@@ -206,9 +224,10 @@ impl Operations {
     /// On the leader, tries a domain through each other datacenter.
     async fn check_elsewhere(&self, domain: &str) -> Vec<DatacenterCheck> {
         let (exits, silent) = self.cluster.leading().map(|_| self.exits()).unwrap_or_default();
-        let tries = Vec::from_iter(
-            exits.iter().map(|it| self.try_domains(vec![domain.into()], Way::Through(&it.tunnel))),
-        );
+        let tries =
+            Vec::from_iter(exits.iter().map(|it| {
+                self.try_domains(vec![domain.into()], Way::Through(&it.tunnel), Purpose::NamedDomain)
+            }));
         let checks = exits.iter().zip(join_all(tries).await).map(|(exit, mut tried)| {
             let result = tried.remove(domain).unwrap_or_else(|| Err("no answer in time".into()));
             let (datacenter, addresses) = (exit.name.clone(), exit.addresses.clone());
@@ -216,7 +235,8 @@ impl Operations {
                 datacenter,
                 addresses,
                 good: Some(result.is_ok()).filter(|good| *good || !exit.has_failed()),
-                why: result.err(),
+                why: result.as_ref().err().cloned(),
+                why_unconfirmed: result.ok().flatten().and_then(Doubt::into_reply),
             }
         });
         checks
@@ -230,10 +250,11 @@ impl Operations {
         domain: &str,
         target: &NextHop,
         way: Way<'_>,
+        purpose: Purpose,
         sink: Option<&dyn Sink<HostCheck>>,
-    ) -> Result<Result<(), ResolveError>, OperationError> {
+    ) -> Result<Result<Option<Doubt>, ResolveError>, OperationError> {
         let time_limit = if sink.is_some() { HOST_TIMEOUT } else { QUICK_HOST_TIMEOUT };
-        let questions = self.questions(domain, way, sink.is_some());
+        let questions = self.questions(domain, way, purpose);
         let tunnel = if let Way::Through(tunnel) = way { Some(tunnel) } else { None };
         let report = |check| sink.map_or_else(|| ready(Ok(())).boxed(), |sink| sink.send(check));
         let found = self.delivery.hosts(target).await;
@@ -243,7 +264,7 @@ impl Operations {
         for RejectedHost { name, why, .. } in refused {
             report(HostCheck { name, problem: Some(why.text), probe: None }).await?;
         }
-        let (mut is_good, mut obstacle) = (false, None);
+        let (mut is_good, mut doubt, mut obstacle) = (false, None, None);
         for host in hosts {
             if (is_good || obstacle.is_some()) && sink.is_none() {
                 break;
@@ -256,7 +277,13 @@ impl Operations {
             let (probe, error) = Box::pin(self.probe(host, target, tunnel, &questions, time_limit)).await;
             let mut problem = error.as_ref().map(|error| error.0.text.clone());
             match error {
-                None if tried.answers(&probe.host) => is_good = true,
+                None if tried.answers(&probe.host) => {
+                    // Mail goes to the first good host.
+                    if !is_good {
+                        doubt = probe.session.as_ref().and_then(|it| it.doubt.clone());
+                    }
+                    is_good = true;
+                }
                 None => problem = Some(WOULD_LOOP.into()),
                 // A delivery tries no further host after a permanent reply.
                 Some(denial) if probe.session.is_some() && !is_good && denial.0.text.starts_with('5') => {
@@ -271,14 +298,13 @@ impl Operations {
         }
         Ok(obstacle
             .or_else(|| (!is_good).then(|| tried.verdict(target, &lock(&self.queue))))
-            .map_or(Ok(()), Err))
+            .map_or(Ok(doubt), Err))
     }
 
-    /// Chooses the questions. An operator who names the domain vouches that it exists.
-    fn questions(&self, domain: &str, way: Way<'_>, is_named: bool) -> Questions {
-        let exists = is_named || lock(&self.queue).route(domain).is_some_and(|(name, _)| name == domain);
+    fn questions(&self, domain: &str, way: Way<'_>, purpose: Purpose) -> Questions {
+        let exists = purpose == Purpose::NamedDomain || has_exact_route(&lock(&self.queue), domain);
         let postmaster = postmaster_of(domain).ok().filter(|_| exists);
-        let is_report = is_named || matches!(way, Way::Direct);
+        let is_report = purpose != Purpose::Steering;
         Questions {
             usual: self.addresses_to_ask(domain, way),
             for_report: is_report.then(|| postmaster.map_or(Asked::Senders, Asked::Unproven)),
@@ -301,9 +327,7 @@ impl Operations {
             }
         }
         // The domain under a wide route may be made up, so its denial tells only in a comparison.
-        let route = queue
-            .route(domain)
-            .filter(|(name, _)| *name == domain || !matches!(way, Way::Direct | Way::AmongNodes));
+        let route = queue.route(domain).filter(|(name, _)| *name == domain || !matches!(way, Way::Direct));
         // A stranger's MX is not ours to question.
         let has_own_hosts =
             route.and_then(|(_, it)| it.route.as_ref()).is_some_and(|it| !it.hosts.is_empty());
@@ -323,7 +347,10 @@ impl Operations {
         let plan = ProbePlan { senders: &senders, recipients, postmaster: postmaster.as_ref() };
         let answers = recipient_probe::probe(connection, &plan, clock::after(RECIPIENTS_TIMEOUT)).await;
         // A host may refuse one sender, such as the null sender, and take other mail.
-        if matches!(asked, Asked::Senders) && answers.took_sender { ProbeResult::default() } else { answers }
+        if matches!(asked, Asked::Senders) && answers.took_sender {
+            return ProbeResult { doubt: answers.doubt, ..Default::default() };
+        }
+        answers
     }
 
     /// Connects, greets and encrypts as a delivery would, asks for the addresses, and quits.
@@ -359,7 +386,7 @@ impl Operations {
                     tls: connection.tls.clone(),
                     trust: connection.tls.as_ref().map(|_| trust_word(&host.tls_requirement, host.is_proven)),
                     why_clear: connection.why_clear.clone(),
-                    why_unconfirmed: answers.obstacle().filter(|_| refusal.is_none()),
+                    doubt: answers.doubt.filter(|_| refusal.is_none()),
                     holds_mail_up,
                 };
                 connection.quit().await;

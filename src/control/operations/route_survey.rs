@@ -1,12 +1,13 @@
 //! Tries many domains from this node, without sending mail.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use holdfast_core::queue::message::{Recipient, TlsRequest};
 use holdfast_core::queue::{Queue, drill_domain};
+use holdfast_relay::deliver::client::recipient_probe::Doubt;
 use holdfast_relay::deliver::host::candidate::ResolveError;
 use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_for};
 use holdfast_relay::schedule::DestinationId;
@@ -15,7 +16,7 @@ use holdfast_relay::tenancy::flow::recent_deliveries;
 use serde::{Deserialize, Serialize};
 
 use super::context::{Operations, postmaster_of};
-use super::route_check::Way;
+use super::route_check::{Purpose, Way, has_exact_route};
 
 /// Destinations that one survey tries, and those that it tries at the same time.
 const DESTINATIONS_MAX: usize = 1000;
@@ -28,8 +29,25 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(45);
 pub struct RouteSurvey {
     /// The routes that were tried, each with the reason why its mail would not go now.
     pub routes: BTreeMap<String, Option<String>>,
+    /// Those whose host accepted a recipient. Older versions do not say.
+    #[serde(default)]
+    pub confirmed: BTreeSet<String>,
+    /// Those that passed although their host refused or deferred the test, each with its reply.
+    #[serde(default)]
+    pub declined: BTreeMap<String, String>,
     /// Routes that were left out for their number, or for lack of time.
     pub untried: usize,
+}
+
+impl RouteSurvey {
+    fn add(&mut self, route: String, result: Result<Option<Doubt>, String>) {
+        match &result {
+            Ok(None) => _ = self.confirmed.insert(route.clone()),
+            Ok(Some(Doubt::Declined(reply))) => _ = self.declined.insert(route.clone(), reply.clone()),
+            _ => {}
+        }
+        self.routes.insert(route, result.err());
+    }
 }
 
 /// Returns the next hop of ordinary mail to `domain`.
@@ -62,14 +80,14 @@ impl Operations {
     /// Tries the routes, the busiest first. A paused route fails.
     pub async fn survey_routes(&self) -> RouteSurvey {
         let names = Vec::from_iter(self.routes_by_mail().await.into_iter().map(|(name, _)| name));
-        let mut tried =
-            self.try_domains(names.iter().map(|name| domain_under(name)).collect(), Way::Direct).await;
+        let domains = names.iter().map(|name| domain_under(name)).collect();
+        let mut tried = self.try_domains(domains, Way::Direct, Purpose::Survey).await;
         let mut survey = RouteSurvey::default();
         for name in names {
             let domain = domain_under(&name);
             match (self.pause_covering(&domain), tried.remove(&domain)) {
-                (Some((_, pause)), _) => drop(survey.routes.insert(name, Some(pause.to_string()))),
-                (None, Some(result)) => drop(survey.routes.insert(name, result.err())),
+                (Some((_, pause)), _) => survey.add(name, Err(pause.to_string())),
+                (None, Some(result)) => survey.add(name, result),
                 (None, None) => survey.untried += 1,
             }
         }
@@ -93,34 +111,43 @@ impl Operations {
         routes
     }
 
-    /// Tries the destinations of `domains`, each once. The result lacks those that were not tried.
+    /// Tries each destination of `domains` with the first of its domains. The result lacks those that
+    /// were not tried.
     pub(super) async fn try_domains(
         &self,
         domains: Vec<String>,
         way: Way<'_>,
-    ) -> BTreeMap<String, Result<(), String>> {
-        let (mut hops, mut covered) = (Vec::new(), BTreeMap::<DestinationId, Vec<String>>::new());
+        purpose: Purpose,
+    ) -> BTreeMap<String, Result<Option<Doubt>, String>> {
+        let (mut hops, mut covered) = (Vec::new(), BTreeMap::<(DestinationId, bool), Vec<String>>::new());
         for domain in domains {
             let Some(hop) = next_hop(&lock(&self.queue), &domain) else { continue };
-            let same = covered.entry(hop.destination.clone()).or_default();
-            hops.extend(same.is_empty().then(|| (domain.clone(), hop)));
+            // The test of a made-up domain ends at MAIL, so it cannot stand for a real one.
+            let is_made_up = purpose == Purpose::Survey && !has_exact_route(&lock(&self.queue), &domain);
+            let same = covered.entry((hop.destination.clone(), is_made_up)).or_default();
+            hops.extend(same.is_empty().then(|| (domain.clone(), hop, is_made_up)));
             same.push(domain);
             tokio::task::consume_budget().await;
         }
         hops.truncate(DESTINATIONS_MAX);
-        let attempts = futures_util::stream::iter(hops).map(|(domain, hop)| async move {
-            let result = Box::pin(self.try_hosts(&domain, &hop, way, None)).await;
-            (hop.destination, result)
+        let attempts = futures_util::stream::iter(hops).map(|(domain, hop, is_made_up)| async move {
+            let result = Box::pin(self.try_hosts(&domain, &hop, way, purpose, None)).await;
+            ((hop.destination, is_made_up), result)
         });
         let results = attempts.buffer_unordered(CONCURRENCY).take_until(tokio::time::sleep(SURVEY_TIMEOUT));
         let mut tried = BTreeMap::new();
-        for (destination, result) in results.collect::<Vec<_>>().await {
+        for (group, result) in results.collect::<Vec<_>>().await {
             let Ok(verdict) = result else { continue };
             // A permanent failure may concern only the domain that was tried.
             let count = if matches!(verdict, Err(ResolveError::Failed(_))) { 1 } else { usize::MAX };
             let verdict =
                 verdict.map_err(|(ResolveError::Temporary(why) | ResolveError::Failed(why))| why.text);
-            let domains = covered.remove(&destination).into_iter().flatten().take(count);
+            let mut domains = covered.remove(&group).into_iter().flatten().take(count);
+            tried.extend(domains.next().map(|first| (first, verdict.clone())));
+            // The host may serve only the domain that was tried, so the others share only bad news.
+            let verdict = verdict.map(|doubt| {
+                doubt.filter(|it| matches!(it, Doubt::Declined(_))).or(Some(Doubt::NoRecipientTried))
+            });
             tried.extend(domains.map(|domain| (domain, verdict.clone())));
         }
         tried

@@ -26,7 +26,7 @@ use holdfast_relay::tenancy::evidence::is_refused;
 use super::context::Operations;
 use super::detours::Detours;
 use super::node_status::NodeStatus;
-use super::route_check::Way;
+use super::route_check::{Purpose, Way};
 use super::route_survey::{amount_of_mail, domain_under, next_hop};
 use super::succession::can_succeed;
 
@@ -234,7 +234,8 @@ impl Watch {
         self.attempts.retain(|domain, _| domains.contains(domain));
         let now = clock::now();
         domains.retain(|domain| self.attempts.get(domain).is_none_or(|last| now >= last.at + last.lifetime));
-        for (domain, result) in operations.try_domains(domains, Way::AmongNodes).await {
+        for (domain, result) in operations.try_domains(domains, Way::Direct, Purpose::Steering).await {
+            let result = result.map(drop);
             let lifetime = match self.attempts.get(&domain).filter(|last| last.result.is_err()) {
                 _ if result.is_ok() => SUCCESS_LIFETIME,
                 Some(failure) => FAILURE_LIFETIME_MAX.min(2 * failure.lifetime),

@@ -1,5 +1,6 @@
 //! Pure. The answer to `route_check`.
 
+use holdfast_relay::deliver::client::recipient_probe::Doubt;
 use holdfast_relay::deliver::host::candidate::ResolveError;
 use serde::{Deserialize, Serialize};
 
@@ -42,9 +43,12 @@ pub struct CheckedHost {
     /// The trust in the certificate; absent without a session.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub trust: Option<Option<String>>,
-    /// The reply of a host that accepted no test recipient, but may take other mail.
+    /// The reply of a host that did not accept the test, but may take other mail.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why_unconfirmed: Option<String>,
+    /// True if the host passed a test that ended before RCPT.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_recipient_tried: bool,
     /// The reason why mail would not go to the host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
@@ -65,6 +69,9 @@ pub struct CheckedDomain {
     pub verdict: Verdict,
     /// The reason for any verdict but [`Verdict::Good`].
     pub why: Option<String>,
+    /// The reply of the first good host, if it did not accept the test.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why_unconfirmed: Option<String>,
     /// The results from the other datacenters of a fleet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_datacenters: Vec<DatacenterCheck>,
@@ -89,6 +96,7 @@ impl From<HostCheck> for CheckedHost {
     fn from(check: HostCheck) -> CheckedHost {
         let probe = check.probe.as_ref();
         let session = probe.and_then(|probe| probe.session.as_ref());
+        let doubt = session.and_then(|session| session.doubt.clone());
         CheckedHost {
             host: check.name,
             address: probe.map(|probe| probe.host.address.to_string()),
@@ -98,7 +106,8 @@ impl From<HostCheck> for CheckedHost {
             tls: session.map(|session| session.tls.clone()),
             why_clear: session.map(|session| session.why_clear.clone()),
             trust: session.map(|session| session.trust.map(String::from)),
-            why_unconfirmed: session.and_then(|session| session.why_unconfirmed.clone()),
+            no_recipient_tried: matches!(doubt, Some(Doubt::NoRecipientTried)),
+            why_unconfirmed: doubt.and_then(Doubt::into_reply),
             why: check.problem,
         }
     }
@@ -116,12 +125,14 @@ impl CheckedDomain {
                 destination: None,
                 verdict: Verdict::Held,
                 why,
+                why_unconfirmed: None,
                 other_datacenters: Vec::new(),
             };
         };
+        let doubt = verdict.as_ref().ok().cloned().flatten().filter(|_| pause.is_none());
         let (verdict, why) = match (pause, verdict) {
             (Some(pause), _) => (Verdict::Held, Some(pause.to_string())),
-            (None, Ok(())) => (Verdict::Good, None),
+            (None, Ok(_)) => (Verdict::Good, None),
             (None, Err(ResolveError::Failed(why))) => (Verdict::Returned, Some(why.text)),
             (None, Err(ResolveError::Temporary(why))) => (Verdict::Waits, Some(why.text)),
         };
@@ -131,6 +142,7 @@ impl CheckedDomain {
             destination: Some(destination),
             verdict,
             why,
+            why_unconfirmed: doubt.and_then(Doubt::into_reply),
             other_datacenters: elsewhere,
         }
     }

@@ -235,7 +235,7 @@ fn a_route_check_keeps_its_json() {
         route: None,
         destination,
         pause: None,
-        verdict: Ok(()),
+        verdict: Ok(None),
     };
     let with = |verdict| json!({ "domain": "a.example", "route": null, "destination": "mx", "verdict": verdict, "why": null });
     pin_written(&call, CheckedDomain::new("A.example", check), with("good"));

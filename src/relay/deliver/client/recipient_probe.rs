@@ -27,6 +27,27 @@ pub struct ProbePlan<'a> {
     pub postmaster: Option<&'a Mailbox>,
 }
 
+/// The reason why a probe that met no sure obstacle is no proof that mail would go.
+#[derive(Clone, Debug)]
+pub enum Doubt {
+    /// The probe ended before RCPT.
+    NoRecipientTried,
+    /// The host does not know the recipient, by this reply.
+    UnknownRecipient(String),
+    /// The host refused or deferred the probe with this reply, but may take other mail.
+    Declined(String),
+}
+
+impl Doubt {
+    /// Returns the host's reply, if it did not accept the probe.
+    pub fn into_reply(self) -> Option<String> {
+        match self {
+            Doubt::NoRecipientTried => None,
+            Doubt::UnknownRecipient(reply) | Doubt::Declined(reply) => Some(reply),
+        }
+    }
+}
+
 /// A host's answers to a [`ProbePlan`].
 #[derive(Clone, Debug, Default)]
 pub struct ProbeResult {
@@ -34,6 +55,10 @@ pub struct ProbeResult {
     pub taken: Option<Mailbox>,
     /// True if some sender got only permanent refusals.
     pub is_refused: bool,
+    /// The number of such senders.
+    pub refused_senders: usize,
+    /// What the answers to the first sender leave in doubt. Hosts may exempt the null sender.
+    pub doubt: Option<Doubt>,
     /// The first permanent refusal.
     pub refusal: Option<String>,
     /// True if some refusal was for a policy, not for an unknown mailbox.
@@ -63,15 +88,27 @@ impl ProbeResult {
         reply.as_deref().filter(|_| self.taken.is_none()).map(without_addresses)
     }
 
+    /// Judges the answers so far. The postmaster proves nothing if the plan has other recipients.
+    fn doubt_about(&self, plan: &ProbePlan<'_>) -> Option<Doubt> {
+        if self.taken.as_ref().is_some_and(|taken| Some(taken) != plan.postmaster) {
+            return None;
+        }
+        match self.refusal.as_deref().or(self.failure.as_deref()).map(without_addresses) {
+            Some(reply) if self.has_unknown_recipient => Some(Doubt::UnknownRecipient(reply)),
+            Some(reply) => Some(Doubt::Declined(reply)),
+            None => self.taken.is_none().then_some(Doubt::NoRecipientTried),
+        }
+    }
+
     /// Returns the error if the host takes no mail over `connection`, for want of TLS or a login.
     ///
     /// After failed TLS, the host must accept a recipient or call it unknown.
-    /// Otherwise only an express demand counts, or a permanent refusal of every sender.
+    /// Otherwise only an express demand counts, or a permanent refusal of more than one sender.
     pub fn weak_session(&self, connection: &Connection) -> Option<ConnectionError> {
         if self.taken.is_some() || self.has_unknown_recipient {
             return None;
         }
-        let refuses_senders = self.is_refused && !self.took_sender && !self.may_take_other_sender;
+        let refuses_senders = self.refused_senders > 1 && !self.took_sender && !self.may_take_other_sender;
         let is_doubtful = refuses_senders || connection.why_clear.is_some();
         let doubt = || self.obstacle().filter(|_| is_doubtful).map(Diagnostic::parse);
         let reply = self.security_demand.clone().or_else(doubt)?;
@@ -96,15 +133,20 @@ pub async fn probe(connection: &mut Connection, plan: &ProbePlan<'_>, deadline: 
     let mut probe = Probe { connection, deadline, result: ProbeResult::default(), round: Round::default() };
     let mut recipients: Vec<&Mailbox> =
         plan.recipients.iter().filter(|it| Some(*it) != plan.postmaster).collect();
-    for sender in plan.senders {
+    for (n, sender) in plan.senders.iter().enumerate() {
         probe.try_sender(sender, &recipients, plan.postmaster).await;
+        if n == 0 {
+            probe.result.doubt = probe.result.doubt_about(plan);
+        }
         recipients.truncate(REPEATED_MAX);
         let Round { refusals, deferrals, .. } = std::mem::take(&mut probe.round);
         if !probe.result.is_cut {
             probe.reset().await;
         }
-        probe.result.is_refused |= refusals > 0 && deferrals == 0;
-        if probe.result.taken.is_some() || probe.result.is_cut {
+        let result = &mut probe.result;
+        result.refused_senders += usize::from(refusals > 0 && deferrals == 0);
+        result.is_refused = result.refused_senders > 0;
+        if result.taken.is_some() || result.is_cut {
             break;
         }
     }

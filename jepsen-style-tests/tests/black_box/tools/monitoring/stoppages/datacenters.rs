@@ -173,6 +173,12 @@ fn p1_an_operators_route_gets_a_detour_before_its_denial_bounces_mail() {
     assert_eq!(counts(), [1; 4]);
     assert_refused(&fleet, "la", "route check a.wide.example", "it would not go: 550 5.7.1");
     assert_refused(&fleet, "la", "route check test.example", "it defers mail from this address");
+    // Other datacenters are judged as the leader is.
+    site.deny_with("530 5.7.0 Must issue a STARTTLS command first");
+    assert_refused(&fleet, "la", "route check a.wide.example", "it would not go: 4.7.1 it wants TLS");
+    site.deny_with("554 5.7.1 Access denied");
+    let said = fleet.run("la", "route check a.wide.example");
+    assert!(said.contains("from lv, it would go; but the host did not accept a test: 554"), "{said}");
 
     // A fleet of two has no witness who would stop a takeover.
     fleet.isolate("lv");
