@@ -32,7 +32,13 @@ pub enum Load {
 impl Load {
     /// Time after which a test counts as hung.
     pub fn timeout(self) -> Duration {
-        Duration::from_mins(if self == Load::Background { 45 } else { 8 })
+        Duration::from_mins(match self {
+            // It gets only the time that the other tests leave.
+            Load::Background => 90,
+            // A fleet of 18 nodes saturates two cores, so a slightly slower machine takes far longer.
+            Load::Alone => 15,
+            Load::Busy | Load::Idle => 8,
+        })
     }
 }
 
