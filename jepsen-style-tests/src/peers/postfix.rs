@@ -11,6 +11,10 @@ use crate::tools::{program, wait_for};
 /// 3.0 doubles its processor time for a message. Its usual peers agree on X25519.
 pub(crate) const USUAL_KEY_EXCHANGE: &str = "tls_eecdh_auto_curves = X25519\n";
 
+/// The quickest safe retries. Postfix also retries what is due within the next second. With a
+/// shorter pause it can find a message still locked by the last attempt, and then waits 60 s.
+const RETRIES: &str = "minimal_backoff_time = 3s\nmaximal_backoff_time = 3s\nqueue_run_delay = 1s\n";
+
 /// A running Postfix; it ends with this value.
 pub struct Postfix {
     dir: tempfile::TempDir,
@@ -106,7 +110,7 @@ impl Postfix {
              maillog_file_prefixes = {}\ninet_interfaces = 127.0.0.1\ninet_protocols = ipv4\n\
              myhostname = sender.example\nmydestination =\nlocal_recipient_maps =\nalias_maps =\nalias_database =\n\
              mynetworks = 127.0.0.0/8\nsmtp_dns_support_level = disabled\nsmtp_host_lookup = native\n\
-             smtpd_peername_lookup = no\nminimal_backoff_time = 1s\nmaximal_backoff_time = 2s\nqueue_run_delay = 1s\n",
+             smtpd_peername_lookup = no\n{RETRIES}",
             at("spool"),
             at("data"),
             at("maillog"),

@@ -124,8 +124,7 @@ fn no_scanner_gets_a_byte_of_a_pass_through_from_postfix_or_exim() {
         assert!(site.send_at(2, to, "\r\n").unwrap_err().starts_with("452 4.5.3"));
     }
     let relay = panel.nodes.smtp(2);
-    let retries = "queue_run_delay = 2s\nminimal_backoff_time = 1s\nmaximal_backoff_time = 2s\n";
-    let settings = format!("relayhost = [{}\n{retries}", relay.replace(':', "]:"));
+    let settings = format!("relayhost = [{}\n", relay.replace(':', "]:"));
     let Some((postfix, exim)) =
         Postfix::start_with(free_port(), &settings).zip(Exim::start(free_port(), &relay))
     else {
