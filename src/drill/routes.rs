@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_control::operations::drill::inspect::name_nodes;
 use holdfast_control::operations::drill::record::Verdict::{self, Broken, Kept, Unchecked};
+use holdfast_control::operations::route_survey::RouteSurvey;
 use holdfast_core::text::counted;
 
 use super::history::{Routes, Sample};
@@ -24,12 +25,22 @@ pub(super) fn failures<'a>(
         let why_at = |id: &u64| {
             let survey = after.surveys.get(id)?;
             // A temporary reply may be greylisting of a node that the host has not seen before.
-            let refusal = survey.declined.get(name).filter(|reply| was_accepted && reply.starts_with('5'));
+            let refusal = survey.refusal_of(name).filter(|_| was_accepted);
             survey.routes.get(name)?.as_ref().or(refusal).map(String::as_str)
         };
         nodes.iter().find_map(|id| Some((name.as_str(), *id, why_at(id)?)))
     };
     worked.filter_map(|(name, _)| failure(name)).collect()
+}
+
+/// Returns the routes that passed `after` but are in doubt, each with a node that found so.
+fn doubts<'a>(first: &RouteSurvey, after: &'a Routes) -> BTreeSet<(&'a String, u64)> {
+    let mut doubts = BTreeSet::new();
+    for (id, survey) in &after.surveys {
+        let forgotten = survey.unknown_recipients.iter().filter(|name| first.confirmed.contains(*name));
+        doubts.extend(survey.declined.keys().chain(forgotten).map(|name| (name, *id)));
+    }
+    doubts
 }
 
 /// Judges the routes from each node that has led. Leadership may have returned to the old leader.
@@ -44,14 +55,16 @@ pub(super) fn judge(before: &Routes, after: &Routes, samples: &[Sample]) -> (Ver
         let examples = Vec::from_iter(failed.iter().take(EXAMPLES_MAX).map(name)).join("; ");
         return (Broken, format!("{} worked before: {examples}", counted(failed.len(), "route")));
     }
-    let working =
-        last.routes.values().filter(|why| why.is_none()).count().saturating_sub(last.declined.len());
+    let (doubtful, doubting_nodes): (BTreeSet<_>, BTreeSet<_>) = doubts(first, after).into_iter().unzip();
+    let working = last.routes.iter().filter(|(name, why)| why.is_none() && !doubtful.contains(name)).count();
     let mut finding = match last.routes.len() + last.untried {
         0 => "the cluster has no routes".into(),
+        all if !doubtful.is_empty() => format!("{working} of {} work", counted(all, "route")),
         all => format!("{working} of {} work, and none has stopped working", counted(all, "route")),
     };
-    if let Some(route) = last.declined.keys().next() {
-        finding += &format!("; {} did not accept a test: see `route check {route}`", last.declined.len());
+    if let Some(route) = doubtful.first() {
+        let (count, nodes) = (doubtful.len(), name_nodes(&doubting_nodes));
+        finding += &format!("; {count} did not accept a test from {nodes}: see `route check {route}`");
     }
     let elsewhere = failures(before, after, &after.surveys.keys().copied().collect());
     if let Some((route, ..)) = elsewhere.first() {
@@ -68,25 +81,35 @@ pub(super) fn judge(before: &Routes, after: &Routes, samples: &[Sample]) -> (Ver
 }
 
 #[test]
-fn a_route_whose_host_declines_the_test_does_not_count_as_working() {
-    use holdfast_control::operations::route_survey::RouteSurvey;
-    let routes = |reply: Option<&str>| {
-        let name = || String::from("a.example");
-        let survey = RouteSurvey {
-            routes: [(name(), None)].into(),
-            confirmed: reply.is_none().then(name).into_iter().collect(),
-            declined: reply.map(|reply| (name(), reply.into())).into_iter().collect(),
-            untried: 0,
-        };
-        Routes { leader: Some(1), surveys: [(1, survey)].into() }
+fn a_route_whose_host_does_not_accept_the_test_does_not_count_as_working() {
+    let survey = |reply: &str| {
+        let name = String::from("a.example");
+        let mut survey = RouteSurvey { routes: [(name.clone(), None)].into(), ..Default::default() };
+        match reply {
+            "250" => _ = survey.confirmed.insert(name),
+            "unknown" => _ = survey.unknown_recipients.insert(name),
+            _ => _ = survey.declined.insert(name, reply.into()),
+        }
+        survey
     };
+    let routes = |[one, two]: [&str; 2]| Routes {
+        leader: Some(1),
+        surveys: [(1, survey(one)), (2, survey(two))].into(),
+    };
+    let note =
+        |nodes| format!("0 of 1 route work; 1 did not accept a test from {nodes}: see `route check a.");
     for (before, after, verdict, words) in [
-        (None, None, Kept, "1 of 1 route"),
-        (None, Some("554 5.7.1 Access denied"), Broken, "a.example fails from node 1 (554"),
-        (None, Some("451 4.7.1 Greylisted"), Kept, "1 did not accept a test: see `route check a.example`"),
-        (Some("554 no"), Some("554 no"), Kept, "0 of 1 route"),
+        ("250", ["250", "250"], Kept, "1 of 1 route".into()),
+        ("unknown", ["unknown", "unknown"], Kept, "1 of 1 route".into()),
+        ("250", ["554 5.7.1 Access denied", "250"], Broken, "a.example fails from node 1 (554".into()),
+        ("250", ["451 4.7.1 Greylisted", "250"], Kept, note("node 1")),
+        ("250", ["250", "451 4.3.5 Broken"], Kept, note("node 2")),
+        ("250", ["unknown", "unknown"], Kept, note("nodes 1 and 2")),
+        ("250", ["for another domain on the same host: 550 no", "250"], Kept, note("node 1")),
+        ("unknown", ["unknown", "554 no"], Kept, note("node 2")),
+        ("554 no", ["554 no", "554 no"], Kept, note("nodes 1 and 2")),
     ] {
-        let judged = judge(&routes(before), &routes(after), &[]);
-        assert!(judged.0 == verdict && judged.1.contains(words), "{judged:?}");
+        let judged = judge(&routes([before; 2]), &routes(after), &[]);
+        assert!(judged.0 == verdict && judged.1.contains(&words), "{before}, {after:?}: {judged:?}");
     }
 }

@@ -1,9 +1,17 @@
 //! `route check` and `doctor` say so wherever a host has not accepted their test.
 
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use jepsen_style_tests::checkers::history::Outcome;
 use jepsen_style_tests::peers::odd_host::{PIPELINING, good, host};
 use jepsen_style_tests::run::nodes::Nodes;
+use jepsen_style_tests::run::sender::{Client, message};
+use jepsen_style_tests::tools::wait_for;
 
 use crate::tools::said;
+
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Starts a host that gives `reply` to each command that starts with `command`, but for the null sender.
 fn host_that_says(command: &'static str, reply: &'static str) -> String {
@@ -28,6 +36,7 @@ fn no_check_is_silent_about_a_test_that_was_not_accepted() {
         ("c.example", "MAIL", "530 5.7.0 Authentication required\r\n"),
         (".d.example", "MAIL", "530 5.7.0 Authentication required\r\n"),
         ("e.example", "MAIL", "550 5.7.1 Sender not allowed\r\n!"),
+        ("h.example", "RCPT", "550 5.7.1 The PTR record of your address does not exist\r\n"),
     ];
     for (route, command, reply) in cases {
         let host = host_that_says(command, reply);
@@ -52,4 +61,33 @@ fn no_check_is_silent_about_a_test_that_was_not_accepted() {
         }
     }
     assert!(doctor.contains("g.example takes mail from no node now"), "{doctor}");
+    assert_eq!(doctor.matches("(for another domain on the same host: ").count(), cases.len(), "{doctor}");
+}
+
+#[test]
+fn an_unknown_recipient_hides_no_other_reply() {
+    static IS_BROKEN: AtomicBool = AtomicBool::new(false);
+    let (address, heard) = host(PIPELINING, |_, line| match line {
+        _ if !IS_BROKEN.load(SeqCst) => good(line),
+        "RCPT TO:<ann@test.example>" => "550 5.1.1 User unknown\r\n",
+        "RCPT TO:<bob@test.example>" => "451 4.3.5 Server configuration error\r\n",
+        _ => good(line),
+    });
+    let nodes = Nodes::start_all("127.0.0.1:1");
+    nodes.set_route("test.example", &["--to", &address, "--wait-if-refused", "true"]);
+    for name in ["ann", "bob"] {
+        let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
+        let sent = client.transact(name, &[&format!("{name}@test.example")], &message(name, 500));
+        assert_eq!(sent.outcome, Outcome::Ok);
+        nodes.wait_drained(PATIENCE);
+    }
+    IS_BROKEN.store(true, SeqCst);
+    wait_for("a check that asks for both recipients", PATIENCE, || {
+        heard.lock().unwrap().clear();
+        nodes.ask(&["route", "check", "test.example"]);
+        ["<ann@", "<bob@"].iter().all(|to| heard.lock().unwrap().iter().any(|line| line.contains(to)))
+    });
+    let doctor = said(&nodes.ask(&["doctor"]));
+    let warning = doctor.lines().find(|line| line.contains("test.example did not accept a test"));
+    assert!(warning.is_some_and(|line| line.contains("(451 4.3.5")), "{doctor}");
 }

@@ -35,16 +35,26 @@ pub struct RouteSurvey {
     /// Those that passed although their host refused or deferred the test, each with its reply.
     #[serde(default)]
     pub declined: BTreeMap<String, String>,
+    /// Those whose host called every recipient of the test unknown.
+    #[serde(default)]
+    pub unknown_recipients: BTreeSet<String>,
     /// Routes that were left out for their number, or for lack of time.
     pub untried: usize,
 }
 
 impl RouteSurvey {
+    /// Returns the host's reply if it permanently refused a test of `route` itself.
+    pub fn refusal_of(&self, route: &str) -> Option<&String> {
+        // A reply that was given for another domain starts with those words, not with its code.
+        self.declined.get(route).filter(|reply| reply.starts_with('5'))
+    }
+
     fn add(&mut self, route: String, result: Result<Option<Doubt>, String>) {
         match &result {
             Ok(None) => _ = self.confirmed.insert(route.clone()),
             Ok(Some(Doubt::Declined(reply))) => _ = self.declined.insert(route.clone(), reply.clone()),
-            _ => {}
+            Ok(Some(Doubt::UnknownRecipient(_))) => _ = self.unknown_recipients.insert(route.clone()),
+            Ok(Some(Doubt::NoRecipientTried)) | Err(_) => {}
         }
         self.routes.insert(route, result.err());
     }
@@ -145,8 +155,11 @@ impl Operations {
             let mut domains = covered.remove(&group).into_iter().flatten().take(count);
             tried.extend(domains.next().map(|first| (first, verdict.clone())));
             // The host may serve only the domain that was tried, so the others share only bad news.
-            let verdict = verdict.map(|doubt| {
-                doubt.filter(|it| matches!(it, Doubt::Declined(_))).or(Some(Doubt::NoRecipientTried))
+            let verdict = verdict.map(|doubt| match doubt {
+                Some(Doubt::Declined(reply)) => {
+                    Some(Doubt::Declined(format!("for another domain on the same host: {reply}")))
+                }
+                _ => Some(Doubt::NoRecipientTried),
             });
             tried.extend(domains.map(|domain| (domain, verdict.clone())));
         }

@@ -69,8 +69,10 @@ pub struct ProbeResult {
     pub temporary_denial: Option<Diagnostic>,
     /// The first reply that demands TLS or a login, without addresses.
     pub security_demand: Option<Diagnostic>,
-    /// True if some reply to RCPT says that a recipient or its domain does not exist.
+    /// True if some reply to RCPT says that a mailbox does not exist.
     pub has_unknown_recipient: bool,
+    /// The first refusal, deferral or lost connection that no unknown mailbox explains.
+    pub objection: Option<String>,
     /// True if some reply to MAIL was temporary, or blamed the sender's address.
     pub may_take_other_sender: bool,
     /// True if some sender was accepted.
@@ -93,9 +95,11 @@ impl ProbeResult {
         if self.taken.as_ref().is_some_and(|taken| Some(taken) != plan.postmaster) {
             return None;
         }
+        if let Some(reply) = &self.objection {
+            return Some(Doubt::Declined(without_addresses(reply)));
+        }
         match self.refusal.as_deref().or(self.failure.as_deref()).map(without_addresses) {
-            Some(reply) if self.has_unknown_recipient => Some(Doubt::UnknownRecipient(reply)),
-            Some(reply) => Some(Doubt::Declined(reply)),
+            Some(reply) => Some(Doubt::UnknownRecipient(reply)),
             None => self.taken.is_none().then_some(Doubt::NoRecipientTried),
         }
     }
@@ -191,9 +195,13 @@ impl Probe<'_> {
         if (200..=299).contains(&reply.code) {
             return true;
         }
-        if command.starts_with("RCPT") {
-            self.result.has_unknown_recipient |= knows_no_recipient(&reply);
-        } else if reply.code < 500 || EnhancedStatus::of_reply(&reply).1 == 1 {
+        let is_rcpt = command.starts_with("RCPT");
+        if is_rcpt && knows_no_recipient(&reply) {
+            self.result.has_unknown_recipient = true;
+        } else {
+            self.result.objection.get_or_insert_with(|| reply.one_line());
+        }
+        if !is_rcpt && (reply.code < 500 || EnhancedStatus::of_reply(&reply).1 == 1) {
             self.result.may_take_other_sender = true;
         }
         if demands_login(&reply) || self.connection.tls.is_none() && demands_tls(&reply) {
@@ -239,6 +247,7 @@ impl Probe<'_> {
         if let Err(error) = &replied {
             self.result.is_cut = true;
             self.result.failure.get_or_insert_with(|| error.0.text.clone());
+            self.result.objection.get_or_insert_with(|| error.0.text.clone());
         }
         replied.ok().map(ReceivedReply::shortened)
     }
@@ -263,20 +272,31 @@ fn demands_tls(reply: &ReceivedReply) -> bool {
     mentions(reply, &[" tls", " ssl ", " starttls ", " encrypt"])
 }
 
-/// True if a reply to RCPT says that the mailbox or its domain does not exist.
+/// True if a reply to RCPT says that the mailbox does not exist.
 fn knows_no_recipient(reply: &ReceivedReply) -> bool {
-    let phrases = [
-        " no such ",
+    let about_mailbox = [
+        " no such user ",
+        " no such mailbox ",
+        " no such recipient ",
         " unknown user ",
         " user unknown ",
         " unknown recipient ",
         " recipient unknown ",
-        " does not exist ",
         " user not found ",
-        " unrouteable ",
+        " user does not exist ",
+        " mailbox does not exist ",
     ];
-    let has_code = matches!(EnhancedStatus::of_reply(reply), EnhancedStatus(_, 1, 1 | 2 | 10));
-    (has_code || mentions(reply, &phrases)) && !mentions(reply, &[" sender "])
+    // A host also says these of a domain, or of the client's name.
+    let about_anything = [" no such ", " does not exist ", " unrouteable "];
+    let other_things =
+        [" domain ", " host", " client ", " helo ", " ehlo ", " ip ", " ptr ", " rdns ", " dns "];
+    let is_unknown = match EnhancedStatus::of_reply(reply) {
+        EnhancedStatus(_, 1, 1 | 10) => true,
+        _ if mentions(reply, &about_mailbox) => true,
+        EnhancedStatus(_, 7, _) | EnhancedStatus(_, 1, 2) => false,
+        _ => mentions(reply, &about_anything) && !mentions(reply, &other_things),
+    };
+    is_unknown && !mentions(reply, &[" sender "])
 }
 
 fn denies_relay(reply: &ReceivedReply) -> bool {
@@ -288,4 +308,23 @@ fn denies_relay(reply: &ReceivedReply) -> bool {
 pub(crate) fn denies_client(text: &str) -> bool {
     let reply = ReceivedReply { code: 550, lines: vec![text.into()] };
     denies_relay(&reply) || mentions(&reply, &["client host", "attribution"])
+}
+
+#[test]
+fn only_a_reply_about_the_mailbox_means_an_unknown_recipient() {
+    for (text, is_unknown) in [
+        ("5.1.1 The account does not exist on this host", true),
+        ("5.7.1 No such user!", true),
+        ("Unrouteable address", true),
+        ("No such person here", true),
+        ("5.7.25 The PTR record for your address does not exist", false),
+        ("5.7.1 This name does not exist", false),
+        ("HELO rejected: no such host", false),
+        ("5.1.2 Not served here", false),
+        ("No such domain", false),
+        ("5.1.1 Sender address rejected: User unknown", false),
+    ] {
+        let reply = ReceivedReply { code: 550, lines: vec![text.into()] };
+        assert_eq!(knows_no_recipient(&reply), is_unknown, "{text}");
+    }
 }
