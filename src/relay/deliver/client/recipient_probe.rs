@@ -16,6 +16,24 @@ use crate::tenancy::evidence::without_addresses;
 
 /// Recipients that each sender after the first tries. Hosts slow down or close after many errors.
 const REPEATED_MAX: usize = 2;
+/// Words in which hosts say that a mailbox does not exist.
+const UNKNOWN_MAILBOX: &[&str] = &[
+    " no such user ",
+    " no such mailbox ",
+    " no such recipient ",
+    " no such address ",
+    " unknown user ",
+    " user unknown ",
+    " unknown recipient ",
+    " recipient unknown ",
+    " user not found ",
+    " user does not exist ",
+    " mailbox does not exist ",
+    " recipient does not exist ",
+    " account does not exist ",
+];
+/// Words that hosts use for a mailbox, but also for a domain or for the client's name.
+const UNKNOWN_ANYTHING: &[&str] = &[" no such ", " does not exist ", " unrouteable "];
 
 /// The addresses to try.
 pub struct ProbePlan<'a> {
@@ -69,7 +87,7 @@ pub struct ProbeResult {
     pub temporary_denial: Option<Diagnostic>,
     /// The first reply that demands TLS or a login, without addresses.
     pub security_demand: Option<Diagnostic>,
-    /// True if some reply to RCPT says that a mailbox does not exist.
+    /// True if some reply to RCPT says that a recipient or its domain does not exist.
     pub has_unknown_recipient: bool,
     /// The first refusal, deferral or lost connection that no unknown mailbox explains.
     pub objection: Option<String>,
@@ -196,12 +214,12 @@ impl Probe<'_> {
             return true;
         }
         let is_rcpt = command.starts_with("RCPT");
-        if is_rcpt && knows_no_recipient(&reply) {
-            self.result.has_unknown_recipient = true;
-        } else {
+        if !(is_rcpt && blames_only_mailbox(&reply)) {
             self.result.objection.get_or_insert_with(|| reply.one_line());
         }
-        if !is_rcpt && (reply.code < 500 || EnhancedStatus::of_reply(&reply).1 == 1) {
+        if is_rcpt {
+            self.result.has_unknown_recipient |= knows_no_recipient(&reply);
+        } else if reply.code < 500 || EnhancedStatus::of_reply(&reply).1 == 1 {
             self.result.may_take_other_sender = true;
         }
         if demands_login(&reply) || self.connection.tls.is_none() && demands_tls(&reply) {
@@ -272,31 +290,27 @@ fn demands_tls(reply: &ReceivedReply) -> bool {
     mentions(reply, &[" tls", " ssl ", " starttls ", " encrypt"])
 }
 
-/// True if a reply to RCPT says that the mailbox does not exist.
+/// True if a reply to RCPT may say that the mailbox or its domain does not exist.
 fn knows_no_recipient(reply: &ReceivedReply) -> bool {
-    let about_mailbox = [
-        " no such user ",
-        " no such mailbox ",
-        " no such recipient ",
-        " unknown user ",
-        " user unknown ",
-        " unknown recipient ",
-        " recipient unknown ",
-        " user not found ",
-        " user does not exist ",
-        " mailbox does not exist ",
-    ];
-    // A host also says these of a domain, or of the client's name.
-    let about_anything = [" no such ", " does not exist ", " unrouteable "];
-    let other_things =
-        [" domain ", " host", " client ", " helo ", " ehlo ", " ip ", " ptr ", " rdns ", " dns "];
-    let is_unknown = match EnhancedStatus::of_reply(reply) {
-        EnhancedStatus(_, 1, 1 | 10) => true,
-        _ if mentions(reply, &about_mailbox) => true,
-        EnhancedStatus(_, 7, _) | EnhancedStatus(_, 1, 2) => false,
-        _ => mentions(reply, &about_anything) && !mentions(reply, &other_things),
-    };
-    is_unknown && !mentions(reply, &[" sender "])
+    let has_code = matches!(EnhancedStatus::of_reply(reply), EnhancedStatus(_, 1, 1 | 2 | 10));
+    let has_words = mentions(reply, UNKNOWN_MAILBOX) || mentions(reply, UNKNOWN_ANYTHING);
+    (has_code || has_words) && !mentions(reply, &[" sender "])
+}
+
+/// True if a reply to RCPT leaves no doubt that it concerns only this mailbox.
+fn blames_only_mailbox(reply: &ReceivedReply) -> bool {
+    let others = [" domain ", " host", " client ", " helo ", " ehlo ", " ip ", " ptr ", " rdns ", " dns "];
+    knows_no_recipient(reply)
+        && match EnhancedStatus::of_reply(reply) {
+            _ if mentions(reply, UNKNOWN_MAILBOX) => true,
+            // A Postfix gateway says 4.1.1 while the server behind it is down.
+            _ if reply.code < 500 => false,
+            EnhancedStatus(_, 1, 1) => true,
+            // Exchange means the mailbox, and RFC 7505 a domain that takes no mail.
+            EnhancedStatus(_, 1, 10) => reply.code != 556 && !mentions(reply, &[" mx ", " nullmx "]),
+            EnhancedStatus(_, 7, _) | EnhancedStatus(_, 1, 2) => false,
+            _ => !mentions(reply, &others),
+        }
 }
 
 fn denies_relay(reply: &ReceivedReply) -> bool {
@@ -311,20 +325,25 @@ pub(crate) fn denies_client(text: &str) -> bool {
 }
 
 #[test]
-fn only_a_reply_about_the_mailbox_means_an_unknown_recipient() {
-    for (text, is_unknown) in [
-        ("5.1.1 The account does not exist on this host", true),
-        ("5.7.1 No such user!", true),
-        ("Unrouteable address", true),
-        ("No such person here", true),
-        ("5.7.25 The PTR record for your address does not exist", false),
-        ("5.7.1 This name does not exist", false),
-        ("HELO rejected: no such host", false),
-        ("5.1.2 Not served here", false),
-        ("No such domain", false),
-        ("5.1.1 Sender address rejected: User unknown", false),
+fn only_a_reply_about_the_mailbox_spares_other_mail() {
+    for (line, is_about_mailbox) in [
+        ("550 5.1.1 The account does not exist on this host", true),
+        ("550 5.1.10 RESOLVER.ADR.RecipientNotFound", true),
+        ("550 5.7.1 No such user!", true),
+        ("550 Unrouteable address", true),
+        ("550 No such person here", true),
+        ("550 No such address at this domain", true),
+        ("450 4.1.1 Recipient address rejected: User unknown in relay recipient table", true),
+        ("450 4.1.1 Recipient address rejected: unverified address: Connection refused", false),
+        ("556 5.1.10 Domain a.example does not accept mail (nullMX)", false),
+        ("550 5.7.25 The PTR record for your address does not exist", false),
+        ("550 5.7.1 This name does not exist", false),
+        ("550 HELO rejected: no such host", false),
+        ("550 5.1.2 Not served here", false),
+        ("550 No such domain", false),
+        ("550 5.1.1 Sender address rejected: User unknown", false),
     ] {
-        let reply = ReceivedReply { code: 550, lines: vec![text.into()] };
-        assert_eq!(knows_no_recipient(&reply), is_unknown, "{text}");
+        let reply = ReceivedReply { code: line[..3].parse().unwrap(), lines: vec![line[4..].into()] };
+        assert_eq!(blames_only_mailbox(&reply), is_about_mailbox, "{line}");
     }
 }
