@@ -1,5 +1,4 @@
 //! Sets `HOLDFAST_COMMIT` to the commit of the sources, unless the environment names one.
-//! Refuses a release build that would differ from the package's.
 
 use std::process::Command;
 
@@ -29,25 +28,8 @@ fn commit(sources: &[String]) -> Option<String> {
     Some(if changes.is_empty() { hash } else { format!("{hash}-modified") })
 }
 
-/// Stops a build that has not read `.cargo/config.toml`, as `cargo install --git` does not.
-///
-/// Its variables reach the C compiler of two libraries, and no manifest can set them.
-fn require_c_settings() {
-    let is_cross = std::env::var("HOST") != std::env::var("TARGET");
-    let flags = if is_cross { "TARGET_CFLAGS" } else { "HOST_CFLAGS" };
-    let needed = [(flags, "-DMI_ENABLE_LARGE_PAGES=0"), ("AWS_LC_SYS_NO_JITTER_ENTROPY", "1")];
-    needed.iter().for_each(|(name, _)| println!("cargo::rerun-if-env-changed={name}"));
-    if !needed.iter().all(|(name, value)| std::env::var(name).is_ok_and(|set| set.contains(value))) {
-        let settings = needed.map(|(name, value)| format!("{name}={value}")).join(" ");
-        println!("cargo::error=This build would need twice the memory. Repeat it after: export {settings}");
-    }
-}
-
 fn main() {
     let is_release = std::env::var("PROFILE").is_ok_and(|name| name == "release");
-    if is_release {
-        require_c_settings();
-    }
     let sources = sources();
     let commit = std::env::var("HOLDFAST_COMMIT").ok().or_else(|| commit(&sources));
     println!("cargo::rustc-env=HOLDFAST_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
