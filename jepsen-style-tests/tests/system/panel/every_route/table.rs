@@ -33,7 +33,7 @@ pub struct Call {
 }
 
 pub fn rows() -> Vec<Row> {
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/black_box/panel/every_route/permissions.txt");
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system/panel/every_route/permissions.txt");
     let (text, mut prefix, mut rows) = (std::fs::read_to_string(file).unwrap(), "", Vec::new());
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         match line.strip_prefix('[') {
