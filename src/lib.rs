@@ -8,7 +8,7 @@
 //! `holdfast-panel`, and has the command line with its tools. It must not know openraft. A running
 //! node's decisions about a message, or about a person's rights, belong to those crates.
 //!
-//! A module may name only the modules listed before it. `src/testing/tidy` enforces this list.
+//! A module may name only the modules listed before it. `src/testing/quick/tidy` enforces this list.
 //!
 //! ```text
 //! version     the version and commit of this build
@@ -24,7 +24,6 @@
 //! doctor      checks of a node's machine and its peers
 //! demo        a cluster on one machine
 //! cli         the command line
-//! testing     tests: simulation, fuzzing and checks of the source tree
 //! ```
 
 mod backup;
@@ -41,5 +40,5 @@ mod rules;
 mod testmail;
 mod version;
 
-#[cfg(test)]
-mod testing;
+#[cfg(feature = "sim")]
+pub use backup::samples as backup_samples;

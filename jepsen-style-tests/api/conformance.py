@@ -1,4 +1,4 @@
-"""Checks the API against its description with schemathesis. `black_box/panel/openapi.rs` runs it.
+"""Checks the API against its description with schemathesis. `tests/system/panel/openapi.rs` runs it.
 
 First every operation must succeed once, with the examples below. Then each gets generated
 requests, valid and invalid. Most of them carry real ids, so that they get past the 404.

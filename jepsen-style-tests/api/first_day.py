@@ -1,4 +1,4 @@
-"""A customer's first day through a generated client. `black_box/panel/clients.rs` runs it.
+"""A customer's first day through a generated client. `tests/system/panel/clients.rs` runs it.
 
 The client is generated from the node's description. Every request is built from its models, and
 every answer is read into them. After the day, each operation that reads is called once.

@@ -1,4 +1,4 @@
-"""Talks to a node with Python's own TLS, SMTP and HTTP clients. `black_box/panel/clients.rs` runs it."""
+"""Talks to a node with Python's own TLS, SMTP and HTTP clients. `tests/system/panel/clients.rs` runs it."""
 
 import http.client
 import json

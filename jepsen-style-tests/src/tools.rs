@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -56,12 +56,21 @@ pub(crate) fn forget_clocks(pids: impl Iterator<Item = u32>) {
 }
 
 /// Ranges of ports: one for each test that may run at once.
-pub(crate) const LANES: u16 = 8;
+const LANES: u32 = 16;
 
-/// This test's range of ports. `cargo suite` and nextest give each running test another number.
-pub(crate) fn lane() -> u16 {
+/// Yields each number of this process's share of `0..total` once.
+///
+/// `cargo suite` and nextest give each running test another lane, and so another share. Without a
+/// lane, the tests are threads of this process, which has all numbers. `drawn` moves on with each
+/// number, so two threads never get the same.
+pub(crate) fn draw_from_lane(total: u16, drawn: &AtomicU32) -> impl Iterator<Item = u16> {
     let slot = std::env::var("HOLDFAST_LANE").or_else(|_| std::env::var("NEXTEST_TEST_GLOBAL_SLOT"));
-    slot.ok().and_then(|slot| slot.parse().ok()).unwrap_or(0) % LANES
+    let lane = slot.ok().and_then(|slot| slot.parse::<u32>().ok());
+    let share = u32::from(total) / if lane.is_some() { LANES } else { 1 };
+    let first = lane.unwrap_or(0) % LANES * share;
+    // The ports of the process before may not be free yet.
+    let offset = std::process::id() * 41;
+    (0..share).map(move |_| (first + (offset + drawn.fetch_add(1, Ordering::SeqCst)) % share) as u16)
 }
 
 /// What load balancers hear from a node's `[smtp] health` when they ask whether it takes mail.
@@ -86,10 +95,8 @@ pub(crate) fn get(health: &str, path: &str) -> String {
 /// # Panics
 /// If none is free.
 pub fn free_port() -> u16 {
-    static ASKED: AtomicU16 = AtomicU16::new(0);
-    let own = ASKED.fetch_add(1, Ordering::SeqCst);
-    let seed = (std::process::id() as u16).wrapping_mul(41).wrapping_add(own);
-    let mut ports = (0..1_250).map(|n| 10_000 + 1_250 * lane() + seed.wrapping_add(n) % 1_250);
+    static DRAWN: AtomicU32 = AtomicU32::new(0);
+    let mut ports = draw_from_lane(10_000, &DRAWN).map(|number| 10_000 + number);
     let is_free = |port: &u16| {
         let address = ("127.0.0.1", *port);
         std::net::TcpListener::bind(address).is_ok() && std::net::UdpSocket::bind(address).is_ok()

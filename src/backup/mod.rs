@@ -10,6 +10,8 @@
 pub(crate) mod contents;
 pub(crate) mod file;
 pub(crate) mod restore;
+#[cfg(feature = "sim")]
+pub mod samples;
 pub(crate) mod take;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

@@ -6,38 +6,16 @@ use holdfast_core::queue::service_state::{StateItem, StatePart};
 use holdfast_storage::Keyring;
 
 use super::contents::{Contents, Counts};
-use super::file::{BadBackup, MAGIC, Reader, write_frame};
+use super::file::{BadBackup, MAGIC, Reader};
 use super::restore::retired_authority;
+use super::samples::{PLAIN, framed, header, payloads};
 
-/// Two backups of one cluster, as format 1 wrote them.
-const PLAIN: &[u8] = include_bytes!("testdata/format-1.backup");
+/// The backup of [`PLAIN`]'s cluster, as format 1 encrypted it.
 const ENCRYPTED: &[u8] = include_bytes!("testdata/format-1-encrypted.backup");
 const KEY: [u8; 32] = [0x11; 32];
 
 fn read(file: &[u8], keys: &[[u8; 32]]) -> Result<Contents, BadBackup> {
     Contents::read(file, &Keyring::new(keys).unwrap(), None)
-}
-
-/// Returns the payloads of a valid file's frames.
-pub(crate) fn payloads(file: &[u8]) -> Vec<&[u8]> {
-    let (mut rest, mut payloads) = (&file[MAGIC.len()..], Vec::new());
-    while let Some(length) = rest.first_chunk().map(|length| u32::from_le_bytes(*length) as usize) {
-        payloads.push(&rest[8..8 + length]);
-        rest = &rest[8 + length + 32..];
-    }
-    payloads
-}
-
-/// Returns a file with these payloads, whose digests all fit.
-pub(crate) fn framed(payloads: &[&[u8]]) -> Vec<u8> {
-    let (mut file, mut digest) = (MAGIC.to_vec(), [0; 32]);
-    payloads.iter().for_each(|payload| write_frame(&mut file, &mut digest, payload).unwrap());
-    file
-}
-
-/// Returns the header of a kept file.
-pub(crate) fn header() -> &'static [u8] {
-    payloads(PLAIN)[0]
 }
 
 #[test]

@@ -349,6 +349,17 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Runs `holdfast init` with `arguments`, for the simulation.
+///
+/// # Errors
+/// As the command.
+#[cfg(feature = "sim")]
+pub fn run_init(arguments: &[String]) -> anyhow::Result<()> {
+    use clap::{Args, FromArgMatches};
+    let command = init::Options::augment_args(clap::Command::new("init").no_binary_name(true));
+    init::run(&init::Options::from_arg_matches(&command.try_get_matches_from(arguments)?)?)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -38,7 +38,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(28);
 const AWAIT_RESTORE_FILE: &str = "await-restore";
 
 /// The mail-handling parts of a running node.
-pub(crate) struct MailService {
+pub struct MailService {
     background: Background,
     cluster: Cluster,
     queue: Arc<Mutex<Queue>>,
@@ -55,7 +55,7 @@ impl MailService {
     ///
     /// # Errors
     /// If a file that the settings name cannot be read.
-    pub(crate) fn new(
+    pub fn new(
         config: &Config,
         log: Arc<MailLog>,
         counters: Arc<Counters>,
@@ -145,7 +145,7 @@ impl MailService {
     ///
     /// # Errors
     /// If a certificate cannot be read or an address is taken.
-    pub(crate) async fn open(
+    pub async fn open(
         &self,
         config: &Config,
     ) -> anyhow::Result<BTreeMap<SocketAddr, Arc<Reloadable<ListenerContext>>>> {
@@ -169,19 +169,19 @@ impl MailService {
     }
 
     /// Returns the parts that a change of records needs.
-    #[cfg(test)]
-    pub(crate) fn intake_and_delivery(&self) -> (Arc<Intake>, Arc<DeliveryEngine>) {
+    #[cfg(feature = "sim")]
+    pub fn intake_and_delivery(&self) -> (Arc<Intake>, Arc<DeliveryEngine>) {
         (self.readiness.intake.clone(), self.delivery.clone())
     }
 
     /// Transfers leadership as `cluster transfer` does.
-    #[cfg(test)]
-    pub(crate) async fn hand_over(&self, to: u64, timeout: Duration) {
+    #[cfg(feature = "sim")]
+    pub async fn hand_over(&self, to: u64, timeout: Duration) {
         self.delivery.hand_over(Some(to), timeout).await;
     }
 
     /// Refuses new clients, finishes open transactions, and hands leadership over.
-    pub(crate) async fn stop(&self, cluster: &Cluster) {
+    pub async fn stop(&self, cluster: &Cluster) {
         self.leadership_tasks.iter().for_each(tokio::task::JoinHandle::abort);
         let began = clock::now();
         self.readiness.admission.stop().await;

@@ -84,9 +84,10 @@ use crate::node::start_check::StartCheck;
 use crate::version::{COMMIT, VERSION};
 
 pub(crate) use listeners::all_listeners;
-pub(crate) use mail_service::MailService;
+pub use mail_service::MailService;
 pub(crate) use removal::RemovedNode;
-pub(crate) use settings::{NodeStorage, cluster_marker, cluster_settings};
+pub(crate) use settings::cluster_marker;
+pub use settings::{NodeStorage, cluster_settings};
 
 /// Open files besides the SMTP connections: log segments, the index, peers and DNS queries.
 const OTHER_OPEN_FILES: usize = 1000;

@@ -29,19 +29,19 @@ use super::erasure_log::ErasureLog;
 use super::tls::delivery_authorities;
 
 /// The storage of a node, real or simulated.
-pub(crate) struct NodeStorage {
+pub struct NodeStorage {
     /// The data directory.
-    pub(crate) disk: Arc<dyn Disk>,
+    pub disk: Arc<dyn Disk>,
     /// The store of the message index.
-    pub(crate) index: Box<dyn IndexStore>,
+    pub index: Box<dyn IndexStore>,
     /// The at-rest keys.
-    pub(crate) keys: Keyring,
+    pub keys: Keyring,
     /// Ends the node: the log or consensus has stopped for good, for this reason.
-    pub(crate) end: Arc<dyn Fn(&str) + Send + Sync>,
+    pub end: Arc<dyn Fn(&str) + Send + Sync>,
 }
 
 /// Builds the settings of this node's Raft member and its log.
-pub(crate) fn cluster_settings(
+pub fn cluster_settings(
     config: &Config,
     tls: PeerTls,
     storage: NodeStorage,

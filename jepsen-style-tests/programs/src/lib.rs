@@ -10,12 +10,12 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Start of the line by which a test says what it lacks.
+/// The words after which a test says what it lacks.
 pub const SKIPPED: &str = "skipped: needs ";
 
 const BASIC: &str = include_str!("../basic.txt");
@@ -115,7 +115,9 @@ pub fn needed<T>(what: &str, found: Option<T>) -> Option<T> {
 /// If `HOLDFAST_REQUIRE_PEERS` is set, as it is in CI.
 pub fn skip(what: &str) {
     assert!(std::env::var_os("HOLDFAST_REQUIRE_PEERS").is_none(), "{what} is not installed or not available");
-    eprintln!("{SKIPPED}{what}");
+    // Unlike `eprintln!`, this also shows when `cargo test` captures a test's output.
+    let line = format!("{} {SKIPPED}{what}\n", std::thread::current().name().unwrap_or("a test"));
+    drop(io::stderr().write_all(line.as_bytes()));
 }
 
 fn provide(name: &str) -> Option<PathBuf> {

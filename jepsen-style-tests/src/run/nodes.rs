@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::AtomicU32;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::machines::cgroup::Group;
 use crate::machines::hosts::Hosts;
 use crate::scratch::Scratch;
-use crate::tools::{LANES, is_installed, lane, program, runs_as_root, signal, wait_for, waited};
+use crate::tools::{draw_from_lane, is_installed, program, runs_as_root, signal, wait_for, waited};
 
 /// Connections that wait, and what an operator does, take no longer than this on a machine that is busy with something else.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -674,12 +674,8 @@ fn host_of(machine: Option<u64>) -> String {
 /// Ports such that base + 1 to base + 23 are free now. The listeners of the tests bind before they are used, and a test that
 /// runs beside this one draws from other ranges.
 pub fn free_base_port() -> u16 {
-    static CLUSTERS: AtomicU16 = AtomicU16::new(0);
-    // Each cluster of this process begins to look elsewhere: the ports of one that is starting are not taken yet.
-    let own = CLUSTERS.fetch_add(1, Ordering::SeqCst).wrapping_mul(29);
-    let seed = (std::process::id() as u16).wrapping_mul(37).wrapping_add(own);
-    for n in 0..48u16 {
-        let base = 21_000 + (seed.wrapping_add(n) % 48 * LANES + lane()) * 30;
+    static DRAWN: AtomicU32 = AtomicU32::new(0);
+    for base in draw_from_lane(384, &DRAWN).map(|number| 21_000 + number * 30) {
         let ports = (1..=3).flat_map(|n| [n, n + 10, n + 13, n + 20]);
         if ports.map(|n| base + n).all(|port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok()) {
             return base;

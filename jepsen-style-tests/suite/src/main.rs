@@ -3,17 +3,17 @@
 //! | file | job |
 //! | --- | --- |
 //! | `discover` | builds the test programs and lists their tests |
-//! | `plan` | reads `plan.txt`: each test's set, and what may run beside it |
+//! | `test` | derives a test's set and load from its place |
 //! | `times` | reads and writes `times.txt`: what each slow test takes |
 //! | `pool` | decides which test starts next |
 //! | `process` | runs one test, with a timeout and without foreign programs |
 //! | `summary` | reports failures, skipped tests and the slowest ones |
 
 mod discover;
-mod plan;
 mod pool;
 mod process;
 mod summary;
+mod test;
 mod times;
 
 use std::error::Error;
@@ -23,9 +23,9 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
-use crate::plan::{Job, Plan, Set};
-use crate::pool::Pool;
+use crate::pool::{Job, Pool};
 use crate::process::{Finished, Running, Surroundings};
+use crate::test::Set;
 use crate::times::Times;
 
 const USAGE: &str = "\
@@ -33,17 +33,21 @@ Usage: cargo suite [OPTIONS] [FILTER...]
 
 Runs all quick tests. With filters, runs every test whose name contains one of them.
 
-  --long          add the long tests, as CI does
-  --all           also add the extra tests, for which CI has no time
+  --long          add the folders `long` and `system`, and test an optimized build, as CI does
+  --all           also add the folders `release`, which need a second build or measure
   --explore       use a new seed, and print it
   --seed N        use this seed (default: 1)
-  --record        write the tests' times to times.txt
+  --record        write the tests' times to times.txt; needs the optimized build
   --bare          hide all foreign programs, as on a machine with only Rust and a C compiler
   --list          print the chosen tests and run nothing
   --no-capture    run one test at a time and show its output
   --no-timeout    let a test run for as long as it takes
   --profile NAME  build with this Cargo profile";
 
+/// The optimized Cargo profile, in which times are recorded.
+const OPTIMIZED: &str = "simulation";
+/// How much more CPU time a test takes in the profile `test`.
+const UNOPTIMIZED_FACTOR: u64 = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Default)]
@@ -78,7 +82,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
     let mut options = Options { seed: 1, ..Options::default() };
     while let Some(arg) = args.next() {
         match arg.as_str() {
-            "--all" => options.set = Set::Extra,
+            "--all" => options.set = Set::Release,
             "--long" | "--today" | "--turn" => {
                 options.set = options.set.max(Set::Long);
                 if arg == "--turn" {
@@ -100,6 +104,14 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
             _ => options.filters.push(arg),
         }
     }
+    if options.set > Set::Quick || options.record {
+        options.profile.get_or_insert(OPTIMIZED.into());
+    }
+    if options.record && options.profile.as_deref() != Some(OPTIMIZED) {
+        return Err(format!(
+            "times.txt holds the times of the profile {OPTIMIZED}; omit --profile or --record"
+        ));
+    }
     Ok(options)
 }
 
@@ -107,38 +119,41 @@ fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
     let started = Instant::now();
     let own_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
     let root = own_dir.ancestors().nth(2).ok_or("the workspace's root is missing")?;
-    let plan = Plan::parse(&std::fs::read_to_string(own_dir.join("plan.txt"))?)?;
     let times_file = own_dir.join("times.txt");
     let mut times = Times::parse(&std::fs::read_to_string(&times_file)?)?;
-    let mut jobs = plan.jobs(discover::tests(root, options.profile.as_deref())?)?;
-    plan::check_guarantees(&jobs, &std::fs::read_to_string(root.join("src/docs/guarantees.md"))?)?;
-    times.keep_only(&jobs);
-
-    let mut left_out = Vec::new();
-    if options.filters.is_empty() {
-        left_out.extend(jobs.extract_if(.., |job| job.set > options.set));
-    } else {
-        jobs.retain(|job| options.filters.iter().any(|filter| job.name().contains(filter)));
+    // A filter finds its tests in every folder.
+    let built = if options.filters.is_empty() { options.set } else { Set::Release };
+    let mut tests = discover::tests(root, built, options.profile.as_deref())?;
+    test::check_guarantees(&tests, &std::fs::read_to_string(root.join("src/docs/guarantees.md"))?)?;
+    if built == Set::Release {
+        times.keep_only(&tests);
     }
-    if jobs.is_empty() {
-        return Err("no test has such a name; `cargo suite --all --list` prints them".into());
+
+    if !options.filters.is_empty() {
+        tests.retain(|test| options.filters.iter().any(|filter| test.name().contains(filter)));
+    }
+    if tests.is_empty() {
+        return Err("no test has such a name; `cargo suite --list ::` prints them all".into());
     }
     if options.list {
-        jobs.iter().for_each(|job| println!("{}", job.name()));
+        tests.iter().for_each(|test| println!("{}", test.name()));
         return Ok(ExitCode::SUCCESS);
     }
 
-    if options.set == Set::Extra && !options.bare {
+    if options.set == Set::Release && !options.bare {
         // Without that program the tests of an upgrade report themselves as skipped.
         Command::new(root.join("jepsen-style-tests/build-older")).status()?;
     }
     let build_time = started.elapsed();
 
-    println!("Running {} tests with --seed {}", jobs.len(), options.seed);
-    jobs.sort_by_cached_key(|job| std::cmp::Reverse(times.of(&job.name())));
+    println!("Running {} tests with --seed {}", tests.len(), options.seed);
+    tests.sort_by_cached_key(|test| std::cmp::Reverse(times.of(&test.name())));
+    let factor = if discover::is_optimized(options.profile.as_deref()) { 1 } else { UNOPTIMIZED_FACTOR };
+    let weights = Vec::from_iter(tests.iter().map(|test| factor * times.weight(&test.name())));
+    let jobs = tests.into_iter().zip(weights).collect();
     let finished = run_jobs(jobs, options)?;
     print!("{}", summary::text(&finished, options.seed, build_time, started.elapsed() - build_time));
-    print!("{}", summary::left_out(&left_out, &times));
+    print!("{}", summary::left_out(built));
     if options.record {
         times.record(&finished);
         std::fs::write(times_file, times.text())?;
@@ -155,10 +170,10 @@ fn run_jobs(jobs: Vec<Job>, options: &Options) -> std::io::Result<Vec<Finished>>
     let (mut running, mut finished) = (Vec::new(), Vec::new());
     while finished.len() < total {
         while (running.is_empty() || !options.no_capture)
-            && let Some((lane, job)) = pool.start_next()
+            && let Some((lane, test)) = pool.start_next()
         {
-            let timeout = (!options.no_timeout).then(|| job.load.timeout());
-            running.push((lane, Running::start(&job, lane, timeout, &surroundings)?));
+            let timeout = (!options.no_timeout).then(|| test.load().timeout());
+            running.push((lane, Running::start(&test, lane, timeout, &surroundings)?));
         }
         std::thread::sleep(POLL_INTERVAL);
         for index in (0..running.len()).rev() {

@@ -1,78 +1,99 @@
-//! Decides which test starts next, so that cores stay busy and no test starves another.
+//! Decides which test starts next, so that the cores stay busy and no test starves another.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
-use crate::plan::{Job, Load};
+use crate::test::{Load, Test};
 
-/// Foreground tests that may run at once. The harness has a range of ports for each lane.
-const LANES: usize = 8;
-/// Idle tests that load a core as much as one busy test does.
-const IDLE_PER_CORE: usize = 3;
+/// Tests that may run at once, besides background tests. The harness has ports for each lane.
+const LANES: usize = 16;
+/// The percentage of each core that their weights may fill. The rest absorbs bursts, such as the
+/// start of a cluster, and otherwise goes to background tests.
+const FILL_PERCENT: u64 = 80;
+
+/// A test with its weight: the percentage of a core that it takes on average.
+pub type Job = (Test, u64);
 
 pub struct Pool {
     cores: usize,
-    foreground: VecDeque<Job>,
-    background: VecDeque<Job>,
-    /// Load in each occupied lane. Background tests open no port and have lanes from `LANES` on.
-    running: BTreeMap<usize, Load>,
+    waiting: Vec<Job>,
+    /// The weight in each occupied lane. Background tests open no port and have lanes from `LANES` on.
+    running: BTreeMap<usize, u64>,
 }
 
 impl Pool {
-    /// Jobs of equal load start in the given order.
+    /// Jobs of equal load start in the given order, but a lighter one may pass one that has no room.
     pub fn new(mut jobs: Vec<Job>, cores: usize) -> Pool {
-        jobs.sort_by_key(|job| job.load);
-        let (background, foreground) = jobs.into_iter().partition(|job| job.load == Load::Background);
-        Pool { cores, foreground, background, running: BTreeMap::new() }
+        let capacity = cores as u64 * FILL_PERCENT;
+        jobs.sort_by_key(|(test, _)| test.load());
+        for (test, weight) in &mut jobs {
+            *weight = match test.load() {
+                Load::Background => 0,
+                Load::Alone => capacity,
+                Load::Shared => (*weight).clamp(1, capacity),
+            };
+        }
+        Pool { cores, waiting: jobs, running: BTreeMap::new() }
     }
 
-    /// Takes a job that fits beside the running ones, with its lane.
-    pub fn start_next(&mut self) -> Option<(usize, Job)> {
+    /// Takes a test that fits beside the running ones, with its lane.
+    pub fn start_next(&mut self) -> Option<(usize, Test)> {
+        let room = self.cores as u64 * FILL_PERCENT - self.running.values().sum::<u64>();
         let is_free = |lane: &usize| !self.running.contains_key(lane);
-        let fits = self.foreground.front().is_some_and(|job| self.has_room_for(job.load));
-        let (lane, job) = match (0..LANES).find(is_free).filter(|_| fits) {
-            Some(lane) => (lane, self.foreground.pop_front()?),
-            None => ((LANES..LANES + self.cores).find(is_free)?, self.background.pop_front()?),
+        let foreground = (0..LANES).find(is_free);
+        let background = (LANES..LANES + self.cores).find(is_free);
+        let lane_for = |(test, weight): &Job| match test.load() {
+            Load::Background => background,
+            _ if *weight <= room => foreground,
+            _ => None,
         };
-        self.running.insert(lane, job.load);
-        Some((lane, job))
+        let (index, lane) = self.waiting.iter().enumerate().find_map(|(n, job)| Some((n, lane_for(job)?)))?;
+        let (test, weight) = self.waiting.remove(index);
+        self.running.insert(lane, weight);
+        Some((lane, test))
     }
 
     pub fn release(&mut self, lane: usize) {
         self.running.remove(&lane);
     }
-
-    fn has_room_for(&self, load: Load) -> bool {
-        let capacity = self.cores * IDLE_PER_CORE;
-        let weight = |load: &Load| match load {
-            Load::Background => 0,
-            Load::Idle => 1,
-            Load::Busy => IDLE_PER_CORE,
-            Load::Alone => capacity,
-        };
-        self.running.values().chain([&load]).map(weight).sum::<usize>() <= capacity
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::VecDeque;
+
     use super::*;
+    use crate::test::forged;
 
     #[test]
-    fn every_job_runs_once_and_only_background_jobs_share_with_one_that_runs_alone() {
+    fn every_test_runs_once_and_the_running_ones_fit_the_cores() {
         for cores in [1, 2, 64] {
-            let job = |load| Job { test: Default::default(), load, set: Default::default(), variable: None };
-            let loads = [Load::Alone, Load::Idle, Load::Background, Load::Busy].repeat(20);
-            let mut pool = Pool::new(loads.into_iter().map(job).collect(), cores);
+            // A function's name is its weight.
+            let kinds =
+                [("system", "alone::5"), ("system", "0"), ("long", "100"), ("quick", "30"), ("", "999")];
+            let weight = |test: &Test| test.function.rsplit("::").next().unwrap().parse::<u64>().unwrap();
+            let tests = kinds.repeat(20).into_iter().map(|(target, function)| forged(target, function));
+            let mut pool = Pool::new(tests.map(|test| (test.clone(), weight(&test))).collect(), cores);
             let mut running = VecDeque::new();
-            for _ in 0..80 {
+            for _ in 0..100 {
                 running.extend(std::iter::from_fn(|| pool.start_next()));
-                let foreground: Vec<_> =
-                    running.iter().filter(|(_, job)| job.load != Load::Background).collect();
-                assert!(foreground.len() == 1 || foreground.iter().all(|(_, job)| job.load != Load::Alone));
+                let foreground =
+                    Vec::from_iter(running.iter().filter(|(_, it)| it.load() != Load::Background));
+                let total: u64 = foreground.iter().map(|(_, test)| weight(test)).sum();
+                let is_shared = foreground.iter().all(|(_, test)| test.load() == Load::Shared);
+                assert!(foreground.len() <= 1 || is_shared && total <= cores as u64 * FILL_PERCENT);
                 assert!(foreground.iter().all(|(lane, _)| *lane < LANES));
+                assert!(running.len() - foreground.len() <= cores);
                 pool.release(running.pop_front().unwrap().0);
             }
             assert!(running.is_empty() && pool.start_next().is_none());
         }
+    }
+
+    #[test]
+    fn light_tests_fill_the_room_that_a_heavy_one_cannot_use() {
+        let jobs = [100, 100, 30, 30, 30].map(|weight| (forged("system", &weight.to_string()), weight));
+        let mut pool = Pool::new(jobs.into(), 2);
+        let started = Vec::from_iter(std::iter::from_fn(|| pool.start_next()).map(|(_, test)| test.function));
+        assert_eq!(started, ["100", "30", "30"]);
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use foreign_programs::{Links, SKIPPED};
 
-use crate::plan::{Job, Load};
+use crate::test::{Load, Test};
 
 /// The variables from which our own tests, proptest and shuttle take their seeds.
 const SEED_VARIABLES: [&str; 3] = ["HOLDFAST_SUITE_SEED", "PROPTEST_RNG_SEED", "SHUTTLE_RANDOM_SEED"];
@@ -62,7 +62,7 @@ pub struct Running {
 
 impl Running {
     pub fn start(
-        job: &Job,
+        test: &Test,
         lane: usize,
         timeout: Option<Duration>,
         surroundings: &Surroundings,
@@ -71,10 +71,9 @@ impl Running {
         let (writer, log) = (File::options().append(true).create_new(true).open(&path)?, File::open(&path)?);
         fs::remove_file(&path)?;
         let mut command = Command::new("nice");
-        command.args(["-n", if job.load == Load::Background { "19" } else { "0" }]);
-        command.arg("env").args(&job.variable);
-        command.arg(&job.test.program).args(["--exact", &job.test.function, "--nocapture"]);
-        command.current_dir(&job.test.package_dir).env("HOLDFAST_LANE", lane.to_string());
+        command.args(["-n", if test.load() == Load::Background { "19" } else { "0" }]);
+        command.arg(&test.program).args(["--exact", &test.function, "--nocapture"]);
+        command.current_dir(&test.package_dir).env("HOLDFAST_LANE", lane.to_string());
         let folder = format!("links/{}-{lane}", std::process::id());
         let links = Links::create(std::env::current_exe()?.with_file_name(folder))?;
         links.confine(&mut command, &surroundings.host_path);
@@ -85,8 +84,8 @@ impl Running {
         );
         let child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
         Ok(Running {
-            name: job.name(),
-            load: job.load,
+            name: test.name(),
+            load: test.load(),
             child,
             started: Instant::now(),
             timeout,
@@ -166,7 +165,6 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-    use crate::discover::Test;
 
     #[test]
     fn a_test_passes_only_if_it_ran_to_its_end() {
@@ -193,9 +191,8 @@ mod tests {
         {
             let program = script("forged", &format!("{line} && echo 'test result: ok. 1 passed'"));
             let test = Test { program, package_dir: dir.path().into(), ..Test::default() };
-            let job = Job { test, load: Load::Busy, set: Default::default(), variable: None };
             let surroundings = Surroundings { host_path: dir.path().into(), seed: 7, echo: false };
-            let mut running = Running::start(&job, 0, None, &surroundings).unwrap();
+            let mut running = Running::start(&test, 0, None, &surroundings).unwrap();
             running.child.wait().unwrap();
             assert_eq!(running.poll().unwrap().unwrap().outcome, expected, "{line}");
         }

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::plan::{Job, Set};
 use crate::process::{Finished, Outcome};
-use crate::times::Times;
+use crate::test::Set;
 
 /// Lines of a failed test's output that the summary repeats, from its first panic on.
 const FAILURE_LINES: usize = 12;
@@ -57,36 +56,27 @@ pub fn text(tests: &[Finished], seed: u64, build_time: Duration, test_time: Dura
     text
 }
 
-/// Counts the tests that did not run. If CI does not run them either, names each with its cost.
-pub fn left_out(jobs: &[Job], times: &Times) -> String {
-    if jobs.is_empty() {
-        return String::new();
+/// Says what a run of `set` leaves out, and how to run that.
+pub fn left_out(set: Set) -> &'static str {
+    match set {
+        Set::Quick => "These were the quick tests. `cargo suite --long` adds the others that CI runs.\n",
+        Set::Long => {
+            "The tests that need a second build or that measure were left to `.ci/before-release`.\n"
+        }
+        Set::Release => "",
     }
-    if jobs.iter().any(|job| job.set < Set::Extra) {
-        return format!("{} long tests were left out; `cargo suite --all` runs them too.\n", jobs.len());
-    }
-    let names = jobs.iter().map(Job::name).map(|name| format!("{:>6} s  {name}\n", times.of(&name)));
-    format!("Only `cargo suite --all` runs these {} tests:\n{}", jobs.len(), String::from_iter(names))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::Load;
-
-    #[test]
-    fn tests_that_ci_leaves_out_are_named_with_their_cost() {
-        let job = |set| Job { test: Default::default(), load: Load::Busy, set, variable: None };
-        let times = Times::parse("90 30 ::").unwrap();
-        assert!(left_out(&[job(Set::Extra)], &times).ends_with(" 90 s  ::\n"));
-        assert!(left_out(&[job(Set::Long), job(Set::Extra)], &times).starts_with("2 long tests"));
-    }
+    use crate::test::Load;
 
     #[test]
     fn skipped_tests_are_counted_apart_with_the_remedy() {
         let test = |outcome| Finished {
             name: "t".into(),
-            load: Load::Busy,
+            load: Load::Shared,
             outcome,
             time: Duration::ZERO,
             cpu: Duration::ZERO,

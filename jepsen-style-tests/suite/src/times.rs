@@ -1,17 +1,19 @@
-//! Reads and writes `times.txt`, by which the slowest tests start first.
+//! Reads and writes `times.txt`, by which tests are weighed and the slowest start first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::plan::{Job, Load};
 use crate::process::{Finished, Outcome};
+use crate::test::{Load, Test};
 
 const HEAD: &str = "\
-# Seconds and CPU seconds of each test that takes 5 s or more, beside the others on two cores.
+# Seconds and CPU seconds of each test that takes 2 s or more, in the profile `simulation`, beside the others on two cores.
 # A background test counts with its CPU time. `cargo suite --record` updates the tests that it runs.
 ";
-const SECONDS_MIN: u64 = 5;
+const SECONDS_MIN: u64 = 2;
+/// The percentage of a core that a test without a line is taken to need.
+const USUAL_WEIGHT: u64 = 40;
 
-/// Seconds and CPU seconds by a job's name.
+/// Seconds and CPU seconds by a test's name.
 pub struct Times(BTreeMap<String, (u64, u64)>);
 
 impl Times {
@@ -27,14 +29,20 @@ impl Times {
         times.collect::<Result<_, _>>().map(Times)
     }
 
-    /// Returns a job's seconds; 0 for a quick or new one.
+    /// Returns a test's seconds; 0 for a quick or new one.
     pub fn of(&self, name: &str) -> u64 {
         self.0.get(name).map_or(0, |(seconds, _)| *seconds)
     }
 
+    /// Returns the percentage of a core that a test takes on average.
+    pub fn weight(&self, name: &str) -> u64 {
+        // Recorded CPU seconds are rounded down.
+        self.0.get(name).map_or(USUAL_WEIGHT, |(seconds, cpu)| (100 * cpu + 50) / seconds.max(&1))
+    }
+
     /// Forgets tests that no longer exist.
-    pub fn keep_only(&mut self, jobs: &[Job]) {
-        let names: BTreeSet<String> = jobs.iter().map(Job::name).collect();
+    pub fn keep_only(&mut self, tests: &[Test]) {
+        let names: BTreeSet<String> = tests.iter().map(Test::name).collect();
         self.0.retain(|name, _| names.contains(name));
     }
 
@@ -61,17 +69,18 @@ mod tests {
 
     #[test]
     fn only_a_test_that_passed_changes_its_time() {
-        let mut times = Times::parse("9 1 a +K=1\n9 1 b\n9 1 c").unwrap();
+        let mut times = Times::parse("9 1 a\n9 1 b\n9 1 c").unwrap();
         let test = |name: &str, outcome, seconds| {
             let time = Duration::from_secs(seconds);
-            Finished { name: name.into(), load: Load::Busy, outcome, time, cpu: time, output: String::new() }
+            Finished { name: name.into(), load: Load::Shared, outcome, time, cpu: time, output: String::new() }
         };
         times.record(&[
-            test("a +K=1", Outcome::Passed, 20),
+            test("a", Outcome::Passed, 20),
             test("b", Outcome::Failed, 1),
             test("c", Outcome::Passed, 1),
         ]);
         let times = Times::parse(&times.text()).unwrap();
-        assert_eq!(["a +K=1", "b", "c"].map(|name| times.of(name)), [20, 9, 0]);
+        assert_eq!(["a", "b", "c"].map(|name| times.of(name)), [20, 9, 0]);
+        assert_eq!(["a", "b", "c"].map(|name| times.weight(name)), [102, 16, USUAL_WEIGHT]);
     }
 }

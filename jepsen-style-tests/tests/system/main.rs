@@ -1,4 +1,7 @@
-//! Tests of real node processes, from outside. One program holds them all, to link only once.
+//! The tests of real node processes that CI adds to the quick ones.
+
+#[path = "../common/mod.rs"]
+mod common;
 
 mod audit;
 mod authentication;
@@ -20,26 +23,20 @@ mod leases;
 mod log_store;
 mod logins;
 mod machines;
-mod mailboxes;
 mod metrics;
 mod notices;
 mod odd_hosts;
 mod odd_tls;
-mod operators;
 mod p10_routes_removed;
-mod p10_wall_clock;
 mod p1_allocated_segments;
 mod p1_catch_up;
 mod p1_five_nodes;
-mod p1_leader_killed;
 mod p1_power_cuts;
 mod p1_replaced_node;
 mod p1_spilled;
 mod p1_summaries;
 mod p1_upgrade;
-mod p2_durable_before_reply;
 mod p3_at_rest;
-mod p3_erased;
 mod p4_reload;
 mod p4_rolling_restart;
 mod p4_settled_once;
@@ -55,7 +52,6 @@ mod p9_damage;
 mod panel;
 mod peer_membership;
 mod python_peers;
-mod quickstart;
 mod real_peers;
 mod recipient_replies;
 mod require_tls;
@@ -69,5 +65,4 @@ mod throttling;
 mod tls_mx;
 mod tls_policies;
 mod tools;
-mod trace;
 mod typing;

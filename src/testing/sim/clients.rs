@@ -22,7 +22,7 @@ const CLIENTS: (u64, u64) = (4, 24);
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Clients send from now on.
-pub(super) fn start(world: &mut World) {
+pub fn start(world: &mut World) {
     let clients = CLIENTS.0 + world.chance.below(CLIENTS.1 - CLIENTS.0 + 1);
     // A fleet's runs are long, and each message costs three times as much.
     let nodes = world.nodes.len() as u64;
@@ -39,18 +39,18 @@ pub(super) fn start(world: &mut World) {
 }
 
 /// Nobody sends anything new.
-pub(super) fn stop(world: &World) {
+pub fn stop(world: &World) {
     lock(&world.ledger).is_over = true;
 }
 
 /// A client sends a message to a node, one that comes in one piece and has at least so many octets; its number. Whatever is said to it is in the ledger, and before that
 /// [`Told::Nothing`].
-pub(super) fn send_to(world: &World, node: u64, least: u64) -> Result<u64, String> {
+pub fn send_to(world: &World, node: u64, least: u64) -> Result<u64, String> {
     send_chosen(world, node, sites::anybody(), |number| !is_long(number) && size_of(number) >= least)
 }
 
 /// Sends the next message whose number is `wanted`, as [`send_to`] does.
-pub(super) fn send_chosen(
+pub fn send_chosen(
     world: &World,
     node: u64,
     recipient: String,
@@ -83,7 +83,7 @@ pub(super) fn send_chosen(
     spawned.map(|()| number).ok_or_else(|| "the clients' host is down".into())
 }
 
-pub(super) async fn greet(door: SocketAddr) -> Option<BufReader<Stream>> {
+pub async fn greet(door: SocketAddr) -> Option<BufReader<Stream>> {
     let mut c = BufReader::new(connect_from(None, door).await.ok()?);
     let is_greeted =
         reply(&mut c).await == Some(220) && command(&mut c, "EHLO client.test").await == Some(250);
@@ -91,7 +91,7 @@ pub(super) async fn greet(door: SocketAddr) -> Option<BufReader<Stream>> {
 }
 
 /// Each node takes a message now.
-pub(super) fn probe(world: &mut World) -> Result<(), String> {
+pub fn probe(world: &mut World) -> Result<(), String> {
     let taken = Arc::new(Mutex::new(Vec::new()));
     let nodes = world.nodes.len() as u64;
     for node in 1..=nodes {
@@ -169,7 +169,7 @@ async fn reply(c: &mut BufReader<Stream>) -> Option<u16> {
     }
 }
 
-pub(super) async fn command(c: &mut BufReader<Stream>, text: &str) -> Option<u16> {
+pub async fn command(c: &mut BufReader<Stream>, text: &str) -> Option<u16> {
     timeout(PATIENCE, c.write_all(format!("{text}\r\n").as_bytes())).await.ok()?.ok()?;
     reply(c).await
 }

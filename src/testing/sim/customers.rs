@@ -19,7 +19,7 @@ use super::relay;
 use super::sites::{DOMAINS, addresses, is_refused};
 
 /// Starts a customer's server, if it is down.
-pub(super) fn start(host: &mut Host, address: IpAddr, seed: u64, ledger: Arc<Mutex<Ledger>>) {
+pub fn start(host: &mut Host, address: IpAddr, seed: u64, ledger: Arc<Mutex<Ledger>>) {
     let domain = addresses().zip(DOMAINS).find(|(own, _)| *own == address).map_or("", |(_, domain)| domain);
     if host.is_up() {
         return;

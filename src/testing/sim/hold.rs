@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What a customer says in the end to a message that was held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Saying {
+pub enum Saying {
     /// 250: it has taken it, at the final dot already.
     Taken,
     /// 554: nobody wants it.
@@ -15,17 +15,17 @@ pub(super) enum Saying {
 
 /// A hand-off that stands still.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Held {
+pub struct Held {
     /// Whose it is.
-    pub(super) node: u64,
+    pub node: u64,
     /// How many recipients it is for.
-    pub(super) recipients: u64,
+    pub recipients: u64,
     saying: Saying,
 }
 
 /// What is to be held, and what is.
 #[derive(Default)]
-pub(super) struct Hold {
+pub struct Hold {
     /// The message of which hand-offs are held, and what is said to each in turn.
     wanted: Option<(u64, Vec<Saying>)>,
     held: BTreeMap<usize, Held>,
@@ -36,14 +36,14 @@ pub(super) struct Hold {
 
 impl Hold {
     /// Of this message the first hand-offs are held, as many as there are sayings.
-    pub(super) fn want(&mut self, message: u64, sayings: &[Saying]) {
+    pub fn want(&mut self, message: u64, sayings: &[Saying]) {
         self.wanted = Some((message, sayings.to_vec()));
         self.held.clear();
         self.count = 0;
     }
 
     /// A customer has the final dot of a message from a node: which hold it is under, and whether it has taken the message, if it is held.
-    pub(super) fn dot(&mut self, message: u64, node: u64, recipients: usize) -> Option<(usize, Saying)> {
+    pub fn dot(&mut self, message: u64, node: u64, recipients: usize) -> Option<(usize, Saying)> {
         let saying = self.next(message).filter(|saying| *saying != Saying::Unread)?;
         if saying == Saying::Refused {
             self.refused.insert(message);
@@ -52,7 +52,7 @@ impl Hold {
     }
 
     /// A node has sent a customer that a message's last chunk comes: which hold it is under.
-    pub(super) fn last_chunk(&mut self, message: u64, node: u64, recipients: usize) -> Option<usize> {
+    pub fn last_chunk(&mut self, message: u64, node: u64, recipients: usize) -> Option<usize> {
         let saying = self.next(message).filter(|saying| *saying == Saying::Unread)?;
         Some(self.stand(node, recipients, saying))
     }
@@ -70,23 +70,23 @@ impl Hold {
     }
 
     /// The hand-off of this number, from 0, if it stands still now.
-    pub(super) fn held(&self, number: usize) -> Option<Held> {
+    pub fn held(&self, number: usize) -> Option<Held> {
         self.held.get(&number).copied()
     }
 
     /// Whether a customer refused this message once.
-    pub(super) fn has_refused(&self, message: u64) -> bool {
+    pub fn has_refused(&self, message: u64) -> bool {
         self.refused.contains(&message)
     }
 
     /// Nothing is held any more, and nothing will be.
-    pub(super) fn end(&mut self) {
+    pub fn end(&mut self) {
         self.wanted = None;
         self.held.clear();
     }
 
     /// The customer says now what it has to say.
-    pub(super) fn release(&mut self, number: usize) {
+    pub fn release(&mut self, number: usize) {
         self.held.remove(&number);
     }
 }

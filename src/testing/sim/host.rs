@@ -31,19 +31,19 @@ impl Process {
 }
 
 /// A machine.
-pub(super) struct Host {
-    pub(super) address: IpAddr,
-    pub(super) disk: SimDisk,
+pub struct Host {
+    pub address: IpAddr,
+    pub disk: SimDisk,
     net: Net,
     process: Option<Process>,
     /// Its process does nothing before this.
-    pub(super) stopped_until: Duration,
+    pub stopped_until: Duration,
     /// How fast its clock goes: millionths of its time in one of simulated time.
-    pub(super) clock_rate: u32,
+    pub clock_rate: u32,
 }
 
 impl Host {
-    pub(super) fn new(address: IpAddr, net: &Net, disk: SimDisk) -> Host {
+    pub fn new(address: IpAddr, net: &Net, disk: SimDisk) -> Host {
         Host {
             address,
             disk,
@@ -54,12 +54,12 @@ impl Host {
         }
     }
 
-    pub(super) fn is_up(&self) -> bool {
+    pub fn is_up(&self) -> bool {
         self.process.is_some()
     }
 
     /// Starts a process; `main` gets the disk as it sees it.
-    pub(super) fn start<F: Future<Output = ()> + Send + 'static>(
+    pub fn start<F: Future<Output = ()> + Send + 'static>(
         &mut self,
         seed: u64,
         main: impl FnOnce(SimDisk) -> F,
@@ -99,7 +99,7 @@ impl Host {
     }
 
     /// The process does nothing for a while, as after SIGSTOP.
-    pub(super) fn stop_for(&mut self, now: Duration, how_long: Duration) {
+    pub fn stop_for(&mut self, now: Duration, how_long: Duration) {
         if self.process.is_some() {
             self.stopped_until = self.stopped_until.max(now) + how_long;
             tracing::info!(address = %self.address, ?now, until = ?self.stopped_until, "stopped");
@@ -107,7 +107,7 @@ impl Host {
     }
 
     /// Looks at the process from within, if it is one that could act now.
-    pub(super) fn within<T>(&self, now: Duration, look: impl FnOnce() -> T) -> Option<T> {
+    pub fn within<T>(&self, now: Duration, look: impl FnOnce() -> T) -> Option<T> {
         // Time that it has slept through comes to it before it does anything.
         let is_awake = |process: &&Process| {
             now >= self.stopped_until && process.clock == process.clock_at(now, self.clock_rate)
@@ -121,7 +121,7 @@ impl Host {
     ///
     /// # Errors
     /// If one of its threads panicked.
-    pub(super) fn step(&mut self, now: Duration, step: Duration) -> Result<(), String> {
+    pub fn step(&mut self, now: Duration, step: Duration) -> Result<(), String> {
         self.net.deliver(self.address, now);
         let Some(process) = &mut self.process else { return Ok(()) };
         if now < self.stopped_until {
@@ -156,7 +156,7 @@ impl Host {
     }
 
     /// The process ends without another step. Without power the machine goes too, and what was not synced may.
-    pub(super) fn kill(&mut self, with_power: bool) {
+    pub fn kill(&mut self, with_power: bool) {
         let Some(mut process) = self.process.take() else { return };
         tracing::info!(address = %self.address, with_power, "killed");
         process.disk.fence();

@@ -15,13 +15,13 @@ use super::world::World;
 use super::{record_writers, sites};
 
 /// Whether somebody leads and all nodes know all routes.
-pub(super) fn is_ready(world: &World) -> bool {
+pub fn is_ready(world: &World) -> bool {
     world.running().len() as u64 == NODES
         && world.running().values().all(|node| lock(&node.queue).routes().len() == sites::DOMAINS.len())
 }
 
 /// Whether all nodes serve and no mail is left anywhere.
-pub(super) fn is_settled(world: &World) -> bool {
+pub fn is_settled(world: &World) -> bool {
     let running = world.running();
     let is_empty = |queue: &Queue| {
         queue.totals().messages + queue.copy_totals().messages == 0 && queue.quarantine_usage(None).items == 0
@@ -31,27 +31,27 @@ pub(super) fn is_settled(world: &World) -> bool {
 
 /// What came of a run.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Summary {
-    pub(crate) accepted: u64,
-    pub(crate) refused: u64,
-    pub(crate) unknown: u64,
-    pub(crate) taken: u64,
-    pub(crate) noticed: u64,
-    pub(crate) repeated: u64,
+pub struct Summary {
+    pub accepted: u64,
+    pub refused: u64,
+    pub unknown: u64,
+    pub taken: u64,
+    pub noticed: u64,
+    pub repeated: u64,
     /// Repetitions that customers had asked for: they took it, and did not say so.
-    pub(crate) ambiguous: u64,
+    pub ambiguous: u64,
     /// Changes of records that were confirmed, and that lost a race.
-    pub(crate) changes: u64,
-    pub(crate) conflicts: u64,
+    pub changes: u64,
+    pub conflicts: u64,
     /// What happened, in a number.
-    pub(crate) trace: u64,
-    pub(crate) simulated: Duration,
-    pub(crate) real: Duration,
+    pub trace: u64,
+    pub simulated: Duration,
+    pub real: Duration,
 }
 
 impl Summary {
     /// For adding up.
-    pub(crate) fn counts(&self) -> [(&'static str, u64); 9] {
+    pub fn counts(&self) -> [(&'static str, u64); 9] {
         [
             ("accepted", self.accepted),
             ("refused", self.refused),
@@ -66,14 +66,14 @@ impl Summary {
     }
 
     /// Prints the counts and the world's faults, for the sum over all seeds.
-    pub(super) fn printed(self, world: &World) -> Summary {
+    pub fn printed(self, world: &World) -> Summary {
         let counts = self.counts().into_iter().map(|(what, count)| (what.to_string(), count));
         let counts = counts.chain(world.faults.clone()).map(|(what, count)| format!("{what}={count}"));
         println!("counts {}", Vec::from_iter(counts).join(" "));
         self
     }
 
-    pub(crate) fn took(self, simulated: Duration, real: Duration, trace: u64) -> Summary {
+    pub fn took(self, simulated: Duration, real: Duration, trace: u64) -> Summary {
         Summary { simulated, real, trace, ..self }
     }
 }
@@ -105,7 +105,7 @@ impl fmt::Display for Summary {
 }
 
 /// The verdict on a run that has healed.
-pub(super) fn judge(world: &World) -> Result<Summary, String> {
+pub fn judge(world: &World) -> Result<Summary, String> {
     let ledger = lock(&world.ledger);
     let mut summary = Summary { ambiguous: ledger.ambiguous, ..Summary::default() };
     for (number, mail) in &ledger.mails {

@@ -121,7 +121,7 @@ fn some_decisions(queue: &Queue, ledger: &Mutex<Ledger>, chance: &mut Chance, od
 }
 
 /// Runs one node's filter and people, who are idle unless [`Ledger::judges_mail`] is set.
-pub(super) async fn run(
+pub async fn run(
     cluster: Cluster,
     (intake, delivery): (Arc<Intake>, Arc<DeliveryEngine>),
     ledger: Arc<Mutex<Ledger>>,

@@ -19,7 +19,7 @@ use super::succession::Succession;
 
 /// Stands in each message at the beginning, at the end and every so many lines, each time with another number behind it: which message, and
 /// which of its marks.
-pub(super) const MARK: &str = "HFCANARY-";
+pub const MARK: &str = "HFCANARY-";
 /// Lines from one mark to the next.
 const LINES: u64 = 256;
 /// Lines of a long message: some 700 KB, which come in three pieces.
@@ -30,22 +30,22 @@ const BOUNDARIES: u64 = 2;
 const MARKS_MAX: u64 = 1 << 16;
 
 /// The message whose mark has this number.
-pub(super) fn marked(mark: u64) -> u64 {
+pub fn marked(mark: u64) -> u64 {
     mark / MARKS_MAX
 }
 
 /// Whether a mark is the one in its message's header.
-pub(super) fn is_first(mark: u64) -> bool {
+pub fn is_first(mark: u64) -> bool {
     mark.is_multiple_of(MARKS_MAX)
 }
 
 /// Whether a message comes in several pieces.
-pub(super) fn is_long(number: u64) -> bool {
+pub fn is_long(number: u64) -> bool {
     lines_of(&mut Chance(number)) == LONG
 }
 
 /// Octets of a message, more or less.
-pub(super) fn size_of(number: u64) -> u64 {
+pub fn size_of(number: u64) -> u64 {
     lines_of(&mut Chance(number)) * 35
 }
 
@@ -57,7 +57,7 @@ fn marks_of(number: u64) -> std::ops::Range<u64> {
 
 /// What a sender knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Told {
+pub enum Told {
     /// The connection was lost before an answer, or it is still waited for.
     Nothing,
     /// 250.
@@ -68,79 +68,79 @@ pub(super) enum Told {
 
 /// A message.
 #[derive(Debug)]
-pub(super) struct Mail {
-    pub(super) told: Told,
+pub struct Mail {
+    pub told: Told,
     /// By recipient: how often it was taken.
-    pub(super) taken: BTreeMap<String, u32>,
+    pub taken: BTreeMap<String, u32>,
     /// By recipient: how often the sender was told that it failed.
-    pub(super) noticed: BTreeMap<String, u32>,
+    pub noticed: BTreeMap<String, u32>,
 }
 
 /// A copy that a customer took, and said so.
 #[derive(Clone, Debug)]
-pub(super) struct Copy {
-    pub(super) message: u64,
-    pub(super) recipients: Vec<String>,
+pub struct Copy {
+    pub message: u64,
+    pub recipients: Vec<String>,
     /// The leader's term.
-    pub(super) term: u64,
+    pub term: u64,
 }
 
 /// A change of records, and what its writer was told.
 #[derive(Clone, Debug)]
-pub(super) struct Attempt {
-    pub(super) has_notice: bool,
-    pub(super) index: Option<LogIndex>,
-    pub(super) error: Option<OperationError>,
+pub struct Attempt {
+    pub has_notice: bool,
+    pub index: Option<LogIndex>,
+    pub error: Option<OperationError>,
 }
 
 impl Attempt {
     /// True if the writer knows whether the change took effect.
-    pub(super) fn is_answered(&self) -> bool {
+    pub fn is_answered(&self) -> bool {
         self.index.is_some() || !matches!(self.error, None | Some(OperationError::OutcomeUnknown(_)))
     }
 }
 
 /// All messages.
-pub(super) struct Ledger {
-    pub(super) mails: BTreeMap<u64, Mail>,
+pub struct Ledger {
+    pub mails: BTreeMap<u64, Mail>,
     /// Changes of records, each under the number of a message that it may send.
-    pub(super) attempts: BTreeMap<u64, Attempt>,
+    pub attempts: BTreeMap<u64, Attempt>,
     /// True if the nodes change records.
-    pub(super) writes_records: bool,
+    pub writes_records: bool,
     /// True if the nodes accept judged mail.
-    pub(super) judges_mail: bool,
+    pub judges_mail: bool,
     /// True if nobody decides about some of it.
-    pub(super) forgets_mail: bool,
+    pub forgets_mail: bool,
     /// The messages of the quarantined items that further cells have shown to people, by mailbox and item.
-    pub(super) in_further_cells: BTreeMap<(&'static str, ItemId), u64>,
+    pub in_further_cells: BTreeMap<(&'static str, ItemId), u64>,
     /// Quarantined recipients, by message, whom nobody has tried to recover.
-    pub(super) undecided: BTreeSet<(u64, String)>,
+    pub undecided: BTreeSet<(u64, String)>,
     /// Customers' outgoing messages, each with its credential. Nodes that start while it is set send some.
-    pub(super) outgoing: Option<Vec<(u64, u64)>>,
+    pub outgoing: Option<Vec<(u64, u64)>>,
     /// Messages and recipients, each with the term whose leader has read that it was taken.
     known: BTreeSet<(u64, String, u64)>,
     /// By message and recipient: the id of the notice that told of it.
     notices: BTreeMap<(u64, String), String>,
     /// What must never be.
-    pub(super) wrong: Vec<String>,
+    pub wrong: Vec<String>,
     /// Recipients in hand-offs whose reply was withheld on purpose: each may cost a repetition.
-    pub(super) ambiguous: u64,
+    pub ambiguous: u64,
     /// Nothing new is sent, and customers have no whims any more.
-    pub(super) is_over: bool,
+    pub is_over: bool,
     /// Who leads and who hands off.
-    pub(super) succession: Succession,
+    pub succession: Succession,
     /// Hand-offs that stand still.
-    pub(super) hold: Hold,
+    pub hold: Hold,
     /// The time, for all hosts the same.
-    pub(super) now: Duration,
+    pub now: Duration,
     /// Set for a fleet.
-    pub(super) datacenters: Option<Datacenters>,
+    pub datacenters: Option<Datacenters>,
     /// The disks of each cluster in a row, with those that were destroyed.
-    pub(super) disks: Vec<SimDisk>,
+    pub disks: Vec<SimDisk>,
 }
 
 impl Ledger {
-    pub(super) fn new(disks: Vec<SimDisk>, is_fleet: bool) -> Ledger {
+    pub fn new(disks: Vec<SimDisk>, is_fleet: bool) -> Ledger {
         Ledger {
             in_further_cells: BTreeMap::new(),
             mails: BTreeMap::new(),
@@ -164,7 +164,7 @@ impl Ledger {
     }
 
     /// A new message for some recipients.
-    pub(super) fn send(&mut self, recipients: &[String]) -> u64 {
+    pub fn send(&mut self, recipients: &[String]) -> u64 {
         let number = self.mails.len() as u64 + 1;
         let none: BTreeMap<String, u32> = recipients.iter().map(|r| (r.clone(), 0)).collect();
         self.mails.insert(number, Mail { told: Told::Nothing, taken: none.clone(), noticed: none });
@@ -172,7 +172,7 @@ impl Ledger {
     }
 
     /// Its sender was answered. At the moment of a 250 it is on two disks, whatever happens next, as long as somebody waits for it.
-    pub(super) fn answered(&mut self, number: u64, told: Told) {
+    pub fn answered(&mut self, number: u64, told: Told) {
         let Some(mail) = self.mails.get_mut(&number) else { return };
         mail.told = told;
         let waits = |r: &String, taken: u32| taken == 0 && mail.noticed[r] == 0;
@@ -202,7 +202,7 @@ impl Ledger {
     }
 
     /// A customer has the final dot of a node's, in a term. P4: once a leader knows that a copy was taken, its successor may not, and nobody else.
-    pub(super) fn handed_off(&mut self, node: u64, copy: Option<&Copy>) {
+    pub fn handed_off(&mut self, node: u64, copy: Option<&Copy>) {
         if self.datacenters.is_some() {
             return;
         }
@@ -219,25 +219,25 @@ impl Ledger {
     }
 
     /// In a fleet, notes that `node` has handed off a message for `recipient`.
-    pub(super) fn handed_off_by(&mut self, node: Option<u64>, number: u64, recipient: &str) {
+    pub fn handed_off_by(&mut self, node: Option<u64>, number: u64, recipient: &str) {
         if let Some((datacenters, node)) = self.datacenters.as_mut().zip(node) {
             self.wrong.extend(datacenters.handed_off((number, recipient), place_of(node), self.now).err());
         }
     }
 
     /// True if the customers take and answer everything, except what a script has them defer.
-    pub(super) fn is_calm(&self) -> bool {
+    pub fn is_calm(&self) -> bool {
         self.is_over || self.datacenters.is_some()
     }
 
     /// A leader goes on after a customer told it that it has taken a copy: it has read that.
-    pub(super) fn is_read(&mut self, copy: Copy) {
+    pub fn is_read(&mut self, copy: Copy) {
         let Copy { message, recipients, term } = copy;
         self.known.extend(recipients.into_iter().map(|recipient| (message, recipient, term)));
     }
 
     /// A customer has taken a message for recipients; `octets` are what it got.
-    pub(super) fn taken(&mut self, recipients: &[String], octets: &[u8]) {
+    pub fn taken(&mut self, recipients: &[String], octets: &[u8]) {
         let Some((number, mail)) = number_of(octets).and_then(|n| Some((n, self.mails.get_mut(&n)?))) else {
             self.wrong.push(format!("a message that nobody sent came for {recipients:?}"));
             return;
@@ -257,7 +257,7 @@ impl Ledger {
     }
 
     /// A notice has come back to the sender of message `number`.
-    pub(super) fn noticed(&mut self, number: u64, octets: &[u8]) {
+    pub fn noticed(&mut self, number: u64, octets: &[u8]) {
         let text = String::from_utf8_lossy(octets);
         let Some(mail) = self.mails.get_mut(&number) else {
             self.wrong.push(format!("a notice about message {number}, which nobody sent"));
@@ -289,7 +289,7 @@ impl Ledger {
 }
 
 /// The message that these octets carry.
-pub(super) fn number_of(octets: &[u8]) -> Option<u64> {
+pub fn number_of(octets: &[u8]) -> Option<u64> {
     let text = String::from_utf8_lossy(octets);
     let digits = text.split(MARK).nth(1)?.get(..16)?;
     Some(marked(u64::from_str_radix(digits, 16).ok()?))
@@ -309,7 +309,7 @@ fn lines_of(chance: &mut Chance) -> u64 {
 }
 
 /// The octets of a message.
-pub(super) fn octets_of(number: u64) -> String {
+pub fn octets_of(number: u64) -> String {
     let mut chance = Chance(number);
     let lines = lines_of(&mut chance);
     let mut marks = marks_of(number);

@@ -12,7 +12,7 @@ use super::world::World;
 use super::{mail, sites};
 
 /// Breaks things for a while. At the end some may still be broken.
-pub(super) fn torment(world: &mut World, how_long: Duration) -> Result<(), String> {
+pub fn torment(world: &mut World, how_long: Duration) -> Result<(), String> {
     let until = world.now() + how_long;
     // What comes back, and when.
     let mut later: Vec<(Duration, Back)> = Vec::new();
@@ -85,7 +85,7 @@ fn rot(world: &mut World, id: u64) {
 }
 
 /// A bit flips where a message's entry begins, in one of a node's segments.
-pub(super) fn damage_a_header(world: &mut World, id: u64) {
+pub fn damage_a_header(world: &mut World, id: u64) {
     let disk = world.nodes[&id].disk.clone();
     let mut marks = disk.marks();
     marks.retain(|(mark, _, _)| mail::is_first(*mark));

@@ -53,7 +53,7 @@ fn increment(queue: &Queue, number: u64, has_notice: bool) -> RecordChange {
 }
 
 /// Runs one node's writer, which is idle unless [`Ledger::writes_records`] is set.
-pub(super) async fn run(
+pub async fn run(
     cluster: Cluster,
     (intake, delivery): (Arc<Intake>, Arc<DeliveryEngine>),
     ledger: Arc<Mutex<Ledger>>,
@@ -98,7 +98,7 @@ pub(super) async fn run(
 }
 
 /// Checks that each change took effect whole or not at all, as its writer was told.
-pub(super) fn check(ledger: &Ledger, queue: &Queue) -> Result<(), String> {
+pub fn check(ledger: &Ledger, queue: &Queue) -> Result<(), String> {
     for (number, attempt) in &ledger.attempts {
         let written = queue.records().get(&key(*number)).map(|record| record.changed_by);
         let listed = queue.mailbox_lists().get(&domain(*number)).map(|list| list.changed_by);

@@ -30,65 +30,65 @@ use tokio::sync::mpsc;
 
 use super::mail::Ledger;
 use super::{judged_mail, record_writers, sites, submitters};
-use crate::cli::init;
-use crate::node::tls::peer_tls;
-use crate::node::{MailService, NodeStorage, cluster_settings};
+use holdfast::cli::run_init;
+use holdfast::node::tls::peer_tls;
+use holdfast::node::{MailService, NodeStorage, cluster_settings};
 
 /// Nodes of a cluster. In a fleet, the world numbers the nodes of all clusters in one row.
-pub(super) const NODES: u64 = 3;
+pub const NODES: u64 = 3;
 /// The datacenters. Three places in a row are a cell, with one cluster in each.
-pub(super) const NAMES: [&str; 3] = ["la", "lv", "ny"];
+pub const NAMES: [&str; 3] = ["la", "lv", "ny"];
 /// Octets of each disk that are kept for draining.
-pub(super) const RESERVE_BYTES: u64 = 16 << 20;
+pub const RESERVE_BYTES: u64 = 16 << 20;
 
 /// Where node `id` is.
-pub(super) fn address(id: u64) -> IpAddr {
+pub fn address(id: u64) -> IpAddr {
     IpAddr::from([10, 0, 0, id as u8])
 }
 
 /// Returns the cell of the cluster at `place`.
-pub(super) fn cell_of(place: u64) -> Cell {
+pub fn cell_of(place: u64) -> Cell {
     Cell(1 + (place / NAMES.len() as u64) as u8)
 }
 
 /// Returns the datacenter of the cluster at `place`.
-pub(super) fn datacenter_of(place: u64) -> &'static str {
+pub fn datacenter_of(place: u64) -> &'static str {
     NAMES[place as usize % NAMES.len()]
 }
 
 /// Returns the name of the cluster at `place`: `la` in the first cell, `la2` in the second.
-pub(super) fn name_of(place: u64) -> String {
+pub fn name_of(place: u64) -> String {
     let cell = Some(cell_of(place)).filter(|it| !it.is_first());
     format!("{}{}", datacenter_of(place), cell.map(|it| it.to_string()).unwrap_or_default())
 }
 
 /// Returns the nodes of the cluster at `place`.
-pub(super) fn nodes_of(place: u64) -> RangeInclusive<u64> {
+pub fn nodes_of(place: u64) -> RangeInclusive<u64> {
     place * NODES + 1..=(place + 1) * NODES
 }
 
 /// Returns the place of a node's cluster.
-pub(super) fn place_of(id: u64) -> u64 {
+pub fn place_of(id: u64) -> u64 {
     (id - 1) / NODES
 }
 
 /// The node that is there, if any is.
-pub(super) fn number(address: IpAddr) -> Option<u64> {
+pub fn number(address: IpAddr) -> Option<u64> {
     (1..=NODES * NAMES.len() as u64 * u64::from(Cell::LAST.0)).find(|id| self::address(*id) == address)
 }
 
 /// What a running node shows.
 #[derive(Clone)]
-pub(super) struct Running {
-    pub(super) cluster: Cluster,
-    pub(super) queue: Arc<Mutex<Queue>>,
-    pub(super) fleet: Fleet,
-    pub(super) intake: Arc<Intake>,
-    pub(super) delivery: Arc<DeliveryEngine>,
+pub struct Running {
+    pub cluster: Cluster,
+    pub queue: Arc<Mutex<Queue>>,
+    pub fleet: Fleet,
+    pub intake: Arc<Intake>,
+    pub delivery: Arc<DeliveryEngine>,
 }
 
 /// What an operator may have a node do.
-pub(super) enum Order {
+pub enum Order {
     /// As after SIGTERM.
     Stop,
     /// If it leads, it hands over to this one, whatever is open.
@@ -99,19 +99,19 @@ pub(super) enum Order {
 
 /// What becomes of a node's process.
 #[derive(Default)]
-pub(super) struct Seen {
-    pub(super) running: Option<Running>,
-    pub(super) orders: Option<mpsc::UnboundedSender<Order>>,
+pub struct Seen {
+    pub running: Option<Running>,
+    pub orders: Option<mpsc::UnboundedSender<Order>>,
     /// Why it ended by itself.
-    pub(super) ended: Option<String>,
+    pub ended: Option<String>,
     /// It was told to stop, and has done what it does before it ends.
-    pub(super) has_stopped: bool,
+    pub has_stopped: bool,
 }
 
-pub(super) type Shown = Arc<Mutex<Seen>>;
+pub type Shown = Arc<Mutex<Seen>>;
 
 /// The settings and certificates of all nodes.
-pub(super) struct Files {
+pub struct Files {
     configs: BTreeMap<u64, (Config, PeerTls)>,
     keys: Keyring,
     has_journals: bool,
@@ -119,7 +119,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    pub(super) fn new(clusters: u64) -> Files {
+    pub fn new(clusters: u64) -> Files {
         let dir = tempfile::tempdir().unwrap();
         let of = |place: u64| Files::of_cluster(&dir.path().join(place.to_string()), place, clusters > 1);
         let configs = (0..clusters).flat_map(of).collect();
@@ -129,7 +129,7 @@ impl Files {
     /// Turns on what customers' mail passes: the checks, a scanner, the journal and encryption at rest.
     ///
     /// The first two need [`holdfast_relay::stand_ins`]. The journals are real files.
-    pub(super) fn serve_customers(&mut self) {
+    pub fn serve_customers(&mut self) {
         (self.keys, self.has_journals) = (Keyring::new(&[[7; _]]).unwrap(), true);
         for (config, _) in self.configs.values_mut() {
             config.smtp.relay_networks.clear();
@@ -142,26 +142,11 @@ impl Files {
     fn of_cluster(dir: &Path, place: u64, is_in_fleet: bool) -> Vec<(u64, (Config, PeerTls))> {
         let address = |id| address(place * NODES + id);
         let label = |id: u64| char::from(b'A' + id as u8 - 1);
-        let node = (1..=NODES).map(|id| format!("{id}={},power={},network={id}", address(id), label(id)));
-        init::run(&init::Options {
-            dir: dir.into(),
-            nodes: NODES,
-            base_port: 2500,
-            datacenter: None,
-            name: None,
-            host: "127.0.0.1".into(),
-            node: node.collect(),
-            smtp_port: 25,
-            postmaster: None,
-            panel: None,
-            no_panel: true,
-            bundle: false,
-            fleet: is_in_fleet,
-            region: None,
-            like: None,
-            service: Default::default(),
-        })
-        .unwrap();
+        let node = |id| format!("--node={id}={},power={},network={id}", address(id), label(id));
+        let mut arguments = vec![dir.display().to_string(), "--no-panel".into()];
+        arguments.extend((1..=NODES).map(node));
+        arguments.extend(is_in_fleet.then(|| "--fleet".into()));
+        run_init(&arguments).unwrap();
         let configs = (1..=NODES).map(|id| {
             let mut config = Config::load(&dir.join(format!("node-{id}.toml"))).unwrap();
             let (tls, _) = peer_tls(&config, &[]).unwrap();
@@ -182,7 +167,7 @@ impl Files {
     }
 
     /// Runs node `id`.
-    pub(super) fn main(
+    pub fn main(
         &self,
         id: u64,
         disk: SimDisk,

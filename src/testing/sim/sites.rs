@@ -5,30 +5,30 @@ use std::net::IpAddr;
 use super::chance::Chance;
 
 /// Domains, each with a server of its own; the first is the senders'.
-pub(super) const DOMAINS: [&str; 3] = ["senders.test", "one.test", "two.test"];
+pub const DOMAINS: [&str; 3] = ["senders.test", "one.test", "two.test"];
 /// Users of each; nobody takes mail for the last.
 const USERS: [&str; 4] = ["ann", "bob", "cat", "nobody"];
 
 /// Whether its server refuses a recipient for good.
-pub(super) fn is_refused(recipient: &str) -> bool {
+pub fn is_refused(recipient: &str) -> bool {
     recipient.starts_with("nobody@")
 }
 
-pub(super) fn address(host: u8) -> IpAddr {
+pub fn address(host: u8) -> IpAddr {
     IpAddr::from([10, 0, 2, host])
 }
 
-pub(super) fn addresses() -> impl Iterator<Item = IpAddr> {
+pub fn addresses() -> impl Iterator<Item = IpAddr> {
     (1..=DOMAINS.len() as u8).map(address)
 }
 
 /// One who is not refused.
-pub(super) fn anybody() -> String {
+pub fn anybody() -> String {
     format!("{}@{}", USERS[0], DOMAINS[1])
 }
 
 /// One to four of the customers' users.
-pub(super) fn some_recipients(chance: &mut Chance) -> Vec<String> {
+pub fn some_recipients(chance: &mut Chance) -> Vec<String> {
     let mut recipients = std::collections::BTreeSet::new();
     for _ in 0..1 + chance.below(4) {
         // Few are for nobody.
@@ -39,6 +39,6 @@ pub(super) fn some_recipients(chance: &mut Chance) -> Vec<String> {
     recipients.into_iter().collect()
 }
 
-pub(super) fn client_address() -> IpAddr {
+pub fn client_address() -> IpAddr {
     IpAddr::from([10, 0, 1, 1])
 }

@@ -21,11 +21,11 @@ use super::mail::{Ledger, Told, is_long, octets_of};
 use super::sites;
 
 /// Recipients of one credential in an hour.
-pub(super) const LIMIT: u32 = 8;
+pub const LIMIT: u32 = 8;
 /// Messages that are tried with each credential.
 const TRIES: u64 = 16;
 
-pub(super) fn account(credential: u64, number: u64) -> Account {
+pub fn account(credential: u64, number: u64) -> Account {
     let sender = format!("s{number}@senders.test");
     Account { customer: "c".into(), credential: credential.to_string(), sender, round: 0 }
 }
@@ -46,7 +46,7 @@ fn envelope(account: Account) -> Envelope {
 }
 
 /// Runs one node's submitter.
-pub(super) async fn run(cluster: Cluster, intake: Arc<Intake>, ledger: Arc<Mutex<Ledger>>) {
+pub async fn run(cluster: Cluster, intake: Arc<Intake>, ledger: Arc<Mutex<Ledger>>) {
     let mut chance = Chance(cluster.id() << 32 | cluster.starts());
     while !lock(&ledger).is_over {
         if intake.is_current() && has_route(&cluster, &intake).await {

@@ -16,13 +16,13 @@ const ACCEPT_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// State of the checks between steps.
 #[derive(Default)]
-pub(super) struct Watch {
+pub struct Watch {
     /// Changes of leadership.
-    pub(super) leaderships: u64,
+    pub leaderships: u64,
 }
 
 impl Watch {
-    pub(super) fn look(
+    pub fn look(
         &mut self,
         shown: &BTreeMap<u64, Shown>,
         nodes: &BTreeMap<u64, Host>,

@@ -30,7 +30,7 @@ const DRIFT_MAX: u32 = 20_000;
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// From now on it is known what panics.
-pub(super) fn note_panics() {
+pub fn note_panics() {
     let before = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         lock(&PANICS).push(panic.to_string());
@@ -46,36 +46,36 @@ fn new_disk(chance: &mut Chance) -> SimDisk {
 }
 
 /// Everything.
-pub(super) struct World {
-    pub(super) net: Net,
-    pub(super) nodes: BTreeMap<u64, Host>,
+pub struct World {
+    pub net: Net,
+    pub nodes: BTreeMap<u64, Host>,
     /// Clients and customers.
-    pub(super) others: BTreeMap<IpAddr, Host>,
-    pub(super) shelves: BTreeMap<u64, SimIndexStore>,
-    pub(super) shown: BTreeMap<u64, Shown>,
-    pub(super) ledger: Arc<Mutex<Ledger>>,
-    pub(super) chance: Chance,
+    pub others: BTreeMap<IpAddr, Host>,
+    pub shelves: BTreeMap<u64, SimIndexStore>,
+    pub shown: BTreeMap<u64, Shown>,
+    pub ledger: Arc<Mutex<Ledger>>,
+    pub chance: Chance,
     /// Nodes whose disk fails, so that they end by themselves.
-    pub(super) fails: BTreeSet<u64>,
+    pub fails: BTreeSet<u64>,
     /// How often each kind of fault was there.
-    pub(super) faults: BTreeMap<String, u64>,
+    pub faults: BTreeMap<String, u64>,
     /// Nodes that were told to stop.
-    pub(super) stops: BTreeSet<u64>,
+    pub stops: BTreeSet<u64>,
     /// The node to whose files damage is done.
-    pub(super) rotten: u64,
+    pub rotten: u64,
     watch: Watch,
-    pub(super) files: Files,
+    pub files: Files,
     now: Duration,
     trace: u64,
 }
 
 impl World {
-    pub(super) fn new(seed: u64) -> World {
+    pub fn new(seed: u64) -> World {
         World::with_clusters(seed, 1)
     }
 
     /// Makes the world of one cluster, or of those that will be a fleet.
-    pub(super) fn with_clusters(seed: u64, clusters: u64) -> World {
+    pub fn with_clusters(seed: u64, clusters: u64) -> World {
         let mut chance = Chance(seed);
         let delay = (Duration::from_micros(200), Duration::from_millis(1 + chance.below(5)));
         let net = Net::new(chance.next(), Link { delay, loses: 0 });
@@ -109,21 +109,21 @@ impl World {
     }
 
     /// Returns the places of all clusters.
-    pub(super) fn places(&self) -> std::ops::Range<u64> {
+    pub fn places(&self) -> std::ops::Range<u64> {
         0..self.nodes.len() as u64 / NODES
     }
 
     /// What happened so far, in a number.
-    pub(super) fn trace(&self) -> u64 {
+    pub fn trace(&self) -> u64 {
         self.trace
     }
 
-    pub(super) fn now(&self) -> Duration {
+    pub fn now(&self) -> Duration {
         self.now
     }
 
     /// Starts a node that is down.
-    pub(super) fn boot(&mut self, id: u64) {
+    pub fn boot(&mut self, id: u64) {
         self.fails.remove(&id);
         self.stops.remove(&id);
         let shown: Shown = Arc::default();
@@ -136,12 +136,12 @@ impl World {
     }
 
     /// Makes an empty disk.
-    pub(super) fn new_disk(&mut self) -> SimDisk {
+    pub fn new_disk(&mut self) -> SimDisk {
         new_disk(&mut self.chance)
     }
 
     /// Gives other disks to the nodes of the cluster at `place`, which are down.
-    pub(super) fn replace_disks(&mut self, place: u64, disks: Vec<SimDisk>) {
+    pub fn replace_disks(&mut self, place: u64, disks: Vec<SimDisk>) {
         lock(&self.ledger).disks.extend(disks.clone());
         for (id, disk) in relay::nodes_of(place).zip(disks) {
             self.nodes.get_mut(&id).expect("a node").disk = disk;
@@ -150,7 +150,7 @@ impl World {
     }
 
     /// Starts every node and every customer.
-    pub(super) fn boot_all(&mut self) {
+    pub fn boot_all(&mut self) {
         for id in 1..=self.nodes.len() as u64 {
             if !self.nodes[&id].is_up() {
                 self.boot(id);
@@ -162,13 +162,13 @@ impl World {
     }
 
     /// Starts a customer's server, if it is down.
-    pub(super) fn start_customer(&mut self, address: IpAddr) {
+    pub fn start_customer(&mut self, address: IpAddr) {
         let host = self.others.get_mut(&address).expect("a customer");
         customers::start(host, address, self.chance.next(), self.ledger.clone());
     }
 
     /// Nothing is broken any more.
-    pub(super) fn heal(&mut self) {
+    pub fn heal(&mut self) {
         self.net.mend();
         // Some may have seen a sync fail that they are still to tell of, or be about to stop.
         for set in [std::mem::take(&mut self.fails), std::mem::take(&mut self.stops)] {
@@ -184,13 +184,13 @@ impl World {
     }
 
     /// A node's process is killed.
-    pub(super) fn kill(&mut self, id: u64, with_power: bool) {
+    pub fn kill(&mut self, id: u64, with_power: bool) {
         self.shown.remove(&id);
         self.nodes.get_mut(&id).expect("a node").kill(with_power);
     }
 
     /// An operator gives a node an order, if it serves.
-    pub(super) fn order(&self, id: u64, order: Order) {
+    pub fn order(&self, id: u64, order: Order) {
         let orders = self.shown.get(&id).and_then(|shown| lock(shown).orders.clone());
         if let Some(orders) = orders {
             drop(orders.send(order));
@@ -198,7 +198,7 @@ impl World {
     }
 
     /// Nodes that serve.
-    pub(super) fn running(&self) -> BTreeMap<u64, Running> {
+    pub fn running(&self) -> BTreeMap<u64, Running> {
         let running = self.shown.iter().filter_map(|(id, shown)| {
             let seen = lock(shown);
             Some((*id, seen.running.clone()?))
@@ -207,7 +207,7 @@ impl World {
     }
 
     /// One step of time.
-    pub(super) fn step(&mut self) -> Result<(), String> {
+    pub fn step(&mut self) -> Result<(), String> {
         let step = if self.nodes.len() as u64 > NODES { FLEET_STEP } else { STEP };
         for node in self.nodes.values_mut().chain(self.others.values_mut()) {
             node.step(self.now, step)?;
@@ -254,7 +254,7 @@ impl World {
     }
 
     /// Writes what a node's log holds to a file, for whoever looks for a failure's cause.
-    pub(super) fn dump(&self, id: u64, dir: &std::path::Path) {
+    pub fn dump(&self, id: u64, dir: &std::path::Path) {
         let mut text = String::new();
         let mut each = |line| text += &format!("{line:?}\n");
         let dumped = holdfast_storage::log::dump::dump(&self.nodes[&id].disk, &Keyring::default(), &mut each);
@@ -262,7 +262,7 @@ impl World {
         std::fs::write(dir.join(format!("node-{id}.dump")), text).unwrap();
     }
 
-    pub(super) fn go_on(&mut self, how_long: Duration) -> Result<(), String> {
+    pub fn go_on(&mut self, how_long: Duration) -> Result<(), String> {
         let until = self.now + how_long;
         while self.now < until {
             self.step()?;
@@ -271,7 +271,7 @@ impl World {
     }
 
     /// Goes on until something is so.
-    pub(super) fn wait_until(
+    pub fn wait_until(
         &mut self,
         patience: Duration,
         what: &str,
@@ -289,7 +289,7 @@ impl World {
 }
 
 /// Describes each node, for a failure's message.
-pub(super) fn describe(world: &World) -> String {
+pub fn describe(world: &World) -> String {
     let mut text = String::new();
     for (id, node) in world.running() {
         let (totals, routes) = {

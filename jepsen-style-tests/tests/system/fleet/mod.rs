@@ -7,7 +7,6 @@ mod disasters;
 mod greylist;
 pub(crate) mod members;
 mod rehearsals;
-mod relaying;
 mod rescue;
 mod returns;
 mod settings;

@@ -5,10 +5,7 @@ use serde_json::json;
 
 use super::login::is_logged_in;
 
-pub(super) fn path_of(panel: &Panel, person: &Person) -> String {
-    let found = panel.api().get(&format!("{}/people?q={}", person.scope, person.address));
-    format!("{}/people/{}", person.scope, found.string("/items/0/id"))
-}
+use crate::common::panel::path_of;
 
 #[test]
 fn people_are_invited_changed_reset_and_removed() {

@@ -14,13 +14,13 @@ use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::sim::SimDisk;
 
 use super::operator::{self, ALONE_AFTER};
-use crate::testing::sim::datacenters::Datacenters;
-use crate::testing::sim::mail::{Told, is_long};
-use crate::testing::sim::relay::{self, RESERVE_BYTES, nodes_of};
-use crate::testing::sim::world::World;
-use crate::testing::sim::{clients, sites};
+use crate::datacenters::Datacenters;
+use crate::mail::{Told, is_long};
+use crate::relay::{self, RESERVE_BYTES, nodes_of};
+use crate::world::World;
+use crate::{clients, sites};
 
-pub(super) const SECOND: Duration = Duration::from_secs(1);
+pub const SECOND: Duration = Duration::from_secs(1);
 /// Time after its last request for which a cut-off home delivers: its lease, and its clock's drift.
 const LEASE: Duration = Duration::from_millis(10_500);
 /// Time that suffices for an election, but not to give up on all three nodes of a silent cluster.
@@ -28,7 +28,7 @@ const SURVIVOR_UNHEARD: Duration = Duration::from_millis(2500);
 
 /// An episode. Those before `Burn` end without a takeover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Episode {
+pub enum Episode {
     CutLink,
     Freeze,
     Fill,
@@ -54,13 +54,13 @@ pub(super) enum Episode {
 
 impl Episode {
     /// True if every final dot must get a reply.
-    pub(super) fn answers_all(self) -> bool {
+    pub fn answers_all(self) -> bool {
         matches!(self, Episode::CutLink | Episode::Fill | Episode::Drain | Episode::SlowNode)
     }
 }
 
 /// The episodes that seeds choose from.
-pub(super) const EPISODES: [Episode; 14] = {
+pub const EPISODES: [Episode; 14] = {
     use Episode::*;
     [
         CutLink,
@@ -80,11 +80,11 @@ pub(super) const EPISODES: [Episode; 14] = {
     ]
 };
 
-pub(super) fn evidence<T>(world: &World, work: impl FnOnce(&mut Datacenters) -> T) -> T {
+pub fn evidence<T>(world: &World, work: impl FnOnce(&mut Datacenters) -> T) -> T {
     work(lock(&world.ledger).datacenters.as_mut().expect("a fleet's world has it"))
 }
 
-pub(super) fn excuse(world: &World, place: u64, time: Range<Duration>) {
+pub fn excuse(world: &World, place: u64, time: Range<Duration>) {
     evidence(world, |it| it.excuse(place, time));
 }
 
@@ -98,7 +98,7 @@ fn pairs(from: u64, to: u64) -> impl Iterator<Item = (std::net::IpAddr, std::net
 }
 
 /// Mends all links, with round trips of 8, 70 and 70 ms between the datacenters.
-pub(super) fn mend(world: &World) {
+pub fn mend(world: &World) {
     world.net.mend();
     for (a, b) in
         world.places().flat_map(|a| world.places().map(move |b| (a, b))).filter(|(a, b)| a % 3 != b % 3)
@@ -109,7 +109,7 @@ pub(super) fn mend(world: &World) {
     }
 }
 
-pub(super) fn cut(world: &World, from: u64, to: u64) {
+pub fn cut(world: &World, from: u64, to: u64) {
     pairs(from, to).for_each(|(from, to)| world.net.cut(from, to));
 }
 
@@ -120,7 +120,7 @@ fn isolate(world: &World, place: u64) {
     }
 }
 
-pub(super) fn power_off(world: &mut World, place: u64) {
+pub fn power_off(world: &mut World, place: u64) {
     excuse_latest(world, place);
     nodes_of(place).for_each(|id| world.kill(id, false));
 }
@@ -195,7 +195,7 @@ fn place_of(
 }
 
 /// Adds a route at the primary of the cluster `at`, and returns it once all running nodes have it.
-pub(super) fn change_a_setting(world: &mut World, at: u64) -> Result<String, String> {
+pub fn change_a_setting(world: &mut World, at: u64) -> Result<String, String> {
     let domain = format!("at-{}.test", world.now().as_millis());
     let change = RouteChange::Set(DomainSettings::default());
     let command = Command::Route { domain: domain.clone(), change, only_if: None };
@@ -293,7 +293,7 @@ fn overtake_copies(world: &mut World, place: u64) -> Result<(), String> {
 }
 
 /// Plays `episode` at `place`.
-pub(super) fn play(world: &mut World, episode: Episode, place: u64) -> Result<(), String> {
+pub fn play(world: &mut World, episode: Episode, place: u64) -> Result<(), String> {
     *world.faults.entry(format!("{episode:?}")).or_default() += 1;
     let other = (place + 1 + world.chance.below(2)) % 3;
     change_a_setting(world, 0)?;

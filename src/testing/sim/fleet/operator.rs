@@ -13,19 +13,19 @@ use holdfast_core::queue::state_machine::RECENT_IDS_MS;
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 
-use crate::testing::sim::relay::{self, Running, nodes_of};
-use crate::testing::sim::sites;
-use crate::testing::sim::world::World;
+use crate::relay::{self, Running, nodes_of};
+use crate::sites;
+use crate::world::World;
 
 /// Time for one operation, with its repetitions.
 const PATIENCE: Duration = Duration::from_secs(150);
 /// Time without a keeper after which a cluster stands alone.
-pub(super) const ALONE_AFTER: Duration = Duration::from_secs(12);
+pub const ALONE_AFTER: Duration = Duration::from_secs(12);
 
 type Operation<T> = BoxFuture<'static, Result<T, String>>;
 
 /// Returns the node that may deliver for the cluster at `place`.
-pub(super) fn leader(world: &World, place: u64) -> Option<(u64, Running)> {
+pub fn leader(world: &World, place: u64) -> Option<(u64, Running)> {
     let leads = |(id, node): &(u64, Running)| {
         world.nodes[id].within(world.now(), || node.cluster.permit().is_some()) == Some(true)
     };
@@ -33,7 +33,7 @@ pub(super) fn leader(world: &World, place: u64) -> Option<(u64, Running)> {
 }
 
 /// Runs `operation` on the leader at `place`, and again after a failure, as an operator would.
-pub(super) fn operate<T: Send + 'static>(
+pub fn operate<T: Send + 'static>(
     world: &mut World,
     place: u64,
     what: &str,
@@ -66,7 +66,7 @@ pub(super) fn operate<T: Send + 'static>(
 }
 
 /// Describes each cluster, for a failure's message.
-pub(super) fn describe(world: &World) -> String {
+pub fn describe(world: &World) -> String {
     let describe = |(id, node): (u64, Running)| {
         let queue = lock(&node.queue);
         let standings = |it: &FleetTable| Vec::from_iter(it.roster.members.values().map(|it| it.standing));
@@ -77,7 +77,7 @@ pub(super) fn describe(world: &World) -> String {
 }
 
 /// Commits a command at `place`.
-pub(super) fn commit(world: &mut World, place: u64, command: &Command) -> Result<(), String> {
+pub fn commit(world: &mut World, place: u64, command: &Command) -> Result<(), String> {
     operate(world, place, "a change", |node| {
         let command = command.encode().into();
         Box::pin(async move {
@@ -93,7 +93,7 @@ fn table(node: &Running) -> Result<FleetTable, String> {
 }
 
 /// Returns the view of the cluster at `place`.
-pub(super) fn view(world: &mut World, place: u64) -> Result<FleetTable, String> {
+pub fn view(world: &mut World, place: u64) -> Result<FleetTable, String> {
     operate(world, place, "status", |node| Box::pin(async move { table(&node) }))
 }
 
@@ -114,7 +114,7 @@ fn member(world: &mut World, place: u64) -> Result<FleetMember, String> {
 }
 
 /// As `fleet init`.
-pub(super) fn found(world: &mut World, place: u64) -> Result<(), String> {
+pub fn found(world: &mut World, place: u64) -> Result<(), String> {
     let mut roster = Roster::found(world.chance.next(), String::new(), member(world, place)?);
     roster.policy.alone_after_ms = Some(ALONE_AFTER.as_millis() as u64);
     operate(world, place, "init", |node| {
@@ -124,12 +124,12 @@ pub(super) fn found(world: &mut World, place: u64) -> Result<(), String> {
 }
 
 /// As `fleet add` at `primary`, and `fleet open`.
-pub(super) fn add(world: &mut World, primary: u64, place: u64) -> Result<(), String> {
+pub fn add(world: &mut World, primary: u64, place: u64) -> Result<(), String> {
     add_all(world, primary, place..place + 1)
 }
 
 /// The same for several clusters, each step for all of them.
-pub(super) fn add_all(world: &mut World, primary: u64, places: Range<u64>) -> Result<(), String> {
+pub fn add_all(world: &mut World, primary: u64, places: Range<u64>) -> Result<(), String> {
     let new = places.clone().map(|place| member(world, place)).collect::<Result<Vec<_>, _>>()?;
     let (roster, now) = operate(world, primary, "add", |node| {
         let new = new.clone();
@@ -155,7 +155,7 @@ pub(super) fn add_all(world: &mut World, primary: u64, places: Range<u64>) -> Re
 }
 
 /// Has the cluster at `place` change its own state.
-pub(super) fn set_state(world: &mut World, place: u64, state: ClusterState) -> Result<(), String> {
+pub fn set_state(world: &mut World, place: u64, state: ClusterState) -> Result<(), String> {
     operate(world, place, "open", |node| {
         Box::pin(async move {
             let own = table(&node)?.own;
@@ -165,14 +165,14 @@ pub(super) fn set_state(world: &mut World, place: u64, state: ClusterState) -> R
 }
 
 /// As `fleet take-over` at `at`.
-pub(super) fn take_over(world: &mut World, at: u64, lost: u64, force: bool) -> Result<(), String> {
+pub fn take_over(world: &mut World, at: u64, lost: u64, force: bool) -> Result<(), String> {
     operate(world, at, "take-over", |node| {
         Box::pin(async move { node.fleet.take_over(number_of(&node, lost)?, force).await.map(drop) })
     })
 }
 
 /// As `fleet drain`.
-pub(super) fn drain(world: &mut World, place: u64) -> Result<(), String> {
+pub fn drain(world: &mut World, place: u64) -> Result<(), String> {
     set_state(world, place, ClusterState::Draining)?;
     operate(world, place, "drain", |node| {
         Box::pin(async move {
@@ -185,7 +185,7 @@ pub(super) fn drain(world: &mut World, place: u64) -> Result<(), String> {
 }
 
 /// As `fleet remove` at `at`.
-pub(super) fn remove(world: &mut World, at: u64, place: u64) -> Result<(), String> {
+pub fn remove(world: &mut World, at: u64, place: u64) -> Result<(), String> {
     operate(world, at, "remove", |node| {
         Box::pin(async move {
             let number = number_of(&node, place)?;
@@ -196,7 +196,7 @@ pub(super) fn remove(world: &mut World, at: u64, place: u64) -> Result<(), Strin
 }
 
 /// Waits until all clusters are open, agree, and have every change of each other's mail.
-pub(super) fn wait_until_well(world: &mut World) -> Result<(), String> {
+pub fn wait_until_well(world: &mut World) -> Result<(), String> {
     for place in world.places() {
         operate(world, place, "status --check", |node| {
             Box::pin(async move {

@@ -1,0 +1,129 @@
+//! A simulated fleet under the faults of datacenters.
+
+mod cells;
+mod cost;
+
+use std::time::Duration;
+
+use holdfast_relay::sync::lock;
+use holdfast_simulation::fleet::episodes::{EPISODES, Episode};
+use holdfast_simulation::fleet::{operator, run, unformed};
+use holdfast_simulation::mail::Told;
+use holdfast_simulation::world::World;
+use holdfast_simulation::{clients, first_seed, judge, number, profile, run_seeds, seeded, stay_on};
+
+const TEST: &str = "fleet::p1_no_datacenter_loses_mail";
+
+/// P1, P3, P4 and P6 of a fleet. `HOLDFAST_SEEDS` is how many seeds are run, by default one for each
+/// episode, and `HOLDFAST_SEED` is one alone. A seed plays one episode
+/// for each minute of `HOLDFAST_SECONDS`.
+#[test]
+fn p1_no_datacenter_loses_mail() {
+    let seconds = number("HOLDFAST_SECONDS").unwrap_or(60);
+    let Some(seed) = number("HOLDFAST_SEED") else {
+        let first = first_seed();
+        let seeds = first..first + number("HOLDFAST_SEEDS").unwrap_or(EPISODES.len() as u64);
+        return assert_eq!(
+            run_seeds(TEST, seeds, Duration::from_secs(seconds)),
+            0,
+            "seeds that failed: see above"
+        );
+    };
+    number("HOLDFAST_CORE").into_iter().for_each(|core| stay_on(core as usize));
+    // Consecutive seeds begin with each episode in turn.
+    let choose = move |world: &mut World| {
+        let kind =
+            |n, world: &mut World| if n == 0 { seed } else { world.chance.next() } % EPISODES.len() as u64;
+        (0..seconds.div_ceil(60))
+            .map(|n| (EPISODES[kind(n, world) as usize], world.chance.below(3)))
+            .collect()
+    };
+    match seeded(seed, move || run(seed, choose)) {
+        Ok(summary) => println!("seed {seed}: {summary}"),
+        Err(why) => panic!(
+            "seed {seed}: {why}\nagain: HOLDFAST_SEED={seed} HOLDFAST_SECONDS={seconds} cargo suite {}--no-capture \
+             p1_no_datacenter_loses_mail",
+            profile()
+        ),
+    }
+}
+
+/// The primary burns with its disks, and a new cluster takes its place.
+#[test]
+fn p1_the_primary_burns() {
+    let summary = seeded(1, || run(1, |_| vec![(Episode::Burn, 0)])).unwrap();
+    assert!(summary.accepted > 100 && summary.noticed > 0, "{summary}");
+}
+
+/// The same with quarantined mail in each datacenter, about which people decide meanwhile.
+#[test]
+fn p1_quarantine_outlasts_a_burnt_primary() {
+    let choose = |world: &mut World| {
+        lock(&world.ledger).judges_mail = true;
+        world.go_on(Duration::from_secs(5)).unwrap();
+        assert!(lock(&world.running()[&4].queue).quarantine_usage(None).items > 20);
+        vec![(Episode::Burn, 0)]
+    };
+    seeded(1, move || run(1, choose)).unwrap();
+}
+
+/// A cluster that thaws has heard no keeper for long, and must ask them before it stands alone.
+#[test]
+fn p2_a_cluster_that_was_frozen_does_not_stand_alone() {
+    seeded(29, || run(29, |world| vec![(Episode::Freeze, world.chance.below(3))])).unwrap();
+}
+
+/// The far keeper gets pieces after their message's drop, and must still erase them.
+#[test]
+fn p3_late_pieces_are_erased_at_a_keeper() {
+    seeded(18, || run(18, |world| vec![(Episode::Alone, world.chance.below(3))])).unwrap();
+}
+
+/// Two clusters that the third has taken over by force must not deliver on each other's leases.
+#[test]
+fn p4_clusters_that_return_together_deliver_nothing_twice() {
+    seeded(110, || run(110, |_| vec![(Episode::BothReturnFirst, 2)])).unwrap();
+}
+
+#[test]
+fn a_forced_survivor_undoes_nothing_that_the_others_have_confirmed() {
+    seeded(4, || run(4, |_| vec![(Episode::StaleSurvivor, 2)])).unwrap();
+}
+
+/// Both sides then have a primary, and each has closed the other's epoch.
+#[test]
+fn a_forced_former_primary_and_its_heir_keep_each_others_changes() {
+    seeded(5, || run(5, |_| vec![(Episode::StaleSurvivor, 0)])).unwrap();
+}
+
+#[test]
+fn p4_a_removed_cluster_that_returns_delivers_nothing_twice() {
+    seeded(6, || run(6, |_| vec![(Episode::RemovedReturns, 1)])).unwrap();
+}
+
+/// A drop erases the pieces at both keepers before the row arrives. The client must get its 250.
+#[test]
+fn p5_a_message_that_is_settled_before_its_copy_gets_its_250() {
+    seeded(3, || run(3, |_| vec![(Episode::SlowNode, 1)])).unwrap();
+}
+
+/// A follower hears that its message is shared before it knows a keeper. The client must get its 250.
+#[test]
+fn p5_a_message_that_meets_the_first_keeper_gets_its_250() {
+    let script = || {
+        let (mut world, second) = (unformed(1, 3)?, Duration::from_secs(1));
+        lock(&world.ledger).datacenters.iter_mut().for_each(|it| it.alone_until = Duration::MAX);
+        clients::start(&mut world);
+        world.go_on(2 * second)?;
+        operator::found(&mut world, 0)?;
+        world.go_on(second)?;
+        let follower = operator::leader(&world, 0).ok_or("no leader")?.0 % 3 + 1;
+        world.nodes[&follower].disk.set_sync_time(2 * second, 3 * second);
+        operator::add(&mut world, 0, 1)?;
+        let number = clients::send_to(&world, follower, 0)?;
+        let is_accepted = |world: &World| lock(&world.ledger).mails[&number].told == Told::Accepted;
+        world.wait_until(20 * second, "a 250 of the slow follower", is_accepted)?;
+        Ok(judge::Summary::default())
+    };
+    seeded(1, script).unwrap();
+}

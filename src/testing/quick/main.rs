@@ -1,0 +1,8 @@
+//! Fuzzing, the checks of the tree, and short simulations.
+#![allow(clippy::unwrap_used, reason = "a test fails by a panic")]
+
+mod fleet;
+mod fuzz;
+mod quarantine;
+mod succession;
+mod tidy;
