@@ -325,6 +325,8 @@ impl StartingNode {
             has_checked_bodies: AtomicBool::new(false),
             read_index: Mutex::default(),
             status_extension: OnceLock::new(),
+            shared_report: Mutex::default(),
+            grid: clock::Grid::new(began),
             answerer: OnceLock::new(),
             reserve_bytes,
             refused_body: Mutex::default(),

@@ -12,10 +12,12 @@ use holdfast_storage::encryption::KeyId;
 use holdfast_storage::{Bytes, Log, LogIndex, ReadError, Rows, ScrubReport, SpaceReport, Term};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
+use openraft::type_config::alias::WatchReceiverOf;
 use tokio::sync::watch;
 
 use crate::backpressure::ProposalBackpressure;
-use crate::clock;
+use crate::clock::{self, Grid};
 use crate::machine::{AdmissionRefused, StateMachine};
 use crate::peer::client::{LocalNode, Peer};
 use crate::peer::frame::KnownMembers;
@@ -23,10 +25,11 @@ use crate::peer::refused_body::RefusedBody;
 use crate::placement::wait::{PlacedIndex, PlacementWaiter};
 use crate::placement::{Member, is_placed};
 use crate::raft::state_machine_adapter::{Raft, StateMachineAdapter};
-use crate::raft::types::position;
+use crate::raft::types::{TypeConfig, position};
 use crate::read_index::ReadIndex;
 use crate::recovery::fencing::RecoveryFence;
 use crate::snapshot::transfer::{IncomingSnapshot, OutgoingSnapshots};
+use crate::status::SharedReport;
 use crate::sync::lock;
 
 /// State shared by all [`Cluster`] handles and the tasks of this crate.
@@ -75,6 +78,10 @@ pub(crate) struct ClusterShared {
     pub(crate) read_index: Mutex<ReadIndex>,
     /// Source of the upper layers' status.
     pub(crate) status_extension: OnceLock<StatusExtension>,
+    /// See [`Cluster::shared_report`].
+    pub(crate) shared_report: Mutex<Option<SharedReport>>,
+    /// The deadlines of the consensus thread's periodic work.
+    pub(crate) grid: Grid,
     /// Answers the upper layers' questions.
     pub(crate) answerer: OnceLock<Answerer>,
     /// Disk space reserved for draining the queue.
@@ -110,6 +117,18 @@ pub type Answerer = Box<dyn Fn(Bytes) -> BoxFuture<'static, Bytes> + Send + Sync
 pub struct PlacementWatch(watch::Receiver<PlacedIndex>);
 
 impl PlacementWatch {
+    /// Waits for the next change; one that came since the last call counts.
+    pub async fn changed(&mut self) {
+        if self.0.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+/// See [`Cluster::role_watch`].
+pub struct RoleWatch(WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>);
+
+impl RoleWatch {
     /// Waits for the next change; one that came since the last call counts.
     pub async fn changed(&mut self) {
         if self.0.changed().await.is_err() {
@@ -210,6 +229,11 @@ impl Cluster {
     /// Members that vote.
     pub(crate) fn voters(&self) -> BTreeSet<u64> {
         self.raft().voter_ids().collect()
+    }
+
+    /// Returns a watch on this node's role, the term, the leader and the members.
+    pub fn role_watch(&self) -> RoleWatch {
+        RoleWatch(self.raft().server_metrics())
     }
 
     /// Returns a watch on leadership and the placed index.

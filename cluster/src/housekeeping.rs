@@ -17,6 +17,8 @@ const CHECKPOINT_BYTES: u64 = 16 << 20;
 const CHECKPOINT_ROWS: usize = 20_000;
 /// Interval between checks of the log.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval while the log gets no more than one entry, the leader's tick, between two checks.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Checkpoints the state and raises the floor until Raft refuses a request. Returns the reason.
 pub(crate) async fn run(cluster: Cluster, keep_entries: u64, checkpoint_after: Duration) -> String {
@@ -24,8 +26,16 @@ pub(crate) async fn run(cluster: Cluster, keep_entries: u64, checkpoint_after: D
     let retention = Retention { keep_entries, reserve_bytes: cluster.inner.reserve_bytes };
     let mut last_time = clock::now();
     let mut requested = 0;
+    let grid = cluster.inner.grid;
+    let mut applied = cluster.applied();
+    let mut busy_from = 0;
     loop {
-        tokio::time::sleep(POLL_INTERVAL.min(checkpoint_after)).await;
+        let idle_until = grid.after(IDLE_INTERVAL.min(checkpoint_after));
+        let entries = applied.wait_for(|applied| *applied >= busy_from);
+        let is_busy = tokio::time::timeout_at(idle_until.into(), entries).await.is_ok();
+        if is_busy {
+            grid.sleep(POLL_INTERVAL.min(checkpoint_after)).await;
+        }
         cluster.inner.local.kept_bodies.expire();
         let (log, purged) = {
             let metrics = raft.metrics();
@@ -41,6 +51,8 @@ pub(crate) async fn run(cluster: Cluster, keep_entries: u64, checkpoint_after: D
             || cluster.inner.state_machine.bytes_since_checkpoint() >= CHECKPOINT_BYTES
             || cluster.inner.state_machine.bulk_rows() >= CHECKPOINT_ROWS;
         let due = is_over_limit || log.applied > requested && now >= last_time + checkpoint_after;
+        // A purge follows each checkpoint.
+        busy_from = if due { 0 } else { log.applied + 2 };
         if due {
             (requested, last_time) = (log.applied, now);
             if let Err(fatal) = raft.trigger().snapshot().await {

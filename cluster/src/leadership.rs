@@ -71,9 +71,12 @@ impl Cluster {
 /// Logs when this node is cut off as leader, and how that ends.
 pub(crate) async fn log_isolation(cluster: Cluster) {
     let length = lease::length(cluster.inner.lease_duration);
+    let mut role = cluster.role_watch();
     loop {
-        let left = cluster.leading().map_or(length, |_| length.saturating_sub(cluster.quorum_age()));
-        tokio::time::sleep(left).await;
+        while cluster.leading().is_none() {
+            role.changed().await;
+        }
+        tokio::time::sleep(length.saturating_sub(cluster.quorum_age())).await;
         let Some(term) = cluster.leading().filter(|_| cluster.is_cut_off()) else { continue };
         tracing::warn!(
             term = term.0,

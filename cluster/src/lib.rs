@@ -65,7 +65,7 @@ mod contract;
 
 pub use blocking::blocking;
 pub use boot::{run, start};
-pub use cluster::{Answerer, Cluster, PlacementWatch};
+pub use cluster::{Answerer, Cluster, PlacementWatch, RoleWatch};
 pub use holdfast_storage::{Bytes, LogIndex, LogPosition, ReadError, SpaceReport, Term};
 pub use lease::FinalDotPermit;
 pub use limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};

@@ -475,7 +475,7 @@ async fn applied(peer: &Peer) -> u64 {
 pub(crate) async fn finish_joint_changes(cluster: Cluster) {
     let mut logged = false;
     loop {
-        tokio::time::sleep(JOINT_POLL_INTERVAL).await;
+        cluster.inner.grid.sleep(JOINT_POLL_INTERVAL).await;
         let configs = cluster.configs();
         if configs.len() < 2 || cluster.leading().is_none() {
             logged = false;

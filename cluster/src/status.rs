@@ -1,20 +1,27 @@
 //! Status reports of this node and of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bincode::{Decode, Encode};
 use futures_util::future::BoxFuture;
 use holdfast_storage::index::IndexState;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
+use tokio::sync::OnceCell;
 
+use crate::clock;
 use crate::cluster::Cluster;
 use crate::peer::client::Peer;
 use crate::peer::frame::{PeerRequest, PeerResponse};
 use crate::placement::Member;
 use crate::raft::types::position;
+use crate::sync::lock;
+
+/// Time after its first caller in which others share a report.
+const SHARED_FOR: Duration = Duration::from_millis(100);
 
 /// Role of a recovered follower or candidate, and of a leader that is cut off.
 pub const FOLLOWER: &str = "follower";
@@ -71,6 +78,12 @@ pub struct ClusterReport {
     pub matched: BTreeMap<u64, u64>,
     /// Voters. All other members are learners.
     pub voters: BTreeSet<u64>,
+}
+
+/// See [`Cluster::shared_report`].
+pub(crate) struct SharedReport {
+    asked_at: Instant,
+    report: Arc<OnceCell<ClusterReport>>,
 }
 
 /// Requests a peer's status, waiting at most one second.
@@ -140,6 +153,21 @@ impl Cluster {
     #[inline(never)]
     pub fn report(&self) -> BoxFuture<'_, ClusterReport> {
         Box::pin(self.collect_reports())
+    }
+
+    /// Like [`Cluster::report`], but periodic jobs that wake together ask the peers only once.
+    /// The report may lack a change of the last moment.
+    pub async fn shared_report(&self) -> ClusterReport {
+        let report = {
+            let mut shared = lock(&self.inner.shared_report);
+            let now = clock::now();
+            shared.take_if(|it| now >= it.asked_at + SHARED_FOR);
+            shared
+                .get_or_insert_with(|| SharedReport { asked_at: now, report: Arc::default() })
+                .report
+                .clone()
+        };
+        report.get_or_init(|| self.report()).await.clone()
     }
 
     async fn collect_reports(&self) -> ClusterReport {

@@ -330,7 +330,7 @@ pub(crate) async fn watch(cluster: Cluster) {
     let log = &cluster.inner.log;
     let mut logged = None;
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        cluster.inner.grid.sleep(POLL_INTERVAL).await;
         for lost in log.lost().into_iter().filter(|lost| may_be_needed(&cluster, lost.index)) {
             let fetched = fetch(&cluster, &Holders::now(&cluster).await, lost).await;
             if is_settled(&cluster, lost.index) {

@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Discards stalled incoming snapshots, from start-up until the node stops.
 pub(crate) async fn expire_stalled_snapshots(cluster: Cluster) {
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        cluster.inner.grid.sleep(POLL_INTERVAL).await;
         cluster.inner.incoming_snapshot.lock().await.expire_if_stalled(clock::now());
     }
 }
