@@ -23,7 +23,7 @@
 //! | `shared_settings` | the settings that a fleet's primary journals, and its replicas follow |
 //! | `ledger`, `drill_domain` | counters of accepted and settled mail; the domains of drills |
 //! | `backlog` | pending recipients by domain |
-//! | `changes` | the feed for the leader's scheduler |
+//! | `changes`, `observer` | the feed for the leader's scheduler; word of changes for background jobs |
 //! | `ids`, `trace_ids` | new message ids; ids found in damaged data |
 //! | `salvage` | access to a stopped node's queue |
 //! | `settings`, `route_options`, `named_setting` | a domain's settings; the types of some; access by name |
@@ -58,6 +58,7 @@ pub mod message_store;
 pub mod message_table;
 pub mod named_setting;
 pub mod notice;
+mod observer;
 mod operator_commands;
 pub mod outgoing;
 mod owners;
@@ -92,6 +93,7 @@ pub use changes::Change;
 pub use command::Command;
 pub use message::{Message, MessageId};
 pub use message_table::{Page, Totals};
+pub use observer::StatePart;
 pub use settings::DomainSettings;
 pub use state::Queue;
 pub use tables::routes::RouteEntry;

@@ -15,6 +15,7 @@ use super::ledger::Ledger;
 use super::message::{ClusterTime, Message, MessageId};
 use super::message_store::MessageStore;
 use super::message_table::{Page, Totals};
+use super::observer::Observer;
 use super::quarantine::{Holder, Usage};
 use super::tables::RowTables;
 use super::tables::audit::AuditLog;
@@ -25,6 +26,7 @@ use super::tables::pauses::{Pauses, RoutePause};
 use super::tables::record_partitions::Partition;
 use super::tables::records::Records;
 use super::tables::revocations::Revocations;
+use super::tables::route_summary::RouteSummary;
 use super::tables::routes::{self, RouteEntry};
 use super::tables::sending::Sending;
 use super::tables::small_tables::SmallTables;
@@ -62,6 +64,8 @@ pub struct Queue {
     pub(super) quarantine_elsewhere: BTreeMap<Holder, Usage>,
     /// This node only: finished messages not yet overwritten, by last body. Feeds the mail log.
     pub(super) erasing: BTreeMap<LogIndex, MessageId>,
+    /// This node only.
+    pub(super) observer: Option<Observer>,
 }
 
 impl Queue {
@@ -132,6 +136,11 @@ impl Queue {
     /// All routes.
     pub fn routes(&self) -> &BTreeMap<String, RouteEntry> {
         self.row_tables.routes.entries()
+    }
+
+    /// Returns what periodic work needs to know of all routes.
+    pub fn route_summary(&self) -> &RouteSummary {
+        self.row_tables.routes.summary()
     }
 
     /// Finds the route entry for `domain` and its name: exact, else nearest `.parent`, else `*`.

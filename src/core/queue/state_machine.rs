@@ -17,6 +17,7 @@ use super::fleet::{Fingerprint, FleetChange, FleetTable, LeaderNotes};
 use super::ledger::Ledger;
 use super::message::{ClusterTime, Envelope, Message, MessageId};
 use super::message_store::{COPY_ROWS_FROM, MessageStore};
+use super::observer::StatePart;
 use super::pieces::{PieceRef, Pieces};
 use super::record_change::{ListWrite, RecordsCommand, RouteWrite};
 use super::restore_step::RestoreStep;
@@ -479,6 +480,7 @@ impl StateMachine for Queue {
         let mut erase = Vec::new();
         let decoded = Command::decode(command);
         let journalled = decoded.as_ref().ok().and_then(|command| self.journalled(command));
+        let part = decoded.as_ref().ok().and_then(StatePart::of);
         let answer = match decoded {
             Ok(Command::Accept { id, envelope, size, pieces }) => {
                 let arrival_unix_s = envelope.arrival_unix_s;
@@ -538,6 +540,8 @@ impl StateMachine for Queue {
             Err(_) => return Err(ApplyError::UnknownFeature(at.index, command[0])),
         };
         self.journal(at.index, journalled, &answer);
+        let custody = self.fleet_notes.has_changes().then_some(StatePart::Custody);
+        part.into_iter().chain(custody).for_each(|part| self.tell_observer(part));
         if cfg!(debug_assertions) {
             self.check_touched();
         }
@@ -696,5 +700,8 @@ impl StateMachine for Queue {
         self.piece_bytes = tables.pieces.values().map(Pieces::bytes).sum();
         self.tables = tables;
         self.end_change_feed();
+        for part in [StatePart::Settings, StatePart::Fleet, StatePart::Custody] {
+            self.tell_observer(part);
+        }
     }
 }

@@ -15,6 +15,7 @@ use super::notes::FleetChange;
 use super::update::{Fingerprint, Listed, SharedRow, Update};
 use crate::queue::changes::Change;
 use crate::queue::message::{Message, MessageId};
+use crate::queue::observer::StatePart;
 use crate::queue::pieces::{PIECE_BYTES_MAX, PieceRef};
 use crate::queue::state::Queue;
 
@@ -144,7 +145,12 @@ impl Queue {
             self.row_tables.marks.mark_adopted(&copy, self.tables.now);
         }
         if let Some(listed) = Listed::of(&copy) {
+            let standing = |queue: &Queue| queue.fleet().map(|it| it.roster.standing(listed.custody.home));
+            let before = standing(self);
             self.tables.fleet.iter_mut().for_each(|fleet| fleet.note_epoch(&listed.custody));
+            if standing(self) != before {
+                self.tell_observer(StatePart::Fleet);
+            }
             self.fleet_notes.push(FleetChange::Stored(listed));
         }
         self.copies.insert(copy);

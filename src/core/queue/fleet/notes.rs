@@ -41,6 +41,10 @@ pub(crate) struct LeaderNotes {
 }
 
 impl LeaderNotes {
+    pub(crate) fn has_changes(&self) -> bool {
+        self.feed.as_ref().is_some_and(|feed| !feed.is_empty())
+    }
+
     pub(crate) fn push(&mut self, change: FleetChange) {
         match &mut self.feed {
             Some(feed) if feed.len() < FEED_MAX => feed.push(change),

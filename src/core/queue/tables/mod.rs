@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `small_tables` | written whole at each checkpoint: time, recent ids, pauses, pieces, tags |
 //! | `routes`, `pauses` | each domain's settings, their lookup and their changes; paused domains |
+//! | `route_summary` | what is derived from all routes |
 //! | `table` | `trait Table`, for tables that are checkpointed row by row |
 //! | `mailboxes`, `greylist`, `audit`, `revocations`, `sts_policies` | one such table each |
 //! | `records`, `change_results`, `traffic` | such tables that the state machine changes itself |
@@ -33,6 +34,7 @@ pub mod record_partitions;
 pub mod records;
 pub mod restore_state;
 pub mod revocations;
+pub mod route_summary;
 pub mod routes;
 pub(super) mod row_codec;
 mod saved;

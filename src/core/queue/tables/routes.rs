@@ -9,10 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::Range;
+use std::sync::OnceLock;
 
 use bincode::{Decode, Encode};
 use holdfast_cluster::{LogIndex, RowSource, SnapshotChunk};
 
+use super::route_summary::RouteSummary;
 use super::row_codec::{decode_row, encode_row};
 use super::table::{RowChanges, Table, named_row_key, read_rows};
 use crate::queue::answer::CommandResult;
@@ -104,6 +106,8 @@ pub(crate) struct Routes {
     dirty: Option<BTreeSet<String>>,
     /// Each main domain with each of its aliases. Derived from `entries`.
     aliases: BTreeSet<(String, String)>,
+    /// Derived from `entries` on demand.
+    summary: OnceLock<RouteSummary>,
 }
 
 fn row(name: &str, entry: &RouteEntry) -> (u128, Vec<u8>) {
@@ -114,7 +118,7 @@ impl Routes {
     /// Takes the entries that the small tables carried.
     pub(crate) fn without_rows(entries: RouteEntries) -> Routes {
         let aliases = entries.iter().filter_map(|(name, it)| Some((it.alias_of()?.into(), name.clone())));
-        Routes { aliases: aliases.collect(), entries, dirty: None }
+        Routes { aliases: aliases.collect(), entries, dirty: None, summary: OnceLock::new() }
     }
 
     /// Lists the aliases of `main`.
@@ -131,6 +135,10 @@ impl Routes {
 
     pub(crate) fn entries(&self) -> &RouteEntries {
         &self.entries
+    }
+
+    pub(crate) fn summary(&self) -> &RouteSummary {
+        self.summary.get_or_init(|| RouteSummary::of(&self.entries))
     }
 
     /// Gives each entry a row in the next checkpoint, unless they have rows.
@@ -182,6 +190,7 @@ impl Routes {
     }
 
     fn touch(&mut self, name: String) {
+        self.summary.take();
         if let Some(dirty) = &mut self.dirty {
             dirty.insert(name);
         }
@@ -257,6 +266,7 @@ mod tests {
                 };
                 routes.change(LogIndex(1), ClusterTime(0), name.to_string(), change);
                 prop_assert_eq!(&Routes::without_rows(routes.entries.clone()).aliases, &routes.aliases);
+                prop_assert_eq!(routes.summary(), &RouteSummary::of(&routes.entries));
                 for (main, alias) in &routes.aliases {
                     prop_assert!(routes.followed(main).is_none_or(|it| routes.entries[alias].route == Some(it)));
                 }
