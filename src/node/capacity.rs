@@ -23,6 +23,7 @@ use holdfast_cluster::{Cluster, LogIndex};
 use holdfast_control::operations::route_check::note_egress;
 use holdfast_control::operations::succession::{self, Voter};
 use holdfast_core::queue::Queue;
+use holdfast_relay::background::Background;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::sync::lock;
@@ -81,17 +82,18 @@ pub(super) async fn run(
     queue: Arc<Mutex<Queue>>,
     delivery: Arc<DeliveryEngine>,
     reserve: u64,
+    background: Background,
 ) {
     let mut step_down = StepDown::default();
     let mut probe = None;
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        background.rest(POLL_INTERVAL).await;
         let Some(term) = cluster.leading() else {
             lock(&queue).set_takes_mail(true); // Only the leader refuses.
             probe = None;
             continue;
         };
-        let report = cluster.report().await;
+        let report = cluster.shared_report().await;
         note_egress(&delivery, &report);
         if cluster.leading() != Some(term) {
             continue;

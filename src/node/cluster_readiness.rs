@@ -28,7 +28,7 @@ pub(super) async fn run(
     let mut unplaced_since: Option<Instant> = None;
     loop {
         job.rest(POLL_INTERVAL).await;
-        let report = cluster.report().await;
+        let report = cluster.shared_report().await;
         let own = NodeStatus::of_member(&report, cluster.id());
         handicap.set(own.and_then(|own| own.handicap(&NodeStatus::of_others(&report, cluster.id()))));
         // Only the leader knows whether there is room for one more.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_cluster::Cluster;
 use holdfast_control::operations::succession::successor;
+use holdfast_relay::background::Background;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 
@@ -23,9 +24,13 @@ const STEP_DOWN_PAUSE_MIN: Duration = Duration::from_secs(30);
 const QUICK_RETRIES_MAX: u32 = 5;
 
 /// Hands leadership over whenever a half-done membership change leaves this leader out.
-pub(super) async fn hand_over_when_removed(cluster: Cluster, delivery: Arc<DeliveryEngine>) {
+pub(super) async fn hand_over_when_removed(
+    cluster: Cluster,
+    delivery: Arc<DeliveryEngine>,
+    background: Background,
+) {
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        background.rest(POLL_INTERVAL).await;
         if !cluster.is_leaving() {
             continue;
         }

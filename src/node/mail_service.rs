@@ -64,6 +64,7 @@ impl MailService {
         facts: Arc<Reloadable<NodeFileFacts>>,
         background: &Background,
     ) -> anyhow::Result<MailService> {
+        background.follow(&cluster, &queue);
         let admission = Arc::new(Admission::new(config.smtp.stop_delay.0));
         let from_peers: Arc<Reloadable<Option<NotAccepting>>> = Arc::default();
         let reason = from_peers.clone();
@@ -123,9 +124,11 @@ impl MailService {
         });
         let reserve = config.storage.reserve_bytes.0;
         // These two are vital, because a panic during a hand-over would leave delivery paused.
-        let when_unfit = capacity::run(cluster.clone(), queue.clone(), delivery.clone(), reserve);
+        let when_unfit =
+            capacity::run(cluster.clone(), queue.clone(), delivery.clone(), reserve, background.clone());
         let when_unfit = tokio::spawn(background.vital("capacity", Box::pin(when_unfit)));
-        let when_removed = leadership::hand_over_when_removed(cluster.clone(), delivery.clone());
+        let when_removed =
+            leadership::hand_over_when_removed(cluster.clone(), delivery.clone(), background.clone());
         let when_removed = tokio::spawn(background.vital("leaving", Box::pin(when_removed)));
         let listeners = ListenerFactory::start(log, counters, &readiness, &delivery, background);
         Ok(MailService {

@@ -104,8 +104,6 @@ const MEMBERSHIP: [&str; 2] = ["cluster.peers", "node.placement"];
 
 /// Pause between checks for changed certificate files.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// Pause between looks at the membership.
-const MEMBERS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Most characters of a failure in the node's status.
 const FAILURE_CHARS_MAX: usize = 500;
 
@@ -409,14 +407,17 @@ pub(super) async fn until_stop(
 
 /// Waits until the log names other members than `known`, and returns them.
 async fn other_members(cluster: &Cluster, known: &BTreeMap<u64, Member>) -> BTreeMap<u64, Member> {
+    // Before its first entry, a node knows only the members in its file.
+    if !cluster.wait_until_applied(1).await {
+        return std::future::pending().await;
+    }
+    let mut role = cluster.role_watch();
     loop {
-        // Before its first entry, a node knows only the members in its file.
-        let has_log = *cluster.applied().borrow() > 0;
         let members = cluster.members();
-        if has_log && members != *known {
+        if members != *known {
             return members;
         }
-        tokio::time::sleep(MEMBERS_POLL_INTERVAL).await;
+        role.changed().await;
     }
 }
 

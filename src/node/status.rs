@@ -11,7 +11,7 @@ use holdfast_control::operations::node_status::{
     AtRest, FilterStatus, NodeActivity, NodeLink, NodeStatus, Scrub,
 };
 use holdfast_control::operations::steering::Steering;
-use holdfast_relay::background::{Background, BackgroundJob, JobState};
+use holdfast_relay::background::{Background, BackgroundJob, IDLE_PAUSE, JobState, Topic};
 use holdfast_relay::config::{Config, host_of};
 use holdfast_relay::counters::Counters;
 use holdfast_relay::deliver::engine::DeliveryEngine;
@@ -24,9 +24,6 @@ use holdfast_storage::ScrubReport;
 
 use crate::version::VERSION;
 
-/// Pause between looks at the leader. An election takes longer.
-const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
-
 /// First and longest pause between two rounds of asking the members for their names.
 const OWN_HOSTS_PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
 
@@ -34,7 +31,7 @@ const OWN_HOSTS_PAUSES: (Duration, Duration) = (Duration::from_millis(500), Dura
 pub(super) async fn learn_own_hosts(cluster: Cluster, own_hosts: Arc<OwnHosts>, job: BackgroundJob) {
     let (mut pause, pause_max) = OWN_HOSTS_PAUSES;
     loop {
-        let report = cluster.report().await;
+        let report = cluster.shared_report().await;
         let identity = |status: NodeStatus| Identity {
             names: Some(status.hostname).into_iter().filter(|name| !name.is_empty()).collect(),
             addresses: status.egress.into_iter().collect(),
@@ -50,13 +47,14 @@ pub(super) async fn learn_own_hosts(cluster: Cluster, own_hosts: Arc<OwnHosts>, 
 /// Counts the changes of leader for as long as the node runs.
 pub(super) async fn count_leader_changes(cluster: Cluster, counters: Arc<Counters>, job: BackgroundJob) {
     let mut known = None;
+    let mut watch = job.watch(&[Topic::Role], Duration::ZERO);
     loop {
         if let Some(leader) = cluster.leader()
             && known.replace(leader).is_some_and(|old| old != leader)
         {
             counters.leader_changes.inc();
         }
-        job.rest(LEADER_POLL_INTERVAL).await;
+        watch.rest(IDLE_PAUSE).await;
     }
 }
 

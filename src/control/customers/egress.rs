@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::ClusterReport;
-use holdfast_relay::background::BackgroundJob;
+use holdfast_relay::background::{BackgroundJob, Topic};
 use holdfast_relay::clock;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::egress::{
@@ -24,22 +24,25 @@ impl Service {
     /// Polls the members for the cluster page. Never ends.
     pub(crate) async fn watch_members(self: Arc<Self>, job: BackgroundJob) {
         loop {
-            let report = self.operations.cluster.report().await;
+            let report = self.operations.cluster.shared_report().await;
             let is_taken = self.datacenters().iter().any(|it| it.takes_mail && !it.answers_here);
             self.is_mail_taken_elsewhere.set(is_taken);
             self.last_report.set(Some(report));
+            self.operations.background.announce(Topic::MemberPoll);
             job.rest(POLL_INTERVAL).await;
         }
     }
 
     /// Records changes of their addresses. A commit may wait long, and must not hold up the poll.
     pub(crate) async fn watch_addresses(self: Arc<Self>, job: BackgroundJob) {
+        let mut watch = job.watch(&[Topic::MemberPoll, Topic::Fleet], POLL_INTERVAL / 8);
         loop {
-            job.rest(POLL_INTERVAL / 8).await;
             if let Err(error) = self.record_addresses().await {
                 tracing::debug!("the members' addresses were not recorded: {error}");
                 job.note(&error);
-                tokio::time::sleep(POLL_INTERVAL).await;
+                job.rest(POLL_INTERVAL).await;
+            } else {
+                watch.rest(2 * POLL_INTERVAL).await;
             }
         }
     }

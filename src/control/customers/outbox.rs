@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_relay::background::BackgroundJob;
+use holdfast_relay::background::{BackgroundJob, IDLE_PAUSE, Topic};
 use holdfast_relay::tenancy::outbox;
 
 use super::context::Service;
@@ -13,8 +13,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 impl Service {
     /// Sends that mail whenever this node leads the primary. Never ends.
     pub(crate) async fn empty_outbox(self: Arc<Self>, job: BackgroundJob) {
+        let mut watch = job.watch(&[Topic::Role, Topic::Settings], POLL_INTERVAL);
         loop {
-            job.rest(POLL_INTERVAL).await;
+            watch.rest(IDLE_PAUSE).await;
             while job.leads() && self.read(|view| Ok(outbox::is_empty(view))) == Ok(false) {
                 if let Err(why) = self.commit(outbox::send_next).await {
                     tracing::debug!("a mail stays in the outbox: {why}");

@@ -14,7 +14,7 @@ use holdfast_cluster::{Bytes, Cluster, Fence, ProposeError, blocking};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::tables::audit::{AuditEvent, EVENT_BYTES_MAX, FLOOD_DAYS, FLOOD_RECORDS, Stage};
 use holdfast_core::queue::{Command, Queue, feature_level};
-use holdfast_relay::background::{Background, RunsOn};
+use holdfast_relay::background::{Background, IDLE_PAUSE, RunsOn};
 use holdfast_relay::clock;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
 use holdfast_relay::sync::lock;
@@ -72,7 +72,7 @@ impl AuditRecorder {
         background.start("audit_spool", RunsOn::Node, &weak, |weak, job| async move {
             while let Some(recorder) = weak.upgrade() {
                 recorder.commit(None, COMMIT_TIMEOUT).await;
-                job.rest(FLUSH_INTERVAL).await;
+                job.rest(if recorder.spooled().is_empty() { IDLE_PAUSE } else { FLUSH_INTERVAL }).await;
             }
             job.finish();
         });

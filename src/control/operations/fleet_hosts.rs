@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::queue::fleet::{ClusterNumber, FleetMember};
-use holdfast_relay::background::BackgroundJob;
+use holdfast_relay::background::{BackgroundJob, IDLE_PAUSE, Topic};
 use holdfast_relay::clock;
 use holdfast_relay::fleet::Report;
 use holdfast_relay::own_hosts::{Identity, cluster_marker};
@@ -129,6 +129,7 @@ impl Operations {
         self.fleet().add_note(NOTE, Box::new(note));
         // A note has only one node's public addresses, so those of earlier notes are kept.
         let mut public = BTreeMap::<ClusterNumber, BTreeSet<IpAddr>>::new();
+        let mut watch = job.watch(&[Topic::Fleet], POLL_INTERVAL);
         loop {
             let (others, mut identity) = (self.other_clusters(), Identity::default());
             for (number, member, note) in &others {
@@ -149,7 +150,8 @@ impl Operations {
             self.delivery.own_hosts().set_other_clusters(identity);
             let markers = others.iter().map(|(_, member, _)| cluster_marker(&member.cluster_id)).collect();
             *lock(&self.delivery.config().dialer.fleet_markers) = markers;
-            job.rest(POLL_INTERVAL).await;
+            let has_heard_all = others.iter().all(|(_, _, note)| !note.members.is_empty());
+            watch.rest(if has_heard_all { IDLE_PAUSE } else { POLL_INTERVAL }).await;
         }
     }
 }

@@ -16,6 +16,7 @@ impl Operations {
         background.start("service_keys", RunsOn::Primary, self, Self::watch_service_keys);
         background.start("outgoing_removals", RunsOn::Leader, self, Self::follow_removals);
         background.start("member_journal", RunsOn::Node, self, Self::journal_members);
+        background.start("owner_journal", RunsOn::Node, self, Self::journal_owners);
         background
             .start("uptime", RunsOn::Node, self, move |it, job| it.record_uptime(data_dir.clone(), job));
         background.start("fleet_contact", RunsOn::Leader, self, Self::keep_contact);

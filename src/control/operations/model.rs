@@ -12,7 +12,7 @@ use holdfast_cluster::{BODY_BYTES_MAX, Fence, LogIndex, ProposeError};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::tables::models::{ModelId, ModelStep, PARTS_MAX};
 use holdfast_core::queue::{Command, feature_level};
-use holdfast_relay::background::BackgroundJob;
+use holdfast_relay::background::{self, BackgroundJob, IDLE_PAUSE};
 use holdfast_relay::clock;
 use holdfast_relay::filter::model::choice::{self, Choice, Learned};
 use holdfast_relay::filter::model::in_use::ModelState;
@@ -207,19 +207,22 @@ impl Operations {
 
     /// Loads each chosen model before any mail needs it. Never ends.
     pub(super) async fn follow_model(self: Arc<Self>, job: BackgroundJob) {
+        let mut watch = job.watch(&[background::Topic::Settings], POLL_INTERVAL);
         loop {
-            job.rest(POLL_INTERVAL).await;
             self.readiness.intake.model().follow(&self.cluster, &self.queue).await;
+            watch.rest(IDLE_PAUSE).await;
         }
     }
 
     /// Fetches the chosen model and erases all others, whenever this node leads. Never ends.
     pub(super) async fn keep_model(self: Arc<Self>, job: BackgroundJob) {
+        let mut watch = job.watch(&[background::Topic::Role, background::Topic::Settings], POLL_INTERVAL);
         loop {
-            job.rest(POLL_INTERVAL).await;
             // Each node reports a missing model, and the next round repeats an erasure.
             if job.leads() && Box::pin(self.tidy_models()).await.is_none() {
                 job.rest(RETRY_PAUSE).await;
+            } else {
+                watch.rest(IDLE_PAUSE).await;
             }
         }
     }

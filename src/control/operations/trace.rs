@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use holdfast_core::queue::message::RecipientState;
 use holdfast_core::queue::{Message, MessageId, Queue};
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_relay::background::BackgroundJob;
+use holdfast_relay::background::{BackgroundJob, IDLE_PAUSE, Topic};
 use holdfast_relay::clock;
 use holdfast_relay::maillog::{address_for_log, sanitize};
 use holdfast_relay::sync::lock;
@@ -36,8 +36,8 @@ const QUEUE_SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 const CUSTODY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same for a customer, whose search has little time.
 const CUSTOMER_CUSTODY_TIMEOUT: Duration = Duration::from_millis(500);
-/// Pause between two looks at the membership.
-const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
+/// Longest pause of the jobs that tell the journal of changes.
+const JOURNAL_PAUSE: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The result of a search on one node.
@@ -60,9 +60,20 @@ pub struct Matches {
 impl Operations {
     /// Journals removals of members and clusters for as long as the node runs, so that stories can name them.
     pub(crate) async fn journal_members(self: Arc<Self>, job: BackgroundJob) {
+        let mut watch = job.watch(&[Topic::Role, Topic::Fleet], IDLE_PAUSE);
         loop {
             self.note_members().await;
-            job.rest(MEMBERS_INTERVAL).await;
+            watch.rest(JOURNAL_PAUSE).await;
+        }
+    }
+
+    /// Begins a batch of the journal after each change of settings, because a new owner of a domain
+    /// gets only the lines of later batches.
+    pub(crate) async fn journal_owners(self: Arc<Self>, job: BackgroundJob) {
+        let mut watch = job.watch(&[Topic::Settings], Duration::ZERO);
+        loop {
+            self.journal.feed().wake();
+            watch.rest(JOURNAL_PAUSE).await;
         }
     }
 

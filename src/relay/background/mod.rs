@@ -13,6 +13,7 @@
 mod health;
 #[cfg(test)]
 mod tests;
+mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -20,19 +21,24 @@ use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use holdfast_cluster::Term;
+use holdfast_cluster::clock::Grid;
+use holdfast_cluster::{Cluster, Term};
+use holdfast_core::queue::Queue;
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 
+use crate::clock;
 use crate::sync::lock;
 use crate::tenancy::ServiceError;
 use health::{Health, TRANSIENT_SPAN_S};
+use watch::Watches;
 
 pub use health::JobState;
+pub use watch::{IDLE_PAUSE, Topic, Watch};
 
 /// Longest time between two rests of a job.
 pub const ROUND_MAX: Duration = Duration::from_secs(3600);
@@ -65,6 +71,8 @@ struct Shared {
     awake_s: AtomicU64,
     /// For each name its counts, and the jobs that run under it.
     names: Mutex<BTreeMap<&'static str, Named>>,
+    grid: Grid,
+    watches: Arc<Watches>,
 }
 
 #[derive(Default)]
@@ -77,10 +85,52 @@ struct Named {
 impl Background {
     /// Creates an empty set. Call it within the runtime.
     pub fn new(end: EndProcess) -> Background {
-        let (leader_test, awake_s, names) = Default::default();
-        let background = Background(Arc::new(Shared { end, leader_test, awake_s, names }));
-        tokio::spawn(keep_time(Arc::downgrade(&background.0)));
+        let grid = Grid::new(clock::now());
+        let background = Background(Arc::new(Shared {
+            end,
+            leader_test: OnceLock::new(),
+            awake_s: AtomicU64::new(0),
+            names: Mutex::default(),
+            grid,
+            watches: Arc::default(),
+        }));
+        tokio::spawn(keep_time(Arc::downgrade(&background.0), grid));
         background
+    }
+
+    /// Announces each later change of the role in `cluster`, and of the state in `queue`.
+    pub fn follow(&self, cluster: &Cluster, queue: &Mutex<Queue>) {
+        let watches = self.0.watches.clone();
+        lock(queue).set_observer(Box::new(move |part| watches.announce(part.into())));
+        let watches = self.0.watches.clone();
+        let mut role = cluster.role_watch();
+        let announce = async move {
+            loop {
+                role.changed().await;
+                watches.announce(Topic::Role);
+            }
+        };
+        spawn_work(self.guard("role_changes", Box::pin(announce)));
+    }
+
+    /// Wakes the loops that watch `topic`. Call it after the change.
+    pub fn announce(&self, topic: Topic) {
+        self.0.watches.announce(topic);
+    }
+
+    /// Like [`BackgroundJob::watch`], for a loop whose rounds have no limit.
+    pub fn watch(&self, topics: &[Topic], spacing: Duration) -> Watch {
+        self.0.watches.add(topics, spacing, self.0.grid)
+    }
+
+    /// Like [`BackgroundJob::rest`], for a loop whose rounds have no limit.
+    pub async fn rest(&self, pause: Duration) {
+        self.0.grid.sleep(pause).await;
+    }
+
+    /// Returns the time at which a rest of `pause` would end.
+    pub fn deadline(&self, pause: Duration) -> Instant {
+        self.0.grid.after(pause)
     }
 
     /// Sets the test behind [`BackgroundJob::leading`]. Until then no job leads.
@@ -207,13 +257,26 @@ impl BackgroundJob {
         self.leading().is_some()
     }
 
-    /// Sleeps between two rounds. The next must end within [`ROUND_MAX`].
+    /// Sleeps for up to `pause` between two rounds: see [`Grid::after`]. The next must end within
+    /// [`ROUND_MAX`].
     ///
-    /// A loop whose round may wait for another datacenter sleeps by itself instead.
+    /// A loop whose round may wait for another datacenter uses [`Background::rest`] instead.
     pub async fn rest(&self, pause: Duration) {
+        self.rest_until(self.background.deadline(pause)).await;
+    }
+
+    /// Like [`BackgroundJob::rest`], for a deadline that must not be rounded.
+    pub async fn rest_until(&self, deadline: Instant) {
         self.health().end_round();
-        sleep(pause).await;
+        sleep_until(deadline.into()).await;
         self.begin_round(ROUND_MAX);
+    }
+
+    /// Returns a watch whose rests a change of `topics` ends too, about once in `spacing` at most.
+    pub fn watch(&self, topics: &[Topic], spacing: Duration) -> Watch {
+        let mut watch = self.background.watch(topics, spacing);
+        watch.job = Some(self.clone());
+        watch
     }
 
     /// Begins a round that is overdue after `limit`.
@@ -342,10 +405,10 @@ async fn panics(work: BoxFuture<'_, ()>) -> bool {
 }
 
 /// Counts the seconds, and logs each job that turns bad or well.
-async fn keep_time(shared: Weak<Shared>) {
+async fn keep_time(shared: Weak<Shared>, grid: Grid) {
     let mut bad = BTreeSet::new();
     loop {
-        sleep(Duration::from_secs(1)).await;
+        grid.sleep(Duration::from_secs(1)).await;
         let Some(background) = shared.upgrade().map(Background) else { return };
         background.0.awake_s.fetch_add(1, Ordering::Relaxed);
         for (job, JobState { failing, overdue, .. }) in background.states() {

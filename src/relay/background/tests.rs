@@ -10,7 +10,8 @@ use tokio::sync::Notify;
 use tokio::time::{advance, sleep};
 
 use super::health::{PANIC_MEMORY_S, TRANSIENT_SPAN_S, WAIT_MAX_S};
-use super::{Background, ROUND_MAX, RunsOn};
+use super::{Background, IDLE_PAUSE, ROUND_MAX, RunsOn, Topic};
+use crate::clock;
 use crate::sync::lock;
 use crate::tenancy::ServiceError;
 
@@ -167,4 +168,48 @@ async fn a_contained_panic_is_failing_until_it_is_mended() {
     tokio::spawn(background.contain("a", Box::pin(crash()), Box::pin(sleep(long))));
     assert_eq!(problems_after(&background, long.as_secs() - 1).await, FAILING);
     assert!(problems_after(&background, 2).await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_amid_a_round_ends_the_next_rest_and_no_later_one() {
+    let background = background();
+    let began = clock::now();
+    let mut watch = background.watch(&[Topic::Role, Topic::Fleet], SECOND / 10);
+    background.announce(Topic::Role);
+    background.announce(Topic::Fleet);
+    watch.rest(IDLE_PAUSE).await;
+    assert_eq!(clock::now(), began);
+    advance(SECOND / 4).await;
+    background.announce(Topic::Settings);
+    watch.rest(IDLE_PAUSE).await;
+    assert_eq!(clock::now(), began + SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_of_changes_gets_one_round_in_each_spacing() {
+    let background = background();
+    let began = clock::now();
+    let mut watch = background.watch(&[Topic::Settings], SECOND / 10);
+    let mut rounds_ms = Vec::new();
+    for _ in 0..6 {
+        background.announce(Topic::Settings);
+        watch.rest(IDLE_PAUSE).await;
+        rounds_ms.push((clock::now() - began).as_millis());
+    }
+    assert_eq!(rounds_ms, [0, 0, 0, 100, 200, 300]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_hangs_after_a_change_is_overdue() {
+    let background = background();
+    background.start("a", RunsOn::Node, &(), |(), job| async move {
+        job.watch(&[Topic::Role], SECOND).rest(ROUND_MAX).await;
+        loop {
+            sleep(SECOND).await;
+        }
+    });
+    sleep(SECOND).await;
+    background.announce(Topic::Role);
+    assert!(problems_after(&background, ROUND_MAX.as_secs() - 5).await.is_empty());
+    assert_eq!(problems_after(&background, 10).await, OVERDUE);
 }

@@ -128,7 +128,8 @@ impl DeliveryEngine {
     async fn run(self: Arc<Self>) {
         let context = &self.context;
         loop {
-            let term = wait_for_permit(&context.cluster, &self.pulse).await;
+            let term =
+                wait_for_permit(&context.cluster, &self.pulse, context.shared_settings.background()).await;
             tracing::info!(term = term.0, "delivering");
             let leadership = Arc::new(Leadership::new(term, context.config.get().settings.limits));
             *lock(&self.leadership) = Some(leadership.clone());

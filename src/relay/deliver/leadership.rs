@@ -25,11 +25,12 @@ use tokio::sync::{Notify, watch};
 use super::host::next_hop::{HostSource, NextHop};
 use super::job_signal::JobSignal;
 use super::pulse::Pulse;
+use crate::background::{Background, IDLE_PAUSE, Topic};
 use crate::clock;
 use crate::schedule::{BACKSCATTER_SUFFIX, ConnectionLimits, DestinationId, DownReason, Pause, Scheduler};
 use crate::sync::lock;
 
-/// Pause between checks for a permit on a node that does not deliver.
+/// Pause between checks for a permit on a leader that does not deliver.
 const PERMIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Pause between checks on a leader whose lease has lapsed.
 pub(crate) const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -41,15 +42,17 @@ const RETRY_PAGES_MAX: usize = 200;
 
 /// Waits until this node may deliver, and returns the term. By then it has applied all earlier
 /// settlements.
-pub(crate) async fn wait_for_permit(cluster: &Cluster, pulse: &Pulse) -> Term {
+pub(crate) async fn wait_for_permit(cluster: &Cluster, pulse: &Pulse, background: &Background) -> Term {
+    let mut watch = background.watch(&[Topic::Role], Duration::ZERO);
     loop {
-        match cluster.leading() {
+        let leading = cluster.leading();
+        match leading {
             Some(_) => pulse.beat_if_applied(*cluster.applied().borrow()),
             None => pulse.beat(),
         }
         match cluster.permit() {
             Some(permit) => return permit.term(),
-            None => tokio::time::sleep(PERMIT_POLL_INTERVAL).await,
+            None => watch.rest(if leading.is_some() { PERMIT_POLL_INTERVAL } else { IDLE_PAUSE }).await,
         }
     }
 }

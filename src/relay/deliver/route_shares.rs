@@ -15,7 +15,7 @@ use crate::sync::lock;
 
 /// The name of the claims in a leader's report. The note is empty while it keeps to its even shares.
 const NOTE: &str = "limits";
-/// Least time between two steps.
+/// Time between two steps.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Length of a cluster's turn with a limit that is too small for all.
 const TURN_S: u64 = 10;
@@ -67,10 +67,10 @@ impl RouteShares {
             let turn = clock::unix_s() / TURN_S;
             let (allowances, claims) = self.division.step((own, &others, may_lend), demands, now_ms, turn);
             *lock(&self.note) = claims.map(|it| codec::encode(&it)).unwrap_or_default();
-            self.due = now + INTERVAL;
+            self.due = context.shared_settings.background().deadline(INTERVAL);
             allowances
         });
-        let next = allowances.is_some().then_some(INTERVAL);
+        let next = allowances.is_some().then(|| self.due.saturating_duration_since(clock::now()));
         if lock(&leadership.scheduler).set_allowances(allowances) {
             leadership.job_signal.notify_all();
         }

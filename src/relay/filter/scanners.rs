@@ -190,13 +190,8 @@ impl Scanners {
         let is_at_fault = |scanner: Scanner| health.get(&scanner).is_some_and(|it| it.fault().is_some());
         let lacks =
             [Profile::Local, Profile::Full].map(|it| self.needed(it).into_iter().flatten().any(is_at_fault));
-        let mut routes = queue.routes().values().filter_map(|entry| entry.route.as_ref());
-        lacks.contains(&true)
-            && routes.any(|it| {
-                it.filter
-                    && lacks[it.filter_profile as usize]
-                    && self.is_waited_for(it.filter_profile, it.if_away)
-            })
+        let mut filters = queue.route_summary().filters.iter();
+        filters.any(|&(profile, if_away)| lacks[profile as usize] && self.is_waited_for(profile, if_away))
     }
 
     /// Scans a message. Returns `None` if the node is too busy, or cannot read the message.
@@ -320,11 +315,8 @@ impl Scanners {
         // A restricted customer gets `local`, whatever its domain says.
         let needs = [Profile::Local, Profile::Full].map(|it| self.needed(it).contains(&Some(scanner)));
         let stands_by = scanner == Scanner::Local && self.section().socket(scanner).is_some();
-        needs.contains(&true) && {
-            let queue = lock(queue);
-            let mut routes = queue.routes().values().filter_map(|entry| entry.route.as_ref());
-            routes.any(|route| route.filter && (stands_by || needs[route.filter_profile as usize]))
-        }
+        needs.contains(&true)
+            && lock(queue).route_summary().filters.iter().any(|it| stands_by || needs[it.0 as usize])
     }
 
     fn note_probe(&self, scanner: Scanner, result: Result<Signatures, ScanError>) {

@@ -20,7 +20,7 @@ use holdfast_core::queue::quarantine::{Holder, ITEMS_MAX, ItemId, Position, Quar
 use holdfast_core::queue::tables::recent_keys::SeenChanges;
 use holdfast_core::queue::{Command, Message, Queue};
 
-use crate::background::{Background, BackgroundJob, ROUND_MAX, RunsOn};
+use crate::background::{Background, BackgroundJob, IDLE_PAUSE, ROUND_MAX, RunsOn, Topic};
 use crate::clock;
 use crate::fleet::settings::SharedSettings;
 use crate::mail_event::MailEvent;
@@ -76,8 +76,10 @@ impl Upkeep {
     async fn follow_decisions(self: Arc<Self>, job: BackgroundJob) {
         let (mut heard, mut all_due) = (BTreeMap::<String, LogIndex>::new(), clock::now());
         let (mut seen, mut pause) = (SeenChanges::default(), ALL_DECISIONS_PAUSE);
+        let mut watch = job.watch(&[Topic::Role, Topic::Settings], POLL_INTERVAL);
         loop {
-            job.rest(POLL_INTERVAL).await;
+            let is_soon = all_due < clock::after(IDLE_PAUSE) && self.term(&job).is_some();
+            watch.rest(if is_soon { POLL_INTERVAL } else { IDLE_PAUSE }).await;
             let Some(term) = self.term(&job) else { continue };
             let rung = View::new(&lock(&self.queue), clock::wall()).changed(&mut seen, &[Kind::DecisionBell]);
             if rung.is_some_and(|it| it.is_empty()) && clock::now() < all_due {

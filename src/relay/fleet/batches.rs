@@ -34,10 +34,10 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper:
     let (mut seen, mut has_failed, mut limit) = (None, false, UPDATES_MAX);
     let mut leftovers = Vec::new();
     loop {
-        let next = clock::after(INTERVAL);
+        let next = context.background.deadline(INTERVAL);
         if context.leading().is_none() {
             // A deposed leader would disturb its successor's reading of the keeper's feed.
-            tokio::time::sleep(INTERVAL).await;
+            context.background.rest(INTERVAL).await;
             continue;
         }
         // An empty batch finds out cheaply whether a silent keeper is back.

@@ -16,6 +16,7 @@ use super::context::{CALL_TIMEOUT, FleetContext};
 use super::link::Service;
 use super::tenure::Tenure;
 use super::wire::{Answer, Request};
+use crate::background::{IDLE_PAUSE, Topic};
 use crate::clock;
 use crate::mail_event::MailEvent;
 use crate::sync::lock;
@@ -35,7 +36,11 @@ pub(super) const NOTICE_PAUSE: Duration = Duration::from_millis(200);
 pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper: ClusterNumber) {
     let (mut sends, memory) = (JoinSet::new(), Arc::new(Semaphore::new(KIB_MAX)));
     let background = &context.background;
+    let mut watch = background.watch(&[Topic::Debts], POLL_INTERVAL);
     loop {
+        while tenure.debts(keeper, |debts| debts.len()) == 0 {
+            watch.rest(IDLE_PAUSE).await;
+        }
         while sends.try_join_next().is_some() {}
         let now = clock::now();
         let room =
@@ -54,7 +59,7 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper:
             }
             std::future::pending().await
         };
-        tokio::time::timeout(POLL_INTERVAL, half_done).await.ok();
+        tokio::time::timeout_at(background.deadline(POLL_INTERVAL).into(), half_done).await.ok();
     }
 }
 

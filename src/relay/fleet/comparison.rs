@@ -17,7 +17,7 @@ use super::keeper::LIST_PAGE;
 use super::link::Service;
 use super::tenure::Tenure;
 use super::wire::{Answer, Request};
-use crate::background::BackgroundJob;
+use crate::background::{BackgroundJob, IDLE_PAUSE, Topic};
 use crate::clock;
 use crate::sync::lock;
 
@@ -50,8 +50,10 @@ pub(super) async fn run(
         // The succession may have changed meanwhile.
         repeat_at = clock::now();
     }
+    let mut watch = context.background.watch(&[Topic::Fleet, Topic::Debts], POLL_INTERVAL);
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        let is_done = tenure.debts(keeper, |debts| debts.round()) == done;
+        watch.rest(if is_done { IDLE_PAUSE } else { POLL_INTERVAL }).await;
         let current = context.view(succession);
         if tenure.debts(keeper, |debts| debts.round()) == 0 {
             known = current;

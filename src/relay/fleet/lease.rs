@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_core::queue::fleet::ClusterNumber;
+use holdfast_core::queue::fleet::{ClusterNumber, FleetTable};
 
 use super::context::FleetContext;
 use super::grants::LEASE;
@@ -11,6 +11,7 @@ use super::link::Service;
 use super::peers::AWAY_AFTER;
 use super::tenure::Tenure;
 use super::wire::{Answer, Request};
+use crate::background::IDLE_PAUSE;
 use crate::clock;
 use crate::sync::lock;
 
@@ -43,7 +44,7 @@ pub(super) async fn renew(context: Arc<FleetContext>, tenure: Arc<Tenure>, keepe
                 lock(&context.queue).note_lease(wanted, asked_at + LEASE);
             }
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        context.background.rest(RETRY_INTERVAL).await;
     }
 }
 
@@ -82,20 +83,26 @@ pub(super) struct LeaseWatch {
 }
 
 impl LeaseWatch {
-    pub(super) fn check(&mut self, context: &FleetContext, tenure: &Tenure) {
+    /// Returns true if only a change of the fleet's table can alter the result within [`IDLE_PAUSE`].
+    pub(super) fn check(&mut self, context: &FleetContext, tenure: &Tenure) -> bool {
         let now = clock::now();
         let led_at = context.keepers().into_iter().map(|keeper| context.peer(keeper, |peer| peer.led_at));
-        let is_isolated = now >= led_at.fold(tenure.began, Instant::max) + AWAY_AFTER;
+        let isolated_from = led_at.fold(tenure.began, Instant::max) + AWAY_AFTER;
+        let is_isolated = now >= isolated_from;
         let mut queue = lock(&context.queue);
         queue.note_isolation(is_isolated);
         self.missing_since = (!queue.has_lease(now)).then(|| self.missing_since.unwrap_or(now));
         let is_holding = self.missing_since.is_some_and(|since| now >= since + HOLD_AFTER);
         queue.hold_shared_mail(is_holding);
+        let has_keepers = queue.fleet().is_some_and(FleetTable::has_keepers);
+        let is_steady =
+            queue.has_lease(now + IDLE_PAUSE) && (now + IDLE_PAUSE < isolated_from || !has_keepers);
         drop(queue);
         match (std::mem::replace(&mut self.is_holding, is_holding), is_holding) {
             (false, true) => tracing::warn!("fleet: no keeper grants a lease; shared mail waits"),
             (true, false) => tracing::info!("fleet: shared mail is delivered again"),
             _ => {}
         }
+        is_steady
     }
 }

@@ -11,6 +11,7 @@ use super::context::{FleetContext, Reader};
 use super::link::{LinkError, Service};
 use super::peers::Peer;
 use super::wire::{Answer, Known, Report, Request};
+use crate::background::Topic;
 use crate::clock;
 use crate::sync::lock;
 
@@ -88,7 +89,7 @@ fn why_no_copies(context: &FleetContext) -> Option<String> {
 pub(super) async fn listen_to(context: Arc<FleetContext>, cluster: ClusterNumber) {
     // A failure must mean that `cluster` was asked, because the first lease relies on that.
     while !context.link.is_open() {
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        context.background.rest(RETRY_INTERVAL).await;
     }
     let mut was_silent = false;
     loop {
@@ -111,7 +112,7 @@ pub(super) async fn listen_to(context: Arc<FleetContext>, cluster: ClusterNumber
         }
         // Nothing of this cluster's mail waits for another cell.
         let is_urgent = !(is_led && has_joined) && context.view(|it| it.is_in_cell(cluster)) != Some(false);
-        tokio::time::sleep(if is_urgent { RETRY_INTERVAL } else { INTERVAL }).await;
+        context.background.rest(if is_urgent { RETRY_INTERVAL } else { INTERVAL }).await;
     }
 }
 
@@ -144,6 +145,7 @@ pub(super) async fn ask_leader(context: &FleetContext, cluster: ClusterNumber) -
             Ok(Answer::Report(report)) => {
                 let (is_leader, leader) = (report.is_leader, report.leader);
                 context.peer(cluster, |peer| peer.note(*report, asked_at));
+                context.background.announce(Topic::Reports);
                 if is_leader {
                     return true;
                 }

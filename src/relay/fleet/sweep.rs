@@ -10,6 +10,7 @@ use holdfast_core::queue::{Message, MessageId, Page, Queue};
 
 use super::context::FleetContext;
 use super::tenure::{Tenure, nonce};
+use crate::background::{IDLE_PAUSE, Topic};
 use crate::clock;
 use crate::sync::lock;
 
@@ -76,13 +77,15 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
         (Work::Share, Queue::own_page),
         (Work::Erase, Queue::copy_page),
     ];
+    let mut watch = context.background.watch(&[Topic::Fleet, Topic::Custody], POLL_INTERVAL);
     loop {
         for (work, pages) in walks {
             if work != Work::Erase || context.has_proposed_removal.load(Ordering::Relaxed) {
                 walk(&context, &tenure, work, pages).await;
             }
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        let is_due = walks.iter().any(|(work, _)| work.is_due(&lock(&context.queue)));
+        watch.rest(if is_due { POLL_INTERVAL } else { IDLE_PAUSE }).await;
     }
 }
 

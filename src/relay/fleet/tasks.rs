@@ -13,10 +13,10 @@ use super::dispatch::dispatch;
 use super::lease::{self, LeaseWatch};
 use super::tenure::Tenure;
 use super::{batches, bulk, comparison, reports, sweep, upkeep};
-use crate::background::{BackgroundJob, RunsOn};
+use crate::background::{BackgroundJob, IDLE_PAUSE, RunsOn, Topic};
 use crate::sync::lock;
 
-const ROSTER_INTERVAL: Duration = Duration::from_millis(200);
+/// Time between two rounds of a busy leader, or of one that waits for a permit or a lease.
 const LEADER_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Listens to every other cluster, on every node.
@@ -26,6 +26,7 @@ pub(super) async fn listen(context: Arc<FleetContext>, job: BackgroundJob) {
         Vec::from_iter(present.filter(|cluster| *cluster != fleet.own && !fleet.own_member().is_removed))
     };
     let mut tasks: BTreeMap<ClusterNumber, JoinSet<()>> = BTreeMap::new();
+    let mut watch = job.watch(&[Topic::Fleet], Duration::ZERO);
     loop {
         let others = context.view(others).unwrap_or_default();
         tasks.retain(|cluster, _| others.contains(cluster));
@@ -41,27 +42,28 @@ pub(super) async fn listen(context: Arc<FleetContext>, job: BackgroundJob) {
                 )])
             });
         }
-        job.rest(ROSTER_INTERVAL).await;
+        watch.rest(IDLE_PAUSE).await;
     }
 }
 
 /// Does the leader's work in every term in which this node leads a cluster of a fleet.
 pub(super) async fn lead(context: Arc<FleetContext>) {
+    let mut watch = context.background.watch(&[Topic::Role, Topic::Fleet], Duration::ZERO);
     loop {
-        if context.view(|_| ()).is_none() {
-            tokio::time::sleep(ROSTER_INTERVAL).await;
+        if context.view(|_| ()).is_none() || context.cluster.leading().is_none() {
+            watch.rest(IDLE_PAUSE).await;
             continue;
         }
         if let Some(permit) = context.cluster.permit() {
             lead_term(&context, permit.term()).await;
         }
-        tokio::time::sleep(LEADER_INTERVAL).await;
+        watch.rest(LEADER_INTERVAL).await;
     }
 }
 
 /// Runs until the term ends, or the queue's feed has a gap.
 async fn lead_term(context: &Arc<FleetContext>, term: Term) {
-    let tenure = Arc::new(Tenure::new(term));
+    let tenure = Arc::new(Tenure::new(term, context.background.clone()));
     lock(&context.queue).begin_fleet_feed();
     *lock(&context.tenure) = Some(tenure.clone());
     let mut tasks = JoinSet::new();
@@ -76,6 +78,7 @@ async fn lead_term(context: &Arc<FleetContext>, term: Term) {
         sweep::run(context, tenure)
     }));
     let (mut by_keeper, mut lease) = (BTreeMap::new(), LeaseWatch::default());
+    let mut watch = background.watch(&[Topic::Role, Topic::Fleet, Topic::Custody], LEADER_INTERVAL);
     while context.cluster.leading() == Some(term) && dispatch(context, &tenure) {
         let keepers = context.keepers();
         by_keeper.keys().filter(|keeper| !keepers.contains(keeper)).for_each(|keeper| tenure.forget(*keeper));
@@ -83,8 +86,8 @@ async fn lead_term(context: &Arc<FleetContext>, term: Term) {
         for keeper in keepers {
             by_keeper.entry(keeper).or_insert_with(|| serve_keeper(context, &tenure, keeper));
         }
-        lease.check(context, &tenure);
-        tokio::time::sleep(LEADER_INTERVAL).await;
+        let is_steady = lease.check(context, &tenure);
+        watch.rest(if is_steady { IDLE_PAUSE } else { LEADER_INTERVAL }).await;
     }
     *lock(&context.tenure) = None;
     lock(&context.queue).end_fleet_feed();

@@ -10,6 +10,7 @@ use holdfast_core::queue::fleet::{ClusterNumber, Roster};
 use super::debts::Debts;
 use super::grants::Grants;
 use super::stored::StoredFeed;
+use crate::background::{Background, Topic};
 use crate::clock;
 use crate::sync::lock;
 
@@ -31,17 +32,35 @@ pub(super) struct Tenure {
     stored: Mutex<BTreeMap<ClusterNumber, StoredFeed>>,
     /// Held while changes move from the queue's feed into `debts`.
     pub(super) dispatching: Mutex<()>,
+    background: Background,
 }
 
 impl Tenure {
-    pub(super) fn new(term: Term) -> Tenure {
+    pub(super) fn new(term: Term, background: Background) -> Tenure {
         let (began, (closings, debts, stored, dispatching)) = (clock::now(), Default::default());
-        Tenure { term, began, grants: Mutex::new(Grants::new(began)), closings, debts, stored, dispatching }
+        Tenure {
+            term,
+            began,
+            grants: Mutex::new(Grants::new(began)),
+            closings,
+            debts,
+            stored,
+            dispatching,
+            background,
+        }
     }
 
     /// Works on the debts to `keeper`.
     pub(super) fn debts<T>(&self, keeper: ClusterNumber, work: impl FnOnce(&mut Debts) -> T) -> T {
-        work(lock(&self.debts).entry(keeper).or_default())
+        let mut all = lock(&self.debts);
+        let debts = all.entry(keeper).or_default();
+        let had_none = debts.len() == 0;
+        let round = debts.round();
+        let result = work(debts);
+        if (had_none && debts.len() > 0) || debts.round() != round {
+            self.background.announce(Topic::Debts);
+        }
+        result
     }
 
     /// Works on the feed for `home`.

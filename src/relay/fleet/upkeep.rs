@@ -31,7 +31,7 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
     let (mut awake_since, mut last_turn) = (clock::now(), clock::now());
     let mut keepers = KeepersReturn::default();
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        context.background.rest(INTERVAL).await;
         let Some((own, mut roster)) = context.view(|fleet| (fleet.own, fleet.roster.clone())) else {
             continue;
         };
@@ -139,7 +139,7 @@ pub(super) async fn watch_for_silence(context: Arc<FleetContext>, tenure: Arc<Te
                 lock(&context.timed_takeovers).insert(cluster);
             }
         }
-        tokio::time::sleep(TAKE_OVER_INTERVAL).await;
+        context.background.rest(TAKE_OVER_INTERVAL).await;
     }
 }
 

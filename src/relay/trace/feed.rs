@@ -1,8 +1,10 @@
-//! The buffer between the mail log and the journal. Adding a line copies it and makes no system
-//! call. A full buffer drops lines, so mail never waits for the journal.
+//! The buffer between the mail log and the journal. Adding a line copies it, and the first of a
+//! batch wakes the journal. A full buffer drops lines, so mail never waits for the journal.
 
-use std::sync::Mutex;
-use std::time::Instant;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, OnceLock};
+use std::thread::Thread;
+use std::time::{Duration, Instant};
 
 use super::statement::Time;
 use crate::clock;
@@ -26,7 +28,12 @@ impl Part {
 
 /// Lines on their way to the journal.
 #[derive(Default)]
-pub struct Feed(Mutex<[Pending; 2]>);
+pub struct Feed {
+    parts: Mutex<[Pending; 2]>,
+    /// True from the first reason for a batch until the journal's thread has seen it.
+    has_work: AtomicBool,
+    writer: OnceLock<Thread>,
+}
 
 #[derive(Default)]
 struct Pending {
@@ -41,13 +48,34 @@ struct Pending {
 }
 
 impl Feed {
+    /// Asks for a batch, even an empty one.
+    pub fn wake(&self) {
+        if !self.has_work.swap(true, Ordering::SeqCst) {
+            self.writer.get().into_iter().for_each(Thread::unpark);
+        }
+    }
+
+    /// Returns true if a batch was asked for since the last call. Only the journal's thread calls it.
+    pub(super) fn take_request(&self) -> bool {
+        self.has_work.swap(false, Ordering::SeqCst)
+    }
+
+    /// Blocks until a batch is asked for, or for up to `timeout`. Only the journal's thread calls it.
+    pub(super) fn wait(&self, timeout: Duration) {
+        self.writer.get_or_init(std::thread::current);
+        if !self.has_work.load(Ordering::SeqCst) {
+            std::thread::park_timeout(timeout);
+        }
+    }
+
     /// Adds a line that is no mail event. Its writer bounds their rate.
     pub(super) fn add_note(&self, time: Time, line: &str) {
-        let pending = &mut lock(&self.0)[Part::Messages as usize];
+        let pending = &mut lock(&self.parts)[Part::Messages as usize];
         match pending.records.len() > BUFFER_BYTES_MAX {
             true => _ = pending.dropped_from.get_or_insert(time),
             false => pending.records.extend([&time.0.to_string(), " ", line, "\n"]),
         }
+        self.wake();
     }
 
     /// Adds those of `lines` that the journal keeps.
@@ -61,7 +89,8 @@ impl Feed {
         for (time, lines) in groups {
             let mut stamp = None;
             for line in lines.filter(Line::is_journaled) {
-                let pending = &mut parts.get_or_insert_with(|| lock(&self.0))[usize::from(line.is_refusal)];
+                let pending =
+                    &mut parts.get_or_insert_with(|| lock(&self.parts))[usize::from(line.is_refusal)];
                 if pending.dropped_from.is_some()
                     || pending.records.len() + line.text.len() > BUFFER_BYTES_MAX
                 {
@@ -72,12 +101,15 @@ impl Feed {
                 line.write_record(stamp.get_or_insert_with(|| time.0.to_string()), &mut pending.records);
             }
         }
+        if parts.take().is_some() {
+            self.wake();
+        }
     }
 
     /// Replaces `records` with the waiting ones. Returns the time from which lines were dropped.
     pub(super) fn take(&self, part: Part, records: &mut String) -> Option<Time> {
         records.clear();
-        let pending = &mut lock(&self.0)[part as usize];
+        let pending = &mut lock(&self.parts)[part as usize];
         std::mem::swap(records, &mut pending.records);
         pending.writing_since = Some(clock::now());
         pending.dropped_from.take()
@@ -86,14 +118,14 @@ impl Feed {
     /// Notes how writing the `records` of the last [`Feed::take`] has ended.
     pub(super) fn finish(&self, part: Part, records: &str, result: std::io::Result<()>) {
         let lost = if result.is_err() { Record::all(records).count() as u64 } else { 0 };
-        let pending = &mut lock(&self.0)[part as usize];
+        let pending = &mut lock(&self.parts)[part as usize];
         pending.dropped_lines += lost;
         (pending.writing_since, pending.failure) = (None, result.err().map(|error| error.to_string()));
     }
 
     /// Describes the journal without touching its files.
     pub fn state(&self) -> OutputState {
-        let parts = lock(&self.0);
+        let parts = lock(&self.parts);
         let problem = |pending: &Pending| {
             let writing_for = pending.writing_since.map(|since| clock::now().duration_since(since));
             let blocked = writing_for.filter(|time| *time >= BLOCKED_AFTER).map(OutputState::blocked_for);

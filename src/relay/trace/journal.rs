@@ -18,6 +18,7 @@ use super::frame::Content;
 use super::statement::{Coverage, Gap, GapCause, Time};
 use super::tally::{Offer, Tally};
 use super::tally_file::TallyFile;
+use crate::background::IDLE_PAUSE;
 use crate::clock;
 use crate::config::trace::TraceSection;
 use crate::sync::lock;
@@ -98,12 +99,17 @@ impl Journal {
     pub fn start(self) -> std::io::Result<Arc<Journal>> {
         let journal = Arc::new(self);
         let weak = Arc::downgrade(&journal);
+        let feed = journal.feed();
         std::thread::Builder::new().name("trace".into()).spawn(move || {
             while let Some(journal) = weak.upgrade() {
+                let is_busy = feed.take_request();
                 journal.flush();
                 journal.tally_file().save_if_due(&journal.tally);
                 drop(journal);
-                std::thread::sleep(WRITE_INTERVAL);
+                match is_busy {
+                    true => std::thread::sleep(WRITE_INTERVAL),
+                    false => feed.wait(IDLE_PAUSE),
+                }
             }
         })?;
         Ok(journal)
@@ -117,11 +123,13 @@ impl Journal {
     /// Gives all later records their owners. Blocks.
     pub fn set_ownership(&self, ownership: Box<dyn Ownership>) {
         lock(&self.writer).ownership = Some(ownership);
+        self.feed.wake();
     }
 
     /// Changes the retention, from the next batch on.
     pub fn set_retention(&self, retention: TraceSection) {
         *lock(&self.new_retention) = Some(retention);
+        self.feed.wake();
     }
 
     /// Returns how far back the records of messages reach, if their size limit cuts that short.

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::queue::tables::recent_keys::SeenChanges;
-use holdfast_relay::background::{BackgroundJob, ChildTask};
+use holdfast_relay::background::{BackgroundJob, ChildTask, IDLE_PAUSE, Topic};
 use holdfast_relay::clock;
 use holdfast_relay::tenancy::directory::feed::Feed;
 use holdfast_relay::tenancy::directory::runs::Runs;
@@ -114,8 +114,9 @@ impl Service {
     pub(crate) async fn sync_directories(self: Arc<Self>, own: BackgroundJob) {
         let mut running = BTreeMap::<CustomerId, (Job, ChildTask)>::new();
         let (readers, mut schedule) = (Arc::new(Semaphore::new(LARGE_READERS_MAX)), Schedule::default());
+        let mut watch = own.watch(&[Topic::Role, Topic::Settings], POLL_INTERVAL);
         loop {
-            own.rest(POLL_INTERVAL).await;
+            watch.rest(if running.is_empty() { IDLE_PAUSE } else { POLL_INTERVAL }).await;
             if !own.leads() {
                 (running, schedule) = Default::default();
                 continue;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::queue::tables::recent_keys::SeenChanges;
-use holdfast_relay::background::{BackgroundJob, ChildTask};
+use holdfast_relay::background::{BackgroundJob, ChildTask, IDLE_PAUSE, Topic};
 use holdfast_relay::cause::plain;
 use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::domain_status::Faults;
@@ -94,8 +94,9 @@ impl Service {
     /// Makes the calls that are due, whenever this node leads the primary. Never ends.
     pub(crate) async fn call_webhooks(self: Arc<Self>, job: BackgroundJob) {
         let mut running = BTreeMap::<CustomerId, ChildTask>::new();
+        let mut watch = job.watch(&[Topic::Role, Topic::Settings], CALL_INTERVAL);
         loop {
-            job.rest(CALL_INTERVAL).await;
+            watch.rest(if running.is_empty() { IDLE_PAUSE } else { CALL_INTERVAL }).await;
             running.retain(|_, task| !task.is_finished());
             let waiting = || {
                 self.read(|view| {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cluster::ClusterReport;
 use holdfast_core::queue::fleet::{ClusterNumber, Contact, FleetMember, FleetTable, Roster};
 use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::reloadable::Reloadable;
@@ -35,7 +36,7 @@ impl Operations {
                 note.set(Vec::new());
                 continue;
             }
-            let facts = self.cluster_facts().await;
+            let facts = self.facts_of(&self.cluster.shared_report().await);
             note.set(serde_json::to_vec(&facts).unwrap_or_default());
             if let Err(why) = self.update_contact(&facts).await {
                 tracing::warn!(
@@ -77,8 +78,11 @@ impl Operations {
 
     /// Asks all members for their status, and sums it up.
     pub(super) async fn cluster_facts(&self) -> ClusterFacts {
-        let report = self.cluster.report().await;
-        let members = report.nodes.keys().map(|id| (*id, NodeStatus::of_member(&report, *id))).collect();
+        self.facts_of(&self.cluster.report().await)
+    }
+
+    fn facts_of(&self, report: &ClusterReport) -> ClusterFacts {
+        let members = report.nodes.keys().map(|id| (*id, NodeStatus::of_member(report, *id))).collect();
         let (mut facts, queue) = (ClusterFacts::of(members), lock(&self.queue));
         facts.datacenter =
             self.facts.get().config.iter().map(|it| it.node.placement.datacenter.clone()).collect();

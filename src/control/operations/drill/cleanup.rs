@@ -61,9 +61,7 @@ impl Operations {
 
     /// Returns the domain and the start of each drill that has a route.
     pub(super) fn drill_routes(&self) -> Vec<(String, ClusterTime)> {
-        let queue = lock(&self.queue);
-        let routes = queue.routes().iter().filter(|(domain, _)| drill_domain::is_reserved(domain));
-        routes.map(|(domain, entry)| (domain.clone(), entry.since)).collect()
+        lock(&self.queue).route_summary().drills.clone()
     }
 
     pub(super) async fn remove_drill_route(&self, domain: &str, fence: Fence) -> Result<(), OperationError> {

@@ -81,7 +81,9 @@ impl Operations {
             // A start, or a leader without a majority, counts as contact. Neither gives a complete state.
             let complete = self.cluster.complete_as_of().filter(|_| self.readiness.why_not().is_none());
             let quorum_age = complete.map(|at| self.cluster.quorum_age().max(clock::now() - at));
-            let seconds = unconfirmed.note(clock::now() - began, clock::unix_s(), quorum_age);
+            let unix_s = clock::unix_s();
+            let seconds = unconfirmed.note(clock::now() - began, unix_s, quorum_age);
+            let is_counted = seconds.last() == Some(&unix_s);
             let changed = seconds.into_iter().filter_map(|second| lock(&self.uptime).mark(second)).min();
             if let Some(first) = changed {
                 let (runs, path) = (lock(&self.uptime).clone(), path.clone());
@@ -95,7 +97,10 @@ impl Operations {
                     job.fail(&why);
                 }
             }
-            job.rest(UPTIME_INTERVAL).await;
+            // One look at the start of a second is enough, if it counts.
+            let left_ms = ((unix_s as i64 + 1) * 1000 - clock::wall().timestamp_millis()).clamp(0, 1000);
+            let pause = if is_counted { Duration::from_millis(left_ms as u64) } else { UPTIME_INTERVAL };
+            job.rest_until(clock::after(pause)).await;
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use holdfast_cluster::net;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable};
-use holdfast_relay::background::BackgroundJob;
+use holdfast_relay::background::{BackgroundJob, Topic};
 use holdfast_relay::cause::plain;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
@@ -26,8 +26,9 @@ impl Operations {
     /// Probes once in each interval while this node leads and steers.
     pub(super) async fn run_probes(self: Arc<Self>, job: BackgroundJob) {
         let mut last = None;
+        let mut watch = job.watch(&[Topic::Role], POLL_INTERVAL);
         loop {
-            job.rest(POLL_INTERVAL).await;
+            watch.rest(self.steering_pause(POLL_INTERVAL)).await;
             let Some((_, table)) = job.leading().and_then(|_| self.steered()) else {
                 self.steering.state().probes.clear();
                 continue;

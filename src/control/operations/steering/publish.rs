@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable};
-use holdfast_relay::background::BackgroundJob;
+use holdfast_relay::background::{BackgroundJob, Topic};
 use holdfast_relay::clock;
 use holdfast_relay::config::fleet::DnsUpdateSection;
 use holdfast_relay::dns::update::{self, Records};
@@ -48,8 +48,9 @@ impl Operations {
     /// Keeps the records on this datacenter's server current.
     pub(super) async fn publish_own(self: Arc<Self>, job: BackgroundJob) {
         let mut last: Option<(Wanted, Instant)> = None;
+        let mut watch = job.watch(&[Topic::Role], POLL_INTERVAL);
         loop {
-            job.rest(POLL_INTERVAL).await;
+            watch.rest(self.steering_pause(POLL_INTERVAL)).await;
             let Some((wanted, _)) = self.wanted_records() else {
                 (last, self.steering.state().server) = (None, None);
                 continue;
@@ -75,8 +76,9 @@ impl Operations {
     /// Sends each change once to the server of a silent cluster. More would contend with that cluster, if it lives.
     pub(super) async fn publish_as_heir(self: Arc<Self>, job: BackgroundJob) {
         let mut sent: BTreeMap<SocketAddr, Wanted> = BTreeMap::new();
+        let mut watch = job.watch(&[Topic::Role], POLL_INTERVAL);
         loop {
-            job.rest(POLL_INTERVAL).await;
+            watch.rest(self.steering_pause(POLL_INTERVAL)).await;
             let Some((wanted, table)) = self.wanted_records() else { continue };
             let servers = self.inherited_servers(&table);
             sent.retain(|server, records| servers.contains(server) && *records == wanted);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use holdfast_cluster::ClusterReport;
 use holdfast_core::queue::fleet::{ClusterNumber, FleetTable};
-use holdfast_relay::background::{BackgroundJob, RunsOn};
+use holdfast_relay::background::{BackgroundJob, IDLE_PAUSE, RunsOn};
 use holdfast_relay::clock;
 use holdfast_relay::config::Config;
 use holdfast_relay::config::fleet::FleetSection;
@@ -61,12 +61,18 @@ impl Operations {
         Some((settings.clone(), table?))
     }
 
+    /// Returns `pause` on a leader that steers, and else the pause of an idle job.
+    pub(super) fn steering_pause(&self, pause: Duration) -> Duration {
+        let is_steered = self.facts.get().config.as_ref().is_some_and(|it| it.fleet.is_steered());
+        if is_steered && self.cluster.leading().is_some() { pause } else { IDLE_PAUSE }
+    }
+
     async fn take_turns(self: Arc<Self>) {
         let (mut began, mut last) = (clock::now(), clock::now());
         loop {
-            let next = clock::after(TURN_INTERVAL);
+            let next = self.background.deadline(TURN_INTERVAL);
             if let Some((settings, table)) = self.steered() {
-                let (report, now) = (self.cluster.report().await, clock::now());
+                let (report, now) = (self.cluster.shared_report().await, clock::now());
                 let elapsed = (now >= began + LISTEN_FOR).then(|| STEP_MAX.min(now - last));
                 self.take_turn(&settings, &table, &report, elapsed).await;
                 last = now;

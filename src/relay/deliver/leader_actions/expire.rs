@@ -102,8 +102,7 @@ impl<'a> Expiry<'a> {
 
     /// Returns the next messages that may have expired, and advances the cursor.
     fn next_candidates(&mut self, queue: &Queue, lifetimes: Lifetimes, now: ClusterTime) -> Vec<MessageId> {
-        let routes = queue.routes().values().filter_map(|entry| entry.route.as_ref());
-        let shortest = routes.filter_map(|route| route.lifetime_ms).fold(lifetimes.mail, u64::min);
+        let shortest = queue.route_summary().shortest_lifetime_ms.unwrap_or(u64::MAX).min(lifetimes.mail);
         // Backscatter has its own list, because it expires earlier than most mail of its age.
         let mut candidates = match self.cursor {
             None => {

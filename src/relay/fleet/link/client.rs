@@ -98,7 +98,7 @@ impl Connection {
         let (error, pause) = match connect(&trust, node, service).await {
             Ok((wire, peer, address)) => {
                 let end = Calling { connection: &self, trust: &trust, peer };
-                (error_at(&address, wire.run(&self.outbox, &end).await), Duration::ZERO)
+                (error_at(&address, wire.run(&self.outbox, &end, &trust.background).await), Duration::ZERO)
             }
             Err(error) => (error, RECONNECT_PAUSE),
         };

@@ -59,7 +59,8 @@ impl Link {
         node: u64,
         background: Background,
     ) -> Arc<Link> {
-        let trust = Arc::new(Trust { node, view, identity: Mutex::default() });
+        let trust =
+            Arc::new(Trust { node, view, identity: Mutex::default(), background: background.clone() });
         let server = Arc::new(Server::new(trust.clone()));
         Arc::new(Link {
             background,

@@ -124,7 +124,7 @@ impl Server {
             budget,
             replies: Replies { outbox: Arc::default(), must_end },
         };
-        wire.run(&end.replies.outbox, &end).await
+        wire.run(&end.replies.outbox, &end, &self.trust.background).await
     }
 }
 

@@ -19,6 +19,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::hello::{Hello, Refusal};
 use super::vocabulary::{Caller, Service};
+use crate::background::Background;
 use crate::cause::plain;
 use crate::sync::lock;
 
@@ -84,6 +85,8 @@ pub(super) struct Trust {
     /// Returns `None` while the cluster is in no fleet.
     pub(super) view: Box<dyn Fn() -> Option<View> + Send + Sync>,
     pub(super) identity: Mutex<Option<Arc<Identity>>>,
+    /// Times the connections' heartbeats and checks.
+    pub(super) background: Background,
 }
 
 impl Trust {

@@ -15,6 +15,7 @@ use super::frame::{Frame, FrameReader, FrameWriter, Kind, PAYLOAD_BYTES_MAX};
 use super::hello::{HELLO_BYTES_MAX, Refusal};
 use super::outbox::Outbox;
 use super::trust::tls_refusal;
+use crate::background::Background;
 use crate::cause::plain;
 
 /// Time for connecting, TLS and the hellos together.
@@ -100,12 +101,14 @@ impl Wire {
     }
 
     /// Carries frames both ways until the connection ends. Tells the other side if it is refused.
-    pub(super) async fn run(mut self, outbox: &Outbox, end: &dyn End) -> Ended {
-        let (has_heard, has_sent) = (AtomicBool::default(), AtomicBool::default());
+    pub(super) async fn run(mut self, outbox: &Outbox, end: &dyn End, background: &Background) -> Ended {
+        // The hello counts for the first tick, which may come early.
+        let has_heard = AtomicBool::new(true);
+        let has_sent = AtomicBool::default();
         let mut writing = pin!(self.writing.drain(outbox, &has_sent));
         let ended = tokio::select! {
             Err(ended) = self.reading.dispatch(end, &has_heard) => ended,
-            Err(ended) = keep_alive(outbox, end, &has_heard, &has_sent) => ended,
+            Err(ended) = keep_alive(outbox, end, background, &has_heard, &has_sent) => ended,
             Err(error) = &mut writing => return error.into(),
         };
         if let Ended::Refusing(refusal) = &ended {
@@ -119,12 +122,13 @@ impl Wire {
 async fn keep_alive(
     outbox: &Outbox,
     end: &dyn End,
+    background: &Background,
     has_heard: &AtomicBool,
     has_sent: &AtomicBool,
 ) -> Result<(), Ended> {
     let mut silent_ticks = 0;
     while silent_ticks < SILENT_TICKS_MAX {
-        tokio::time::sleep(TICK).await;
+        background.rest(TICK).await;
         end.on_tick()?;
         silent_ticks = if has_heard.swap(false, Ordering::Relaxed) { 0 } else { silent_ticks + 1 };
         if !has_sent.swap(false, Ordering::Relaxed) {

@@ -13,15 +13,15 @@ use super::follower::Progress;
 use super::messages::{Answer, NOTE};
 use super::roles;
 use super::state::SharedSettings;
-use crate::background::{Background, BackgroundJob, RunsOn};
+use crate::background::{Background, BackgroundJob, IDLE_PAUSE, RunsOn, Topic};
 use crate::clock;
 use crate::fleet::link::{Caller, Service};
 use crate::sync::lock;
 
 /// Pause between two looks at the reports and the roster.
 const TICK: Duration = Duration::from_millis(100);
-/// That pause outside a fleet, and the pause after a failure.
-const SLOW_TICK: Duration = Duration::from_millis(500);
+/// Pause after a failure.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Time after a start in which a primary needs a report of every partner, since it may be an old copy.
 const ALL_PARTNERS_FOR: Duration = Duration::from_secs(10);
 
@@ -61,30 +61,33 @@ impl SharedSettings {
 
     async fn keep_word(self: Arc<Self>, job: BackgroundJob) {
         let started = clock::now();
+        let mut watch = job.watch(&[Topic::Reports, Topic::Fleet, Topic::Settings], TICK);
         loop {
-            let is_in_fleet = lock(&self.queue).fleet().is_some();
-            if is_in_fleet {
+            if lock(&self.queue).fleet().is_some() {
                 self.renew_word(clock::now() < started + ALL_PARTNERS_FOR);
                 self.drop_idle_copies();
             }
-            job.rest(if is_in_fleet { TICK } else { SLOW_TICK }).await;
+            watch.rest(IDLE_PAUSE).await;
         }
     }
 
     async fn lead(self: Arc<Self>, job: BackgroundJob) {
+        let mut watch = self.background().watch(&[Topic::Role, Topic::Fleet], TICK);
         loop {
-            let fleet = lock(&self.queue).fleet().cloned();
-            let pause = match (job.leading(), fleet) {
-                (Some(term), Some(fleet)) => Box::pin(self.lead_once(term, &fleet)).await,
-                (None, Some(_)) => Ok(TICK),
-                (_, None) => Ok(SLOW_TICK),
+            let led = job.leading().and_then(|term| Some((term, lock(&self.queue).fleet()?.clone())));
+            let pause = match led {
+                Some((term, fleet)) => Box::pin(self.lead_once(term, &fleet)).await,
+                None => Ok(IDLE_PAUSE),
             };
             let trouble = pause.clone().err();
             let before = std::mem::replace(&mut *lock(&self.trouble), trouble.clone());
             if let (None, Some(why)) = (before, trouble) {
                 tracing::warn!("the fleet's settings are not followed: {why}");
             }
-            tokio::time::sleep(pause.unwrap_or(SLOW_TICK)).await;
+            match pause {
+                Ok(pause) => watch.rest(pause).await,
+                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+            }
         }
     }
 
@@ -118,8 +121,9 @@ impl SharedSettings {
             relay.filter(|_| self.fleet.why_silent(primacy.cluster).is_some()).unwrap_or(primacy.cluster);
         // A call to a primary that has burnt must not hold up its successor.
         let has_moved = async {
+            let mut watch = self.background().watch(&[Topic::Fleet], Duration::ZERO);
             while lock(&self.queue).fleet().and_then(roles::ruling) == Some(primacy) {
-                tokio::time::sleep(TICK).await;
+                watch.rest(IDLE_PAUSE).await;
             }
         };
         let progress = match head {
