@@ -18,6 +18,7 @@ mod filter;
 mod fleet;
 mod front_door;
 mod hostile_clients;
+mod idle;
 mod interrupted;
 mod leases;
 mod log_store;
