@@ -1,4 +1,4 @@
-//! Archived data directories of three nodes, written by an earlier version with `examples/keep.rs`.
+//! Archived data directories of three nodes, written by an earlier version with `examples/keep`.
 //! Holds the settings and probes that the writer shares with the upgrade tests.
 
 use std::path::{Path, PathBuf};
@@ -38,7 +38,7 @@ pub const CUSTOMER_MAILBOXES: [&str; 3] = ["a@acme.example", "b@acme.example", "
 /// Receipts for the first story of `stories.json`. The authority that signed them is in `pki/ca.crt`.
 pub const RECEIPTS: [&str; 2] = ["receipt.json", "receipt.html"];
 
-/// The mail in an archive of `examples/keep_fleet.rs`: the datacenter that took it, its name, its size.
+/// The mail in the archive of a fleet: the datacenter that took it, its name, its size.
 /// The archive is of la. `bounced` and `expired` have left only their waiting DSNs.
 pub const FLEET_MAIL: [(&str, &str, usize); 8] = [
     ("lv", "adopted", 1500),
@@ -51,7 +51,7 @@ pub const FLEET_MAIL: [(&str, &str, usize); 8] = [
     ("lv", "logged", 1500),
 ];
 
-/// The waiting messages in an archive of `examples/keep_cells.rs`, which are more than its share of a limit.
+/// The waiting messages in the archive of cells, which are more than its share of a limit.
 pub const LENT_MAIL: u64 = 7;
 
 /// Node 1's listener that accepts XCLIENT.
@@ -79,12 +79,17 @@ pub fn prepare(name_server: &str) -> Nodes {
 
 /// Prepares three stopped nodes on an archive. Also returns the directory with the archive's other files.
 ///
+/// Of an archive with several clusters, `feature` also names the folder: `feature-28/relay`.
+///
 /// # Panics
 /// If the archive cannot be unpacked.
 pub fn unpack(feature: &str, name_server: &str) -> (Nodes, tempfile::TempDir) {
     let nodes = prepare(name_server);
     let aside = tempfile::tempdir().expect("files of our own");
-    tar("xzf", &archive(feature), aside.path(), &[]);
+    match feature.split_once('/') {
+        Some((name, part)) => tar("xzf", &archive(name), aside.path(), &["--strip-components=1", part]),
+        None => tar("xzf", &archive(feature), aside.path(), &[]),
+    }
     let cluster = |file: &str| {
         let id = file.lines().skip_while(|line| *line != "[cluster]").find(|line| line.starts_with("id ="));
         id.expect("files of our own").to_string()
@@ -150,15 +155,4 @@ pub fn can_be_opened() -> bool {
 pub fn tar(how: &str, archive: &Path, dir: &Path, args: &[&str]) {
     let status = Command::new("tar").arg(how).arg(archive).arg("-C").arg(dir).args(args).status();
     assert!(status.is_ok_and(|status| status.success()), "tar {how} {args:?}");
-}
-
-/// Kills the nodes, and archives their data and the version that wrote it under `name`.
-///
-/// # Panics
-/// If a file cannot be written.
-pub fn keep_data(nodes: &mut Nodes, name: &str) {
-    nodes.kill_all();
-    let version = crate::run::nodes::holdfast(&["--version"]).stdout;
-    std::fs::write(nodes.dir().join("version.txt"), version).expect("a scratch file");
-    tar("czSf", &archive(name), nodes.dir(), &["--exclude=index", "data", "node-1.toml", "version.txt"]);
 }

@@ -259,7 +259,7 @@ fn open_fleet(archive: &str) -> Nodes {
     nodes
 }
 
-/// Checks all that `examples/keep.rs` writes.
+/// Checks all that `examples/keep` writes.
 fn assert_everything(archive: &str) {
     let (panel, files) = open_with_panel(archive);
     let (nodes, file) = (&panel.nodes, |name: &str| files.path().join(name).display().to_string());

@@ -185,7 +185,7 @@ fn p1_quarantine_links_and_digests_outlive_the_primary_datacenter() {
     assert_has(&fleet.run("lv", "fleet add la"), &["2 of 2 copies"]);
 }
 
-/// `examples/keep_filter.rs` has written the archive.
+/// `examples/keep` has written the archive.
 #[test]
 fn p1_the_directories_of_level_17_open() {
     if !kept::can_be_opened() {

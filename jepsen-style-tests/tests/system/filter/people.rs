@@ -354,7 +354,7 @@ fn a_quarantine_stays_with_its_customer_when_the_domain_moves() {
     );
 }
 
-/// Opens what `examples/keep_people.rs` has written. Ann and Bob must see the results for just these names.
+/// Opens what `examples/keep` has written. Ann and Bob must see the results for just these names.
 fn open_archive(name: &str, seen: [&[&str]; 2]) {
     if !kept::can_be_opened() {
         return;

@@ -63,7 +63,7 @@ fn like_domains_share_a_transaction_and_no_customer_sees_the_other() {
     send("ann@acme.example, ann@old.example").unwrap();
 }
 
-/// `examples/keep_holders.rs` has written the archive.
+/// `examples/keep` has written the archive.
 #[test]
 fn p1_the_directories_with_two_holders_open() {
     if !kept::can_be_opened() {

@@ -548,7 +548,7 @@ fn walk(device: &str) {
     panel.api().get(&format!("{}/activity", acme.path)).assert_text("tech@people.example");
 }
 
-/// `examples/keep_resellers.rs` has written the archive.
+/// `examples/keep` has written the archive.
 #[test]
 fn p1_the_directories_of_level_27_open() {
     if !kept::can_be_opened() {

@@ -47,7 +47,7 @@ fn a_backup_has_contacts_counts_suspensions_and_recovery_codes() {
     assert_eq!(total()["delivered"], 1);
 }
 
-/// `examples/keep_accounts.rs` has written the archive.
+/// `examples/keep` has written the archive.
 #[test]
 fn p1_the_directories_of_level_18_open() {
     if !kept::can_be_opened() {

@@ -78,7 +78,7 @@ fn p1_a_backup_restores_keys_credentials_and_suspensions() {
     assert_goes_on(&panel, &dkimpy, &login, &record);
 }
 
-/// `examples/keep_sending.rs` has written the archive.
+/// `examples/keep` has written the archive.
 #[test]
 fn p1_the_directories_of_level_16_open() {
     let Some(dkimpy) = Dkimpy::find().filter(|_| kept::can_be_opened()) else { return };

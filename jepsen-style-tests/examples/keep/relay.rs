@@ -1,34 +1,24 @@
-//! Archives the data directories of three nodes for the upgrade tests. Run it once per feature
-//! level, with the last program of that level. It needs Knot, OpenSSL, tar and, because its ports are
-//! fixed, a network namespace:
-//!
-//! ```text
-//! HOLDFAST_BINARY=.../holdfast unshare --net sh -c \
-//!     'ip link set lo up && cargo run --offline -p jepsen-style-tests --example keep feature-N'
-//! ```
-//!
-//! Wait 30 seconds before testing a new archive, because it remembers the TOTP codes just used.
+//! A cluster with waiting mail, every kind of route and table, customers, journals and receipts.
 
 use std::net::TcpStream;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use jepsen_style_tests::kept::{
-    self, MAIL_OPTIONS, MESSAGES, RCPT_OPTIONS, RECEIPTS, archive, octets, rcpt, tar,
-};
-use jepsen_style_tests::panel::{PEOPLE, Panel};
+use jepsen_style_tests::kept::{self, MAIL_OPTIONS, MESSAGES, RCPT_OPTIONS, RECEIPTS, octets, rcpt};
+use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::peers::knot::{Knot, certificate};
-use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::customer::Customer;
-use jepsen_style_tests::run::nodes::{Nodes, holdfast};
+use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{program, wait_for};
 use serde_json::{Value, json};
 
+use crate::{archive, save, start_panel};
+
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-fn main() {
-    let feature = std::env::args().nth(1).expect("the name of the archive, such as feature-8");
+pub fn write(folder: &Path) {
     let knot = Knot::start(kept::ZONE).expect("Knot is installed");
     let customer = Customer::start_at("127.0.0.1:2601");
     let mut nodes = start_with_records(&knot.address());
@@ -47,38 +37,18 @@ fn main() {
     run(&nodes, &["pki", "revoke", "support"]);
     save(&nodes, "audit.txt", run(&nodes, &["audit", "--records"]));
     save(&nodes, "export.toml", run(&nodes, &["export"]));
-    save(&nodes, "version.txt", holdfast(&["--version"]).stdout);
     save(&nodes, "stories.json", Value::from_iter(traced.iter().map(|id| story(&nodes, id))).to_string());
     // Wait for checkpoints of all this; the last message is in the log only.
     std::thread::sleep(Duration::from_secs(5));
     send(&nodes, octets(MESSAGES), &["r1"]);
-    (1..=3).for_each(|id| nodes.kill(id));
-    let files = [
-        "--exclude=index",
-        "data/node-1",
-        "data/node-2",
-        "data/node-3",
-        "node-1.toml",
-        "routes.txt",
-        "audit.txt",
-        "panel.json",
-        "export.toml",
-        "version.txt",
-        "stories.json",
-        "pki/ca.crt",
-        RECEIPTS[0],
-        RECEIPTS[1],
-    ];
-    tar("czSf", &archive(&feature), nodes.dir(), &files);
+    let files = "routes.txt audit.txt panel.json export.toml stories.json pki/ca.crt";
+    archive(&mut nodes, &format!("{files} {}", RECEIPTS.join(" ")), folder);
 }
 
 /// Sets up customers, people, a key, a guarded route, mailboxes, traffic and a waiting invitation.
 fn start_with_records(name_server: &str) -> Nodes {
-    let dns = ZoneServer::start();
-    let first_name_server = dns.address().to_string();
-    let panel = Panel::start_archived(kept::prepare(&first_name_server), dns);
-    panel.server.set_down(false);
-    panel.nodes.route(PEOPLE, panel.server.address());
+    let panel = start_panel(Panel::start_archived);
+    let first_name_server = panel.dns.address().to_string();
     let acme = panel.customer("Acme", "acme.example");
     let restricted = panel.restricted_customer("Orbital", "orbital.example");
     let (admin, support) = (panel.administrator(&acme), panel.staff("support", &["--support"]));
@@ -117,10 +87,6 @@ fn connect(nodes: &Nodes) -> Client {
 /// Returns the message's queue id.
 fn send(nodes: &Nodes, (name, content): (String, Vec<u8>), recipients: &[&str]) -> String {
     connect(nodes).transact(&name, recipients, &content).id.expect("the message is accepted")
-}
-
-fn save(nodes: &Nodes, file: &str, content: impl AsRef<[u8]>) {
-    std::fs::write(nodes.dir().join(file), content).expect("a scratch file");
 }
 
 fn story(nodes: &Nodes, id: &str) -> Value {

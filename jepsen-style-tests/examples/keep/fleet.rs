@@ -1,25 +1,25 @@
-//! Archives the data directories of a fleet's primary for the upgrade tests, as `keep.rs` does for
-//! a single cluster. It needs tar and, because its ports are fixed, a network namespace:
-//!
-//! ```text
-//! HOLDFAST_BINARY=.../holdfast unshare --net sh -c \
-//!     'ip link set lo up && cargo run --offline -p jepsen-style-tests --example keep_fleet feature-N'
-//! ```
+//! The primaries of fleets.
 
+use std::path::Path;
 use std::time::Duration;
 
 use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
-use jepsen_style_tests::kept::{self, FLEET_MAIL, RECEIPTS, archive, tar};
+use jepsen_style_tests::kept::{self, FLEET_MAIL, LENT_MAIL, RECEIPTS};
+use jepsen_style_tests::panel::Panel;
+use jepsen_style_tests::panel::smarthost::{self, KEY_FILE};
 use jepsen_style_tests::run::customer::Customer;
-use jepsen_style_tests::run::nodes::holdfast;
 use jepsen_style_tests::tools::{files_contain, wait_for};
+use serde_json::json;
 
-fn main() {
-    let feature = std::env::args().nth(1).expect("the name of the archive, such as feature-15");
+use crate::{archive, save, start_panel, wait_newest_level};
+
+/// Shared and adopted mail, copies, DSNs, receipts, and a conflict of settings.
+pub fn write(folder: &Path) {
     let customer = Customer::start_at("127.0.0.1:2601");
     let mut nodes = kept::prepare("127.0.0.1:2653");
     (1..=3).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
+    wait_newest_level(&nodes);
     let mut fleet = Fleet::around(nodes, Setup::new(&["la", "lv"]));
     // The archived cluster has settings of its own.
     ["init la", "add lv --force", "open lv"]
@@ -43,7 +43,6 @@ fn main() {
     fleet.route("test.example", customer.address());
     fleet.route("client.test.example", customer.address());
     let dir = fleet.nodes("la").dir().to_owned();
-    let save = |file: &str, text: &str| std::fs::write(dir.join(file), text).expect("a scratch file");
     let send = |fleet: &Fleet, at, name, bytes| fleet.send(at, name, &["r1"], bytes).id.expect("a 250");
 
     let settled = send(&fleet, "lv", "settled", 1500);
@@ -51,7 +50,11 @@ fn main() {
     wait_for("the erasure", PATIENCE, || fleet.run("la", &trace).contains("Erased in la and lv."));
     let [data, page] = RECEIPTS.map(|name| dir.join(name).display().to_string());
     fleet.run("la", &format!("{trace} --receipt {data} --receipt {page}"));
-    save("lv-ca.crt", &std::fs::read_to_string(fleet.dir().join("lv/pki/ca.crt")).expect("init wrote it"));
+    save(
+        fleet.nodes("la"),
+        "lv-ca.crt",
+        std::fs::read_to_string(fleet.dir().join("lv/pki/ca.crt")).expect("init wrote it"),
+    );
 
     customer.set_down(true);
     for (at, name, bytes) in FLEET_MAIL {
@@ -75,10 +78,35 @@ fn main() {
     }
     let has_last = |id| files_contain(&fleet.nodes("la").data(id), b"canary-logged");
     wait_for("all nodes to have the last copy", PATIENCE, || (1..=3).all(has_last));
-    save("routes.txt", &fleet.run("la", "route list"));
-    save("version.txt", &String::from_utf8_lossy(&holdfast(&["--version"]).stdout));
-    fleet.kill("la");
-    let data = ["--exclude=index", "data/node-1", "data/node-2", "data/node-3", "node-1.toml"];
-    let files = ["routes.txt", "version.txt", "pki/ca.crt", "lv-ca.crt", RECEIPTS[0], RECEIPTS[1]];
-    tar("czSf", &archive(&feature), &dir, &[&data[..], &files].concat());
+    save(fleet.nodes("la"), "routes.txt", fleet.run("la", "route list"));
+    let files = format!("routes.txt pki/ca.crt lv-ca.crt {}", RECEIPTS.join(" "));
+    archive(fleet.nodes_mut("la"), &files, folder);
+}
+
+/// A closed second cell, and a borrowed share of a limit on sending.
+pub fn cells(folder: &Path) {
+    let panel = start_panel(Panel::start_archived_smarthost);
+    panel.nodes.route("*", panel.server.address());
+    let acme = panel.customer("Acme", "acme.example");
+    panel.dkim_key(&acme.domain_path);
+    let login = panel.credential(&acme, json!({}));
+    panel.limit(&acme, json!({ "sender_per_hour": 8 }));
+    panel.nodes.wait_drained(PATIENCE);
+    panel.server.set_down(true);
+    let key_file = panel.nodes.dir().join(KEY_FILE).display().to_string();
+    let edit = move |_: &str, _, text: String| smarthost::node_file(&text).replace(KEY_FILE, &key_file);
+    let mut fleet = Fleet::around(panel.nodes, Setup::of_cells(&["la", "lv"], 2).with_edit(edit));
+    // The archived cluster has settings of its own.
+    for words in
+        ["init la", "add lv --force", "open lv", "add la2 --cell 2 --force", "add lv2 --cell 2 --force"]
+    {
+        fleet.run("la", &format!("fleet {words}"));
+    }
+    fleet.run("la", "fleet open --cell 2");
+    let mut client = login.connect(fleet.nodes("la"), 1);
+    for _ in 0..LENT_MAIL {
+        client.send_as("ann@acme.example", "bob@far.example").expect("a 250");
+    }
+    fleet.run("la", "fleet drain --cell 2");
+    archive(fleet.nodes_mut("la"), "", folder);
 }
