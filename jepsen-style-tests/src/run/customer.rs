@@ -313,25 +313,36 @@ struct Slowed<'a> {
 
 impl Read for Slowed<'_> {
     fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
-        if self.until_pause == 0 && self.pauses > 0 {
-            (self.until_pause, self.pauses) = (SIP, self.pauses - 1);
-            std::thread::sleep(PAUSE);
-        }
-        let most = if self.pauses > 0 { into.len().min(self.until_pause) } else { into.len() };
-        let came = self.reader.read(&mut into[..most])?;
-        self.until_pause = self.until_pause.saturating_sub(came);
+        let came = self.fill_buf()?.read(into)?;
+        self.consume(came);
         Ok(came)
     }
 }
 
-/// Reads data octet by octet, so that it shares no cleverness with the product: lines end with CR LF, one leading dot goes.
-fn data(reader: &mut impl Read) -> std::io::Result<Vec<u8>> {
+impl BufRead for Slowed<'_> {
+    fn fill_buf(&mut self) -> std::io::Result<&[u8]> {
+        if self.until_pause == 0 && self.pauses > 0 {
+            (self.until_pause, self.pauses) = (SIP, self.pauses - 1);
+            std::thread::sleep(PAUSE);
+        }
+        let came = self.reader.fill_buf()?;
+        Ok(if self.pauses > 0 { &came[..came.len().min(self.until_pause)] } else { came })
+    }
+
+    fn consume(&mut self, count: usize) {
+        self.reader.consume(count);
+        self.until_pause = self.until_pause.saturating_sub(count);
+    }
+}
+
+/// Reads data line by line, so that it shares no cleverness with the product: lines end with CR LF, one leading dot goes.
+fn data(reader: &mut impl BufRead) -> std::io::Result<Vec<u8>> {
     let mut octets = Vec::new();
     let mut line = Vec::new();
-    let mut one = [0u8; 1];
     loop {
-        reader.read_exact(&mut one)?;
-        line.push(one[0]);
+        if reader.read_until(b'\n', &mut line)? == 0 {
+            return Err(std::io::ErrorKind::UnexpectedEof.into());
+        }
         if line.ends_with(b"\r\n") {
             if line == b".\r\n" {
                 return Ok(octets);
