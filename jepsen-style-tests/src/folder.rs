@@ -26,7 +26,7 @@ pub struct Options {
     /// Whether all nodes ran on loopback although machines could be made for them.
     #[serde(default)]
     pub loopback: bool,
-    /// Messages a second, if the run is of a fleet of three datacenters.
+    /// Messages a second. A fleet's run always has it, and a cluster's if it is not the workload's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fleet_rate: Option<u64>,
 }
@@ -41,9 +41,9 @@ impl Options {
             );
         }
         format!(
-            "cargo run --release -p jepsen-style-tests -- run {} --nemesis {} --seconds {} --seed {}{}",
-            self.fleet_rate
-                .map_or(format!("--workload {}", self.workload), |rate| format!("--fleet --rate {rate}")),
+            "cargo run --release -p jepsen-style-tests -- run {}{} --nemesis {} --seconds {} --seed {}{}",
+            if self.workload == "fleet" { "--fleet".into() } else { format!("--workload {}", self.workload) },
+            self.fleet_rate.map(|rate| format!(" --rate {rate}")).unwrap_or_default(),
             if self.nemeses.is_empty() { "none".into() } else { self.nemeses.join(",") },
             self.seconds,
             self.seed,

@@ -121,9 +121,9 @@ struct Run {
     /// Break the datacenters of a fleet of nine nodes, which has nemeses of its own
     #[arg(long, conflicts_with = "workload")]
     fleet: bool,
-    /// Messages a second that a fleet gets
-    #[arg(long, default_value_t = fleet::trial::WORKLOAD.rate, requires = "fleet")]
-    rate: u64,
+    /// Messages a second, over all nodes; the workload's own rate if not given, and 100 for a fleet
+    #[arg(long)]
+    rate: Option<u64>,
     /// How long things are broken
     #[arg(long, default_value_t = 30)]
     seconds: u64,
@@ -158,7 +158,7 @@ fn main() -> ExitCode {
                 usage("a fleet's measurement takes namespaces and tap devices, which cannot be had here")
             }
         }),
-        Command::Run(Run { workload, nemesis, seconds, seed, dir, loopback, .. }) => {
+        Command::Run(Run { workload, nemesis, rate, seconds, seed, dir, loopback, .. }) => {
             let (Some(workload), Some(nemeses)) = (workload::named(&workload), chosen(&nemesis)) else {
                 return usage("no such workload or nemesis; `list` shows them");
             };
@@ -199,8 +199,9 @@ fn main() -> ExitCode {
                 seconds,
                 seed,
                 loopback,
-                fleet_rate: None,
+                fleet_rate: rate,
             };
+            let workload = Workload { rate: rate.unwrap_or(workload.rate), ..workload };
             one(&options, workload, &nemeses, &dir).report()
         }
         Command::Service(service) => prepare(false).unwrap_or_else(|| run_service(&service)),
@@ -269,7 +270,7 @@ fn run_fleet(run: &Run) -> ExitCode {
         seconds: run.seconds,
         seed: run.seed.unwrap_or_else(seed_of_now),
         loopback: run.loopback,
-        fleet_rate: Some(run.rate),
+        fleet_rate: Some(run.rate.unwrap_or(fleet::trial::WORKLOAD.rate)),
     };
     let folder = fresh_folder(&options, &run.dir);
     conclude(&options, &fleet::trial::run(&options, &nemeses, &folder), &folder).report()

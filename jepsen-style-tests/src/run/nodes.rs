@@ -6,6 +6,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::AtomicU32;
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::machines::cgroup::Group;
@@ -428,8 +429,9 @@ impl Nodes {
 
     /// Stops a node's process where it stands, or lets it go on.
     pub fn pause(&self, id: u64, pauses: bool) {
-        if let Some(pid) = self.pid(id) {
-            signal(if pauses { "STOP" } else { "CONT" }, pid);
+        // Directly: a node sends the reply that it owes sooner than a shell starts.
+        if let Some(child) = self.running.get(&id) {
+            kill_process(Pid::from_child(child), if pauses { Signal::STOP } else { Signal::CONT }).ok();
         }
     }
 

@@ -51,11 +51,13 @@ fn refusals(folder: Option<&Path>) -> String {
 }
 
 /// A short run of a workload under nemeses; its verdict is valid, and its folder can be judged again.
-fn valid(workload: &str, nemeses: &str, seconds: &str, more: &[&str]) {
+///
+/// The `rate` is below the workload's own, which would fill two cores. A run with too little evidence is not valid.
+fn valid(workload: &str, rate: &str, nemeses: &str, seconds: &str, more: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().display().to_string();
     let run = ["run", "--workload", workload, "--nemesis", nemeses, "--seconds", seconds, "--dir", &path];
-    let output = command(&[&run[..], &["--seed", &suite_seed().to_string()], more].concat());
+    let output = command(&[&run[..], &["--rate", rate, "--seed", &suite_seed().to_string()], more].concat());
     let (told, how) = (text(&output.stdout), text(&output.stderr));
     if let Some(what) = lacking(&how) {
         return skip(what);
@@ -79,7 +81,7 @@ macro_rules! parts_of_all_nemeses {
         fn $name() {
             let dealt = nemesis::all().zip(PARTS.iter().cycle());
             let own = dealt.filter(|(_, part)| **part == stringify!($name));
-            valid("mixed", &Vec::from_iter(own.map(|(nemesis, _)| nemesis.name)).join(","), "20", &[]);
+            valid("mixed", "30", &Vec::from_iter(own.map(|(nemesis, _)| nemesis.name)).join(","), "20", &[]);
         })*
     };
 }
@@ -92,13 +94,13 @@ mod mixed_mail_under_each_nemesis {
 
 #[test]
 fn bursts_while_leaders_die_break_no_promise() {
-    valid("bursts", "kill-leader,pause-leader,restart,transfer", "20", &[]);
+    valid("bursts", "100", "kill-leader,pause-leader,restart,transfer", "20", &[]);
 }
 
 /// Without machines for the nodes too.
 #[test]
 fn links_on_loopback_are_cut_as_well_and_that_breaks_no_promise() {
-    valid("steady", "isolate-leader,one-way,reset", "10", &["--loopback"]);
+    valid("steady", "60", "isolate-leader,one-way,reset", "10", &["--loopback"]);
 }
 
 /// A folder as a run leaves it, with this history.
