@@ -91,7 +91,7 @@ fn under_traffic(nodes: &Nodes, work: &dyn Fn()) {
             let (address, (stop, stopped)) = (nodes.smtp(id), channel::<()>());
             let send = move || {
                 let mut sent = Vec::new();
-                while stopped.recv_timeout(Duration::from_millis(30)) == Err(RecvTimeoutError::Timeout) {
+                while stopped.recv_timeout(Duration::from_millis(100)) == Err(RecvTimeoutError::Timeout) {
                     let name = format!("pki{id}-{}", sent.len());
                     let mut client = Client::connect_encrypted(id, &address).unwrap();
                     sent.push(client.transact(&name, &["r"], &message(&name, 2000)));

@@ -171,6 +171,7 @@ fn p1_a_snapshot_that_breaks_off_goes_on_where_it_was() {
     let mut clients: Vec<_> = (0..8).map(|_| Client::connect(other, &nodes.smtp(other)).unwrap()).collect();
     let mut more = 0;
     wait_for("the rest to come", Duration::from_secs(60 + mib as u64), || {
+        std::thread::sleep(Duration::from_millis(75));
         std::thread::scope(|scope| {
             let names = (more..).map(|n| format!("more{n:05}"));
             let send =

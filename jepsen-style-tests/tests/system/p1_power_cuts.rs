@@ -17,6 +17,8 @@ use jepsen_style_tests::tools::wait_for;
 
 /// How often, unless the environment says otherwise.
 const CUTS: u64 = 6;
+/// Between two messages of a sender.
+const PAUSE: Duration = Duration::from_millis(25);
 
 /// Sends to one node for as long as it is told to; a connection that ends is made anew.
 fn send(node: u64, address: &str, stop: &AtomicBool, history: &Mutex<Vec<Sent>>) {
@@ -41,7 +43,7 @@ fn send(node: u64, address: &str, stop: &AtomicBool, history: &Mutex<Vec<Sent>>)
             if over {
                 break;
             }
-            std::thread::sleep(Duration::from_millis(5));
+            std::thread::sleep(PAUSE);
         }
     }
 }

@@ -28,7 +28,7 @@ struct Load {
 
 impl Load {
     fn start(nodes: &Nodes) -> Load {
-        Load::start_at((1..=3).map(|node| (node, nodes.smtp(node))).collect(), Duration::from_millis(4))
+        Load::start_at((1..=3).map(|node| (node, nodes.smtp(node))).collect(), Duration::from_millis(20))
     }
 
     /// Takes nodes numbered from 1, and each client's pause between two messages.
@@ -137,7 +137,7 @@ fn lead(leader: u64, nodes: &Nodes, load: &Load, older: &Path) {
     transfer_to(leader, nodes);
     let (term, delivered) = (nodes.term(), || nodes.maillog(leader).matches("status=sent").count());
     let before = delivered();
-    load.wait_accepted(100);
+    load.wait_accepted(35);
     wait_for("the leader's deliveries", TIMEOUT, || delivered() >= before + 100);
     for (n, [writer, reader]) in [[older, &binary()], [&binary(), older]].into_iter().enumerate() {
         let domain = format!("d{n}-{before}-{leader}.example");

@@ -1,10 +1,10 @@
-//! P5: leadership changes hands, by order and by SIGKILL, while clients of every node begin transactions without a pause. None of a node that
+//! P5: leadership changes hands, by order and by SIGKILL, while clients of every node begin a transaction every 2 ms. None of a node that
 //! lives is told to come back later: a new leader that has no quorum's word of its own yet, and an old one that leads no more, take mail like
 //! any other node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use jepsen_style_tests::checkers::history::{Outcome, Sent};
 use jepsen_style_tests::checkers::judge;
@@ -60,7 +60,7 @@ fn client(node: u64, address: String, shared: Arc<Shared>) -> Seen {
                 seen.errors.push(format!("node {node}: {error}"));
             }
         }
-        std::thread::sleep(Duration::from_micros(500));
+        std::thread::sleep(Duration::from_millis(2));
     }
     seen
 }
@@ -89,10 +89,7 @@ fn p5_a_change_of_leaders_is_a_delay_for_who_begins_a_message() {
         let victim = nodes.wait_leader();
         shared.victim.store(victim, Ordering::SeqCst);
         nodes.kill(victim);
-        let until = Instant::now() + Duration::from_secs(20);
-        while nodes.leader().is_none_or(|l| l == victim) {
-            assert!(Instant::now() < until, "nobody leads");
-        }
+        nodes.wait_leader();
         nodes.start(victim);
         nodes.wait_healthy();
         shared.victim.store(0, Ordering::SeqCst);

@@ -64,6 +64,8 @@ fn send_under_kills(
             std::thread::sleep(Duration::from_millis(100));
             let Ok(mut client) = Client::connect(1, &ports[node % 3]) else { continue };
             while done() < count {
+                // 200 messages a second in all, so that the store has time to work between two kills.
+                std::thread::sleep(Duration::from_millis(60));
                 let n = next.fetch_add(1, Relaxed);
                 let mut to = Vec::from_iter(
                     [n, n / 5]
