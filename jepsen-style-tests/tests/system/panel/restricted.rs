@@ -38,22 +38,14 @@ struct Work {
     context: Vec<String>,
 }
 
+/// The same holds for the unmarked people of its reseller.
 #[test]
 fn a_restricted_customer_is_absent_for_unmarked_staff() {
-    assert_absent_for(0..2);
-}
-
-#[test]
-fn a_restricted_customer_is_absent_for_its_resellers_unmarked_people() {
-    assert_absent_for(2..3);
-}
-
-fn assert_absent_for(readers: std::ops::Range<usize>) {
     let worlds =
         std::thread::scope(|scope| [(); 2].map(|()| scope.spawn(World::start)).map(|it| it.join().unwrap()));
     let hidden = worlds[0].add_restricted_customer();
 
-    for member in readers {
+    for member in 0..worlds[0].readers.len() {
         let [with, without] = in_both(&worlds, &|world| world.crawl(member, &hidden));
         let found = differences(&with, &without);
         assert!(found.is_empty(), "{} differences:\n{}", found.len(), found.join("\n"));
@@ -64,7 +56,9 @@ fn assert_absent_for(readers: std::ops::Range<usize>) {
     let [with, without] = worlds.each_ref().map(World::work_for_unmarked_staff);
     let unequal = Vec::from_iter(with.iter().zip(&without).filter(|(a, b)| a.count != b.count).take(10));
     assert!(unequal.is_empty(), "{unequal:#?}");
-    assert!(with.len() == without.len() && with.len() > 300, "{} and {} reads", with.len(), without.len());
+    assert_eq!(with.len(), without.len(), "reads");
+    let of_reseller = with.iter().filter(|work| work.count.starts_with("reseller")).count();
+    assert!(of_reseller > 300 && with.len() - of_reseller > 300, "{of_reseller} of {} reads", with.len());
 
     // The control: the same comparison shows a marked person the difference.
     for path in [
