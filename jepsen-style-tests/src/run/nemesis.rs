@@ -504,9 +504,11 @@ impl Nemesis {
                 let (victim, damage) = (*random.pick(&all), *random.pick(&damage::ALL));
                 nodes.kill(victim);
                 let data = nodes.data(victim);
-                let what =
-                    damage.inflict(&data, &damage::log_files(&data), random).expect("files of our own");
-                let what = what.unwrap_or_else(|| "nothing to damage".into());
+                let files = damage::log_files(&data);
+                // A young log has no second file to exchange, so another damage stands in.
+                let mut kinds = std::iter::once(damage).chain(damage::ALL);
+                let what = kinds.find_map(|it| it.inflict(&data, &files, random).expect("files of our own"));
+                let what = what.expect("a superblock can always be damaged");
                 broken(&[victim], &[victim], format!("killed {victim}: {what}"))
             }
             Harm::OldCopy => {
