@@ -5,4 +5,5 @@ pub(crate) mod authentication;
 pub(crate) mod filter;
 pub(crate) mod log_store;
 pub(crate) mod panel;
+pub(crate) mod rolling;
 pub(crate) mod tools;

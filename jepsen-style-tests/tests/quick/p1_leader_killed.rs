@@ -60,7 +60,7 @@ fn client(node: u64, number: u64, address: String, shared: Arc<Shared>) {
             connection = None;
         }
         shared.history.lock().unwrap().push(sent);
-        std::thread::sleep(Duration::from_millis(5));
+        std::thread::sleep(Duration::from_millis(20));
     }
 }
 
