@@ -15,14 +15,15 @@ use crate::run::nemesis::DISK_MIB;
 use crate::run::nodes::{Nodes, free_base_port};
 use crate::run::sender::{Client, message};
 use crate::scratch::Scratch;
-use crate::tools::{wait_for, waited};
+use crate::tools::wait_for;
 
 /// How long to wait for anything on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(90);
 /// The feature level that fleets need.
 const FEATURE_LEVEL: u64 = 15;
-/// Pause between two commands that ask the same, because each starts a process.
-const POLL: Duration = Duration::from_millis(200);
+/// The least and the longest pause between two questions, each of which starts a process or a session.
+const POLL_MIN: Duration = Duration::from_millis(100);
+const POLL_MAX: Duration = Duration::from_secs(1);
 
 /// A datacenter's cluster. The first one of a fleet with the panel lives in its [`Panel`].
 enum Cluster {
@@ -356,7 +357,7 @@ impl Fleet {
     pub fn wait_takes(&self, name: &str, recipient: &str) {
         for id in self.living_nodes(name) {
             let mut code = None;
-            let takes = waited(PATIENCE, || {
+            let takes = polled(PATIENCE, || {
                 code = self.recipient_reply(name, id, recipient);
                 code == Some(250)
             });
@@ -443,14 +444,14 @@ pub(super) fn text_of(output: &Output) -> String {
     [&output.stdout, &output.stderr].map(|octets| String::from_utf8_lossy(octets)).concat()
 }
 
-/// Whether `condition`, which runs a command, came to hold.
+/// Whether `condition` came to hold. Asking costs more than an idle fleet, so the pauses grow with the wait.
 pub fn polled(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + patience;
+    let began = Instant::now();
     while !condition() {
-        if Instant::now() > deadline {
+        if began.elapsed() > patience {
             return false;
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep((began.elapsed() / 6).clamp(POLL_MIN, POLL_MAX));
     }
     true
 }

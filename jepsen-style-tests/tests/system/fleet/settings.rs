@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use jepsen_style_tests::checkers::history::Outcome;
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
+use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup, polled};
 use jepsen_style_tests::panel::{Browser, PASSWORD, Person, Request, Response, Totp};
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::tools::wait_for;
@@ -21,7 +21,8 @@ pub(super) fn replies(fleet: &Fleet, at: &str, name: &str) -> [Option<u16>; 3] {
 }
 
 pub(super) fn wait_replies(fleet: &Fleet, at: &str, name: &str, code: u16) {
-    wait_for(&format!("{code} for {name} in {at}"), PATIENCE, || replies(fleet, at, name) == [Some(code); 3]);
+    let is_said = polled(PATIENCE, || replies(fleet, at, name) == [Some(code); 3]);
+    assert!(is_said, "{at} says {:?} for {name}, not {code}", replies(fleet, at, name));
 }
 
 /// Waits until a datacenter takes a mailbox, and fails if it ever refuses it for good.
