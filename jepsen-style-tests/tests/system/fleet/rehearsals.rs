@@ -43,23 +43,49 @@ fn has_drill_route(fleet: &Fleet) -> bool {
         .any(|name| String::from_utf8_lossy(&ask(name).unwrap().stdout).contains(".drill.invalid"))
 }
 
-fn start(names: &[&str]) -> Fleet {
-    Fleet::start_with(
-        Setup::new(names)
-            .with_edit(|name, _, text| format!("{text}\n[drill]\nallow_faults = {}\n", name != "mad")),
-    )
+#[test]
+fn p1_drills_lose_a_datacenter_and_run_one_alone_but_only_in_a_fit_fleet() {
+    let edit = |name: &str, _, text| format!("{text}\n[drill]\nallow_faults = {}\n", name != "mad");
+    let mut fleet = Fleet::start_with(Setup::new(&["ams", "fra", "mad"]).with_edit(edit));
+    an_unfit_fleet_loses_no_datacenter(&fleet);
+    a_datacenter_returns_when_the_command_dies(&mut fleet);
+    the_primarys_heir_delivers_the_customers_mail_too(&fleet);
+    the_last_datacenter_runs_alone(&fleet);
+    a_fleet_of_two_loses_no_datacenter(&fleet);
 }
 
-#[test]
-fn p1_a_drill_loses_the_primary_and_its_heir_delivers_the_customers_mail_too() {
+fn an_unfit_fleet_loses_no_datacenter(fleet: &Fleet) {
+    assert_refused(fleet, "datacenter-loss lis", "choose from ams, fra, mad");
+    assert_refused(fleet, "datacenter-loss mad", "allows no faults");
+    fleet.isolate("mad");
+    fleet.wait_status("ams", "mad", |line| line["state"] != "open");
+    assert_refused(fleet, "datacenter-loss fra", "mad");
+    fleet.mend();
+    fleet.wait_well();
+    assert!(!has_drill_route(fleet) && !fleet.nodes("fra").stderr(1).contains("fault crash"));
+}
+
+fn a_datacenter_returns_when_the_command_dies(fleet: &mut Fleet) {
+    let words = drill(fleet, "datacenter-loss fra");
+    let mut command = fleet.nodes("ams").command(&Vec::from_iter(words.split(' ')));
+    let mut running = command.stdout(Stdio::null()).spawn().unwrap();
+    let all_say = |fleet: &Fleet, text: &str| (1..=3).all(|id| fleet.nodes("fra").stderr(id).contains(text));
+    wait_for("the crash", PATIENCE, || all_say(fleet, "fault crash begins"));
+    running.kill().and_then(|()| running.wait()).unwrap();
+    wait_for("the dead man's switch", PATIENCE, || all_say(fleet, "fault crash has ended"));
+    fleet.wait_well();
+    fleet.wait_drained();
+    assert!((1..=3).all(|id| fleet.nodes_mut("fra").is_running(id)));
+}
+
+fn the_primarys_heir_delivers_the_customers_mail_too(fleet: &Fleet) {
     let customer = Customer::start();
     customer.set_down(true);
-    let fleet = start(&["ams", "fra", "mad"]);
     fleet.route("test.example", customer.address());
     let history = [fleet.send("ams", "real", &["ann"], 2_000)];
 
     let result: Value =
-        serde_json::from_str(&fleet.run("mad", &drill(&fleet, "datacenter-loss ams --json"))).unwrap();
+        serde_json::from_str(&fleet.run("mad", &drill(fleet, "datacenter-loss ams --json"))).unwrap();
     println!("{}", result["checks"]);
     assert_eq!((&result["verdict"], &result["datacenter"]), (&"kept".into(), &"ams".into()));
     assert_eq!(result["faults"][0]["take_over"]["done"]["heir"], "fra");
@@ -70,14 +96,34 @@ fn p1_a_drill_loses_the_primary_and_its_heir_delivers_the_customers_mail_too() {
     customer.set_down(false);
     fleet.wait_drained();
     judge(&history, &customer.taken()).assert_good();
-    assert!(customer.count() == 1 && !has_drill_route(&fleet));
+    assert!(customer.count() == 1 && !has_drill_route(fleet));
 
     // `ams` is a replica now, and has its own drills.
-    fleet.run("ams", &drill(&fleet, "leader-crash --for 1s"));
+    fleet.run("ams", &drill(fleet, "leader-crash --for 1s"));
     let units =
         fleet.nodes("ams").command(&["drill", "schedule", "datacenter-loss"]).args(["--", "fra"]).output();
     let units = String::from_utf8(units.unwrap().stdout).unwrap();
     assert!(units.contains(&format!("Environment=HOLDFAST_FLEET={}\n", fleet.dir().display())), "{units}");
+    fleet.wait_well();
+}
+
+fn the_last_datacenter_runs_alone(fleet: &Fleet) {
+    assert_refused(fleet, "run-alone mad", "add --allow-outage");
+    fleet.run("ams", "fleet set --alone-after never");
+    assert_refused(fleet, "run-alone mad --allow-outage", "no mail for over 5 minutes");
+    fleet.run("ams", "fleet set --alone-after 5s");
+    let said = fleet.run("ams", &drill(fleet, "run-alone mad --allow-outage --for 3s"));
+    println!("{said}");
+    assert!(said.contains("mad delivered the") && said.contains("to get mail accepted again"));
+    assert!(fleet.status("ams", "mad")["primary"] == true && !has_drill_route(fleet));
+    fleet.wait_well();
+}
+
+fn a_fleet_of_two_loses_no_datacenter(fleet: &Fleet) {
+    fleet.run("ams", "fleet drain fra");
+    assert_refused(fleet, "datacenter-loss ams", "fra");
+    fleet.run("ams", "fleet remove fra");
+    assert_refused(fleet, "datacenter-loss ams", "needs a fleet of three");
 }
 
 #[test]
@@ -94,47 +140,4 @@ fn p1_a_drill_loses_all_clusters_of_a_datacenter() {
     }
     fleet.wait_well();
     assert!(!has_drill_route(&fleet));
-}
-
-#[test]
-fn p1_a_drill_runs_the_last_datacenter_alone() {
-    let fleet = start(&["ams", "fra", "mad"]);
-    assert_refused(&fleet, "run-alone mad", "add --allow-outage");
-    fleet.run("ams", "fleet set --alone-after never");
-    assert_refused(&fleet, "run-alone mad --allow-outage", "no mail for over 5 minutes");
-    fleet.run("ams", "fleet set --alone-after 5s");
-    let said = fleet.run("ams", &drill(&fleet, "run-alone mad --allow-outage --for 3s"));
-    println!("{said}");
-    assert!(said.contains("mad delivered the") && said.contains("to get mail accepted again"));
-    assert!(fleet.status("ams", "mad")["primary"] == true && !has_drill_route(&fleet));
-    fleet.wait_well();
-}
-
-#[test]
-fn a_datacenter_is_not_lost_in_an_unfit_fleet_and_returns_when_the_command_dies() {
-    let mut fleet = start(&["ams", "fra", "mad"]);
-    assert_refused(&fleet, "datacenter-loss lis", "choose from ams, fra, mad");
-    assert_refused(&fleet, "datacenter-loss mad", "allows no faults");
-    fleet.isolate("mad");
-    fleet.wait_status("ams", "mad", |line| line["state"] != "open");
-    assert_refused(&fleet, "datacenter-loss fra", "mad");
-    fleet.mend();
-    fleet.wait_well();
-    assert!(!has_drill_route(&fleet) && !fleet.nodes("fra").stderr(1).contains("fault crash"));
-
-    let words = drill(&fleet, "datacenter-loss fra");
-    let mut command = fleet.nodes("ams").command(&Vec::from_iter(words.split(' ')));
-    let mut running = command.stdout(Stdio::null()).spawn().unwrap();
-    let all_say = |fleet: &Fleet, text: &str| (1..=3).all(|id| fleet.nodes("fra").stderr(id).contains(text));
-    wait_for("the crash", PATIENCE, || all_say(&fleet, "fault crash begins"));
-    running.kill().and_then(|()| running.wait()).unwrap();
-    wait_for("the dead man's switch", PATIENCE, || all_say(&fleet, "fault crash has ended"));
-    fleet.wait_well();
-    fleet.wait_drained();
-    assert!((1..=3).all(|id| fleet.nodes_mut("fra").is_running(id)));
-
-    fleet.run("ams", "fleet drain mad");
-    assert_refused(&fleet, "datacenter-loss fra", "mad");
-    fleet.run("ams", "fleet remove mad");
-    assert_refused(&fleet, "datacenter-loss fra", "needs a fleet of three");
 }
