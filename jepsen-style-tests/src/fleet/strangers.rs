@@ -21,6 +21,8 @@ const POSTFIX: &str = "smtp_dns_support_level = dnssec\nsmtp_host_lookup = dns\n
     smtp_tls_security_level = dane-only\nsmtp_tls_loglevel = 1\nsmtp_connect_timeout = 2s\n\
     smtp_helo_timeout = 10s\nsmtp_starttls_timeout = 10s\nsmtp_mail_timeout = 10s\nsmtp_rcpt_timeout = 10s\n\
     smtp_data_init_timeout = 10s\nsmtp_data_done_timeout = 10s\nsmtp_quit_timeout = 2s\n";
+/// The marks of a deferral in the logs of Postfix and of Exim.
+const DEFERRED: &[&str] = &["status=deferred", " == "];
 
 /// Both senders, at work.
 pub struct Strangers {
@@ -63,6 +65,11 @@ impl Strangers {
         Some(Strangers { servers, stop, feeder })
     }
 
+    /// The log lines of the deferrals so far.
+    pub fn deferred(&self) -> Vec<String> {
+        lines_with(&log_of(&self.servers), DEFERRED)
+    }
+
     /// Ends the streams, and waits until each message has reached `customer`.
     pub fn finish(self, customer: &Customer) -> Tally {
         drop(self.stop);
@@ -74,20 +81,23 @@ impl Strangers {
             });
             missing.is_empty()
         });
-        let log = self.servers.0.maillog() + &self.servers.1.log();
+        let log = log_of(&self.servers);
         assert!(have_arrived, "{missing:?} did not arrive:\n{log}");
         assert!(log.contains("Verified TLS connection established"), "Postfix used no DANE:\n{log}");
         assert!(log.contains(" CV=dane "), "Exim used no DANE:\n{log}");
-        let with = |words: &[&str]| {
-            Vec::from_iter(
-                log.lines().filter(|line| words.iter().any(|it| line.contains(it))).map(String::from),
-            )
-        };
         Tally {
             sent,
-            deferred: with(&["status=deferred", " == "]),
-            failed: with(&["status=bounced", " ** ", "verification failed", "not verified"]),
-            timeouts: with(&["timed out"]).len(),
+            deferred: lines_with(&log, DEFERRED),
+            failed: lines_with(&log, &["status=bounced", " ** ", "verification failed", "not verified"]),
+            timeouts: lines_with(&log, &["timed out"]).len(),
         }
     }
+}
+
+fn log_of((postfix, exim): &(Postfix, Exim)) -> String {
+    postfix.maillog() + &exim.log()
+}
+
+fn lines_with(log: &str, words: &[&str]) -> Vec<String> {
+    log.lines().filter(|line| words.iter().any(|it| line.contains(it))).map(String::from).collect()
 }

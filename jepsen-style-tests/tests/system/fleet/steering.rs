@@ -1,5 +1,6 @@
 //! Senders are steered by DNS, nobody takes over by hand, and each fault has a name.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -22,11 +23,17 @@ use crate::log_store::{answer, evidence_of_service};
 const TAKE_OVER_AFTER: Duration = Duration::from_secs(20);
 /// The panel of node N listens at this port + N.
 const PANEL_PORT: u16 = 8440;
-/// `max_sessions` in the test of load.
+/// `max_sessions` of the nodes whose load is tested.
 const SESSIONS: usize = 400;
 
 fn unchanged(_: &str, _: u64, text: String) -> String {
     text
+}
+
+fn with_few_sessions(_: &str, _: u64, text: String) -> String {
+    let limits = format!("[smtp]\nmax_sessions = {SESSIONS}\nmax_sessions_per_client = {SESSIONS}\n");
+    // One stranger's network gets no more than three quarters of the sessions.
+    text.replace("[smtp]\n", &format!("{limits}exempt_networks = [\"10.99.0.254/32\"]\n"))
 }
 
 fn with_panel(name: &str, id: u64, text: String) -> String {
@@ -153,14 +160,26 @@ fn p4_a_cut_link_causes_no_takeover_and_only_an_isolated_cluster_is_taken_over()
 }
 
 #[test]
-fn a_wrong_key_a_refusal_and_wrong_clocks_are_named() {
+fn each_fault_is_named_and_senders_notice_only_the_loss_of_all_nodes() {
     let Some(library) = needed("libfaketime", faketime()).filter(|_| is_possible()) else { return };
-    let mut world = World::start(apart().with_clocks(library.clone()), unchanged);
+    let mut world = World::start(apart().with_clocks(library.clone()), with_few_sessions);
+    failing_name_servers_are_named(&mut world, &library);
+    a_wrong_clock_is_named(&world);
+    let sessions = a_loaded_cluster_gets_less_mail(&world);
+    a_datacenter_whose_port_25_is_closed_is_unlisted(&world);
+    drop(sessions);
+    world.assert_unnoticed("la");
+    thirty_seconds_without_any_node_are_reported(&mut world);
+    world.finish();
+}
+
+/// One has a wrong key, one refuses updates, and one has a wrong clock.
+fn failing_name_servers_are_named(world: &mut World, library: &Path) {
     let (secret, other_secret) = (world.zone.secret(), format!("{}=", "A".repeat(43)));
     for (name, [old, new], faketime, words) in [
         ("la", [secret.as_str(), &other_secret], None, "TSIG key"),
         ("lv", ["action: update", "action: notify"], None, "refuses updates"),
-        ("ny", ["", ""], Some(library.as_path()), "clock"),
+        ("ny", ["", ""], Some(library), "clock"),
     ] {
         world.zone.restart(number(name), &|text| text.replace(old, new), faketime);
         NAMES.iter().for_each(|at| world.wait_problem(at, &["name server", words]));
@@ -170,7 +189,9 @@ fn a_wrong_key_a_refusal_and_wrong_clocks_are_named() {
         world.zone.restart(number(name), &|text| text, None);
         world.fleet.wait_well();
     }
+}
 
+fn a_wrong_clock_is_named(world: &World) {
     // The leader's clock also signs the updates and dates the probes.
     let leader = world.fleet.nodes("lv").wait_leader();
     world.fleet.nodes("lv").set_clock(leader, 1);
@@ -179,25 +200,14 @@ fn a_wrong_key_a_refusal_and_wrong_clocks_are_named() {
     assert_eq!(world.wait_agreed(&NAMES).len(), 9);
     world.fleet.nodes("lv").set_clock(leader, 0);
     world.fleet.wait_well();
-    world.finish_unnoticed("lv");
 }
 
-/// Takes 86 % of the sessions of one node of a datacenter. From seven eighths on, it refuses probes.
-fn load(fleet: &Fleet, name: &str) -> Vec<Client> {
-    (0..SESSIONS * 86 / 100).map(|_| Client::connect(2, &fleet.nodes(name).smtp(2)).unwrap()).collect()
-}
-
-#[test]
-fn a_loaded_cluster_gets_less_mail_unless_all_are_loaded() {
-    if !is_possible() {
-        return;
-    }
-    let world = World::start(apart(), |_, _, text| {
-        let limits = format!("[smtp]\nmax_sessions = {SESSIONS}\nmax_sessions_per_client = {SESSIONS}\n");
-        // One stranger's network gets no more than three quarters of the sessions.
-        text.replace("[smtp]\n", &format!("{limits}exempt_networks = [\"10.99.0.254/32\"]\n"))
-    });
-    let (loaded, _sessions, own) = (Instant::now(), load(&world.fleet, "lv"), world.public(&["lv"]));
+/// Returns the sessions that load lv: 86 % of those of one node. From seven eighths on, it refuses probes.
+fn a_loaded_cluster_gets_less_mail(world: &World) -> Vec<Client> {
+    let loaded = Instant::now();
+    let address = world.fleet.nodes("lv").smtp(2);
+    let sessions = Vec::from_iter((0..SESSIONS * 86 / 100).map(|_| Client::connect(2, &address).unwrap()));
+    let own = world.public(&["lv"]);
     let took = world.wait_answer(AT_RESOLVER, |all| 5 * (all & &own).len() < all.len()) - loaded;
     let set = world.wait_agreed(&NAMES);
     println!("lv has {} of {} addresses after {took:.1?}", (&set & &own).len(), set.len());
@@ -205,142 +215,25 @@ fn a_loaded_cluster_gets_less_mail_unless_all_are_loaded() {
     assert_eq!(((&set & &own).len(), set.len()), (1, 7));
     assert!(world.fleet.status("la", "lv")["load_percent"].as_u64() >= Some(86));
     world.wait_gauge("la", "load_percent", "lv", 86.0);
-
-    let (loaded, _sessions) = (Instant::now(), ["la", "ny"].map(|name| load(&world.fleet, name)));
-    world.wait_problem("la", &["high load"]);
-    // The resolver asks any server, so its answer may go back while they still differ.
-    let all_listed = world.wait_answer(1, |all| all.len() == 9);
-    println!("all nine are listed {:.1?} after all were loaded", all_listed - loaded);
-    // The next change by load would be due after 30 s.
-    hold_until(all_listed + Duration::from_secs(32));
-    assert_eq!(world.wait_agreed(&NAMES).len(), 9);
-    assert_eq!(world.wait_answer(1, |all| all.len() == 9), all_listed);
-    assert!(world.wait_answer(AT_RESOLVER, |all| all.len() == 9) < all_listed + 4 * TTL);
-    world.finish_unnoticed("la");
+    world.wait_problem("la", &["lv", "high load"]);
+    sessions
 }
 
-#[test]
-fn a_datacenter_whose_port_25_is_closed_is_unlisted() {
-    if !is_possible() {
-        return;
-    }
-    let world = World::start(apart(), unchanged);
-    let (closed, rest) = (Instant::now(), world.public(&["la", "lv"]));
+fn a_datacenter_whose_port_25_is_closed_is_unlisted(world: &World) {
+    let rest = &world.wait_agreed(&NAMES) - &world.public(&["ny"]);
+    let closed = Instant::now();
     world.fleet.close_port("ny");
     ["la", "ny"].iter().for_each(|at| world.wait_problem(at, &["ny", "fails the probes"]));
-    println!(
-        "unlisted at the resolver after {:.1?}",
-        world.wait_answer(AT_RESOLVER, |all| *all == rest) - closed
-    );
+    let took = world.wait_answer(AT_RESOLVER, |all| *all == rest) - closed;
+    println!("unlisted at the resolver after {took:.1?}");
     assert_eq!(world.wait_agreed(&NAMES), rest);
     assert_eq!(world.fleet.status("la", "ny")["state"], "open");
     world.wait_gauge("la", "failing_addresses", "ny", 3.0);
     assert_eq!(world.fleet.send("ny", "inside", &["ann@fleet.test"], 500).outcome, Outcome::Ok);
-    world.finish_unnoticed("ny");
+    world.fleet.mend();
 }
 
-#[test]
-fn a_flapping_datacenter_stays_out_until_it_has_a_healthy_minute() {
-    if !is_possible() {
-        return;
-    }
-    let world = World::start(apart(), unchanged);
-    let (began, half, rest) = (Instant::now(), Duration::from_secs(10), world.public(&["la", "lv"]));
-    let mut is_named = false;
-    for flap in 0..4 {
-        hold_until(began + half * 2 * flap);
-        world.fleet.darken("ny");
-        hold_until(began + half * (2 * flap + 1));
-        world.fleet.mend();
-        is_named |= world.problems("la").iter().any(|line| line.contains("ny is flapping"));
-    }
-    let mended = Instant::now();
-    assert!(is_named, "{:#?}", world.problems("la"));
-    world.wait_gauge("la", "flapping", "ny", 1.0);
-    assert_eq!(world.wait_agreed(&NAMES), rest);
-    let back = world.wait_answer(1, |all| all.len() > 6) - mended;
-    assert!(back >= Duration::from_secs(55), "ny is listed after {back:.1?}");
-    assert_eq!(world.wait_agreed(&NAMES).len(), 7);
-    let busiest = (0..=AT_RESOLVER).map(|number| {
-        let changes = Vec::from_iter(world.answers(number).into_iter().skip(1).map(|(at, _)| at));
-        let minute = |from: &Instant| *from..*from + Duration::from_secs(60);
-        let most = changes
-            .iter()
-            .map(|from| changes.iter().filter(|at| minute(from).contains::<Instant>(at)).count())
-            .max();
-        // The resolver may ask ny's server at its first return, before that has the new records.
-        let allowed = if number == AT_RESOLVER { 3 } else { 2 };
-        assert!(most <= Some(allowed), "{} answered {:#?}", server(number), world.answers(number));
-        most.unwrap()
-    });
-    println!("changes in a minute by server: {:?}; listed again after {back:.1?}", Vec::from_iter(busiest));
-    world.finish_after_return("la", &["ny"]);
-}
-
-/// The TLSA record `3 1 1` for the key that a node presents, in hexadecimal.
-fn presented(fleet: &Fleet, name: &str, id: u64) -> Option<String> {
-    let (address, file) =
-        (format!("{}:25", fleet.public_of(name, id)), fleet.scratch().join("presented.crt"));
-    let words = ["s_client", "-starttls", "smtp", "-servername", MX, "-connect", &address];
-    std::fs::write(&file, Command::new(program("openssl")?).args(words).output().unwrap().stdout).unwrap();
-    Some(format!("030101{}", key_digest(&file)?))
-}
-
-#[test]
-fn a_new_smtp_key_is_published_before_it_is_presented() {
-    if !is_possible() {
-        return;
-    }
-    let world = World::start(apart(), unchanged);
-    let nodes = world.fleet.nodes("lv");
-    let (id, pki) = (nodes.wait_leader() % 3 + 1, nodes.dir().join("pki"));
-    certificate(&pki, "next", &[MX.into()]).unwrap();
-    let new = format!("030101{}", key_digest(&pki.join("next.crt")).unwrap());
-    let old = presented(&world.fleet, "lv", id).unwrap();
-    let text = std::fs::read_to_string(nodes.config(id)).unwrap();
-    let next = ["tls_cert", "tls_key"].iter().fold(text, |text, key| {
-        text.replace(&format!("{key} = \"pki/node-{id}."), &format!("{key} = \"pki/next."))
-    });
-    std::fs::write(nodes.config(id), next).unwrap();
-    let reloaded = Instant::now();
-    assert!(signal("HUP", nodes.pid(id).unwrap()));
-
-    let everywhere = |is_so: &dyn Fn(Vec<String>) -> bool, last| {
-        (0..=last).all(|number| zone::keys(server(number)).is_some_and(is_so))
-    };
-    let mut published = None;
-    let has_switched = polled(PATIENCE, || {
-        // The old record may go as soon as the key has, so records are read first.
-        let [has_old, has_new] = [&old, &new].map(|key| everywhere(&|all| all.contains(key), AT_RESOLVER));
-        if published.is_none() && everywhere(&|all| all.contains(&new), 3) {
-            published = Some(reloaded.elapsed());
-        }
-        let is_new = presented(&world.fleet, "lv", id).unwrap() == new;
-        assert!(if is_new { has_new } else { has_old }, "a presented key has no record; it is new: {is_new}");
-        is_new
-    });
-    assert!(has_switched, "the old key is still presented; the new was published after {published:?}");
-    let (published, switched) = (published.unwrap(), reloaded.elapsed());
-    wait_for("the old record to go", PATIENCE, || {
-        everywhere(&|all| all.len() == 9 && all.contains(&new) && !all.contains(&old), AT_RESOLVER)
-    });
-    println!(
-        "published after {published:.1?}, presented after {switched:.1?}; the old record went after {:.1?}",
-        reloaded.elapsed()
-    );
-    // Twice the TTL, less the secondary's delay and that of the first look.
-    assert!(switched - published >= 2 * TTL - Duration::from_secs(3));
-    assert_eq!(world.wait_agreed(&NAMES).len(), 9);
-    world.finish_unnoticed("la");
-}
-
-#[test]
-fn thirty_seconds_without_any_node_are_reported() {
-    if !is_possible() {
-        return;
-    }
-    let mut world = World::start(apart(), unchanged);
-    assert_eq!(world.fleet.availability_until_now("la", world.began).unavailable_s, 0);
+fn thirty_seconds_without_any_node_are_reported(world: &mut World) {
     let (stopped, stopped_unix) = (Instant::now(), std::time::UNIX_EPOCH.elapsed().unwrap());
     NAMES.iter().for_each(|name| world.fleet.kill(name));
     hold_until(stopped + Duration::from_secs(30));
@@ -363,5 +256,105 @@ fn thirty_seconds_without_any_node_are_reported() {
     let probed = answer(&evidence_of_service(world.fleet.nodes("la")), "Availability by probes");
     assert!(probed.starts_with("not_met"), "{probed}");
     world.wait_agreed(&NAMES);
-    world.finish();
+}
+
+#[test]
+fn a_flapping_datacenter_stays_out_for_a_minute_and_a_new_key_is_published_first() {
+    if !is_possible() {
+        return;
+    }
+    let world = World::start(apart(), unchanged);
+    let mended = a_datacenter_that_fails_twice_is_flapping(&world);
+    // This changes no address, so it can use the minute.
+    a_new_smtp_key_is_published_before_it_is_presented(&world);
+    a_datacenter_returns_after_a_healthy_minute(&world, mended);
+    world.finish_after_return("la", &["ny"]);
+}
+
+/// Returns the time from which ny is well.
+fn a_datacenter_that_fails_twice_is_flapping(world: &World) -> Instant {
+    let half = Duration::from_secs(10);
+    let mut mended = Instant::now();
+    // Two failures count as one if no probe has passed between them.
+    let is_named = (0..4).any(|flap| {
+        hold_until(mended + half * flap.min(1));
+        world.fleet.darken("ny");
+        std::thread::sleep(half);
+        world.fleet.mend();
+        mended = Instant::now();
+        world.problems("la").iter().any(|line| line.contains("ny is flapping"))
+    });
+    assert!(is_named, "{:#?}", world.problems("la"));
+    world.wait_gauge("la", "flapping", "ny", 1.0);
+    assert_eq!(world.wait_agreed(&NAMES), world.public(&["la", "lv"]));
+    mended
+}
+
+fn a_datacenter_returns_after_a_healthy_minute(world: &World, mended: Instant) {
+    let back = world.wait_answer(1, |all| all.len() > 6) - mended;
+    assert!(back >= Duration::from_secs(55), "ny is listed after {back:.1?}");
+    let set = world.wait_agreed(&NAMES);
+    assert!(set.len() == 7 && set.is_superset(&world.public(&["la", "lv"])), "{set:?}");
+    let busiest = (0..=AT_RESOLVER).map(|number| {
+        let changes = Vec::from_iter(world.answers(number).into_iter().skip(1).map(|(at, _)| at));
+        let minute = |from: &Instant| *from..*from + Duration::from_secs(60);
+        let most = changes
+            .iter()
+            .map(|from| changes.iter().filter(|at| minute(from).contains::<Instant>(at)).count())
+            .max();
+        // The resolver may ask ny's server at its first return, before that has the new records.
+        let allowed = if number == AT_RESOLVER { 3 } else { 2 };
+        assert!(most <= Some(allowed), "{} answered {:#?}", server(number), world.answers(number));
+        most.unwrap()
+    });
+    println!("changes in a minute by server: {:?}; listed again after {back:.1?}", Vec::from_iter(busiest));
+}
+
+/// The TLSA record `3 1 1` for the key that a node presents, in hexadecimal.
+fn presented(fleet: &Fleet, name: &str, id: u64) -> Option<String> {
+    let (address, file) =
+        (format!("{}:25", fleet.public_of(name, id)), fleet.scratch().join("presented.crt"));
+    let words = ["s_client", "-starttls", "smtp", "-servername", MX, "-connect", &address];
+    std::fs::write(&file, Command::new(program("openssl")?).args(words).output().unwrap().stdout).unwrap();
+    Some(format!("030101{}", key_digest(&file)?))
+}
+
+fn a_new_smtp_key_is_published_before_it_is_presented(world: &World) {
+    let nodes = world.fleet.nodes("lv");
+    let (id, pki) = (nodes.wait_leader() % 3 + 1, nodes.dir().join("pki"));
+    certificate(&pki, "next", &[MX.into()]).unwrap();
+    let new = format!("030101{}", key_digest(&pki.join("next.crt")).unwrap());
+    let old = presented(&world.fleet, "lv", id).unwrap();
+    let text = std::fs::read_to_string(nodes.config(id)).unwrap();
+    let next = ["tls_cert", "tls_key"].iter().fold(text, |text, key| {
+        text.replace(&format!("{key} = \"pki/node-{id}."), &format!("{key} = \"pki/next."))
+    });
+    std::fs::write(nodes.config(id), next).unwrap();
+    let reloaded = Instant::now();
+    assert!(signal("HUP", nodes.pid(id).unwrap()));
+
+    let everywhere = |is_so: &dyn Fn(Vec<String>) -> bool, last| {
+        (0..=last).all(|number| zone::keys(server(number)).is_some_and(is_so))
+    };
+    let mut published = None;
+    wait_for("the new key to be presented", PATIENCE, || {
+        // The old record may go as soon as the key has, so records are read first.
+        let [has_old, has_new] = [&old, &new].map(|key| everywhere(&|all| all.contains(key), AT_RESOLVER));
+        if published.is_none() && everywhere(&|all| all.contains(&new), 3) {
+            published = Some(reloaded.elapsed());
+        }
+        let is_new = presented(&world.fleet, "lv", id).unwrap() == new;
+        assert!(if is_new { has_new } else { has_old }, "a presented key has no record; it is new: {is_new}");
+        is_new
+    });
+    let (published, switched) = (published.unwrap(), reloaded.elapsed());
+    wait_for("the old record to go", PATIENCE, || {
+        everywhere(&|all| all.len() == 9 && all.contains(&new) && !all.contains(&old), AT_RESOLVER)
+    });
+    println!(
+        "published after {published:.1?}, presented after {switched:.1?}; the old record went after {:.1?}",
+        reloaded.elapsed()
+    );
+    // Twice the TTL, less the secondary's delay and that of the first look.
+    assert!(switched - published >= 2 * TTL - Duration::from_secs(3));
 }

@@ -156,12 +156,24 @@ impl World {
         curl.arg("--cert").arg(pki.join("node-1.crt")).arg("--key").arg(pki.join("node-1.key"));
         curl.arg(format!("https://{}/metrics", status["nodes"][0]["admin"].as_str().unwrap()));
         let series = format!("holdfast_fleet_{gauge}{{datacenter=\"{datacenter}\"}} ");
-        wait_for(&format!("{series}at {min}"), PATIENCE, || {
+        let is_shown = polled(PATIENCE, || {
             let text = String::from_utf8(curl.output().unwrap().stdout).unwrap();
             text.lines()
                 .filter_map(|line| line.strip_prefix(&series)?.parse::<f64>().ok())
                 .any(|it| it >= min)
         });
+        assert!(is_shown, "{at} does not show {series}at {min}");
+    }
+
+    /// Checks that so far nothing was deferred, and that `at` counts no gap.
+    pub fn assert_unnoticed(&self, at: &str) {
+        self.assert_no_gap(at);
+        assert_eq!(self.strangers.deferred(), [""; 0]);
+    }
+
+    fn assert_no_gap(&self, at: &str) {
+        let availability = self.fleet.availability_until_now(at, self.began);
+        assert_eq!(availability.unavailable_s, 0, "{availability:?}");
     }
 
     /// Ends the senders. Checks that all their mail arrived, none bounced, and no answer was empty.
@@ -184,8 +196,7 @@ impl World {
     ///
     /// A sender with an old DNS answer can reach one before it has a keeper again. It must then defer.
     pub fn finish_after_return(self, at: &str, returned: &[&str]) {
-        let availability = self.fleet.availability_until_now(at, self.began);
-        assert_eq!(availability.unavailable_s, 0, "{availability:?}");
+        self.assert_no_gap(at);
         let (theirs, mut deferred) = (self.public(returned), self.finish().deferred);
         let is_theirs = |line: &str| theirs.iter().any(|ip| line.contains(&format!("[{ip}]")));
         deferred.retain(|line| !(is_theirs(line) && line.contains("no second datacenter")));
