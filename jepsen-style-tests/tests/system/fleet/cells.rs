@@ -215,34 +215,17 @@ fn p5_a_sender_gets_its_whole_limit_in_one_cluster_and_mail_flows_without_the_fi
 }
 
 #[test]
-fn p4_a_cell_leaves_with_its_lost_cluster_which_then_delivers_nothing_again() {
-    let (mut fleet, customer) =
-        (Fleet::start_with(Setup::of_cells(&DATACENTERS, 2).without_relays()), Customer::start());
-    customer.set_down(true);
+fn p4_two_cells_share_a_routes_rate_and_one_leaves_with_its_lost_cluster() {
+    let customer = Customer::start();
+    let mut fleet = Fleet::start_with(Setup::of_cells(&DATACENTERS, 2).without_relays());
     fleet.route("test.example", customer.address());
-    assert_eq!(fleet.send("lv2", "waiting", &["ann"], 500).outcome, Outcome::Ok);
-    fleet.kill("lv2");
-    fleet.wait_status("la2", "lv2", |line| line["state"] == "silent");
-    fleet.take_over("la2", "lv2");
-    assert_has(&refusal(&fleet, "fleet drain la2"), &["can take its 1 message"]);
-    fleet.wait_status("la", "lv2", |line| line["state"] == "lost");
-    fleet.run("la", "fleet drain --cell 2");
-    customer.set_down(false);
+    a_backlog_in_one_cluster_gets_the_whole_rate_and_all_together_no_more(&fleet, &customer);
     fleet.wait_drained();
-    assert_has(&refusal(&fleet, "fleet remove la2"), &["first run `holdfast fleet remove lv2`"]);
-    fleet.run("la", "fleet remove --cell 2");
-    fleet.kill("la2");
-    fleet.restart("lv2");
-    fleet.wait_status("lv2", "lv2", |own| own["state"] == "removed");
-    assert!(!polled(Duration::from_secs(10), || customer.count() > 1) && customer.count() == 1);
+    a_cell_leaves_with_its_lost_cluster_which_then_delivers_nothing_again(&mut fleet, &customer);
 }
 
-#[test]
-fn a_backlog_in_one_cluster_gets_a_routes_whole_rate_and_all_together_no_more() {
+fn a_backlog_in_one_cluster_gets_the_whole_rate_and_all_together_no_more(fleet: &Fleet, customer: &Customer) {
     const RATE: usize = 8;
-    let (fleet, customer) =
-        (Fleet::start_with(Setup::of_cells(&DATACENTERS, 2).without_relays()), Customer::start());
-    fleet.route("test.example", customer.address());
     fleet.run("la", &format!("route set test.example --max-rate {RATE}/s"));
     // Returns the most hand-offs in five seconds.
     let drain = |names: &[&str], count: usize| {
@@ -263,6 +246,28 @@ fn a_backlog_in_one_cluster_gets_a_routes_whole_rate_and_all_together_no_more() 
     println!("in five seconds, one cluster delivered {alone} and all {together}");
     assert!(alone > 5 * RATE / 2, "an even share would be {}, and it had {alone}", 5 * RATE / 4);
     assert!(alone.max(together) <= 6 * RATE + 4, "{alone} and {together}");
+}
+
+fn a_cell_leaves_with_its_lost_cluster_which_then_delivers_nothing_again(
+    fleet: &mut Fleet,
+    customer: &Customer,
+) {
+    customer.set_down(true);
+    assert_eq!(fleet.send("lv2", "waiting", &["ann"], 500).outcome, Outcome::Ok);
+    fleet.kill("lv2");
+    fleet.wait_status("la2", "lv2", |line| line["state"] == "silent");
+    fleet.take_over("la2", "lv2");
+    assert_has(&refusal(fleet, "fleet drain la2"), &["can take its 1 message"]);
+    fleet.wait_status("la", "lv2", |line| line["state"] == "lost");
+    fleet.run("la", "fleet drain --cell 2");
+    customer.set_down(false);
+    fleet.wait_drained();
+    assert_has(&refusal(fleet, "fleet remove la2"), &["first run `holdfast fleet remove lv2`"]);
+    fleet.run("la", "fleet remove --cell 2");
+    fleet.kill("la2");
+    fleet.restart("lv2");
+    fleet.wait_status("lv2", "lv2", |own| own["state"] == "removed");
+    assert!(!polled(Duration::from_secs(10), || customer.count() > 1) && customer.count() == 1);
 }
 
 /// `examples/keep_cells.rs` has written the archive.
