@@ -3,7 +3,7 @@
 mod incoming;
 mod opendmarc;
 pub(crate) mod own_mail;
-mod sending;
+pub(crate) mod sending;
 
 use jepsen_style_tests::panel::smarthost::OURS;
 

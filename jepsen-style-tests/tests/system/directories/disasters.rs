@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use jepsen_style_tests::fleet::{Fleet, Setup};
+use jepsen_style_tests::fleet::{Fleet, polled};
 use jepsen_style_tests::panel::{DIRECTORIES_LEVEL, PATIENCE, Panel};
 use jepsen_style_tests::peers::odd_directory::OddDirectory;
 use jepsen_style_tests::peers::odd_issuer::OddIssuer;
@@ -56,24 +56,33 @@ fn p1_a_run_outlives_its_leader_and_the_settings_outlive_all_disks() {
     pass(&issuer, &panel.browser(), &login, "ann").assert_text("ann@people.example");
 }
 
-#[test]
-fn p1_sync_and_login_go_on_after_the_primary_datacenter_burns() {
-    let (server, issuer) = (OddDirectory::start(), std::sync::Arc::new(OddIssuer::start()));
-    let (port, admitted) = (server.port, issuer.clone());
-    let edit = move |_: &str, _, text: String| admitted.admitted_in(&with_port(&text, port));
-    let mut fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
-    let login = furnish(fleet.panel(), &server, &issuer);
-    let log_in = |fleet: &Fleet| {
-        pass(&issuer, &fleet.panel().browser().on(fleet.number("lv", 1)), &login, "ann")
-            .assert_text("ann@people.example")
-    };
-    log_in(&fleet);
-    fleet.burn("la");
-    fleet.take_over("lv", "la");
-    let replies = || ["p20@alias.example", "p21@alias.example"].map(|to| fleet.recipient_reply("lv", 2, to));
-    assert_ne!(replies()[1], Some(550), "la may know that mailbox");
-    fleet.run("lv", "fleet remove la");
-    wait_for("the heir's run", 2 * PATIENCE, || replies() == [Some(250), Some(550)]);
-    println!("{}", fleet.run("lv", "directory list acme.example"));
-    log_in(&fleet);
+/// The part of `fleet::fire` in which a customer has a directory, an alias and single sign-on.
+pub(crate) struct Directory<'a> {
+    issuer: &'a OddIssuer,
+    login: String,
+}
+
+impl<'a> Directory<'a> {
+    pub(crate) fn leave_a_run_hanging(fleet: &Fleet, server: &OddDirectory, issuer: &'a OddIssuer) -> Self {
+        let directory = Directory { issuer, login: furnish(fleet.panel(), server, issuer) };
+        directory.log_in(fleet);
+        directory
+    }
+
+    pub(crate) fn refuses_no_mailbox_that_la_may_know(&self, fleet: &Fleet) {
+        assert_ne!(fleet.recipient_reply("lv", 2, "p21@alias.example"), Some(550));
+    }
+
+    pub(crate) fn goes_on_at_the_heir(&self, fleet: &Fleet) {
+        let replies =
+            || ["p20@alias.example", "p21@alias.example"].map(|to| fleet.recipient_reply("lv", 2, to));
+        assert!(polled(2 * PATIENCE, || replies() == [Some(250), Some(550)]), "{:?}", replies());
+        println!("{}", fleet.run("lv", "directory list acme.example"));
+        self.log_in(fleet);
+    }
+
+    fn log_in(&self, fleet: &Fleet) {
+        let browser = fleet.panel().browser().on(fleet.number("lv", 1));
+        pass(self.issuer, &browser, &self.login, "ann").assert_text("ann@people.example");
+    }
 }

@@ -2,7 +2,7 @@
 
 mod aliases;
 mod asking;
-mod disasters;
+pub(crate) mod disasters;
 mod failures;
 mod microsoft;
 mod real_servers;

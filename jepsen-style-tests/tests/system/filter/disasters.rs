@@ -1,12 +1,11 @@
 //! Quarantine is as safe as the queue, and as surely erased.
 
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
+use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup, polled};
 use jepsen_style_tests::kept;
-use jepsen_style_tests::panel::Panel;
-use jepsen_style_tests::panel::filter::{FEATURE_LEVEL, STRANGER, letter, section};
+use jepsen_style_tests::panel::filter::{FEATURE_LEVEL, STAND_IN, STRANGER, letter, section};
 use jepsen_style_tests::panel::smarthost::{OURS, Submitter};
-use jepsen_style_tests::peers::odd_scanner::{GTUBE, SUSPICIOUS};
-use jepsen_style_tests::peers::scanners::Rspamd;
+use jepsen_style_tests::panel::{Panel, Tenant};
+use jepsen_style_tests::peers::odd_scanner::{GTUBE, OddScanner, SUSPICIOUS};
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::customer::Customer;
 use jepsen_style_tests::run::nodes::holdfast;
@@ -14,7 +13,7 @@ use jepsen_style_tests::run::sender::Client;
 use jepsen_style_tests::tools::{files_contain, wait_for};
 use serde_json::{Value, json};
 
-use super::{ANN, BOB, BOTH, Site, arrived, assert_has, long_text, said};
+use super::{ANN, BOTH, Site, arrived, assert_has, long_text, said};
 
 /// Runs a command that needs no node, and returns its output.
 fn run(line: &str) -> String {
@@ -121,68 +120,65 @@ fn p1_rescue_and_recovery_keep_the_quarantine_and_a_backup_its_settings() {
     assert_has(&panel.digest(&acme, ANN).body, &["After"]);
 }
 
-#[test]
-fn p1_quarantine_links_and_digests_outlive_the_primary_datacenter() {
-    let dir = tempfile::tempdir().unwrap();
-    let Some(rspamd) = Rspamd::start(dir.path()) else { return };
-    let sections =
-        format!("\n[authentication]\ndomain = \"{OURS}\"\n{}", section(rspamd.socket(), "".as_ref()));
-    let mut fleet = Fleet::start_with(
-        Setup::new(&["la", "lv"]).with_panel().with_edit(move |_, _, text| text + &sections),
-    );
-    let (panel, lv) = (fleet.panel(), fleet.number("lv", 1));
-    let acme = panel.customer("Acme", "acme.example");
-    let (api, browser, list) =
-        (panel.api().on(lv), panel.browser().on(lv), format!("{}/quarantine", acme.path));
-    panel.relay_mailboxes(&acme, &["ann", "bob"]);
-    panel.turn_filter_on(&acme);
-    wait_for("the setting at lv", PATIENCE, || fleet.run("lv", "status").contains("3 of 3 scanners"));
-    let send = |at: &str, to: &str, subject: &str| {
-        let mut client = Submitter(Client::connect(1, &fleet.nodes(at).smtp(1)).unwrap());
-        client.send(STRANGER, to, &letter(to, subject, SUSPICIOUS)).unwrap()
-    };
-    for (subject, act) in [("Canary", "delete"), ("Wanted", "recover")] {
-        let id = send("lv", BOB, subject);
-        assert!(files_contain(fleet.nodes("la").dir(), subject.as_bytes()), "both have it at the 250");
-        api.post(&format!("{list}/{id}-0/{act}"), Value::Null).assert_ok();
+/// The part of `fleet::fire` in which a customer has a quarantine.
+pub(crate) struct Quarantine {
+    clinic: Tenant,
+    /// A message that la has quarantined, and its link in a digest.
+    id: String,
+    link: String,
+}
+
+impl Quarantine {
+    const CY: &str = "cy@clinic.example";
+    const DEE: &str = "dee@clinic.example";
+
+    /// Leaves one message in lv and two in la. No digest has told of the last.
+    pub(crate) fn fill_in_both(fleet: &Fleet) -> Quarantine {
+        let panel = fleet.panel();
+        let clinic = panel.relayed_customer("Clinic", "clinic.example", &["cy", "dee"]);
+        let api = panel.api().on(fleet.number("lv", 1));
+        panel.turn_filter_on(&clinic);
+        wait_for("the setting at lv", PATIENCE, || fleet.run("lv", "status").contains("3 of 3 scanners"));
+        let send = |at: &str, to: &str, subject: &str| {
+            let mut client = Submitter(Client::connect(1, &fleet.nodes(at).smtp(1)).unwrap());
+            client.send(STRANGER, to, &letter(to, subject, SUSPICIOUS)).unwrap()
+        };
+        for (subject, act) in [("Canary", "delete"), ("Wanted", "recover")] {
+            let id = send("lv", Self::DEE, subject);
+            assert!(files_contain(fleet.nodes("la").dir(), subject.as_bytes()), "both have it at the 250");
+            api.post(&format!("{}/quarantine/{id}-0/{act}", clinic.path), Value::Null).assert_ok();
+        }
+        assert_has(&arrived(panel, "dee"), &["Wanted"]);
+        let is_erased = |name: &&str| !files_contain(fleet.nodes(name).dir(), b"Canary");
+        assert!(polled(PATIENCE, || ["la", "lv"].iter().all(is_erased)), "the deleted message is readable");
+        send("lv", Self::CY, "Told from lv");
+        let id = send("la", Self::CY, "Told from la");
+        let digest = panel.digest(&clinic, Self::CY).body;
+        let link = digest.split_once("Told from la").unwrap().1.lines().nth(2).unwrap().into();
+        send("la", Self::CY, "Untold");
+        Quarantine { clinic, id, link }
     }
-    assert_has(&arrived(panel, "bob"), &["Wanted"]);
-    wait_for("the erasure in both", PATIENCE, || {
-        ["la", "lv"].iter().all(|it| !files_contain(fleet.nodes(it).dir(), b"Canary"))
-    });
-    send("lv", ANN, "Told from lv");
-    let id = send("la", ANN, "Told from la");
 
-    let link = panel
-        .digest(&acme, ANN)
-        .body
-        .split_once("Told from la")
-        .unwrap()
-        .1
-        .lines()
-        .nth(2)
-        .unwrap()
-        .to_string();
-    // Only the quarantined message has a copy left, so the heir repeats no digest.
-    fleet.wait_status("lv", "lv", |line| line["copies"] == 1);
-    send("la", ANN, "Untold");
+    pub(crate) fn keeps_its_links_and_digests(&self, fleet: &Fleet) {
+        let panel = fleet.panel();
+        let api = panel.api().on(fleet.number("lv", 1));
+        wait_for("a new primary", PATIENCE, || {
+            api.post(&format!("{}/filter/digests", self.clinic.domain_path), Value::Null).status < 300
+        });
+        assert_has(&panel.wait_mail(Self::CY, 1).body, &["Untold"]);
+        let browser = panel.browser().on(fleet.number("lv", 1));
+        browser.submit(browser.open(&self.link).form("Release and allow")).assert_ok();
+        let released = panel.wait_mail(Self::CY, 2);
+        assert_has(&released.header, &["Told from la", "X-Holdfast-Filter: recovered", &self.id]);
+        assert_eq!(fleet.run("lv", "quarantine list --json").lines().count(), 2);
+        assert_eq!([Self::CY, Self::DEE].map(|to| panel.mails(to).len()), [3, 1]);
+    }
 
-    fleet.burn("la");
-    fleet.take_over("lv", "la");
-    let panel = fleet.panel();
-    wait_for("a new primary", PATIENCE, || {
-        api.post(&format!("{}/filter/digests", acme.domain_path), Value::Null).status < 300
-    });
-    assert_has(&panel.wait_mail(ANN, 1).body, &["Untold"]);
-    browser.submit(browser.open(&link).form("Release and allow")).assert_ok();
-    assert_has(&panel.wait_mail(ANN, 2).header, &["Told from la", "X-Holdfast-Filter: recovered", &id]);
-    assert_eq!(fleet.run("lv", "quarantine list --json").lines().count(), 2);
-    assert_eq!([ANN, BOB].map(|to| panel.mails(to).len()), [3, 1]);
-
-    fleet.run("lv", "fleet remove la");
-    fleet.rebuild("la");
-    fleet.wait_status("lv", "lv", |line| line["waiting"] == 0 && line["quarantined"] == 2);
-    assert_has(&fleet.run("lv", "fleet add la"), &["2 of 2 copies"]);
+    pub(crate) fn is_copied_to_a_new_datacenter(&self, fleet: &mut Fleet) {
+        fleet.rebuild("la");
+        fleet.wait_status("lv", "lv", |line| line["waiting"] == 0 && line["quarantined"] == 2);
+        assert_has(&fleet.run("lv", "fleet add la"), &["2 of 2 copies"]);
+    }
 }
 
 /// `examples/keep` has written the archive.
@@ -226,26 +222,32 @@ fn p1_the_directories_of_level_17_open() {
 #[test]
 fn while_a_datacenter_is_away_a_full_quarantine_defers_and_a_removed_customers_is_erased() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(rspamd) = Rspamd::start(dir.path()) else { return };
+    let scanner = dir.path().join(STAND_IN);
+    OddScanner::start(&scanner, None);
     let sections = format!(
         "\n[authentication]\ndomain = \"{OURS}\"\n[quarantine]\nmax_bytes = \"1MiB\"\n{}",
-        section(rspamd.socket(), "".as_ref())
+        section(&scanner, "".as_ref())
     );
     let mut fleet = Fleet::start_with(
-        Setup::new(&["la", "lv", "ny"]).with_panel().with_edit(move |_, _, text| text + &sections),
+        Setup::new(&["la", "lv", "ny"])
+            .without_relays()
+            .with_panel()
+            .with_edit(move |_, _, text| text + &sections),
     );
     let acme = fleet.panel().relayed_customer("Acme", "acme.example", &["ann"]);
     fleet.panel().turn_filter_on(&acme);
+    // A few dozen of these fill it.
+    let message = letter(ANN, "Canary", &format!("{SUSPICIOUS}\r\n").repeat(1_000));
     let is_answered = |fleet: &Fleet, code: &str| {
         let mut client = Submitter(Client::connect(1, &fleet.nodes("la").smtp(1)).unwrap());
-        let reply = client.send(STRANGER, ANN, &letter(ANN, "Canary", SUSPICIOUS));
+        let reply = client.send(STRANGER, ANN, &message);
         reply.is_err_and(|it| it.starts_with(code) && it.contains("the quarantine is full"))
     };
     wait_for("a full quarantine", PATIENCE, || is_answered(&fleet, "550"));
 
     fleet.kill("ny");
     fleet.take_over("la", "ny");
-    wait_for("a deferral", PATIENCE, || is_answered(&fleet, "451"));
+    assert!(polled(PATIENCE, || is_answered(&fleet, "451")), "no deferral");
     (1..=3).for_each(|id| fleet.restart_node("la", id));
     let api = fleet.panel().api();
     wait_for("the panel", PATIENCE, || api.get(&acme.path).status == 200);

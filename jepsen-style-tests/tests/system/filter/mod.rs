@@ -1,7 +1,7 @@
 //! The content filter and its quarantine, with real scanners.
 
 mod digests;
-mod disasters;
+pub(crate) mod disasters;
 mod journey;
 mod learning;
 mod life_events;

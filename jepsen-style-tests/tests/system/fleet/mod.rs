@@ -4,6 +4,7 @@ pub(crate) mod alerts;
 mod balancer;
 mod cells;
 mod disasters;
+mod fire;
 mod greylist;
 pub(crate) mod members;
 mod rehearsals;

@@ -1,83 +1,113 @@
 //! The logs of a fleet outlive a datacenter, and a silent store is named.
 
-use jepsen_style_tests::fleet::{Fleet, Setup};
-use jepsen_style_tests::panel::PATIENCE;
+use jepsen_style_tests::fleet::{Fleet, Setup, polled};
+use jepsen_style_tests::panel::{PATIENCE, Response, Tenant};
 use jepsen_style_tests::run::log_store::{LogStore, shell};
 use jepsen_style_tests::tools::wait_for;
+use serde_json::Value;
 
 use super::{answer, deliveries, evidence_of};
 use crate::filter::assert_has;
 
-#[test]
-fn search_export_and_evidence_reach_the_store_of_a_burnt_datacenter() {
-    let mut fleet = Fleet::start_with(Setup::new(&["la", "lv"]).with_panel());
-    let acme = fleet.panel().relayed_customer("Acme", "acme.example", &["ann"]);
-    let prepare = |own: &str, other| {
-        LogStore::prepare(&format!("of-{own}"), &[fleet.nodes(own), fleet.nodes(other)], "")
-    };
-    let Some((mut of_la, mut of_lv)) = prepare("la", "lv").zip(prepare("lv", "la")) else { return };
-    of_lv.shell(&format!(
-        "sed -i \"s/age1[a-z0-9]*/$(age-keygen -y {})/\" logs.toml",
-        of_la.path("superuser.key").display()
-    ));
-    of_la.start();
-    of_la.wait_working(fleet.nodes("la"));
-    fleet.nodes("la").metrics(1).inspect(|it| assert_has(it, &["log_store_behind_seconds{store=\"of-la\"}"]));
-    let mut ids = ["la", "lv"].map(|at| fleet.send(at, "lab", &["ann@acme.example"], 500).id.unwrap());
-    fleet.wait_drained();
-    of_la.wait_working(fleet.nodes("la"));
-    assert_has(
-        &String::from_utf8_lossy(&fleet.ask("la", "logs status").stderr),
-        &["no store fetches the logs of lv"],
-    );
-    let evidence = evidence_of(fleet.panel(), &acme);
-    assert_has(&answer(&evidence, "Two datacenters"), &["measured: 2 of 2"]);
-    assert_has(&answer(&evidence, "Retention"), &["not_met: The logs of lv"]);
-    of_lv.start();
-    of_lv.wait_working(fleet.nodes("lv"));
-    std::thread::sleep(std::time::Duration::from_secs(8));
-    let evidence = evidence_of(fleet.panel(), &acme);
-    ["Erasure", "Erasure on every node"]
-        .iter()
-        .for_each(|it| assert_has(&answer(&evidence, it), &["measured"]));
+/// The part of `fleet::fire` in which a customer's logs are in a store in each datacenter.
+pub(crate) struct Logs {
+    customer: Tenant,
+    /// Its messages through la and through lv.
+    ids: [String; 2],
+    of_la: LogStore,
+    _of_lv: LogStore,
+}
 
-    fleet.burn("la");
-    fleet.take_over("lv", "la");
-    let (api, heir) = (fleet.panel().api().clone().on(fleet.number("lv", 1)), fleet.nodes("lv"));
-    wait_for("the heir's panel", PATIENCE, || api.get(&acme.path).status == 200);
-    let get = |rest: &str| api.get(&format!("{}/{rest}", acme.path)).assert_ok();
-    assert_eq!(get("logs?outcome=delivered").json()["items"].as_array().unwrap().len(), 2);
-    get(&format!("logs/{}", ids[0])).assert_text("handed off");
-    assert_has(&answer(&get("evidence").json(), "Two machines"), &["measured", "2 of 2"]);
-    ids.sort();
-    assert_eq!(deliveries(&of_la.export(heir, &acme.id)), ids);
+impl Logs {
+    /// Starts the stores one after the other. `None` if their tools are not installed.
+    pub(crate) fn store_in_both(fleet: &Fleet) -> Option<Logs> {
+        let customer = fleet.panel().relayed_customer("Dale", "dale.example", &["eve"]);
+        let prepare = |own: &str, other| {
+            LogStore::prepare(&format!("of-{own}"), &[fleet.nodes(own), fleet.nodes(other)], "")
+        };
+        let mut of_la = prepare("la", "lv")?;
+        let mut of_lv = prepare("lv", "la")?;
+        of_lv.shell(&format!(
+            "sed -i \"s/age1[a-z0-9]*/$(age-keygen -y {})/\" logs.toml",
+            of_la.path("superuser.key").display()
+        ));
+        of_la.start();
+        of_la.wait_working(fleet.nodes("la"));
+        fleet
+            .nodes("la")
+            .metrics(1)
+            .inspect(|it| assert_has(it, &["log_store_behind_seconds{store=\"of-la\"}"]));
+        let ids = ["la", "lv"].map(|at| fleet.send(at, "lab", &["eve@dale.example"], 500).id.unwrap());
+        fleet.wait_drained();
+        of_la.wait_working(fleet.nodes("la"));
+        assert_has(
+            &String::from_utf8_lossy(&fleet.ask("la", "logs status").stderr),
+            &["no store fetches the logs of lv"],
+        );
+        let evidence = evidence_of(fleet.panel(), &customer);
+        assert_has(&answer(&evidence, "Two datacenters"), &["measured: 2 of 2"]);
+        assert_has(&answer(&evidence, "Retention"), &["not_met: The logs of lv"]);
+        of_lv.start();
+        of_lv.wait_working(fleet.nodes("lv"));
+        std::thread::sleep(std::time::Duration::from_secs(8));
+        let evidence = evidence_of(fleet.panel(), &customer);
+        for title in ["Erasure", "Erasure on every node"] {
+            assert_has(&answer(&evidence, title), &["measured"]);
+        }
+        Some(Logs { customer, ids, of_la, _of_lv: of_lv })
+    }
 
-    of_la.kill();
-    get("logs").assert_text("The log store of la did not answer");
-    let mut export = of_la.export_command(heir, &acme.id);
-    assert_has(
-        &String::from_utf8_lossy(&export.output().unwrap().stderr),
-        &["the store of-la", "it does not answer"],
-    );
-    assert_has(
-        &String::from_utf8_lossy(&export.arg("--partial").output().unwrap().stdout),
-        &["left out: the store of-la"],
-    );
-    // A restart does not hide its lag.
-    let behind_s = || {
-        serde_json::from_slice::<serde_json::Value>(&fleet.ask("lv", "logs status --json").stdout).ok()?["stores"][0]["behind_s"].as_u64()
-    };
-    wait_for("its silence", PATIENCE, || behind_s().is_none());
-    of_la.start();
-    wait_for("its return", PATIENCE, || behind_s().inspect(|lag| assert!(*lag >= 10, "{lag}")).is_some());
-    of_la.kill();
-    fleet.run("lv", "fleet remove la");
-    get("evidence").assert_text("its store did not answer");
-    of_la.start();
-    wait_for("the gap at its end", PATIENCE, || get("evidence").body.contains("nothing later was fetched"));
-    of_la.kill();
-    wait_for("its removal", PATIENCE, || fleet.ask("lv", "logs forget of-la").status.success());
-    fleet.run("lv", "logs verify");
+    pub(crate) fn are_read_from_the_burnt_datacenters_store(&self, fleet: &Fleet) {
+        let api = fleet.panel().api().on(fleet.number("lv", 1));
+        wait_for("the heir's panel", PATIENCE, || api.get(&self.customer.path).status == 200);
+        assert_eq!(self.get(fleet, "logs?outcome=delivered").json()["items"].as_array().unwrap().len(), 2);
+        self.get(fleet, &format!("logs/{}", self.ids[0])).assert_text("handed off");
+        assert_has(&answer(&self.get(fleet, "evidence").json(), "Two machines"), &["measured", "2 of 2"]);
+        let mut ids = self.ids.clone();
+        ids.sort();
+        assert_eq!(deliveries(&self.of_la.export(fleet.nodes("lv"), &self.customer.id)), ids);
+    }
+
+    pub(crate) fn name_a_silent_store(&mut self, fleet: &Fleet) {
+        self.of_la.kill();
+        self.get(fleet, "logs").assert_text("The log store of la did not answer");
+        let mut export = self.of_la.export_command(fleet.nodes("lv"), &self.customer.id);
+        assert_has(
+            &String::from_utf8_lossy(&export.output().unwrap().stderr),
+            &["the store of-la", "it does not answer"],
+        );
+        assert_has(
+            &String::from_utf8_lossy(&export.arg("--partial").output().unwrap().stdout),
+            &["left out: the store of-la"],
+        );
+        // A restart does not hide its lag.
+        let behind_s = || {
+            let status: Value = serde_json::from_slice(&fleet.ask("lv", "logs status --json").stdout).ok()?;
+            status["stores"][0]["behind_s"].as_u64()
+        };
+        assert!(polled(PATIENCE, || behind_s().is_none()), "its silence does not show");
+        self.of_la.start();
+        wait_for("its return", PATIENCE, || behind_s().inspect(|lag| assert!(*lag >= 10, "{lag}")).is_some());
+        self.of_la.kill();
+    }
+
+    /// After the removal of la, its store reports that nothing more will come, and can be forgotten.
+    pub(crate) fn end_with_a_gap(&mut self, fleet: &Fleet) {
+        self.get(fleet, "evidence").assert_text("its store did not answer");
+        self.of_la.start();
+        wait_for("the gap at its end", PATIENCE, || {
+            self.get(fleet, "evidence").body.contains("nothing later was fetched")
+        });
+        self.of_la.kill();
+        assert!(polled(PATIENCE, || fleet.ask("lv", "logs forget of-la").status.success()), "it stays");
+        fleet.run("lv", "logs verify");
+    }
+
+    /// Asks lv for a path of the customer.
+    fn get(&self, fleet: &Fleet, rest: &str) -> Response {
+        let api = fleet.panel().api().on(fleet.number("lv", 1));
+        api.get(&format!("{}/{rest}", self.customer.path)).assert_ok()
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The log store, its archives and retention; operators' marks; the evidence.
 
-mod datacenters;
+pub(crate) mod datacenters;
 mod evidence;
 mod failures;
 mod kills;

@@ -1,58 +1,57 @@
 //! Outgoing mail, keys and credentials outlive a datacenter, a cluster and a version.
 
-use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
+use jepsen_style_tests::fleet::{Fleet, PATIENCE};
 use jepsen_style_tests::kept;
-use jepsen_style_tests::panel::smarthost::{self, KEY_FILE, Login, WRAPPING_KEY};
-use jepsen_style_tests::panel::{PEOPLE, Panel};
+use jepsen_style_tests::panel::Panel;
+use jepsen_style_tests::panel::smarthost::Login;
 use jepsen_style_tests::peers::zone_server::ZoneServer;
-use jepsen_style_tests::tools::{secret, wait_for};
+use jepsen_style_tests::tools::wait_for;
 use serde_json::{Value, json};
 
 use super::{ANN, Dkimpy, Sender, arrived, assert_refused, catch_up, said};
 
 const SUSPENDED: &str = "450 4.7.1 This sender is suspended";
 
-#[test]
-fn p1_signed_mail_and_a_suspension_outlive_their_datacenter() {
-    let Some(dkimpy) = Dkimpy::find() else { return };
-    let dir = tempfile::tempdir().unwrap();
-    let key_file = dir.path().join(KEY_FILE);
-    secret(&key_file, WRAPPING_KEY);
-    let edit = move |_: &str, _, text: String| {
-        smarthost::node_file(&text).replace(KEY_FILE, key_file.to_str().unwrap())
-    };
-    let mut fleet = Fleet::unformed(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
-    fleet.panel().sign_own_mail();
-    fleet.form();
-    let panel = fleet.panel();
-    [PEOPLE, "*"].iter().for_each(|domain| panel.nodes.route(domain, panel.server.address()));
-    panel.server.set_refusal("RCPT TO:<waits", Some("450 4.2.0 later"));
-    let Sender { tenant, login, record } = Sender::new(panel, "acme");
-    panel.administrator(&tenant);
-    let (replica, limits) =
-        (panel.api().on(fleet.number("lv", 1)), format!("{}/sending-limits", tenant.path));
-    panel.limit(&tenant, json!({ "sender_per_hour": 10 }));
-    wait_for("the replica", PATIENCE, || replica.get(&limits).json()["sender_per_hour"] == 10);
-    let [mut at_la, mut at_lv] = ["la", "lv"].map(|name| login.connect(fleet.nodes(name), 1));
-    at_lv.send_as("colleague@acme.example", "waits-patient@far.example").unwrap();
-    at_la.send_as(ANN, "waits-victim@far.example").unwrap();
-    let passed = (0..10).take_while(|_| at_lv.send_as(ANN, "waits-victim@far.example").is_ok()).count();
-    assert_eq!(passed, 9, "lv borrows what la has not used");
-    let suspension = format!("{}/suspensions/{}", tenant.path, panel.wait_suspension(&tenant));
-    assert_refused(at_la.send_as(ANN, "bob@far.example"), SUSPENDED);
-    wait_for("the count of both", PATIENCE, || replica.get(&suspension).json()["waiting"] == 10);
-    assert_eq!(replica.get(&format!("{}/sending", tenant.domain_path)).json()["recipients_this_day"], 11);
-    replica.post(&format!("{suspension}/remove-mail"), Value::Null).assert_ok();
-    wait_for("the removal in both", PATIENCE, || panel.api().get(&suspension).json()["waiting"] == 0);
-    fleet.wait_status("la", "la", |line| line["copies"] == 1);
+/// The part of `fleet::fire` in which a customer sends.
+pub(crate) struct Sending(Sender);
 
-    fleet.burn("lv");
-    fleet.take_over("la", "lv");
-    let panel = fleet.panel();
-    panel.server.set_refusal("RCPT TO:<waits", None);
-    assert!(dkimpy.accepts(&record, arrived(panel, "waits-patient").as_bytes()));
-    fleet.wait_drained();
-    assert_eq!(["waits-victim", &tenant.administrator].map(|to| panel.mails(to).len()), [0, 2]);
+impl Sending {
+    /// Suspends a sender and removes her mail. A colleague's message goes on waiting in la.
+    pub(crate) fn suspend_in_both(fleet: &Fleet) -> Sending {
+        const STOLEN: &str = "ann@bolt.example";
+        let panel = fleet.panel();
+        panel.server.set_refusal("RCPT TO:<waits", Some("450 4.2.0 later"));
+        let sender = Sender::new(panel, "bolt");
+        let Sender { tenant, login, .. } = &sender;
+        panel.administrator(tenant);
+        let replica = panel.api().on(fleet.number("lv", 1));
+        let limits = format!("{}/sending-limits", tenant.path);
+        panel.limit(tenant, json!({ "sender_per_hour": 10 }));
+        wait_for("the replica", PATIENCE, || replica.get(&limits).json()["sender_per_hour"] == 10);
+        let [mut at_la, mut at_lv] = ["la", "lv"].map(|name| login.connect(fleet.nodes(name), 1));
+        at_la.send_as("colleague@bolt.example", "waits-patient@far.example").unwrap();
+        at_la.send_as(STOLEN, "waits-victim@far.example").unwrap();
+        let passed =
+            (0..10).take_while(|_| at_lv.send_as(STOLEN, "waits-victim@far.example").is_ok()).count();
+        assert_eq!(passed, 9, "lv borrows what la has not used");
+        let suspension = format!("{}/suspensions/{}", tenant.path, panel.wait_suspension(tenant));
+        assert_refused(at_la.send_as(STOLEN, "bob@far.example"), SUSPENDED);
+        wait_for("the count of both", PATIENCE, || replica.get(&suspension).json()["waiting"] == 10);
+        assert_eq!(replica.get(&format!("{}/sending", tenant.domain_path)).json()["recipients_this_day"], 11);
+        replica.post(&format!("{suspension}/remove-mail"), Value::Null).assert_ok();
+        wait_for("the removal in both", PATIENCE, || panel.api().get(&suspension).json()["waiting"] == 0);
+        panel.wait_mail(&tenant.administrator, 1);
+        Sending(sender)
+    }
+
+    pub(crate) fn delivers_only_the_signed_mail_that_was_not_removed(&self, fleet: &Fleet, dkimpy: &Dkimpy) {
+        let Sender { tenant, record, .. } = &self.0;
+        let panel = fleet.panel();
+        panel.server.set_refusal("RCPT TO:<waits", None);
+        assert!(dkimpy.accepts(record, arrived(panel, "waits-patient").as_bytes()));
+        fleet.wait_status("lv", "lv", |own| own["waiting"] == 0 && own["copies"] == 0);
+        assert_eq!(["waits-victim", &tenant.administrator].map(|to| panel.mails(to).len()), [0, 2]);
+    }
 }
 
 #[test]

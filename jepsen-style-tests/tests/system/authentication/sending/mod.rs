@@ -1,6 +1,6 @@
 //! Customers send through us.
 
-mod disasters;
+pub(crate) mod disasters;
 mod first_mail;
 mod forwarding;
 mod gateway;
