@@ -21,6 +21,8 @@ pub type Addresses = BTreeSet<Ipv4Addr>;
 /// The output of `fleet availability --json`.
 #[derive(Debug, Deserialize)]
 pub struct Availability {
+    /// The end of the last interval that counts.
+    pub until_unix_s: u64,
     /// The length of all intervals.
     pub measured_s: u64,
     /// The length of those in which no listed address took mail.
@@ -74,15 +76,25 @@ impl Fleet {
 
     /// As [`Fleet::availability`], once the present moment is counted.
     pub fn availability_until_now(&self, at: &str, since: Instant) -> Availability {
-        let (length_s, mut last) = (since.elapsed().as_secs(), None);
-        let is_counted =
-            polled(3 * COUNTED_AFTER, || last.insert(self.availability(at, since)).measured_s >= length_s);
-        assert!(is_counted, "{at} has not measured {length_s} s: {last:?}");
+        self.availability_until(at, since, Instant::now())
+    }
+
+    /// As [`Fleet::availability`], once the moment `until` is counted.
+    pub fn availability_until(&self, at: &str, since: Instant, until: Instant) -> Availability {
+        let until_unix_s = unix_s(until);
+        let mut last = None;
+        let is_counted = polled(3 * COUNTED_AFTER, || {
+            last.insert(self.availability(at, since)).until_unix_s >= until_unix_s
+        });
+        assert!(is_counted, "{at} has not measured until {until_unix_s}: {last:?}");
         // The span ends with the last interval that counts, so it may reach back into the fleet's forming.
         let mut found = last.expect("it was asked");
-        let since_unix = std::time::UNIX_EPOCH.elapsed().expect("it is after 1970") - since.elapsed();
-        found.gaps.retain(|gap| gap.from_unix_s + gap.seconds > since_unix.as_secs());
+        found.gaps.retain(|gap| gap.from_unix_s + gap.seconds > unix_s(since));
         found.unavailable_s = found.gaps.iter().map(|gap| gap.seconds).sum();
         found
     }
+}
+
+fn unix_s(moment: Instant) -> u64 {
+    (std::time::UNIX_EPOCH.elapsed().expect("it is after 1970") - moment.elapsed()).as_secs()
 }

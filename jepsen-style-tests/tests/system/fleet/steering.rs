@@ -168,7 +168,7 @@ fn each_fault_is_named_and_senders_notice_only_the_loss_of_all_nodes() {
     let sessions = a_loaded_cluster_gets_less_mail(&world);
     a_datacenter_whose_port_25_is_closed_is_unlisted(&world);
     drop(sessions);
-    world.assert_unnoticed("la");
+    world.assert_nothing_deferred();
     thirty_seconds_without_any_node_are_reported(&mut world);
     world.finish();
 }
@@ -233,6 +233,7 @@ fn a_datacenter_whose_port_25_is_closed_is_unlisted(world: &World) {
     world.fleet.mend();
 }
 
+/// They are the only gap, so the earlier faults have caused none.
 fn thirty_seconds_without_any_node_are_reported(world: &mut World) {
     let (stopped, stopped_unix) = (Instant::now(), std::time::UNIX_EPOCH.elapsed().unwrap());
     NAMES.iter().for_each(|name| world.fleet.kill(name));
@@ -245,8 +246,9 @@ fn thirty_seconds_without_any_node_are_reported(world: &mut World) {
     });
     let outage = stopped.elapsed();
     world.fleet.wait_well();
+    let well = Instant::now();
     for at in NAMES {
-        let availability = world.fleet.availability_until_now(at, world.began);
+        let availability = world.fleet.availability_until(at, world.began, well);
         println!("{at} reports {} s of an outage of {outage:.1?}", availability.unavailable_s);
         assert!(availability.unavailable_s.abs_diff(outage.as_secs()) <= 10, "{availability:?}");
         let [gap] = &availability.gaps[..] else { panic!("not one gap: {availability:?}") };

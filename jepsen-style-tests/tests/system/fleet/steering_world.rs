@@ -165,15 +165,9 @@ impl World {
         assert!(is_shown, "{at} does not show {series}at {min}");
     }
 
-    /// Checks that so far nothing was deferred, and that `at` counts no gap.
-    pub fn assert_unnoticed(&self, at: &str) {
-        self.assert_no_gap(at);
+    /// Checks that nothing was deferred so far.
+    pub fn assert_nothing_deferred(&self) {
         assert_eq!(self.strangers.deferred(), [""; 0]);
-    }
-
-    fn assert_no_gap(&self, at: &str) {
-        let availability = self.fleet.availability_until_now(at, self.began);
-        assert_eq!(availability.unavailable_s, 0, "{availability:?}");
     }
 
     /// Ends the senders. Checks that all their mail arrived, none bounced, and no answer was empty.
@@ -196,7 +190,8 @@ impl World {
     ///
     /// A sender with an old DNS answer can reach one before it has a keeper again. It must then defer.
     pub fn finish_after_return(self, at: &str, returned: &[&str]) {
-        self.assert_no_gap(at);
+        let availability = self.fleet.availability_until_now(at, self.began);
+        assert_eq!(availability.unavailable_s, 0, "{availability:?}");
         let (theirs, mut deferred) = (self.public(returned), self.finish().deferred);
         let is_theirs = |line: &str| theirs.iter().any(|ip| line.contains(&format!("[{ip}]")));
         deferred.retain(|line| !(is_theirs(line) && line.contains("no second datacenter")));
