@@ -32,6 +32,9 @@ use crate::snapshot::transfer::{IncomingSnapshot, OutgoingSnapshots};
 use crate::status::SharedReport;
 use crate::sync::lock;
 
+/// Longest wait for each step of [`Cluster::prepare_exit`], because a disk may hang.
+const EXIT_STEP_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// State shared by all [`Cluster`] handles and the tasks of this crate.
 pub(crate) struct ClusterShared {
     pub(crate) id: u64,
@@ -276,6 +279,24 @@ impl Cluster {
     /// Counts the settled bodies that this node has yet to overwrite.
     pub fn erase_backlog(&self) -> usize {
         self.inner.log.erase_backlog()
+    }
+
+    /// Has the settled bodies overwritten without the usual delay. Returns true if none is left.
+    pub fn hurry_erasure(&self) -> bool {
+        self.inner.log.hurry_erasure();
+        self.erase_backlog() == 0
+    }
+
+    /// Erases the settled bodies and records the end of the log, before the process ends.
+    pub async fn prepare_exit(&self) {
+        let deadline = clock::now() + EXIT_STEP_TIMEOUT;
+        while !self.hurry_erasure() && clock::now() < deadline {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        let (tell, told) = tokio::sync::oneshot::channel();
+        self.inner.log.record_end(Box::new(move |result| drop(tell.send(result))));
+        // After a failure or a timeout, the log is as a kill leaves it.
+        drop(tokio::time::timeout(EXIT_STEP_TIMEOUT, told).await);
     }
 
     /// Room on this node's disk.

@@ -92,7 +92,9 @@ pub(crate) fn open(disk: &SimDisk) -> Result<(Log, Recovered), OpenError> {
     let options = Options {
         segment_bytes: 4 << 20,
         move_below_percent: 60,
+        erase_within: Default::default(),
         scrub_bytes_per_second: 0,
+        scrub_interval: Default::default(),
         full_read_bytes_max: u64::MAX,
         keys: Default::default(),
         on_erased: Arc::new(|_| {}),

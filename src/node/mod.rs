@@ -364,6 +364,7 @@ async fn shut_down(mail: &MailService, cluster: &Cluster, journal: Arc<Journal>,
         supervisor::stopping();
     }
     mail.stop(cluster).await;
+    cluster.prepare_exit().await;
     close_outputs(journal, mail.delivery.log()).await;
 }
 

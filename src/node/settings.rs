@@ -64,7 +64,9 @@ pub fn cluster_settings(
         log: Options {
             segment_bytes: config.storage.segment_bytes.0,
             move_below_percent: holdfast_storage::limits::MOVE_BELOW_PERCENT,
+            erase_within: config.queue.erase_within.0,
             scrub_bytes_per_second: config.storage.scrub_rate.0,
+            scrub_interval: config.storage.scrub_interval.0,
             full_read_bytes_max: config.storage.full_read_max.0,
             keys,
             on_erased: Arc::new(move |erased| erasures.record(erased)),

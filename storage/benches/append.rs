@@ -74,7 +74,9 @@ fn open(dir: &Path, delay: Duration, segment_bytes: u64) -> Log {
     let options = Options {
         segment_bytes,
         move_below_percent: MOVE_BELOW_PERCENT,
+        erase_within: Duration::from_secs(10),
         scrub_bytes_per_second: 0,
+        scrub_interval: Default::default(),
         full_read_bytes_max: u64::MAX,
         keys: keys(),
         on_erased: Arc::new(|_| {}),

@@ -1,5 +1,5 @@
 //! The scrub thread: rereads and verifies all sealed segments, at a bounded rate and bypassing the
-//! page cache.
+//! page cache. A pass begins at the start, and then at most once in each interval.
 //!
 //! Without a scrub, damage to unread records could stay hidden until the other replicas are damaged
 //! too.
@@ -29,9 +29,6 @@ use crate::log::shared::LogShared;
 use crate::position::{Location, LogIndex, SegmentId};
 use crate::record::{Kind, Record};
 use crate::threading::mpsc::SyncSender;
-
-/// Pause before another pass if there was nothing to read.
-const IDLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The log has closed, or has stopped.
 struct LogClosed;
@@ -71,7 +68,7 @@ impl Scrubber {
             report.percent = 0;
             report.last_pass = Some(took);
         }
-        self.rest(if took < IDLE_PAUSE { IDLE_PAUSE } else { Duration::ZERO })
+        self.rest(self.inner.options.scrub_interval.saturating_sub(took))
     }
 
     fn rest(&self, how_long: Duration) -> Result<(), LogClosed> {
@@ -159,7 +156,7 @@ impl Scrubber {
             let record = Record { kind: Kind::Body, at, head: Bytes::new(), body };
             let note = WriteEffect::MovedBody(ticket, location);
             // If the log has closed nobody reads it any more.
-            drop(self.requests.send(WriteRequest { records: vec![(record, note)], done: None }));
+            drop(self.requests.send(WriteRequest::new(vec![(record, note)], None)));
         }
     }
 
@@ -171,6 +168,7 @@ impl Scrubber {
             // What a salvage has overwritten was told then.
             let was_told = state.reset.is_some_and(|reset| id < reset);
             let is_new = state.damaged.insert(id) && !was_told;
+            state.eraser.request_upkeep();
             let bodies = state.bodies_in(id).filter(|(_, place)| (from..to).contains(&place.offset));
             (is_new, file, bodies.collect::<Vec<_>>())
         };

@@ -8,7 +8,7 @@
 
 #[cfg(any(not(any(test, feature = "sim")), feature = "shuttle"))]
 use std::sync::PoisonError;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 #[cfg(all(any(test, feature = "sim"), not(feature = "shuttle")))]
 pub mod simulated;
@@ -60,26 +60,28 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Lets go of `guard`, of `mutex`, until somebody wakes us or the time is up.
+/// Lets go of `guard`, of `mutex`, until somebody wakes us or it is `until`. Returns the time then.
 #[cfg(not(any(test, feature = "sim", feature = "shuttle")))]
 pub(crate) fn wait<'a, T>(
     wake: &Condvar,
     _mutex: &'a Mutex<T>,
     guard: MutexGuard<'a, T>,
-    how_long: Duration,
-) -> MutexGuard<'a, T> {
-    wake.wait_timeout(guard, how_long).unwrap_or_else(PoisonError::into_inner).0
+    until: Instant,
+) -> (MutexGuard<'a, T>, Instant) {
+    let how_long = until.saturating_duration_since(crate::clock::now());
+    (wake.wait_timeout(guard, how_long).unwrap_or_else(PoisonError::into_inner).0, crate::clock::now())
 }
 
-/// Lets go of `guard`, of `mutex`, until somebody wakes us or the time is up.
+/// Lets go of `guard`, of `mutex`, until somebody wakes us or it is `until`. Returns the time then.
 #[cfg(all(any(test, feature = "sim"), not(feature = "shuttle")))]
 pub(crate) fn wait<'a, T>(
     wake: &Condvar,
     mutex: &'a Mutex<T>,
     guard: MutexGuard<'a, T>,
-    how_long: Duration,
-) -> MutexGuard<'a, T> {
-    wake.wait_timeout(mutex, guard, how_long)
+    until: Instant,
+) -> (MutexGuard<'a, T>, Instant) {
+    let how_long = until.saturating_duration_since(crate::clock::now());
+    (wake.wait_timeout(mutex, guard, how_long), crate::clock::now())
 }
 
 /// The next message, or that none came in time.
@@ -97,11 +99,11 @@ pub(crate) fn wait<'a, T>(
     _wake: &Condvar,
     mutex: &'a Mutex<T>,
     guard: MutexGuard<'a, T>,
-    _how_long: Duration,
-) -> MutexGuard<'a, T> {
+    until: Instant,
+) -> (MutexGuard<'a, T>, Instant) {
     drop(guard);
     thread::yield_now();
-    lock(mutex)
+    (lock(mutex), until)
 }
 
 /// Shuttle's own never runs out of time.

@@ -113,7 +113,9 @@ pub fn force_sole_member(
     let options = Options {
         segment_bytes: 0, // The directory exists and has its own.
         move_below_percent: 0,
+        erase_within: Default::default(),
         scrub_bytes_per_second: 0,
+        scrub_interval: Default::default(),
         full_read_bytes_max: u64::MAX,
         keys,
         on_erased: Arc::new(|_| {}),

@@ -32,7 +32,7 @@ const STARTS: usize = 4;
 const LIFE_MS: u64 = 1_200;
 const AWAY_MS: u64 = 700;
 /// Age of an old copy: longer than what a node may forget of a file without noticing (src/docs/limits.md).
-const COPY_AGE: Duration = Duration::from_secs(3);
+const COPY_AGE: Duration = Duration::from_secs(12);
 
 /// What a nemesis needs of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

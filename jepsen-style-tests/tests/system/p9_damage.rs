@@ -24,7 +24,8 @@ struct Waiting {
 fn waiting() -> Waiting {
     let (customer, away) = (Customer::start(), Customer::start());
     away.set_down(true);
-    let nodes = Nodes::start_with(|_, text| text);
+    let nodes =
+        Nodes::start_with(|_, text| text.replace("[storage]\n", "[storage]\nscrub_interval = \"1s\"\n"));
     nodes.route("test.example", customer.address());
     let mut history = Vec::new();
     let mut send = |nodes: &Nodes, names: Vec<String>, bytes: usize| {

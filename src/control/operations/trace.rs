@@ -182,7 +182,7 @@ impl Operations {
         let is_current = wait_until(timeout, &|| self.cluster.complete_as_of() >= Some(asked)).await;
         let queued: Vec<_> = ids.iter().map(|id| self.queued_account(*id, scope)).collect();
         let is_erased = queued.iter().all(Option::is_some)
-            || awaits_erasure && wait_until(timeout, &|| self.cluster.erase_backlog() == 0).await;
+            || awaits_erasure && wait_until(timeout, &|| self.cluster.hurry_erasure()).await;
         self.note_members().await;
         let with_custody = |queued: Option<Account>| {
             let custody = match (queued.as_ref().map(|queued| queued.custody), is_current) {

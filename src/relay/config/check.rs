@@ -301,6 +301,9 @@ fn check_storage(storage: &StorageSection) -> Result<(), InvalidSetting> {
     if !(100..=600_000).contains(&storage.young_horizon.ms()) {
         return invalid("storage.young_horizon", "must be 100ms to 10m");
     }
+    if !(1000..=365 * 86_400_000).contains(&storage.scrub_interval.ms()) {
+        return invalid("storage.scrub_interval", "must be 1s to 365d");
+    }
     Ok(())
 }
 

@@ -233,6 +233,8 @@ pub struct StorageSection {
     pub young_horizon: Span,
     /// Scrubbing rate in bytes per second; 0 turns it off.
     pub scrub_rate: Size,
+    /// Shortest time between the starts of two passes of the scrub.
+    pub scrub_interval: Span,
     /// Size up to which a start reads and verifies the whole log. A larger one starts from summaries.
     pub full_read_max: Size,
     /// The file with the at-rest keys; none if empty.
@@ -348,6 +350,7 @@ impl Default for StorageSection {
             keep_entries: 500_000,
             young_horizon: seconds(10),
             scrub_rate: Size(4 << 20),
+            scrub_interval: seconds(3600),
             full_read_max: Size(512 << 20),
             key_file: PathBuf::new(),
             accept_copy_on_write: false,

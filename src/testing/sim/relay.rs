@@ -161,6 +161,7 @@ impl Files {
             config.storage.young_horizon = Span(Duration::from_secs(3));
             config.storage.keep_entries = 200;
             config.storage.scrub_rate = Size(1 << 20);
+            config.storage.scrub_interval = Span(Duration::from_secs(1));
             (place * NODES + id, (config, tls))
         });
         configs.collect()

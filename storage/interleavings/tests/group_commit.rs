@@ -12,6 +12,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_storage::codec::Vote;
 use holdfast_storage::disk::sim::SimDisk;
@@ -190,7 +191,9 @@ fn open(disk: &SimDisk, told: &Arc<Mutex<Told>>) -> Log {
     let options = Options {
         segment_bytes: 0, // the smallest
         move_below_percent: 60,
+        erase_within: Duration::from_secs(10),
         scrub_bytes_per_second: 1 << 20,
+        scrub_interval: Duration::from_secs(3600),
         full_read_bytes_max: u64::MAX,
         keys: Default::default(),
         on_erased: Arc::new(move |erased| {

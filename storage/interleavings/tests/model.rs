@@ -1,7 +1,7 @@
 //! The storage crate's model test, built with small limits and ordinary threads.
 #![cfg(not(feature = "shuttle"))]
 
-#[path = "../../tests/storage/common.rs"]
+#[path = "../../tests/common/mod.rs"]
 mod common;
-#[path = "../../tests/storage/model.rs"]
+#[path = "../../tests/quick/model.rs"]
 mod model;

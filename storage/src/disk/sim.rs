@@ -53,6 +53,7 @@ struct DiskState {
     relents_in: Option<u32>,
     syncs: u64,
     writes: u64,
+    read_bytes: u64,
     /// Shortest and longest time of a sync.
     sync_takes: (Duration, Duration),
     /// What is looked for in what is synced: see [`SimDisk::watch`].
@@ -347,6 +348,16 @@ impl SimDisk {
         s.writes + s.syncs
     }
 
+    /// Syncs of files so far.
+    pub fn syncs(&self) -> u64 {
+        self.state().syncs
+    }
+
+    /// Bytes that were read so far.
+    pub fn read_bytes(&self) -> u64 {
+        self.state().read_bytes
+    }
+
     /// Flips one bit, on the medium and in the cache.
     pub fn flip(&self, name: &str, offset: u64, bit: u8) {
         let mut s = self.state();
@@ -459,7 +470,8 @@ struct SimFile {
 
 impl DiskFile for SimFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
-        let s = self.disk.state();
+        let mut s = self.disk.state();
+        s.read_bytes += buf.len() as u64;
         let seen = &s.files[&self.id].seen;
         let from = offset as usize;
         let Some(part) = seen.get(from..from + buf.len()) else {

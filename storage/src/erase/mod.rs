@@ -7,12 +7,14 @@
 //!
 //! | file | content |
 //! | --- | --- |
+//! | `schedule` | when a round begins |
 //! | `plan` | selection of the ranges for one round |
 //! | `compact` | compaction of sparse segments |
 //! | `summarize` | upkeep of the segments' summaries |
 
 mod compact;
 pub(crate) mod plan;
+pub(crate) mod schedule;
 mod summarize;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,25 +23,26 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::codec::{self, DeletedKeys, Intent, SalvageReset};
-use crate::limits::ERASE_ROUND_BYTES_MAX;
 use crate::log::request::{WriteEffect, WriteRequest};
 use crate::log::shared::LogShared;
+use crate::log::writer::IDLE_MARK_DELAY;
 use crate::log::zeroing::Zeroing;
 use crate::position::{LogIndex, LogPosition, SegmentId};
 use crate::record::{Kind, Record};
 use crate::threading::mpsc::{SyncSender, channel};
 use compact::Compaction;
 use plan::Range;
+use schedule::Wake;
 use summarize::Summarizer;
 
-/// Pause between rounds: what dies within it is erased together.
-const ROUND_INTERVAL: Duration = Duration::from_millis(100);
+/// Pause between rounds while work is left, and the shortest time between two erasures.
+const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
-/// A segment that could not be emptied is looked at again after so many rounds.
-const COMPACTION_RETRY_ROUNDS: u64 = 600;
+/// Interval after which segments that could not be emptied or summarized are tried again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How far the log is synced is written to the superblock this often, or when a long step is over.
-const SYNCED_END_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which the superblock learns how far the log is synced. Also the eraser's longest sleep.
+const SYNCED_END_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What is being moved.
 #[derive(Default)]
@@ -47,7 +50,6 @@ struct CompactionProgress {
     current: Option<Compaction>,
     /// Segments that were looked at lately: what is left in them cannot be moved now.
     tried: BTreeSet<SegmentId>,
-    rounds: u64,
 }
 
 /// Bytes between two bodies up to which both are read ahead in one piece. Wider gaps would read
@@ -65,21 +67,55 @@ pub(crate) struct Eraser {
 impl Eraser {
     /// Runs until the log closes or fails. `unused` are files found at the start in which no segment stands.
     pub(crate) fn run(self, unused: Vec<u32>) {
-        let mut result = self.inner.adopt(unused).map_err(|e| format!("zeroing a spare segment: {e}"));
-        let (mut progress, mut end_stored_at) = (CompactionProgress::default(), clock::now());
-        let mut summarizer = Summarizer::default();
-        while result.is_ok() {
-            self.inner.fill_pool();
-            if self.inner.pause(ROUND_INTERVAL) || self.inner.state().failed.is_some() {
-                return;
-            }
-            result = self.erase_and_recycle(&mut end_stored_at).and_then(|()| self.compact(&mut progress));
-            result = result.and_then(|()| self.store_synced_end(&mut end_stored_at));
-            result = result.and_then(|()| summarizer.round(&self.inner, &|| self.sync_everything()));
-            self.request_roll_for_key();
-        }
-        if let Err(why) = result {
+        if let Err(why) = self.run_rounds(unused) {
             self.inner.fail(&why);
+        }
+    }
+
+    fn run_rounds(&self, unused: Vec<u32>) -> Result<(), String> {
+        self.inner.adopt(unused).map_err(|e| format!("zeroing a spare segment: {e}"))?;
+        let mut progress = CompactionProgress::default();
+        let mut summarizer = Summarizer::default();
+        let mut end_stored_at = clock::now();
+        let mut retry_at = end_stored_at + RETRY_INTERVAL;
+        let mut erase_from = end_stored_at;
+        let mut has_more = true;
+        loop {
+            self.inner.fill_pool();
+            // A nearly full disk gets no delay, and nothing announces the room that others make.
+            let has_room = self.inner.has_spare_room();
+            let delay = if has_room { self.inner.erase_delay() } else { Duration::ZERO };
+            let upkeep_at = match has_more || !has_room {
+                true => clock::now() + ROUND_PAUSE,
+                false => end_stored_at + SYNCED_END_INTERVAL,
+            };
+            let wake = self.inner.wait_for_work(delay, erase_from, upkeep_at);
+            match wake {
+                Wake::Failed => return Ok(()),
+                Wake::Closed => return self.erase(Duration::ZERO, &mut end_stored_at),
+                Wake::Erasure | Wake::Upkeep => {}
+            }
+            // Segments that empty during this round wait for the next, so that room comes back
+            // even if bodies never stop dying.
+            let idle: BTreeSet<SegmentId> = self.inner.state().idle_segments().map(|(id, _)| *id).collect();
+            if wake == Wake::Erasure || !idle.is_empty() {
+                // An idle segment may hold the only record of a truncation, so its bodies go first.
+                self.erase(if idle.is_empty() { delay } else { Duration::ZERO }, &mut end_stored_at)?;
+                self.recycle(&idle)?;
+                erase_from = clock::now() + ROUND_PAUSE;
+            }
+            if clock::now() >= retry_at {
+                progress.tried.clear();
+                summarizer.tried.clear();
+                retry_at = clock::now() + RETRY_INTERVAL;
+            }
+            // Compaction may wait for a busy writer, and nothing announces the end of its load.
+            has_more = self.inner.state().load.is_high(clock::now());
+            has_more |= self.compact(&mut progress)?;
+            self.store_synced_end(&mut end_stored_at)?;
+            has_more |= summarizer.round(&self.inner, &|| self.sync_everything())?;
+            has_more |= self.inner.state().idle_segments().next().is_some();
+            self.request_roll_for_key();
         }
     }
 
@@ -88,15 +124,22 @@ impl Eraser {
         let active = self.inner.state().segments.last_key_value().map(|(id, _)| *id);
         if active.is_some_and(|id| self.inner.must_roll_for_key(id)) {
             // If the log has closed nobody reads it any more.
-            drop(self.requests.send(WriteRequest { records: Vec::new(), done: None }));
+            drop(self.requests.send(WriteRequest::new(Vec::new(), None)));
         }
     }
 
     /// Writes records through the one writer and waits until they are durable.
     fn write(&self, records: Vec<(Record, WriteEffect)>) -> Result<(), String> {
+        self.write_within(Duration::ZERO, records)
+    }
+
+    /// Like [`Eraser::write`], but the records wait up to `max_wait` for a batch to join.
+    fn write_within(&self, max_wait: Duration, records: Vec<(Record, WriteEffect)>) -> Result<(), String> {
         let (sender, receiver) = channel();
         let done = Box::new(move |result| drop(sender.send(result)));
-        self.requests.send(WriteRequest { records, done: Some(done) }).map_err(|_| "the log has closed")?;
+        self.requests
+            .send(WriteRequest { records, done: Some(done), max_wait })
+            .map_err(|_| "the log has closed")?;
         match receiver.recv() {
             Ok(Ok(())) => Ok(()),
             Ok(Err(e)) => Err(e.to_string()),
@@ -126,20 +169,6 @@ impl Eraser {
         self.inner.end_pending(|pending| pending.void_but.is_some()).map_err(|e| format!("superblock: {e}"))
     }
 
-    /// Overwrites what is dead by now, and gives back the segments that held nothing live by now. What dies meanwhile waits for the next
-    /// time: there may always be more, and room must come back all the same.
-    ///
-    /// A truncated body that is not yet overwritten is known from the record of the truncation alone. Where that stands in one of these
-    /// segments, the body is among the dead that are overwritten first.
-    fn erase_and_recycle(&self, end_stored_at: &mut Instant) -> Result<(), String> {
-        let (dead, idle) = {
-            let state = self.inner.state();
-            (state.dying.len(), state.idle_segments().map(|(id, _)| *id).collect::<BTreeSet<_>>())
-        };
-        self.erase(dead, end_stored_at)?;
-        self.recycle(&idle)
-    }
-
     /// Says now and then to the superblock how far the log is synced.
     fn store_synced_end(&self, end_stored_at: &mut Instant) -> Result<(), String> {
         let now = clock::now();
@@ -150,21 +179,25 @@ impl Eraser {
         self.inner.store_synced_end().map_err(|e| format!("superblock: {e}"))
     }
 
-    /// Overwrites the oldest of the dying, so many.
-    fn erase(&self, mut count: usize, end_stored_at: &mut Instant) -> Result<(), String> {
+    /// Overwrites the bodies that are dead by now. Unless that is urgent, their intent waits for a
+    /// batch until the oldest has been dead for twice `delay`.
+    fn erase(&self, mut delay: Duration, end_stored_at: &mut Instant) -> Result<(), String> {
+        let mut count = self.inner.state().dying.len();
         while count > 0 {
             self.store_synced_end(end_stored_at)?;
             let (taken, ranges) = {
                 let mut state = self.inner.state();
-                let round = plan::round(&mut state.dying, count, ERASE_ROUND_BYTES_MAX);
-                state.being_erased = round.0.len();
-                round
+                if state.is_erasure_urgent() {
+                    delay = Duration::ZERO;
+                }
+                state.eraser.intent_waits = !delay.is_zero();
+                state.take_dying(count)
             };
-            if taken.is_empty() {
-                return Ok(());
-            }
+            let Some(oldest) = taken.first() else { return Ok(()) };
             count -= taken.len();
-            self.write(intents(&ranges))?;
+            let max_wait = (oldest.since + 2 * delay).saturating_duration_since(clock::now());
+            self.write_within(max_wait, intents(&ranges))?;
+            self.inner.state().eraser.intent_waits = false;
             for (id, list) in &ranges {
                 let Some(slot) = self.inner.state().segments.get(id).map(|s| s.slot) else { continue };
                 // Not by the writer's descriptor: an error is told to each of them once, and the writer must hear of its own.
@@ -209,29 +242,25 @@ impl Eraser {
         Ok(())
     }
 
-    /// What was erased so far is durable: no start need do it again. Nobody waits for this.
+    /// Records that no start need repeat the erasures so far. Nobody waits for this, so it joins any batch.
     fn record_round_synced(&self) {
         let records = vec![(Record::of(Kind::Intent, codec::encode(&Intent::none())), WriteEffect::None)];
         // If the log has closed nobody reads it any more.
-        drop(self.requests.send(WriteRequest { records, done: None }));
+        drop(self.requests.send(WriteRequest { records, done: None, max_wait: IDLE_MARK_DELAY }));
     }
 
-    /// Moves the next records out of a mostly dead segment.
-    fn compact(&self, progress: &mut CompactionProgress) -> Result<(), String> {
-        progress.rounds += 1;
-        if progress.rounds.is_multiple_of(COMPACTION_RETRY_ROUNDS) {
-            progress.tried.clear();
-        }
+    /// Moves the next records out of a mostly dead segment. Returns false if there is no such segment.
+    fn compact(&self, progress: &mut CompactionProgress) -> Result<bool, String> {
         if progress.current.is_none() {
             let begun = Compaction::begin(&self.inner, &progress.tried);
             progress.current = begun.map_err(|e| format!("reading a sparse segment: {e}"))?;
         }
-        let Some(compaction) = &mut progress.current else { return Ok(()) };
+        let Some(compaction) = &mut progress.current else { return Ok(false) };
         let room = self.inner.room_to_move();
         if !self.inner.state().fits(compaction.segment(), room) {
             // Others have taken the room meanwhile: another one may fit.
             progress.current = None;
-            return Ok(());
+            return Ok(true);
         }
         let copies = compaction
             .next(&self.inner)
@@ -239,9 +268,9 @@ impl Eraser {
         if copies.is_empty() {
             progress.tried.insert(compaction.segment());
             progress.current = None;
-            return Ok(());
+            return Ok(true);
         }
-        self.write(copies)
+        self.write(copies).map(|()| true)
     }
 
     /// Gives back those of these segments in which nothing is live. What their records still say about other segments is said again

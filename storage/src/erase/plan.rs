@@ -8,13 +8,12 @@ use crate::position::{Location, SegmentId};
 /// A range of a segment, bytes.
 pub(crate) type Range = (u32, u32);
 
+/// The bodies of one round, and their ranges by segment.
+pub(crate) type Round = (Vec<PendingErase>, BTreeMap<SegmentId, Vec<Range>>);
+
 /// Takes bodies off the front of `dying`, at the most `count`, until their octets exceed `bytes_max` (at least one), and merges their
 /// ranges where they touch.
-pub(crate) fn round(
-    dying: &mut Vec<PendingErase>,
-    count: usize,
-    bytes_max: u64,
-) -> (Vec<PendingErase>, BTreeMap<SegmentId, Vec<Range>>) {
+pub(crate) fn round(dying: &mut Vec<PendingErase>, count: usize, bytes_max: u64) -> Round {
     let mut bytes = 0;
     let count = dying
         .iter()

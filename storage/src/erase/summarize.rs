@@ -10,16 +10,12 @@ use crate::log::state::{LogState, Segment};
 use crate::log::summary::{self, Summary};
 use crate::position::SegmentId;
 
-/// A segment that could not be summarized is tried again after so many rounds.
-const RETRY_ROUNDS: u64 = 600;
-
 #[derive(Default)]
 pub(super) struct Summarizer {
     /// Segments whose summary failed lately.
-    tried: BTreeSet<SegmentId>,
+    pub(super) tried: BTreeSet<SegmentId>,
     /// Segments that have a summary file; `None` if there may be other files too.
     stored: Option<BTreeSet<SegmentId>>,
-    rounds: u64,
 }
 
 /// Segments with damage. The next start must read them.
@@ -51,7 +47,8 @@ fn candidate<'a>(state: &'a LogState, tried: &BTreeSet<SegmentId>) -> Option<(Se
 }
 
 impl Summarizer {
-    /// Does one round. `barrier` returns once all that the state shows is durable.
+    /// Does one round, and returns true if it tried a segment. `barrier` returns once all
+    /// that the state shows is durable.
     ///
     /// # Errors
     /// Those of `barrier`. Any other failure only leaves a segment without a summary.
@@ -59,29 +56,25 @@ impl Summarizer {
         &mut self,
         inner: &LogShared,
         barrier: &dyn Fn() -> Result<(), String>,
-    ) -> Result<(), String> {
+    ) -> Result<bool, String> {
         self.remove_void(inner);
-        self.rounds += 1;
-        if self.rounds.is_multiple_of(RETRY_ROUNDS) {
-            self.tried.clear();
-        }
         let (id, file, end, erased, floor) = {
             let state = inner.state();
             if state.segments.len() as u64 * inner.segment_bytes <= inner.options.full_read_bytes_max {
-                return Ok(());
+                return Ok(false);
             }
-            let Some((id, segment)) = candidate(&state, &self.tried) else { return Ok(()) };
+            let Some((id, segment)) = candidate(&state, &self.tried) else { return Ok(false) };
             (id, segment.file.clone(), segment.end, segment.erased.clone(), state.floor.map(|at| at.index))
         };
         if !inner.has_spare_room() {
-            return Ok(());
+            return Ok(false);
         }
         self.tried.insert(id);
         let keys = inner.options.keys.of_segment(id);
-        let Ok((records, holes)) = read_records(&*file, &keys, end) else { return Ok(()) };
+        let Ok((records, holes)) = read_records(&*file, &keys, end) else { return Ok(true) };
         let is_whole = holes.is_empty() && records.last().is_some_and(|last| last.batch_end() == end);
         let Some(summary) = Summary::of(&*file, end, records, &erased, floor).filter(|_| is_whole) else {
-            return Ok(());
+            return Ok(true);
         };
         // The summary omits entries, so the floor above them must be durable first.
         barrier()?;
@@ -95,7 +88,7 @@ impl Summarizer {
                 self.stored = None;
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Removes the summaries of segments that were recycled or found damaged.

@@ -143,8 +143,12 @@ impl Rows {
     }
 
     fn notify(&self, event: IndexEvent) {
-        if self.events.as_ref().is_some_and(|sender| sender.try_send(event).is_err()) {
-            self.shared.behind.store(true, Ordering::Relaxed);
+        if let Some(sender) = &self.events
+            && sender.try_send(event).is_err()
+        {
+            self.shared.behind.store(true, Ordering::SeqCst);
+            // The thread may have emptied its queue meanwhile, and would sleep past the flag.
+            drop(sender.try_send(IndexEvent::Look));
         }
     }
 
@@ -246,8 +250,8 @@ fn guarded<T>(call: impl FnOnce() -> Result<T, IndexFailed>) -> Result<T, IndexF
 
 /// Pause before a rebuild if the previous rebuild failed quickly.
 const REBUILD_PAUSE: Duration = Duration::from_secs(30);
-/// Interval between checks of the flags while no event arrives.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which rows that wait for a busy log are tried again.
+const BUSY_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why an index is given up.
 enum IndexAbandoned {
@@ -342,7 +346,11 @@ impl IndexMaintainer {
         *lock(&self.shared.state) = IndexState::Ready;
         let mut spilled = VecDeque::new();
         loop {
-            match events.recv_timeout(POLL_INTERVAL) {
+            let event = match spilled.is_empty() && !self.shared.behind.load(Ordering::SeqCst) {
+                true => events.recv().map_err(|_| RecvTimeoutError::Disconnected),
+                false => events.recv_timeout(BUSY_RETRY_INTERVAL),
+            };
+            match event {
                 Ok(IndexEvent::Spilled(keys)) => spilled.extend(keys),
                 Ok(IndexEvent::Gone(keys)) => {
                     for keys in keys.chunks(INDEX_BATCH_ROWS) {
@@ -356,7 +364,7 @@ impl IndexMaintainer {
             if let Some(failed) = lock(&self.shared.failed).take() {
                 return Err(failed.into());
             }
-            if self.shared.behind.swap(false, Ordering::Relaxed) {
+            if self.shared.behind.swap(false, Ordering::SeqCst) {
                 self.compare(&**index)?;
             }
         }

@@ -17,6 +17,8 @@ use crate::limits::INDEX_CACHE_BYTES;
 const NAME: &str = "index";
 const KEY: &str = "-key-";
 const ASIDE: &str = "aside";
+/// Interval at which sled's thread wakes, even if idle. A start restores unflushed rows from the log.
+const FLUSH_INTERVAL_MS: u64 = 10_000;
 
 /// A directory for the index, beside the log.
 pub struct SledDirectory(pub PathBuf);
@@ -57,7 +59,7 @@ impl IndexStore for SledDirectory {
     fn open(&self) -> Result<Arc<dyn Index>, IndexFailed> {
         self.remove_others().map_err(|e| IndexFailed(format!("removing the index of another key: {e}")))?;
         let config = sled::Config::new().path(&self.0).cache_capacity(INDEX_CACHE_BYTES);
-        let db = config.flush_every_ms(Some(1000)).open().map_err(failed)?;
+        let db = config.flush_every_ms(Some(FLUSH_INTERVAL_MS)).open().map_err(failed)?;
         // sled has no setting for modes. Its later files get theirs from the umask of the process.
         restrict_tree(&self.0);
         Ok(Arc::new(Sled(db)))

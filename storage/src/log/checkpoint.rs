@@ -88,7 +88,7 @@ impl Log {
         let mut records = Vec::with_capacity(rows.len() + 3);
         records.extend(rows.into_iter().map(|(key, octets)| row(number, key, &octets)));
         records.extend(end(number, applied, &gone, &tables, void));
-        self.send(WriteRequest { records, done: Some(done) });
+        self.send(WriteRequest::new(records, Some(done)));
     }
 
     /// Begins to replace all rows. Every [`Log::checkpoint`] before it is complete; the caller sees to that. Another [`Replacement`] that was
@@ -104,7 +104,7 @@ impl Log {
     pub fn add_rows(&self, to: &mut Replacement, rows: Vec<(u128, Vec<u8>)>, done: Completion) {
         to.keys.extend(rows.iter().map(|(key, _)| *key));
         let records = rows.into_iter().map(|(key, octets)| row(to.number, key, &octets)).collect();
-        self.send(WriteRequest { records, done: Some(done) });
+        self.send(WriteRequest::new(records, Some(done)));
     }
 
     /// Ends it: every other row is void. `done` runs when a restart would fold from it. If another checkpoint was begun meanwhile, this one
@@ -123,6 +123,6 @@ impl Log {
             (all.filter(|key| !keys.contains_key(key)).collect(), state.void.iter().copied().collect())
         };
         let records = end(number, applied, &gone, tables, void);
-        self.send(WriteRequest { records, done: Some(done) });
+        self.send(WriteRequest::new(records, Some(done)));
     }
 }

@@ -53,6 +53,11 @@ impl WriteLoad {
         self.since.filter(|since| now < *since + 2 * WINDOW).map_or(Totals::default(), |_| self.per_second)
     }
 
+    /// True if the log is busy or streaming.
+    pub(crate) fn is_high(&self, now: Instant) -> bool {
+        self.is_busy(now) || self.is_streaming(now)
+    }
+
     /// True if many entries arrive.
     pub(super) fn is_busy(&self, now: Instant) -> bool {
         self.rates(now).entries >= BUSY_ENTRIES_PER_SECOND

@@ -41,7 +41,7 @@ pub(crate) mod shared;
 pub(crate) mod state;
 pub(crate) mod summary;
 mod superblock;
-mod writer;
+pub(crate) mod writer;
 pub(crate) mod zeroing;
 
 use std::sync::Arc;
@@ -91,7 +91,7 @@ pub struct LostBody {
     pub crc: Option<u32>,
 }
 
-/// A node's log. Dropping it completes queued requests and stops its threads.
+/// A node's log. Dropping it completes queued requests and erasures, and stops its threads.
 pub struct Log {
     inner: Arc<LogShared>,
     requests: Option<SyncSender<WriteRequest>>,
@@ -208,7 +208,7 @@ impl Log {
                 records.push((Record { kind: Kind::Entry, at, head, body }, WriteEffect::Entry(ticket)));
             }
         }
-        self.send(WriteRequest { records, done: Some(done) });
+        self.send(WriteRequest::new(records, Some(done)));
     }
 
     /// Records a vote. `done` runs once the vote is durable.
@@ -221,7 +221,7 @@ impl Log {
             done(result);
         });
         let record = Record::of(Kind::Vote, codec::encode(&vote));
-        self.send(WriteRequest { records: vec![(record, WriteEffect::None)], done: Some(done) });
+        self.send(WriteRequest::new(vec![(record, WriteEffect::None)], Some(done)));
     }
 
     /// Records this node's possible losses and its new vote. `done` runs once both are durable.
@@ -236,7 +236,7 @@ impl Log {
             done(result);
         });
         let record = Record::of(Kind::Reset, codec::encode(&reset));
-        self.send(WriteRequest { records: vec![(record, WriteEffect::None)], done: Some(done) });
+        self.send(WriteRequest::new(vec![(record, WriteEffect::None)], Some(done)));
     }
 
     /// Clears [`Recovered::ambiguous_tail`] for later opens. Call it after recording the entries
@@ -259,14 +259,14 @@ impl Log {
         // first.
         let at = LogPosition { index: from, ..LogPosition::default() };
         let record = Record { at, ..Record::of(Kind::Truncate, Vec::new()) };
-        self.send(WriteRequest { records: vec![(record, WriteEffect::None)], done: None });
+        self.send(WriteRequest::new(vec![(record, WriteEffect::None)], None));
         self.inner.state().truncate_from(from);
     }
 
     /// Purges the entries up to `floor`. Their live bodies stay.
     pub fn purge(&self, floor: LogPosition) {
         let record = Record { at: floor, ..Record::of(Kind::Floor, Vec::new()) };
-        self.send(WriteRequest { records: vec![(record, WriteEffect::None)], done: None });
+        self.send(WriteRequest::new(vec![(record, WriteEffect::None)], None));
         self.inner.state().purge(floor);
     }
 
@@ -281,7 +281,7 @@ impl Log {
             ticket
         };
         let record = Record { kind: Kind::Body, at, head: Bytes::new(), body };
-        self.send(WriteRequest { records: vec![(record, WriteEffect::Body(ticket))], done: Some(done) });
+        self.send(WriteRequest::new(vec![(record, WriteEffect::Body(ticket))], Some(done)));
     }
 
     /// Stores a replacement for a lost or missing body. The caller has verified its bytes.
@@ -302,13 +302,10 @@ impl Log {
             (LogPosition { term, index }, ticket, mend)
         };
         let record = Record { kind: Kind::Body, at, head: Bytes::new(), body };
-        self.send(WriteRequest {
-            records: vec![(record, WriteEffect::MendedBody(ticket, mend))],
-            done: Some(done),
-        });
+        self.send(WriteRequest::new(vec![(record, WriteEffect::MendedBody(ticket, mend))], Some(done)));
     }
 
-    /// Marks a body as dead. The eraser overwrites it within about a second.
+    /// Marks a body as dead. The eraser overwrites it within [`Options::erase_within`].
     pub fn erase(&self, index: LogIndex) {
         self.inner.state().mark_body_dead(index);
     }
@@ -323,13 +320,37 @@ impl Log {
             let stored = state.bodies.after(after).map(|(index, _)| index);
             let step: Vec<LogIndex> =
                 stored.take_while(|index| *index <= applied).take(SWEEP_BODIES).collect();
-            let Some(last) = step.last() else { return count };
+            let Some(last) = step.last() else { break };
             after = Some(*last);
             for index in step.into_iter().filter(|index| !live.contains_key(index)) {
                 state.mark_body_dead(index);
                 count += 1;
             }
         }
+        self.hurry_erasure();
+        count
+    }
+
+    /// Has the dead bodies overwritten without the usual delay, for a caller that waits for that.
+    pub fn hurry_erasure(&self) {
+        let intent_waits = {
+            let mut state = self.inner.state();
+            state.await_erasure();
+            std::mem::take(&mut state.eraser.intent_waits)
+        };
+        if let Some(requests) = self.requests.as_ref().filter(|_| intent_waits) {
+            // A full queue begins a batch too.
+            drop(requests.try_send(WriteRequest::new(Vec::new(), None)));
+        }
+    }
+
+    /// Records in the superblock that the log is synced up to all earlier requests, so that the next
+    /// start takes no damage among them for a torn write. For a process that ends without a drop.
+    pub fn record_end(&self, done: Completion) {
+        let inner = self.inner.clone();
+        let store = move || inner.store_synced_end().map_err(|e| StoreFailed(format!("superblock: {e}")));
+        let done: Completion = Box::new(move |result| done(result.and_then(|()| store())));
+        self.send(WriteRequest::new(Vec::new(), Some(done)));
     }
 
     /// Counts the dead bodies that are not yet overwritten.
@@ -457,6 +478,7 @@ impl Log {
 impl Drop for Log {
     fn drop(&mut self) {
         self.inner.close();
+        self.hurry_erasure();
         self.requests = None;
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
@@ -478,7 +500,9 @@ pub(crate) fn open_for_test(disk: &crate::disk::sim::SimDisk) -> Log {
         segment_bytes: crate::limits::SEGMENT_BYTES_MIN,
         move_below_percent: 0,
         keys: Default::default(),
+        erase_within: std::time::Duration::from_secs(1),
         scrub_bytes_per_second: 0,
+        scrub_interval: Default::default(),
         full_read_bytes_max: u64::MAX,
         on_erased: Arc::new(|_| {}),
         on_failure: Arc::new(|_| {}),

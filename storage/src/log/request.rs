@@ -1,5 +1,7 @@
 //! Requests to the writer thread.
 
+use std::time::Duration;
+
 use super::state::Ticket;
 use crate::error::StoreFailed;
 use crate::position::{Location, SegmentId};
@@ -40,4 +42,13 @@ pub(crate) enum WriteEffect {
 pub(crate) struct WriteRequest {
     pub(crate) records: Vec<(Record, WriteEffect)>,
     pub(crate) done: Option<Completion>,
+    /// How long the records may wait for a batch that another request begins.
+    pub(crate) max_wait: Duration,
+}
+
+impl WriteRequest {
+    /// A request that is written at once.
+    pub(crate) fn new(records: Vec<(Record, WriteEffect)>, done: Option<Completion>) -> WriteRequest {
+        WriteRequest { records, done, max_wait: Duration::ZERO }
+    }
 }

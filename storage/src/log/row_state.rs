@@ -104,6 +104,7 @@ impl LogState {
         }
         self.pending.clear();
         self.complete = number;
+        self.eraser.request_upkeep();
     }
 
     /// A row stands in another place as well, which counts if the old one still did.

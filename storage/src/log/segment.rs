@@ -79,7 +79,6 @@ impl LogShared {
     /// A zeroed file for a new segment: from the pool, or made now if the pool is empty.
     pub(super) fn take_segment_file(&self) -> std::io::Result<(u32, Arc<dyn DiskFile>)> {
         if let Some(spare) = lock(&self.pool).pop() {
-            self.wake.notify_all();
             return Ok(spare);
         }
         self.create_segment_file(&|file| zero_from(file, 0, self.segment_bytes))

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::state::LogState;
 use super::summary;
 use super::superblock::Superblock;
+use crate::clock;
 use crate::disk::{Disk, DiskFile};
 use crate::encryption::Keyring;
 use crate::position::{LogIndex, SegmentId};
@@ -31,8 +32,13 @@ pub struct Options {
     pub segment_bytes: u64,
     /// Segments with a lower percentage of live bytes are compacted. 0 disables this.
     pub move_below_percent: u64,
+    /// Time by which a dead body should be overwritten. Erasure waits up to a fifth of it, and at
+    /// most 2 s, to share its syncs.
+    pub erase_within: Duration,
     /// Read rate of the scrub over sealed segments. 0 disables the scrub.
     pub scrub_bytes_per_second: u64,
+    /// Shortest time between the starts of two passes of the scrub.
+    pub scrub_interval: Duration,
     /// Size up to which a start reads the whole log. A larger one keeps summaries of its segments.
     pub full_read_bytes_max: u64,
     /// At-rest keys.
@@ -75,7 +81,7 @@ pub(crate) struct LogShared {
     pub(crate) options: Options,
     scrub: Mutex<ScrubReport>,
     stop: Mutex<bool>,
-    pub(crate) wake: Condvar,
+    wake: Condvar,
 }
 
 impl LogShared {
@@ -134,17 +140,30 @@ impl LogShared {
         }
     }
 
-    /// Waits up to `how_long`. Returns true if the log has closed.
-    pub(crate) fn pause(&self, how_long: Duration) -> bool {
-        let stop = lock(&self.stop);
-        if *stop {
-            return true;
-        }
-        *wait(&self.wake, &self.stop, stop, how_long)
+    /// Releases `state` until the eraser is called or it is `until`. Returns the time then.
+    pub(crate) fn wait_for_call<'a>(
+        &'a self,
+        state: MutexGuard<'a, LogState>,
+        until: Instant,
+    ) -> (MutexGuard<'a, LogState>, Instant) {
+        let wake = state.eraser.wake.clone();
+        wait(&wake, &self.state, state, until)
     }
 
-    /// Ends every current and future [`LogShared::pause`].
+    /// Waits for `how_long`, unless the log closes. Returns true if it has.
+    pub(crate) fn pause(&self, how_long: Duration) -> bool {
+        let mut now = clock::now();
+        let until = now + how_long;
+        let mut stop = lock(&self.stop);
+        while !*stop && now < until {
+            (stop, now) = wait(&self.wake, &self.stop, stop, until);
+        }
+        *stop
+    }
+
+    /// Ends every current and future wait of the eraser and the scrub.
     pub(super) fn close(&self) {
+        self.state().eraser.close();
         *lock(&self.stop) = true;
         self.wake.notify_all();
     }

@@ -11,10 +11,10 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use super::load::WriteLoad;
-use crate::clock;
 use crate::codec::Vote;
 use crate::disk::DiskFile;
 use crate::encryption::ENCRYPTION_OVERHEAD;
+use crate::erase::schedule::EraserCalls;
 use crate::limits::CACHE_BYTES_MAX;
 use crate::packed::{PackedList, PackedMap};
 use crate::position::{Location, LogIndex, LogPosition, SegmentId, Term};
@@ -161,6 +161,7 @@ pub(crate) struct LogState {
     pub(crate) dying: Vec<PendingErase>,
     /// Bodies that were taken from there and are being overwritten.
     pub(crate) being_erased: usize,
+    pub(crate) eraser: EraserCalls,
     /// Bodies whose octets are not what was written, with the CRC-32 of what was. Their records count as live until somebody
     /// has brought the body, or nobody needs it.
     pub(crate) lost: BTreeMap<LogIndex, (Location, Option<u32>)>,
@@ -253,7 +254,7 @@ impl LogState {
             // A body of the same index can be there already if it was fetched for a snapshot that was not installed.
             let older = self.bodies.insert(entry.at.index, (ticket, None));
             if let Some((_, Some(location))) = older {
-                self.dying.push(PendingErase { index: entry.at.index, location, since: clock::now() });
+                self.add_dying(entry.at.index, location);
             }
         }
         ticket
@@ -280,7 +281,7 @@ impl LogState {
         self.add_live(location.segment, location.body_bytes);
         match self.bodies.get(&index) {
             Some((live, _)) if live == ticket => drop(self.bodies.insert(index, (ticket, Some(location)))),
-            _ => self.dying.push(PendingErase { index, location, since: clock::now() }),
+            _ => self.add_dying(index, location),
         }
     }
 
@@ -291,6 +292,7 @@ impl LogState {
             _ => self.add_live(location.segment, location.body_bytes),
         }
         self.lost.insert(index, (location, crc));
+        self.eraser.request_upkeep();
     }
 
     /// Whether a live body stands at this place and nowhere else on the disk.
@@ -315,14 +317,14 @@ impl LogState {
     /// dies.
     pub(crate) fn body_mended(&mut self, index: LogIndex, ticket: Ticket, mend: Ticket, to: Location) {
         self.add_live(to.segment, to.body_bytes);
-        let since = clock::now();
         if self.mending.get(&index) != Some(&mend) || self.bodies.contains_key(&index) {
-            self.dying.push(PendingErase { index, location: to, since });
+            self.add_dying(index, to);
             return;
         }
         self.mending.remove(&index);
-        let lost = self.lost.remove(&index);
-        self.dying.extend(lost.map(|(location, _)| PendingErase { index, location, since }));
+        if let Some((location, _)) = self.lost.remove(&index) {
+            self.add_dying(index, location);
+        }
         self.bodies.insert(index, (ticket, Some(to)));
     }
 
@@ -336,12 +338,12 @@ impl LogState {
     pub(crate) fn mark_body_dead(&mut self, index: LogIndex) {
         self.mending.remove(&index);
         if let Some((location, _)) = self.lost.remove(&index) {
-            self.dying.push(PendingErase { index, location, since: clock::now() });
+            self.add_dying(index, location);
         }
         if let Some((_, place)) = self.bodies.remove(&index)
             && let Some(location) = place
         {
-            self.dying.push(PendingErase { index, location, since: clock::now() });
+            self.add_dying(index, location);
         }
         if let Some(slot) = self.slot_mut(index)
             && let Some((_, body)) = &mut slot.cached
@@ -373,6 +375,7 @@ impl LogState {
             let slot = self.slots.pop_back().expect("not empty");
             self.forget_slot(&slot);
         }
+        self.eraser.request_upkeep();
     }
 
     /// Forgets entries up to `floor`; their bodies stay.
@@ -386,6 +389,7 @@ impl LogState {
             self.floor = Some(floor);
         }
         self.evicted_to = self.evicted_to.max(self.first);
+        self.eraser.request_upkeep();
     }
 
     fn forget_slot(&mut self, slot: &EntrySlot) {
@@ -424,7 +428,7 @@ impl LogState {
         } else {
             to
         };
-        self.dying.push(PendingErase { index, location: dead, since: clock::now() });
+        self.add_dying(index, dead);
     }
 
     /// Whether what is live in a segment takes no more than so many octets where it is moved to. It comes back as a spare one then.
@@ -471,7 +475,7 @@ impl LogState {
     pub(crate) fn compacted_percent(&self, percent: u64, room: u64, now: Instant) -> u64 {
         let sparse =
             || self.segments.values().filter(|it| it.needed_bytes() * 100 < u64::from(it.end) * percent);
-        let can_wait = (self.load.is_busy(now) || self.load.is_streaming(now))
+        let can_wait = self.load.is_high(now)
             && sparse().count() <= WAITING_SEGMENTS_MAX
             && sparse().map(|it| u64::from(it.end)).sum::<u64>() <= room / 4;
         if can_wait { percent.min(BUSY_MOVE_BELOW_PERCENT) } else { percent }

@@ -64,7 +64,7 @@ pub(crate) struct SuperblockContents {
 pub(crate) struct Superblock {
     file: Arc<dyn DiskFile>,
     pub(crate) contents: SuperblockContents,
-    /// Up to where segments were synced at least: the newest as of a second or two ago or of the log's closing, the others as they were
+    /// Up to where segments were synced at least: the newest as of some ten seconds ago or of the log's closing, the others as they were
     /// left. One that ends before has lost something. None of a segment to which an earlier build wrote.
     pub(crate) ends: SyncedEnds,
     /// The copy that is written first by the next store, if that matters: one that is not valid; or, of two that are, the one that was
@@ -150,8 +150,12 @@ impl Superblock {
 
     /// Whether both copies say what they should. One that does not is the first that is written next.
     pub(crate) fn is_whole(&mut self) -> bool {
+        let ends_bytes = ENDS_MAGIC.len() + 2 * size_of::<u32>() + self.ends.len() * END_BYTES;
+        let used = (PREFIX_BYTES + codec::encode(&self.contents).len() + ends_bytes) as u64;
+        // The cache may hold the file in pieces that are too large for a short read to evict.
+        self.file.evict();
         let is_right = |copy: &u64| {
-            let mut bytes = vec![0; SUPERBLOCK_COPY_BYTES as usize];
+            let mut bytes = vec![0; used.min(SUPERBLOCK_COPY_BYTES) as usize];
             self.file.read_from_medium(&mut bytes, copy * SUPERBLOCK_COPY_BYTES).is_ok()
                 && contents_of(&bytes).is_some_and(|contents| contents == self.contents)
                 && ends_of(&bytes).is_some_and(|ends| ends == self.ends)
@@ -232,7 +236,7 @@ fn ends_of(bytes: &[u8]) -> Option<SyncedEnds> {
         let offset = u32::from_le_bytes(*offset.first_chunk()?);
         Some((SegmentId(u64::from_le_bytes(*segment)), offset))
     };
-    bytes[from..to].chunks(END_BYTES).map(end).collect::<Option<SyncedEnds>>().filter(|_| is_valid)
+    bytes.get(from..to)?.chunks(END_BYTES).map(end).collect::<Option<SyncedEnds>>().filter(|_| is_valid)
 }
 
 #[cfg(test)]
@@ -336,6 +340,10 @@ mod tests {
         bytes[PREFIX_BYTES] ^= 1;
         assert_eq!(ends_of(&bytes), None);
         assert_eq!(ends_of(&bytes[..40]), None);
+        // Garbage in the place of the list counts more ends than there are bytes.
+        let at = bytes.windows(4).position(|part| part == ENDS_MAGIC).expect("it is there");
+        bytes[at..at + 8].fill(0x5a);
+        assert_eq!(ends_of(&bytes), None);
     }
 
     /// One copy is torn or rotten, and the power goes while the next store is under way: the other one is still there.

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::batch::{self, Batch, Placed};
 use super::heads::LogHeads;
@@ -23,11 +23,20 @@ use crate::limits::{BATCH_BYTES_MAX, SPACE_POLL_INTERVAL};
 use crate::packed::PackedList;
 use crate::position::{Location, LogIndex, LogPosition, SegmentId};
 use crate::record::{Kind, Record};
-use crate::threading::mpsc::{Receiver, RecvTimeoutError};
+use crate::threading::mpsc::Receiver;
 use crate::threading::receive;
 
-/// Idle time after which an empty batch records the synced position.
-const IDLE_MARK_DELAY: Duration = Duration::from_millis(10);
+/// Idle time after which an empty batch records the synced position. Every batch does that, and a
+/// leader causes one each second, so a node with a leader needs no empty ones.
+pub(crate) const IDLE_MARK_DELAY: Duration = Duration::from_secs(2);
+
+/// When the next batch is written, from earliest to latest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Due {
+    Now,
+    At(Instant),
+    Never,
+}
 
 struct QueuedRecord {
     effect: WriteEffect,
@@ -60,6 +69,7 @@ pub(super) struct Writer {
     salvage_reset: Option<SalvageReset>,
     /// Records that wait for a batch, in request order.
     waiting: VecDeque<(Record, QueuedRecord)>,
+    due: Due,
     /// Bytes of the current batch.
     buffer: Vec<u8>,
     checkpoints: OpenCheckpoints,
@@ -83,31 +93,39 @@ impl Writer {
             repeats_heads: true,
             salvage_reset,
             waiting: VecDeque::new(),
+            due: Due::Never,
             buffer: Vec::with_capacity(BATCH_BYTES_MAX),
             checkpoints: OpenCheckpoints::new(),
         }
     }
 
-    /// Runs until all senders are gone or the disk fails.
+    /// Runs until the disk fails, or all senders are gone and the last records have their mark.
     pub(super) fn run(mut self, requests: Receiver<WriteRequest>) {
-        let mut marked = true;
-        loop {
-            if self.waiting.is_empty() {
-                let next = if marked {
-                    requests.recv().map_err(|_| RecvTimeoutError::Disconnected)
-                } else {
-                    receive(&requests, IDLE_MARK_DELAY)
-                };
-                match next {
-                    Ok(request) => self.enqueue(request),
-                    Err(RecvTimeoutError::Disconnected) => return,
-                    Err(RecvTimeoutError::Timeout) => {} // an empty batch: just the mark
-                }
-            }
+        while self.wait_until_due(&requests) {
             self.fill_batch(&requests);
-            marked = self.waiting.is_empty();
+            let needs_mark = !self.waiting.is_empty();
             if let Err(why) = self.commit() {
                 return self.fail(&why, &requests);
+            }
+            self.due = match (self.waiting.is_empty(), needs_mark) {
+                (false, _) => Due::Now,
+                (true, true) => Due::At(clock::now() + IDLE_MARK_DELAY),
+                (true, false) => Due::Never,
+            };
+        }
+    }
+
+    /// Queues requests until a batch is due. Returns false if none ever will be.
+    fn wait_until_due(&mut self, requests: &Receiver<WriteRequest>) -> bool {
+        loop {
+            let next = match self.due {
+                Due::Now => return true,
+                Due::At(at) => receive(requests, at.saturating_duration_since(clock::now())).ok(),
+                Due::Never => requests.recv().ok(),
+            };
+            match next {
+                Some(request) => self.enqueue(request),
+                None => return self.due != Due::Never,
             }
         }
     }
@@ -193,8 +211,10 @@ impl Writer {
         let mut state = self.inner.state();
         state.synced = self.synced;
         state.load.add(entries as u64, self.buffer.len() as u64, clock::now());
-        if let Some(segment) = state.segments.get_mut(&self.active) {
-            segment.end = batch.end;
+        let segment = state.segments.get_mut(&self.active);
+        if segment.map(|segment| std::mem::replace(&mut segment.end, batch.end)) == Some(0) {
+            // A spare was used up, and the previous segment can go now.
+            state.eraser.request_upkeep();
         }
         for Placed { record, location, tag } in batch.placed {
             self.heads.advance(&record);
@@ -238,6 +258,9 @@ impl Writer {
     /// Queues a request, without its copies of bodies that are no longer live. Replay would
     /// attribute such a copy to a newer entry at the same index.
     fn enqueue(&mut self, mut request: WriteRequest) {
+        let due =
+            if request.max_wait.is_zero() { Due::Now } else { Due::At(clock::now() + request.max_wait) };
+        self.due = self.due.min(due);
         if request.records.iter().any(|(_, effect)| matches!(effect, WriteEffect::MovedBody(..))) {
             let state = self.inner.state();
             request.records.retain(|(record, effect)| match effect {
@@ -420,10 +443,10 @@ mod tests {
         let Entry { at, body, .. } = entry(1, b"of the first leader");
         let copy = Record { kind: Kind::Body, at, head: Default::default(), body };
         let (tell, told) = channel();
-        log.send(WriteRequest {
-            records: vec![(copy, WriteEffect::MovedBody(ticket, place.expect("it is on disk")))],
-            done: Some(Box::new(move |result| drop(tell.send(result)))),
-        });
+        log.send(WriteRequest::new(
+            vec![(copy, WriteEffect::MovedBody(ticket, place.expect("it is on disk")))],
+            Some(Box::new(move |result| drop(tell.send(result)))),
+        ));
         told.recv().expect("told").expect("durable");
         drop(log);
         let body = open(&disk).body(LogIndex(0));

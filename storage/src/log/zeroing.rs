@@ -19,8 +19,8 @@ use crate::threading::lock;
 /// Bytes that are written between two pauses.
 const STEP_BYTES: u64 = 1 << 20;
 const STEP_PAUSE: Duration = Duration::from_millis(15);
-/// Wait of a dead body after which the pauses end, because the same thread erases it.
-const ERASE_DELAY_MAX: Duration = Duration::from_millis(500);
+/// Lateness of an erasure after which the pauses end, because the same thread does it.
+const ERASE_LATENESS_MAX: Duration = Duration::from_millis(500);
 
 /// Length from which an erased body is worth skipping.
 const LARGE_BODY_BYTES: u32 = 32 << 10;
@@ -56,9 +56,9 @@ fn zero_remains(file: &dyn DiskFile, from: u64, to: u64, buffer: &mut Vec<u8>) -
 }
 
 /// True if the writer needs the file soon, or a dead body has waited long.
-fn is_urgent(state: &LogState, has_spare: bool, segment_bytes: u64, now: Instant) -> bool {
+fn is_urgent(state: &LogState, has_spare: bool, segment_bytes: u64, delay: Duration, now: Instant) -> bool {
     !has_spare && u64::from(state.synced.1) >= segment_bytes / 2
-        || state.dying.first().is_some_and(|dying| now >= dying.since + ERASE_DELAY_MAX)
+        || state.erasure_due(delay).is_some_and(|due| now >= due + ERASE_LATENESS_MAX)
 }
 
 impl LogShared {
@@ -74,7 +74,8 @@ impl LogShared {
             let before = std::mem::replace(&mut synced, self.state().synced);
             if synced != before && self.has_spare_room() {
                 let has_spare = !lock(&self.pool).is_empty();
-                if !is_urgent(&self.state(), has_spare, self.segment_bytes, clock::now()) {
+                if !is_urgent(&self.state(), has_spare, self.segment_bytes, self.erase_delay(), clock::now())
+                {
                     self.pause(STEP_PAUSE);
                 }
             }
@@ -97,12 +98,13 @@ mod tests {
     #[test]
     fn neither_the_writer_nor_an_erasure_waits_for_pauses() {
         let (mut state, since) = (LogState::default(), clock::now());
+        let delay = Duration::from_secs(1);
         state.synced.1 = 49;
-        assert!(!is_urgent(&state, false, 100, since));
+        assert!(!is_urgent(&state, false, 100, delay, since));
         state.synced.1 = 50;
-        assert!(is_urgent(&state, false, 100, since));
+        assert!(is_urgent(&state, false, 100, delay, since));
         state.dying.push(PendingErase { index: LogIndex(0), location: Location::default(), since });
-        assert!(!is_urgent(&state, true, 100, since));
-        assert!(is_urgent(&state, true, 100, since + ERASE_DELAY_MAX));
+        assert!(!is_urgent(&state, true, 100, delay, since + delay));
+        assert!(is_urgent(&state, true, 100, delay, since + delay + ERASE_LATENESS_MAX));
     }
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::common::{at, body, entry, open_with, options, outcome, rekeyed, segments, side_by_side};
+use crate::common::{AtRest, at, body, entry, open_with, outcome, segments, side_by_side};
 use holdfast_storage::codec::Vote;
 use holdfast_storage::disk::sim::SimDisk;
 use holdfast_storage::log::dump::{DumpLine, dump};
@@ -88,9 +88,9 @@ fn rounds() {
 }
 
 /// Two segments and more of entries, votes, checkpoints, a truncation, a purge, erasures, recycling, a restart.
-fn life(disk: &SimDisk, told: &mut Told) -> Result<(), OpenError> {
-    let options = || Options { move_below_percent: 60, scrub_bytes_per_second: 1 << 30, ..options() };
-    let log = open_with(disk, options())?;
+fn life(disk: &SimDisk, at_rest: AtRest, told: &mut Told) -> Result<(), OpenError> {
+    let busy = |options| Options { move_below_percent: 60, scrub_bytes_per_second: 1 << 30, ..options };
+    let log = open_with(disk, busy(at_rest.options()))?;
     append(&log, told, 1, 0..20);
     if told.note(outcome(|done| log.save_vote(vote(2), done)).is_ok()) {
         told.vote = Some(vote(2));
@@ -120,7 +120,7 @@ fn life(disk: &SimDisk, told: &mut Told) -> Result<(), OpenError> {
     if told.over {
         return Ok(()); // what became of it is looked at by `check`
     }
-    let log = open_with(disk, rekeyed(options()))?;
+    let log = open_with(disk, busy(at_rest.rekeyed()))?;
     append(&log, told, 3, 75..80);
     rounds();
     drop(log);
@@ -135,13 +135,13 @@ struct Claim {
 }
 
 /// What a start finds, after whatever went wrong.
-fn check(disk: &SimDisk, told: &Told, what: &str) -> Claim {
+fn check(disk: &SimDisk, at_rest: AtRest, told: &Told, what: &str) -> Claim {
     let failures = std::sync::Arc::new(AtomicU64::new(0));
     let counted = failures.clone();
     let on_failure = std::sync::Arc::new(move |_: &str| {
         counted.fetch_add(1, Ordering::SeqCst);
     });
-    let log = open_with(disk, rekeyed(Options { on_failure, ..options() }));
+    let log = open_with(disk, Options { on_failure, ..at_rest.rekeyed() });
     let log = log.unwrap_or_else(|e| panic!("{what}: {e}"));
     log.check();
     for (index, position) in &told.entries {
@@ -178,6 +178,7 @@ fn check(disk: &SimDisk, told: &Told, what: &str) -> Claim {
     }
     not_zero(
         disk,
+        at_rest,
         |term, index| told.dead.contains(&(term, index)),
         |place| panic!("{what}: {place} is not zeros"),
     );
@@ -201,12 +202,12 @@ fn readable(disk: &SimDisk) -> BTreeSet<(u64, u64)> {
 }
 
 /// Tells the bodies' places that hold more than zeros, for the system or on the medium: what is sealed has no stamp.
-fn not_zero(disk: &SimDisk, asked: impl Fn(u64, u64) -> bool, tell: impl Fn(String)) {
+fn not_zero(disk: &SimDisk, at_rest: AtRest, asked: impl Fn(u64, u64) -> bool, tell: impl Fn(String)) {
     let views: BTreeMap<String, [Vec<u8>; 2]> = segments(disk)
         .into_iter()
         .map(|name| (name.clone(), [disk.contents(&name), disk.medium(&name)]))
         .collect();
-    let keys = rekeyed(options()).keys;
+    let keys = at_rest.rekeyed().keys;
     dump(disk, &keys, &mut |line| match line {
         DumpLine::Record {
             segment: (id, name),
@@ -228,11 +229,11 @@ fn not_zero(disk: &SimDisk, asked: impl Fn(u64, u64) -> bool, tell: impl Fn(Stri
 }
 
 /// Operations of an undisturbed life.
-fn operations() -> u64 {
+fn operations(at_rest: AtRest) -> u64 {
     let (disk, mut told) = (SimDisk::new(0), Told::default());
-    life(&disk, &mut told).unwrap();
+    life(&disk, at_rest, &mut told).unwrap();
     assert!(!told.over);
-    check(&disk, &told, "undisturbed");
+    check(&disk, at_rest, &told, "undisturbed");
     disk.steps()
 }
 
@@ -243,56 +244,83 @@ fn stride() -> u64 {
 
 #[test]
 fn p2_each_operation_of_the_disk_may_fail_once() {
-    let count = operations();
+    each_operation_of_the_disk_may_fail_once(AtRest::Clear);
+}
+
+#[test]
+fn p2_each_operation_of_the_disk_may_fail_once_with_a_key() {
+    each_operation_of_the_disk_may_fail_once(AtRest::Encrypted);
+}
+
+fn each_operation_of_the_disk_may_fail_once(at_rest: AtRest) {
+    let count = operations(at_rest);
     assert!(count > 150, "{count}");
     side_by_side((0..=count).step_by(stride() as usize), |n| {
         let (disk, mut told) = (SimDisk::new(n), Told::default());
         disk.fail_in(n);
-        let lived = life(&disk, &mut told);
+        let lived = life(&disk, at_rest, &mut told);
         let what = format!("operation {n} of {count} failed");
         if let Err(e) = &lived {
             assert!(matches!(e, OpenError::Io { .. }), "{what}: {e}");
         }
         disk.heal();
         // The system goes on: what it shows of that operation may never have been written.
-        let claimed = check(&disk, &told, &format!("{what}, and the node starts again"));
+        let claimed = check(&disk, at_rest, &told, &format!("{what}, and the node starts again"));
         disk.crash();
-        let found = check(&disk, &told, &format!("{what}, the node starts, and the power goes"));
+        let found = check(&disk, at_rest, &told, &format!("{what}, the node starts, and the power goes"));
         assert_eq!(found, claimed, "{what}");
     });
 }
 
 #[test]
 fn p2_a_node_may_be_killed_at_each_step_and_its_power_go_later() {
-    let count = operations();
+    a_node_may_be_killed_at_each_step_and_its_power_go_later(AtRest::Clear);
+}
+
+#[test]
+fn p2_a_node_may_be_killed_at_each_step_and_its_power_go_later_with_a_key() {
+    a_node_may_be_killed_at_each_step_and_its_power_go_later(AtRest::Encrypted);
+}
+
+fn a_node_may_be_killed_at_each_step_and_its_power_go_later(at_rest: AtRest) {
+    let count = operations(at_rest);
     side_by_side((0..=count).step_by(stride() as usize), |n| {
         let (disk, mut told) = (SimDisk::new(n + 3), Told::default());
         disk.power_off_in(n);
-        drop(life(&disk, &mut told));
+        drop(life(&disk, at_rest, &mut told));
         let what = format!("killed after step {n} of {count}");
         disk.heal();
         // It goes on, also in segments whose files it had made before.
-        let log = open_with(&disk, rekeyed(options())).unwrap_or_else(|e| panic!("{what}: {e}"));
+        let log = open_with(&disk, at_rest.rekeyed()).unwrap_or_else(|e| panic!("{what}: {e}"));
         told.over = false;
         let next = log.last().map_or(0, |last| last.index.0 + 1);
         append(&log, &mut told, 9, next..next + 40);
         assert!(!told.over, "{what}");
         drop(log);
         disk.crash();
-        check(&disk, &told, &format!("{what}, the node starts and goes on, and the power goes"));
+        check(&disk, at_rest, &told, &format!("{what}, the node starts and goes on, and the power goes"));
     });
 }
 
 #[test]
 fn p1_p3_the_power_may_go_at_each_step() {
-    let count = operations();
+    the_power_may_go_at_each_step(AtRest::Clear);
+}
+
+#[test]
+fn p1_p3_the_power_may_go_at_each_step_with_a_key() {
+    the_power_may_go_at_each_step(AtRest::Encrypted);
+}
+
+fn the_power_may_go_at_each_step(at_rest: AtRest) {
+    let count = operations(at_rest);
     side_by_side((0..=count).step_by(stride() as usize), |n| {
         let (disk, mut told) = (SimDisk::new(n + 7), Told::default());
         disk.power_off_in(n);
-        let lived = life(&disk, &mut told);
+        let lived = life(&disk, at_rest, &mut told);
         let what = format!("no power after step {n} of {count}");
         assert!(lived.is_ok() || matches!(lived, Err(OpenError::Io { .. })), "{what}");
         disk.crash();
-        check(&disk, &told, &what);
+        check(&disk, at_rest, &told, &what);
     });
 }

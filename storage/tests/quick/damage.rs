@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-use crate::common::{SEGMENT, cases, identity, open_with, options, rekeyed};
+use crate::common::{AtRest, SEGMENT, cases, identity, open_with, options, settle};
+use crate::simulated_time::SimulatedTime;
 use holdfast_storage::codec::{SalvageReset, Vote};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::sim::SimDisk;
@@ -21,9 +22,8 @@ use holdfast_storage::{
 };
 use proptest::prelude::*;
 
-/// With another at-rest key than it was written with, if there is one.
 fn open(disk: &SimDisk) -> Result<Log, OpenError> {
-    open_with(disk, rekeyed(options()))
+    open_with(disk, options())
 }
 
 fn at(index: u64) -> LogPosition {
@@ -47,6 +47,7 @@ fn wait(log: &Log, done: impl FnOnce(holdfast_storage::Completion)) {
 
 /// What was written, all of it synced.
 struct Written {
+    at_rest: AtRest,
     bodies: BTreeMap<u64, Bytes>,
     erased: Vec<u64>,
     vote: Vote,
@@ -55,7 +56,11 @@ struct Written {
 }
 
 fn write(disk: &SimDisk, sizes: &[usize]) -> Written {
-    let log = open_with(disk, options()).unwrap();
+    write_as(disk, AtRest::Clear, sizes)
+}
+
+fn write_as(disk: &SimDisk, at_rest: AtRest, sizes: &[usize]) -> Written {
+    let log = open_with(disk, at_rest.options()).unwrap();
     let mut bodies = BTreeMap::new();
     let mut vote = Vote::default();
     for (index, bytes) in (0..).zip(sizes) {
@@ -76,17 +81,7 @@ fn write(disk: &SimDisk, sizes: &[usize]) -> Written {
     erased.iter().for_each(|index| log.erase(LogIndex(*index)));
     settle(&log);
     let committed = log.committed().map_or(0, |at| at.index.0);
-    Written { bodies, erased, vote, committed, last: at(count - 1) }
-}
-
-/// Waits until what is dying is overwritten and the idle mark is written.
-fn settle(log: &Log) {
-    let until = Instant::now() + Duration::from_secs(20);
-    while log.erase_backlog() > 0 {
-        assert!(Instant::now() < until);
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    std::thread::sleep(Duration::from_millis(120));
+    Written { at_rest, bodies, erased, vote, committed, last: at(count - 1) }
 }
 
 #[derive(Clone, Debug)]
@@ -179,7 +174,7 @@ fn salvaged(disk: &SimDisk, written: &Written, damage: &Damage) {
     let kept = damage.committed.map(|at| at.index);
     let reset = SalvageReset { vote: Some(vote), last: damage.last, void_but: kept };
     let (log, recovered) =
-        Log::salvage(Arc::new(disk.clone()), identity(), rekeyed(options()), reset).unwrap();
+        Log::salvage(Arc::new(disk.clone()), identity(), written.at_rest.rekeyed(), reset).unwrap();
     let upto = kept.map_or(0, |kept| kept.0);
     let check = |log: &Log| {
         log.check();
@@ -197,7 +192,7 @@ fn salvaged(disk: &SimDisk, written: &Written, damage: &Damage) {
         assert!(!disk.contains(stamp(index).as_bytes()), "P3: entry {index} is void and readable");
     }
     // Once more, and then on from a snapshot as any follower does.
-    let log = open(disk).unwrap();
+    let log = open_with(disk, written.at_rest.rekeyed()).unwrap();
     check(&log);
     assert!(kept.iter().all(|index| log.has_body(*index)), "a body was forgotten at a restart");
     let floor = LogPosition { term: Term(900), index: LogIndex(2000) };
@@ -206,7 +201,7 @@ fn salvaged(disk: &SimDisk, written: &Written, damage: &Damage) {
     let entry = Entry { at, head: Bytes::from_static(b"new"), body: Bytes::from_static(b"new body") };
     wait(&log, |done| log.append(vec![entry], done));
     drop(log);
-    let log = open(disk).unwrap();
+    let log = open_with(disk, written.at_rest.rekeyed()).unwrap();
     log.check();
     assert_eq!((log.last(), log.floor(), log.vote(), log.doubt()), (Some(at), Some(floor), Some(vote), None));
     assert_eq!(log.entries(0..u64::MAX, usize::MAX).unwrap().len(), 1);
@@ -217,43 +212,62 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases(8), ..ProptestConfig::default() })]
 
     #[test]
-    fn p9_what_is_left_of_a_log_is_what_was_written(
-        seed: u64,
-        sizes in prop::collection::vec(0..200_000usize, 20..45),
-        harms in prop::collection::vec((harm(), 0..3usize), 1..4),
-    ) {
-        let disk = SimDisk::new(seed);
-        let written = write(&disk, &sizes);
-        let newest = segments(&disk).pop().unwrap();
-        let tail = |disk: &SimDisk| -> Vec<u8> {
-            let contents = if segments(disk).contains(&newest) { disk.contents(&newest) } else { Vec::new() };
-            let end = contents.iter().rposition(|octet| *octet != 0).unwrap_or(0);
-            contents[end.saturating_sub(260_000)..].to_vec()
-        };
-        let before = tail(&disk);
-        harms.iter().for_each(|(harm, which)| inflict(&disk, harm, *which));
-        match open(&disk) {
-            Ok(log) => {
-                log.check();
-                // Of what was written last and of the mark behind it nobody but the others can tell that it is gone.
-                if tail(&disk) == before {
-                    prop_assert_eq!(log.last(), Some(written.last), "an entry is missing and nobody said so");
-                    prop_assert_eq!(log.vote(), Some(written.vote));
-                }
-                check_bodies(&log, &written, u64::MAX);
-            }
-            Err(OpenError::Lost(damage)) => {
-                prop_assert!(damage.count > 0 && !damage.places.is_empty());
-                prop_assert!(damage.committed.is_none_or(|at| at.index.0 <= written.committed));
-                if damage.end_is_whole {
-                    prop_assert_eq!(damage.vote, Some(written.vote));
-                    prop_assert!(damage.last >= Some(written.last), "{:?}", damage.last);
-                }
-                salvaged(&disk, &written, &damage);
-            }
-            Err(e) => prop_assert!(false, "{}", e),
-        }
+    fn p9_what_is_left_of_a_log_is_what_was_written(seed: u64, sizes in sizes(), harms in harms()) {
+        what_is_left(AtRest::Clear, seed, &sizes, &harms)?;
     }
+
+    #[test]
+    fn p9_what_is_left_of_a_log_with_a_key_is_what_was_written(seed: u64, sizes in sizes(), harms in harms()) {
+        what_is_left(AtRest::Encrypted, seed, &sizes, &harms)?;
+    }
+}
+
+fn sizes() -> impl Strategy<Value = Vec<usize>> {
+    prop::collection::vec(0..200_000usize, 20..45)
+}
+
+fn harms() -> impl Strategy<Value = Vec<(Harm, usize)>> {
+    prop::collection::vec((harm(), 0..3usize), 1..4)
+}
+
+fn what_is_left(
+    at_rest: AtRest,
+    seed: u64,
+    sizes: &[usize],
+    harms: &[(Harm, usize)],
+) -> Result<(), TestCaseError> {
+    let disk = SimDisk::new(seed);
+    let written = write_as(&disk, at_rest, sizes);
+    let newest = segments(&disk).pop().unwrap();
+    let tail = |disk: &SimDisk| -> Vec<u8> {
+        let contents = if segments(disk).contains(&newest) { disk.contents(&newest) } else { Vec::new() };
+        let end = contents.iter().rposition(|octet| *octet != 0).unwrap_or(0);
+        contents[end.saturating_sub(260_000)..].to_vec()
+    };
+    let before = tail(&disk);
+    harms.iter().for_each(|(harm, which)| inflict(&disk, harm, *which));
+    match open_with(&disk, at_rest.rekeyed()) {
+        Ok(log) => {
+            log.check();
+            // Of what was written last and of the mark behind it nobody but the others can tell that it is gone.
+            if tail(&disk) == before {
+                prop_assert_eq!(log.last(), Some(written.last), "an entry is missing and nobody said so");
+                prop_assert_eq!(log.vote(), Some(written.vote));
+            }
+            check_bodies(&log, &written, u64::MAX);
+        }
+        Err(OpenError::Lost(damage)) => {
+            prop_assert!(damage.count > 0 && !damage.places.is_empty());
+            prop_assert!(damage.committed.is_none_or(|at| at.index.0 <= written.committed));
+            if damage.end_is_whole {
+                prop_assert_eq!(damage.vote, Some(written.vote));
+                prop_assert!(damage.last >= Some(written.last), "{:?}", damage.last);
+            }
+            salvaged(&disk, &written, &damage);
+        }
+        Err(e) => prop_assert!(false, "{}", e),
+    }
+    Ok(())
 }
 
 /// Both copies of the superblock are gone, or its file: the segments say what it said, but for what was promised last.
@@ -346,7 +360,7 @@ fn p9_a_salvage_that_power_cuts_short_is_done_again() {
         let vote = Some(Vote { term: Term(1000), node: 1, committed: false });
         let reset = SalvageReset { vote, last: told.last, void_but: Some(LogIndex(10)) };
         disk.power_off_in(after);
-        drop(Log::salvage(Arc::new(disk.clone()), identity(), rekeyed(options()), reset));
+        drop(Log::salvage(Arc::new(disk.clone()), identity(), options(), reset));
         disk.crash();
         match open(&disk) {
             Ok(log) => {
@@ -380,7 +394,7 @@ fn p1_what_is_promised_after_a_salvage_stays_promised() {
             last: damage.last,
             void_but: damage.committed.map(|at| at.index),
         };
-        let (log, _) = Log::salvage(Arc::new(disk.clone()), identity(), rekeyed(options()), reset).unwrap();
+        let (log, _) = Log::salvage(Arc::new(disk.clone()), identity(), options(), reset).unwrap();
         let vote = Vote { term: Term(1000), node: 2, committed: false };
         wait(&log, |done| log.save_vote(vote, done));
         disk.power_off_in(0);
@@ -461,20 +475,23 @@ fn p9_a_sealed_segment_that_lost_its_tail_is_refused_loudly() {
 fn p9_a_newest_segment_that_is_short_of_what_was_synced_is_noticed() {
     for (is_closed, is_zeroed) in [(true, true), (true, false), (false, true), (false, false)] {
         let disk = SimDisk::new(31);
-        let log = open(&disk).unwrap();
-        let append = |index| {
-            let entry = Entry { at: at(index), head: Bytes::from_static(b"head"), body: body(index, 9000) };
-            wait(&log, |done| log.append(vec![entry], done));
-        };
-        (0..3).for_each(append);
-        let older = disk.contents("segment-000000");
-        (3..6).for_each(append);
-        if !is_closed {
-            // Not longer ago than this: `erase` says it to the superblock.
-            std::thread::sleep(Duration::from_millis(2500));
-            disk.power_off_in(0);
-        }
-        drop(log);
+        let older = SimulatedTime::run(|time| {
+            let log = open(&disk).unwrap();
+            let append = |index| {
+                let entry =
+                    Entry { at: at(index), head: Bytes::from_static(b"head"), body: body(index, 9000) };
+                time.wait(|done| log.append(vec![entry], done));
+            };
+            (0..3).for_each(append);
+            let older = disk.contents("segment-000000");
+            (3..6).for_each(append);
+            if !is_closed {
+                // The superblock lags no longer than this.
+                time.pass(Duration::from_secs(10));
+                disk.power_off_in(0);
+            }
+            older
+        });
         disk.crash();
         let whole = disk.contents("segment-000000");
         let zeros = vec![0; older.len()];
@@ -564,20 +581,20 @@ fn p9_an_ambiguous_tail_is_not_forgotten_before_it_is_settled() {
     disk.power_off_in(0);
     drop(log);
     disk.crash();
-    // The last batch but the idle mark: other octets, and no block of zeros.
+    // The last batch, which no mark follows yet: other octets, and no block of zeros.
     let octets = disk.contents("segment-000000");
     let end = octets.iter().rposition(|octet| *octet != 0).unwrap() as u64 + 1;
     let last = body(2, 40);
     let from = octets.windows(last.len()).position(|w| w == last).unwrap() as u64;
     overwrite(&disk, "segment-000000", &vec![0x77; (end - from) as usize], from);
     let ambiguous = |disk: &SimDisk| {
-        let opened = Log::open(Arc::new(disk.clone()), identity(), rekeyed(options()));
+        let opened = Log::open(Arc::new(disk.clone()), identity(), options());
         let (log, recovered) = opened.unwrap();
         (log, recovered.ambiguous_tail)
     };
     for power_off in [None, Some(1), Some(2), Some(3), Some(4), Some(6), None, None] {
         power_off.into_iter().for_each(|steps| disk.power_off_in(steps));
-        let opened = Log::open(Arc::new(disk.clone()), identity(), rekeyed(options()));
+        let opened = Log::open(Arc::new(disk.clone()), identity(), options());
         if let Ok((log, recovered)) = opened {
             assert!(recovered.ambiguous_tail, "{power_off:?}");
             assert_eq!(log.last(), Some(at(1)));
@@ -705,7 +722,7 @@ fn p9_a_segment_that_was_cut_short_is_emptied() {
     let Err(OpenError::Lost(damage)) = open(&disk) else { panic!("not noticed") };
     let void_but = damage.committed.map(|at| at.index);
     let reset = SalvageReset { vote: damage.vote, last: damage.last, void_but };
-    let (log, _) = Log::salvage(Arc::new(disk.clone()), identity(), rekeyed(options()), reset).unwrap();
+    let (log, _) = Log::salvage(Arc::new(disk.clone()), identity(), options(), reset).unwrap();
     // Nothing lives in the first segment but what stands at its beginning.
     (8..written.last.index.0).for_each(|index| log.erase(LogIndex(index)));
     settle(&log);
@@ -715,7 +732,7 @@ fn p9_a_segment_that_was_cut_short_is_emptied() {
     let failed = Arc::new(std::sync::Mutex::new(None));
     let tell = failed.clone();
     let on_failure = Arc::new(move |why: &str| *tell.lock().unwrap() = Some(why.to_string()));
-    let moving = Options { move_below_percent: 60, on_failure, ..rekeyed(options()) };
+    let moving = Options { move_below_percent: 60, on_failure, ..options() };
     let log = open_with(&disk, moving).unwrap();
     let kept: Vec<u64> = (0..8).filter(|index| log.has_body(LogIndex(*index))).collect();
     assert!(kept.len() > 4, "{kept:?}");

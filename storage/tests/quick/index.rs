@@ -23,7 +23,9 @@ fn open(dir: &Path) -> (Arc<Log>, Rows) {
     let options = Options {
         segment_bytes: 4 << 20,
         move_below_percent: 60,
+        erase_within: Duration::from_secs(10),
         scrub_bytes_per_second: 0,
+        scrub_interval: Default::default(),
         full_read_bytes_max: u64::MAX,
         keys: Default::default(),
         on_erased: Arc::new(|_| {}),

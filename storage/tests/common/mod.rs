@@ -24,33 +24,43 @@ pub(crate) fn identity() -> Identity {
     Identity { cluster: "test".into(), node: 1 }
 }
 
-/// Nothing is moved and nothing scrubbed, unless a test says so.
+/// Nothing is moved and nothing scrubbed, unless a test says so. Delays are short.
 pub(crate) fn options() -> Options {
     Options {
         segment_bytes: SEGMENT,
         move_below_percent: 0,
+        erase_within: Duration::from_millis(200),
         scrub_bytes_per_second: 0,
+        scrub_interval: Duration::from_millis(200),
         full_read_bytes_max: u64::MAX,
-        keys: keys(),
+        keys: Keyring::default(),
         on_erased: Arc::new(|_| {}),
         on_failure: Arc::new(|_| {}),
     }
 }
 
-/// With `HOLDFAST_AT_REST=1` what is written is sealed, and what these tests say holds all the same.
-fn keys() -> Keyring {
-    if is_sealed() { Keyring::new(&[[7; KEY_BYTES]]).unwrap() } else { Keyring::default() }
+/// Whether a test's log has an at-rest key.
+#[derive(Clone, Copy)]
+pub(crate) enum AtRest {
+    Clear,
+    Encrypted,
 }
 
-pub(crate) fn is_sealed() -> bool {
-    std::env::var_os("HOLDFAST_AT_REST").is_some()
-}
+impl AtRest {
+    pub(crate) fn options(self) -> Options {
+        self.with_keys(&[[7; KEY_BYTES]])
+    }
 
-/// The same options with another at-rest key, if there is one; what the first has sealed can be opened.
-pub(crate) fn rekeyed(options: Options) -> Options {
-    match is_sealed() {
-        true => Options { keys: Keyring::new(&[[8; KEY_BYTES], [7; KEY_BYTES]]).unwrap(), ..options },
-        false => options,
+    /// Options with a second key, which can still read what the first one encrypted.
+    pub(crate) fn rekeyed(self) -> Options {
+        self.with_keys(&[[8; KEY_BYTES], [7; KEY_BYTES]])
+    }
+
+    fn with_keys(self, keys: &[[u8; KEY_BYTES]]) -> Options {
+        match self {
+            AtRest::Clear => options(),
+            AtRest::Encrypted => Options { keys: Keyring::new(keys).unwrap(), ..options() },
+        }
     }
 }
 
@@ -94,7 +104,7 @@ pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// Waits until what is dying is overwritten and the idle mark is written.
+/// Waits until what is dying is overwritten, and the round that follows has run.
 pub(crate) fn settle(log: &Log) {
     until("the dead are overwritten", || log.erase_backlog() == 0);
     std::thread::sleep(Duration::from_millis(120));

@@ -2,13 +2,15 @@
 
 mod at_rest;
 mod checkpoints;
+#[path = "../common/mod.rs"]
 mod common;
 mod damage;
 mod descriptors;
-mod every_step;
 mod index;
 mod model;
+mod rounds;
 mod schedules;
 mod scrub;
+mod simulated_time;
 mod space;
 mod summaries;

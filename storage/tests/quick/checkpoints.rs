@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 
 use crate::common;
-use crate::common::entry;
+use crate::common::{AtRest, entry};
 use holdfast_storage::disk::sim::SimDisk;
 use holdfast_storage::index::IndexState;
 use holdfast_storage::index::sim::{Lie, SimIndexStore};
 use holdfast_storage::{Bytes, Checkpoint, Log, LogIndex, LogPosition, Options, Recovered, Rows, Term};
 
-fn open(disk: &SimDisk) -> (Log, Recovered) {
-    let options = Options { move_below_percent: 60, ..common::options() };
+fn open(disk: &SimDisk, at_rest: AtRest) -> (Log, Recovered) {
+    let options = Options { move_below_percent: 60, ..at_rest.options() };
     Log::open(Arc::new(disk.clone()), common::identity(), options).unwrap()
 }
 
@@ -24,8 +24,17 @@ fn append_one(log: &Log) {
 /// P1: segments that hold nothing but a checkpoint under way are not given back before it is complete.
 #[test]
 fn p1_a_checkpoint_larger_than_a_segment_keeps_its_rows() {
+    a_checkpoint_larger_than_a_segment_keeps_its_rows(AtRest::Clear);
+}
+
+#[test]
+fn p1_a_checkpoint_larger_than_a_segment_keeps_its_rows_with_a_key() {
+    a_checkpoint_larger_than_a_segment_keeps_its_rows(AtRest::Encrypted);
+}
+
+fn a_checkpoint_larger_than_a_segment_keeps_its_rows(at_rest: AtRest) {
     let disk = SimDisk::new(6);
-    let (log, _) = open(&disk);
+    let (log, _) = open(&disk, at_rest);
     append_one(&log);
     let rows: Vec<(u128, Vec<u8>)> = (0..600).map(|n| (n, vec![n as u8; 60_000])).collect();
     let applied = LogPosition { term: Term(1), index: LogIndex(0) };
@@ -35,7 +44,7 @@ fn p1_a_checkpoint_larger_than_a_segment_keeps_its_rows() {
     told.recv().unwrap().unwrap();
     log.check();
     drop(log);
-    let (log, recovered) = open(&disk);
+    let (log, recovered) = open(&disk, at_rest);
     assert!(recovered.checkpoint.is_some());
     assert_eq!(log.row_keys(None, 1000).len(), 600);
     assert_eq!(log.row(599).unwrap().unwrap(), vec![599u32 as u8; 60_000]);
@@ -52,8 +61,17 @@ fn done(begin: impl FnOnce(holdfast_storage::Completion)) {
 /// P1: a key whose row was void, and that a later replacement of all rows brings again, is there.
 #[test]
 fn p1_a_row_that_comes_back_is_there_after_a_restart() {
+    a_row_that_comes_back_is_there_after_a_restart(AtRest::Clear);
+}
+
+#[test]
+fn p1_a_row_that_comes_back_is_there_after_a_restart_with_a_key() {
+    a_row_that_comes_back_is_there_after_a_restart(AtRest::Encrypted);
+}
+
+fn a_row_that_comes_back_is_there_after_a_restart(at_rest: AtRest) {
     let disk = SimDisk::new(12);
-    let log = with_rows(&disk, 3);
+    let log = with_rows(&disk, at_rest, 3);
     let at = LogPosition { term: Term(1), index: LogIndex(0) };
     for named in [vec![0, 2], vec![0, 1, 2]] {
         let mut replacement = log.replace();
@@ -69,7 +87,7 @@ fn p1_a_row_that_comes_back_is_there_after_a_restart() {
         log.check();
     }
     drop(log);
-    let (log, _) = open(&disk);
+    let (log, _) = open(&disk, at_rest);
     assert_eq!(keys(&log), [0, 1, 2]);
     assert_eq!(log.row(1).unwrap().unwrap(), vec![1; 9]);
 }
@@ -77,8 +95,17 @@ fn p1_a_row_that_comes_back_is_there_after_a_restart() {
 /// P1: rows of a replacement that nobody ended never count, whatever comes after it.
 #[test]
 fn p1_a_replacement_that_was_given_up_does_not_count() {
+    a_replacement_that_was_given_up_does_not_count(AtRest::Clear);
+}
+
+#[test]
+fn p1_a_replacement_that_was_given_up_does_not_count_with_a_key() {
+    a_replacement_that_was_given_up_does_not_count(AtRest::Encrypted);
+}
+
+fn a_replacement_that_was_given_up_does_not_count(at_rest: AtRest) {
     let disk = SimDisk::new(13);
-    let log = with_rows(&disk, 3);
+    let log = with_rows(&disk, at_rest, 3);
     let at = LogPosition { term: Term(1), index: LogIndex(0) };
     let mut given_up = log.replace();
     let strange = vec![(1, vec![9; 9]), (7, vec![9; 9])];
@@ -94,11 +121,11 @@ fn p1_a_replacement_that_was_given_up_does_not_count() {
     is_right(&log);
     log.check();
     drop(log);
-    let (log, _) = open(&disk);
+    let (log, _) = open(&disk, at_rest);
     is_right(&log);
     done(|done| log.checkpoint(own(), done));
     drop(log);
-    is_right(&open(&disk).0);
+    is_right(&open(&disk, at_rest).0);
 }
 
 /// Waits until the index is as it should be.
@@ -112,8 +139,8 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-fn with_rows(disk: &SimDisk, count: u128) -> Arc<Log> {
-    let (log, _) = open(disk);
+fn with_rows(disk: &SimDisk, at_rest: AtRest, count: u128) -> Arc<Log> {
+    let (log, _) = open(disk, at_rest);
     append_one(&log);
     let rows = (0..count).map(|n| (n, n.to_string().into_bytes())).collect();
     let applied = LogPosition { term: Term(1), index: LogIndex(0) };
@@ -128,8 +155,17 @@ fn with_rows(disk: &SimDisk, count: u128) -> Arc<Log> {
 /// ones removed.
 #[test]
 fn p9_a_strange_index_is_brought_up_to_the_log() {
+    a_strange_index_is_brought_up_to_the_log(AtRest::Clear);
+}
+
+#[test]
+fn p9_a_strange_index_is_brought_up_to_the_log_with_a_key() {
+    a_strange_index_is_brought_up_to_the_log(AtRest::Encrypted);
+}
+
+fn a_strange_index_is_brought_up_to_the_log(at_rest: AtRest) {
     let disk = SimDisk::new(8);
-    let log = with_rows(&disk, 2500);
+    let log = with_rows(&disk, at_rest, 2500);
     let shelf = SimIndexStore::default();
     shelf.plant(7, Bytes::from_static(b"stale"));
     shelf.plant(5000, Bytes::from_static(b"another node's"));
@@ -146,6 +182,15 @@ fn p9_a_strange_index_is_brought_up_to_the_log() {
 /// P9: an index that fails is set aside, and every row is still there.
 #[test]
 fn p9_an_index_that_fails_costs_no_row() {
+    an_index_that_fails_costs_no_row(AtRest::Clear);
+}
+
+#[test]
+fn p9_an_index_that_fails_costs_no_row_with_a_key() {
+    an_index_that_fails_costs_no_row(AtRest::Encrypted);
+}
+
+fn an_index_that_fails_costs_no_row(at_rest: AtRest) {
     let cases = [
         (Lie::Panics, false),
         (Lie::Panics, true),
@@ -155,7 +200,7 @@ fn p9_an_index_that_fails_costs_no_row() {
     ];
     for (lie, at_start) in cases {
         let disk = SimDisk::new(9);
-        let log = with_rows(&disk, 1500);
+        let log = with_rows(&disk, at_rest, 1500);
         let shelf = SimIndexStore::default();
         // So that a walk over the index takes more than one step.
         (0..1500).for_each(|key: u128| shelf.plant(key, key.to_string().into()));
@@ -179,8 +224,17 @@ fn p9_an_index_that_fails_costs_no_row() {
 /// The room on the disk is the log's first: without enough of it there is no index, and no row is missed.
 #[test]
 fn p9_without_room_there_is_no_index() {
+    without_room_there_is_no_index(AtRest::Clear);
+}
+
+#[test]
+fn p9_without_room_there_is_no_index_with_a_key() {
+    without_room_there_is_no_index(AtRest::Encrypted);
+}
+
+fn without_room_there_is_no_index(at_rest: AtRest) {
     let disk = SimDisk::new(10);
-    let log = with_rows(&disk, 10);
+    let log = with_rows(&disk, at_rest, 10);
     let shelf = SimIndexStore::default();
     shelf.plant(1, Bytes::from_static(b"old"));
     let rows = Rows::new(log, Some(Box::new(shelf.clone())), u64::MAX);
@@ -191,8 +245,17 @@ fn p9_without_room_there_is_no_index() {
 /// P1: a checkpoint that power cut short after its tombstones stays void when a later one is complete.
 #[test]
 fn p1_tombstones_of_a_checkpoint_that_was_cut_short_are_void() {
+    tombstones_of_a_checkpoint_that_was_cut_short_are_void(AtRest::Clear);
+}
+
+#[test]
+fn p1_tombstones_of_a_checkpoint_that_was_cut_short_are_void_with_a_key() {
+    tombstones_of_a_checkpoint_that_was_cut_short_are_void(AtRest::Encrypted);
+}
+
+fn tombstones_of_a_checkpoint_that_was_cut_short_are_void(at_rest: AtRest) {
     let disk = SimDisk::new(11);
-    let log = with_rows(&disk, 3);
+    let log = with_rows(&disk, at_rest, 3);
     let at = LogPosition { term: Term(1), index: LogIndex(0) };
     // So many tombstones that the tables and the end are in a later batch.
     let gone = std::iter::once(1).chain((0..350_000).map(|n| u128::MAX - n)).collect();
@@ -206,7 +269,7 @@ fn p1_tombstones_of_a_checkpoint_that_was_cut_short_are_void() {
     log.checkpoint(cut_short, Box::new(|_| {}));
     drop(log);
     disk.crash();
-    let (log, _) = open(&disk);
+    let (log, _) = open(&disk, at_rest);
     assert_eq!(log.row_keys(None, 9).len(), 3, "it does not count");
     let (tell, told) = channel();
     let next = Checkpoint { applied: at, rows: vec![], gone: vec![2], tables: vec![1] };
@@ -214,15 +277,24 @@ fn p1_tombstones_of_a_checkpoint_that_was_cut_short_are_void() {
     told.recv().unwrap().unwrap();
     assert_eq!(keys(&log), [0, 1]);
     drop(log);
-    let (log, _) = open(&disk);
+    let (log, _) = open(&disk, at_rest);
     assert_eq!(keys(&log), [0, 1], "and does not when a later one is complete");
 }
 
 /// P9: rows are read while checkpoints replace them, and their segments are given back and used again.
 #[test]
 fn p9_rows_are_read_while_their_segments_are_reused() {
+    rows_are_read_while_their_segments_are_reused(AtRest::Clear);
+}
+
+#[test]
+fn p9_rows_are_read_while_their_segments_are_reused_with_a_key() {
+    rows_are_read_while_their_segments_are_reused(AtRest::Encrypted);
+}
+
+fn rows_are_read_while_their_segments_are_reused(at_rest: AtRest) {
     let disk = SimDisk::new(12);
-    let log = with_rows(&disk, 40);
+    let log = with_rows(&disk, at_rest, 40);
     let stop = std::sync::atomic::AtomicBool::new(false);
     let checkpoint = |value: u8| {
         let at = LogPosition { term: Term(1), index: LogIndex(0) };
