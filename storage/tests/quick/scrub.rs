@@ -2,7 +2,9 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
-use crate::common::{at, body, entry, identity, open_with, options, outcome, segments, settle, until, wait};
+use crate::common::{
+    SEGMENT, at, body, entry, identity, open_with, options, outcome, segments, settle, until, wait,
+};
 use std::sync::Arc;
 
 use holdfast_storage::codec::SalvageReset;
@@ -151,9 +153,12 @@ fn p9_a_segment_with_a_damaged_header_is_emptied() {
             assert!(matches!(log.body(LogIndex(9)), Err(ReadError::Damaged { .. })));
             wait(&log, |done| log.mend_body(LogIndex(9), body(9, BODY), done));
         }
+        // The file is zeroed for reuse or removed, at any moment.
         until("its segment is empty", || {
-            let octets = disk.contents(&name);
-            !disk.list().unwrap().contains(&name) || octets.iter().all(|octet| *octet == 0)
+            let Ok(file) = disk.open(&name) else { return true };
+            let mut octets = vec![0; SEGMENT as usize];
+            file.read_at(&mut octets, 0).unwrap();
+            octets.iter().all(|octet| *octet == 0)
         });
         assert!(live().all(|index| log.body(LogIndex(index)).unwrap() == body(index, BODY)), "{victim}");
         assert!((0..ENTRIES).all(|key| log.row(key.into()).unwrap().is_some()));
