@@ -72,7 +72,14 @@ mod tests {
         let mut times = Times::parse("9 1 a\n9 1 b\n9 1 c").unwrap();
         let test = |name: &str, outcome, seconds| {
             let time = Duration::from_secs(seconds);
-            Finished { name: name.into(), load: Load::Shared, outcome, time, cpu: time, output: String::new() }
+            Finished {
+                name: name.into(),
+                load: Load::Shared,
+                outcome,
+                time,
+                cpu: time,
+                output: String::new(),
+            }
         };
         times.record(&[
             test("a", Outcome::Passed, 20),

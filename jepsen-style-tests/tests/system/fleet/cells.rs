@@ -270,7 +270,7 @@ fn a_cell_leaves_with_its_lost_cluster_which_then_delivers_nothing_again(
     assert!(!polled(Duration::from_secs(10), || customer.count() > 1) && customer.count() == 1);
 }
 
-/// `examples/keep_cells.rs` has written the archive.
+/// `examples/keep` has written the archive.
 #[test]
 fn p1_the_directories_of_level_26_open() {
     if !kept::can_be_opened() {

@@ -32,6 +32,14 @@ const RETURNS_WHOLE: Faults =
 /// After [`RETURNS_WHOLE`], fra is the primary.
 const RETURNS_OLDER: Faults = &[("restore", "fra"), ("recover", "mad")];
 
+#[test]
+fn each_nemesis_strikes_in_a_test() {
+    let faults = [KEEPER_FAILS, DISKS_ARE_LOST, RETURNS_WHOLE, RETURNS_OLDER].concat();
+    for nemesis in nemesis::ALL {
+        assert!(faults.iter().any(|(name, _)| *name == nemesis.name), "add {} to a list", nemesis.name);
+    }
+}
+
 fn survive(lists: [Faults; 2]) {
     let faults = lists.into_iter().flatten().map(|(name, victim)| (nemesis::named(name).unwrap(), *victim));
     survive_in(Fleet::start(&NAMES), faults);
@@ -59,12 +67,6 @@ fn p1_p5_keepers_fail_unnoticed_and_datacenters_burn_under_load() {
 #[test]
 fn p1_p4_datacenters_return_whole_or_older_and_lose_and_repeat_nothing() {
     survive([RETURNS_WHOLE, RETURNS_OLDER]);
-}
-
-#[test]
-fn p1_two_cells_lose_a_datacenter_the_first_cell_and_the_second_under_load() {
-    let fleet = Fleet::start_with(Setup::of_cells(&NAMES, 2).without_relays());
-    survive_in(fleet, nemesis::OF_CELLS.into_iter().map(|nemesis| (nemesis, "ams")));
 }
 
 #[test]
@@ -193,4 +195,15 @@ fn p6_a_datacenter_that_may_never_stand_alone_keeps_refusing() {
     assert_eq!(copies_of(&fleet, "ams", &history[0]), "fra");
     fleet.wait_drained();
     judge(&history, &customer.taken()).assert_good();
+}
+
+/// Its 18 nodes fill two cores, and a spared cluster must answer in time.
+mod alone {
+    use super::*;
+
+    #[test]
+    fn p1_two_cells_lose_a_datacenter_the_first_cell_and_the_second_under_load() {
+        let fleet = Fleet::start_with(Setup::of_cells(&NAMES, 2).without_relays());
+        survive_in(fleet, nemesis::OF_CELLS.into_iter().map(|nemesis| (nemesis, "ams")));
+    }
 }

@@ -126,18 +126,24 @@ fn a_fleet_of_two_loses_no_datacenter(fleet: &Fleet) {
     assert_refused(fleet, "datacenter-loss ams", "needs a fleet of three");
 }
 
-#[test]
-fn p1_a_drill_loses_all_clusters_of_a_datacenter() {
-    let setup = Setup::of_cells(&["ams", "fra", "mad"], 2).without_relays();
-    let fleet = Fleet::start_with(setup.with_edit(|_, _, text| text + "\n[drill]\nallow_faults = true\n"));
-    let words = drill(&fleet, "datacenter-loss fra --json").replace("--rate 9", "--rate 18");
-    let result: Value = serde_json::from_str(&fleet.run("mad2", &words)).unwrap();
-    println!("{}", result["checks"]);
-    assert_eq!((&result["verdict"], &result["lost"]), (&"kept".into(), &0.into()));
-    for (lost, cell) in [("fra", 1), ("fra2", 2)] {
-        let line = format!(": adopted, from={lost}");
-        assert!(fleet.of_cell(cell).iter().any(|name| fleet.maillog(name).contains(&line)), "{lost}");
+/// Its 18 nodes fill two cores, and the drill judges times.
+mod alone {
+    use super::*;
+
+    #[test]
+    fn p1_a_drill_loses_all_clusters_of_a_datacenter() {
+        let setup = Setup::of_cells(&["ams", "fra", "mad"], 2).without_relays();
+        let fleet =
+            Fleet::start_with(setup.with_edit(|_, _, text| text + "\n[drill]\nallow_faults = true\n"));
+        let words = drill(&fleet, "datacenter-loss fra --json").replace("--rate 9", "--rate 18");
+        let result: Value = serde_json::from_str(&fleet.run("mad2", &words)).unwrap();
+        println!("{}", result["checks"]);
+        assert_eq!((&result["verdict"], &result["lost"]), (&"kept".into(), &0.into()));
+        for (lost, cell) in [("fra", 1), ("fra2", 2)] {
+            let line = format!(": adopted, from={lost}");
+            assert!(fleet.of_cell(cell).iter().any(|name| fleet.maillog(name).contains(&line)), "{lost}");
+        }
+        fleet.wait_well();
+        assert!(!has_drill_route(&fleet));
     }
-    fleet.wait_well();
-    assert!(!has_drill_route(&fleet));
 }

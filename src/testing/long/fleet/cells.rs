@@ -1,6 +1,5 @@
 //! Fleets of several cells under load and faults.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use holdfast_core::queue::fleet::ClusterState;
@@ -10,7 +9,7 @@ use holdfast_relay::sync::lock;
 
 use holdfast_simulation::fleet::episodes::{self, SECOND, change_a_setting, evidence, power_off};
 use holdfast_simulation::fleet::{operator, unformed};
-use holdfast_simulation::judge::{self, Summary};
+use holdfast_simulation::judge;
 use holdfast_simulation::mail::Told;
 use holdfast_simulation::relay::{self, nodes_of, place_of};
 use holdfast_simulation::world::World;
