@@ -6,11 +6,13 @@
 //! | `test` | derives a test's set and load from its place |
 //! | `times` | reads and writes `times.txt`: what each slow test takes |
 //! | `pool` | decides which test starts next |
+//! | `pressure` | measures how busy the cores are |
 //! | `process` | runs one test, with a timeout and without foreign programs |
 //! | `summary` | reports failures, skipped tests and the slowest ones |
 
 mod discover;
 mod pool;
+mod pressure;
 mod process;
 mod summary;
 mod test;
@@ -24,6 +26,7 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use crate::pool::{Job, Pool};
+use crate::pressure::Pressure;
 use crate::process::{Finished, Running, Surroundings};
 use crate::test::Set;
 use crate::times::Times;
@@ -168,16 +171,18 @@ fn run_jobs(jobs: Vec<Job>, options: &Options) -> std::io::Result<Vec<Finished>>
     let host_path = if options.bare { OsString::new() } else { foreign_programs::host_path() };
     let surroundings = Surroundings { host_path, seed: options.seed, echo: options.no_capture };
     let (mut running, mut finished) = (Vec::new(), Vec::new());
+    let mut pressure = Pressure::new();
+    let mut cpu = process::cpu_of_children()?;
     while finished.len() < total {
         while (running.is_empty() || !options.no_capture)
-            && let Some((lane, test)) = pool.start_next()
+            && let Some((lane, test)) = pool.start_next(pressure.is_high())
         {
             let timeout = (!options.no_timeout).then(|| test.load().timeout());
             running.push((lane, Running::start(&test, lane, timeout, &surroundings)?));
         }
         std::thread::sleep(POLL_INTERVAL);
         for index in (0..running.len()).rev() {
-            let Some(test) = running[index].1.poll()? else { continue };
+            let Some(test) = running[index].1.poll(&mut cpu)? else { continue };
             pool.release(running.swap_remove(index).0);
             println!("{:>4}/{total} {}", finished.len() + 1, summary::line(&test));
             if test.failed() && !options.no_capture {

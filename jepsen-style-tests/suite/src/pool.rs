@@ -18,13 +18,15 @@ pub struct Pool {
     waiting: Vec<Job>,
     /// The weight in each occupied lane. Background tests open no port and have lanes from `LANES` on.
     running: BTreeMap<usize, u64>,
+    /// The room in which no waiting test fitted. It saves searching again until that changes.
+    tried_room: Option<u64>,
 }
 
 impl Pool {
     /// Jobs of equal load start in the given order, but a lighter one may pass one that has no room.
     pub fn new(mut jobs: Vec<Job>, cores: usize) -> Pool {
         let capacity = cores as u64 * FILL_PERCENT;
-        jobs.sort_by_key(|(test, _)| test.load());
+        jobs.sort_by_cached_key(|(test, _)| test.load());
         for (test, weight) in &mut jobs {
             *weight = match test.load() {
                 Load::Background => 0,
@@ -32,21 +34,30 @@ impl Pool {
                 Load::Shared => (*weight).clamp(1, capacity),
             };
         }
-        Pool { cores, waiting: jobs, running: BTreeMap::new() }
+        Pool { cores, waiting: jobs, running: BTreeMap::new(), tried_room: None }
     }
 
     /// Takes a test that fits beside the running ones, with its lane.
-    pub fn start_next(&mut self) -> Option<(usize, Test)> {
-        let room = self.cores as u64 * FILL_PERCENT - self.running.values().sum::<u64>();
+    ///
+    /// While the machine `is_busy` there is no room, unless no test runs that could be the cause.
+    pub fn start_next(&mut self, is_busy: bool) -> Option<(usize, Test)> {
+        let taken: u64 = self.running.values().sum();
+        let room = if is_busy && taken > 0 { 0 } else { self.cores as u64 * FILL_PERCENT - taken };
+        if self.tried_room == Some(room) {
+            return None;
+        }
         let is_free = |lane: &usize| !self.running.contains_key(lane);
         let foreground = (0..LANES).find(is_free);
         let background = (LANES..LANES + self.cores).find(is_free);
-        let lane_for = |(test, weight): &Job| match test.load() {
-            Load::Background => background,
-            _ if *weight <= room => foreground,
+        // Only background tests weigh nothing.
+        let lane_for = |(_, weight): &Job| match *weight {
+            0 => background,
+            weight if weight <= room => foreground,
             _ => None,
         };
-        let (index, lane) = self.waiting.iter().enumerate().find_map(|(n, job)| Some((n, lane_for(job)?)))?;
+        let found = self.waiting.iter().enumerate().find_map(|(index, job)| Some((index, lane_for(job)?)));
+        self.tried_room = found.is_none().then_some(room);
+        let (index, lane) = found?;
         let (test, weight) = self.waiting.remove(index);
         self.running.insert(lane, weight);
         Some((lane, test))
@@ -54,6 +65,7 @@ impl Pool {
 
     pub fn release(&mut self, lane: usize) {
         self.running.remove(&lane);
+        self.tried_room = None;
     }
 }
 
@@ -75,7 +87,7 @@ mod tests {
             let mut pool = Pool::new(tests.map(|test| (test.clone(), weight(&test))).collect(), cores);
             let mut running = VecDeque::new();
             for _ in 0..100 {
-                running.extend(std::iter::from_fn(|| pool.start_next()));
+                running.extend(std::iter::from_fn(|| pool.start_next(false)));
                 let foreground =
                     Vec::from_iter(running.iter().filter(|(_, it)| it.load() != Load::Background));
                 let total: u64 = foreground.iter().map(|(_, test)| weight(test)).sum();
@@ -85,15 +97,24 @@ mod tests {
                 assert!(running.len() - foreground.len() <= cores);
                 pool.release(running.pop_front().unwrap().0);
             }
-            assert!(running.is_empty() && pool.start_next().is_none());
+            assert!(running.is_empty() && pool.start_next(false).is_none());
         }
+    }
+
+    #[test]
+    fn a_busy_machine_gets_one_test_at_a_time() {
+        let mut pool = Pool::new(vec![(forged("system", "a"), 10); 3], 2);
+        assert!(pool.start_next(true).is_some());
+        assert!(pool.start_next(true).is_none());
+        assert!(pool.start_next(false).is_some());
     }
 
     #[test]
     fn light_tests_fill_the_room_that_a_heavy_one_cannot_use() {
         let jobs = [100, 100, 30, 30, 30].map(|weight| (forged("system", &weight.to_string()), weight));
         let mut pool = Pool::new(jobs.into(), 2);
-        let started = Vec::from_iter(std::iter::from_fn(|| pool.start_next()).map(|(_, test)| test.function));
+        let started =
+            Vec::from_iter(std::iter::from_fn(|| pool.start_next(false)).map(|(_, test)| test.function));
         assert_eq!(started, ["100", "30", "30"]);
     }
 }

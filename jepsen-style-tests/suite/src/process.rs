@@ -97,12 +97,14 @@ impl Running {
     }
 
     /// Returns the result once the test has ended. Kills a test that is past its timeout.
-    pub fn poll(&mut self) -> io::Result<Option<Finished>> {
-        let cpu_before = cpu_of_children()?;
-        let (status, time) = (self.child.try_wait()?, self.started.elapsed());
-        let seen = self.output.len();
-        self.log.read_to_end(&mut self.output)?;
+    ///
+    /// `earlier_cpu` is the CPU time of all tests that have ended, to which this one's is added.
+    pub fn poll(&mut self, earlier_cpu: &mut Duration) -> io::Result<Option<Finished>> {
+        let status = self.child.try_wait()?;
+        let time = self.started.elapsed();
         if self.echo {
+            let seen = self.output.len();
+            self.log.read_to_end(&mut self.output)?;
             io::stdout().write_all(&self.output[seen..])?;
         }
         if status.is_none() {
@@ -112,21 +114,17 @@ impl Running {
             kill_tree(self.child.id())?;
             self.child.wait()?;
         }
+        self.log.read_to_end(&mut self.output)?;
+        let cpu = cpu_of_children()? - *earlier_cpu;
+        *earlier_cpu += cpu;
         let output = String::from_utf8_lossy(&self.output).into_owned();
         let outcome = status.map_or(Outcome::TimedOut, |status| outcome(status.success(), &output));
-        Ok(Some(Finished {
-            name: self.name.clone(),
-            load: self.load,
-            outcome,
-            time,
-            cpu: cpu_of_children()? - cpu_before,
-            output,
-        }))
+        Ok(Some(Finished { name: self.name.clone(), load: self.load, outcome, time, cpu, output }))
     }
 }
 
 /// Returns the CPU time of all children that were waited for: fields 16 and 17 of proc_pid_stat(5).
-fn cpu_of_children() -> io::Result<Duration> {
+pub fn cpu_of_children() -> io::Result<Duration> {
     let stat = fs::read_to_string("/proc/self/stat")?;
     let after_name = stat.rsplit(") ").next().unwrap_or_default();
     let ticks: u64 = after_name.split(' ').skip(13).take(2).filter_map(|word| word.parse::<u64>().ok()).sum();
@@ -194,7 +192,7 @@ mod tests {
             let surroundings = Surroundings { host_path: dir.path().into(), seed: 7, echo: false };
             let mut running = Running::start(&test, 0, None, &surroundings).unwrap();
             running.child.wait().unwrap();
-            assert_eq!(running.poll().unwrap().unwrap().outcome, expected, "{line}");
+            assert_eq!(running.poll(&mut Duration::default()).unwrap().unwrap().outcome, expected, "{line}");
         }
     }
 
