@@ -55,6 +55,8 @@ pub(crate) async fn run(cluster: Cluster, keep_entries: u64, checkpoint_after: D
         busy_from = if due { 0 } else { log.applied + 2 };
         if due {
             (requested, last_time) = (log.applied, now);
+            // After a crash, a body that the checkpoint has forgotten is erased without a line in the log.
+            cluster.hurry_erasure();
             if let Err(fatal) = raft.trigger().snapshot().await {
                 return format!("consensus has stopped: {fatal}");
             }

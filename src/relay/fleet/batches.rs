@@ -68,6 +68,7 @@ fn gather(
     limit: usize,
 ) -> (Vec<Update>, bool) {
     let (now, placed) = (clock::now(), context.placed(tenure.term));
+    let next_round = context.background.deadline(INTERVAL);
     let due = tenure.debts(keeper, |debts| debts.take(false, limit, now));
     let (mut updates, mut bytes, is_full) = (Vec::new(), 0, due.len() == limit);
     for (id, debt) in due {
@@ -78,7 +79,7 @@ fn gather(
         let owed = lock(&context.queue).owed_to(keeper, id, debt.settled, placed);
         match owed {
             Owed::Nothing => tenure.debts(keeper, |debts| debts.paid(id)),
-            Owed::Later => tenure.debts(keeper, |debts| debts.put_off(id, now + INTERVAL, false)),
+            Owed::Later => tenure.debts(keeper, |debts| debts.put_off(id, next_round, false)),
             Owed::Update(update) => {
                 bytes += codec::encode(&update).len();
                 match bytes <= BYTES_MAX || updates.is_empty() {

@@ -336,7 +336,8 @@ impl Log {
         let intent_waits = {
             let mut state = self.inner.state();
             state.await_erasure();
-            std::mem::take(&mut state.eraser.intent_waits)
+            // The flag stays, because this request may reach the writer before the intent does.
+            state.eraser.intent_waits
         };
         if let Some(requests) = self.requests.as_ref().filter(|_| intent_waits) {
             // A full queue begins a batch too.
