@@ -45,10 +45,17 @@ fn left(run: u32) -> Vec<String> {
     left
 }
 
+/// The files in shared memory that belong to the processes in `made`. Other tests have such files too.
+fn clocks_of(made: &[String]) -> Vec<String> {
+    let endings =
+        Vec::from_iter(made.iter().filter_map(|it| Some(format!("_{}", it.strip_prefix("process ")?))));
+    names("/dev/shm").into_iter().filter(|name| endings.iter().any(|ending| name.ends_with(ending))).collect()
+}
+
 /// Ends a run like this by a signal as soon as something is broken.
 fn interrupt(nemesis: &str, signal: &str, more: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
-    let before = (names("/sys/class/net"), names("/run/netns"), names("/dev/shm"));
+    let before = (names("/sys/class/net"), names("/run/netns"));
     let mut command = harness();
     command.args([
         "run",
@@ -72,19 +79,20 @@ fn interrupt(nemesis: &str, signal: &str, more: &[&str]) {
         child.wait().unwrap();
         return skip(what);
     }
-    assert!(!left(child.id()).is_empty(), "this test sees nothing of a run: {broken}");
+    let made = left(child.id());
+    assert!(!made.is_empty(), "this test sees nothing of a run: {broken}");
     let group = if signal == "KILL" { child.id().to_string() } else { format!("-{}", child.id()) };
     assert!(tools::signal(signal, group));
     assert!(!child.wait().unwrap().success());
     let mut rest = Vec::new();
     let gone = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         wait_for("everything to be gone", Duration::from_secs(20), || {
-            rest = left(child.id());
+            rest = [left(child.id()), clocks_of(&made)].concat();
             rest.is_empty()
         });
     }));
     assert!(gone.is_ok(), "left by {signal} while {broken}: {rest:?}");
-    let after = (names("/sys/class/net"), names("/run/netns"), names("/dev/shm"));
+    let after = (names("/sys/class/net"), names("/run/netns"));
     assert_eq!(before, after, "{signal} while {broken}");
 }
 

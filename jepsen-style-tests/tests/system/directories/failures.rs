@@ -20,8 +20,9 @@ fn assert_unharmed(panel: &mut Panel) {
 fn p5_no_failure_of_a_directory_changes_its_list() {
     let (mut panel, acme, server, path) = start_synced();
     let browser = panel.administrator(&acme).browser;
+    // Deep enough to overflow the stack of an optimized reader.
     let nested =
-        (0..20_000_u32).rev().flat_map(|depth| [0x30, 0x84].into_iter().chain((6 * depth).to_be_bytes()));
+        (0..200_000_u32).rev().flat_map(|depth| [0x30, 0x84].into_iter().chain((6 * depth).to_be_bytes()));
     for (third_page, words) in [
         (done(4, 4, Some("")), "size limit"),
         (done(4, 10, None), "refers us"),
