@@ -1,6 +1,5 @@
 //! The simulations that take long.
 #![allow(clippy::unwrap_used, reason = "a test fails by a panic")]
-#![expect(clippy::disallowed_methods, reason = "a test reads its environment and runs itself")]
 
 mod cost;
 mod fleet;

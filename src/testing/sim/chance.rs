@@ -7,6 +7,7 @@ use std::time::Duration;
 pub struct Chance(pub u64);
 
 impl Chance {
+    #[expect(clippy::should_implement_trait, reason = "the numbers never end")]
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
