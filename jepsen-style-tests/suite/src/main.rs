@@ -36,8 +36,9 @@ Usage: cargo suite [OPTIONS] [FILTER...]
 
 Runs all quick tests. With filters, runs every test whose name contains one of them.
 
-  --long          add the folders `long` and `system`, and test an optimized build, as CI does
+  --long          add the folders `long` and `system`, and test an optimized build
   --all           also add the folders `release`, which need a second build or measure
+  --skip FILTER   leave out the tests whose name contains this
   --explore       use a new seed, and print it
   --seed N        use this seed (default: 1)
   --record        write the tests' times to times.txt; needs the optimized build
@@ -65,6 +66,7 @@ struct Options {
     no_timeout: bool,
     profile: Option<String>,
     filters: Vec<String>,
+    skips: Vec<String>,
 }
 
 fn main() -> ExitCode {
@@ -97,6 +99,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
                 let seed = args.next().and_then(|word| word.parse::<u32>().ok());
                 options.seed = seed.ok_or("--seed needs a number from 0 to 4294967295")?.into();
             }
+            "--skip" => options.skips.push(args.next().ok_or("--skip needs a part of a name")?),
             "--record" => options.record = true,
             "--bare" => options.bare = true,
             "--list" => options.list = true,
@@ -132,6 +135,13 @@ fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
         times.keep_only(&tests);
     }
 
+    let before_skips = tests.len();
+    for skip in &options.skips {
+        if tests.extract_if(.., |test| test.name().contains(skip)).count() == 0 {
+            return Err(format!("--skip {skip} matches no test").into());
+        }
+    }
+    let skipped = before_skips - tests.len();
     if !options.filters.is_empty() {
         tests.retain(|test| options.filters.iter().any(|filter| test.name().contains(filter)));
     }
@@ -157,6 +167,9 @@ fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
     let finished = run_jobs(jobs, options)?;
     print!("{}", summary::text(&finished, options.seed, build_time, started.elapsed() - build_time));
     print!("{}", summary::left_out(built));
+    if skipped > 0 {
+        println!("--skip left out {skipped} tests.");
+    }
     if options.record {
         times.record(&finished);
         std::fs::write(times_file, times.text())?;

@@ -59,7 +59,7 @@ pub fn text(tests: &[Finished], seed: u64, build_time: Duration, test_time: Dura
 /// Says what a run of `set` leaves out, and how to run that.
 pub fn left_out(set: Set) -> &'static str {
     match set {
-        Set::Quick => "These were the quick tests. `cargo suite --long` adds the others that CI runs.\n",
+        Set::Quick => "These were the quick tests. `cargo suite --long` adds the long ones.\n",
         Set::Long => {
             "The tests that need a second build or that measure were left to `.ci/before-release`.\n"
         }
