@@ -171,11 +171,35 @@ fn statement_of<'r>(
 
 /// Adds the stored events from before the journal's first.
 fn merge(own: &mut Account, stored: Account) {
-    let first = own.events.first().map(|it| it.time);
+    // A journal is not in the order of time: a quick delivery is written before the arrival.
+    let first = own.events.iter().map(|it| it.time).min();
     own.events.splice(..0, stored.events.into_iter().filter(|it| first.is_none_or(|first| it.time < first)));
     own.recipients.retain(|it| !stored.recipients.contains(it));
     own.recipients.splice(..0, stored.recipients);
     own.author = own.author.take().or(stored.author);
     own.message_id = own.message_id.take().or(stored.message_id);
     (own.sender, own.size) = (own.sender.take().or(stored.sender), own.size.or(stored.size));
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_relay::trace::statement::{Event, Step};
+
+    use super::*;
+
+    fn account(times: &[u64]) -> Account {
+        let events = times.iter().map(|ms| Event { time: Time(*ms), step: Step::Settled });
+        Account { events: events.collect(), ..Account::default() }
+    }
+
+    #[test]
+    fn an_event_that_journal_and_store_both_have_appears_once() {
+        for journal in [&[2, 3, 4][..], &[3, 2, 4], &[4, 3, 2], &[]] {
+            let mut own = account(journal);
+            merge(&mut own, account(&[1, 3, 2, 4]));
+            let mut times = Vec::from_iter(own.events.iter().map(|it| it.time.0));
+            times.sort_unstable();
+            assert_eq!(times, [1, 2, 3, 4], "{journal:?}");
+        }
+    }
 }
