@@ -356,7 +356,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
 #[cfg(feature = "sim")]
 pub fn run_init(arguments: &[String]) -> anyhow::Result<()> {
     use clap::{Args, FromArgMatches};
-    let command = init::Options::augment_args(clap::Command::new("init").no_binary_name(true));
+    let command = init::Options::augment_args(clap::Command::default().no_binary_name(true));
     init::run(&init::Options::from_arg_matches(&command.try_get_matches_from(arguments)?)?)
 }
 

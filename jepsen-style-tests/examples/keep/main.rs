@@ -24,6 +24,7 @@ use jepsen_style_tests::panel::{PEOPLE, Panel};
 use jepsen_style_tests::peers::zone_server::ZoneServer;
 use jepsen_style_tests::run::log_store::shell;
 use jepsen_style_tests::run::nodes::{Nodes, holdfast};
+use jepsen_style_tests::tools::program;
 
 /// Brings a cluster into some state, and archives it in a folder.
 type Writer = fn(&Path);
@@ -60,10 +61,11 @@ fn main() {
 fn write_all(archive: &Path) {
     assert!(!archive.exists(), "{} exists already", archive.display());
     let scratch = tempfile::tempdir().expect("a scratch directory");
+    let Some(unshare) = program("unshare") else { panic!("unshare is missing") };
     let names = PARTS.map(|(name, _)| name);
     for name in names {
         eprintln!("{name}");
-        let status = Command::new("unshare")
+        let status = Command::new(&unshare)
             .args(["--net", "sh", "-c", "ip link set lo up && exec \"$0\" \"$@\""])
             .arg(std::env::current_exe().expect("a program knows its path"))
             .arg(name)
