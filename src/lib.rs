@@ -8,7 +8,7 @@
 //! `holdfast-panel`, and has the command line with its tools. It must not know openraft. A running
 //! node's decisions about a message, or about a person's rights, belong to those crates.
 //!
-//! A module may name only the modules listed before it. `src/testing/quick/tidy` enforces this list.
+//! A module may name only the modules listed before it. A check of the tree enforces this list.
 //!
 //! ```text
 //! version     the version and commit of this build

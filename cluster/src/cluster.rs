@@ -28,8 +28,8 @@ use crate::raft::state_machine_adapter::{Raft, StateMachineAdapter};
 use crate::raft::types::{TypeConfig, position};
 use crate::read_index::ReadIndex;
 use crate::recovery::fencing::RecoveryFence;
+use crate::report::SharedReport;
 use crate::snapshot::transfer::{IncomingSnapshot, OutgoingSnapshots};
-use crate::status::SharedReport;
 use crate::sync::lock;
 
 /// Longest wait for each step of [`Cluster::prepare_exit`], because a disk may hang.

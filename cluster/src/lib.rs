@@ -10,7 +10,7 @@
 //!
 //! | module | content |
 //! | --- | --- |
-//! | `machine`, `cluster`, `status` | the interface to the layers above |
+//! | `machine`, `cluster`, `status`, `report` | the interface to the layers above |
 //! | `settings`, `boot`, `formation` | start-up |
 //! | `supervision` | exit when consensus fails |
 //! | `proposal`, `backpressure`, `placement` | from a command to its receipt |
@@ -53,6 +53,7 @@ mod read_index;
 mod read_index_task;
 pub mod recovery;
 mod removal;
+mod report;
 mod retention;
 mod settings;
 mod snapshot;
@@ -80,5 +81,6 @@ pub use placement::receipt::Receipt;
 pub use placement::{Member, Placement};
 pub use proposal::{Fence, ProposeError, Proposed};
 pub use question::NoAnswer;
+pub use report::{ClusterReport, NodeReport};
 pub use settings::{ClusterSettings, Removal, StartError};
-pub use status::{ClusterReport, FOLLOWER, NodeReport, RECOVERING};
+pub use status::{FOLLOWER, RECOVERING};

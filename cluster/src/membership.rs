@@ -22,7 +22,8 @@ use crate::peer::frame::{FormationState, PeerRequest, PeerResponse};
 use crate::placement::{Member, is_placed, placed_index};
 use crate::raft::state_machine_adapter::Raft;
 use crate::raft::types::{LogId, TypeConfig, position};
-use crate::status::{NodeReport, RECOVERING};
+use crate::report::NodeReport;
+use crate::status::RECOVERING;
 use crate::sync::lock;
 
 /// Entries that a new member may be behind when it gets its vote: what comes in while that is agreed on.

@@ -1,23 +1,21 @@
 //! Status reports of this node and of the cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use bincode::{Decode, Encode};
 use futures_util::future::BoxFuture;
 use holdfast_storage::index::IndexState;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use tokio::sync::OnceCell;
 
 use crate::clock;
 use crate::cluster::Cluster;
 use crate::peer::client::Peer;
 use crate::peer::frame::{PeerRequest, PeerResponse};
-use crate::placement::Member;
 use crate::raft::types::position;
+use crate::report::{ClusterReport, NodeReport, SharedReport};
 use crate::sync::lock;
 
 /// Time after its first caller in which others share a report.
@@ -27,64 +25,6 @@ const SHARED_FOR: Duration = Duration::from_millis(100);
 pub const FOLLOWER: &str = "follower";
 /// Role of a node that is still repairing or replaying its log. Other nodes must not rely on it.
 pub const RECOVERING: &str = "recovering";
-
-/// One node's status.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub struct NodeReport {
-    /// The node's id.
-    pub id: u64,
-    /// `leader`, [`FOLLOWER`], `learner`, or [`RECOVERING`].
-    pub role: String,
-    /// The current term.
-    pub term: u64,
-    /// The leader known to the node.
-    pub leader: Option<u64>,
-    /// Last index of its log.
-    pub last_index: Option<u64>,
-    /// Last index it applied.
-    pub applied_index: Option<u64>,
-    /// Last index that it no longer keeps.
-    pub floor_index: Option<u64>,
-    /// Free bytes on its disk.
-    pub disk_free_bytes: u64,
-    /// Bytes of live bodies in its log.
-    pub live_body_bytes: u64,
-    /// Bytes of all segments.
-    pub held_bytes: u64,
-    /// Bytes of closed segments.
-    pub sealed_bytes: u64,
-    /// Live bytes in closed segments.
-    pub sealed_live_bytes: u64,
-    /// Bodies that wait to be overwritten.
-    pub erase_backlog: u64,
-    /// State of the on-disk index: `folding`, `ready` or `aside`.
-    pub index: String,
-    /// Opaque status of the layers above; see [`Cluster::set_status_extension`].
-    pub status_extension: Vec<u8>,
-}
-
-/// The cluster's status, as one node sees it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClusterReport {
-    /// The leader, if one is known.
-    pub leader: Option<u64>,
-    /// The term.
-    pub term: u64,
-    /// True if no quorum is in touch.
-    pub stale: bool,
-    /// Members with their last report; `None` if unreachable.
-    pub nodes: BTreeMap<u64, (Member, Option<NodeReport>)>,
-    /// On the leader: the last index that each node has synced.
-    pub matched: BTreeMap<u64, u64>,
-    /// Voters. All other members are learners.
-    pub voters: BTreeSet<u64>,
-}
-
-/// See [`Cluster::shared_report`].
-pub(crate) struct SharedReport {
-    asked_at: Instant,
-    report: Arc<OnceCell<ClusterReport>>,
-}
 
 /// Requests a peer's status, waiting at most one second.
 pub(crate) async fn report_of(peer: &Peer) -> Option<NodeReport> {

@@ -3,7 +3,7 @@
 //! This crate must not know sockets, files, clocks, locks, the queue or customers. DNS comes
 //! through [`resolver::Resolver`], and the time as an argument.
 //!
-//! A module may name only the modules listed before it. `src/testing/quick/tidy` enforces this list.
+//! A module may name only the modules listed before it. A check of the tree enforces this list.
 //!
 //! ```text
 //! verdict     the words for a check's result

@@ -3,7 +3,7 @@
 //! This crate must not know the command line, how a node starts or stops, or the program's commit.
 //! No message passes through it on its way from a sender to a destination.
 //!
-//! A module may name only the modules listed before it. `src/testing/quick/tidy` enforces this list.
+//! A module may name only the modules listed before it. A check of the tree enforces this list.
 //!
 //! ```text
 //! directory   the child process that reads a customer's directory

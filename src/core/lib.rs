@@ -3,7 +3,7 @@
 //! This crate must not know sockets, files, clocks, locks or the node file. It does not interpret
 //! customers' records, and it knows nothing of how mail arrives or leaves.
 //!
-//! A module may name only the modules listed before it. `src/testing/quick/tidy` enforces this list.
+//! A module may name only the modules listed before it. A check of the tree enforces this list.
 //!
 //! ```text
 //! text        counts, durations and tables for people to read

@@ -3,7 +3,7 @@
 //! This crate must not know operators' requests, the admin port, the panel, the command line,
 //! openraft or the log's files. `tenancy` lies here because delivery reads customers' records.
 //!
-//! A module may name only the modules listed before it. `src/testing/quick/tidy` enforces this list.
+//! A module may name only the modules listed before it. A check of the tree enforces this list.
 //!
 //! ```text
 //! sync          mutex locking

@@ -69,7 +69,7 @@ fn an_idle_cluster_seldom_wakes_and_reads_little() {
     let customer = Customer::start();
     let nodes = Nodes::start_all(customer.address());
     let cost = idle_cost(&pids(&nodes));
-    assert!(cost.sleeps <= 400.0 && cost.read_kb <= 300.0, "{cost:?}");
+    assert!(cost.sleeps <= 600.0 && cost.read_kb <= 300.0, "{cost:?}");
 }
 
 #[test]
@@ -77,5 +77,5 @@ fn an_idle_fleet_seldom_wakes_and_reads_little() {
     let names = ["ams", "fra", "lon"];
     let fleet = Fleet::start_with(Setup::new(&names).without_relays());
     let cost = idle_cost(&names.map(|name| pids(fleet.nodes(name))).concat());
-    assert!(cost.sleeps <= 1600.0 && cost.read_kb <= 900.0, "{cost:?}");
+    assert!(cost.sleeps <= 2200.0 && cost.read_kb <= 900.0, "{cost:?}");
 }

@@ -2,7 +2,6 @@
 
 use super::command::Command;
 use super::fleet::FleetCommand;
-use super::state::Queue;
 
 /// A part of the state that background jobs wait for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,16 +36,3 @@ impl StatePart {
 
 /// Hears of each change. It runs under the queue's lock, so it must only wake others.
 pub(super) type Observer = Box<dyn Fn(StatePart) + Send + Sync>;
-
-impl Queue {
-    /// Tells `observer` of all later changes.
-    pub fn set_observer(&mut self, observer: Observer) {
-        self.observer = Some(observer);
-    }
-
-    pub(super) fn tell_observer(&self, part: StatePart) {
-        if let Some(observer) = &self.observer {
-            observer(part);
-        }
-    }
-}

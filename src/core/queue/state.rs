@@ -15,7 +15,7 @@ use super::ledger::Ledger;
 use super::message::{ClusterTime, Message, MessageId};
 use super::message_store::MessageStore;
 use super::message_table::{Page, Totals};
-use super::observer::Observer;
+use super::observer::{Observer, StatePart};
 use super::quarantine::{Holder, Usage};
 use super::tables::RowTables;
 use super::tables::audit::AuditLog;
@@ -69,6 +69,17 @@ pub struct Queue {
 }
 
 impl Queue {
+    /// Tells `observer` of all later changes.
+    pub fn set_observer(&mut self, observer: Observer) {
+        self.observer = Some(observer);
+    }
+
+    pub(super) fn tell_observer(&self, part: StatePart) {
+        if let Some(observer) = &self.observer {
+            observer(part);
+        }
+    }
+
     /// The committed cluster time.
     pub fn now(&self) -> ClusterTime {
         self.tables.now

@@ -35,7 +35,7 @@ use crate::clock;
 use crate::sync::lock;
 use crate::tenancy::ServiceError;
 use health::{Health, TRANSIENT_SPAN_S};
-use watch::Watches;
+use watch::{Rounds, Watches};
 
 pub use health::JobState;
 pub use watch::{IDLE_PAUSE, Topic, Watch};
@@ -242,6 +242,16 @@ pub struct BackgroundJob {
     health: Arc<Mutex<Health>>,
 }
 
+impl Rounds for BackgroundJob {
+    fn end_round(&self) {
+        self.health().end_round();
+    }
+
+    fn begin_next_round(&self) {
+        self.begin_round(ROUND_MAX);
+    }
+}
+
 impl BackgroundJob {
     /// Returns the term if this node leads; for [`RunsOn::Primary`], only in the primary.
     pub fn leading(&self) -> Option<Term> {
@@ -275,7 +285,7 @@ impl BackgroundJob {
     /// Returns a watch whose rests a change of `topics` ends too, about once in `spacing` at most.
     pub fn watch(&self, topics: &[Topic], spacing: Duration) -> Watch {
         let mut watch = self.background.watch(topics, spacing);
-        watch.job = Some(self.clone());
+        watch.job = Some(Box::new(self.clone()));
         watch
     }
 

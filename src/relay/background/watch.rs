@@ -13,7 +13,6 @@ use holdfast_core::queue::StatePart;
 use tokio::sync::Notify;
 use tokio::time::{sleep_until, timeout_at};
 
-use super::{BackgroundJob, ROUND_MAX};
 use crate::clock;
 use crate::sync::lock;
 
@@ -71,6 +70,12 @@ impl Watches {
     }
 }
 
+/// A job whose health depends on when its rounds begin and end.
+pub(super) trait Rounds: Send + Sync {
+    fn end_round(&self);
+    fn begin_next_round(&self);
+}
+
 /// One loop's subscription to some topics.
 pub struct Watch {
     changed: Arc<Notify>,
@@ -80,13 +85,13 @@ pub struct Watch {
     /// The time until which past rounds would have lasted, had each kept its spacing.
     spaced_until: Instant,
     /// The job whose rounds the rests divide.
-    pub(super) job: Option<BackgroundJob>,
+    pub(super) job: Option<Box<dyn Rounds>>,
 }
 
 impl Watch {
     /// Waits until a topic has changed since the last rest, or for up to `pause`.
     pub async fn rest(&mut self, pause: Duration) {
-        self.job.iter().for_each(|job| job.health().end_round());
+        self.job.iter().for_each(|job| job.end_round());
         let deadline = self.grid.after(pause);
         if timeout_at(deadline.into(), self.changed.notified()).await.is_ok() {
             let now = clock::now();
@@ -99,6 +104,6 @@ impl Watch {
         }
         // The round that follows sees these changes too.
         self.changed.notified().now_or_never();
-        self.job.iter().for_each(|job| job.begin_round(ROUND_MAX));
+        self.job.iter().for_each(|job| job.begin_next_round());
     }
 }

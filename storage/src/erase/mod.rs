@@ -7,11 +7,12 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `schedule` | when a round begins |
+//! | `schedule`, `calls` | when a round begins; what other threads ask for |
 //! | `plan` | selection of the ranges for one round |
 //! | `compact` | compaction of sparse segments |
 //! | `summarize` | upkeep of the segments' summaries |
 
+pub(crate) mod calls;
 mod compact;
 pub(crate) mod plan;
 pub(crate) mod schedule;

@@ -3,7 +3,6 @@
 //! A round costs the same syncs for one body as for many. So a dead body waits one *delay* for
 //! others, and their intent waits a second delay for a batch that is synced anyway.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::plan::{self, Round};
@@ -12,53 +11,12 @@ use crate::limits::ERASE_ROUND_BYTES_MAX;
 use crate::log::shared::LogShared;
 use crate::log::state::{LogState, PendingErase};
 use crate::position::{Location, LogIndex};
-use crate::threading::Condvar;
 
 /// Longest delay, so that a generous `erase_within` keeps no mail readable for longer.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// Dead bodies that get no delay. It is below the backlog at which callers pause or alert.
 const URGENT_BODIES: usize = 500;
-
-/// What the other threads ask of the eraser. The state's lock guards it.
-pub(crate) struct EraserCalls {
-    pub(crate) wake: Arc<Condvar>,
-    /// Sum of the sizes of the dying bodies.
-    dead_bytes: u64,
-    /// Set while somebody waits for the erasure of a dying body.
-    is_awaited: bool,
-    wants_upkeep: bool,
-    /// Set while an intent waits for a batch.
-    pub(crate) intent_waits: bool,
-    is_closed: bool,
-}
-
-impl Default for EraserCalls {
-    fn default() -> EraserCalls {
-        EraserCalls {
-            wake: Arc::new(Condvar::new()),
-            dead_bytes: 0,
-            is_awaited: false,
-            wants_upkeep: false,
-            intent_waits: false,
-            is_closed: false,
-        }
-    }
-}
-
-impl EraserCalls {
-    /// Has the eraser look for segments to recycle, compact, summarize or prepare.
-    pub(crate) fn request_upkeep(&mut self) {
-        if !std::mem::replace(&mut self.wants_upkeep, true) {
-            self.wake.notify_all();
-        }
-    }
-
-    pub(crate) fn close(&mut self) {
-        self.is_closed = true;
-        self.wake.notify_all();
-    }
-}
 
 impl LogState {
     /// Queues the body at `location` for erasure.

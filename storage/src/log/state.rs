@@ -14,7 +14,7 @@ use super::load::WriteLoad;
 use crate::codec::Vote;
 use crate::disk::DiskFile;
 use crate::encryption::ENCRYPTION_OVERHEAD;
-use crate::erase::schedule::EraserCalls;
+use crate::erase::calls::EraserCalls;
 use crate::limits::CACHE_BYTES_MAX;
 use crate::packed::{PackedList, PackedMap};
 use crate::position::{Location, LogIndex, LogPosition, SegmentId, Term};

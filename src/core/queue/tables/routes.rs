@@ -18,6 +18,7 @@ use super::route_summary::RouteSummary;
 use super::row_codec::{decode_row, encode_row};
 use super::table::{RowChanges, Table, named_row_key, read_rows};
 use crate::queue::answer::CommandResult;
+use crate::queue::drill_domain;
 use crate::queue::feature_level;
 use crate::queue::message::ClusterTime;
 pub use crate::queue::route_options::{AddressFamily, Protocol, RouteLimits, TlsMin, TlsPolicy};
@@ -108,6 +109,24 @@ pub(crate) struct Routes {
     aliases: BTreeSet<(String, String)>,
     /// Derived from `entries` on demand.
     summary: OnceLock<RouteSummary>,
+}
+
+impl RouteSummary {
+    fn of(entries: &RouteEntries) -> RouteSummary {
+        let routes = || entries.values().filter_map(|entry| entry.route.as_ref());
+        let drills = entries.iter().filter(|(domain, _)| drill_domain::is_reserved(domain));
+        let mut filters = Vec::new();
+        for filter in routes().filter(|it| it.filter).map(|it| (it.filter_profile, it.if_away)) {
+            if !filters.contains(&filter) {
+                filters.push(filter);
+            }
+        }
+        RouteSummary {
+            shortest_lifetime_ms: routes().filter_map(|it| it.lifetime_ms).min(),
+            drills: drills.map(|(domain, entry)| (domain.clone(), entry.since)).collect(),
+            filters,
+        }
+    }
 }
 
 fn row(name: &str, entry: &RouteEntry) -> (u128, Vec<u8>) {

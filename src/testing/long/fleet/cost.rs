@@ -31,7 +31,7 @@ use holdfast_simulation::world::World;
 use holdfast_simulation::{judge, number, relay, sites};
 
 /// The count to keep. Lower it with each gain; raise it only for a reason that the commit gives.
-const INSTRUCTIONS: u64 = 11_310_000;
+const INSTRUCTIONS: u64 = 5_150_000;
 const TEST: &str = "fleet::cost::a_customers_message_takes_no_more_instructions_than_before";
 const CLUSTERS: u64 = 2;
 const DOMAIN: &str = sites::DOMAINS[1];
