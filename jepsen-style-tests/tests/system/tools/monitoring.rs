@@ -185,8 +185,10 @@ const REFERENCES: [(&str, &str); 9] = [
 fn each_alert_fires_for_its_cause_and_not_sooner() {
     let Some(()) = programs(&["promtool", "bash"]) else { return };
     assert_eq!(CAUSES.len(), ALERTS.matches("- alert: ").count());
-    let tests = CAUSES.iter().flat_map(|&(alert, minutes, series, healthy, bad)| {
-        [(healthy, minutes, false), (bad, minutes - 1, false), (bad, minutes, true)].map(|(values, at, fires)| {
+    let dir = tempfile::tempdir().unwrap();
+    for &(alert, minutes, series, healthy, bad) in CAUSES {
+        let cases = [(healthy, minutes, false), (bad, minutes - 1, false), (bad, minutes, true)];
+        let tests = cases.map(|(values, at, fires)| {
             let inputs = REFERENCES.into_iter().chain([(series, values)]).map(|(series, values)| {
                 json!({ "series": format!("holdfast_{series}"), "values": format!("{values}x{minutes}") })
             });
@@ -194,13 +196,19 @@ fn each_alert_fires_for_its_cause_and_not_sooner() {
             let samples = Vec::from_iter(fires.then(|| json!({ "labels": "{}", "value": 1 })));
             let check = json!({ "expr": expr, "eval_time": format!("{at}m"), "exp_samples": samples });
             json!({ "interval": "1m", "input_series": Vec::from_iter(inputs), "promql_expr_test": [check] })
-        })
-    });
-    let dir = tempfile::tempdir().unwrap();
-    let file = json!({ "rule_files": ["alerts.yml"], "tests": Vec::from_iter(tests) });
-    fs::write(dir.path().join("tests.json"), file.to_string()).unwrap();
-    fs::write(dir.path().join("alerts.yml"), ALERTS).unwrap();
-    promtool(dir.path(), "promtool test rules tests.json");
+        });
+        let file = json!({ "rule_files": [format!("{alert}.yml")], "tests": tests });
+        fs::write(dir.path().join(format!("{alert}.json")), file.to_string()).unwrap();
+        fs::write(dir.path().join(format!("{alert}.yml")), only_rule(alert)).unwrap();
+    }
+    promtool(dir.path(), "promtool test rules *.json");
+}
+
+/// Returns a rule file with just this alert, because promtool evaluates every rule for every minute.
+fn only_rule(alert: &str) -> String {
+    let first_line = format!("      - alert: Holdfast{alert}");
+    let rule = ALERTS.lines().skip_while(|line| *line != first_line).take_while(|line| !line.is_empty());
+    format!("groups:\n  - name: holdfast\n    rules:\n{}\n", Vec::from_iter(rule).join("\n"))
 }
 
 #[test]
