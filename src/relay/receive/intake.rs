@@ -389,9 +389,32 @@ impl Intake {
                 keeper.map_or(AcceptOutcome::Unknown, |keeper| AcceptOutcome::Accepted(receipt, Some(keeper)))
             }
             ProposalReply::Answer(result, receipt) => {
-                accept_outcome(result, receipt, self.queue().fleet().is_some_and(FleetTable::has_had_keepers))
+                let expects_copies = self.queue().fleet().is_some_and(FleetTable::has_had_keepers);
+                let outcome = accept_outcome(result, receipt, expects_copies);
+                if let AcceptOutcome::Accepted(receipt, Some(_)) = &outcome
+                    && !Box::pin(self.may_go_without_copies(receipt)).await
+                {
+                    return AcceptOutcome::Unknown;
+                }
+                outcome
             }
         }
+    }
+
+    /// True if a message that the leader has not shared may get its 250.
+    ///
+    /// A removed cluster shares nothing either, but its disks are about to be wiped. It can learn
+    /// of its removal between MAIL and the commit.
+    async fn may_go_without_copies(&self, receipt: &Receipt) -> bool {
+        // While this node still shares, it has not applied the leader's reason for not doing so.
+        if self.queue().fleet().is_some_and(FleetTable::shares) {
+            let mut applied = self.cluster.applied();
+            let caught_up = applied.wait_for(|entries| *entries > receipt.index().0);
+            if !matches!(tokio::time::timeout(self.accept_timeout, caught_up).await, Ok(Ok(_))) {
+                return false;
+            }
+        }
+        self.queue().fleet().is_some_and(|fleet| !fleet.own_member().is_removed)
     }
 
     /// Returns the first keeper that has placed the message. Without one it stays, so no 451 is certain.

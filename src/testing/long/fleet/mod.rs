@@ -8,9 +8,9 @@ use std::time::Duration;
 use holdfast_relay::sync::lock;
 use holdfast_simulation::fleet::episodes::{EPISODES, Episode};
 use holdfast_simulation::fleet::{operator, run, unformed};
-use holdfast_simulation::mail::Told;
+use holdfast_simulation::mail::{Told, is_long};
 use holdfast_simulation::world::World;
-use holdfast_simulation::{clients, first_seed, judge, number, profile, run_seeds, seeded, stay_on};
+use holdfast_simulation::{clients, first_seed, judge, number, profile, run_seeds, seeded, sites, stay_on};
 
 const TEST: &str = "fleet::p1_no_datacenter_loses_mail";
 
@@ -123,6 +123,32 @@ fn p5_a_message_that_meets_the_first_keeper_gets_its_250() {
         let number = clients::send_to(&world, follower, 0)?;
         let is_accepted = |world: &World| lock(&world.ledger).mails[&number].told == Told::Accepted;
         world.wait_until(20 * second, "a 250 of the slow follower", is_accepted)?;
+        Ok(judge::Summary::default())
+    };
+    seeded(1, script).unwrap();
+}
+
+/// MAIL is accepted before the node knows of the removal, and the message is committed after it.
+#[test]
+fn p1_a_message_that_meets_its_clusters_removal_gets_no_250() {
+    let script = || {
+        let mut world = unformed(1, 2)?;
+        let second = Duration::from_secs(1);
+        lock(&world.ledger).datacenters.iter_mut().for_each(|it| it.is_deferring = true);
+        // Only the clients' host is needed.
+        clients::stop(&world);
+        clients::start(&mut world);
+        operator::found(&mut world, 0)?;
+        operator::add(&mut world, 0, 1)?;
+        operator::wait_until_well(&mut world)?;
+        let follower = operator::leader(&world, 0).ok_or("no leader")?.0 % 3 + 1;
+        world.nodes[&follower].disk.set_sync_time(2 * second, 3 * second);
+        operator::remove(&mut world, 0, 0)?;
+        let recipient = format!("ann@{}", sites::DOMAINS[sites::DOMAINS.len() - 1]);
+        let number = clients::send_chosen(&world, follower, recipient, |number| !is_long(number))?;
+        world.go_on(20 * second)?;
+        assert_eq!(lock(&world.running()[&follower].queue).holdings().unshared, 1, "it was committed");
+        assert_eq!(lock(&world.ledger).mails[&number].told, Told::Nothing);
         Ok(judge::Summary::default())
     };
     seeded(1, script).unwrap();
