@@ -106,10 +106,13 @@ pub struct Nemesis {
     /// What it needs.
     pub needs: Needs,
     harm: Harm,
-    /// For how long it stays broken, in milliseconds: what takes the leader away, longer than it takes for another one to lead; what takes
-    /// two nodes away, until the third one takes no mail.
+    /// For how long it stays broken, in milliseconds: what takes the leader away, longer than it takes for another one to lead.
     lasts: (u64, u64),
 }
+
+/// How long two nodes stay away: longer than twice the `accept_timeout`, after which the third gives up on a client.
+/// A shorter fault may only delay every sender's 250, which shows nothing.
+const UNTIL_GIVEN_UP: (u64, u64) = (11_000, 12_000);
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
@@ -135,7 +138,7 @@ pub const ALL: [Nemesis; 32] = [
         (2_500, 6_000),
     ),
     new("kill-follower", "SIGKILL to a follower", Needs::Nothing, Harm::Kill(Whom::Follower), (500, 6_000)),
-    new("kill-two", "SIGKILL to two nodes at once", Needs::Nothing, Harm::Kill(Whom::Two), (7_000, 10_000)),
+    new("kill-two", "SIGKILL to two nodes at once", Needs::Nothing, Harm::Kill(Whom::Two), UNTIL_GIVEN_UP),
     new("kill-all", "SIGKILL to all nodes at once", Needs::Nothing, Harm::Kill(Whom::All), (100, 2_000)),
     new(
         "kill-starting",
@@ -158,7 +161,7 @@ pub const ALL: [Nemesis; 32] = [
         Harm::Pause(Whom::Follower),
         (1_000, 10_000),
     ),
-    new("pause-two", "SIGSTOP to two nodes", Needs::Nothing, Harm::Pause(Whom::Two), (7_000, 10_000)),
+    new("pause-two", "SIGSTOP to two nodes", Needs::Nothing, Harm::Pause(Whom::Two), UNTIL_GIVEN_UP),
     new(
         "pause-long",
         "SIGSTOP to a node, for up to a minute",
