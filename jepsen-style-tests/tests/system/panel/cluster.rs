@@ -67,10 +67,10 @@ fn staff_see_what_waits_for_their_customers_on_any_node() {
     }
     let administrator = panel.administrator(&clinic).browser;
     administrator.open("/cluster").assert_status(403);
-    administrator
-        .open(&clinic.domain_path)
-        .assert_text("2 messages are safe with us")
-        .assert_text("has been unreachable");
+    // A domain's page shows an attempt only once a background job has recorded it.
+    let domain_page = || administrator.open(&clinic.domain_path);
+    wait_for("the failed attempt", PATIENCE, || domain_page().text().contains("has been unreachable"));
+    domain_page().assert_text("2 messages are safe with us");
 
     servers[0].set_down(false);
     let page = page_with(&support.browser, "Mail flows", "Accepted 2 Delivered 2 Bounced 0 Waiting now 0");

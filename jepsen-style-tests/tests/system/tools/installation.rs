@@ -143,7 +143,9 @@ fn build_package(dir: &Path) -> Option<String> {
 fn lintian_finds_no_error_in_the_package() {
     let dir = tempfile::tempdir().unwrap();
     let Some(package) = programs(&["lintian"]).and_then(|_| build_package(dir.path())) else { return };
-    succeeded(Command::new("lintian").args(["--fail-on", "error", &package]).output().unwrap());
+    // The spelling of the program's strings is never an error, and takes long to check.
+    let options = ["--fail-on", "error", "--dont-check-part", "binaries/spelling"];
+    succeeded(Command::new("lintian").args(options).arg(package).output().unwrap());
 }
 
 #[test]
