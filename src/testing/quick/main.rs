@@ -3,6 +3,7 @@
 
 mod fleet;
 mod fuzz;
+mod panics;
 mod quarantine;
 mod succession;
 mod tidy;

@@ -1,8 +1,9 @@
 //! Hosts, their network and simulated time.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
 use holdfast_cluster::net::sim::{Link, Net};
@@ -26,16 +27,22 @@ const FLEET_STEP: Duration = Duration::from_millis(2);
 /// How far a node's clock goes too fast or too slow, in millionths. Real ones are off by some hundreds; the lease's margin is far more.
 const DRIFT_MAX: u32 = 20_000;
 
-/// What panicked in this process, wherever: a task that does is gone without another word.
-static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+thread_local! {
+    /// The first panic on this thread, which runs all tasks of its world. A task that panics ends silently.
+    /// Other tests of the process may panic on purpose, and a host reports the panics of its own threads.
+    static PANIC: Cell<Option<String>> = const { Cell::new(None) };
+}
 
-/// From now on it is known what panics.
+/// Notes each thread's first panic from now on.
 pub fn note_panics() {
-    let before = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        lock(&PANICS).push(panic.to_string());
-        before(panic);
-    }));
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let before = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            PANIC.set(PANIC.take().or_else(|| Some(panic.to_string())));
+            before(panic);
+        }));
+    });
 }
 
 fn new_disk(chance: &mut Chance) -> SimDisk {
@@ -243,7 +250,7 @@ impl World {
                 println!("{:?} {seen}", self.now);
             }
         }
-        if let Some(panic) = lock(&PANICS).first() {
+        if let Some(panic) = PANIC.take() {
             return Err(format!("at {:?}: {panic}", self.now));
         }
         let ledger = lock(&self.ledger);
