@@ -86,6 +86,7 @@ impl Cluster {
 /// Polls the leader over a dedicated connection, so bodies cause no delay. Reconnects on failure.
 pub(crate) async fn poll_leader(cluster: Cluster) {
     let mut leader = None;
+    let mut has_caught_up = false;
     loop {
         let asked = clock::now();
         let entries = match cluster.applied_as_leader() {
@@ -98,6 +99,11 @@ pub(crate) async fn poll_leader(cluster: Cluster) {
             entries.into_iter().for_each(|entries| known.leader_applied(entries, applied, asked));
             known.complete_as_of(applied)
         };
+        if complete.is_some() && !has_caught_up {
+            has_caught_up = true;
+            // What was settled while this node was down has waited long enough (P3).
+            cluster.hurry_erasure();
+        }
         tokio::time::sleep(if complete.is_some() { POLL_INTERVAL } else { STARTUP_POLL_INTERVAL }).await;
     }
 }

@@ -20,6 +20,8 @@ use crate::sync::lock;
 
 /// Time after its first caller in which others share a report.
 const SHARED_FOR: Duration = Duration::from_millis(100);
+/// Copies of an entry at which a majority still has it after one node has lost it.
+const HEALTHY_COPIES: usize = 3;
 
 /// Role of a recovered follower or candidate, and of a leader that is cut off.
 pub const FOLLOWER: &str = "follower";
@@ -127,6 +129,10 @@ impl Cluster {
         let matched = self.matched();
         let stale = self.is_cut_off() || self.quorum_age() > Duration::from_secs(2);
         let voters = self.voters();
+        let copies = nodes.iter().filter(|(id, (_, node))| {
+            voters.contains(id) && node.as_ref().is_some_and(|node| node.last_index >= own.applied_index)
+        });
+        self.inner.log.set_degraded(copies.count() < HEALTHY_COPIES);
         ClusterReport { leader: own.leader.filter(|_| !stale), term: own.term, stale, nodes, matched, voters }
     }
 }

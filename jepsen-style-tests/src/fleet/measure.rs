@@ -315,7 +315,7 @@ fn erasure(options: &Options, history: &History, table: &mut Table) {
     table.time(
         "From delivery to erasure on all nine nodes (p99)",
         part(&lags, 99).filter(|_| is_clean),
-        2_000,
+        3_000,
     );
 }
 

@@ -20,6 +20,7 @@ mod summarize;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::clock;
@@ -44,6 +45,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Interval at which the superblock learns how far the log is synced. Also the eraser's longest sleep.
 const SYNCED_END_INTERVAL: Duration = Duration::from_secs(10);
+/// The same for a [degraded](crate::Log::set_degraded) log.
+const DEGRADED_SYNCED_END_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What is being moved.
 #[derive(Default)]
@@ -88,7 +91,7 @@ impl Eraser {
             let delay = if has_room { self.inner.erase_delay() } else { Duration::ZERO };
             let upkeep_at = match has_more || !has_room {
                 true => clock::now() + ROUND_PAUSE,
-                false => end_stored_at + SYNCED_END_INTERVAL,
+                false => end_stored_at + self.synced_end_interval(),
             };
             let wake = self.inner.wait_for_work(delay, erase_from, upkeep_at);
             match wake {
@@ -170,10 +173,17 @@ impl Eraser {
         self.inner.end_pending(|pending| pending.void_but.is_some()).map_err(|e| format!("superblock: {e}"))
     }
 
+    fn synced_end_interval(&self) -> Duration {
+        match self.inner.is_degraded.load(Ordering::Relaxed) {
+            true => DEGRADED_SYNCED_END_INTERVAL,
+            false => SYNCED_END_INTERVAL,
+        }
+    }
+
     /// Says now and then to the superblock how far the log is synced.
     fn store_synced_end(&self, end_stored_at: &mut Instant) -> Result<(), String> {
         let now = clock::now();
-        if now < *end_stored_at + SYNCED_END_INTERVAL {
+        if now < *end_stored_at + self.synced_end_interval() {
             return Ok(());
         }
         *end_stored_at = now;

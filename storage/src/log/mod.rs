@@ -45,6 +45,7 @@ pub(crate) mod writer;
 pub(crate) mod zeroing;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
@@ -345,6 +346,14 @@ impl Log {
         }
     }
 
+    /// Tells whether the cluster lacks a copy of the newest entries. A degraded log spends syncs to
+    /// record its end early: if it took damage for a torn write, two nodes would lack those entries.
+    pub fn set_degraded(&self, is_degraded: bool) {
+        if self.inner.is_degraded.swap(is_degraded, Ordering::Relaxed) != is_degraded {
+            self.inner.state().eraser.request_upkeep();
+        }
+    }
+
     /// Records in the superblock that the log is synced up to all earlier requests, so that the next
     /// start takes no damage among them for a torn write. For a process that ends without a drop.
     pub fn record_end(&self, done: Completion) {
@@ -436,7 +445,7 @@ impl Log {
 
     /// True if over half a segment can be written, even if only into the open one.
     pub fn has_half_a_segment(&self) -> bool {
-        let reports_full = self.inner.reports_full.load(std::sync::atomic::Ordering::Relaxed);
+        let reports_full = self.inner.reports_full.load(Ordering::Relaxed);
         !reports_full && self.inner.room_to_move() >= self.inner.segment_bytes / 2
     }
 
@@ -452,7 +461,7 @@ impl Log {
 
     /// Starts or stops reporting no free space, for drills. Writes still succeed.
     pub fn set_disk_full(&self, is_full: bool) {
-        self.inner.reports_full.store(is_full, std::sync::atomic::Ordering::Relaxed);
+        self.inner.reports_full.store(is_full, Ordering::Relaxed);
     }
 
     /// Returns the body of the encrypted record that begins `bytes`, if this log's keys open it.

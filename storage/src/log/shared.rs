@@ -78,6 +78,8 @@ pub(crate) struct LogShared {
     pub(super) lacks_spare: AtomicBool,
     /// Set while a drill makes the log report no free space.
     pub(super) reports_full: AtomicBool,
+    /// See [`super::Log::set_degraded`].
+    pub(crate) is_degraded: AtomicBool,
     pub(crate) options: Options,
     scrub: Mutex<ScrubReport>,
     stop: Mutex<bool>,
@@ -101,6 +103,7 @@ impl LogShared {
             next_slot: Mutex::new(next_slot),
             lacks_spare: AtomicBool::new(false),
             reports_full: AtomicBool::new(false),
+            is_degraded: AtomicBool::new(false),
             state: Mutex::new(state),
             superblock: Mutex::new(superblock),
             options,

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::batch::{self, Batch, Placed};
@@ -29,6 +30,8 @@ use crate::threading::receive;
 /// Idle time after which an empty batch records the synced position. Every batch does that, and a
 /// leader causes one each second, so a node with a leader needs no empty ones.
 pub(crate) const IDLE_MARK_DELAY: Duration = Duration::from_secs(2);
+/// The same for a [degraded](super::Log::set_degraded) log.
+const DEGRADED_MARK_DELAY: Duration = Duration::from_millis(10);
 
 /// When the next batch is written, from earliest to latest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,10 +112,14 @@ impl Writer {
             }
             self.due = match (self.waiting.is_empty(), needs_mark) {
                 (false, _) => Due::Now,
-                (true, true) => Due::At(clock::now() + IDLE_MARK_DELAY),
+                (true, true) => Due::At(clock::now() + self.mark_delay()),
                 (true, false) => Due::Never,
             };
         }
+    }
+
+    fn mark_delay(&self) -> Duration {
+        if self.inner.is_degraded.load(Ordering::Relaxed) { DEGRADED_MARK_DELAY } else { IDLE_MARK_DELAY }
     }
 
     /// Queues requests until a batch is due. Returns false if none ever will be.

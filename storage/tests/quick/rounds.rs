@@ -218,6 +218,31 @@ fn p3_p9_a_closed_log_is_erased_and_marked() {
     }
 }
 
+/// Loses power `after` an append, and zeroes the log's first `bytes`. Returns whether a start notices.
+fn notices_zeros(is_degraded: bool, after: Duration, bytes: usize) -> bool {
+    let disk = SimulatedTime::run(|time| {
+        let (disk, log) = open(time, defaults());
+        log.set_degraded(is_degraded);
+        append(time, &log, MAIL_BYTES);
+        time.pass(after);
+        disk.power_off_in(0);
+        disk
+    });
+    disk.crash();
+    let file = holdfast_storage::disk::Disk::open(&disk, "segment-000000").unwrap();
+    file.write_at(&vec![0; bytes], 0).unwrap();
+    matches!(open_with(&disk, options()), Err(OpenError::Lost(_)))
+}
+
+#[test]
+fn p9_a_degraded_log_notices_the_loss_of_its_newest_entries_sooner() {
+    assert!(!notices_zeros(false, MOMENT, 4096));
+    assert!(notices_zeros(true, MOMENT, 4096));
+    // The mark is lost too, so only the superblock can tell.
+    assert!(!notices_zeros(false, 2 * SECOND, 2 * MAIL_BYTES));
+    assert!(notices_zeros(true, 2 * SECOND, 2 * MAIL_BYTES));
+}
+
 #[test]
 fn p9_zeros_in_the_last_batch_are_damage_after_the_idle_mark_or_a_recorded_end() {
     for is_recorded in [false, true] {
