@@ -24,6 +24,8 @@ impl Cluster {
     async fn transfer_leadership(&self, wanted: Option<u64>, time_limit: Duration) -> bool {
         let own = self.inner.id;
         let Some(term) = self.leading() else { return true };
+        // The successor would deliver at once.
+        self.wait_out_earlier_lease().await;
         let mut fresh: Vec<(Option<u64>, u64)> = {
             let data = self.raft().data_metrics();
             let data = data.borrow_watched();

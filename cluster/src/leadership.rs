@@ -32,6 +32,7 @@ impl Cluster {
             handed_over: Term(self.inner.handed_over.load(Ordering::SeqCst)),
             votes: configs.iter().any(|voters| voters.contains(&own)),
             quorum_heard,
+            earlier_lease_end: self.earlier_lease_end(),
             promise: self.inner.lease_duration,
         };
         lease.permit(clock::now())
@@ -49,7 +50,21 @@ impl Cluster {
         now.checked_sub(openraft::Instant::elapsed(&*since))
     }
 
-    fn newest_membership(&self) -> Arc<StoredMembership> {
+    /// Returns the time until which another leader may have a lease, after an early election.
+    pub(crate) fn earlier_lease_end(&self) -> Option<Instant> {
+        Some(self.inner.local.contact().promise_broken()? + self.inner.lease_duration)
+    }
+
+    /// Waits until this node, if it was elected early, may act as the only leader.
+    pub async fn wait_out_earlier_lease(&self) {
+        if let Some(end) =
+            self.earlier_lease_end().filter(|end| clock::now() < *end && self.leading().is_some())
+        {
+            tokio::time::sleep_until(end.into()).await;
+        }
+    }
+
+    pub(crate) fn newest_membership(&self) -> Arc<StoredMembership> {
         self.raft().server_metrics().borrow_watched().membership_config.clone()
     }
 

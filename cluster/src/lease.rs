@@ -41,6 +41,8 @@ pub struct Lease {
     pub votes: bool,
     /// When this node sent the last message that a quorum answered.
     pub quorum_heard: Option<Instant>,
+    /// After an early election, the time until which the leader before may have a lease.
+    pub earlier_lease_end: Option<Instant>,
     /// Shortest time for which a follower keeps its promise.
     pub promise: Duration,
 }
@@ -55,7 +57,8 @@ impl Lease {
         let has_all = self.applied == Some(term);
         let hands_over = self.handed_over >= term;
         let is_held = now < self.quorum_heard? + length(self.promise);
-        (has_all && !hands_over && self.votes && is_held).then_some(FinalDotPermit { term })
+        let is_alone = self.earlier_lease_end.is_none_or(|end| now >= end);
+        (has_all && !hands_over && self.votes && is_held && is_alone).then_some(FinalDotPermit { term })
     }
 }
 
@@ -126,6 +129,7 @@ mod tests {
             handed_over: Term(2),
             votes: true,
             quorum_heard: Some(heard),
+            earlier_lease_end: Some(heard),
             promise: Duration::from_millis(400),
         }
     }
@@ -173,6 +177,7 @@ mod tests {
             ("it has applied nothing", Lease { applied: None, ..whole }),
             ("it hands over", Lease { handed_over: Term(3), ..whole }),
             ("it is no voter any more", Lease { votes: false, ..whole }),
+            ("it was elected early", Lease { earlier_lease_end: Some(now + whole.promise), ..whole }),
             ("nobody has answered yet", Lease { quorum_heard: None, ..whole }),
         ] {
             assert!(lease.permit(now).is_none(), "{what}");

@@ -13,12 +13,26 @@ use crate::lease::{self, SentAppend};
 pub(crate) struct QuorumContact {
     /// When a leader last spoke to this node; its own start until then.
     leader: Instant,
-    /// True if this node has campaigned early since then.
-    has_campaigned: bool,
+    silence: Silence,
+    /// The last term in which this node campaigned early.
+    early_term: Option<Term>,
+    /// When this node last voted early, or got an early vote.
+    promise_broken: Option<Instant>,
     /// When each member last followed this node: granted it a vote or took its entries.
     followed: BTreeMap<u64, Instant>,
     /// The newest append that each member acknowledged.
     acknowledged: BTreeMap<u64, SentAppend>,
+}
+
+/// What has happened since a leader last spoke.
+#[derive(Debug, Default)]
+struct Silence {
+    /// True if that leader has closed a connection.
+    has_hung_up: bool,
+    /// True if this node has prepared an early election, or left it to another.
+    has_chosen_candidate: bool,
+    /// True if this node has campaigned at the end of its promise.
+    has_campaigned: bool,
 }
 
 impl QuorumContact {
@@ -26,7 +40,9 @@ impl QuorumContact {
     pub(crate) fn new(began: Instant) -> QuorumContact {
         QuorumContact {
             leader: began,
-            has_campaigned: false,
+            silence: Silence::default(),
+            early_term: None,
+            promise_broken: None,
             followed: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
         }
@@ -34,7 +50,7 @@ impl QuorumContact {
 
     /// A leader spoke.
     pub(crate) fn heard_from_leader(&mut self, now: Instant) {
-        (self.leader, self.has_campaigned) = (now, false);
+        (self.leader, self.silence) = (now, Silence::default());
     }
 
     /// Returns when a leader last spoke.
@@ -44,7 +60,43 @@ impl QuorumContact {
 
     /// Returns true once for each silence of the leader.
     pub(crate) fn begin_campaign(&mut self) -> bool {
-        !std::mem::replace(&mut self.has_campaigned, true)
+        !std::mem::replace(&mut self.silence.has_campaigned, true)
+    }
+
+    /// The same for an early election.
+    pub(crate) fn begin_early_campaign(&mut self) -> bool {
+        !std::mem::replace(&mut self.silence.has_chosen_candidate, true)
+    }
+
+    /// The leader closed a connection.
+    pub(crate) fn leader_hung_up(&mut self) {
+        self.silence.has_hung_up = true;
+    }
+
+    /// True if no leader has spoken since then.
+    pub(crate) fn has_leader_hung_up(&self) -> bool {
+        self.silence.has_hung_up
+    }
+
+    /// This node votes for itself in `term`, although its promise still holds.
+    pub(crate) fn campaign_early(&mut self, term: Term, now: Instant) {
+        self.early_term = Some(term);
+        self.break_promise(now);
+    }
+
+    /// True if this node asks for early votes in `term`.
+    pub(crate) fn campaigns_early(&self, term: Term) -> bool {
+        self.early_term == Some(term)
+    }
+
+    /// This node gave or got an early vote.
+    pub(crate) fn break_promise(&mut self, now: Instant) {
+        self.promise_broken = Some(now);
+    }
+
+    /// Returns the time of that.
+    pub(crate) fn promise_broken(&self) -> Option<Instant> {
+        self.promise_broken
     }
 
     /// Member `id` followed this node.

@@ -86,7 +86,7 @@ impl StepDown {
         replacement.filter(|_| self.last_attempt.is_none_or(|at| now >= at + pause))
     }
 
-    /// Pauses delivery and hands leadership to node `to` once nothing is past its final dot.
+    /// Pauses delivery and hands leadership to node `to`, unless that would repeat a hand-off.
     pub(super) async fn attempt(
         &mut self,
         cluster: &Cluster,
@@ -103,10 +103,10 @@ impl StepDown {
             "too little room here, drained, or a disk that is behind: handing leadership over"
         );
         // The next leader would repeat an unfinished transaction, so prefer a later attempt.
-        let is_idle = delivery.drain(self.drain_timeout()).await;
+        let is_prepared = delivery.prepare_hand_over(self.drain_timeout()).await;
         // A duplicate is the lesser harm once one slow host keeps all mail refused or stalled.
         let must_go = (refuses_mail || is_behind) && self.failures == DOUBLINGS_MAX;
-        if (is_idle || must_go) && cluster.hand_over(Some(to), HAND_OVER_TIMEOUT).await {
+        if (is_prepared || must_go) && cluster.hand_over(Some(to), HAND_OVER_TIMEOUT).await {
             (self.failures, self.quick_retries) = (0, 0);
             // A drained node is elected again only if no other could lead: it needs no pause.
             self.last_attempt = self.last_attempt.filter(|_| !is_drained);

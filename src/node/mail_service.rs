@@ -190,10 +190,10 @@ impl MailService {
         self.readiness.admission.stop().await;
         let left = STOP_TIMEOUT.saturating_sub(clock::now().duration_since(began));
         let stop = async {
-            self.delivery.drain(left / 2).await;
+            self.delivery.prepare_hand_over(left / 2).await;
             cluster.hand_over(successor(&cluster.report().await), left / 4).await;
-            // Clients that have sent a message still get their reply.
-            while self.readiness.sessions.sessions() > 0 {
+            // Clients that have sent a message still get their reply, and hosts may still give theirs.
+            while self.readiness.sessions.sessions() > 0 || self.delivery.has_open_hand_offs() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };

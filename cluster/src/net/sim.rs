@@ -348,6 +348,17 @@ impl Net {
         self.down(host, true);
     }
 
+    /// All connections between two hosts break.
+    pub fn reset_between(&self, a: IpAddr, b: IpAddr) {
+        let is_between = |ends: [SocketAddr; 2]| [[a, b], [b, a]].contains(&ends.map(|end| end.ip()));
+        for connection in self.world().connections.values_mut().filter(|it| is_between(it.ends)) {
+            for pipe in &mut connection.pipes {
+                pipe.reset = true;
+                pipe.wake();
+            }
+        }
+    }
+
     /// A connection breaks, which `choice` says.
     pub fn reset_one(&self, choice: u64) {
         let mut world = self.world();

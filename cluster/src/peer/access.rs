@@ -56,6 +56,8 @@ impl PeerAccess {
             | PeerRequest::ReadIndex => self == PeerAccess::Member,
             PeerRequest::PreVote(_)
             | PeerRequest::Vote(_)
+            | PeerRequest::EarlyPreVote(_)
+            | PeerRequest::EarlyVote(_)
             | PeerRequest::SnapshotPart { .. }
             | PeerRequest::Snapshot { .. }
             | PeerRequest::TransferLeader { .. }

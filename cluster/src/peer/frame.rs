@@ -137,13 +137,20 @@ pub(crate) enum PeerRequest {
     },
     /// A question of the layers above follows. See [`crate::question`].
     Question,
+    /// Would the node that is asked vote early? It answers `Done` if so. See [`crate::early_election`].
+    EarlyPreVote(VoteRequest),
+    /// A vote that may break the promise to the leader. The candidate waits out that leader's lease.
+    EarlyVote(VoteRequest),
 }
 
 impl PeerRequest {
     /// Returns the term of a request that goes to Raft.
     pub(crate) fn term(&self) -> Option<Term> {
         match self {
-            PeerRequest::PreVote(request) | PeerRequest::Vote(request) => Some(request.vote.term),
+            PeerRequest::PreVote(request)
+            | PeerRequest::Vote(request)
+            | PeerRequest::EarlyPreVote(request)
+            | PeerRequest::EarlyVote(request) => Some(request.vote.term),
             PeerRequest::TransferLeader { from: vote, .. } | PeerRequest::Snapshot { vote, .. } => {
                 Some(vote.term)
             }

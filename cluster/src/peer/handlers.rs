@@ -22,7 +22,7 @@ use crate::raft::types::{Proposal, TypeConfig, log_id, position, raft_vote, stor
 use crate::recovery::repair;
 use crate::snapshot::fetch::{self, InstallError};
 use crate::snapshot::parts::SnapshotPart;
-use crate::{clock, formation, removal};
+use crate::{clock, early_election, formation, removal};
 
 /// An answer and the raw bytes that follow it.
 type Response = (PeerResponse, Bytes);
@@ -62,8 +62,21 @@ pub(super) async fn respond(cluster: &Cluster, request: PeerRequest, raw: Bytes,
             plain(PeerResponse::Seen(repair::peer_view_before_raft(cluster)))
         }
         (_, None) => failed(&"this node is not part of the cluster yet"),
-        (PeerRequest::PreVote(request), Some(raft)) => Box::pin(vote(cluster, raft, request, true)).await,
-        (PeerRequest::Vote(request), Some(raft)) => Box::pin(vote(cluster, raft, request, false)).await,
+        (PeerRequest::PreVote(request), Some(raft)) => {
+            Box::pin(vote(cluster, raft, request, Ballot::Pre)).await
+        }
+        (PeerRequest::Vote(request), Some(raft)) => {
+            Box::pin(vote(cluster, raft, request, Ballot::Ordinary)).await
+        }
+        (PeerRequest::EarlyVote(request), Some(raft)) => {
+            Box::pin(vote(cluster, raft, request, Ballot::Early)).await
+        }
+        (PeerRequest::EarlyPreVote(request), Some(_)) => {
+            match early_election::would_vote(cluster, &request) {
+                true => plain(PeerResponse::Done),
+                false => failed(&"it would not vote early"),
+            }
+        }
         (PeerRequest::TransferLeader { from, to, last }, Some(raft)) => {
             let request = TransferLeaderRequest::new(raft_vote(&from), to, last.map(log_id));
             Box::pin(transfer_leader(cluster, raft, request)).await
@@ -226,7 +239,19 @@ fn has_applied(cluster: &Cluster, index: LogIndex) -> bool {
     cluster.inner.has_checked_bodies.load(Ordering::Relaxed) && *cluster.inner.applied.borrow() > index.0
 }
 
-async fn vote(cluster: &Cluster, raft: &Raft, r: frame::VoteRequest, pre: bool) -> Response {
+/// The kind of a request for a vote.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ballot {
+    Pre,
+    Ordinary,
+    Early,
+}
+
+async fn vote(cluster: &Cluster, raft: &Raft, r: frame::VoteRequest, ballot: Ballot) -> Response {
+    let is_early = ballot == Ballot::Early && cluster.inner.local.contact().has_leader_hung_up();
+    if ballot != Ballot::Early && cluster.earlier_lease_end().is_some_and(|end| clock::now() < end) {
+        return failed(&"it has voted early, and an earlier leader may still have its lease");
+    }
     if clock::now() < cluster.inner.votes_from {
         return (
             PeerResponse::Failed("just started: it has forgotten what it promised".into()),
@@ -241,12 +266,22 @@ async fn vote(cluster: &Cluster, raft: &Raft, r: frame::VoteRequest, pre: bool) 
         return (PeerResponse::Failed(why), Bytes::new());
     }
     let mut request = VoteRequest::new(raft_vote(&r.vote), r.last.map(log_id));
+    if is_early {
+        cluster.inner.local.contact().break_promise(clock::now());
+    }
+    // A transfer is the one way to have openraft vote in spite of its promise.
+    let r = frame::VoteRequest { transfer: r.transfer || is_early, ..r };
     if r.transfer
         && let Ok(own) = raft.with_raft_state(|state| stored_vote(state.vote_ref())).await
     {
         request.leadership_transfer_from = r.is_hand_over_from(own).then(|| raft_vote(&own));
     }
-    let response = if pre { raft.pre_vote(request).await } else { raft.vote(request).await };
+    let response =
+        if ballot == Ballot::Pre { raft.pre_vote(request).await } else { raft.vote(request).await };
+    if is_early {
+        // The old leader may have been answered until the vote was cast.
+        cluster.inner.local.contact().break_promise(clock::now());
+    }
     let answer = match response {
         Ok(v) => PeerResponse::Vote {
             vote: stored_vote(&v.vote),

@@ -256,7 +256,15 @@ impl RaftNetworkV2<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.ask_vote(PeerRequest::Vote(vote_request(&rpc)), option).await
+        let request = vote_request(&rpc);
+        if !self.local.contact().campaigns_early(request.vote.term) {
+            return self.ask_vote(PeerRequest::Vote(request), option).await;
+        }
+        let response = self.ask_vote(PeerRequest::EarlyVote(request), option).await?;
+        if response.vote_granted {
+            self.local.contact().break_promise(clock::now());
+        }
+        Ok(response)
     }
 
     async fn pre_vote(

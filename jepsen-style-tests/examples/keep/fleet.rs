@@ -7,11 +7,12 @@ use jepsen_style_tests::fleet::{Fleet, PATIENCE, Setup};
 use jepsen_style_tests::kept::{self, FLEET_MAIL, LENT_MAIL, RECEIPTS};
 use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::smarthost::{self, KEY_FILE};
+use jepsen_style_tests::peers::odd_host::{PIPELINING, good, host};
 use jepsen_style_tests::run::customer::Customer;
-use jepsen_style_tests::tools::{files_contain, wait_for};
+use jepsen_style_tests::tools::{files_contain, lock, wait_for};
 use serde_json::json;
 
-use crate::{archive, save, start_panel, wait_newest_level};
+use crate::{archive, save, start_panel, wait_checkpoints, wait_newest_level};
 
 /// Shared and adopted mail, copies, DSNs, receipts, and a conflict of settings.
 pub fn write(folder: &Path) {
@@ -108,5 +109,33 @@ pub fn cells(folder: &Path) {
         client.send_as("ann@acme.example", "bob@far.example").expect("a 250");
     }
     fleet.run("la", "fleet drain --cell 2");
+    archive(fleet.nodes_mut("la"), "", folder);
+}
+
+/// A keeper with watermarks and one copy, and an own message that is in a list of open hand-offs.
+pub fn watermarks(folder: &Path) {
+    let customer = Customer::start_at("127.0.0.1:2601");
+    let mut nodes = kept::prepare("127.0.0.1:2653");
+    (1..=3).for_each(|id| nodes.start(id));
+    nodes.wait_accepting();
+    wait_newest_level(&nodes);
+    let mut fleet = Fleet::around(nodes, Setup::new(&["la", "lv", "ny"]));
+    for words in ["init la", "add lv --force", "open lv", "add ny --force", "open ny"] {
+        fleet.run("la", &format!("fleet {words}"));
+    }
+    fleet.route("test.example", customer.address());
+    // lv sends watermarks to la, because ny confirms no result.
+    fleet.kill("ny");
+    fleet.send("lv", "settled", &["r1"], 1500);
+    wait_for("the delivery", PATIENCE, || customer.count() == 1);
+    customer.set_down(true);
+    fleet.send("lv", "copy", &["r1"], 1500);
+    wait_checkpoints();
+
+    let (silent, heard) = host(PIPELINING, |_, line| if line == "." { "" } else { good(line) });
+    fleet.route("silent.example", &silent);
+    fleet.send("la", "open", &["r1@silent.example"], 1500);
+    wait_for("the final dot", PATIENCE, || lock(&heard).iter().any(|line| line.ends_with(" .")));
+    fleet.run("la", "cluster transfer");
     archive(fleet.nodes_mut("la"), "", folder);
 }

@@ -29,10 +29,11 @@ use jepsen_style_tests::tools::program;
 /// Brings a cluster into some state, and archives it in a folder.
 type Writer = fn(&Path);
 
-const PARTS: [(&str, Writer); 13] = [
+const PARTS: [(&str, Writer); 14] = [
     ("relay", relay::write),
     ("fleet", fleet::write),
     ("cells", fleet::cells),
+    ("watermarks", fleet::watermarks),
     ("sending", customers::sending),
     ("accounts", customers::accounts),
     ("logs", customers::logs),
@@ -53,7 +54,7 @@ fn main() {
             std::fs::create_dir_all(folder).expect("a folder for the part");
             write(&std::path::absolute(folder).expect("a working directory"));
         }
-        _ => panic!("name the new archive, such as kept/feature-28.tar.gz"),
+        _ => panic!("name the new archive, such as kept/feature-29.tar.gz"),
     }
 }
 

@@ -3,7 +3,8 @@
 //! | fault | hand-offs of the struck datacenter that may be repeated |
 //! | --- | --- |
 //! | `cut-link`, `fill-datacenter`, `drain`, `remove-cell` | none |
-//! | `isolate-datacenter` | those around its beginning, and until the lease has run out |
+//! | `isolate-datacenter` | those of one second, until the lease has run out |
+//! | `kill-a-leader` | two on each connection |
 //! | `freeze-datacenter`, `restore`, `recover` | all until it is mended |
 //! | any other | those around its beginning |
 
@@ -138,10 +139,30 @@ fn failures(window: &Window) -> usize {
     }
 }
 
+/// A datacenter that is cut off delivers for one second after the first result that no keeper confirms.
+fn after_isolation(history: &History) -> Vec<Offence> {
+    let repeated = repeated::times(history).into_values().filter(|times| times.len() > 1);
+    let repeated = Vec::from_iter(repeated.map(|times| times[0]));
+    let windows = history.windows();
+    let isolations = windows.iter().filter(|w| w.fault.nemesis == "isolate-datacenter");
+    let offence = |window: &Window| {
+        let span = repeatable(window)?;
+        let times = || repeated.iter().copied().filter(|at| span.contains(at));
+        let length = times().max()? - times().min()?;
+        let what = format!("its hand-offs of {length} ms were repeated");
+        (length > UNHEARD).then(|| Offence::new("P4", "a cut-off datacenter", window.from, what))
+    };
+    isolations.filter_map(offence).collect()
+}
+
 fn once(history: &History) -> Vec<Offence> {
     let (heirs, windows) = (heirs(history), history.windows());
     let sent: BTreeMap<&str, _> = history.sent().map(|(_, sent)| (sent.name.as_str(), sent)).collect();
-    let mut offences = Vec::new();
+    let of_datacenters = windows.iter().filter(|w| w.fault.nemesis != "kill-a-leader").filter_map(repeatable);
+    let of_datacenters = Vec::from_iter(of_datacenters);
+    let mut offences =
+        repeated::by_connection(history, &|at| of_datacenters.iter().any(|it| it.contains(&at)));
+    offences.extend(after_isolation(history));
     for ((name, recipient), times) in repeated::times(history) {
         let Some(sent) = sent.get(name.as_str()) else { continue };
         // Without a 250 the id is unknown, and so is the heir.
@@ -306,6 +327,9 @@ mod tests {
             let found = offences(nemesis, nodes, from, vec![(28, taken("m", "r"))]);
             assert_eq!(found.is_empty(), is_excused, "{nemesis} of {nodes:?} from {from}: {found:?}");
         }
+        let later = [(14, sent("n", Outcome::Unknown, &["r"])), (14, taken("n", "r")), (29, taken("n", "r"))];
+        let both = later.into_iter().chain([(28, taken("m", "r"))]).collect();
+        assert_eq!(offences("isolate-datacenter", la, 9, both), ["P4"]);
         let adopted = (9, What::Adopted { id: "id-m".into(), node: 5 });
         assert!(offences("burn", lv, 11, vec![adopted, (28, taken("m", "r"))]).is_empty());
         assert_eq!(offences("burn", la, 11, vec![(28, taken("m", "r")), (29, taken("m", "r"))]), ["P4"]);

@@ -45,6 +45,9 @@ pub struct Taken {
     pub name: Option<String>,
     /// Digest of what stands behind one added header; none if there is no such header.
     pub digest: Option<u64>,
+    /// The connection that brought it, and a digest of its start. That has the queue id, and so differs if the sender sent twice.
+    #[serde(default)]
+    pub hand_off: Option<(u64, u64)>,
     /// Octets as they arrived, unstuffed. Not kept.
     #[serde(skip)]
     pub octets: Vec<u8>,
@@ -373,7 +376,7 @@ impl Taken {
     /// Of octets as they arrived.
     pub fn new(recipient: String, octets: Vec<u8>) -> Taken {
         let digest = behind_one_header(&octets).map(digest);
-        Taken { recipient, name: crate::checkers::name_of(&octets), digest, octets }
+        Taken { recipient, name: crate::checkers::name_of(&octets), digest, hand_off: None, octets }
     }
 }
 

@@ -17,11 +17,11 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::checkers::history::Taken;
+use crate::checkers::history::{Taken, digest};
 use crate::tools::lock;
 
 /// How long one that stalls waits with its reply to the final dot.
@@ -30,6 +30,12 @@ const STALL: Duration = Duration::from_secs(4);
 const SIP: usize = 4096;
 const PAUSE: Duration = Duration::from_millis(20);
 const SIPS_MAX: usize = 150;
+
+/// Bytes at the start of a message that hold its queue id.
+const HEAD_BYTES: usize = 512;
+
+/// The connections of all customers so far.
+static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 
 /// What it does about chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -193,6 +199,7 @@ fn serve(stream: TcpStream, shared: &Shared, chunks: Chunks) -> std::io::Result<
     let mut reader = BufReader::new(stream);
     let mut recipients: Vec<String> = Vec::new();
     let mut parts = Vec::new();
+    let connection = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
     let greeting = refusal(shared, "GREETING").unwrap_or("220 customer.test.example ESMTP\r\n".into());
     writer.write_all(greeting.as_bytes())?;
     loop {
@@ -235,7 +242,7 @@ fn serve(stream: TcpStream, shared: &Shared, chunks: Chunks) -> std::io::Result<
             "DATA" => {
                 writer.write_all(b"354 go on\r\n")?;
                 let octets = data(&mut slowed(&mut reader, &recipients))?;
-                match take(shared, &mut recipients, octets) {
+                match take(shared, connection, &mut recipients, octets) {
                     Some(reply) => reply,
                     None => return end(reader.get_ref(), &recipients),
                 }
@@ -251,7 +258,7 @@ fn serve(stream: TcpStream, shared: &Shared, chunks: Chunks) -> std::io::Result<
                 match words.next() {
                     _ if recipients.is_empty() => "554 5.5.1 no recipients\r\n",
                     None => "250 2.0.0 go on\r\n",
-                    Some(_) => match take(shared, &mut recipients, std::mem::take(&mut parts)) {
+                    Some(_) => match take(shared, connection, &mut recipients, std::mem::take(&mut parts)) {
                         Some(reply) => reply,
                         None => return end(reader.get_ref(), &recipients),
                     },
@@ -268,7 +275,12 @@ fn serve(stream: TcpStream, shared: &Shared, chunks: Chunks) -> std::io::Result<
 }
 
 /// All of a message is here: what is said to it. Nothing if the connection is to end without a word.
-fn take(shared: &Shared, recipients: &mut Vec<String>, octets: Vec<u8>) -> Option<&'static str> {
+fn take(
+    shared: &Shared,
+    connection: u64,
+    recipients: &mut Vec<String>,
+    octets: Vec<u8>,
+) -> Option<&'static str> {
     let first = recipients[0].clone();
     if ["drop", "reset"].iter().any(|kind| first.starts_with(kind)) && tried(shared, &first) <= 1 {
         lock(&shared.unanswered).push((Instant::now(), first));
@@ -282,7 +294,10 @@ fn take(shared: &Shared, recipients: &mut Vec<String>, octets: Vec<u8>) -> Optio
         let mut taken = lock(&shared.taken);
         let now = Instant::now();
         let copies = recipients.drain(..);
-        taken.extend(copies.map(|recipient| (now, Taken::new(recipient, octets.clone()))));
+        let hand_off = Some((connection, digest(&octets[..octets.len().min(HEAD_BYTES)])));
+        taken.extend(
+            copies.map(|recipient| (now, Taken { hand_off, ..Taken::new(recipient, octets.clone()) })),
+        );
         drop(taken);
         if first.starts_with("stall") {
             std::thread::sleep(STALL);

@@ -18,6 +18,7 @@
 //! | `kept/feature-24.tar.gz` | a packed list of senders, and later changes; `filter/packed_senders.rs` opens it |
 //! | `kept/feature-25.tar.gz` | the same at that level |
 //! | `kept/feature-27.tar.gz` | a reseller with defaults and senders; `panel/resellers.rs` opens it |
+//! | `kept/feature-28.tar.gz` | a folder for each of these, and a keeper with watermarks and an open hand-off |
 //! | `kept/tag-1007.tar.gz` | mail in two quarantines; `filter/sharing.rs` opens it |
 //! | `kept/feature-16.tar.gz` | outgoing mail, keys, credentials, limits; `authentication::sending` opens it |
 
@@ -220,6 +221,33 @@ fn p1_a_fleets_mail_and_a_conflict_of_feature_level_20_survive_an_upgrade() {
     assert_ne!(succeeded(nodes.insist(&["export"])), before);
 }
 
+#[test]
+fn p1_watermarks_and_open_hand_offs_of_feature_level_28_survive_an_upgrade() {
+    if !kept::can_be_opened() {
+        return;
+    }
+    let (mut nodes, _files) = unpack("feature-28/watermarks", NO_NAME_SERVER);
+    start_with_link(&mut nodes);
+    wait_for("the queue", TIMEOUT, || nodes.queued() == Some(1));
+    let run = |command: &str| succeeded(nodes.insist(&Vec::from_iter(command.split(' '))));
+    let customer = Customer::start_at("127.0.0.1:2601");
+    run("fleet take-over ny --force --yes");
+    run("fleet take-over lv --force --yes");
+    run("route set silent.example --to 127.0.0.1:2601");
+    wait_for("both messages", TIMEOUT, || customer.count() == 2);
+    let names = BTreeSet::from_iter(customer.taken().into_iter().filter_map(|taken| taken.name));
+    assert_eq!(names, ["copy", "open"].map(String::from).into());
+}
+
+fn start_with_link(nodes: &mut Nodes) {
+    for id in 1..=3 {
+        let text = std::fs::read_to_string(nodes.config(id)).unwrap();
+        let link = format!("\n[fleet]\nlisten = \"127.0.0.1:253{id}\"\naddress = \"127.0.0.1:253{id}\"\n");
+        std::fs::write(nodes.config(id), text + &link).unwrap();
+        nodes.start(id);
+    }
+}
+
 /// The archived cluster comes back without its keeper, takes that over, and delivers the mail of both.
 fn open_fleet(archive: &str) -> Nodes {
     let (mut nodes, files) = unpack(archive, NO_NAME_SERVER);
@@ -230,12 +258,7 @@ fn open_fleet(archive: &str) -> Nodes {
     }
     let copies = succeeded(holdfast(&["store", "copies", &nodes.data(1).display().to_string()]));
     assert!(copies.contains("Found whole copies of 5 messages."), "{copies}");
-    for id in 1..=3 {
-        let text = std::fs::read_to_string(nodes.config(id)).unwrap();
-        let link = format!("\n[fleet]\nlisten = \"127.0.0.1:253{id}\"\naddress = \"127.0.0.1:253{id}\"\n");
-        std::fs::write(nodes.config(id), text + &link).unwrap();
-        nodes.start(id);
-    }
+    start_with_link(&mut nodes);
     wait_for("the queue", TIMEOUT, || nodes.queued() == Some(3));
     let run = |command: &str| succeeded(nodes.insist(&Vec::from_iter(command.split(' '))));
     assert_eq!(run("route list"), std::fs::read_to_string(file("routes.txt")).unwrap());

@@ -148,7 +148,7 @@ fn mail_goes_where_mx_records_say() {
         // An operator may mend a route.
         ("m-self.plain", "status=deferred (4.4.6"),
         ("m-self.signed", "5.4.6 mail for m-self.signed.test loops back"),
-        ("m-backup.plain", "status=deferred (4.4."),
+        ("m-backup.plain", "status=deferred (4.4.1 connect to 127.0.0.9"),
     ];
     for (domain, _) in fates {
         send(domain);

@@ -43,6 +43,7 @@ pub(super) async fn answer(
     // Refusals stay out of the audit log, or anybody could push its records out.
     let authorized = operations.authorize(operator, request.role());
     authorized.inspect_err(|why| tracing::warn!("a request was refused: {why}"))?;
+    operations.cluster.wait_out_earlier_lease().await;
     if let Some(result) = Box::pin(forward::to_primary(operations, operator, &request, items)).await {
         return result;
     }

@@ -114,7 +114,7 @@ impl Operations {
                 return Err(OperationError::Conflict(format!("node {id} was resumed meanwhile, or stops")));
             }
             if state == AdmissionState::Drained {
-                if sessions == 0 && !leads {
+                if sessions == 0 && !leads && !self.delivery.has_open_hand_offs() {
                     return Ok(());
                 }
                 if now > *deadline.get_or_insert(now + IDLE_TIMEOUT) {
@@ -122,7 +122,8 @@ impl Operations {
                         true => {
                             "still leads: no other node can, or a delivery under way does not end. It goes on trying"
                         }
-                        false => "still has sessions that do not end",
+                        false if sessions > 0 => "still has sessions that do not end",
+                        false => "still waits for a server's reply to a message that it has sent",
                     };
                     return Err(OperationError::Incomplete(format!(
                         "node {id} takes no mail any more, but {still}"

@@ -40,7 +40,10 @@ pub fn awaiting_lease(queue: &Queue) -> usize {
 /// Words that count, unless it is 0.
 pub(super) fn lease_problem(queue: &Queue) -> Option<String> {
     let held = Some(awaiting_lease(queue)).filter(|held| *held > 0)?;
-    Some(format!("it holds {}, because no other datacenter grants a lease", counted(held, "message")))
+    Some(format!(
+        "it holds {}, because no other datacenter grants a lease or confirms results",
+        counted(held, "message")
+    ))
 }
 
 /// Lists the ways in which the fleet stops or endangers the mail in a leader's `queue`.
@@ -109,7 +112,10 @@ mod tests {
         queue.hold_shared_mail(true);
         assert_eq!(
             shown(&queue),
-            ("held", "it holds 1 message, because no other datacenter grants a lease".into())
+            (
+                "held",
+                "it holds 1 message, because no other datacenter grants a lease or confirms results".into()
+            )
         );
         queue.hold_shared_mail(false);
         roster.close(0, 0, None);

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_cluster::{Member, Placement};
+use holdfast_relay::clock;
 use holdfast_relay::config::common::joining_name;
+use holdfast_relay::sync::lock;
 use serde::{Deserialize, Serialize};
 
 use super::context::Operations;
@@ -17,6 +19,8 @@ use super::succession::{check_successor, successor};
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(540);
 /// Time for a leadership transfer.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for which a removal waits for the node's open hand-offs. The leader may then repeat them.
+const HAND_OFFS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A node to add to the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
@@ -155,6 +159,11 @@ impl Operations {
     /// # Errors
     /// If the membership change is refused or does not finish.
     pub async fn remove_member(&self, id: u64, force: bool) -> Result<(), OperationError> {
+        // A former leader can commit its last results only while it is a member.
+        let deadline = clock::after(HAND_OFFS_TIMEOUT);
+        let mut applied = self.cluster.applied();
+        let have_ended = applied.wait_for(|_| !lock(&self.queue).hand_offs().has_open(id));
+        drop(tokio::time::timeout_at(deadline.into(), have_ended).await);
         Ok(self.cluster.remove(id, force).await?)
     }
 

@@ -126,8 +126,6 @@ pub struct ProbedSession {
     pub why_clear: Option<String>,
     /// What a host that passed leaves in doubt.
     pub doubt: Option<Doubt>,
-    /// True if the host refuses mail for want of TLS or a login. Delivery then tries no other host.
-    pub holds_mail_up: bool,
 }
 
 /// The result for a domain.
@@ -289,9 +287,6 @@ impl Operations {
                 Some(denial) if probe.session.is_some() && !is_good && denial.0.text.starts_with('5') => {
                     obstacle = obstacle.or(Some(ResolveError::Failed(denial.0)));
                 }
-                Some(error) if !is_good && probe.session.as_ref().is_some_and(|it| it.holds_mail_up) => {
-                    obstacle = obstacle.or(Some(ResolveError::Temporary(error.0)));
-                }
                 Some(error) => tried.fails(&probe.host, error),
             }
             report(HostCheck { name, problem, probe: Some(probe) }).await?;
@@ -380,14 +375,12 @@ impl Operations {
                 let refusal = asked.and_then(|asked| asked.refusal(&answers));
                 let weakness =
                     answers.weak_session(&connection).filter(|_| for_report.is_some() && refusal.is_none());
-                let holds_mail_up = weakness.is_some() && !answers.is_cut;
                 let refusal = refusal.or(weakness);
                 let session = ProbedSession {
                     tls: connection.tls.clone(),
                     trust: connection.tls.as_ref().map(|_| trust_word(&host.tls_requirement, host.is_proven)),
                     why_clear: connection.why_clear.clone(),
                     doubt: answers.doubt.filter(|_| refusal.is_none()),
-                    holds_mail_up,
                 };
                 connection.quit().await;
                 (HostProbe { host, took, session: Some(session) }, refusal)

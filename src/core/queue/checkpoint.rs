@@ -1,5 +1,6 @@
 //! Pure. The part of a checkpoint that is written whole: the small tables, and a node's counts.
 
+use super::fleet::Watermarks;
 use super::tables::routes::RouteEntries;
 use super::tables::row_codec::{decode_row, encode_row, row_level};
 use super::tables::small_tables::SmallTables;
@@ -20,7 +21,8 @@ pub(super) type Counts = (Vec<u8>, Vec<u8>);
 
 /// Encodes the part at the level of `tables`. `routes` are left out from [`feature_level::TAGS`] on.
 pub(super) fn encode(tables: &SmallTables, routes: &RouteEntries, (counts, copies): Counts) -> Vec<u8> {
-    let SmallTables { raised_to: _, now, recent_ids, pieces, ledger, pauses, tags, fleet } = tables;
+    let SmallTables { raised_to: _, now, recent_ids, pieces, ledger, pauses, tags, fleet, watermarks } =
+        tables;
     match tables.level() {
         ..feature_level::TAGS => legacy::encode_tables(tables, routes, counts),
         level @ ..feature_level::FLEET => {
@@ -32,7 +34,10 @@ pub(super) fn encode(tables: &SmallTables, routes: &RouteEntries, (counts, copie
             let discarded = ledger.map_or(0, |ledger| ledger.discarded);
             match level {
                 ..feature_level::FILTER => encode_row(level, &(earlier, fleet, moved, copies)),
-                _ => encode_row(level, &(earlier, fleet, moved, copies, discarded)),
+                feature_level::FILTER..feature_level::WATERMARKS => {
+                    encode_row(level, &(earlier, fleet, moved, copies, discarded))
+                }
+                _ => encode_row(level, &(earlier, fleet, moved, copies, discarded, watermarks)),
             }
         }
     }
@@ -48,13 +53,17 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Decoded, String> {
         let (tables, routes, counts) = legacy::decode_tables(bytes)?;
         return Ok(Decoded { tables, routes: Some(routes), counts: (counts, Vec::new()) });
     }
-    let ((earlier, fleet, moved, copies), discarded) = match raised_to {
-        ..feature_level::FLEET => ((decode_row(WHAT, bytes)?, None, (0, 0), Vec::new()), 0),
-        feature_level::FLEET..feature_level::FILTER => (decode_row(WHAT, bytes)?, 0),
+    let (((earlier, fleet, moved, copies), discarded), watermarks) = match raised_to {
+        ..feature_level::FLEET => {
+            (((decode_row(WHAT, bytes)?, None, (0, 0), Vec::new()), 0), Watermarks::default())
+        }
+        feature_level::FLEET..feature_level::FILTER => ((decode_row(WHAT, bytes)?, 0), Watermarks::default()),
+        feature_level::FILTER..feature_level::WATERMARKS => (decode_row(WHAT, bytes)?, Watermarks::default()),
         _ => decode_row(WHAT, bytes)?,
     };
     let (tags, now, recent_ids, pieces, ledger, pauses, counts) = earlier;
-    let mut tables = SmallTables { raised_to, now, recent_ids, pieces, ledger, pauses, tags, fleet };
+    let mut tables =
+        SmallTables { raised_to, now, recent_ids, pieces, ledger, pauses, tags, fleet, watermarks };
     tables
         .ledger
         .iter_mut()

@@ -183,6 +183,13 @@ pub enum Command {
         /// The steps, each for one limit.
         steps: Vec<LoanStep>,
     },
+    /// Lists a former leader's transactions that are past their final dot. Needs [`feature_level::HAND_OFFS`].
+    HandOffs {
+        /// That node.
+        node: u64,
+        /// The recipients, by message. They replace the node's last list.
+        open: Vec<(MessageId, Vec<u16>)>,
+    },
 }
 
 impl Command {
@@ -210,6 +217,7 @@ impl Command {
             Command::Restore { .. } => feature_level::RESTORE,
             Command::Fleet { change } => change.required_level(),
             Command::Loan { .. } => feature_level::LENDING,
+            Command::HandOffs { .. } => feature_level::HAND_OFFS,
             Command::Settings { step } => step.required_level(),
             Command::Refusals { .. } => feature_level::SENDING,
             Command::Quarantine { .. } => feature_level::FILTER,

@@ -35,13 +35,14 @@
 //! | 25 | more room for the history |
 //! | 26 | cells in the roster; loans of sending limits between clusters |
 //! | 27 | records that older nodes cannot read: resellers and their people |
+//! | 28 | a former leader's open hand-offs; a keeper's watermarks, in the small tables |
 //!
 //! A new field of a domain's settings or of an envelope needs a tag, and no level.
 
 /// The oldest level that is read, and the level of a cluster that was never raised.
 pub const OLDEST: u8 = 2;
 /// The newest level that this version knows.
-pub const NEWEST: u8 = 27;
+pub const NEWEST: u8 = 28;
 /// The level that routes with pinned keys need.
 pub const PINS: u8 = 3;
 /// The level that envelope extensions and non-ASCII addresses need.
@@ -113,6 +114,10 @@ pub const CELLS: u8 = 26;
 pub const LENDING: u8 = CELLS;
 /// The level that resellers need.
 pub const RESELLERS: u8 = 27;
+/// The level from which a leader tells its successor of open hand-offs.
+pub const HAND_OFFS: u8 = 28;
+/// The level from which a keeper records up to where it had all rows of a home.
+pub const WATERMARKS: u8 = HAND_OFFS;
 
 /// True if this version can read data of `level`.
 pub fn is_known(level: u8) -> bool {

@@ -22,7 +22,6 @@ use super::tables::pauses::Pauses;
 use super::tables::routes::{RouteChange, RouteEntries, RouteEntry};
 use super::tables::row_codec::{decode_row, encode_row, row_level};
 use super::tables::small_tables::SmallTables;
-use super::tagged::Tags;
 
 /// The fields that a route has at feature level 2.
 #[derive(Clone, Encode, Decode)]
@@ -271,7 +270,7 @@ pub(super) fn decode_tables(bytes: &[u8]) -> Result<(SmallTables, RouteEntries, 
         (domain, RouteEntry { route, since, made_by })
     });
     Ok((
-        SmallTables { now, recent_ids, pieces, raised_to, ledger, pauses, tags: Tags::new(), fleet: None },
+        SmallTables { now, recent_ids, pieces, raised_to, ledger, pauses, ..SmallTables::default() },
         routes.collect(),
         counts,
     ))

@@ -14,6 +14,7 @@
 //! | `owners` | the customer for whom a recipient was accepted |
 //! | `pieces` | parts of large messages before acceptance |
 //! | `settlement`, `dsn`, `retry` | delivery results; the text of DSNs; backoff and expiry |
+//! | `hand_offs` | the transactions that former leaders have not finished |
 //! | `tables` | routes, pauses, mailbox lists, greylist, MTA-STS policies, records, traffic counts |
 //! | `config_change`, `operator_commands` | an atomic change of routes, lists and pauses; its effect, and that of holds |
 //! | `quoting` | foreign text, made fit for a notice |
@@ -46,6 +47,7 @@ mod fixture;
 pub mod fleet;
 #[cfg(test)]
 mod golden;
+pub mod hand_offs;
 pub mod ids;
 mod invariants;
 pub mod known_tags;

@@ -25,8 +25,13 @@ impl StatePart {
             | Command::Tick { .. }
             | Command::Greylist { .. }
             | Command::Loan { .. }
+            | Command::HandOffs { .. }
             | Command::Fleet {
-                change: FleetCommand::Piece { .. } | FleetCommand::Copy { .. } | FleetCommand::Update(_),
+                change:
+                    FleetCommand::Piece { .. }
+                    | FleetCommand::Copy { .. }
+                    | FleetCommand::Update(_)
+                    | FleetCommand::Watermarks(_),
             } => None,
             Command::Fleet { .. } => Some(StatePart::Fleet),
             _ => Some(StatePart::Settings),

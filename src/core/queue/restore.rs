@@ -27,8 +27,17 @@ impl Queue {
     /// Copies all replicated state but mail, as of the last applied entry.
     pub fn service_state(&self) -> StateItems {
         // Names every field, so that a new one does not compile until it is decided here.
-        let SmallTables { pauses, now, raised_to: _, recent_ids: _, pieces: _, ledger: _, tags: _, fleet: _ } =
-            &self.tables;
+        let SmallTables {
+            pauses,
+            now,
+            raised_to: _,
+            recent_ids: _,
+            pieces: _,
+            ledger: _,
+            tags: _,
+            fleet: _,
+            watermarks: _,
+        } = &self.tables;
         let pauses = pauses.running().clone().into_iter().map(|(name, pause)| StateItem::Pause(name, pause));
         Box::new(self.row_tables.save(*now).chain(pauses))
     }

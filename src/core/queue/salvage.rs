@@ -43,6 +43,7 @@ impl Queue {
         self.tables.ledger = None;
         // A missing row must not pass for a settled one, or its keepers would drop their copies.
         self.tables.fleet.iter_mut().for_each(|fleet| fleet.timelines = Default::default());
+        self.tables.watermarks.forget();
         self.tables.raised_to = feature_level::NEWEST;
         self.tables.tags = known_tags::all();
     }
@@ -58,6 +59,7 @@ impl Queue {
     pub fn abandon(&mut self, row: &Message) {
         self.row_tables.marks.row_removed(row.id);
         self.row_tables.marks.unmark_adopted(row.id);
+        self.tables.watermarks.forget();
         if let Some(copy) = self.copy(row.id) {
             return self.copies.remove(&copy);
         }

@@ -11,6 +11,7 @@ use super::backlog::Backlog;
 use super::changes::{Change, ChangeFeed};
 use super::command::Command;
 use super::fleet::LeaderNotes;
+use super::hand_offs::HandOffs;
 use super::ledger::Ledger;
 use super::message::{ClusterTime, Message, MessageId};
 use super::message_store::MessageStore;
@@ -48,6 +49,7 @@ pub struct Queue {
     pub(super) rows: Option<Arc<dyn RowSource>>,
     /// Total bytes of `tables.pieces`.
     pub(crate) piece_bytes: u64,
+    pub(super) hand_offs: HandOffs,
     /// Set while this node leads.
     feed: Option<ChangeFeed>,
     /// Leader only, not replicated: messages whose delivery has started in this term.
@@ -83,6 +85,11 @@ impl Queue {
     /// The committed cluster time.
     pub fn now(&self) -> ClusterTime {
         self.tables.now
+    }
+
+    /// The open hand-offs of former leaders.
+    pub fn hand_offs(&self) -> &HandOffs {
+        &self.hand_offs
     }
 
     /// The cluster's feature level; see [`feature_level`].

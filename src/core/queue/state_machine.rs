@@ -72,7 +72,7 @@ impl Queue {
             self.tables.recent_ids.insert(message.id, false);
             return self.announce(Change::Removed(message.id));
         }
-        self.fleet_notes.push(FleetChange::Changed(message.id));
+        self.fleet_notes.push(FleetChange::PartlySettled(message.id));
         if message.is_only_quarantined() {
             self.announce(Change::OnlyQuarantined(message.id));
         }
@@ -446,6 +446,7 @@ impl Queue {
             self.tables.recent_ids.insert(id, true);
         }
         self.tables.pauses.expire(self.tables.now);
+        self.hand_offs.expire(self.tables.now);
         self.row_tables.expire(self.tables.now);
     }
 }
@@ -526,6 +527,10 @@ impl StateMachine for Queue {
             Ok(Command::Loan { account, steps }) => {
                 let take = |step| self.row_tables.sending.take_loan_step(self.tables.now, &account, step);
                 CommandResult::Lent(steps.into_iter().map(take).collect())
+            }
+            Ok(Command::HandOffs { node, open }) => {
+                self.hand_offs.set(node, open, self.tables.now);
+                CommandResult::Done
             }
             Ok(Command::Configure { change }) => self.configure(at, change),
             Ok(Command::Fleet { change }) => self.apply_fleet(at, change, &mut erase)?,

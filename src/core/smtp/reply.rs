@@ -1,5 +1,8 @@
 //! Pure. Replies (RFC 5321 §4.2) with enhanced status codes (RFC 2034, RFC 3463). Formats replies
-//! to clients, and parses those of destinations strictly and within size limits.
+//! to clients, and parses those of destinations within size limits.
+//!
+//! RFC 5321 §4.2.1 forbids a reply whose lines have different codes, but postscreen and Exim send
+//! them. The last code counts, as in Postfix.
 
 use std::fmt::Write as _;
 
@@ -11,6 +14,8 @@ pub const REPLY_LINES_MAX: usize = 128;
 const REPLY_BYTES_MAX: usize = 32 << 10;
 /// Characters of a reply that count for who keeps it.
 const KEPT_CHARS_MAX: usize = 1000;
+/// Characters of a malformed line that its error quotes.
+const QUOTED_CHARS_MAX: usize = 120;
 
 /// One of our replies.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -81,10 +86,21 @@ pub struct ReceivedReply {
     pub lines: Vec<String>,
 }
 
-/// A reply that is none.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("not an SMTP reply")]
-pub struct BadReply;
+/// Input that is no reply, or exceeds the bounds. It holds the start of the line at fault.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("not an SMTP reply: \"{0}\"")]
+pub struct BadReply(String);
+
+impl BadReply {
+    fn quoting(line: &[u8]) -> BadReply {
+        BadReply(printable(&line[..line.len().min(QUOTED_CHARS_MAX)]))
+    }
+}
+
+/// Replaces all but printable ASCII, because a peer's words go into logs and notices.
+fn printable(text: &[u8]) -> String {
+    text.iter().map(|byte| if matches!(byte, 32..=126) { *byte as char } else { '?' }).collect()
+}
 
 impl ReceivedReply {
     /// Takes a whole reply off the front of `bytes`: how many octets it took, or `None` if more are needed.
@@ -92,32 +108,36 @@ impl ReceivedReply {
     /// # Errors
     /// [`BadReply`] if it is none or exceeds the bounds.
     pub fn take(bytes: &[u8]) -> Result<Option<(ReceivedReply, usize)>, BadReply> {
-        let (mut at, mut lines, mut code) = (0, Vec::new(), None);
+        let mut at = 0;
+        let mut lines = Vec::new();
         loop {
             let rest = &bytes[at..];
             let Some(end) = memchr::memchr(b'\n', rest) else {
-                return if rest.len() > REPLY_LINE_BYTES_MAX { Err(BadReply) } else { Ok(None) };
+                let is_too_long = rest.len() > REPLY_LINE_BYTES_MAX;
+                return if is_too_long { Err(BadReply::quoting(rest)) } else { Ok(None) };
             };
             let line = rest[..end].strip_suffix(b"\r").unwrap_or(&rest[..end]);
             at += end + 1;
             let is_short = line.len() <= REPLY_LINE_BYTES_MAX && at <= REPLY_BYTES_MAX;
             if line.len() < 3 || !is_short || lines.len() >= REPLY_LINES_MAX {
-                return Err(BadReply);
+                return Err(BadReply::quoting(line));
             }
             let digits = std::str::from_utf8(&line[..3]).ok().and_then(|d| d.parse::<u16>().ok());
-            let this = digits.filter(|d| (200..600).contains(d)).ok_or(BadReply)?;
-            if *code.get_or_insert(this) != this {
-                return Err(BadReply);
-            }
-            // What a peer says goes into logs and notices: nothing that is not printable gets that far.
-            let text = line.get(4..).unwrap_or(b"");
-            lines.push(text.iter().map(|b| if matches!(b, 32..=126) { *b as char } else { '?' }).collect());
+            let code = digits.filter(|d| (200..600).contains(d)).ok_or_else(|| BadReply::quoting(line))?;
+            lines.push((code, printable(line.get(4..).unwrap_or(b""))));
             match line.get(3) {
                 Some(b'-') => {}
-                Some(b' ') | None => return Ok(Some((ReceivedReply { code: this, lines }, at))),
-                Some(_) => return Err(BadReply),
+                Some(b' ') | None => return Ok(Some((ReceivedReply::of_lines(code, lines), at))),
+                Some(_) => return Err(BadReply::quoting(line)),
             }
         }
+    }
+
+    /// Puts lines with another code last, so that the text begins with the status of `code`.
+    fn of_lines(code: u16, mut lines: Vec<(u16, String)>) -> ReceivedReply {
+        lines.sort_by_key(|(own, _)| *own != code);
+        let text = |(own, text)| if own == code { text } else { format!("[after {own}-{text}]") };
+        ReceivedReply { code, lines: lines.into_iter().map(text).collect() }
     }
 
     /// Its first lines, as far as anybody reads them: a transaction keeps a hundred replies until it is over, which its host may draw out.
@@ -159,9 +179,6 @@ mod tests {
         let (reply, used) = ReceivedReply::take(b"250-a\r\n250-SIZE 10\r\n250 b\r\nrest").unwrap().unwrap();
         assert_eq!((reply.code, reply.lines.len(), used), (250, 3, 27));
         assert_eq!(ReceivedReply::take(b"250-a\r\n25"), Ok(None));
-        for bad in [&b"xyz hello\r\n"[..], b"250-a\r\n550 b\r\n", b"99 x\r\n", b"2\r\n", b"250_a\r\n"] {
-            assert_eq!(ReceivedReply::take(bad), Err(BadReply), "{bad:?}");
-        }
         assert!(ReceivedReply::take(&vec![b'2'; REPLY_LINE_BYTES_MAX + 2]).is_err());
         let (reply, _) = ReceivedReply::take(b"451 4.7.1 later\x1b[31m)\r\n").unwrap().unwrap();
         assert_eq!(
@@ -181,6 +198,26 @@ mod tests {
         let (reply, _) = ReceivedReply::take(long(30).as_bytes()).unwrap().unwrap();
         let kept = reply.shortened();
         assert_eq!(kept.lines.iter().map(String::len).collect::<Vec<_>>(), [900, 100]);
-        assert_eq!(ReceivedReply::take(long(40).as_bytes()), Err(BadReply));
+        assert!(ReceivedReply::take(long(40).as_bytes()).unwrap_err().0.len() <= QUOTED_CHARS_MAX);
+    }
+
+    #[test]
+    fn the_last_code_counts_and_no_line_is_lost() {
+        for (sent, line, status) in [
+            ("220-mx ESMTP\r\n521 5.7.1 blocked\r\n", "521 5.7.1 blocked [after 220-mx ESMTP]", "5.7.1"),
+            ("550-No\r\n553-5.1.1 a\r\n553 b\r\n", "553 5.1.1 a b [after 550-No]", "5.1.1"),
+            ("550-5.1.1 no\r\n451 later\r\n", "451 later [after 550-5.1.1 no]", "4.0.0"),
+        ] {
+            let (reply, used) = ReceivedReply::take(sent.as_bytes()).unwrap().unwrap();
+            assert_eq!((&*reply.one_line(), &*reply.enhanced(), used), (line, status, sent.len()));
+        }
+    }
+
+    #[test]
+    fn a_malformed_line_is_quoted() {
+        for line in ["xyz hello", "99 x", "2", "", "250_a", "SSH-2.0-OpenSSH", "* OK \x1b[31m"] {
+            let error = ReceivedReply::take(format!("250-a\r\n{line}\r\n").as_bytes()).unwrap_err();
+            assert_eq!(error.to_string(), format!("not an SMTP reply: \"{}\"", line.replace('\x1b', "?")));
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Pure. The results of a delivery attempt, their source, and the follow-up that they need.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::queue::MessageId;
@@ -9,6 +10,7 @@ use holdfast_core::queue::settlement::{DeliveryStatus, RecipientOutcome};
 use holdfast_core::queue::tables::routes::Protocol;
 
 use super::diagnostic::Diagnostic;
+use super::in_flight::FinalDot;
 
 /// The session number of mail log lines that belong to no connection.
 pub(crate) const NO_SESSION: u64 = 0;
@@ -27,6 +29,10 @@ impl AttemptResult {
     pub(crate) fn for_all(recipients: &[u16], status: DeliveryStatus, diagnostic: &Diagnostic) -> Vec<Self> {
         let result = |&recipient| Self { recipient, status: status.clone(), diagnostic: diagnostic.clone() };
         recipients.iter().map(result).collect()
+    }
+
+    pub(crate) fn is_delivered(&self) -> bool {
+        self.status == DeliveryStatus::Delivered
     }
 
     pub(crate) fn is_deferred(&self) -> bool {
@@ -62,12 +68,20 @@ pub(crate) struct AttemptSource {
     pub(crate) host: Option<RespondingHost>,
     pub(crate) connect_time: Duration,
     pub(crate) transaction_time: Duration,
+    /// Set if a final dot was sent. It is kept until the results are committed.
+    pub(crate) final_dot: Option<Arc<FinalDot>>,
 }
 
 impl AttemptSource {
     /// The source of results decided without a transaction.
     pub(crate) fn local(session: u64) -> AttemptSource {
-        AttemptSource { session, host: None, connect_time: Duration::ZERO, transaction_time: Duration::ZERO }
+        AttemptSource {
+            session,
+            host: None,
+            connect_time: Duration::ZERO,
+            transaction_time: Duration::ZERO,
+            final_dot: None,
+        }
     }
 }
 

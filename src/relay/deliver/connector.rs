@@ -25,6 +25,10 @@ const HOST_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// Time for the last host of backscatter, which has few connections and hosts chosen by untrusted
 /// clients.
 const BACKSCATTER_HOST_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time for a host that gets deferred mail. The connection to the first host waits meanwhile.
+const NEXT_HOST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Most hosts that one attempt dials for deferred mail, the first included.
+const HOSTS_PER_ATTEMPT_MAX: usize = 5;
 /// Most mail log lines about skipped hosts per connection, because a domain may list many.
 const SKIPPED_LINES_MAX: usize = 5;
 
@@ -51,18 +55,15 @@ impl Connector {
         let (started, count) = (clock::now(), hosts.len());
         let silent: Vec<Host> =
             hosts.iter().filter(|host| dialer.hints.was_silent(host.address, started)).cloned().collect();
+        let keeps_deferring = |host: &Host| dialer.hints.keeps_deferring(host.address, started);
         let avoided = self.context.families.avoided(&next_hop.destination, started);
         hosts.sort_by_cached_key(|host| {
             let is_wanted = avoided.is_some_and(|refuser| refuser.is_relieved_by(host));
-            (!is_wanted, failed_recently(host) || silent.contains(host), host.preference)
+            let is_failing = failed_recently(host) || silent.contains(host);
+            (!is_wanted, is_failing, keeps_deferring(host), host.preference)
         });
         put_self_in_place(&mut hosts);
-        let log_skipped = |(host, why): &(String, Diagnostic)| {
-            self.context.log.write(
-                session,
-                &MailEvent::HostSkipped { protocol: next_hop.protocol, host, reason: &why.text },
-            );
-        };
+        let log_skipped = |(host, why): &(String, Diagnostic)| self.log_skipped(next_hop, session, host, why);
         let mut skipped = Vec::new();
         let mut attempts = HostAttempts::new(&rejected, last);
         let mut ipv4_down = None;
@@ -80,7 +81,15 @@ impl Connector {
                         skipped.push((better.name.clone(), better.why.clone()));
                     }
                     skipped.iter().take(SKIPPED_LINES_MAX).for_each(log_skipped);
+                    let untried = &hosts[n + 1..];
+                    connection.is_only_host = count == 1;
+                    connection.is_behind_deferral = untried
+                        .iter()
+                        .any(|other| other.preference < host.preference && keeps_deferring(other));
                     connection.is_fallback_host = connection.skipped_tls()
+                        || untried
+                            .iter()
+                            .any(|other| other.preference <= host.preference && keeps_deferring(other))
                         || attempts.has_missed_better(host)
                         || silent
                             .iter()
@@ -95,8 +104,7 @@ impl Connector {
                         .filter(|it| it.seems_own && !host.seems_own)
                         .map(|it| it.preference)
                         .min();
-                    let mut untried =
-                        hosts[n + 1..].iter().filter(|it| own.is_none_or(|own| it.preference < own));
+                    let mut untried = untried.iter().filter(|it| own.is_none_or(|own| it.preference < own));
                     connection.other_family = match untried.find(relieves) {
                         Some(other) => OtherFamily::Untried(other.address),
                         None => ipv4_down
@@ -108,8 +116,7 @@ impl Connector {
                     return Ok(connection);
                 }
                 Err(why) => {
-                    let relay = format!("{}[{}]:{}", host.name, host.address.ip(), host.address.port());
-                    skipped.push((relay, why.0.clone()));
+                    skipped.push((relay_of(host), why.0.clone()));
                     if host.address.is_ipv4() && !why.0.code.is_permanent() {
                         ipv4_down = Some(host.address);
                     }
@@ -124,6 +131,63 @@ impl Connector {
         skipped.last().into_iter().filter(|(_, why)| why != reported).for_each(log_skipped);
         Err(error)
     }
+
+    /// Connects to the best host that may take what the `tried` ones have deferred, and adds each
+    /// host that it dials to them. The first of them got the mail first.
+    pub(crate) async fn connect_next(
+        &self,
+        next_hop: &NextHop,
+        session: u64,
+        tried: &mut Vec<Host>,
+    ) -> Option<Connection> {
+        let config = self.context.config.get();
+        let dialer = config.dialer_for(next_hop);
+        let Hosts { hosts, rejected, error } = self.context.hosts(next_hop).await.ok()?;
+        let first_preference = tried.first()?.preference;
+        let mut attempts = HostAttempts::new(&rejected, error);
+        let now = clock::now();
+        let is_hopeless = |host: &Host| {
+            dialer.hints.was_silent(host.address, now)
+                || host.preference >= first_preference && dialer.hints.keeps_deferring(host.address, now)
+        };
+        for host in &hosts {
+            let is_tried = tried.iter().any(|other| other.address == host.address);
+            // This relay is never passed over, because it rules out the hosts behind it.
+            if is_tried || is_hopeless(host) && !host.seems_own {
+                continue;
+            }
+            if tried.len() >= HOSTS_PER_ATTEMPT_MAX || attempts.is_worse_than_self(host) {
+                break;
+            }
+            match dialer.open(host, next_hop.tls_min, NEXT_HOST_TIMEOUT).await {
+                Ok(connection) if !attempts.answers(host) => connection.quit().await,
+                Ok(mut connection) => {
+                    tried.push(host.clone());
+                    connection.is_only_host = false;
+                    connection.has_other_hosts = true;
+                    return Some(connection);
+                }
+                Err(why) if host.seems_own || why.0.code.is_loop() => attempts.fails(host, why),
+                Err(why) => {
+                    tried.push(host.clone());
+                    dialer.hints.note_deferral(host.address, clock::now());
+                    self.log_skipped(next_hop, session, &relay_of(host), &why.0);
+                }
+            }
+        }
+        None
+    }
+
+    /// Logs why `host` gets no mail.
+    pub(crate) fn log_skipped(&self, next_hop: &NextHop, session: u64, host: &str, why: &Diagnostic) {
+        let event = MailEvent::HostSkipped { protocol: next_hop.protocol, host, reason: &why.text };
+        self.context.log.write(session, &event);
+    }
+}
+
+/// Names a host as the mail log does.
+pub(crate) fn relay_of(host: &Host) -> String {
+    format!("{}[{}]:{}", host.name, host.address.ip(), host.address.port())
 }
 
 /// Returns the time that the next host has to become ready for MAIL.

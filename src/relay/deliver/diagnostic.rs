@@ -103,6 +103,11 @@ impl DiagnosticCode {
         self == Self::Reply(421)
     }
 
+    /// True if the host is this relay itself.
+    pub(crate) fn is_loop(self) -> bool {
+        self == Self::Local(EnhancedStatus::ROUTING_LOOP)
+    }
+
     /// True if this node is at fault, not the host.
     pub(crate) fn is_local_fault(self) -> bool {
         matches!(self, Self::Local(status) if status.is_temporary_system_failure())

@@ -6,12 +6,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_cluster::{Cluster, ProposeError};
-use holdfast_core::queue::{Message, MessageId, Queue};
+use holdfast_core::queue::{Message, MessageId, Queue, feature_level};
 use tokio::sync::watch;
 
 use super::callout::Callouts;
 use super::config::DeliveryConfig;
 use super::context::DeliveryContext;
+use super::hand_over::OpenHandOffs;
 use super::host::candidate::{Hosts, ResolveError};
 use super::host::guard::Guard;
 use super::host::next_hop::NextHop;
@@ -41,6 +42,8 @@ use crate::sync::lock;
 
 /// Domains that stand for all mail that goes by MX.
 const MX_SAMPLES_MAX: usize = 8;
+/// Time for open transactions to end before a handover. The next leader is told of the others.
+const HAND_OVER_GRACE: Duration = Duration::from_millis(600);
 
 /// Outbound delivery of one node.
 pub struct DeliveryEngine {
@@ -49,6 +52,7 @@ pub struct DeliveryEngine {
     jobs: Arc<JobBoard>,
     results: Arc<Results>,
     in_flight: Arc<InFlight>,
+    open_hand_offs: Arc<OpenHandOffs>,
     workers: Arc<Workers>,
     operator: OperatorActions,
     bounces: OperatorBounces,
@@ -71,7 +75,10 @@ impl DeliveryEngine {
         new_id: IdSource,
         config: DeliveryConfig,
     ) -> DeliveryEngine {
-        let settler = Settler::new(cluster.clone(), queue.clone(), log.clone(), shared_settings.background());
+        let in_flight = Arc::new(InFlight::default());
+        let background = shared_settings.background();
+        let settler =
+            Settler::new(cluster.clone(), queue.clone(), log.clone(), in_flight.clone(), background);
         let own_hosts = Arc::new(OwnHosts::default());
         own_hosts.set_local(config.identity.clone());
         let config = Reloadable::new(config);
@@ -92,8 +99,8 @@ impl DeliveryEngine {
         let notifier = Notifier::new(context.clone(), dsns.clone(), new_id);
         let jobs = Arc::new(JobBoard::new(context.clone(), settler.clone(), dsns.clone()));
         let results = Arc::new(Results::new(context.clone(), settler, notifier, dsns));
-        let in_flight = Arc::new(InFlight::default());
         DeliveryEngine {
+            open_hand_offs: Arc::new(OpenHandOffs::new(context.clone(), in_flight.clone())),
             callouts: Callouts::new(context.clone()),
             workers: Arc::new(Workers::new(
                 context.clone(),
@@ -188,10 +195,31 @@ impl DeliveryEngine {
 
     /// Pauses delivery. Open transactions get a third of `timeout` to send their final dot.
     ///
-    /// Returns true if all results are committed within `timeout`. [`DeliveryEngine::resume`] must
-    /// follow in either case.
+    /// Returns true if all results are committed within `timeout`, those of earlier leaders too.
+    /// [`DeliveryEngine::resume`] must follow in either case.
     pub async fn drain(&self, timeout: Duration) -> bool {
-        self.in_flight.drain(timeout, &|| self.results.are_committed()).await
+        let own = self.node_id();
+        let are_committed = || {
+            self.results.are_committed()
+                && lock(&self.context.queue).hand_offs().of_others(own).next().is_none()
+        };
+        self.in_flight.drain(timeout, &are_committed).await
+    }
+
+    /// Pauses delivery, so that another node can lead without repeating a hand-off.
+    ///
+    /// Returns true if that is so within `timeout`. [`DeliveryEngine::resume`] must follow in either case.
+    pub async fn prepare_hand_over(&self, timeout: Duration) -> bool {
+        if lock(&self.context.queue).level() < feature_level::HAND_OFFS {
+            return self.drain(timeout).await;
+        }
+        let deadline = clock::after(timeout);
+        self.drain(HAND_OVER_GRACE.min(timeout)).await || self.open_hand_offs.announce(deadline).await
+    }
+
+    /// True while a transaction of this node is past its final dot, and its result is not committed.
+    pub fn has_open_hand_offs(&self) -> bool {
+        !self.in_flight.are_dots_committed()
     }
 
     /// Ends one [`DeliveryEngine::drain`]. After the last, this node delivers whenever it leads.
@@ -199,11 +227,12 @@ impl DeliveryEngine {
         self.in_flight.resume();
     }
 
-    /// Drains, then transfers leadership; returns false if either step exceeds `timeout`.
+    /// Prepares, then transfers leadership; returns false if either step exceeds `timeout`.
     ///
-    /// A node that cannot drain stays leader, because its successor would resend unanswered mail.
+    /// A node that cannot prepare stays leader, because its successor would resend unanswered mail.
     pub async fn hand_over(&self, to: Option<u64>, timeout: Duration) -> bool {
-        let moved = self.drain(timeout).await && self.context.cluster.hand_over(to, timeout).await;
+        let moved =
+            self.prepare_hand_over(timeout).await && self.context.cluster.hand_over(to, timeout).await;
         self.resume();
         moved
     }

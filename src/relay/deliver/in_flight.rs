@@ -1,34 +1,74 @@
-//! Counts open transactions, and those past the final dot or the last byte of the last chunk.
+//! Tracks open transactions, and those between their final dot and the commit of its result.
 //!
-//! A leadership transfer must wait only for the latter. A host discards a message without its end,
-//! so the next leader can resend it and a slow host cannot delay the transfer.
+//! Only the latter can cause a duplicate. A host discards a message without its end, so the next
+//! leader can resend it.
+//!
+//! Each connection has two [`DotSlots`], so a leader that can commit nothing stops after two
+//! hand-offs on each connection (P4).
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_core::queue::MessageId;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+
 use crate::clock;
+use crate::sync::lock;
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Hand-offs of one connection whose results may be uncommitted. With one, a connection waits for
+/// a commit after each small message, which costs a third of the rate.
+const SLOTS: u32 = 2;
 
-/// Counters of transactions, and of the drains that block them.
+/// A message, and the recipients of one transaction.
+pub(crate) type HandOff = (MessageId, Vec<u16>);
+
+/// The transactions of one node, and the drains that block them.
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
     open: AtomicUsize,
-    past_final_dot: AtomicUsize,
     /// Drains that forbid new transactions.
     pauses: AtomicUsize,
-    /// Drains that also forbid final dots.
-    final_dot_holds: AtomicUsize,
+    dots: Mutex<Dots>,
+    /// Signals that a connection waits for the commit of its result.
+    commit_awaited: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Dots {
+    /// The hand-offs without a committed result, by the number of their dot.
+    uncommitted: BTreeMap<u64, HandOff>,
+    /// The number of the last dot.
+    sent: u64,
+    /// Drains that forbid final dots.
+    holds: usize,
 }
 
 /// Counts a transaction as open until dropped.
 #[derive(Debug)]
 pub(crate) struct OpenTransaction(Arc<InFlight>);
 
-/// Counts a transaction as past its final dot. Drop it only after the settler has the results.
+/// A connection's places for hand-offs whose results are not committed.
+pub(crate) struct DotSlots {
+    in_flight: Arc<InFlight>,
+    places: Arc<Semaphore>,
+}
+
+/// A slot that is free, and reserved for the next final dot.
+pub(crate) struct FreeSlot {
+    in_flight: Arc<InFlight>,
+    place: OwnedSemaphorePermit,
+}
+
+/// A transaction that is past its final dot. Drop it only once its results are committed.
 #[derive(Debug)]
-pub(crate) struct FinalDotGuard(Arc<InFlight>);
+pub(crate) struct FinalDot {
+    in_flight: Arc<InFlight>,
+    number: u64,
+    _place: OwnedSemaphorePermit,
+}
 
 impl InFlight {
     pub(crate) fn open(self: &Arc<Self>) -> OpenTransaction {
@@ -36,17 +76,29 @@ impl InFlight {
         OpenTransaction(self.clone())
     }
 
-    /// Registers a final dot; `None` while a drain forbids it.
-    pub(crate) fn begin_final_dot(self: &Arc<Self>) -> Option<FinalDotGuard> {
-        // Count before checking, so a drain that reads zero cannot have missed a dot.
-        self.past_final_dot.fetch_add(1, Ordering::SeqCst);
-        let guard = FinalDotGuard(self.clone());
-        (self.final_dot_holds.load(Ordering::SeqCst) == 0).then_some(guard)
-    }
-
     /// True while a drain forbids new transactions.
     pub(crate) fn is_paused(&self) -> bool {
         self.pauses.load(Ordering::SeqCst) > 0
+    }
+
+    /// Returns once a connection waits for the commit of its result.
+    pub(crate) async fn commit_awaited(&self) {
+        self.commit_awaited.notified().await;
+    }
+
+    /// Returns the number of the last final dot.
+    pub(crate) fn last_dot(&self) -> u64 {
+        lock(&self.dots).sent
+    }
+
+    /// Returns the hand-offs up to dot number `last` whose results are not committed.
+    pub(crate) fn uncommitted(&self, last: u64) -> Vec<HandOff> {
+        lock(&self.dots).uncommitted.range(..=last).map(|(_, hand_off)| hand_off.clone()).collect()
+    }
+
+    /// True if the result of each final dot is committed.
+    pub(crate) fn are_dots_committed(&self) -> bool {
+        lock(&self.dots).uncommitted.is_empty()
     }
 
     /// Forbids new transactions, and after at most a third of `timeout` also final dots.
@@ -58,8 +110,8 @@ impl InFlight {
         while self.open.load(Ordering::SeqCst) > 0 && clock::now() < grace {
             tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
         }
-        self.final_dot_holds.fetch_add(1, Ordering::SeqCst);
-        let is_drained = || self.past_final_dot.load(Ordering::SeqCst) == 0 && are_committed();
+        lock(&self.dots).holds += 1;
+        let is_drained = || self.are_dots_committed() && are_committed();
         while !is_drained() && clock::now() < deadline {
             tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
         }
@@ -68,8 +120,45 @@ impl InFlight {
 
     /// Ends one [`InFlight::drain`].
     pub(crate) fn resume(&self) {
-        self.final_dot_holds.fetch_sub(1, Ordering::SeqCst);
+        let mut dots = lock(&self.dots);
+        dots.holds = dots.holds.saturating_sub(1);
         self.pauses.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+impl DotSlots {
+    pub(crate) fn new(in_flight: Arc<InFlight>) -> DotSlots {
+        DotSlots { in_flight, places: Arc::new(Semaphore::new(SLOTS as usize)) }
+    }
+
+    /// Waits until a slot is free.
+    pub(crate) async fn take(&self) -> FreeSlot {
+        if self.places.available_permits() == 0 {
+            self.in_flight.commit_awaited.notify_one();
+        }
+        let place = self.places.clone().acquire_owned().await.expect("nobody closes the semaphore");
+        FreeSlot { in_flight: self.in_flight.clone(), place }
+    }
+
+    /// Waits until all results of the connection are committed.
+    pub(crate) async fn all_free(&self) {
+        drop(self.places.acquire_many(SLOTS).await);
+    }
+}
+
+impl FreeSlot {
+    /// Registers a final dot; `None` while a drain forbids it.
+    pub(crate) fn begin_final_dot(self, hand_off: HandOff) -> Option<FinalDot> {
+        let FreeSlot { in_flight, place } = self;
+        let mut dots = lock(&in_flight.dots);
+        if dots.holds > 0 {
+            return None;
+        }
+        dots.sent += 1;
+        let number = dots.sent;
+        dots.uncommitted.insert(number, hand_off);
+        drop(dots);
+        Some(FinalDot { in_flight, number, _place: place })
     }
 }
 
@@ -79,30 +168,52 @@ impl Drop for OpenTransaction {
     }
 }
 
-impl Drop for FinalDotGuard {
+impl Drop for FinalDot {
     fn drop(&mut self) {
-        self.0.past_final_dot.fetch_sub(1, Ordering::SeqCst);
+        lock(&self.in_flight.dots).uncommitted.remove(&self.number);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
+
+    fn dot(slots: &DotSlots, id: u128) -> Option<FinalDot> {
+        slots.take().now_or_never()?.begin_final_dot((MessageId(id), vec![0]))
+    }
 
     #[test]
     fn p4_none_begins_while_they_are_held() {
         let in_flight = Arc::new(InFlight::default());
-        let (count, hold) = (
-            || in_flight.past_final_dot.load(Ordering::SeqCst),
-            |n| in_flight.final_dot_holds.store(n, Ordering::SeqCst),
+        let [one, other] = [(); 2].map(|()| DotSlots::new(in_flight.clone()));
+        let first = dot(&one, 1);
+        lock(&in_flight.dots).holds = 1;
+        assert!(first.is_some() && dot(&other, 2).is_none());
+        assert_eq!(
+            in_flight.uncommitted(u64::MAX),
+            [(MessageId(1), vec![0])],
+            "a refused dot does not count"
         );
-        let one = in_flight.begin_final_dot();
-        hold(1);
-        assert!(one.is_some() && in_flight.begin_final_dot().is_none());
-        assert_eq!(count(), 1, "a refused dot does not count");
-        hold(0);
-        drop(one);
-        assert!(in_flight.begin_final_dot().is_some());
-        assert_eq!(count(), 0);
+        lock(&in_flight.dots).holds = 0;
+        drop(first);
+        assert!(dot(&other, 2).is_some());
+        assert!(in_flight.are_dots_committed());
+    }
+
+    #[test]
+    fn p4_a_connection_has_two_uncommitted_hand_offs() {
+        let in_flight = Arc::new(InFlight::default());
+        let slots = DotSlots::new(in_flight.clone());
+        let [first, second] = [1, 2].map(|id| dot(&slots, id).unwrap());
+        assert!(in_flight.commit_awaited().now_or_never().is_none());
+        assert!(dot(&slots, 3).is_none());
+        assert!(in_flight.commit_awaited().now_or_never().is_some());
+        drop(first);
+        assert!(dot(&slots, 3).is_some());
+        assert!(slots.all_free().now_or_never().is_none());
+        drop(second);
+        assert!(slots.all_free().now_or_never().is_some());
     }
 }

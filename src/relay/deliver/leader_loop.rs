@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use super::context::DeliveryContext;
+use super::hand_over::InheritedClaims;
 use super::job_board::{JobBoard, Unplaced};
 use super::leader_actions::dsn_upkeep::{drop_excess_backscatter, send_delay_notices};
 use super::leader_actions::expire::Expiry;
@@ -68,7 +69,9 @@ impl<'a> LeaderLoop<'a> {
         let mut retry = retry_requests.subscribe();
         retry.mark_changed(); // Requests from just before this term count too.
         let mut shares = RouteShares::new(self.context);
+        let mut inherited = InheritedClaims::default();
         while cluster.leading() == Some(leadership.term) {
+            inherited.follow(self.context, self.jobs);
             self.jobs.apply_changes(leadership, &mut self.unplaced);
             self.jobs.schedule_placed(leadership, &mut self.unplaced);
             let is_scanning = self.jobs.scan_queue(leadership, &mut self.unplaced).await;
@@ -99,6 +102,7 @@ impl<'a> LeaderLoop<'a> {
         }
         self.jobs.apply_changes(leadership, &mut self.unplaced);
         leadership.ended.send_replace(true);
+        inherited.release(self.context, self.jobs);
     }
 
     fn until_next_deadline(&self, now_ms: u64) -> Duration {

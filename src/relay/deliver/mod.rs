@@ -24,12 +24,13 @@
 //! | `worker.rs` | one connection and the jobs sent over it |
 //! | `leader_actions/` | results without an attempt: expiry, delay DSNs, operator commands |
 //! | `connector.rs` | connects to the first usable host of a destination |
+//! | `hand_over.rs` | the hand-offs that are open when leadership moves |
 //! | `job_board.rs` | turns queued messages into jobs; claims and releases recipients |
 //! | `results/` | mail log lines, DSNs, settlement |
 //! | `context.rs`, `config.rs` | the handles and settings that all parts read |
 //! | `client/`, `host/`, `tls/` | the SMTP client, host lookup, TLS policy |
 //! | `leadership.rs`, `job_signal.rs` | the permit to deliver; the state of one term |
-//! | `in_flight.rs` | open transactions, which a leadership transfer waits for |
+//! | `in_flight.rs` | open transactions; the bound on hand-offs without a committed result |
 //! | `pulse.rs`, `reach.rs` | evidence of progress; destinations that only other nodes reach |
 //! | `late_denials.rs` | the ways on which a host has denied us after RCPT |
 //! | `attempt.rs`, `diagnostic.rs` | an attempt's results, with typed reply and status codes |
@@ -44,6 +45,7 @@ mod connector;
 mod context;
 pub mod diagnostic;
 pub mod engine;
+mod hand_over;
 pub mod host;
 mod in_flight;
 mod job_board;

@@ -4,6 +4,7 @@
 //! host behaved, record the results.
 
 mod claims;
+mod next_hosts;
 mod rejections;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,6 +14,7 @@ use std::time::Duration;
 use holdfast_core::queue::Message;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::tables::routes::RouteLimits;
+use holdfast_core::smtp::reply::ReceivedReply;
 use tracing::Instrument;
 
 use super::attempt::{AttemptResult, AttemptSource, FollowUp, RespondingHost};
@@ -27,7 +29,7 @@ use super::diagnostic::{Diagnostic, EnhancedStatus};
 use super::host::candidate::ResolveError;
 use super::host::family::{Refuser, SecondChance, may_depend_on_family};
 use super::host::next_hop::NextHop;
-use super::in_flight::{FinalDotGuard, InFlight};
+use super::in_flight::{DotSlots, FinalDot, InFlight};
 use super::job_board::{JobBoard, RECHECK_MS};
 use super::leader_actions::give_up::GiveUp;
 use super::leadership::{LEASE_POLL_INTERVAL, Leadership, may_deliver, pause_text};
@@ -91,6 +93,7 @@ impl Workers {
     async fn run_one(self: Arc<Self>, leadership: Arc<Leadership>, destination: DestinationId) {
         let worker = Worker {
             context: &self.context,
+            connector: &self.connector,
             jobs: &self.jobs,
             results: &self.results,
             in_flight: &self.in_flight,
@@ -100,9 +103,16 @@ impl Workers {
             limits: limits_of(&destination),
             session: self.next_session.fetch_add(1, Ordering::Relaxed),
             claimed_ahead: Mutex::default(),
+            slots: DotSlots::new(self.in_flight.clone()),
         };
-        worker.run(&self.connector).await;
+        worker.run().await;
         worker.give_back();
+        // The connection counts until its results are committed, or new ones would deliver without bound.
+        let mut ended = leadership.ended.subscribe();
+        tokio::select! {
+            () = worker.slots.all_free() => {}
+            _ = ended.wait_for(|has_ended| *has_ended) => {}
+        }
         lock(&leadership.scheduler).closed(&destination, self.context.now_ms());
         leadership.wake.notify_one();
     }
@@ -111,6 +121,7 @@ impl Workers {
 /// The task of one connection.
 struct Worker<'a> {
     context: &'a DeliveryContext,
+    connector: &'a Connector,
     jobs: &'a JobBoard,
     results: &'a Arc<Results>,
     in_flight: &'a Arc<InFlight>,
@@ -122,6 +133,13 @@ struct Worker<'a> {
     session: u64,
     /// The job whose envelope follows the current message's final dot.
     claimed_ahead: Mutex<Option<(Arc<Message>, Job)>>,
+    slots: DotSlots,
+}
+
+/// Deferred recipients, which are still claimed.
+struct Retry {
+    job: Job,
+    at_ms: u64,
 }
 
 /// The end of a worker's wait for a job.
@@ -133,14 +151,14 @@ enum IdleEnd {
 }
 
 impl Worker<'_> {
-    async fn run(&self, connector: &Connector) {
+    async fn run(&self) {
         let next_hop = lock(&self.leadership.next_hops).get(self.destination).cloned();
         let started = clock::now();
         let Some(next_hop) = &next_hop else {
             self.set_idle(false);
             return self.reroute_jobs();
         };
-        let connected = connector.connect(next_hop, self.session).await;
+        let connected = self.connector.connect(next_hop, self.session).await;
         self.set_idle(false); // The scheduler counts a connecting worker as idle.
         match connected {
             Ok(connection) => self.serve(next_hop, connection, clock::now().duration_since(started)).await,
@@ -218,6 +236,7 @@ impl Worker<'_> {
         let transaction_time = clock::now().duration_since(started);
         let is_usable = matches!(end, TransactionEnd::Done(_));
         let mut changes_family = false;
+        let mut is_passed_on = false;
         if let TransactionEnd::Done(results) | TransactionEnd::Lost(results, _) = &mut end {
             changes_family = self.try_other_family(connection, message, results, &mut findings);
         }
@@ -230,7 +249,10 @@ impl Worker<'_> {
                 Box::pin(self.examine_rejections(next_hop, usable, message, results, &mut findings)).await;
             }
             self.results.observe(&self.observer(next_hop), message, results, &findings);
+            is_passed_on = self.note_deferrals(connection, results, &findings);
         }
+        // Throttling counts only if no other host takes the mail.
+        let throttling = findings.throttling.take_if(|_| is_passed_on);
         match findings.refuses_all {
             _ if changes_family || findings.is_outdated => {
                 lock(&self.leadership.scheduler).answered(self.destination)
@@ -247,12 +269,24 @@ impl Worker<'_> {
             }
             TransactionEnd::Done(results) | TransactionEnd::Lost(results, _) => {
                 let host = Some(responding_host(connection));
-                let source = AttemptSource { session: self.session, host, connect_time, transaction_time };
-                self.record_results(message, job.attempts, results, &findings.parts, &source).await;
+                let has_delivered = results.iter().any(AttemptResult::is_delivered);
+                let source =
+                    AttemptSource { session: self.session, host, connect_time, transaction_time, final_dot };
+                let retry =
+                    self.record_results(message, job.attempts, results, &findings.parts, &source).await;
+                drop((open, source));
+                let Some(mut retry) = retry else { return is_usable };
+                if is_passed_on
+                    && !Box::pin(self.try_next_hosts(next_hop, connection, message, &mut retry.job)).await
+                    && !has_delivered
+                {
+                    self.report_throttling(connection, &job, throttling.as_ref());
+                }
+                if !retry.job.recipients.is_empty() {
+                    self.requeue(retry.job, Some(retry.at_ms));
+                }
             }
         }
-        // A leadership transfer waits until the settler has the results, but not for QUIT.
-        drop((open, final_dot));
         is_usable
     }
 
@@ -262,7 +296,7 @@ impl Worker<'_> {
         ahead: &mut Option<Ahead>,
         message: &Message,
         job: &Job,
-    ) -> (TransactionEnd, Findings, Option<FinalDotGuard>) {
+    ) -> (TransactionEnd, Findings, Option<Arc<FinalDot>>) {
         let leadership = self.leadership;
         let on_sender_accepted = || {
             if lock(&leadership.scheduler).sender_accepted(
@@ -284,7 +318,7 @@ impl Worker<'_> {
             command_timeout: (config.dialer.reply_timeout / 2).min(timeout_max),
             eight_bit: config.settings.eight_bit,
             utf8_header: config.settings.utf8_header,
-            in_flight: self.in_flight,
+            slots: &self.slots,
             on_sender_accepted: &on_sender_accepted,
             next: self,
         };
@@ -359,7 +393,7 @@ impl Worker<'_> {
     ) {
         let (scheduler, destination) = (&self.leadership.scheduler, self.destination);
         let (TransactionEnd::Done(results) | TransactionEnd::Lost(results, _)) = end else { return };
-        let has_delivered = results.iter().any(|result| result.status == DeliveryStatus::Delivered);
+        let has_delivered = results.iter().any(AttemptResult::is_delivered);
         let report_up = || match has_delivered {
             true => lock(scheduler).delivered(destination, job.parties, self.context.now_ms()),
             false => lock(scheduler).answered(destination),
@@ -400,13 +434,18 @@ impl Worker<'_> {
             }
         }
         if !has_delivered {
-            self.report_throttling(connection, job, findings);
+            self.report_throttling(connection, job, findings.throttling.as_ref());
         }
     }
 
     /// Counts a throttled transaction, and logs the pause if it starts one.
-    fn report_throttling(&self, connection: &Connection, job: &Job, findings: &Findings) {
-        let Some((evidence, reply)) = &findings.throttling else { return };
+    fn report_throttling(
+        &self,
+        connection: &Connection,
+        job: &Job,
+        throttling: Option<&(Throttling, ReceivedReply)>,
+    ) {
+        let Some((evidence, reply)) = throttling else { return };
         // Excess backscatter is dropped after a few deferrals, which a pause would put off.
         if self.results.is_excess_backscatter(job.id) {
             return;
@@ -456,7 +495,7 @@ impl Worker<'_> {
         }
     }
 
-    /// Logs and settles the results, then releases or requeues their recipients.
+    /// Logs and settles the results, then releases or requeues their recipients, except those that must pause.
     async fn record_results(
         &self,
         message: &Message,
@@ -464,7 +503,7 @@ impl Worker<'_> {
         mut results: Vec<AttemptResult>,
         parts: &[Vec<u16>],
         source: &AttemptSource,
-    ) {
+    ) -> Option<Retry> {
         let id = message.id;
         self.results.expire_excess_backscatter(message, attempts, &mut results);
         let next = FollowUp::of(&results, parts);
@@ -481,11 +520,12 @@ impl Worker<'_> {
             self.requeue(Job::new(message, part, attempts), None);
             self.leadership.job_signal.notify(self.destination);
         }
-        if !next.retry_later.is_empty() {
-            let at_ms = now_ms + self.retry_pause_ms(attempts + 1, source);
-            let attempts = attempts + u32::from(next.counts_as_attempt);
-            self.requeue(Job::new(message, next.retry_later, attempts), Some(at_ms));
+        if next.retry_later.is_empty() {
+            return None;
         }
+        let at_ms = now_ms + self.retry_pause_ms(attempts + 1, source);
+        let attempts = attempts + u32::from(next.counts_as_attempt);
+        Some(Retry { job: Job::new(message, next.retry_later, attempts), at_ms })
     }
 
     /// Returns the pause of a job that has been deferred `attempts` times.

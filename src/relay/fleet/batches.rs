@@ -10,6 +10,7 @@ use holdfast_storage::codec;
 use super::bulk::NOTICE_PAUSE;
 use super::context::{CALL_TIMEOUT, FleetContext};
 use super::debts::Debts;
+use super::dispatch::note_unconfirmed;
 use super::findings;
 use super::link::Service;
 use super::stored::ANSWER_MAX;
@@ -45,6 +46,7 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper:
             if has_failed { (Vec::new(), true) } else { gather(&context, &tenure, keeper, limit) };
         updates.extend(leftovers.drain(..).map(|id| Update::DropPieces { id }));
         let exchanged = exchange(&context, &tenure, keeper, updates, (&mut seen, &mut leftovers)).await;
+        note_unconfirmed(&context, &tenure);
         // A keeper that is short of time must still finish some batch.
         limit = match (exchanged.is_err(), has_failed) {
             (_, true) => limit,
@@ -122,9 +124,7 @@ async fn exchange(
             return Err(failure.err().unwrap_or_default());
         }
     };
-    if seen.is_none_or(|seen| seen.feed != position.feed) {
-        tenure.debts(keeper, Debts::compare_again);
-    }
+    tenure.debts(keeper, |debts| debts.follow_feed(position.feed));
     findings::check(context, tenure, keeper, &stored).await?;
     *seen = Some(position);
     Ok(stored.len() == ANSWER_MAX)
@@ -132,6 +132,7 @@ async fn exchange(
 
 fn settle(debts: &mut Debts, (update, verdict): (&Update, Verdict)) {
     let (id, now) = (update.id(), clock::now());
+    debts.answered(id);
     match verdict {
         Verdict::Done => debts.paid(id),
         Verdict::LacksContent => debts.put_off(id, now, true),

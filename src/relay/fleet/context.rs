@@ -14,6 +14,7 @@ use holdfast_core::queue::{Command, Queue};
 use holdfast_storage::codec;
 use tokio::sync::Semaphore;
 
+use super::copy_backlog::CopyBacklog;
 use super::link::{Link, LinkError, Service};
 use super::peers::Peer;
 use super::tenure::Tenure;
@@ -66,6 +67,7 @@ pub(super) struct FleetContext {
     /// Set while this node leads.
     pub(super) tenure: Mutex<Option<Arc<Tenure>>>,
     pub(super) straggler_kib: Semaphore,
+    pub(super) copy_backlog: Mutex<CopyBacklog>,
     /// The clusters that the timer has taken over, until the audit log has them.
     pub(super) timed_takeovers: Mutex<BTreeSet<String>>,
     /// True once this node has proposed its cluster's removal. One that it only reads from the log erases nothing.
@@ -94,6 +96,7 @@ impl FleetContext {
             notes,
             tenure,
             straggler_kib,
+            copy_backlog: Mutex::default(),
             timed_takeovers,
             has_proposed_removal: AtomicBool::new(false),
         }

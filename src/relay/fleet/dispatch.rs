@@ -1,12 +1,16 @@
 //! Turns the queue's changes of custody into debts, entries of the feeds for homes, and log lines.
 
-use holdfast_core::queue::fleet::FleetChange;
+use std::time::Duration;
+
+use holdfast_core::queue::fleet::{ClusterNumber, FleetChange};
 
 use super::context::FleetContext;
 use super::tenure::Tenure;
 use crate::clock;
 use crate::mail_event::MailEvent;
 use crate::sync::lock;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Takes in all changes so far. Returns false if the queue's feed has a gap.
 pub(super) fn dispatch(context: &FleetContext, tenure: &Tenure) -> bool {
@@ -27,7 +31,8 @@ pub(super) fn dispatch(context: &FleetContext, tenure: &Tenure) -> bool {
                     FleetChange::Accepted(id) => debts.expect_copy(*id, now),
                     FleetChange::Changed(id) => debts.owe(*id, None, now),
                     FleetChange::Adopted(message, _) => debts.owe(message.id, None, now),
-                    FleetChange::Settled(id, fingerprint) => debts.owe(*id, Some(*fingerprint), now),
+                    FleetChange::PartlySettled(id) => debts.owe_result(*id, None, now),
+                    FleetChange::Settled(id, fingerprint) => debts.owe_result(*id, Some(*fingerprint), now),
                     FleetChange::Stored(copy)
                         if copy.custody.epoch < roster.standing(copy.custody.home).epoch =>
                     {
@@ -48,9 +53,38 @@ pub(super) fn dispatch(context: &FleetContext, tenure: &Tenure) -> bool {
                 batch.describe(message.id, &message.envelope, message.size);
                 batch.sent_by(None);
             }
-            FleetChange::Accepted(_) | FleetChange::Changed(_) | FleetChange::Settled(..) => {}
+            FleetChange::Accepted(_)
+            | FleetChange::Changed(_)
+            | FleetChange::PartlySettled(_)
+            | FleetChange::Settled(..) => {}
         }
     }
     batch.write();
     true
+}
+
+/// Tells the queue since when the most current keeper has not confirmed a result.
+pub(super) fn note_unconfirmed(context: &FleetContext, tenure: &Tenure) {
+    let _one_at_a_time = lock(&tenure.dispatching);
+    let each = context.keepers().into_iter().map(|keeper| tenure.debts(keeper, |it| it.unconfirmed_since()));
+    let since = each.collect::<Option<Vec<_>>>().and_then(|all| all.into_iter().max());
+    lock(&context.queue).note_unconfirmed(since);
+}
+
+/// Waits until `keepers` have every change from before the call. Returns the names of those that lack one.
+pub(super) async fn wait_for_keepers(
+    context: &FleetContext,
+    tenure: &Tenure,
+    mut keepers: Vec<ClusterNumber>,
+    timeout: Duration,
+) -> Vec<String> {
+    let is_whole = dispatch(context, tenure);
+    let (now, deadline) = (clock::now(), clock::after(timeout));
+    loop {
+        keepers.retain(|keeper| !is_whole || !tenure.debts(*keeper, |debts| debts.are_paid_until(now)));
+        if keepers.is_empty() || clock::now() >= deadline {
+            return keepers.into_iter().map(|keeper| context.name_of(keeper)).collect();
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }

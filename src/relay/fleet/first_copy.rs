@@ -3,8 +3,9 @@
 //! The faster keeper paces the client. The slower one is served while that costs little memory,
 //! and otherwise gets the message from the leader later.
 //!
-//! Delivery does not wait for the copy, so a message's drop can erase its pieces before its row
-//! arrives. Such a message needs no copy, once a keeper has its waiting DSNs.
+//! Delivery does not wait for the copy. A message that is settled meanwhile needs none, once a
+//! keeper has its waiting DSNs. That happens on a narrow link, and when the message's drop erases
+//! its pieces before its row arrives.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,6 +30,9 @@ use crate::sync::lock;
 const PIECES_BEHIND_MAX: usize = 16;
 /// Pause before a failed request goes to the keeper's next node.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Time for a copy, after which a settled message no longer waits for it.
+const SETTLED_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The way of one message to one keeper.
 #[derive(Clone, Copy, Default)]
@@ -98,7 +102,7 @@ impl FirstCopy {
             (!has_gap).then(|| (lane.clone(), Some(piece)))
         };
         let lanes = self.lanes.iter().filter_map(begin).collect();
-        self.race(lanes, Request::Piece { id, seq }.encode(bytes), deadline).await.is_some()
+        self.race(lanes, Request::Piece { id, seq }.encode(bytes), None, deadline).await.is_some()
     }
 
     /// Sends the placed message. Returns the name of the first keeper that has placed it too, or
@@ -110,6 +114,7 @@ impl FirstCopy {
         pieces: Vec<PieceRef>,
         deadline: Instant,
     ) -> Option<String> {
+        let id = row.id;
         let request = Request::Copy { row: Box::new(row), notices: Vec::new(), pieces }.encode(body);
         let mut lanes = self.lanes.clone();
         // The leader may share a message before this node has applied the first keeper's arrival.
@@ -118,17 +123,19 @@ impl FirstCopy {
             lanes = FirstCopy::new(self.context.clone()).lanes;
         }
         let lanes = lanes.iter().map(|lane| (lane.clone(), None)).collect();
-        Some(match self.race(lanes, request, deadline).await? {
+        Some(match self.race(lanes, request, Some(id), deadline).await? {
             Covered::By(keeper) => self.context.name_of(keeper),
             Covered::Settled => COPIES_NOT_NEEDED.into(),
         })
     }
 
-    /// Sends `request` on all `lanes`, in a task that outlives the first answer.
+    /// Sends `request` on all `lanes`, in a task that outlives the first answer. It is withdrawn if
+    /// the message `accepted` is settled first.
     async fn race(
         &self,
         lanes: Vec<(Lane, Option<PieceUnderWay>)>,
         request: Bytes,
+        accepted: Option<MessageId>,
         deadline: Instant,
     ) -> Option<Covered> {
         let ((tell, told), context) = (oneshot::channel(), self.context.clone());
@@ -143,8 +150,19 @@ impl FirstCopy {
                     }
                 }
             };
-            let Ok(Some(covered)) = tokio::time::timeout_at(deadline.into(), first).await else { return };
+            let number = lock(&context.copy_backlog).begin(request.len() as u64, clock::now());
+            let covered = tokio::select! {
+                covered = first => covered,
+                () = settled(&context, accepted) => Some(Covered::Settled),
+                () = tokio::time::sleep_until(deadline.into()) => None,
+            };
+            let is_copied = matches!(covered, Some(Covered::By(_)));
+            lock(&context.copy_backlog).end(number, is_copied, clock::now());
+            let Some(covered) = covered else { return };
             tell.send(covered).ok();
+            if !is_copied {
+                return;
+            }
             is_answered.store(true, Ordering::Relaxed);
             if let Ok(_memory) =
                 context.straggler_kib.try_acquire_many(request.len().div_ceil(1024) as u32 + 4)
@@ -153,6 +171,22 @@ impl FirstCopy {
             }
         });
         told.await.ok()
+    }
+}
+
+/// Returns once the message has waited for [`SETTLED_PATIENCE`], and neither it nor a DSN about it is left.
+async fn settled(context: &FleetContext, id: Option<MessageId>) {
+    let Some(id) = id else { return std::future::pending().await };
+    let is_settled = || {
+        let queue = lock(&context.queue);
+        queue.has_left(id) && !queue.has_row(id) && queue.waiting_notices(id).is_empty()
+    };
+    let mut pause = SETTLED_PATIENCE;
+    loop {
+        tokio::time::sleep(std::mem::replace(&mut pause, RETRY_PAUSE)).await;
+        if is_settled() {
+            return;
+        }
     }
 }
 

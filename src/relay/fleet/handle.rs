@@ -20,7 +20,7 @@ use super::loans::{self, Lender};
 use super::peers::{AWAY_AFTER, Heard};
 use super::takeover::{self, TakeOver};
 use super::wire::Report;
-use super::{keeper, reports, tasks};
+use super::{dispatch, keeper, reports, tasks};
 use crate::background::{Background, RunsOn};
 use crate::clock;
 use crate::maillog::MailLog;
@@ -35,6 +35,8 @@ pub(crate) enum Closed {
     NotOpen,
     /// No keeper takes copies, and the cluster does not stand alone, or leaves the mail to another cell.
     NoKeeper,
+    /// The link does not carry more copies in time.
+    SlowCopies,
 }
 
 /// This node's part in a fleet. It is idle while the cluster is in none. Clones share it.
@@ -163,7 +165,9 @@ impl Fleet {
                 return Vec::new();
             }
             match (self.0.wait_leading().await, keepers) {
-                (Some(tenure), keepers) => takeover::wait_for(&self.0, &tenure, keepers, timeout).await,
+                (Some(tenure), keepers) => {
+                    dispatch::wait_for_keepers(&self.0, &tenure, keepers, timeout).await
+                }
                 (None, keepers) => keepers.into_iter().map(|keeper| self.0.name_of(keeper)).collect(),
             }
         })
@@ -215,11 +219,16 @@ impl Fleet {
             ClusterState::Open if !fleet.has_keepers() => (fleet.has_had_keepers()
                 && fleet.roster.policy.alone_after_ms.is_none())
             .then_some(Closed::NoKeeper),
-            ClusterState::Open => {
-                (fleet.shares() && fleet.keepers().into_iter().all(is_away)).then_some(Closed::NoKeeper)
-            }
+            ClusterState::Open if !fleet.shares() => None,
+            ClusterState::Open if fleet.keepers().into_iter().all(is_away) => Some(Closed::NoKeeper),
+            ClusterState::Open => self.has_slow_copies().then_some(Closed::SlowCopies),
             _ => Some(Closed::NotOpen),
         }
+    }
+
+    /// True while the link does not carry more copies in time.
+    pub(crate) fn has_slow_copies(&self) -> bool {
+        lock(&self.0.copy_backlog).is_full(clock::now())
     }
 
     /// True if another cell's cluster in this datacenter takes mail, and copies it to another.

@@ -17,7 +17,7 @@ use super::link::{Caller, Service};
 use super::reports::{report_for, why_no_room};
 use super::tenure::Tenure;
 use super::wire::{Answer, FeedPosition, Request};
-use super::{greylist, loans};
+use super::{corrections, greylist, loans, updates};
 use crate::clock;
 use crate::mail_event::MailEvent;
 use crate::sync::lock;
@@ -85,6 +85,15 @@ async fn answer(context: &FleetContext, caller: ClusterNumber, request: &Bytes) 
             leading()?;
             list(context, caller, after, until).await?
         }
+        Request::Watermarks { feed, watermarks } => {
+            let tenure = leading()?;
+            if tenure.stored(caller, |it| it.name()) != feed {
+                return Ok(Answer::Denied);
+            }
+            context.commit(FleetCommand::Watermarks(watermarks), Fence::Term(tenure.term)).await?;
+            Answer::Verdict(Verdict::Done)
+        }
+        Request::Corrections(rows) => corrections::answer(context, &rows).await,
         Request::Greylist { triplets, networks } => {
             greylist::learn(context, triplets, networks).await?;
             Answer::Verdict(Verdict::Done)
@@ -147,21 +156,7 @@ async fn sync(
     updates: Vec<Update>,
     seen: Option<FeedPosition>,
 ) -> Result<Answer, String> {
-    let mut verdicts = Vec::new();
-    if !updates.is_empty() {
-        let dropped: Vec<Option<MessageId>> = {
-            let queue = lock(&context.queue);
-            let is_drop = |it: &Update| matches!(it, Update::Drop { id, .. } if queue.has_row(*id));
-            updates.iter().map(|update| is_drop(update).then(|| update.id())).collect()
-        };
-        let result = context.commit(FleetCommand::Update(updates), Fence::Term(tenure.term)).await?;
-        let CommandResult::Kept(kept) = result else { return Err("the updates have no verdicts".into()) };
-        verdicts = kept;
-        let (by, mut batch) = (context.name_of(caller), context.log.batch(0));
-        let done = dropped.iter().zip(&verdicts).filter(|(_, verdict)| **verdict == Verdict::Done);
-        done.filter_map(|(id, _)| *id).for_each(|id| batch.add(&MailEvent::CopyDropped { id, by: &by }));
-        batch.write();
-    }
+    let verdicts = updates::apply(context, tenure, caller, updates).await?;
     let (stored, seen) = tenure.stored(caller, |feed| feed.after(seen));
     let unfinished = lock(&context.queue).unfinished().take(UNFINISHED_MAX).collect();
     Ok(Answer::Synced { verdicts, stored, seen, unfinished })

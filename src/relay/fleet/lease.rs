@@ -1,4 +1,5 @@
 //! A home's lease: the leader asks each keeper for one, and holds shared mail while it has none.
+//! It also holds shared mail while no keeper confirms the results.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -91,14 +92,19 @@ impl LeaseWatch {
         let is_isolated = now >= isolated_from;
         let mut queue = lock(&context.queue);
         queue.note_isolation(is_isolated);
-        self.missing_since = (!queue.has_lease(now)).then(|| self.missing_since.unwrap_or(now));
+        let has_lease = queue.has_lease(now);
+        self.missing_since = (!queue.may_deliver_shared(now)).then(|| self.missing_since.unwrap_or(now));
         let is_holding = self.missing_since.is_some_and(|since| now >= since + HOLD_AFTER);
         queue.hold_shared_mail(is_holding);
         let has_keepers = queue.fleet().is_some_and(FleetTable::has_keepers);
-        let is_steady =
-            queue.has_lease(now + IDLE_PAUSE) && (now + IDLE_PAUSE < isolated_from || !has_keepers);
+        let is_steady = self.missing_since.is_none()
+            && queue.has_lease(now + IDLE_PAUSE)
+            && (now + IDLE_PAUSE < isolated_from || !has_keepers);
         drop(queue);
         match (std::mem::replace(&mut self.is_holding, is_holding), is_holding) {
+            (false, true) if has_lease => {
+                tracing::warn!("fleet: no keeper confirms results; shared mail waits")
+            }
             (false, true) => tracing::warn!("fleet: no keeper grants a lease; shared mail waits"),
             (true, false) => tracing::info!("fleet: shared mail is delivered again"),
             _ => {}

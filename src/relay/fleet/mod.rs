@@ -7,13 +7,14 @@
 //! | `link`, `wire` | calls between clusters, over mutual TLS; the requests of custody |
 //! | `handle`, `context`, `tasks` | [`Fleet`]; what its parts share; their start and stop |
 //! | `reports`, `news`, `peers` | what each node hears from the other clusters |
-//! | `first_copy` | the copy for which a client's 250 waits |
-//! | `keeper`, `stored` | a keeper's answers; its feed of new copies |
+//! | `first_copy`, `copy_backlog` | the copy for which a client's 250 waits; whether the link carries more |
+//! | `keeper`, `updates`, `stored` | a keeper's answers; committing rows and drops; its feed of new copies |
 //! | `tenure`, `dispatch`, `debts` | the leader's state; the queue's changes; what each keeper lacks |
 //! | `batches`, `bulk` | sending rows and drops; sending whole messages |
 //! | `comparison`, `findings` | comparing all rows with a keeper; what a listed copy calls for |
 //! | `lease`, `grants` | the right to deliver shared mail, at the home and at a keeper |
 //! | `closing`, `takeover`, `sweep` | closing an epoch; a whole takeover or drain; adopting and sharing |
+//! | `watermarks`, `corrections` | keeping outdated copies from being adopted |
 //! | `settings` | routes, lists and records, the same in all clusters |
 //! | `loans` | lending a share of a customer's limits on sending |
 //! | `greylist` | the greylist's batches, to and from the other clusters |
@@ -24,6 +25,8 @@ mod bulk;
 mod closing;
 mod comparison;
 mod context;
+mod copy_backlog;
+mod corrections;
 mod debts;
 mod dispatch;
 mod findings;
@@ -45,7 +48,9 @@ mod takeover;
 mod tasks;
 mod tenure;
 pub mod timers;
+mod updates;
 mod upkeep;
+mod watermarks;
 mod wire;
 
 pub use context::{FleetSettings, NoteSource, Reader};

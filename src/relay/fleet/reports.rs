@@ -44,7 +44,7 @@ pub(super) fn report_for(context: &FleetContext, caller: Option<ClusterNumber>) 
         leader,
         is_leader: tenure.is_some(),
         is_alone: fleet.is_alone,
-        has_lease: tenure.is_some() && queue.has_lease(now),
+        has_lease: tenure.is_some() && queue.has_lease(now) && !queue.holds_shared_mail(),
         why_no_copies,
         waiting: queue.totals().messages as u64,
         uncopied: holdings.unshared as u64,

@@ -26,6 +26,10 @@ impl StoredFeed {
         StoredFeed { first: FeedPosition { feed: name, next: 0 }, unseen: VecDeque::new() }
     }
 
+    pub(super) fn name(&self) -> u64 {
+        self.first.feed
+    }
+
     pub(super) fn push(&mut self, listed: Listed) {
         if self.unseen.len() >= STORED_MAX {
             *self = StoredFeed::new(self.first.feed.wrapping_add(1));

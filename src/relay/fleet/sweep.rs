@@ -9,6 +9,7 @@ use holdfast_core::queue::fleet::{ClusterState, Custody, Fingerprint, FleetComma
 use holdfast_core::queue::{Message, MessageId, Page, Queue};
 
 use super::context::FleetContext;
+use super::corrections::Witnesses;
 use super::tenure::{Tenure, nonce};
 use crate::background::{IDLE_PAUSE, Topic};
 use crate::clock;
@@ -100,6 +101,7 @@ fn awaits_heir(context: &FleetContext) -> bool {
 /// Walks until the rows end, the work is done, or a commit fails.
 async fn walk(context: &FleetContext, tenure: &Tenure, work: Work, pages: Pages) -> Option<()> {
     let mut after = None;
+    let mut witnesses = Witnesses::new(context);
     loop {
         let page = {
             let queue = Some(lock(&context.queue)).filter(|queue| work.is_due(queue))?;
@@ -108,8 +110,11 @@ async fn walk(context: &FleetContext, tenure: &Tenure, work: Work, pages: Pages)
         after = Some(page.last?);
         let mut rows = holdfast_cluster::blocking(|| page.read()).await.ok()?;
         context.view(|fleet| rows.retain(|row| work.selects(fleet, row.custody())));
-        if work == Work::Adopt && awaits_heir(context) {
-            return None;
+        if work == Work::Adopt {
+            if awaits_heir(context) {
+                return None;
+            }
+            witnesses.correct(context, tenure, &mut rows).await.ok()?;
         }
         if !rows.is_empty() {
             context.commit(work.command(&rows), Fence::Term(tenure.term)).await.ok()?;

@@ -7,12 +7,13 @@ use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetCommand, Fle
 
 use super::closing::{close_if_quiet, close_own, merge};
 use super::context::{CALL_TIMEOUT, FleetContext};
-use super::dispatch::dispatch;
+use super::dispatch::wait_for_keepers;
 use super::grants::QUIET;
 use super::link::Service;
 use super::peers::AWAY_AFTER;
 use super::reports::{ask_leader, own_report};
 use super::tenure::Tenure;
+use super::watermarks;
 use super::wire::{Answer, Report, Request};
 use crate::clock;
 use crate::sync::lock;
@@ -151,8 +152,12 @@ pub(super) async fn hand_over(context: &FleetContext) -> Result<TakeOver, String
         if living.is_empty() {
             return Err("no other cluster lives that could take the mail".into());
         }
-        let behind = wait_for(context, &tenure, living, 5 * POLL_INTERVAL).await;
+        let behind = wait_for_keepers(context, &tenure, living.clone(), 5 * POLL_INTERVAL).await;
         if behind.is_empty() && unshared == 0 {
+            // A lost keeper may return with old copies after this cluster has stopped.
+            for keeper in living.into_iter().filter(|_| context.keepers().iter().any(is_lost)) {
+                watermarks::raise(context, &tenure, keeper, &[]).await;
+            }
             close_own(context, &tenure, epoch, ClusterState::Drained).await?;
             return wait_for_adoption(context, own, epoch, before).await;
         }
@@ -166,24 +171,6 @@ pub(super) async fn hand_over(context: &FleetContext) -> Result<TakeOver, String
             ));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-/// Waits until `keepers` have every change from before the call. Returns the names of those that lack one.
-pub(super) async fn wait_for(
-    context: &FleetContext,
-    tenure: &Tenure,
-    mut keepers: Vec<ClusterNumber>,
-    timeout: Duration,
-) -> Vec<String> {
-    let is_whole = dispatch(context, tenure);
-    let (now, deadline) = (clock::now(), clock::after(timeout));
-    loop {
-        keepers.retain(|keeper| !is_whole || !tenure.debts(*keeper, |debts| debts.are_paid_until(now)));
-        if keepers.is_empty() || clock::now() >= deadline {
-            return keepers.into_iter().map(|keeper| context.name_of(keeper)).collect();
-        }
-        tokio::time::sleep(POLL_INTERVAL / 10).await;
     }
 }
 

@@ -9,10 +9,10 @@ use holdfast_core::queue::fleet::{ClusterNumber, FleetTable};
 use tokio::task::JoinSet;
 
 use super::context::FleetContext;
-use super::dispatch::dispatch;
+use super::dispatch::{dispatch, note_unconfirmed};
 use super::lease::{self, LeaseWatch};
 use super::tenure::Tenure;
-use super::{batches, bulk, comparison, reports, sweep, upkeep};
+use super::{batches, bulk, comparison, reports, sweep, upkeep, watermarks};
 use crate::background::{BackgroundJob, IDLE_PAUSE, RunsOn, Topic};
 use crate::sync::lock;
 
@@ -86,6 +86,7 @@ async fn lead_term(context: &Arc<FleetContext>, term: Term) {
         for keeper in keepers {
             by_keeper.entry(keeper).or_insert_with(|| serve_keeper(context, &tenure, keeper));
         }
+        note_unconfirmed(context, &tenure);
         let is_steady = lease.check(context, &tenure);
         watch.rest(if is_steady { IDLE_PAUSE } else { LEADER_INTERVAL }).await;
     }
@@ -109,6 +110,12 @@ fn serve_keeper(context: &Arc<FleetContext>, tenure: &Arc<Tenure>, keeper: Clust
         RunsOn::Leader,
         &state,
         move |(context, tenure), job| comparison::run(context, tenure, keeper, job),
+    ));
+    tasks.spawn(background.restarting(
+        "fleet_watermarks",
+        RunsOn::Leader,
+        &state,
+        move |(context, tenure), _| watermarks::run(context, tenure, keeper),
     ));
     tasks
 }

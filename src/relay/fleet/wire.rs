@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 use holdfast_core::queue::MessageId;
-use holdfast_core::queue::fleet::{ClusterNumber, Listed, Roster, SharedRow, Update, Verdict};
+use holdfast_core::queue::fleet::{ClusterNumber, Listed, Roster, SharedRow, Update, Verdict, Watermark};
 use holdfast_core::queue::outgoing::{Account, Loan, Quota};
 use holdfast_core::queue::pieces::PieceRef;
 use holdfast_core::queue::tables::greylist::GreylistKey;
@@ -108,6 +108,13 @@ pub(super) enum Request {
         limits: Quota,
         loans: Vec<Loan>,
     },
+    /// Brings watermarks. They hold only for the leader that has this `feed`.
+    Watermarks {
+        feed: u64,
+        watermarks: Vec<Watermark>,
+    },
+    /// Asks what is known better about these rows, which the caller is about to adopt.
+    Corrections(Vec<Listed>),
 }
 
 /// The digests of a caller's roster, and of the notes in the last report that it has.
@@ -163,6 +170,11 @@ pub(super) enum Answer {
     News(Box<News>),
     /// One for each loan that was asked for.
     Lent(Vec<Lent>),
+    /// The corrections of the first `checked` rows.
+    Corrections {
+        checked: u32,
+        updates: Vec<Update>,
+    },
 }
 
 impl Request {

@@ -372,6 +372,13 @@ impl Intake {
         body: Bytes,
         (pieces, copy): (Vec<PieceRef>, Option<FirstCopy>),
     ) -> AcceptOutcome {
+        // The link may have filled since MAIL, and after the proposal no 451 is certain.
+        if pieces.is_empty()
+            && self.fleet.has_slow_copies()
+            && self.queue().fleet().is_some_and(FleetTable::shares)
+        {
+            return AcceptOutcome::NotAccepted;
+        }
         self.queue().note_owners(&mut envelope);
         let accept = Command::Accept { id, envelope, size, pieces };
         let deadline = clock::after(self.accept_timeout);

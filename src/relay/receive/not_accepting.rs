@@ -6,7 +6,7 @@
 //! | `Restoring` | [`Intake::not_accepting`] | 451 to MAIL |
 //! | `DiskFull`, `ClusterFull` | [`Intake::not_accepting`] | 452 to MAIL |
 //! | `NoQuorum`, `NoPlacement` with one voter, `CatchingUp` | [`Intake::not_accepting`] | 451 to MAIL |
-//! | `NotInFleet`, `NotOpen`, `NoKeeper` | [`Intake::not_accepting`] | 451 to MAIL |
+//! | `NotInFleet`, `NotOpen`, `NoKeeper`, `SlowCopies` | [`Intake::not_accepting`] | 451 to MAIL |
 //! | `NoQuorum`, on a cut-off leader | [`Intake::why_not`] | a delay, until the row above applies |
 //! | no room on the leader, `NoPlacement` | `node/cluster_readiness.rs` | no 250 after the data |
 //! | `TooManySessions` | [`SessionLimits`] | 421 |
@@ -58,6 +58,8 @@ pub enum NotAccepting {
     NotOpen,
     /// No other datacenter takes copies, and the cluster does not stand alone.
     NoKeeper,
+    /// The link to the other datacenters does not carry more copies in time.
+    SlowCopies,
     /// All session slots are in use.
     TooManySessions,
     /// In `status` only: no leader is known.
@@ -81,10 +83,11 @@ pub enum NotAccepting {
 
 impl NotAccepting {
     /// The reasons that a node publishes to its peers: those of [`Intake::not_accepting`].
-    const PUBLISHED: [Self; 9] = [
+    const PUBLISHED: [Self; 10] = [
         Self::NotInFleet,
         Self::NotOpen,
         Self::NoKeeper,
+        Self::SlowCopies,
         Self::Restoring,
         Self::DiskFull,
         Self::ClusterFull,
@@ -115,6 +118,7 @@ impl NotAccepting {
             Self::NotInFleet => "in no fleet: waiting for `holdfast fleet init` or `fleet add`",
             Self::NotOpen => "the datacenter is closed until `holdfast fleet open`",
             Self::NoKeeper => "no other datacenter takes copies",
+            Self::SlowCopies => "copies reach the other datacenters too slowly",
             Self::TooManySessions => "too many sessions",
             Self::NoLeader => "no leader",
             Self::Unreachable => "unreachable",
@@ -236,6 +240,7 @@ impl Intake {
             Closed::NotInFleet => (NotAccepting::NotInFleet, "Error: not in service, try again later"),
             Closed::NotOpen => (NotAccepting::NotOpen, "Error: not in service, try again later"),
             Closed::NoKeeper => (NotAccepting::NoKeeper, "Error: no second datacenter, try again later"),
+            Closed::SlowCopies => (NotAccepting::SlowCopies, "Error: replication is slow, try again later"),
         };
         Some((reason, Reply::new(451, "4.3.0", text)))
     }

@@ -185,35 +185,75 @@ fn p4_a_new_leader_delivers_nothing_before_its_own_first_entry() {
     });
 }
 
-/// An operator has leadership handed over while a copy is past its final dot: it stays until the customer has answered, and the copy is the
-/// only one.
+/// Leadership moves at once while a copy is past its final dot. The next leader leaves that copy alone
+/// for as long as the old one waits for the reply, and sends it if the old one dies or is refused.
 #[test]
-fn p4_a_transfer_waits_for_what_is_past_its_dot() {
+fn p4_a_transfer_tells_the_next_leader_what_is_past_its_dot() {
     schedule(12, |world| {
         let mut met = 0;
-        for _ in 0..6 {
+        for turn in 0..6 {
+            let saying = if turn % 3 == 1 { Saying::Refused } else { Saying::Taken };
             if let Some(Past { message, leader: old, third, .. }) =
-                past_dot(world, &[Saying::Taken], |_, _, _| ())?
+                past_dot(world, &[saying, Saying::Taken], |_, _, _| ())?
             {
                 world.order(old, Order::Transfer(third));
-                world.go_on(seconds(3))?;
-                if leader(world) != Some(old) {
-                    return Err(format!(
-                        "node {old} has handed over past the final dot of message {message}"
-                    ));
-                }
-                lock(&world.ledger).hold.release(0);
-                let is_moved = |world: &World| leader(world) == Some(third);
-                world.wait_until(seconds(15), "another leader", is_moved)?;
-                world.go_on(seconds(3))?;
-                if ends(world, message) != (1, 0) {
+                world.wait_until(seconds(2), "another leader", |world| leader(world) == Some(third))?;
+                // The list must be renewed meanwhile.
+                world.go_on(seconds(if turn == 0 { 25 } else { 2 }))?;
+                let is_sent_again = |world: &World| lock(&world.ledger).hold.held(1).is_some();
+                if is_sent_again(world) {
                     return Err(format!("message {message} was handed off again after a transfer"));
+                }
+                match turn % 3 {
+                    2 => world.kill(old, true),
+                    _ => lock(&world.ledger).hold.release(0),
+                }
+                match turn % 3 {
+                    0 => world.wait_until(seconds(3), "its result", |world| !has(world, third, message))?,
+                    _ => world.wait_until(seconds(30), "its second hand-off", is_sent_again)?,
                 }
                 met += 1;
             }
             recover(world)?;
         }
-        if met < 3 { Err(format!("met {met} times")) } else { Ok(()) }
+        if met < 4 { Err(format!("met {met} times")) } else { Ok(()) }
+    });
+}
+
+/// A backlog drains when the leader loses its followers, or all disks hang. The ledger counts the
+/// repeated hand-offs of each connection.
+#[test]
+fn p4_a_leader_that_can_record_nothing_stops_delivering() {
+    schedule(16, |world| {
+        for disks_hang in [false, true] {
+            for away in sites::addresses() {
+                world.others.get_mut(&away).ok_or("a customer")?.kill(true);
+            }
+            let waiting =
+                |world: &World| world.running().values().map(|it| lock(&it.queue).totals().messages).min();
+            world.wait_until(seconds(120), "a backlog", |world| waiting(world) > Some(600))?;
+            let old = wait_leader(world)?;
+            world.boot_all();
+            let full = waiting(world);
+            while waiting(world).map(|count| count + 100) > full {
+                world.step()?;
+            }
+            for id in (1..=NODES).filter(|id| *id != old) {
+                match disks_hang {
+                    true => world.nodes[&id].disk.set_sync_time(seconds(8), seconds(8)),
+                    false => cut(world, old, id),
+                }
+            }
+            let before = lock(&world.ledger).repeated.len();
+            world.go_on(seconds(5))?;
+            world.kill(old, false);
+            world.heal();
+            world.wait_until(seconds(120), "the end of the backlog", |world| waiting(world) < Some(100))?;
+            if lock(&world.ledger).repeated.len() == before {
+                return Err("no hand-off was under way".into());
+            }
+        }
+        Ok(())
     });
 }
 

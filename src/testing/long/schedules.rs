@@ -64,10 +64,54 @@ fn p4_who_hands_over_delivers_no_more() {
     });
 }
 
-/// The followers of a killed leader campaign when their promise ends, not a timeout later.
+/// A firewall resets the leader's connections to its followers. They elect another early, while it
+/// still has its lease. The world checks at each step that only one node may deliver.
 #[test]
-fn p5_a_leader_whose_connections_close_is_replaced_right_after_its_lease() {
-    const LEASE_AND_ELECTION: Duration = Duration::from_millis(1050);
+fn p4_a_leader_that_was_elected_early_waits_out_the_old_lease() {
+    schedule(17, |world| {
+        let mut met = 0;
+        for turn in 0..12 {
+            world.go_on(Duration::from_secs(2))?;
+            let old = wait_leader(world)?;
+            for other in (1..=NODES).filter(|id| *id != old).map(relay::address) {
+                world.net.reset_between(relay::address(old), other);
+                world.net.refuse(relay::address(old), other);
+                world.net.refuse(other, relay::address(old));
+            }
+            world.go_on(Duration::from_millis(250))?;
+            let cluster = world.running().remove(&old).ok_or("the leader has stopped")?.cluster;
+            let has_lease = world.nodes[&old].within(world.now(), || cluster.permit().is_some());
+            let new = leader(world).filter(|new| *new != old);
+            met += u64::from(has_lease == Some(true) && new.is_some());
+            // Nor may a third node deliver, to which the new leader hands over.
+            if let Some(new) = new.filter(|_| turn % 2 == 1) {
+                world.order(new, Order::HandOver(6 - old - new));
+            }
+            world.go_on(Duration::from_secs(2))?;
+            world.net.mend();
+        }
+        if met < 6 { Err(format!("met {met} times")) } else { Ok(()) }
+    });
+}
+
+/// A leader that only loses some connections stays in office.
+#[test]
+fn p5_broken_connections_cause_no_election() {
+    schedule(18, |world| {
+        world.go_on(Duration::from_secs(2))?;
+        let old = wait_leader(world)?;
+        for _ in 0..10 {
+            (1..=NODES).for_each(|id| world.net.reset_between(relay::address(old), relay::address(id)));
+            world.go_on(Duration::from_secs(2))?;
+        }
+        if leader(world) == Some(old) { Ok(()) } else { Err(format!("node {old} was replaced")) }
+    });
+}
+
+/// The followers of a killed leader do not wait for their promise to end.
+#[test]
+fn p5_a_leader_whose_connections_close_is_replaced_at_once() {
+    const ELECTION: Duration = Duration::from_millis(250);
     schedule(4, |world| {
         let mut times = Vec::new();
         for _ in 0..7 {
@@ -80,7 +124,7 @@ fn p5_a_leader_whose_connections_close_is_replaced_right_after_its_lease() {
             world.wait_until(Duration::from_secs(30), "all of them", judge::is_ready)?;
         }
         times.sort();
-        if times[3] < LEASE_AND_ELECTION { Ok(()) } else { Err(format!("elections took {times:?}")) }
+        if times[3] < ELECTION { Ok(()) } else { Err(format!("elections took {times:?}")) }
     });
 }
 

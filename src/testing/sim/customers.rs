@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::chance::Chance;
 use super::hold::Saying;
 use super::host::Host;
-use super::mail::{Copy, Ledger, number_of};
+use super::mail::{Copy, Ledger, Peer, number_of};
 use super::relay;
 use super::sites::{DOMAINS, addresses, is_refused};
 
@@ -47,6 +47,8 @@ async fn serve(
     ledger: Arc<Mutex<Ledger>>,
 ) -> Option<()> {
     let ledger = &*ledger;
+    lock(ledger).connections += 1;
+    let peer = Peer { node, connection: lock(ledger).connections, dot_at: Duration::ZERO };
     let mut recipients: Vec<String> = Vec::new();
     // Of the message under way: its number, and what came of it in chunks (RFC 3030).
     let (mut message, mut chunks) = (None, Vec::new());
@@ -106,7 +108,7 @@ async fn serve(
                 say(&mut c, "354 go").await?;
                 let octets = data(&mut c).await?;
                 told.take().into_iter().for_each(|copy| lock(ledger).is_read(copy));
-                told = conclude(&mut c, node, &recipients, &octets, &mut chance, ledger).await?;
+                told = conclude(&mut c, peer, &recipients, &octets, &mut chance, ledger).await?;
             }
             "BDAT" if takes_chunks => {
                 let mut words = line.split_whitespace().skip(1);
@@ -125,7 +127,7 @@ async fn serve(
                     false => say(&mut c, "250 2.0.0 more").await?,
                     true => {
                         let octets = std::mem::take(&mut chunks);
-                        told = conclude(&mut c, node, &recipients, &octets, &mut chance, ledger).await?;
+                        told = conclude(&mut c, peer, &recipients, &octets, &mut chance, ledger).await?;
                     }
                 }
             }
@@ -148,12 +150,14 @@ async fn wait_for_release(ledger: &Mutex<Ledger>, number: usize) {
 /// end.
 async fn conclude(
     c: &mut BufReader<Stream>,
-    node: Option<u64>,
+    peer: Peer,
     recipients: &[String],
     octets: &[u8],
     chance: &mut Chance,
     ledger: &Mutex<Ledger>,
 ) -> Option<Option<Copy>> {
+    let peer = Peer { dot_at: lock(ledger).now, ..peer };
+    let node = peer.node;
     let term = node.and_then(|node| lock(ledger).succession.term_of(node));
     // A notice has the marks of the message that it is about.
     let is_notice = recipients.iter().any(|recipient| recipient.ends_with(DOMAINS[0]));
@@ -169,7 +173,7 @@ async fn conclude(
         .and_then(|(message, node)| lock(ledger).hold.dot(message, node, recipients.len()));
     if let Some((number, saying)) = held {
         if saying == Saying::Taken {
-            take(&mut lock(ledger), node, recipients, octets);
+            take(&mut lock(ledger), peer, recipients, octets);
         }
         wait_for_release(ledger, number).await;
         return match saying {
@@ -189,7 +193,7 @@ async fn conclude(
         lock(ledger).ambiguous += recipients.len() as u64;
     }
     if choice != 8 {
-        take(&mut lock(ledger), node, recipients, octets);
+        take(&mut lock(ledger), peer, recipients, octets);
     }
     if is_silent {
         return None;
@@ -197,7 +201,7 @@ async fn conclude(
     say(c, "250 2.0.0 taken").await.map(|()| copy)
 }
 
-fn take(ledger: &mut Ledger, node: Option<u64>, recipients: &[String], octets: &[u8]) {
+fn take(ledger: &mut Ledger, peer: Peer, recipients: &[String], octets: &[u8]) {
     for recipient in recipients {
         let sender = recipient.strip_suffix("@senders.test").and_then(|user| user.strip_prefix('s'));
         match sender.and_then(|number| number.parse().ok()) {
@@ -206,7 +210,7 @@ fn take(ledger: &mut Ledger, node: Option<u64>, recipients: &[String], octets: &
                 ledger.taken(std::slice::from_ref(recipient), octets);
                 number_of(octets)
                     .into_iter()
-                    .for_each(|number| ledger.handed_off_by(node, number, recipient));
+                    .for_each(|number| ledger.handed_off_by(peer, number, recipient));
             }
         }
     }

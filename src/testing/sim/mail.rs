@@ -29,6 +29,9 @@ const BOUNDARIES: u64 = 2;
 /// A message has fewer marks than this.
 const MARKS_MAX: u64 = 1 << 16;
 
+/// Most hand-offs of one connection that a fault of a node or its disk repeats (P4).
+const REPEATED_MAX: usize = 2;
+
 /// The message whose mark has this number.
 pub fn marked(mark: u64) -> u64 {
     mark / MARKS_MAX
@@ -85,6 +88,16 @@ pub struct Copy {
     pub term: u64,
 }
 
+/// The other end of a customer's connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Peer {
+    pub node: Option<u64>,
+    /// The connection's number among those of all customers.
+    pub connection: u64,
+    /// When its last final dot came. A slow customer takes the message much later.
+    pub dot_at: Duration,
+}
+
 /// A change of records, and what its writer was told.
 #[derive(Clone, Debug)]
 pub struct Attempt {
@@ -119,6 +132,12 @@ pub struct Ledger {
     pub outgoing: Option<Vec<(u64, u64)>>,
     /// Messages and recipients, each with the term whose leader has read that it was taken.
     known: BTreeSet<(u64, String, u64)>,
+    /// The customers' connections so far.
+    pub connections: u64,
+    /// By message and recipient: the connection that last handed it off.
+    last_peer: BTreeMap<(u64, String), Peer>,
+    /// By connection: the messages whose hand-off was repeated.
+    pub repeated: BTreeMap<u64, BTreeSet<u64>>,
     /// By message and recipient: the id of the notice that told of it.
     notices: BTreeMap<(u64, String), String>,
     /// What must never be.
@@ -151,6 +170,9 @@ impl Ledger {
             undecided: BTreeSet::new(),
             outgoing: None,
             known: BTreeSet::new(),
+            connections: 0,
+            last_peer: BTreeMap::new(),
+            repeated: BTreeMap::new(),
             notices: BTreeMap::new(),
             wrong: Vec::new(),
             ambiguous: 0,
@@ -218,9 +240,18 @@ impl Ledger {
         }
     }
 
-    /// In a fleet, notes that `node` has handed off a message for `recipient`.
-    pub fn handed_off_by(&mut self, node: Option<u64>, number: u64, recipient: &str) {
-        if let Some((datacenters, node)) = self.datacenters.as_mut().zip(node) {
+    /// Notes that `peer` has handed off a message for `recipient`, and checks the bounds of P4.
+    pub fn handed_off_by(&mut self, peer: Peer, number: u64, recipient: &str) {
+        if let Some(other) = self.last_peer.insert((number, recipient.into()), peer) {
+            let (earlier, later) = if other.dot_at <= peer.dot_at { (other, peer) } else { (peer, other) };
+            self.last_peer.insert((number, recipient.into()), later);
+            let repeated = self.repeated.entry(earlier.connection).or_default();
+            repeated.insert(number);
+            if repeated.len() > REPEATED_MAX && self.datacenters.is_none() {
+                self.wrong.push(format!("the hand-offs {repeated:?} of one connection were repeated"));
+            }
+        }
+        if let Some((datacenters, node)) = self.datacenters.as_mut().zip(peer.node) {
             self.wrong.extend(datacenters.handed_off((number, recipient), place_of(node), self.now).err());
         }
     }

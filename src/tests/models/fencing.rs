@@ -127,6 +127,7 @@ impl Node {
             handed_over: term(if reign.hands_to.is_some() { self.term } else { 0 }),
             votes: true,
             quorum_heard: Some(then),
+            earlier_lease_end: None,
             promise: TICK * u32::from(PROMISE),
         };
         lease.permit(then + TICK * u32::from(silent)).map(|permit| permit.term().0 as u8)

@@ -317,6 +317,7 @@ impl Leader {
             handed_over: term(if self.hands_over { self.term } else { 0 }),
             votes: true,
             quorum_heard: Some(heard),
+            earlier_lease_end: None,
             promise: unit * u32::from(PROMISE),
         };
         lease.permit(heard + unit * u32::from(self.silent)).is_some()

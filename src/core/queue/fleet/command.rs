@@ -4,6 +4,7 @@ use bincode::{Decode, Encode};
 
 use super::roster::{ClusterNumber, Roster};
 use super::update::{SharedRow, Update};
+use super::watermarks::Watermark;
 use crate::queue::feature_level;
 use crate::queue::message::{ClusterTime, MessageId};
 use crate::queue::pieces::PieceRef;
@@ -69,6 +70,8 @@ pub enum FleetCommand {
     Update(Vec<Update>),
     /// Forgets some of the ids that were adopted more than a day ago.
     Forget,
+    /// Records up to where this cluster has had every row. Needs [`feature_level::WATERMARKS`].
+    Watermarks(Vec<Watermark>),
 }
 
 impl FleetCommand {
@@ -76,6 +79,7 @@ impl FleetCommand {
     pub fn required_level(&self) -> u8 {
         match self {
             FleetCommand::Join { roster, .. } | FleetCommand::Merge(roster) => roster.required_level(),
+            FleetCommand::Watermarks(_) => feature_level::WATERMARKS,
             _ => feature_level::FLEET,
         }
     }

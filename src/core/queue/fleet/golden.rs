@@ -88,3 +88,27 @@ fn golden_cells() {
     }
     assert_golden("cells-26", &log);
 }
+
+#[test]
+fn golden_watermarks_and_hand_offs() {
+    let mut roster = Roster::example(&["la", "lv"]);
+    roster.members.get_mut(&0).unwrap().standing.state = ClusterState::Invited;
+    let mut world = World::new();
+    world.apply(
+        Command::Allow { level: feature_level::WATERMARKS, tags: [1002, 1003].map(tagged::Tag).into() },
+        0,
+    );
+    world.apply(
+        Command::Fleet { change: FleetCommand::Join { own: 0, roster, not_before: ClusterTime(0) } },
+        0,
+    );
+    world.accept(1, 2);
+    let watermarks = Command::Fleet { change: FleetCommand::Watermarks(world.queue.watermarks_to_offer()) };
+    let mut log = Vec::new();
+    for command in [watermarks, Command::HandOffs { node: 2, open: vec![(id(1), vec![0, 1])] }] {
+        assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(&command));
+        log.extend(command.encode());
+        log.extend(world.apply(command, 0).encode());
+    }
+    assert_golden("watermarks-28", &[log, world.queue.delta().tables].concat());
+}

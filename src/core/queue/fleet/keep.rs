@@ -10,10 +10,11 @@ use std::sync::Arc;
 
 use holdfast_cluster::{LogIndex, ReadError};
 
-use super::custody::Verdict;
+use super::custody::{Custody, Verdict};
 use super::notes::FleetChange;
 use super::update::{Fingerprint, Listed, SharedRow, Update};
 use crate::queue::changes::Change;
+use crate::queue::feature_level;
 use crate::queue::message::{Message, MessageId};
 use crate::queue::observer::StatePart;
 use crate::queue::pieces::{PIECE_BYTES_MAX, PieceRef};
@@ -99,13 +100,23 @@ impl Queue {
         notices.iter().all(|id| self.has_row(*id) || self.row_tables.marks.adopted(*id).is_some())
     }
 
+    /// True if the message is settled unless this cluster has its row.
+    pub(super) fn has_had(&self, id: MessageId, fingerprint: Fingerprint, custody: &Custody) -> bool {
+        let was_own =
+            self.fleet().is_some_and(|it| custody.home == it.own && it.timelines.contains(custody.stamp));
+        was_own
+            || self.row_tables.marks.adopted(id) == Some(fingerprint)
+            || self.tables.watermarks.cover(custody)
+    }
+
     /// Replaces a lower revision by `row`. Changes nothing unless the verdict is `Done`.
     fn put(&mut self, at: LogIndex, row: &SharedRow, notices: &[MessageId]) -> Result<Verdict, ReadError> {
-        let (Some(custody), Some(fleet)) = (row.custody(), self.fleet()) else { return Ok(Verdict::Refused) };
+        let Some(custody) = row.custody().filter(|_| self.fleet().is_some()) else {
+            return Ok(Verdict::Refused);
+        };
         let (id, fingerprint) = (row.id, row.fingerprint());
         let Some(old) = self.stored_row(id)? else {
-            let was_adopted = self.row_tables.marks.adopted(id) == Some(fingerprint);
-            if was_adopted || custody.home == fleet.own && fleet.timelines.contains(custody.stamp) {
+            if self.has_had(id, fingerprint, &custody) {
                 self.fleet_notes.push(FleetChange::Settled(id, fingerprint));
                 return Ok(Verdict::Done);
             }
@@ -158,6 +169,9 @@ impl Queue {
 
     /// Takes out an own message that another cluster has adopted or settled.
     fn cede(&mut self, message: &Message) {
+        if let Some(custody) = message.custody().filter(|_| self.level() >= feature_level::WATERMARKS) {
+            self.tables.watermarks.note_ceded(custody.epoch);
+        }
         self.messages.remove(message);
         self.opened.remove(&message.id);
         self.tables.recent_ids.insert(message.id, false);

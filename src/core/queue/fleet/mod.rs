@@ -8,6 +8,7 @@
 //! | `cell`, `roster` | the clusters, their cells, states and epochs; who inherits from whom |
 //! | `custody`, `timelines` | a row's home, epoch and revision; the history of this log |
 //! | `table`, `marks` | this cluster's view of the fleet; adopted ids and waiting DSNs |
+//! | `watermarks` | up to where a keeper has had every row of a home |
 //! | `update`, `command` | what a home tells a keeper; the commands of the log |
 //! | `keep` | the effect of copies and drops on a keeper |
 //! | `transfer` | the effect of joining, closing, sharing and adopting |
@@ -32,6 +33,7 @@ mod table;
 mod timelines;
 mod transfer;
 mod update;
+mod watermarks;
 
 pub use cell::Cell;
 pub use command::FleetCommand;
@@ -45,3 +47,5 @@ pub use roster::{
 };
 pub use table::FleetTable;
 pub use update::{Fingerprint, Listed, SharedRow, Update};
+pub use watermarks::Watermark;
+pub(super) use watermarks::Watermarks;

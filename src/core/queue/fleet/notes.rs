@@ -17,6 +17,8 @@ pub enum FleetChange {
     Accepted(MessageId),
     /// A row is new or has changed, or another cluster has shown an outdated one.
     Changed(MessageId),
+    /// Some recipients of a message are settled.
+    PartlySettled(MessageId),
     /// A message is settled, and its row has left.
     Settled(MessageId, Fingerprint),
     /// A copy came in.
@@ -34,6 +36,8 @@ pub(crate) struct LeaderNotes {
     pub(super) feed: Option<Vec<FleetChange>>,
     /// The epoch that a keeper has leased, and the end of the lease.
     pub(super) lease: Option<(u32, Instant)>,
+    /// The time of the oldest result that the most current keeper has not confirmed.
+    pub(super) unconfirmed_since: Option<Instant>,
     /// True while no keeper answers.
     pub(super) is_isolated: bool,
     /// True once the lease has been missed for long enough to hold shared mail.

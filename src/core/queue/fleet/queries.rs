@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::cell::Cell;
 use super::notes::{FleetChange, LeaderNotes};
@@ -14,6 +14,9 @@ use crate::queue::feature_level;
 use crate::queue::message::{Message, MessageId};
 use crate::queue::message_table::{AllMessages, Page, Totals};
 use crate::queue::state::Queue;
+
+/// Age of an unconfirmed result from which shared mail waits. An heir repeats no more than this (P4).
+const UNCONFIRMED_MAX: Duration = Duration::from_secs(1);
 
 /// The numbers of a cluster's rows, own messages and copies together.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -155,7 +158,7 @@ impl Queue {
         self.fleet_notes.holds_shared_mail
     }
 
-    /// True if this leader may deliver shared mail of the open epoch at `now`.
+    /// True if this leader has a lease on the open epoch at `now`, or needs none.
     pub fn has_lease(&self, now: Instant) -> bool {
         let (Some(fleet), notes) = (self.fleet(), &self.fleet_notes) else { return true };
         let is_granted = notes.lease.is_some_and(|(epoch, end)| epoch == fleet.standing().epoch && now < end);
@@ -164,15 +167,23 @@ impl Queue {
             && (is_granted || !fleet.has_keepers() || notes.is_isolated && fleet.waives_lease())
     }
 
-    /// True while the lease is missing and shared mail is not held yet. All delivery waits meanwhile.
+    /// True if this leader may deliver shared mail at `now`: it has a lease, and a keeper learns the results.
+    pub fn may_deliver_shared(&self, now: Instant) -> bool {
+        let is_overdue =
+            self.fleet_notes.unconfirmed_since.is_some_and(|since| now >= since + UNCONFIRMED_MAX);
+        self.has_lease(now) && (!is_overdue || self.fleet().is_none_or(FleetTable::waives_lease))
+    }
+
+    /// True while shared mail may not go and is not held yet. All delivery waits meanwhile.
     pub fn expects_lease(&self, now: Instant) -> bool {
-        !self.fleet_notes.holds_shared_mail && !self.has_lease(now)
+        !self.fleet_notes.holds_shared_mail && !self.may_deliver_shared(now)
     }
 
     /// True if custody lets this leader hand the message off, or give it up, at `now`.
     pub fn has_custody(&self, id: MessageId, now: Instant) -> bool {
-        let is_free =
-            |it: Arc<Message>| it.custody().is_none() || !self.is_stranded(&it) && self.has_lease(now);
+        let is_free = |it: Arc<Message>| {
+            it.custody().is_none() || !self.is_stranded(&it) && self.may_deliver_shared(now)
+        };
         self.fleet().is_none() || self.message(id).is_some_and(is_free)
     }
 
@@ -201,6 +212,11 @@ impl Queue {
     /// Notes a keeper's lease for `epoch`, which holds until `end`.
     pub fn note_lease(&mut self, epoch: u32, end: Instant) {
         self.fleet_notes.lease = self.fleet_notes.lease.max(Some((epoch, end)));
+    }
+
+    /// Notes the time of the oldest result that the most current keeper has not confirmed.
+    pub fn note_unconfirmed(&mut self, since: Option<Instant>) {
+        self.fleet_notes.unconfirmed_since = since;
     }
 
     /// Notes whether all keepers are silent.

@@ -13,6 +13,8 @@ use holdfast_cluster::{LogIndex, Term};
 
 use super::roster::ClusterNumber;
 use super::update::{Fingerprint, Listed, SharedRow, Update};
+use super::watermarks::Watermark;
+use crate::queue::feature_level;
 use crate::queue::message::{Message, MessageId};
 use crate::queue::state::Queue;
 
@@ -84,6 +86,40 @@ impl Queue {
             Some(row) => Owed::Update(Update::Put { row: SharedRow::of(&row, self.now()).into(), notices }),
             None => Owed::Later,
         }
+    }
+
+    /// Returns the open epoch, if a keeper that has paid all debts has every row of it.
+    pub fn vouched_epoch(&self) -> Option<u32> {
+        let fleet = self.fleet().filter(|_| self.level() >= feature_level::WATERMARKS)?;
+        Some(fleet.standing().epoch).filter(|epoch| Some(*epoch) > self.tables.watermarks.ceded_epoch)
+    }
+
+    /// Returns the watermarks of a keeper that has every row of the [`Queue::vouched_epoch`].
+    pub fn watermarks_to_offer(&self) -> Vec<Watermark> {
+        let (Some(fleet), Some(epoch)) = (self.fleet(), self.vouched_epoch()) else { return Vec::new() };
+        let own = Watermark { home: fleet.own, epoch, last_indexes: fleet.timelines.last_indexes() };
+        // With no other rows here, that keeper also has all that is left below the watermarks here.
+        let has_others = self.copy_totals().messages > 0 || !self.holdings().stranded.is_empty();
+        let passed_on = self.tables.watermarks.kept.iter().filter(|_| !has_others).cloned();
+        passed_on.chain([own]).filter(|mark| !mark.last_indexes.is_empty()).collect()
+    }
+
+    /// Returns what this cluster knows better about a row that an heir is about to adopt.
+    pub fn correction_of(&self, listed: &Listed) -> Option<Update> {
+        // A removed cluster erases its copies, settled or not.
+        self.fleet().filter(|fleet| !fleet.own_member().is_removed)?;
+        let Listed { id, fingerprint, custody } = *listed;
+        let notices = self.waiting_notices(id);
+        if !self.has_row(id) {
+            return self.has_had(id, fingerprint, &custody).then_some(Update::Drop {
+                id,
+                fingerprint,
+                notices,
+            });
+        }
+        let row = self.row(id).filter(|row| Fingerprint::of(row) == fingerprint)?;
+        let is_newer = row.custody()?.revision() > custody.revision();
+        is_newer.then(|| Update::Put { row: SharedRow::of(&row, self.now()).into(), notices })
     }
 
     /// Checks a copy that names this cluster as its home.

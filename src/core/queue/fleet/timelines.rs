@@ -3,6 +3,8 @@
 //! Each term that shares mail begins a timeline. A restored log goes on in a new term and timeline,
 //! so it holds none of the stamps that it has forgotten.
 
+use std::collections::BTreeMap;
+
 use aws_lc_rs::digest::{SHA256, digest};
 use bincode::{Decode, Encode};
 use holdfast_cluster::LogPosition;
@@ -11,7 +13,7 @@ use holdfast_storage::codec::encode;
 use super::custody::Stamp;
 
 /// Most timelines that are remembered. A stamp of an older one needlessly closes the epoch.
-const TIMELINES_MAX: usize = 1024;
+pub(super) const TIMELINES_MAX: usize = 1024;
 
 /// The order of fields is part of the format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
@@ -39,6 +41,11 @@ impl Timelines {
         self.0.drain(..(self.0.len() + 1).saturating_sub(TIMELINES_MAX));
         self.0.push(Timeline { name, term, last_index: index });
         Stamp { timeline: name, index }
+    }
+
+    /// Returns the index of each timeline's last stamp, by its name.
+    pub(super) fn last_indexes(&self) -> BTreeMap<u64, u64> {
+        self.0.iter().map(|it| (it.name, it.last_index)).collect()
     }
 
     /// True if this log has the entry that made `stamp`.

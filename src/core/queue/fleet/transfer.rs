@@ -60,6 +60,7 @@ impl Queue {
                 return Ok(CommandResult::Kept(verdicts.collect::<Result<_, _>>()?));
             }
             FleetCommand::Forget => self.row_tables.marks.forget(self.tables.now),
+            FleetCommand::Watermarks(all) => all.into_iter().for_each(|it| self.tables.watermarks.raise(it)),
         }
         Ok(CommandResult::Done)
     }

@@ -6,7 +6,7 @@ use holdfast_storage::packed::PackedMap;
 
 use super::pauses::Pauses;
 use crate::queue::feature_level;
-use crate::queue::fleet::FleetTable;
+use crate::queue::fleet::{FleetTable, Watermarks};
 use crate::queue::ledger::Ledger;
 use crate::queue::message::{ClusterTime, MessageId};
 use crate::queue::pieces::Pieces;
@@ -30,6 +30,8 @@ pub(crate) struct SmallTables {
     pub(crate) tags: Tags,
     /// Set in a cluster of a fleet, from [`feature_level::FLEET`] on.
     pub(crate) fleet: Option<Box<FleetTable>>,
+    /// Empty below [`feature_level::WATERMARKS`].
+    pub(crate) watermarks: Watermarks,
 }
 
 impl SmallTables {

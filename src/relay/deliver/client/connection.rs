@@ -43,6 +43,10 @@ pub struct Connection {
     pub is_fallback_host: bool,
     /// True if the destination has another host without recent failures.
     pub has_other_hosts: bool,
+    /// True if the destination has no other address at all.
+    pub(crate) is_only_host: bool,
+    /// True if a preferred host answers, but defers mail. This host's rejections then do not count.
+    pub(crate) is_behind_deferral: bool,
     /// The destination's other IP version.
     pub(crate) other_family: OtherFamily,
     /// The refusal that counted when the host was chosen.
@@ -161,6 +165,21 @@ impl Connection {
     /// True for some minutes after [`Connection::record_failure`].
     pub fn failed_recently(&self) -> bool {
         self.hints.failed_recently(self.host.address, clock::now())
+    }
+
+    /// Counts a transaction in which the host took no mail and deferred some.
+    pub(crate) fn note_deferral(&self) {
+        self.hints.note_deferral(self.host.address, clock::now());
+    }
+
+    /// Ends that count.
+    pub(crate) fn note_delivery(&self) {
+        self.hints.note_delivery(self.host.address);
+    }
+
+    /// True if the host has just deferred several transactions in a row.
+    pub(crate) fn keeps_deferring(&self) -> bool {
+        self.hints.keeps_deferring(self.host.address, clock::now())
     }
 
     /// Remembers that this host takes one recipient domain per transaction.

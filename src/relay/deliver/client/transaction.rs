@@ -4,8 +4,8 @@
 //! last chunk, needs a fresh permit. Without one the connection is dropped and the host keeps
 //! nothing.
 //!
-//! The next leader resends a delivered message only after a crash between the final dot and the
-//! settlement's commit (P4).
+//! The next leader resends a delivered message only if the settlement was not committed. So the
+//! final dot also waits while two results of the connection are uncommitted (P4).
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -29,11 +29,13 @@ use crate::config::EightBit;
 use crate::deliver::attempt::AttemptResult;
 use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
 use crate::deliver::host::hints::AheadLesson;
-use crate::deliver::in_flight::{FinalDotGuard, InFlight};
+use crate::deliver::in_flight::{DotSlots, FinalDot, FreeSlot};
 use crate::deliver::leadership::final_dot_permit;
 
 /// Wait for a reply sent before the host disconnected. It has either arrived or never will.
 const LAST_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Longest wait for the commit of an earlier result. Then the connection is dropped.
+const SLOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Characters of a diagnostic kept per recipient.
 const DIAGNOSTIC_CHARS_MAX: usize = 500;
 
@@ -50,13 +52,13 @@ pub(crate) struct TransactionContext<'a> {
     pub(crate) command_timeout: Duration,
     pub(crate) eight_bit: EightBit,
     pub(crate) utf8_header: EightBit,
-    pub(crate) in_flight: &'a Arc<InFlight>,
+    pub(crate) slots: &'a DotSlots,
     /// Called when the host accepts MAIL, so other mail need not wait for this transaction's end.
     pub(crate) on_sender_accepted: &'a (dyn Fn() + Sync),
     pub(crate) next: &'a dyn NextJob,
 }
 
-/// Sends `message` to `recipients`. The caller keeps the guard until the settler has the results.
+/// Sends `message` to `recipients`. The caller passes the final dot on with the results.
 ///
 /// `ahead` is this message's envelope if that is sent already, and afterwards the next one's.
 pub(crate) async fn run(
@@ -65,7 +67,7 @@ pub(crate) async fn run(
     ahead: &mut Option<Ahead>,
     message: &Message,
     recipients: &[u16],
-) -> (TransactionEnd, Findings, Option<FinalDotGuard>) {
+) -> (TransactionEnd, Findings, Option<Arc<FinalDot>>) {
     let mut transaction = OutboundTransaction {
         context,
         connection,
@@ -80,7 +82,7 @@ pub(crate) async fn run(
     };
     let exchanged = transaction.exchange(recipients, ahead.take()).await;
     *ahead = transaction.next_envelope.take();
-    let final_dot = transaction.final_dot.take();
+    let final_dot = transaction.final_dot.take().map(Arc::new);
     let parts = std::mem::take(&mut transaction.split).into_parts();
     let findings = Findings { parts, ..std::mem::take(&mut transaction.findings) };
     (transaction.finish(recipients, exchanged), findings, final_dot)
@@ -122,7 +124,7 @@ struct OutboundTransaction<'a> {
     results: Vec<AttemptResult>,
     split: Split,
     findings: Findings,
-    final_dot: Option<FinalDotGuard>,
+    final_dot: Option<FinalDot>,
     /// True if the content goes by BDAT.
     uses_chunks: bool,
     /// The envelopes of this message and of the next, if they went ahead.
@@ -156,11 +158,16 @@ impl OutboundTransaction<'_> {
             return self.end_without_message(&envelope).await;
         }
         let sent = self.send_body(&accepted, envelope.at_data()).await?;
-        let is_in_step = self.connection.has_no_pending_input().await;
         let early_reply = match sent {
-            BodySent::AllButTheEnd(end) if is_in_step => return self.complete_message(end, &accepted).await,
+            BodySent::AllButTheEnd(end) => {
+                let slot = tokio::time::timeout(SLOT_TIMEOUT, self.context.slots.take()).await;
+                let slot = slot.map_err(|_| TransactionError::NotAttempted)?;
+                if self.connection.has_no_pending_input().await {
+                    return self.complete_message(slot, end, &accepted).await;
+                }
+                self.read_reply().await?
+            }
             BodySent::Refused(stage, reply) => return self.on_body_refused(stage, &reply, &accepted).await,
-            BodySent::AllButTheEnd(_) => self.read_reply().await?,
             BodySent::Lost(why) => {
                 self.connection.reply(LAST_REPLY_TIMEOUT).await.map_err(|_| TransactionError::Broken(why))?
             }
@@ -172,8 +179,7 @@ impl OutboundTransaction<'_> {
     fn finish(mut self, recipients: &[u16], exchanged: Result<(), TransactionError>) -> TransactionEnd {
         let Err(error) = exchanged else {
             self.connection.transactions += 1;
-            self.connection.has_delivered =
-                self.results.iter().any(|it| it.status == DeliveryStatus::Delivered);
+            self.connection.has_delivered = self.results.iter().any(AttemptResult::is_delivered);
             return TransactionEnd::Done(self.results);
         };
         let (why, stage) = match error {
@@ -488,9 +494,14 @@ impl OutboundTransaction<'_> {
     }
 
     /// Sends the message's end under a permit, and records the final replies.
-    async fn complete_message(&mut self, mut end: Vec<u8>, accepted: &[u16]) -> Result<(), TransactionError> {
+    async fn complete_message(
+        &mut self,
+        slot: FreeSlot,
+        mut end: Vec<u8>,
+        accepted: &[u16],
+    ) -> Result<(), TransactionError> {
         self.next_envelope = self.append_next_envelope(&mut end);
-        let permit = self.permit().await.ok_or(TransactionError::NotAttempted)?;
+        let permit = self.permit(slot, accepted).await.ok_or(TransactionError::NotAttempted)?;
         send_end(self.connection, permit, &end).await.map_err(unanswered)?;
         let mut ending = Ok(());
         for recipients in accepted.chunks(self.recipients_per_reply(accepted)) {
@@ -523,8 +534,8 @@ impl OutboundTransaction<'_> {
     }
 
     /// Registers the final dot and gets its permit; `None` during a drain or without the lease.
-    async fn permit(&mut self) -> Option<FinalDotPermit> {
-        self.final_dot = Some(self.context.in_flight.begin_final_dot()?);
+    async fn permit(&mut self, slot: FreeSlot, accepted: &[u16]) -> Option<FinalDotPermit> {
+        self.final_dot = Some(slot.begin_final_dot((self.message.id, accepted.to_vec()))?);
         final_dot_permit(self.context.cluster, self.context.queue, self.context.term, self.message.id).await
     }
 
@@ -577,7 +588,8 @@ impl OutboundTransaction<'_> {
             return true;
         }
         // A route's host demands a login, which an operator can provide.
-        reply.code == 530 && self.connection.host.is_of_route
+        let lacks_login = reply.code == 530 && self.connection.host.is_of_route;
+        lacks_login || self.connection.is_behind_deferral
     }
 
     fn record(&mut self, recipients: &[u16], status: DeliveryStatus, diagnostic: &Diagnostic) {

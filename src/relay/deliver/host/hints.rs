@@ -1,5 +1,5 @@
 //! Remembers how hosts behaved: BDAT support, failed TLS, silence, lost connections,
-//! one domain at a time, envelopes that go ahead.
+//! deferrals, one domain at a time, envelopes that go ahead.
 //!
 //! Hints are only an optimization. They are bounded, expire, and are lost at a restart or reload.
 
@@ -14,6 +14,8 @@ use crate::sync::lock;
 const HOSTS_MAX: usize = 1000;
 /// Guarded destinations with hints of their own; the longest unused goes when there are more.
 const GUARDED_MAX: usize = 10_000;
+/// Deferred transactions in a row from which a host is tried last.
+const DEFERRALS_MAX: u8 = 3;
 
 /// The outcome of an envelope that went ahead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,10 +34,10 @@ type HostKey = (String, SocketAddr);
 
 /// What was found out of hosts in one respect.
 #[derive(Debug)]
-struct HintTable {
+struct HintTable<T = bool> {
     /// A host may have been mended after this long.
     lasts: Duration,
-    hosts: Mutex<BTreeMap<HostKey, (bool, Instant)>>,
+    hosts: Mutex<BTreeMap<HostKey, (T, Instant)>>,
 }
 
 /// What is known of hosts.
@@ -46,6 +48,8 @@ pub struct HostHints {
     short_hello: HintTable,
     failures: HintTable,
     silence: HintTable,
+    /// The deferred transactions since the host last took mail.
+    deferrals: HintTable<u8>,
     single_domain: HintTable,
     /// The results of trials with an envelope that goes ahead.
     ahead: HintTable,
@@ -57,14 +61,14 @@ pub struct HostHints {
 
 impl Default for HostHints {
     fn default() -> HostHints {
-        let table =
-            |minutes: u64| HintTable { lasts: Duration::from_secs(60 * minutes), hosts: Mutex::default() };
+        let table = HintTable::lasting_minutes;
         HostHints {
             chunks: table(24 * 60),
             tls: table(15),
             short_hello: table(15),
             failures: table(10),
             silence: table(5),
+            deferrals: HintTable::lasting_minutes(1),
             single_domain: table(24 * 60),
             ahead: table(24 * 60),
             ahead_paused: table(1),
@@ -73,8 +77,12 @@ impl Default for HostHints {
     }
 }
 
-impl HintTable {
-    fn note(&self, (name, address): (&str, SocketAddr), what: bool, now: Instant) {
+impl<T: Copy> HintTable<T> {
+    fn lasting_minutes(minutes: u64) -> HintTable<T> {
+        HintTable { lasts: Duration::from_secs(60 * minutes), hosts: Mutex::default() }
+    }
+
+    fn note(&self, (name, address): (&str, SocketAddr), what: T, now: Instant) {
         let mut hosts = lock(&self.hosts);
         hosts.retain(|_, (_, since)| now.saturating_duration_since(*since) < self.lasts);
         let oldest = hosts.iter().min_by_key(|(_, (_, since))| *since).map(|(host, _)| host.clone());
@@ -88,7 +96,7 @@ impl HintTable {
         lock(&self.hosts).remove(&(name.to_owned(), address));
     }
 
-    fn get(&self, (name, address): (&str, SocketAddr), now: Instant) -> Option<bool> {
+    fn get(&self, (name, address): (&str, SocketAddr), now: Instant) -> Option<T> {
         let hosts = lock(&self.hosts);
         let (what, since) = hosts.get(&(name.to_owned(), address)).copied()?;
         (now.saturating_duration_since(since) < self.lasts).then_some(what)
@@ -213,6 +221,22 @@ impl HostHints {
     /// True if the address has just timed out, so that others are tried before it.
     pub fn was_silent(&self, host: SocketAddr, now: Instant) -> bool {
         self.silence.get(("", host), now) == Some(true)
+    }
+
+    /// Counts a transaction in which the host took no mail and deferred some.
+    pub(crate) fn note_deferral(&self, host: SocketAddr, now: Instant) {
+        let count = self.deferrals.get(("", host), now).unwrap_or(0);
+        self.deferrals.note(("", host), count.saturating_add(1), now);
+    }
+
+    /// Ends the count of deferrals, because the host has taken mail.
+    pub(crate) fn note_delivery(&self, host: SocketAddr) {
+        self.deferrals.forget(("", host));
+    }
+
+    /// True for a minute after the host has deferred several transactions in a row.
+    pub(crate) fn keeps_deferring(&self, host: SocketAddr, now: Instant) -> bool {
+        self.deferrals.get(("", host), now) >= Some(DEFERRALS_MAX)
     }
 
     /// Remembers that the host takes one recipient domain per transaction, at all its addresses.

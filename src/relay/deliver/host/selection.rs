@@ -102,9 +102,14 @@ impl HostAttempts {
             return;
         }
         self.mark_reachable(host);
-        let is_self = code == DiagnosticCode::Local(EnhancedStatus::ROUTING_LOOP);
+        let is_self = code.is_loop();
         if is_self {
             (self.own_preference, self.is_guessed) = (Some(host.preference), false);
+        }
+        // A backup MX waits because a better host has failed, not because it has found itself.
+        if is_self && self.has_missed_better(host) {
+            self.is_loop = false;
+            return;
         }
         // An unauthenticated greeting is no reason to bounce mail that requires TLS.
         self.is_loop &=
@@ -232,6 +237,29 @@ mod tests {
                 comes_back,
                 "{rejected:?} {own_preference} {verdict:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_backup_mx_reports_the_failure_of_the_primary() {
+        let recipient = Recipient::new(Mailbox::parse("r@d.example").unwrap(), true);
+        let queue = Queue::default();
+        let target = crate::deliver::host::next_hop::next_hop_for(&queue, &recipient, TlsRequest::None);
+        let primary = host(10, TlsRequirement::Clear);
+        let over_ipv6 = Host { address: "[2001:db8::1]:25".parse().unwrap(), ..primary.clone() };
+        let backup = host(20, TlsRequirement::Clear);
+        for primary in [&primary, &over_ipv6] {
+            for why in ["4.4.1 refused", "4.4.2 closed the connection", "4.7.5 no TLS"] {
+                let failures = [(primary, why), (&backup, "4.4.6 it is this relay itself")];
+                for order in [[0, 1], [1, 0]] {
+                    let mut attempts = HostAttempts::new(&[], None);
+                    for (host, why) in order.map(|n| failures[n]) {
+                        attempts.fails(host, ConnectionError(Diagnostic::parse(why.into())));
+                    }
+                    let verdict = attempts.verdict(target.as_ref().unwrap(), &queue);
+                    assert_eq!(verdict, ResolveError::Temporary(Diagnostic::parse(why.into())), "{order:?}");
+                }
+            }
         }
     }
 

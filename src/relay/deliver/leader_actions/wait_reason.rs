@@ -13,7 +13,8 @@ use crate::sync::lock;
 pub(crate) const ON_HOLD: &str = "on hold until `queue release`";
 
 /// The reason of shared mail while no keeper grants a lease.
-pub(crate) const NO_LEASE: &str = "no other datacenter grants a lease, and one of them may take it over";
+pub(crate) const NO_LEASE: &str =
+    "no other datacenter grants a lease or confirms results, and one of them may take it over";
 
 /// The reason of a recipient whose domain has changed hands.
 const OTHER_OWNER: &str = "it was accepted for the domain's former owner; `queue bounce` returns it now";

@@ -140,7 +140,8 @@ impl Results {
                 let rest = results.split_off(per_entry.min(results.len()));
                 let dsn = action.and_then(|action| self.notifier.make_dsn(action, message, &results, source));
                 let outcomes = results.into_iter().map(|result| result.into_outcome(message.id)).collect();
-                self.settler.settle(Settlement { outcomes, dsn, fence }).await;
+                let final_dot = source.final_dot.clone();
+                self.settler.settle(Settlement { outcomes, dsn, fence, final_dot }).await;
                 results = rest;
             }
         }

@@ -1,4 +1,5 @@
 //! Commits results: batches them for a few milliseconds, and proposes them until they commit.
+//! A batch for which a connection waits goes as soon as no other is under way.
 //!
 //! A delivery is a fact under any leader, so a deposed node still reports it through its successor.
 //! The queue ignores duplicates. A crash before the commit loses the result, and the message is
@@ -18,6 +19,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 use crate::background::Background;
 use crate::clock;
+use crate::deliver::in_flight::{FinalDot, InFlight};
 use crate::maillog::MailLog;
 use crate::sync::lock;
 
@@ -47,44 +49,64 @@ pub(crate) struct Settlement {
     /// [`Fence::Any`] for facts, which any leader may commit. A decision counts in the term in
     /// which it was taken or not at all.
     pub(crate) fence: Fence,
+    /// The dot that these results answer.
+    pub(crate) final_dot: Option<Arc<FinalDot>>,
+}
+
+/// The content of one log entry.
+struct Entry {
+    outcomes: Vec<RecipientOutcome>,
+    dsn: Option<(Dsn, Bytes)>,
+    fence: Fence,
+    final_dots: Vec<Arc<FinalDot>>,
+}
+
+impl From<Settlement> for Entry {
+    fn from(Settlement { outcomes, dsn, fence, final_dot }: Settlement) -> Entry {
+        Entry { outcomes, dsn, fence, final_dots: Vec::from_iter(final_dot) }
+    }
+}
+
+/// What the settler's task shares with its handles.
+struct Shared {
+    cluster: Cluster,
+    queue: Arc<Mutex<Queue>>,
+    /// Recipients whose results are not yet committed: not to be tried again meanwhile.
+    uncommitted: Mutex<BTreeSet<(MessageId, u16)>>,
+    /// Set by each commit.
+    has_committed: AtomicBool,
 }
 
 /// A handle to the task that commits results.
 #[derive(Clone)]
 pub(crate) struct Settler {
     queue: mpsc::Sender<Settlement>,
-    /// Recipients whose results are not yet committed: not to be tried again meanwhile.
-    uncommitted: Arc<Mutex<BTreeSet<(MessageId, u16)>>>,
-    /// Set by each commit.
-    has_committed: Arc<AtomicBool>,
+    shared: Arc<Shared>,
 }
 
 impl Settler {
     pub(crate) fn new(
         cluster: Cluster,
-        scheduled: Arc<Mutex<Queue>>,
+        queue: Arc<Mutex<Queue>>,
         log: Arc<MailLog>,
+        in_flight: Arc<InFlight>,
         background: &Background,
     ) -> Settler {
-        let (queue, results) = mpsc::channel(QUEUE_MAX);
-        let uncommitted = Arc::new(Mutex::new(BTreeSet::new()));
-        let has_committed = Arc::new(AtomicBool::new(false));
-        let work = gather(
+        let (sender, results) = mpsc::channel(QUEUE_MAX);
+        let shared = Arc::new(Shared {
             cluster,
-            scheduled,
-            log,
-            results,
-            uncommitted.clone(),
-            has_committed.clone(),
-            background.clone(),
-        );
+            queue,
+            uncommitted: Mutex::default(),
+            has_committed: AtomicBool::new(false),
+        });
+        let work = gather(shared.clone(), log, results, in_flight, background.clone());
         tokio::spawn(background.guard("settlement", Box::pin(work)));
-        Settler { queue, uncommitted, has_committed }
+        Settler { queue: sender, shared }
     }
 
     /// True if no final result waits, or an entry was committed since the last call.
     pub(crate) fn makes_progress(&self) -> bool {
-        self.has_committed.swap(false, Ordering::Relaxed) || self.uncommitted_count() == 0
+        self.shared.has_committed.swap(false, Ordering::Relaxed) || self.uncommitted_count() == 0
     }
 
     /// Queues results for their commit, and marks the final ones as uncommitted.
@@ -93,7 +115,7 @@ impl Settler {
             cut(&mut outcome.reply);
         }
         {
-            let mut uncommitted = lock(&self.uncommitted);
+            let mut uncommitted = lock(&self.shared.uncommitted);
             uncommitted.extend(finished_recipients(&settlement.outcomes));
         }
         if self.queue.send(settlement).await.is_err() {
@@ -103,12 +125,12 @@ impl Settler {
 
     /// True while a final result of this recipient awaits its commit.
     pub(crate) fn is_uncommitted(&self, id: MessageId, recipient: u16) -> bool {
-        lock(&self.uncommitted).contains(&(id, recipient))
+        lock(&self.shared.uncommitted).contains(&(id, recipient))
     }
 
     /// Counts the final results that await their commit.
     pub(crate) fn uncommitted_count(&self) -> usize {
-        lock(&self.uncommitted).len()
+        lock(&self.shared.uncommitted).len()
     }
 }
 
@@ -126,92 +148,95 @@ fn finished_recipients(outcomes: &[RecipientOutcome]) -> impl Iterator<Item = (M
         .map(|o| (o.id, o.recipient))
 }
 
-type Uncommitted = Arc<Mutex<BTreeSet<(MessageId, u16)>>>;
-
 async fn gather(
-    cluster: Cluster,
-    queue: Arc<Mutex<Queue>>,
+    shared: Arc<Shared>,
     log: Arc<MailLog>,
     mut results: mpsc::Receiver<Settlement>,
-    uncommitted: Uncommitted,
-    has_committed: Arc<AtomicBool>,
+    in_flight: Arc<InFlight>,
     background: Background,
 ) {
     let room = Arc::new(Semaphore::new(PROPOSALS_MAX));
     while let Some(first) = results.recv().await {
-        let mut outcomes = Vec::new();
-        let mut alone = Vec::new();
-        let mut put = |settlement: Settlement, outcomes: &mut Vec<RecipientOutcome>| {
-            let Settlement { outcomes: own, dsn, fence } = settlement;
-            match dsn {
-                // A notice's octets are the body of its entry, so it has one of its own.
-                Some((dsn, body)) => alone.push((own, Some(dsn), body, fence)),
-                None if fence != Fence::Any => alone.push((own, None, Bytes::new(), fence)),
-                None => outcomes.extend(own),
-            }
+        let is_due = async {
+            in_flight.commit_awaited().await;
+            drop(room.acquire_many(PROPOSALS_MAX as u32).await);
         };
-        put(first, &mut outcomes);
-        let until = tokio::time::sleep(BATCH_DELAY);
-        tokio::pin!(until);
-        while outcomes.len() < OUTCOMES_MAX {
-            tokio::select! {
-                biased;
-                more = results.recv() => match more {
-                    Some(more) => put(more, &mut outcomes),
-                    None => break,
-                },
-                () = &mut until => break,
-            }
-        }
-        if !outcomes.is_empty() {
-            alone.push((outcomes, None, Bytes::new(), Fence::Any));
-        }
+        let entries = batch(first, &mut results, tokio::time::timeout(BATCH_DELAY, is_due)).await;
         // A crash must not leave a settled recipient without its line.
         log.written().await;
-        for (outcomes, dsn, body, fence) in alone {
+        for entry in entries {
             let Ok(permit) = room.clone().acquire_owned().await else { return };
-            let (cluster, queue, uncommitted) = (cluster.clone(), queue.clone(), uncommitted.clone());
-            let has_committed = has_committed.clone();
-            let commit = async move {
-                let mut names: Vec<(MessageId, u16)> = finished_recipients(&outcomes).collect();
-                names.sort_unstable();
-                let command: Bytes = Command::Settle { outcomes, dsn }.encode().into();
-                loop {
-                    let deadline = clock::after(PROPOSE_TIMEOUT);
-                    let proposed =
-                        cluster.propose(command.clone(), body.clone(), fence, false, deadline).await;
-                    match proposed {
-                        Ok(_) => break has_committed.store(true, Ordering::Relaxed),
-                        Err(ProposeError::TooLarge) => {
-                            // The bounds above exclude it; to try again would only stop what comes
-                            // after.
-                            tracing::error!(results = names.len(), "results are larger than an entry");
-                            break;
-                        }
-                        // The current leader decides anew.
-                        Err(_) if fence != Fence::Any => break,
-                        Err(e) => tracing::warn!(error = %e, results = names.len(), "settling; trying again"),
-                    }
-                }
-                {
-                    let mut uncommitted = lock(&uncommitted);
-                    for name in &names {
-                        uncommitted.remove(name);
-                    }
-                }
-                if fence != Fence::Any {
-                    // A decision that was not committed leaves recipients that nobody tries.
-                    let mut queue = lock(&queue);
-                    names.chunk_by(|one, next| one.0 == next.0).for_each(|of_one| {
-                        queue.reschedule(
-                            of_one[0].0,
-                            of_one.iter().map(|(_, recipient)| *recipient).collect(),
-                        );
-                    });
-                }
+            let shared = shared.clone();
+            let work = async move {
+                commit(&shared, entry).await;
                 drop(permit);
             };
-            tokio::spawn(background.guard("settlement", Box::pin(commit)));
+            tokio::spawn(background.guard("settlement", Box::pin(work)));
+        }
+    }
+}
+
+/// Makes entries of `first` and of the results that come until `end`.
+async fn batch(first: Settlement, results: &mut mpsc::Receiver<Settlement>, end: impl Future) -> Vec<Entry> {
+    let mut end = std::pin::pin!(end);
+    let mut common = Entry { outcomes: Vec::new(), dsn: None, fence: Fence::Any, final_dots: Vec::new() };
+    let mut entries = Vec::new();
+    let mut next = Some(first);
+    while let Some(settlement) = next {
+        // A notice is the body of its entry, so it needs one of its own.
+        if settlement.dsn.is_some() || settlement.fence != Fence::Any {
+            entries.push(settlement.into());
+        } else {
+            common.outcomes.extend(settlement.outcomes);
+            common.final_dots.extend(settlement.final_dot);
+        }
+        if common.outcomes.len() >= OUTCOMES_MAX {
+            break;
+        }
+        next = tokio::select! {
+            biased;
+            more = results.recv() => more,
+            _ = &mut end => None,
+        };
+    }
+    entries.extend(Some(common).filter(|entry| !entry.outcomes.is_empty()));
+    entries
+}
+
+/// Proposes an entry until it is committed, or its term has ended.
+async fn commit(shared: &Shared, entry: Entry) {
+    let Entry { outcomes, dsn, fence, final_dots } = entry;
+    let mut names: Vec<(MessageId, u16)> = finished_recipients(&outcomes).collect();
+    names.sort_unstable();
+    let (dsn, body) = dsn.unzip();
+    let body = body.unwrap_or_default();
+    let command: Bytes = Command::Settle { outcomes, dsn }.encode().into();
+    loop {
+        let deadline = clock::after(PROPOSE_TIMEOUT);
+        match shared.cluster.propose(command.clone(), body.clone(), fence, false, deadline).await {
+            Ok(_) => break shared.has_committed.store(true, Ordering::Relaxed),
+            Err(ProposeError::TooLarge) => {
+                // The bounds above exclude it; to try again would only stop what comes after.
+                tracing::error!(results = names.len(), "results are larger than an entry");
+                break;
+            }
+            // The current leader decides anew.
+            Err(_) if fence != Fence::Any => break,
+            Err(e) => tracing::warn!(error = %e, results = names.len(), "settling; trying again"),
+        }
+    }
+    {
+        let mut uncommitted = lock(&shared.uncommitted);
+        for name in &names {
+            uncommitted.remove(name);
+        }
+    }
+    drop(final_dots);
+    if fence != Fence::Any {
+        // A decision that was not committed leaves recipients that nobody tries.
+        let mut queue = lock(&shared.queue);
+        for of_one in names.chunk_by(|one, next| one.0 == next.0) {
+            queue.reschedule(of_one[0].0, of_one.iter().map(|(_, recipient)| *recipient).collect());
         }
     }
 }

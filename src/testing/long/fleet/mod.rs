@@ -101,6 +101,27 @@ fn p4_a_removed_cluster_that_returns_delivers_nothing_twice() {
     seeded(6, || run(6, |_| vec![(Episode::RemovedReturns, 1)])).unwrap();
 }
 
+#[test]
+fn p4_a_keeper_that_returns_revives_no_mail() {
+    seeded(7, || run(7, |_| vec![(Episode::StaleKeeper, 0)])).unwrap();
+}
+
+#[test]
+fn p4_a_cut_off_datacenter_repeats_one_second_of_its_backlog() {
+    let choose = |world: &mut World| {
+        lock(&world.ledger).datacenters.iter_mut().for_each(|it| it.is_deferring = true);
+        world.go_on(Duration::from_secs(20)).unwrap();
+        vec![(Episode::Isolate, 0)]
+    };
+    let summary = seeded(8, move || run(8, choose)).unwrap();
+    assert!(summary.repeated > 0, "nothing was delivered after the cut: {summary}");
+}
+
+#[test]
+fn p4_a_narrow_link_leaves_no_client_without_a_reply() {
+    seeded(9, || run(9, |_| vec![(Episode::NarrowLink, 2)])).unwrap();
+}
+
 /// A drop erases the pieces at both keepers before the row arrives. The client must get its 250.
 #[test]
 fn p5_a_message_that_is_settled_before_its_copy_gets_its_250() {

@@ -15,7 +15,7 @@ use holdfast_storage::disk::sim::SimDisk;
 
 use super::operator::{self, ALONE_AFTER};
 use crate::datacenters::Datacenters;
-use crate::mail::{Told, is_long};
+use crate::mail::{Told, is_long, size_of};
 use crate::relay::{self, RESERVE_BYTES, nodes_of};
 use crate::world::World;
 use crate::{clients, sites};
@@ -50,12 +50,19 @@ pub enum Episode {
     StaleSurvivor,
     /// A cluster gets power again after its removal.
     RemovedReturns,
+    /// A keeper is off while a home settles its copies. It returns after that home was drained and stopped.
+    StaleKeeper,
+    /// The link carries a third of the mail.
+    NarrowLink,
 }
 
 impl Episode {
     /// True if every final dot must get a reply.
     pub fn answers_all(self) -> bool {
-        matches!(self, Episode::CutLink | Episode::Fill | Episode::Drain | Episode::SlowNode)
+        matches!(
+            self,
+            Episode::CutLink | Episode::Fill | Episode::Drain | Episode::SlowNode | Episode::NarrowLink
+        )
     }
 }
 
@@ -217,7 +224,6 @@ pub fn change_a_setting(world: &mut World, at: u64) -> Result<String, String> {
 fn burn(world: &mut World, place: u64, other: u64, is_behind: bool) -> Result<(), String> {
     let held = hold_some(world, place)?;
     if is_behind {
-        excuse(world, place, world.now().saturating_sub(SECOND)..world.now() + 9 * SECOND);
         cut(world, place, other);
     }
     wait(world, 0, 8000)?;
@@ -270,6 +276,41 @@ fn start_removed(world: &mut World, place: u64, other: u64) -> Result<(), String
     world.replace_disks(place, disks);
     world.boot_all();
     operator::add(world, other, place)
+}
+
+/// Has `home` deliver what `stale` keeps copies of, and go away before that one returns.
+fn return_with_stale_copies(world: &mut World, home: u64, stale: u64) -> Result<(), String> {
+    let heir = 3 - home - stale;
+    world.go_on(5 * SECOND)?;
+    power_off(world, stale);
+    operator::take_over(world, heir, stale, false)?;
+    evidence(world, |it| it.is_deferring = false);
+    world.go_on(10 * SECOND)?;
+    operator::drain(world, home)?;
+    nodes_of(home).for_each(|id| world.kill(id, true));
+    nodes_of(stale).for_each(|id| world.boot(id));
+    world.go_on(25 * SECOND)?;
+    world.boot_all();
+    operator::set_state(world, home, ClusterState::Open)
+}
+
+/// Sends `place`, which is far from its keepers, more mail than its link carries. Half of that must wait.
+fn overload_link(world: &mut World, place: u64) -> Result<(), String> {
+    let keepers = nodes_of((place + 1) % 3).chain(nodes_of((place + 2) % 3));
+    keepers.for_each(|id| world.net.narrow(relay::address(id), 1 << 10));
+    let mut numbers = Vec::new();
+    for turn in 0..150 {
+        let node = place * relay::NODES + 1 + turn % relay::NODES;
+        let to = format!("ann@{}", sites::DOMAINS[1 + turn as usize % 2]);
+        numbers.push(clients::send_chosen(world, node, to, |it| !is_long(it) && size_of(it) > 50_000)?);
+        world.go_on(SECOND / 5)?;
+    }
+    world.go_on(31 * SECOND)?;
+    let count = |told| numbers.iter().filter(|it| lock(&world.ledger).mails[it].told == told).count();
+    match [Told::Accepted, Told::Refused, Told::Nothing].map(count) {
+        [(20..), (20..), 0] => Ok(()),
+        counts => Err(format!("accepted, deferred and unanswered: {counts:?}")),
+    }
 }
 
 /// Sends long messages to a follower with slow links. Each is settled before a keeper has its row.
@@ -331,6 +372,8 @@ pub fn play(world: &mut World, episode: Episode, place: u64) -> Result<(), Strin
         }
         Episode::StaleSurvivor => force_stale_survivor(world, place, other)?,
         Episode::RemovedReturns => start_removed(world, place, other)?,
+        Episode::StaleKeeper => return_with_stale_copies(world, place, other)?,
+        Episode::NarrowLink => overload_link(world, place)?,
         Episode::SlowNode => overtake_copies(world, place)?,
         Episode::Drain => {
             operator::drain(world, place)?;
@@ -361,8 +404,11 @@ pub fn play(world: &mut World, episode: Episode, place: u64) -> Result<(), Strin
             if episode == Episode::Blackout {
                 power_off(world, place);
             } else {
-                excuse(world, place, began.saturating_sub(SECOND)..began + LEASE);
+                evidence(world, |it| {
+                    it.excuse_one_second(place, began.saturating_sub(SECOND)..began + LEASE)
+                });
                 isolate(world, place);
+                evidence(world, |it| it.is_deferring = false);
             }
             operator::take_over(world, other, place, false)?;
             evidence(world, |it| it.is_deferring = false);
@@ -396,6 +442,7 @@ pub fn play(world: &mut World, episode: Episode, place: u64) -> Result<(), Strin
             | Episode::Isolate
             | Episode::BothGone
             | Episode::StaleSurvivor
+            | Episode::StaleKeeper
             | Episode::BothReturnFirst
     );
     match may_be_alone || evidence(world, |it| it.alone_until) == alone_until {

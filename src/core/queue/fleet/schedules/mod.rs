@@ -1,8 +1,10 @@
 //! Plays random schedules of custody on three real queues, and checks the fleet's promises.
 //!
 //! A cluster is one queue, and the link delays, repeats and loses requests at will. Without nodes,
-//! a thousand runs take seconds. `site` is a cluster, and `steps` is what it does.
+//! a thousand runs take seconds. `site` is a cluster, and `steps` is what it does. `returns` plays
+//! every order of the events around a keeper's absence.
 
+mod returns;
 mod site;
 mod steps;
 
@@ -51,6 +53,8 @@ struct Fleet {
     /// The heir of each adoption, by message and count.
     heirs: BTreeMap<(MessageId, u32), ClusterNumber>,
     was_restored: bool,
+    /// True if no hand-off may be repeated. Then an heir's witnesses always answer.
+    is_strict: bool,
     /// The cluster that counts as burnt. It gets power again after its removal.
     lost: Option<Site>,
 }
@@ -67,7 +71,7 @@ impl Fleet {
         #[rustfmt::skip]
         let mut fleet = Fleet {
             random: seed, sites, under_way, sending, now, began: now, accepted_at, acknowledged, refused,
-            served, handed_off, excused, notices, heirs, was_restored: false, lost: None,
+            served, handed_off, excused, notices, heirs, was_restored: false, is_strict: false, lost: None,
         };
         ["lv", "ny"].into_iter().for_each(|name| fleet.add(0, name));
         fleet
@@ -161,6 +165,7 @@ impl Fleet {
             187..191 if disaster == Disaster::None => drop(self.site(a).change(FleetCommand::Alone(a == b))),
             191..193 => self.pass(Duration::from_secs(4)),
             193..196 => self.close(a, b),
+            196..200 => self.vouch(a, b),
             _ => {}
         }
     }

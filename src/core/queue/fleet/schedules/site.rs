@@ -30,7 +30,7 @@ impl Site {
 
     pub(super) fn new(join: FleetCommand) -> Site {
         let mut site = Site::empty();
-        site.commit(Command::Allow { level: feature_level::FLEET, tags: known_tags::all() }, 0);
+        site.commit(Command::Allow { level: feature_level::NEWEST, tags: known_tags::all() }, 0);
         assert_eq!(site.commit(Command::Fleet { change: join }, 0), CommandResult::Done);
         site.elect();
         site

@@ -143,7 +143,7 @@ impl Fleet {
         site.world.queue.mark_opened(id);
         assert!(self.was_restored || !self.refused.contains(&id), "{id} was refused, and is delivered");
         let is_first = self.handed_off.insert((id, recipient));
-        let is_excused = self.was_restored || self.excused.contains(&(id, recipient));
+        let is_excused = !self.is_strict && (self.was_restored || self.excused.contains(&(id, recipient)));
         assert!(is_first || is_excused, "recipient {recipient} of {id} is handed off twice");
         let (mut status, mut dsn) = (DeliveryStatus::Delivered, None);
         match self.notices.get(&id).copied() {
@@ -277,6 +277,39 @@ impl Fleet {
         self.merge(to, self.sites[&from].fleet().roster.clone());
     }
 
+    /// Raises the watermarks of `keeper`, if it has all that `home` owes it.
+    pub(super) fn vouch(&mut self, home: ClusterNumber, keeper: ClusterNumber) {
+        let (queue, kept) = (self.sites[&home].queue(), self.sites[&keeper].queue());
+        let is_owed = |row: &Message| row.custody().is_some() && !queue.is_stranded(row);
+        let has_all =
+            queue.own_page(None, 999).read().iter().all(|row| !is_owed(row) || kept.has_row(row.id));
+        let watermarks = queue.watermarks_to_offer();
+        if home != keeper && has_all {
+            self.site(keeper).change(FleetCommand::Watermarks(watermarks));
+        }
+    }
+
+    /// Has the other clusters correct the rows that `heir` may adopt. Returns those that must wait for DSNs.
+    fn correct(&mut self, heir: ClusterNumber) -> Vec<MessageId> {
+        let mut waiting = Vec::new();
+        for witness in self.living().into_iter().filter(|it| *it != heir) {
+            if !self.is_strict && self.below(2) == 0 {
+                continue;
+            }
+            let site = &self.sites[&heir];
+            let listed = site.rows().into_iter().filter_map(|row| Listed::of(&row));
+            let adoptable = listed.filter(|it| site.fleet().may_adopt(it.custody.home, it.custody.epoch));
+            for update in
+                Vec::from_iter(adoptable.filter_map(|it| self.sites[&witness].queue().correction_of(&it)))
+            {
+                let id = update.id();
+                let result = self.site(heir).change(FleetCommand::Update(vec![update]));
+                waiting.extend((result == CommandResult::Kept(vec![Verdict::LacksNotices])).then_some(id));
+            }
+        }
+        waiting
+    }
+
     /// Fences what both keepers have closed, shares, and tries to adopt every row.
     pub(super) fn sweep(&mut self, at: ClusterNumber) {
         let fleet = self.sites[&at].fleet().clone();
@@ -288,8 +321,9 @@ impl Fleet {
                 self.site(at).change(FleetCommand::Fence { home: *home, below });
             }
         }
+        let waiting = self.correct(at);
         let (nonce, site) = (self.below(1 << 30) as u64, self.site(at));
-        let ids: Vec<MessageId> = site.rows().iter().map(|row| row.id).collect();
+        let ids = Vec::from_iter(site.rows().iter().map(|row| row.id).filter(|id| !waiting.contains(id)));
         site.change(FleetCommand::Share { ids: ids.clone(), nonce });
         site.change(FleetCommand::Adopt { ids, nonce });
         for message in site.queue().page(None, 999).read() {

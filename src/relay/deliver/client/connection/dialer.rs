@@ -278,6 +278,8 @@ impl Dialer {
             offered: Capabilities::default(),
             is_fallback_host: false,
             has_other_hosts: false,
+            is_only_host: true,
+            is_behind_deferral: false,
             other_family: OtherFamily::None,
             avoided: None,
             plaintext_cause: None,
