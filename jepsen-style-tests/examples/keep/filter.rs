@@ -14,6 +14,8 @@ use crate::{archive, save, start_panel, wait_checkpoints};
 pub fn quarantine(folder: &Path) {
     let mut panel = start_panel(Panel::start_archived_filter);
     let acme = panel.customer("Acme", "acme.example");
+    // A request for a release needs somebody to ask.
+    panel.administrator(&acme);
     let api = panel.api().clone();
     let at = &acme.domain_path;
     let [_, (_, token)] = panel.furnish_filter(&acme);

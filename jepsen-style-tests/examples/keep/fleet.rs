@@ -9,7 +9,7 @@ use jepsen_style_tests::panel::Panel;
 use jepsen_style_tests::panel::smarthost::{self, KEY_FILE};
 use jepsen_style_tests::peers::odd_host::{PIPELINING, good, host};
 use jepsen_style_tests::run::customer::Customer;
-use jepsen_style_tests::tools::{files_contain, lock, wait_for};
+use jepsen_style_tests::tools::{files_contain, wait_for};
 use serde_json::json;
 
 use crate::{archive, save, start_panel, wait_checkpoints, wait_newest_level};
@@ -135,7 +135,8 @@ pub fn watermarks(folder: &Path) {
     let (silent, heard) = host(PIPELINING, |_, line| if line == "." { "" } else { good(line) });
     fleet.route("silent.example", &silent);
     fleet.send("la", "open", &["r1@silent.example"], 1500);
-    wait_for("the final dot", PATIENCE, || lock(&heard).iter().any(|line| line.ends_with(" .")));
+    let has_dot = || heard.lock().is_ok_and(|lines| lines.iter().any(|line| line.ends_with(" .")));
+    wait_for("the final dot", PATIENCE, has_dot);
     fleet.run("la", "cluster transfer");
     archive(fleet.nodes_mut("la"), "", folder);
 }
