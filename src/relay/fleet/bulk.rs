@@ -1,6 +1,9 @@
 //! Sends whole messages from the leader's log to a keeper that lacks them.
+//!
+//! These messages share the link with the copies for which clients wait, and include each of those
+//! that is late. So only a few are under way until they arrive quickly, as in TCP's slow start.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,6 +27,10 @@ use crate::sync::lock;
 /// Messages on their way to one keeper, and their KiB.
 const MESSAGES_MAX: usize = 256;
 const KIB_MAX: usize = 8 << 10;
+/// Messages on their way after a pause, and over a link that is full.
+const MESSAGES_MIN: usize = 2;
+/// Time from which a message counts as slow.
+const SLOW_AFTER: Duration = Duration::from_secs(2);
 /// Pieces of one message on their way.
 const PIECES_IN_FLIGHT: usize = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -32,9 +39,21 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// The same if only its DSNs must go first.
 pub(super) const NOTICE_PAUSE: Duration = Duration::from_millis(200);
 
+/// The number of messages that may be on their way.
+struct Window(usize);
+
+impl Window {
+    /// Adapts to a message that was answered after `took`, or not at all.
+    fn adapt(&mut self, took: Option<Duration>) {
+        let wanted = if took.is_some_and(|took| took < SLOW_AFTER) { self.0 + 1 } else { self.0 / 2 };
+        self.0 = wanted.clamp(MESSAGES_MIN, MESSAGES_MAX);
+    }
+}
+
 /// Pays the debts that need content, for as long as the task runs.
 pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper: ClusterNumber) {
     let (mut sends, memory) = (JoinSet::new(), Arc::new(Semaphore::new(KIB_MAX)));
+    let window = Arc::new(Mutex::new(Window(MESSAGES_MIN)));
     let background = &context.background;
     let mut watch = background.watch(&[Topic::Debts], POLL_INTERVAL);
     loop {
@@ -43,17 +62,23 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper:
         }
         while sends.try_join_next().is_some() {}
         let now = clock::now();
-        let room =
-            if context.peer(keeper, |peer| peer.takes_copies(now)) { MESSAGES_MAX - sends.len() } else { 0 };
-        for (id, _) in tenure.debts(keeper, |debts| debts.take(true, room, now)) {
+        let limit = lock(&window).0;
+        let takes_copies = context.peer(keeper, |peer| peer.takes_copies(now));
+        let room = if takes_copies { limit.saturating_sub(sends.len()) } else { 0 };
+        let due = tenure.debts(keeper, |debts| debts.take(true, room, now));
+        if due.is_empty() && sends.is_empty() {
+            *lock(&window) = Window(MESSAGES_MIN);
+        }
+        for (id, _) in due {
             let (context, tenure, memory) = (context.clone(), tenure.clone(), memory.clone());
-            let send = async move { pay(&context, &tenure, keeper, id, &memory).await };
+            let window = window.clone();
+            let send = async move { pay(&context, &tenure, keeper, id, &memory, &window).await };
             sends.spawn(background.guard("fleet_bulk", Box::pin(send)));
         }
         let half_done = async {
-            while sends.len() > MESSAGES_MAX / 2 {
+            while sends.len() > limit / 2 {
                 sends.join_next().await;
-                if sends.len() == MESSAGES_MAX / 2 {
+                if sends.len() == limit / 2 {
                     return;
                 }
             }
@@ -69,6 +94,7 @@ async fn pay(
     keeper: ClusterNumber,
     id: MessageId,
     memory: &Semaphore,
+    window: &Mutex<Window>,
 ) {
     let placed = context.placed(tenure.term);
     let found = {
@@ -81,7 +107,9 @@ async fn pay(
     };
     let kib = (message.size as usize).min(PIECES_IN_FLIGHT * holdfast_cluster::BODY_BYTES_MAX).div_ceil(1024);
     let _memory = memory.acquire_many(kib as u32).await;
+    let began = clock::now();
     let verdict = send(context, keeper, &message, row, notices.clone()).await;
+    lock(window).adapt(verdict.map(|_| clock::now() - began));
     if verdict == Some(Verdict::Done) {
         context.log.write(0, &MailEvent::Copied { id, to: &context.name_of(keeper) });
     }
@@ -145,4 +173,15 @@ async fn ask(context: &FleetContext, keeper: ClusterNumber, request: Bytes) -> O
         Ok(Answer::Verdict(verdict)) => Some(verdict),
         _ => None,
     }
+}
+
+#[test]
+fn the_window_grows_only_while_messages_arrive_quickly() {
+    let mut window = Window(MESSAGES_MIN);
+    (0..1000).for_each(|_| window.adapt(Some(SLOW_AFTER / 2)));
+    assert_eq!(window.0, MESSAGES_MAX);
+    window.adapt(None);
+    assert_eq!(window.0, MESSAGES_MAX / 2);
+    (0..10).for_each(|_| window.adapt(Some(SLOW_AFTER)));
+    assert_eq!(window.0, MESSAGES_MIN);
 }
