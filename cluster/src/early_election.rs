@@ -45,13 +45,13 @@ pub(crate) async fn after_disconnect(cluster: Cluster, leader: u64) {
     tokio::time::sleep(turn).await;
     let term = Term(voted.term.0 + 1);
     // Of several connections that end together, the first campaigns.
-    if is_silent()
-        && inner.local.contact().begin_early_campaign()
-        && would_win(&cluster, leader, term).await
-        && is_silent()
-    {
-        inner.local.contact().campaign_early(term, clock::now());
-        return drop(cluster.raft().trigger().elect(false).await);
+    if is_silent() && inner.local.contact().begin_early_campaign() {
+        if would_win(&cluster, leader, term).await && is_silent() {
+            inner.local.contact().campaign_early(term, clock::now());
+            return drop(cluster.raft().trigger().elect(false).await);
+        }
+        // A follower with a longer log needs this node's vote.
+        inner.local.contact().give_up_early_campaign();
     }
 
     tokio::time::sleep_until((heard + inner.lease_duration + turn).into()).await;

@@ -68,6 +68,11 @@ impl QuorumContact {
         !std::mem::replace(&mut self.silence.has_chosen_candidate, true)
     }
 
+    /// Lets another node campaign early.
+    pub(crate) fn give_up_early_campaign(&mut self) {
+        self.silence.has_chosen_candidate = false;
+    }
+
     /// The leader closed a connection.
     pub(crate) fn leader_hung_up(&mut self) {
         self.silence.has_hung_up = true;
