@@ -192,6 +192,9 @@ async fn wait_for_adoption(
     before: Vec<(ClusterNumber, Report)>,
 ) -> Result<TakeOver, String> {
     let (mut least, mut deadline) = (u64::MAX, clock::after(STALL_TIMEOUT));
+    // A home whose disks hang still answers, but can commit no closing.
+    let home_awaited_until = clock::after(AWAY_AFTER);
+    let is_awaited = |cluster| cluster != home || clock::now() < home_awaited_until;
     loop {
         let (now, roster) = (reports(context), context.roster().ok_or(NOT_LEADER)?);
         let heir = roster.heir_of(home).ok_or("no cluster is left that could adopt the mail")?;
@@ -199,7 +202,9 @@ async fn wait_for_adoption(
             reports.iter().find(|(cluster, _)| *cluster == heir).map(|(_, report)| report.adopted)
         };
         let left: u64 = now.iter().filter_map(|(_, report)| report.stranded_of.get(&home)).sum();
-        let is_closed = now.iter().all(|(_, report)| report.roster.standing(home).epoch > epoch);
+        let is_closed = now
+            .iter()
+            .all(|(cluster, report)| report.roster.standing(home).epoch > epoch || !is_awaited(*cluster));
         let heir = roster.name_of(heir).to_owned();
         if let Some(total) = adopted(&now).filter(|_| is_closed && left == 0) {
             return Ok(TakeOver {

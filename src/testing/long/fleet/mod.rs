@@ -118,6 +118,11 @@ fn p4_a_cut_off_datacenter_repeats_one_second_of_its_backlog() {
 }
 
 #[test]
+fn p4_a_datacenter_whose_disks_hang_is_taken_over() {
+    seeded(10, || run(10, |_| vec![(Episode::HungDisks, 0)])).unwrap();
+}
+
+#[test]
 fn p4_a_narrow_link_leaves_no_client_without_a_reply() {
     seeded(9, || run(9, |_| vec![(Episode::NarrowLink, 2)])).unwrap();
 }
@@ -150,9 +155,10 @@ fn p5_a_message_that_meets_the_first_keeper_gets_its_250() {
 }
 
 /// MAIL is accepted before the node knows of the removal, and the message is committed after it.
+/// That needs a follower that is in the middle of a slow sync, so several moments are tried.
 #[test]
 fn p1_a_message_that_meets_its_clusters_removal_gets_no_250() {
-    let script = || {
+    let script = |pause: Duration| {
         let mut world = unformed(1, 2)?;
         let second = Duration::from_secs(1);
         lock(&world.ledger).datacenters.iter_mut().for_each(|it| it.is_deferring = true);
@@ -164,13 +170,17 @@ fn p1_a_message_that_meets_its_clusters_removal_gets_no_250() {
         operator::wait_until_well(&mut world)?;
         let follower = operator::leader(&world, 0).ok_or("no leader")?.0 % 3 + 1;
         world.nodes[&follower].disk.set_sync_time(2 * second, 3 * second);
+        world.go_on(pause)?;
         operator::remove(&mut world, 0, 0)?;
         let recipient = format!("ann@{}", sites::DOMAINS[sites::DOMAINS.len() - 1]);
         let number = clients::send_chosen(&world, follower, recipient, |number| !is_long(number))?;
         world.go_on(20 * second)?;
-        assert_eq!(lock(&world.running()[&follower].queue).holdings().unshared, 1, "it was committed");
-        assert_eq!(lock(&world.ledger).mails[&number].told, Told::Nothing);
-        Ok(judge::Summary::default())
+        let committed = lock(&world.running()[&follower].queue).holdings().unshared;
+        let expected = if committed == 1 { Told::Nothing } else { Told::Refused };
+        assert_eq!(lock(&world.ledger).mails[&number].told, expected);
+        Ok(judge::Summary { accepted: committed as u64, ..Default::default() })
     };
-    seeded(1, script).unwrap();
+    let pauses = [0, 400, 800, 1200, 1600].map(Duration::from_millis);
+    let committed = pauses.map(|pause| seeded(1, move || script(pause)).unwrap().accepted);
+    assert!(committed.contains(&1), "no message was committed");
 }

@@ -54,6 +54,8 @@ pub enum Episode {
     StaleKeeper,
     /// The link carries a third of the mail.
     NarrowLink,
+    /// All disks of a cluster hang while its backlog drains, and it is taken over.
+    HungDisks,
 }
 
 impl Episode {
@@ -294,6 +296,31 @@ fn return_with_stale_copies(world: &mut World, home: u64, stale: u64) -> Result<
     operator::set_state(world, home, ClusterState::Open)
 }
 
+/// Lets the disks of `place` hang until `heir` has taken it over. Its nodes go on answering.
+fn hang_disks(world: &mut World, place: u64, heir: u64) -> Result<(), String> {
+    let set_sync_time = |world: &World, time| {
+        nodes_of(place).for_each(|id| world.nodes[&id].disk.set_sync_time(time, time));
+    };
+    evidence(world, |it| it.is_deferring = false);
+    world.go_on(SECOND)?;
+    let began = world.now();
+    // Only the two results of each connection are unknown, but a connection may stay idle for long.
+    excuse(world, place, began.saturating_sub(SECOND)..began + 25 * SECOND);
+    set_sync_time(world, 300 * SECOND);
+    world.go_on(15 * SECOND)?;
+    // A node's watchdog does this after 15 s without a commit. No successor can sync its vote.
+    operator::operate(world, place, "the watchdog's handover", |node| {
+        Box::pin(async move {
+            node.cluster.hand_over(None, 10 * SECOND).await;
+            Ok(())
+        })
+    })?;
+    operator::take_over(world, heir, place, false)?;
+    nodes_of(place).for_each(|id| world.kill(id, true));
+    set_sync_time(world, Duration::from_millis(1));
+    Ok(())
+}
+
 /// Sends `place`, which is far from its keepers, more mail than its link carries. Half of that must wait.
 fn overload_link(world: &mut World, place: u64) -> Result<(), String> {
     let keepers = nodes_of((place + 1) % 3).chain(nodes_of((place + 2) % 3));
@@ -374,6 +401,7 @@ pub fn play(world: &mut World, episode: Episode, place: u64) -> Result<(), Strin
         Episode::RemovedReturns => start_removed(world, place, other)?,
         Episode::StaleKeeper => return_with_stale_copies(world, place, other)?,
         Episode::NarrowLink => overload_link(world, place)?,
+        Episode::HungDisks => hang_disks(world, place, other)?,
         Episode::SlowNode => overtake_copies(world, place)?,
         Episode::Drain => {
             operator::drain(world, place)?;
