@@ -286,7 +286,10 @@ impl Change<'_> {
         let homes = if homes.is_empty() { String::new() } else { format!(" ({})", homes.join(", ")) };
         println!("{messages} {}{participle}{homes}", if self.options.dry_run { "would be " } else { "" });
         if in_transit > 0 {
-            eprintln!("{in_transit} are being delivered at this moment, and their results count");
+            match in_transit {
+                1 => eprintln!("1 is being delivered at this moment, and its result counts"),
+                _ => eprintln!("{in_transit} are being delivered at this moment, and their results count"),
+            }
         }
     }
 }

@@ -123,13 +123,16 @@ fn a_check_fails_where_the_session_is_too_weak_for_the_host() {
         "{text}"
     );
 
-    // Delivery does not go on to a second host after such a reply.
+    // Delivery goes on to a second host after such a reply, and the check says so.
     let (first, _) =
         host(OFFER, |_, line| if line.starts_with("MAIL") { "530 no\r\n" } else { broken_tls(line) });
-    let (second, _) = host(OFFER, |_, line| broken_tls(line));
+    let (second, heard) = host(OFFER, |_, line| broken_tls(line));
     nodes.set_route("two.example", &["--to", &format!("{first},{second}")]);
     let output = nodes.ask(&["route", "check", "two.example"]);
-    assert!(!output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    send(&nodes, "one", &["r@two.example"]);
+    let has_mail = || heard.lock().unwrap().iter().any(|line| line.ends_with(" ."));
+    wait_for("mail at the second host", Duration::from_secs(30), has_mail);
 }
 
 /// The replies of a good host whose handshakes all fail.

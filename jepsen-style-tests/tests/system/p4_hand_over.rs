@@ -48,6 +48,8 @@ fn p4_a_slow_server_neither_stalls_a_handover_nor_gets_mail_twice() {
         wait_for("another leader", PATIENCE, || nodes.leader().is_some_and(|id| id != old));
         send("r");
         wait_for("the new leader to deliver", PATIENCE, || customer.count() == turn + 1);
+        let waiting = nodes.insist(&["queue", "list"]);
+        assert!(String::from_utf8_lossy(&waiting.stdout).contains("has not replied yet"), "{waiting:?}");
         drop(closed);
         if is_stopped {
             assert_eq!(nodes.wait_exit(old, PATIENCE), Some(0));

@@ -35,6 +35,12 @@ impl HandOffs {
         lists.flat_map(|(_, list)| &list.open).flat_map(|(id, numbers)| numbers.iter().map(|n| (*id, *n)))
     }
 
+    /// True if some node is handing this recipient off.
+    pub fn contain(&self, id: MessageId, recipient: u16) -> bool {
+        let mut open = self.0.values().flat_map(|list| &list.open);
+        open.any(|(listed, numbers)| *listed == id && numbers.contains(&recipient))
+    }
+
     /// True if `node` has listed a hand-off that has not ended.
     pub fn has_open(&self, node: u64) -> bool {
         self.0.get(&node).is_some_and(|list| !list.open.is_empty())

@@ -63,7 +63,8 @@ impl Connector {
             (!is_wanted, is_failing, keeps_deferring(host), host.preference)
         });
         put_self_in_place(&mut hosts);
-        let log_skipped = |(host, why): &(String, Diagnostic)| self.log_skipped(next_hop, session, host, why);
+        let log_skipped =
+            |(host, why): &(String, Diagnostic)| self.log_skipped(next_hop, session, host, &why.text);
         let mut skipped = Vec::new();
         let mut attempts = HostAttempts::new(&rejected, last);
         let mut ipv4_down = None;
@@ -171,7 +172,7 @@ impl Connector {
                 Err(why) => {
                     tried.push(host.clone());
                     dialer.hints.note_deferral(host.address, clock::now());
-                    self.log_skipped(next_hop, session, &relay_of(host), &why.0);
+                    self.log_skipped(next_hop, session, &relay_of(host), &why.0.text);
                 }
             }
         }
@@ -179,8 +180,8 @@ impl Connector {
     }
 
     /// Logs why `host` gets no mail.
-    pub(crate) fn log_skipped(&self, next_hop: &NextHop, session: u64, host: &str, why: &Diagnostic) {
-        let event = MailEvent::HostSkipped { protocol: next_hop.protocol, host, reason: &why.text };
+    pub(crate) fn log_skipped(&self, next_hop: &NextHop, session: u64, host: &str, reason: &str) {
+        let event = MailEvent::HostSkipped { protocol: next_hop.protocol, host, reason };
         self.context.log.write(session, &event);
     }
 }

@@ -16,6 +16,9 @@ pub(crate) const ON_HOLD: &str = "on hold until `queue release`";
 pub(crate) const NO_LEASE: &str =
     "no other datacenter grants a lease or confirms results, and one of them may take it over";
 
+/// The reason of a recipient that a former leader is handing off.
+const AWAITS_REPLY: &str = "it has been sent, and the server has not replied yet";
+
 /// The reason of a recipient whose domain has changed hands.
 const OTHER_OWNER: &str = "it was accepted for the domain's former owner; `queue bounce` returns it now";
 
@@ -53,10 +56,11 @@ pub(crate) fn for_operator(
     }
 }
 
-/// Names the operator's hold or pause, or the lack of custody, for which a pending recipient waits.
+/// Names the open hand-off, the hold or pause, or the lack of custody, for which a pending recipient waits.
 fn hold_text(queue: &Queue, message: &Message, number: u16) -> Option<String> {
     let recipient = &message.envelope.recipients[number as usize];
     match recipient.state {
+        RecipientState::Pending if queue.hand_offs().contain(message.id, number) => Some(AWAITS_REPLY.into()),
         RecipientState::Pending if message.envelope.is_on_hold(number) => Some(ON_HOLD.into()),
         RecipientState::Pending => {
             let pause = queue.pause_covering(recipient.address.domain()).map(|(_, pause)| pause.to_string());

@@ -95,7 +95,8 @@ impl Worker<'_> {
             drop(open);
             if let Some(refusal) = others.first() {
                 let relay = relay_of(&connection.host);
-                self.connector.log_skipped(next_hop, self.session, &relay, &refusal.diagnostic);
+                let reason = format!("{} (for {})", refusal.diagnostic.text, message.id);
+                self.connector.log_skipped(next_hop, self.session, &relay, &reason);
             }
             if is_usable {
                 connection.quit().await;
