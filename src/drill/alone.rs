@@ -14,6 +14,7 @@ use super::session::wait_until;
 
 /// Longest outage that the drill causes on purpose.
 const OUTAGE_MAX: Duration = Duration::from_mins(5);
+const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the time for which the last datacenter would defer mail. Fails if the fleet cannot be drilled.
 pub(super) async fn check(link: &Link) -> anyhow::Result<Duration> {
@@ -40,16 +41,32 @@ pub(super) async fn take_over(link: &Link, others: &[&str]) -> anyhow::Result<Ad
 
 /// Waits until every living node takes mail again, and then for the fault's time while they relay it.
 pub(super) async fn hold(step: &Step<'_>) {
-    let (session, since) = (step.session, step.session.journal.now_ms());
+    let session = step.session;
     let outage = check(&session.link).await.unwrap_or_default();
+    // An earlier 250 does not end the outage: a message that is delivered at once needs no copy.
+    let alone = wait_until_alone(&session.link);
+    let is_alone = tokio::time::timeout(outage + EFFECT_TIMEOUT, alone).await.is_ok();
+    let since = session.journal.now_ms();
     let takes_mail = |node| {
         let history = session.journal.history();
         history.sent.iter().rev().any(|it| it.node == node && it.begun_ms >= since && it.is_accepted())
     };
     let all_take_mail = || session.link.members.iter().all(|it| takes_mail(session.number(it.id)));
-    if wait_until(outage + 2 * EFFECT_TIMEOUT, &all_take_mail).await {
+    if is_alone && wait_until(EFFECT_TIMEOUT, &all_take_mail).await {
         step.note(&|fault, now| fault.alone_ms = Some(now));
         session.journal.event("each node of the last datacenter has taken mail again");
     }
     step.hold(clock::after(step.duration)).await;
+}
+
+/// Returns once the cluster takes mail without copies.
+async fn wait_until_alone(link: &Link) {
+    loop {
+        if let Ok(status) = link.call_leader(&calls::fleet_status()).await
+            && status.cluster(&status.asked).is_some_and(|own| own.alone)
+        {
+            return;
+        }
+        tokio::time::sleep(STATUS_INTERVAL).await;
+    }
 }
