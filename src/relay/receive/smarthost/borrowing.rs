@@ -55,11 +55,11 @@ struct Want {
     first_end_ms: u64,
     /// True if this cluster has no room at all.
     is_dry: bool,
-    /// True if the message itself has no room, and not only those that may follow.
-    is_urgent: bool,
+    /// The recipients of the message itself that have no room. The rest is for messages that may follow.
+    lacking: u32,
 }
 
-/// A limit, its party, and whether the round was urgent.
+/// A limit, its party, and whether the round left the message without room.
 type ShortKey = (u8, String, bool);
 
 fn short_key(account: &Account, limit: Limit, is_urgent: bool) -> ShortKey {
@@ -120,7 +120,8 @@ impl Borrower {
         let want = |limit: Limit| {
             let left = sending.left(now, account, limit, quota[limit as usize]);
             let missing = (recipients + margin).checked_sub(left).filter(|it| *it > 0)?;
-            let is_urgent = left < recipients;
+            let lacking = recipients.saturating_sub(left);
+            let is_urgent = lacking > 0;
             let pause = if is_urgent { ROUND_PAUSE } else { MARGIN_PAUSE };
             if lock(&self.short_at)
                 .get(&short_key(account, limit, is_urgent))
@@ -132,7 +133,7 @@ impl Borrower {
                 (sending.count(account, limit), sending.period_left_ms(now, account, limit));
             let loan =
                 Loan { id: 0, limit, recipients: missing.saturating_add(count / GROWTH_DIVISOR), lasts_ms };
-            Some(Want { loan, count, first_end_ms: lasts_ms, is_dry: left == 0, is_urgent })
+            Some(Want { loan, count, first_end_ms: lasts_ms, is_dry: left == 0, lacking })
         };
         Limit::OF_ACCEPTED.into_iter().filter_map(want).collect()
     }
@@ -172,17 +173,35 @@ impl Borrower {
         if short_at.len() >= SHORT_MAX {
             short_at.retain(|_, at| now < *at + ROUND_PAUSE);
         }
-        short_at.extend(wants.iter().map(|want| (short_key(account, want.loan.limit, want.is_urgent), now)));
+        short_at
+            .extend(wants.iter().map(|want| (short_key(account, want.loan.limit, want.is_urgent()), now)));
     }
 }
 
 impl Want {
+    fn is_urgent(&self) -> bool {
+        self.lacking > 0
+    }
+
     /// Notes a lender's answer, and returns the step that takes up its loan.
     fn take(&mut self, Lent { recipients, count, period_left_ms }: Lent) -> Option<LoanStep> {
         self.loan.recipients = self.loan.recipients.saturating_sub(recipients);
+        self.lacking = self.lacking.saturating_sub(recipients);
         self.count = self.count.saturating_add(count);
         self.first_end_ms = self.first_end_ms.min(period_left_ms);
         self.is_dry &= recipients == 0;
         (recipients > 0).then(|| LoanStep::Borrow(Loan { id: random_id(), recipients, ..self.loan }))
     }
+}
+
+/// Otherwise the next message without room would be deferred unasked, and no limit noted as reached.
+#[test]
+fn a_round_that_makes_room_for_its_message_causes_no_pause_for_urgent_ones() {
+    let loan = Loan { id: 0, limit: Limit::SenderPerHour, recipients: 12, lasts_ms: 1000 };
+    let mut want = Want { loan, count: 0, first_end_ms: 1000, is_dry: true, lacking: 2 };
+    let one = || Lent { recipients: 1, count: 0, period_left_ms: 1000 };
+    want.take(one());
+    assert!(want.is_urgent());
+    want.take(one());
+    assert!(!want.is_urgent() && want.loan.recipients > 0);
 }
