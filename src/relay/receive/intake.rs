@@ -190,6 +190,11 @@ impl Intake {
         (pieces.len() == count).then(|| Source::Pieces(self.cluster.clone(), pieces, size))
     }
 
+    /// Waits until this node has applied all that its leader had, or for `timeout`.
+    pub(super) async fn read_barrier(&self, timeout: Duration) {
+        self.cluster.read_barrier(timeout).await;
+    }
+
     /// Returns a fresh message id.
     pub fn new_id(&self) -> MessageId {
         let (committed, cluster) = {

@@ -30,6 +30,9 @@ const MARGIN_PAUSE: Duration = Duration::from_secs(10);
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 /// Most limits of which such a round is remembered.
 const SHORT_MAX: usize = 10_000;
+/// Recipients that a follower may not have counted yet, and the time that it gets to catch up.
+const LAG_MAX: u32 = 30;
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time after which a round asks no further cluster.
 const ROUND_MAX: Duration = Duration::from_secs(5);
 
@@ -88,13 +91,20 @@ impl Borrower {
         let under_way = self.enter(&outgoing.account.customer);
         let margin =
             (NODES * Arc::strong_count(&under_way) as u32 - 1).saturating_mul(recipients).min(MARGIN_MAX);
+        let room = || {
+            let queue = intake.queue();
+            queue.sending().room(queue.now(), &outgoing.account, &outgoing.quota)
+        };
+        // With old counts, nothing would be borrowed, and the state machine would defer the message.
+        if room().0 < recipients + margin + LAG_MAX {
+            intake.read_barrier(CATCH_UP_TIMEOUT).await;
+        }
         if !self.wants(intake, outgoing, recipients, margin).is_empty() {
             let _turn = under_way.lock().await;
             let wants = self.wants(intake, outgoing, recipients, margin);
             Box::pin(self.borrow(intake, &outgoing.account, limits, wants)).await;
         }
-        let queue = intake.queue();
-        let (room, limit) = queue.sending().room(queue.now(), &outgoing.account, &outgoing.quota);
+        let (room, limit) = room();
         if room >= recipients { Ok(Some(under_way)) } else { Err(limit) }
     }
 
