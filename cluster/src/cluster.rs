@@ -271,6 +271,11 @@ impl Cluster {
         self.inner.log.is_written(index)
     }
 
+    /// See [`Log::sync_time`].
+    pub fn sync_time(&self) -> Duration {
+        self.inner.log.sync_time()
+    }
+
     /// Free bytes on this node's disk; quicker than [`Cluster::space`].
     pub fn free_bytes(&self) -> u64 {
         self.inner.log.free_bytes()

@@ -32,7 +32,10 @@ pub(crate) struct LocalNode {
     pub(crate) outgoing_snapshots: Arc<OutgoingSnapshots>,
     /// What was heard of other members.
     pub(crate) contact: Mutex<QuorumContact>,
-    pub(crate) isolation: Isolation,
+    /// Cuts the connections that this node makes.
+    pub(crate) outbound: Isolation,
+    /// Cuts the connections that it accepts.
+    pub(crate) inbound: Isolation,
     /// Settings that are compared before the first formation.
     pub(crate) shared_settings: BTreeMap<String, String>,
     /// Current addresses by node and former address. openraft's streams outlive a change of address.
@@ -113,7 +116,7 @@ pub(crate) async fn connect(
         stream.set_user_timeout(TCP_USER_TIMEOUT).map_err(|e| e.to_string())?;
         let name = ServerName::try_from(node_name(to)).map_err(|e| e.to_string())?;
         let connector = TlsConnector::from(local.tls.client());
-        let stream = local.isolation.wrap(stream);
+        let stream = local.outbound.wrap(stream);
         let stream = connector.connect(name, stream).await.map_err(|e| format!("{address}: TLS: {e}"))?;
         let (reader, mut writer) = tokio::io::split(stream);
         let hello = Hello { protocol: PROTOCOL, cluster: local.cluster.clone(), from: local.id, to, purpose };

@@ -1,6 +1,6 @@
-//! The drill's switch that cuts a node off from its peers.
+//! The drills' switches that cut a node off from its peers.
 //!
-//! An isolated node discards all bytes in both directions, so its peers see silence and no reset.
+//! A cut connection discards all bytes in both directions, so the peer sees silence and no reset.
 //! A connection that lost bytes fails when it is next used after the isolation.
 
 use std::io;
@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 
 use crate::net::Stream;
 
-/// The switch, shared by all peer connections of a node.
+/// A switch, shared by all peer connections that a node makes, or by all that it accepts.
 #[derive(Clone, Default)]
 pub(crate) struct Isolation(Arc<AtomicBool>);
 

@@ -74,7 +74,7 @@ async fn serve_connection(
         stream.set_nodelay().map_err(|e| e.to_string())?;
         stream.set_user_timeout(TCP_USER_TIMEOUT).map_err(|e| e.to_string())?;
         let acceptor = TlsAcceptor::from(local.tls.server());
-        let stream = acceptor.accept(local.isolation.wrap(stream)).await.map_err(|e| format!("TLS: {e}"))?;
+        let stream = acceptor.accept(local.inbound.wrap(stream)).await.map_err(|e| format!("TLS: {e}"))?;
         let certificates = stream.get_ref().1.peer_certificates().map(|c| c.to_vec());
         let (reader, writer) = tokio::io::split(stream);
         let mut reader = FrameReader::new(reader);

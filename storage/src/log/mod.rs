@@ -41,11 +41,13 @@ pub(crate) mod shared;
 pub(crate) mod state;
 pub(crate) mod summary;
 mod superblock;
+mod sync_timer;
 pub(crate) mod writer;
 pub(crate) mod zeroing;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -462,6 +464,16 @@ impl Log {
     /// Starts or stops reporting no free space, for drills. Writes still succeed.
     pub fn set_disk_full(&self, is_full: bool) {
         self.inner.reports_full.store(is_full, Ordering::Relaxed);
+    }
+
+    /// Adds `delay` to each sync of a batch, for drills.
+    pub fn set_sync_delay(&self, delay: Duration) {
+        self.inner.sync_delay_ms.store(delay.as_millis() as u64, Ordering::Relaxed);
+    }
+
+    /// Returns the time that the last batch took to write and sync, or the current one if that is longer.
+    pub fn sync_time(&self) -> Duration {
+        self.inner.sync_timer().time(crate::clock::now())
     }
 
     /// Returns the body of the encrypted record that begins `bytes`, if this log's keys open it.

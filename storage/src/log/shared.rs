@@ -1,12 +1,13 @@
 //! Settings and state that the log's threads share.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 use super::state::LogState;
 use super::summary;
 use super::superblock::Superblock;
+use super::sync_timer::SyncTimer;
 use crate::clock;
 use crate::disk::{Disk, DiskFile};
 use crate::encryption::Keyring;
@@ -78,6 +79,9 @@ pub(crate) struct LogShared {
     pub(super) lacks_spare: AtomicBool,
     /// Set while a drill makes the log report no free space.
     pub(super) reports_full: AtomicBool,
+    /// See [`super::Log::set_sync_delay`].
+    pub(super) sync_delay_ms: AtomicU64,
+    sync_timer: Mutex<SyncTimer>,
     /// See [`super::Log::set_degraded`].
     pub(crate) is_degraded: AtomicBool,
     pub(crate) options: Options,
@@ -103,6 +107,8 @@ impl LogShared {
             next_slot: Mutex::new(next_slot),
             lacks_spare: AtomicBool::new(false),
             reports_full: AtomicBool::new(false),
+            sync_delay_ms: AtomicU64::new(0),
+            sync_timer: Mutex::default(),
             is_degraded: AtomicBool::new(false),
             state: Mutex::new(state),
             superblock: Mutex::new(superblock),
@@ -119,6 +125,10 @@ impl LogShared {
 
     pub(crate) fn scrubbed(&self) -> MutexGuard<'_, ScrubReport> {
         lock(&self.scrub)
+    }
+
+    pub(super) fn sync_timer(&self) -> MutexGuard<'_, SyncTimer> {
+        lock(&self.sync_timer)
     }
 
     pub(super) fn superblock(&self) -> MutexGuard<'_, Superblock> {

@@ -174,7 +174,7 @@ impl Writer {
             self.roll(start)?;
             return self.commit();
         }
-        if let Err(why) = write_and_sync(&*file, &self.buffer, start) {
+        if let Err(why) = self.write_batch(&*file, start) {
             let failed = StoreFailed(why.clone());
             batch.placed.into_iter().filter_map(|p| p.tag.done).for_each(|done| done(Err(failed.clone())));
             return Err(why);
@@ -187,6 +187,18 @@ impl Writer {
             done(Ok(()));
         }
         Ok(())
+    }
+
+    /// Writes and syncs the buffer at `start`, and times that.
+    fn write_batch(&self, file: &dyn DiskFile, start: u32) -> Result<(), String> {
+        self.inner.sync_timer().begin(clock::now());
+        let delay_ms = self.inner.sync_delay_ms.load(Ordering::Relaxed);
+        if delay_ms > 0 {
+            self.inner.pause(Duration::from_millis(delay_ms));
+        }
+        let written = write_and_sync(file, &self.buffer, start);
+        self.inner.sync_timer().end(clock::now());
+        written
     }
 
     /// Returns the committed position that the log holds after the next batch.
