@@ -41,7 +41,9 @@ use crate::settings::{ClusterSettings, Removal, StartError};
 use crate::snapshot::fetch;
 use crate::supervision::{self, OnFatal};
 use crate::sync::lock;
-use crate::{clock, formation, housekeeping, leadership, lease, membership, read_index_task, removal};
+use crate::{
+    clock, formation, housekeeping, leadership, lease, link_trials, membership, read_index_task, removal,
+};
 
 /// Time allowed for applying the committed entries after the checkpoint.
 const REPLAY_TIMEOUT: Duration = Duration::from_secs(600);
@@ -239,6 +241,7 @@ impl StartingNode {
             tls: settings.tls.clone(),
             outgoing_snapshots: Arc::default(),
             contact: Mutex::new(QuorumContact::new(began)),
+            elections: Mutex::default(),
             outbound: Default::default(),
             inbound: Default::default(),
             shared_settings: settings.shared_settings.clone(),
@@ -325,6 +328,7 @@ impl StartingNode {
             has_recovered: AtomicBool::new(false),
             has_checked_bodies: AtomicBool::new(false),
             read_index: Mutex::default(),
+            failed_trials: Mutex::default(),
             status_extension: OnceLock::new(),
             shared_report: Mutex::default(),
             grid: clock::Grid::new(began),
@@ -421,6 +425,7 @@ async fn finish_recovery(cluster: &Cluster, checks_later: bool) -> Result<(), St
     let erased = if checks_later { 0 } else { check_bodies(cluster).await? };
     inner.has_recovered.store(true, Ordering::Relaxed);
     tokio::spawn(read_index_task::poll_leader(cluster.clone()));
+    tokio::spawn(link_trials::run(cluster.clone()));
     while erased > 0 && inner.log.erase_backlog() > 0 {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -79,6 +79,8 @@ pub(crate) struct ClusterShared {
     pub(crate) has_checked_bodies: AtomicBool,
     /// Freshness of the applied state.
     pub(crate) read_index: Mutex<ReadIndex>,
+    /// See [`Cluster::failed_trials`].
+    pub(crate) failed_trials: Mutex<BTreeSet<u64>>,
     /// Source of the upper layers' status.
     pub(crate) status_extension: OnceLock<StatusExtension>,
     /// See [`Cluster::shared_report`].

@@ -21,6 +21,24 @@ impl Cluster {
         Box::pin(self.transfer_leadership(wanted, time_limit))
     }
 
+    /// Sends no heartbeats for `time`, so that the followers elect a leader if they can.
+    ///
+    /// This is for a leader whose links are too slow for a transfer. It must not be cancelled.
+    #[inline(never)]
+    pub fn resign(&self, time: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.raft().runtime_config().heartbeat(false);
+            let mut role = self.role_watch();
+            let is_replaced = async {
+                while self.leading().is_some() {
+                    role.changed().await;
+                }
+            };
+            tokio::time::timeout(time, is_replaced).await.ok();
+            self.raft().runtime_config().heartbeat(true);
+        })
+    }
+
     async fn transfer_leadership(&self, wanted: Option<u64>, time_limit: Duration) -> bool {
         let own = self.inner.id;
         let Some(term) = self.leading() else { return true };

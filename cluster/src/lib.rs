@@ -16,6 +16,8 @@
 //! | `proposal`, `backpressure`, `placement` | from a command to its receipt |
 //! | `lease`, `leadership`, `hand_over` | the right to deliver, and its transfer |
 //! | `early_election` | a quick campaign after the leader's process has ended |
+//! | `election_backoff` | longer pauses between elections that fail |
+//! | `link_trials` | which members this node can call |
 //! | `quorum_contact`, `read_index`, `read_index_task` | freshness of this node's view |
 //! | `membership`, `removal` | adding and removing nodes; how a removed node finds out |
 //! | `housekeeping`, `retention`, `snapshot` | checkpoints, purging, catching up |
@@ -34,12 +36,14 @@ pub mod clock;
 mod cluster;
 mod drill;
 mod early_election;
+mod election_backoff;
 mod formation;
 mod hand_over;
 mod housekeeping;
 mod leadership;
 pub mod lease;
 mod limits;
+mod link_trials;
 mod machine;
 mod membership;
 pub mod net;

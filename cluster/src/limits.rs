@@ -35,6 +35,8 @@ pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection between nodes ends when what was sent is not acknowledged by the other's system for so long.
 pub(crate) const TCP_USER_TIMEOUT: Duration = Duration::from_secs(4);
+/// A vote, which the voter must sync. It exceeds the longest pause between elections.
+pub(crate) const VOTE_TIMEOUT: Duration = Duration::from_secs(8);
 /// A request that is neither a vote nor a proposal.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest time for which a node works on another one's proposal.

@@ -46,7 +46,11 @@ fn print(status: &Status) {
     }
     status.problems.iter().for_each(|problem| println!("PROBLEM: {problem}"));
     for node in status.nodes.iter().filter(|node| node.is_unreachable() && Some(node.id) != status.leader) {
-        println!("PROBLEM: node {} does not answer", node.id);
+        // An earlier version does not list it.
+        let problem = format!("node {} does not answer", node.id);
+        if !status.problems.contains(&problem) {
+            println!("PROBLEM: {problem}");
+        }
     }
     if status.stale && status.leader.and_then(|id| status.node(id)).is_some_and(|leader| !leader.healthy) {
         println!("stale: what follows is not the view of a working leader");

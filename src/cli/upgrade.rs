@@ -56,7 +56,7 @@ impl Plan {
             let why = match node.why_not.as_deref() {
                 _ if node.is_drained() && remaining.first() == Some(&node.id) => return None,
                 Some(why) => why,
-                None if !node.healthy => "not healthy",
+                None if !node.healthy => node.failing.first().map_or("not healthy", String::as_str),
                 None if node.last_index.unwrap_or(0) + LAG_ENTRIES_MAX < newest => "still catching up",
                 None => {
                     // `why_not` has covered accepting.

@@ -9,30 +9,31 @@
 //! | is below its reserve | one has caught up and has 5/4 of the reserve | the leader steps down |
 //! | is below its reserve | none such | 452 |
 //! | holds `[queue] messages_max` | | 452 |
-//! | is drained, or its disk lags 10 s | one such is not drained | the leader steps down |
+//! | is drained | one such is not drained | the leader steps down |
+//! | fails at some work | one such has been fitter for 5 s | the leader steps down |
 //!
 //! A follower without room refuses bodies and keeps running. Settlements still reach it, because
 //! the entries of settled messages carry no body (`cluster/src/peer/room.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use holdfast_cluster::Cluster;
 use holdfast_cluster::placement::is_placed;
-use holdfast_cluster::{Cluster, LogIndex};
+use holdfast_control::operations::node_status::NodeStatus;
 use holdfast_control::operations::route_check::note_egress;
 use holdfast_control::operations::succession::{self, Voter};
 use holdfast_core::queue::Queue;
 use holdfast_relay::background::Background;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::engine::DeliveryEngine;
+use holdfast_relay::health::{Trend, Work};
 use holdfast_relay::sync::lock;
 
 use super::leadership::{StepDown, Unfitness};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Time after its commit by which an entry must be on the leader's own disk.
-const WRITE_LAG_MAX: Duration = Duration::from_secs(10);
 
 /// The outcome of one poll.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,28 +42,6 @@ struct CapacityDecision {
     takes_mail: bool,
     /// The node that should lead instead.
     hand_over_to: Option<u64>,
-}
-
-/// Watches one entry that was committed by `at` and may not be on the leader's disk yet.
-#[derive(Clone, Copy, Debug)]
-struct WriteLagProbe {
-    index: LogIndex,
-    at: Instant,
-}
-
-impl WriteLagProbe {
-    /// Moves on to the entry `last` once the watched entry is written. Only one entry's wait shows
-    /// a lag, because a busy disk always has writes pending.
-    fn advance(&mut self, last: LogIndex, now: Instant, is_written: impl Fn(LogIndex) -> bool) {
-        if is_written(self.index) {
-            *self = WriteLagProbe { index: last, at: now };
-        }
-    }
-
-    /// Returns true if the watched entry is overdue.
-    fn is_behind(&self, now: Instant) -> bool {
-        now >= self.at + WRITE_LAG_MAX
-    }
 }
 
 fn decide(own: u64, disks: &BTreeMap<u64, Voter>, reserve: u64) -> CapacityDecision {
@@ -85,12 +64,12 @@ pub(super) async fn run(
     background: Background,
 ) {
     let mut step_down = StepDown::default();
-    let mut probe = None;
+    let mut rival = Trend::default();
     loop {
         background.rest(POLL_INTERVAL).await;
         let Some(term) = cluster.leading() else {
             lock(&queue).set_takes_mail(true); // Only the leader refuses.
-            probe = None;
+            rival = Trend::default();
             continue;
         };
         let report = cluster.shared_report().await;
@@ -98,12 +77,10 @@ pub(super) async fn run(
         if cluster.leading() != Some(term) {
             continue;
         }
-        let now = clock::now();
-        let applied = LogIndex(cluster.applied().borrow().saturating_sub(1));
-        let probe = probe.get_or_insert(WriteLagProbe { index: applied, at: now });
-        probe.advance(applied, now, |index| cluster.is_written(index));
-        let is_behind = probe.is_behind(now);
-        let voters = succession::voters(&report, cluster.id(), is_behind.then_some(probe.index));
+        let voters = succession::voters(&report, cluster.id());
+        let fitter = succession::fitter(cluster.id(), &voters, reserve);
+        rival.note(fitter.is_some());
+        let fitter = fitter.filter(|_| rival.is_lasting());
         let CapacityDecision { takes_mail, hand_over_to } = decide(cluster.id(), &voters, reserve);
         // Each waiting message or copy takes memory on every node.
         let messages_max = delivery.config().settings.messages_max;
@@ -112,9 +89,13 @@ pub(super) async fn run(
             let is_full = queue.waiting_rows() >= messages_max;
             queue.set_takes_mail(takes_mail && !is_full);
         }
-        if let Some(to) = step_down.due(hand_over_to, clock::now()) {
-            let is_drained = voters.get(&cluster.id()).is_some_and(|own| own.should_not_lead && !is_behind);
-            let unfitness = Unfitness { refuses_mail: !takes_mail, is_behind, is_drained };
+        if let Some(to) = step_down.due(hand_over_to.or(fitter), clock::now()) {
+            let is_drained =
+                voters.get(&cluster.id()).is_some_and(|own| own.should_not_lead && fitter.is_none());
+            let is_behind =
+                NodeStatus::of_member(&report, cluster.id()).is_some_and(|it| it.has_symptom(Work::Sync));
+            let unfitness =
+                Unfitness { refuses_mail: !takes_mail, is_behind, is_outdone: fitter.is_some(), is_drained };
             step_down.attempt(&cluster, &delivery, to, unfitness).await;
         }
     }
@@ -132,7 +113,17 @@ mod tests {
         (1..)
             .zip(free)
             .map(|(id, free)| {
-                (id, Voter { placement: label(id), free, is_eligible_leader: true, should_not_lead: false })
+                (
+                    id,
+                    Voter {
+                        placement: label(id),
+                        free,
+                        is_eligible_leader: true,
+                        should_not_lead: false,
+                        flaws: 0,
+                        is_fitter: false,
+                    },
+                )
             })
             .collect()
     }
@@ -179,23 +170,6 @@ mod tests {
         assert_eq!(decide(&[1], [Some(500), Some(10), None]), None, "mail is taken for the others");
         assert_eq!(decide(&[2], [Some(10), Some(500), Some(10)]), Some(2), "room comes first");
         assert_eq!(decide(&[2], [Some(10), Some(900), Some(500)]), Some(3));
-    }
-
-    /// P8: unwritten entries would fill a slow leader's memory, or slow all mail to its pace.
-    #[test]
-    fn p8_a_leader_is_behind_when_one_entry_waits_for_long() {
-        let start = clock::now();
-        let mut watched = WriteLagProbe { index: LogIndex(100), at: start };
-        let mut look = |seconds, last, written| {
-            let now = start + Duration::from_secs(seconds);
-            watched.advance(LogIndex(last), now, |index| index.0 <= written);
-            watched.is_behind(now)
-        };
-        // Busy all the time, and never by much.
-        assert!((0..60).all(|second| !look(second, 100 + second * 10, 50 + second * 10)));
-        assert!((60..70).all(|second| !look(second, 700 + second, 650)), "it hangs, and is watched");
-        assert!(look(70, 800, 650) && look(71, 900, 650));
-        assert!(!look(72, 900, 900), "it has caught up");
     }
 
     /// P2: room on nodes that share a power feed is no room.

@@ -1,16 +1,15 @@
 //! Polls the peers for reasons to refuse mail that a node cannot see alone. Load balancers learn of
 //! them through `/ready`, before a client sends a whole message in vain.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::placement::is_placed;
 use holdfast_cluster::{Cluster, NodeReport};
 use holdfast_control::operations::node_status::NodeStatus;
+use holdfast_control::operations::problems;
 use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
-use holdfast_relay::receive::not_accepting::NotAccepting;
-use holdfast_relay::reloadable::Reloadable;
+use holdfast_relay::receive::not_accepting::{NotAccepting, Readiness};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// Log entries that a node may lack and still count for the placement of new mail.
@@ -18,23 +17,27 @@ const PLACEMENT_LAG_ENTRIES_MAX: u64 = 10_000;
 /// Time without a placement that is tolerated, so that a node can restart.
 const NO_PLACEMENT_GRACE: Duration = Duration::from_secs(10);
 
-/// Keeps `from_peers` and `handicap` up to date for as long as the node runs.
-pub(super) async fn run(
-    cluster: Cluster,
-    from_peers: Arc<Reloadable<Option<NotAccepting>>>,
-    handicap: Arc<Reloadable<Option<String>>>,
-    job: BackgroundJob,
-) {
+/// Keeps the parts of `readiness` that come from the peers up to date, for as long as the node runs.
+pub(super) async fn run((cluster, readiness): (Cluster, Readiness), job: BackgroundJob) {
+    let Readiness { from_peers, handicap, intake, .. } = readiness;
     let mut unplaced_since: Option<Instant> = None;
     loop {
         job.rest(POLL_INTERVAL).await;
         let report = cluster.shared_report().await;
         let own = NodeStatus::of_member(&report, cluster.id());
         handicap.set(own.and_then(|own| own.handicap(&NodeStatus::of_others(&report, cluster.id()))));
-        // Only the leader knows whether there is room for one more.
+        let all = problems::list(&problems::statuses(&report));
+        intake
+            .health()
+            .set_blamed(all.iter().filter(|it| it.node == cluster.id()).filter_map(|it| it.work()).collect());
+        // Only the leader knows whether there is room for one more, and whether the cluster steps aside.
         let leader = report.leader.filter(|leader| *leader != cluster.id());
         let leader = leader.and_then(|leader| NodeStatus::of_member(&report, leader));
-        let no_room = leader.and_then(|status| status.why_not).filter(NotAccepting::is_no_room);
+        let at_leader = leader.and_then(|status| status.why_not);
+        if cluster.leading().is_none() {
+            intake.health().set_aside(at_leader == Some(NotAccepting::Aside));
+        }
+        let no_room = at_leader.filter(NotAccepting::is_no_room);
         let last = |node: &Option<NodeReport>| node.as_ref().and_then(|node| node.last_index);
         let newest = report.nodes.values().filter_map(|(_, node)| last(node)).max().unwrap_or(0);
         // A node that is far behind stores no new mail until it has caught up.

@@ -54,9 +54,11 @@ pub(super) async fn hand_over_when_removed(
 pub(super) struct Unfitness {
     /// New mail is refused for lack of disk space.
     pub(super) refuses_mail: bool,
-    /// The leader's disk lags behind the commits.
+    /// The leader's disk is slow, or lags behind the commits.
     pub(super) is_behind: bool,
-    /// The leader is drained or stopping, and its disk keeps up.
+    /// Another node succeeds at work at which the leader fails.
+    pub(super) is_outdone: bool,
+    /// The leader is drained or stopping, and otherwise fit.
     pub(super) is_drained: bool,
 }
 
@@ -94,18 +96,18 @@ impl StepDown {
         to: u64,
         unfitness: Unfitness,
     ) {
-        let Unfitness { refuses_mail, is_behind, is_drained } = unfitness;
+        let Unfitness { refuses_mail, is_behind, is_outdone, is_drained } = unfitness;
         let term = cluster.leading();
         self.last_attempt = Some(clock::now());
-        tracing::warn!(
-            to,
-            is_behind,
-            "too little room here, drained, or a disk that is behind: handing leadership over"
-        );
+        let why = match is_outdone && !is_behind {
+            true => "work fails here that another node can do",
+            false => "too little room here, drained, or a disk that is behind",
+        };
+        tracing::warn!(to, is_behind, "{why}: handing leadership over");
         // The next leader would repeat an unfinished transaction, so prefer a later attempt.
         let is_prepared = delivery.prepare_hand_over(self.drain_timeout()).await;
         // A duplicate is the lesser harm once one slow host keeps all mail refused or stalled.
-        let must_go = (refuses_mail || is_behind) && self.failures == DOUBLINGS_MAX;
+        let must_go = (refuses_mail || is_outdone) && self.failures == DOUBLINGS_MAX;
         if (is_prepared || must_go) && cluster.hand_over(Some(to), HAND_OVER_TIMEOUT).await {
             (self.failures, self.quick_retries) = (0, 0);
             // A drained node is elected again only if no other could lead: it needs no pause.

@@ -6,7 +6,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_cluster::Cluster;
+use holdfast_control::operations::Operations;
+use holdfast_control::operations::audit_recorder::AuditRecorder;
+use holdfast_control::operations::drill::state::DrillState;
 use holdfast_control::operations::node_file_facts::NodeFileFacts;
+use holdfast_control::operations::pki::PkiHandle;
 use holdfast_control::operations::steering::Steering;
 use holdfast_control::operations::succession::successor;
 use holdfast_core::queue::Queue;
@@ -26,11 +30,14 @@ use holdfast_relay::receive::limits::sessions::SessionLimits;
 use holdfast_relay::receive::listener::{self};
 use holdfast_relay::receive::not_accepting::{Listed, NotAccepting, Readiness};
 use holdfast_relay::reloadable::Reloadable;
+use holdfast_relay::trace::journal::Journal;
+use holdfast_relay::trace::signature::Signer;
 
 use super::listeners::ListenerFactory;
 use super::settings::delivery_config;
 use super::status::{learn_own_hosts, publish_status};
-use super::{capacity, feature_level, leadership};
+use super::{capacity, cluster_readiness, feature_level, leadership, probes};
+use crate::version::COMMIT;
 
 /// Time for a node to exit after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(28);
@@ -71,6 +78,7 @@ impl MailService {
         let settings = FleetSettings {
             is_configured: config.fleet.listen.is_some(),
             reserve_bytes: config.storage.reserve_bytes.0,
+            health: Arc::default(),
             why_unplaced: Box::new(move || Option::clone(&reason.get()).map(String::from)),
         };
         let fleet = Fleet::start(cluster.clone(), queue.clone(), log.clone(), settings, background);
@@ -122,6 +130,10 @@ impl MailService {
         background.start("own_hosts", RunsOn::Node, &cluster, move |cluster, job| {
             learn_own_hosts(cluster, own_hosts.clone(), job)
         });
+        let parts = (cluster.clone(), readiness.intake.clone(), delivery.clone());
+        background.start("probes", RunsOn::Node, &parts, probes::run);
+        let parts = (cluster.clone(), readiness.clone());
+        background.start("cluster_readiness", RunsOn::Node, &parts, cluster_readiness::run);
         let reserve = config.storage.reserve_bytes.0;
         // These two are vital, because a panic during a hand-over would leave delivery paused.
         let when_unfit =
@@ -169,6 +181,49 @@ impl MailService {
             listeners.insert(address, context);
         }
         Ok(listeners)
+    }
+
+    /// Assembles the entry point of operators' requests. Its jobs are not started yet.
+    ///
+    /// # Errors
+    /// If the installed certificates cannot be read.
+    pub fn operations(
+        &self,
+        config: &Config,
+        facts: Arc<Reloadable<NodeFileFacts>>,
+        journal: Arc<Journal>,
+        pki: PkiHandle,
+    ) -> anyhow::Result<Arc<Operations>> {
+        let MailService { background, cluster, queue, .. } = self;
+        Ok(Arc::new(Operations {
+            background: background.clone(),
+            pki,
+            audit: AuditRecorder::start(cluster.clone(), queue.clone(), &config.node.data_dir, background),
+            cluster: cluster.clone(),
+            queue: queue.clone(),
+            delivery: self.delivery.clone(),
+            readiness: self.readiness.clone(),
+            steering: self.steering.clone(),
+            drill: DrillState::new(config),
+            route_set_lock: tokio::sync::Mutex::default(),
+            drain_lock: tokio::sync::Mutex::default(),
+            journal,
+            signer: Reloadable::new(Signer::of(&config.with_installed_certificates()?)),
+            cluster_id: config.cluster.id.clone(),
+            commit: COMMIT,
+            facts,
+            stores: Default::default(),
+            tunnels: Default::default(),
+            uptime: Default::default(),
+            looks: Default::default(),
+        }))
+    }
+
+    /// Does the work of the watchdog's thread.
+    #[cfg(feature = "sim")]
+    pub fn start_watchdog(&self) {
+        let (cluster, delivery) = (self.cluster.clone(), self.delivery.clone());
+        tokio::spawn(async move { super::watchdog::watch(&cluster, &delivery).await });
     }
 
     /// Returns the parts that a change of records needs.

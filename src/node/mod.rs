@@ -15,6 +15,7 @@
 //! | `certificate_store`, `expired` | installing certificates; waiting for one at the start |
 //! | `acme` | ordering and renewing the public certificate |
 //! | `capacity`, `leadership` | disk space of the cluster; handing leadership over |
+//! | `probes` | the work that fails on this node |
 //! | `watchdog` | replacing a leader that makes no progress |
 //! | `status`, `cluster_readiness` | what this node tells its peers, and learns from them |
 //! | `feature_level` | raising the feature level of a new or upgraded cluster |
@@ -37,6 +38,7 @@ mod listeners;
 mod mail_service;
 mod panel;
 pub(crate) mod preflight;
+mod probes;
 mod reload;
 mod removal;
 mod settings;
@@ -54,9 +56,6 @@ use std::time::Duration;
 use anyhow::Context;
 use holdfast_cluster::{Cluster, PeerTls, StartError};
 use holdfast_control::admin::server as admin_server;
-use holdfast_control::operations::Operations;
-use holdfast_control::operations::audit_recorder::AuditRecorder;
-use holdfast_control::operations::drill::state::DrillState;
 use holdfast_control::operations::node_file_facts::{NodeFileFacts, StartCheckFn};
 use holdfast_control::operations::pki::PkiHandle;
 use holdfast_core::queue::Queue;
@@ -70,7 +69,6 @@ use holdfast_relay::receive::not_accepting::Readiness;
 use holdfast_relay::receive::{health, listener};
 use holdfast_relay::reloadable::Reloadable;
 use holdfast_relay::trace::journal::Journal;
-use holdfast_relay::trace::signature::Signer;
 use holdfast_storage::disk::os::OsDisk;
 use holdfast_storage::index::EncryptedIndexStore;
 use holdfast_storage::index::sled::SledDirectory;
@@ -81,7 +79,7 @@ use crate::node::acme::Acme;
 use crate::node::reload::{FileStamps, Reload, stamps};
 use crate::node::signals::Signals;
 use crate::node::start_check::StartCheck;
-use crate::version::{COMMIT, VERSION};
+use crate::version::VERSION;
 
 pub(crate) use listeners::all_listeners;
 pub use mail_service::MailService;
@@ -211,10 +209,6 @@ fn start_jobs(background: &Background, cluster: &Cluster, counters: Arc<Counters
     background.start("leader_changes", RunsOn::Node, cluster, move |cluster, job| {
         status::count_leader_changes(cluster, counters.clone(), job)
     });
-    let (from_peers, handicap) = (mail.readiness.from_peers.clone(), mail.readiness.handicap.clone());
-    background.start("cluster_readiness", RunsOn::Node, cluster, move |cluster, job| {
-        cluster_readiness::run(cluster, from_peers.clone(), handicap.clone(), job)
-    });
     background.start("tls_reports", RunsOn::Node, &Arc::downgrade(&mail.delivery), report_sender::run);
 }
 
@@ -263,7 +257,7 @@ impl JoinedNode<'_> {
             &config,
             log.clone(),
             counters.clone(),
-            queue.clone(),
+            queue,
             cluster.clone(),
             facts.clone(),
             background,
@@ -282,27 +276,7 @@ impl JoinedNode<'_> {
         };
         let start_check: StartCheckFn = Arc::new(move || start_check.run().map_err(|why| format!("{why:#}")));
         facts.set(NodeFileFacts { start_check: Some(start_check), ..NodeFileFacts::clone(&facts.get()) });
-        let operations = Arc::new(Operations {
-            background: background.clone(),
-            pki,
-            audit: AuditRecorder::start(cluster.clone(), queue.clone(), &config.node.data_dir, background),
-            cluster: cluster.clone(),
-            queue,
-            delivery: mail.delivery.clone(),
-            readiness: mail.readiness.clone(),
-            steering: mail.steering.clone(),
-            drill: DrillState::new(&config),
-            route_set_lock: tokio::sync::Mutex::default(),
-            journal: journal.clone(),
-            signer: Reloadable::new(Signer::of(&config.with_installed_certificates()?)),
-            cluster_id: config.cluster.id.clone(),
-            commit: COMMIT,
-            facts,
-            stores: Default::default(),
-            tunnels: Default::default(),
-            uptime: Default::default(),
-            looks: Default::default(),
-        });
+        let operations = mail.operations(&config, facts, journal.clone(), pki)?;
         operations.serve_journal();
         let admin_listener = admin_server::bind(config.admin.listen).await.map_err(anyhow::Error::msg)?;
         let admin_tls = Arc::new(Reloadable::new(tls::admin_tls(&config)?));

@@ -138,6 +138,7 @@ pub(super) fn publish_status(
             reload_failures: facts.failures.values().cloned().collect(),
             unnamed_host: facts.unnamed_host.clone(),
             activity: Some(activity),
+            symptoms: intake.health().symptoms(),
             stalled_s: delivery.pulse().stalled_s(),
             outputs: outputs.map(|(name, state)| (name.into(), state)).into(),
             reach: Arc::unwrap_or_clone(delivery.reach()),

@@ -8,11 +8,15 @@ use std::time::Duration;
 use holdfast_cluster::Cluster;
 use holdfast_control::operations::succession::{QUORUM_AGE_MAX, successor};
 use holdfast_relay::background::Background;
+use holdfast_relay::clock;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 
 /// Time for the transactions that can still end. The next leader may repeat the others (P4).
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time without heartbeats that suffices for an election, and the pause before another such try.
+const RESIGNATION_TIME: Duration = Duration::from_secs(5);
+const RESIGNATION_PAUSE: Duration = Duration::from_secs(30);
 
 /// Starts the thread, which runs for as long as the process.
 pub(super) fn start(
@@ -26,7 +30,9 @@ pub(super) fn start(
     std::thread::Builder::new().name("watchdog".into()).spawn(watch).map(drop)
 }
 
-async fn watch(cluster: &Cluster, delivery: &DeliveryEngine) {
+/// Watches for as long as the node runs.
+pub(super) async fn watch(cluster: &Cluster, delivery: &DeliveryEngine) {
+    let mut next_resignation = clock::now();
     let (pulse, mut was_stalled) = (delivery.pulse(), false);
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -37,14 +43,18 @@ async fn watch(cluster: &Cluster, delivery: &DeliveryEngine) {
             (true, None) => tracing::info!("delivery makes progress again"),
             _ => {}
         }
-        if was_stalled
-            && cluster.leading().is_some()
-            && let Some(to) = successor(&cluster.report().await)
-        {
+        if !was_stalled || cluster.leading().is_none() {
+            continue;
+        }
+        if let Some(to) = successor(&cluster.report().await) {
             tracing::warn!(to, "no progress: handing leadership over");
             delivery.drain(DRAIN_TIMEOUT).await;
             cluster.hand_over(Some(to), HAND_OVER_TIMEOUT).await;
             delivery.resume();
+        } else if cluster.permit().is_none() && !cluster.is_cut_off() && clock::now() >= next_resignation {
+            tracing::warn!("no progress, and no follower answers in time: leaving them to elect a leader");
+            cluster.resign(RESIGNATION_TIME).await;
+            next_resignation = clock::after(RESIGNATION_PAUSE);
         }
     }
 }

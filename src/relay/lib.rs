@@ -13,6 +13,7 @@
 //! limit_share   a cluster's part of a limit in a fleet
 //! reloadable    values that are replaced at run time
 //! output_state  the state of a log or journal
+//! health        the work that fails on this node
 //! report        the frame of HTML reports
 //! http          an HTTP client, and a responder for health checks and metrics
 //! import        mailbox lists as other programs export them
@@ -43,6 +44,7 @@ pub mod deliver;
 pub mod dns;
 pub mod filter;
 pub mod fleet;
+pub mod health;
 pub mod http;
 pub mod import;
 mod limit_share;

@@ -97,6 +97,10 @@ struct World {
     cut: BTreeSet<(IpAddr, IpAddr)>,
     /// Who is not let in, and by whom.
     refused: BTreeSet<(IpAddr, IpAddr)>,
+    /// Whose calls are dropped, and on the way to which host and port; port 0 means all.
+    dropped: BTreeSet<(IpAddr, SocketAddr)>,
+    /// The bytes per second of narrow links, and when each has sent all that waits.
+    rates: BTreeMap<(IpAddr, IpAddr), (u64, Duration)>,
     /// Hosts that hold less than others of what they have not read.
     windows: BTreeMap<IpAddr, usize>,
     /// Hosts without power.
@@ -134,12 +138,15 @@ impl World {
     }
 
     /// What is due on its way from an end of a connection, unless the link is cut: that is tried again.
-    fn is_through(&mut self, from: IpAddr, to: IpAddr, at: &mut Duration) -> bool {
+    fn is_through(&mut self, ends: [SocketAddr; 2], end: usize, at: &mut Duration) -> bool {
         if *at > self.now {
             return false;
         }
+        let (from, to) = (ends[end].ip(), ends[1 - end].ip());
+        let is_dropped = |port| self.dropped.contains(&(ends[0].ip(), (ends[1].ip(), port).into()));
+        let is_dropped = is_dropped(0) || is_dropped(ends[1].port());
         // What was sent before the sender lost its power arrives.
-        if self.cut.contains(&(from, to)) || self.dark.contains(&to) {
+        if is_dropped || self.cut.contains(&(from, to)) || self.dark.contains(&to) {
             *at = self.now + RETRANSMIT_DELAY + Duration::from_micros(self.random() % 100_000);
             return false;
         }
@@ -148,7 +155,14 @@ impl World {
 
     fn send(&mut self, id: u64, end: usize, piece: Piece) {
         let Some(ends) = self.connections.get(&id).map(|c| c.ends) else { return };
-        let at = self.arrival(ends[end].ip(), ends[1 - end].ip());
+        let mut at = self.arrival(ends[end].ip(), ends[1 - end].ip());
+        if let Some((rate, idle_at)) = self.rates.get_mut(&(ends[end].ip(), ends[1 - end].ip()))
+            && let Piece::Octets(octets) = &piece
+        {
+            *idle_at =
+                self.now.max(*idle_at) + Duration::from_micros(octets.len() as u64 * 1_000_000 / *rate);
+            at += *idle_at - self.now;
+        }
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let pipe = &mut connection.pipes[1 - end];
         let at = pipe.on_its_way.back().map_or(at, |(before, _)| at.max(*before));
@@ -174,7 +188,7 @@ impl World {
             if server == host
                 && let Some(mut at) = connection.syn
             {
-                let through = self.is_through(client, server, &mut at);
+                let through = self.is_through(connection.ends, 0, &mut at);
                 connection.syn = if through { None } else { Some(at) };
                 if !through {
                     self.expect(host, at, id);
@@ -195,7 +209,7 @@ impl World {
             if client == host
                 && let Some((mut at, is_open)) = connection.answer
             {
-                let through = self.is_through(server, client, &mut at);
+                let through = self.is_through(connection.ends, 1, &mut at);
                 connection.answer = if through { None } else { Some((at, is_open)) };
                 if !through {
                     self.expect(host, at, id);
@@ -209,9 +223,8 @@ impl World {
                 if connection.ends[end].ip() != host {
                     continue;
                 }
-                let (from, to) = (connection.ends[1 - end].ip(), host);
                 while let Some((mut at, piece)) = connection.pipes[end].on_its_way.pop_front() {
-                    if !self.is_through(from, to, &mut at) {
+                    if !self.is_through(connection.ends, 1 - end, &mut at) {
                         connection.pipes[end].on_its_way.push_front((at, piece));
                         self.expect(host, at, id);
                         break;
@@ -251,6 +264,8 @@ impl Net {
             slow: BTreeMap::new(),
             cut: BTreeSet::new(),
             refused: BTreeSet::new(),
+            dropped: BTreeSet::new(),
+            rates: BTreeMap::new(),
             windows: BTreeMap::new(),
             dark: BTreeSet::new(),
             doors: BTreeMap::new(),
@@ -306,6 +321,16 @@ impl Net {
         self.world().refused.insert((from, to));
     }
 
+    /// Drops the traffic of the connections that `from` makes to `to`, old ones too. Port 0 means all.
+    pub fn drop_calls(&self, from: IpAddr, to: SocketAddr) {
+        self.world().dropped.insert((from, to));
+    }
+
+    /// Limits the bytes per second from one host to another. All their connections share one queue.
+    pub fn limit_rate(&self, from: IpAddr, to: IpAddr, bytes_per_s: u64) {
+        self.world().rates.insert((from, to), (bytes_per_s, Duration::ZERO));
+    }
+
     /// All links are as they were made.
     pub fn mend(&self) {
         let mut world = self.world();
@@ -313,6 +338,8 @@ impl Net {
         world.refused.clear();
         world.slow.clear();
         world.windows.clear();
+        world.dropped.clear();
+        world.rates.clear();
     }
 
     /// What goes from one host to another is treated like this.

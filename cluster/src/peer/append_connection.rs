@@ -17,6 +17,7 @@ use crate::lease::{SentAppend, UnansweredAppends};
 use crate::limits::APPEND_TIMEOUT;
 use crate::raft::codec::entry_to_stored;
 use crate::raft::types::{TypeConfig, log_id, position, raft_vote, stored_vote};
+use crate::sync::lock;
 
 /// A leader's connection to one follower. It is unusable after any error or rejection.
 pub(super) struct AppendConnection {
@@ -71,6 +72,9 @@ impl AppendConnection {
         let entries: Vec<_> = request.entries.into_iter().map(entry_to_stored).collect();
         let previous = request.prev_log_id.as_ref().map(position);
         let commit = request.leader_commit.as_ref().map(position);
+        if let Some(commit) = commit {
+            lock(&self.local.elections).committed(commit.term);
+        }
         let (head, raw) = frame::append(vote, previous, commit, entries);
         match omitted.is_empty() {
             true => self.out.put(0, &head, raw),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use rustls::pki_types::ServerName;
@@ -17,11 +17,12 @@ use super::frame::{self, Frame, Hello, PROTOCOL, PeerRequest, PeerResponse, Purp
 use super::isolation::{Isolation, PeerStream};
 use super::outbox::Outbox;
 use super::tls::{PeerTls, node_name};
+use crate::election_backoff::ElectionBackoff;
 use crate::limits::{CONNECT_TIMEOUT, REQUEST_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, TCP_USER_TIMEOUT};
-use crate::net;
 use crate::quorum_contact::QuorumContact;
 use crate::snapshot::transfer::OutgoingSnapshots;
 use crate::sync::lock;
+use crate::{clock, net};
 
 /// Who speaks, and how it proves it.
 pub(crate) struct LocalNode {
@@ -32,6 +33,7 @@ pub(crate) struct LocalNode {
     pub(crate) outgoing_snapshots: Arc<OutgoingSnapshots>,
     /// What was heard of other members.
     pub(crate) contact: Mutex<QuorumContact>,
+    pub(crate) elections: Mutex<ElectionBackoff>,
     /// Cuts the connections that this node makes.
     pub(crate) outbound: Isolation,
     /// Cuts the connections that it accepts.
@@ -138,15 +140,25 @@ struct PendingAnswer {
 #[derive(Clone)]
 pub(crate) struct Peer {
     asked: mpsc::Sender<PendingAnswer>,
+    unanswered_since: UnansweredSince,
 }
+
+/// The time of the first request after the peer's last answer.
+type UnansweredSince = Arc<Mutex<Option<Instant>>>;
 
 impl Peer {
     /// A peer at an address. The connection is opened when first needed, and again after it broke. Must be called within
     /// the runtime on which it shall live.
     pub(crate) fn new(local: Arc<LocalNode>, id: u64, address: String) -> Peer {
         let (asked, requests) = mpsc::channel(REQUESTS_IN_FLIGHT_MAX);
-        tokio::spawn(run(local, id, address, requests));
-        Peer { asked }
+        let unanswered_since = UnansweredSince::default();
+        tokio::spawn(run(local, id, address, requests, unanswered_since.clone()));
+        Peer { asked, unanswered_since }
+    }
+
+    /// Returns the time for which it has been asked, and has answered nothing.
+    pub(crate) fn unanswered_for(&self) -> Duration {
+        lock(&self.unanswered_since).map_or(Duration::ZERO, |at| clock::now().saturating_duration_since(at))
     }
 
     /// Asks and waits for the answer and the raw octets behind it.
@@ -156,6 +168,7 @@ impl Peer {
         raw: Vec<Bytes>,
         time_limit: Duration,
     ) -> Result<(PeerResponse, Bytes), PeerError> {
+        lock(&self.unanswered_since).get_or_insert_with(clock::now);
         let (answer, answered) = oneshot::channel();
         let wait = async {
             if self.asked.send(PendingAnswer { request, raw, answer }).await.is_err() {
@@ -168,13 +181,19 @@ impl Peer {
 }
 
 /// Owns the connection to one peer.
-async fn run(local: Arc<LocalNode>, id: u64, address: String, mut requests: mpsc::Receiver<PendingAnswer>) {
+async fn run(
+    local: Arc<LocalNode>,
+    id: u64,
+    address: String,
+    mut requests: mpsc::Receiver<PendingAnswer>,
+    unanswered_since: UnansweredSince,
+) {
     while let Some(first) = requests.recv().await {
         if first.answer.is_closed() {
             continue;
         }
         match connect(&local, id, &address, Purpose::Request).await {
-            Ok(connection) => run_connection(connection, first, &mut requests).await,
+            Ok(connection) => run_connection(connection, first, &mut requests, &unanswered_since).await,
             Err(why) => {
                 // Whoever waits meanwhile would only wait for the same refusal.
                 let refuse =
@@ -192,6 +211,7 @@ async fn run_connection(
     connection: Connection,
     first: PendingAnswer,
     requests: &mut mpsc::Receiver<PendingAnswer>,
+    unanswered_since: &UnansweredSince,
 ) {
     let (mut reader, mut writer) = connection;
     let mut waiting = BTreeMap::new();
@@ -220,6 +240,7 @@ async fn run_connection(
             biased;
             frame = reader.next() => match frame {
                 Ok(frame) => {
+                    *lock(unanswered_since) = None;
                     let answer = frame.head::<PeerResponse>("answer");
                     if let Some(tell) = waiting.remove(&frame.id) {
                         let answer = answer.map(|a| (a, frame.raw)).map_err(|e| PeerError::NoAnswer(e.to_string()));

@@ -22,6 +22,7 @@ use crate::raft::types::{Proposal, TypeConfig, log_id, position, raft_vote, stor
 use crate::recovery::repair;
 use crate::snapshot::fetch::{self, InstallError};
 use crate::snapshot::parts::SnapshotPart;
+use crate::sync::lock;
 use crate::{clock, early_election, formation, removal};
 
 /// An answer and the raw bytes that follow it.
@@ -281,6 +282,9 @@ async fn vote(cluster: &Cluster, raft: &Raft, r: frame::VoteRequest, ballot: Bal
     if is_early {
         // The old leader may have been answered until the vote was cast.
         cluster.inner.local.contact().break_promise(clock::now());
+    }
+    if ballot != Ballot::Pre && response.as_ref().is_ok_and(|it| it.vote_granted) {
+        lock(&cluster.inner.local.elections).voted(r.vote.term, clock::now());
     }
     let answer = match response {
         Ok(v) => PeerResponse::Vote {

@@ -26,11 +26,13 @@ use super::heartbeat::HeartbeatSender;
 use crate::clock;
 use crate::limits::{
     APPEND_BYTES_MAX, APPEND_ENTRIES_MAX, APPENDS_IN_FLIGHT_MAX, REQUEST_TIMEOUT, SNAPSHOT_PART_TIMEOUT,
+    VOTE_TIMEOUT,
 };
 use crate::placement::Member;
 use crate::raft::snapshot_sync;
 use crate::raft::state_machine_adapter::{Snapshot, SnapshotSource};
 use crate::raft::types::{TypeConfig, Vote, log_id, position, raft_vote, stored_vote};
+use crate::sync::lock;
 
 /// Makes connections to peers.
 #[derive(Clone)]
@@ -177,12 +179,8 @@ impl Link {
         }
     }
 
-    async fn ask_vote(
-        &self,
-        request: PeerRequest,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        match self.ask(request, Vec::new(), option.soft_ttl()).await? {
+    async fn ask_vote(&self, request: PeerRequest) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        match self.ask(request, Vec::new(), VOTE_TIMEOUT).await? {
             PeerResponse::Vote { vote, granted, last } => {
                 if granted {
                     self.local.contact().followed(self.target, clock::now());
@@ -254,13 +252,14 @@ impl RaftNetworkV2<TypeConfig> for Link {
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let request = vote_request(&rpc);
+        lock(&self.local.elections).voted(request.vote.term, clock::now());
         if !self.local.contact().campaigns_early(request.vote.term) {
-            return self.ask_vote(PeerRequest::Vote(request), option).await;
+            return self.ask_vote(PeerRequest::Vote(request)).await;
         }
-        let response = self.ask_vote(PeerRequest::EarlyVote(request), option).await?;
+        let response = self.ask_vote(PeerRequest::EarlyVote(request)).await?;
         if response.vote_granted {
             self.local.contact().break_promise(clock::now());
         }
@@ -270,9 +269,12 @@ impl RaftNetworkV2<TypeConfig> for Link {
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.ask_vote(PeerRequest::PreVote(vote_request(&rpc)), option).await
+        if !lock(&self.local.elections).may_campaign(clock::now()) {
+            return Err(unreachable("the last election may still succeed"));
+        }
+        self.ask_vote(PeerRequest::PreVote(vote_request(&rpc))).await
     }
 
     async fn full_snapshot(

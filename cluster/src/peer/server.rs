@@ -31,6 +31,7 @@ use crate::limits::{
 use crate::net::{Listener, Stream};
 use crate::raft::codec::entry_from_stored;
 use crate::raft::types::{TypeConfig, log_id, position, raft_vote, stored_vote};
+use crate::sync::lock;
 use crate::{clock, early_election};
 
 /// Limit on authenticated connections. Each peer has a handful.
@@ -154,6 +155,9 @@ async fn serve_appends(
             let request = parse_append(frame?, &receiver.inner.local.kept_bodies)?;
             if !access_of(&receiver, from, Some(stored_vote(&request.vote).term)).may_lead() {
                 return Err(access::not_a_member(from));
+            }
+            if let Some(commit) = &request.leader_commit {
+                lock(&receiver.inner.local.elections).committed(position(commit).term);
             }
             // A failed write stops the node, so the check comes before Raft. Heartbeats use another
             // stream.

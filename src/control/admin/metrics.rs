@@ -5,7 +5,7 @@
 pub(super) mod customers;
 pub(super) mod fleet;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use holdfast_cluster::NodeReport;
 use holdfast_core::queue::Totals;
 use holdfast_relay::background::JobState;
 use holdfast_relay::deliver::shape::DomainShape;
+use holdfast_relay::health::Work;
 use holdfast_relay::http::responder::{Response, respond};
 use holdfast_relay::output_state::OutputState;
 use holdfast_relay::tenancy::domain_status::MailState;
@@ -34,6 +35,8 @@ pub(super) struct Sample {
     pub(super) node: NodeReport,
     /// The node, as its other layers see it.
     pub(super) status: NodeStatus,
+    /// The work for which the cluster's list of problems blames it.
+    pub(super) failing: BTreeSet<Work>,
     /// All its background jobs.
     pub(super) jobs: Vec<(&'static str, JobState)>,
     /// The queue, which is the same on all nodes but for what they have still to apply.
@@ -171,6 +174,11 @@ impl Sample {
             "Whether delivery makes no progress on this node.",
             status.stalled_s.is_some().into(),
         );
+        let is_failing = |work: Work| {
+            (format!("{{work=\"{}\"}}", work.name()), f64::from(u8::from(self.failing.contains(&work))))
+        };
+        let help = "Whether a kind of work keeps failing on this node.";
+        out.family("work_failing", help, Work::ALL.map(is_failing).into());
         let help = "Domains that only other nodes than the leader reach. 0 on a follower.";
         out.one("stranded_domains", help, status.reach.stranded.len() as u64);
         let by_output = |value: fn(&OutputState) -> u64| {

@@ -20,6 +20,7 @@ use crate::operations::drill::inspect::name_nodes;
 use crate::operations::drill::record::{DrillRecord, Verdict};
 use crate::operations::node_file_facts::differing_settings;
 use crate::operations::node_status::NodeStatus;
+use crate::operations::problems::Kind;
 
 /// The answer to "does mail flow?".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -81,9 +82,7 @@ pub(super) struct Members<'a> {
 
 impl<'a> Members<'a> {
     pub(super) fn of(report: &'a ClusterReport) -> Members<'a> {
-        let all =
-            report.nodes.iter().map(|(id, node)| MemberStatus::new(report, *id, node.clone())).collect();
-        Members { report, all }
+        Members { report, all: MemberStatus::all(report) }
     }
 
     /// Describes the nodes. Disk space depends on all customers' mail, so it needs `with_disk`.
@@ -202,8 +201,10 @@ impl<'a> Members<'a> {
                 _ if flow.is_none() => None,
                 why => why.map(|why| format!("Node {} accepts no mail: {why}.", member.id)),
             });
-            let problems = member.status.iter().flat_map(NodeStatus::problems);
-            findings.extend(problems.map(|problem| format!("Node {}: {problem}.", member.id)));
+            // The other kinds have findings in the panel's own words.
+            let problems =
+                member.problems.iter().filter(|it| matches!(it.kind, Kind::Failing(_) | Kind::Other));
+            findings.extend(problems.map(|problem| format!("Node {}: {}.", member.id, problem.text)));
         }
         findings.extend(flow.into_iter().flat_map(|flow| self.stranded_findings(flow)));
         findings.extend(flow.and_then(waiting_finding));

@@ -20,10 +20,10 @@ use tokio::time::timeout;
 
 use super::capacity::Capacity;
 use super::context::Operations;
-use super::drill::inspect::name_nodes;
 use super::fleet_health::FleetHealth;
 use super::node_file_facts::{NodeFileFacts, differing_settings, drift, unnamed_hosts};
 use super::node_status::{AcmeState, NodeStatus};
+use super::problems::{self, Kind, Problem};
 
 /// Time that a follower scans for held messages before it reports their number as unknown.
 const COUNT_HELD_TIMEOUT: Duration = Duration::from_secs(3);
@@ -106,13 +106,27 @@ pub struct MemberStatus {
     pub is_healthy: bool,
     /// The reason why the member takes no mail, if one is known.
     pub why_not: Option<NotAccepting>,
+    /// Its part of the cluster's problems.
+    pub problems: Vec<Problem>,
 }
 
 impl MemberStatus {
-    pub(crate) fn new(
+    /// Describes the members in `cluster`, ordered by id.
+    pub(crate) fn all(cluster: &ClusterReport) -> Vec<MemberStatus> {
+        let problems = problems::list(&problems::statuses(cluster));
+        let own = |id| problems.iter().filter(|it| it.node == id).cloned().collect();
+        cluster
+            .nodes
+            .iter()
+            .map(|(id, node)| MemberStatus::new(cluster, *id, node.clone(), own(*id)))
+            .collect()
+    }
+
+    fn new(
         cluster: &ClusterReport,
         id: u64,
         (member, report): (Member, Option<NodeReport>),
+        problems: Vec<Problem>,
     ) -> MemberStatus {
         let is_recovering = report.as_ref().is_some_and(|report| report.role == RECOVERING);
         let is_healthy = report.as_ref().is_some_and(|report| report.leader.is_some()) && !is_recovering;
@@ -126,7 +140,12 @@ impl MemberStatus {
             None => None,
         };
         let matched_index = cluster.matched.get(&id).copied();
-        MemberStatus { id, member, report, status, matched_index, is_healthy, why_not }
+        MemberStatus { id, member, report, status, matched_index, is_healthy, why_not, problems }
+    }
+
+    /// Words the work that keeps failing on the member.
+    pub fn failing(&self) -> impl Iterator<Item = &str> {
+        self.problems.iter().filter(|it| it.work().is_some()).map(|it| &*it.text)
     }
 
     /// Returns true if the member takes mail.
@@ -197,8 +216,7 @@ impl Operations {
         let feature_level = lock(&self.queue).level();
         let leader = report.leader.and_then(|leader| NodeStatus::of_member(&report, leader));
         let queue = self.queue_status(leader.as_ref()).await;
-        let members: Vec<_> =
-            report.nodes.iter().map(|(id, node)| MemberStatus::new(&report, *id, node.clone())).collect();
+        let members = MemberStatus::all(&report);
         let stranded = leader.as_ref().map(|leader| leader.reach.stranded.clone()).unwrap_or_default();
         let why_not = self.readiness.why_not_cluster(match report.leader {
             Some(_) => leader.and_then(|leader| leader.why_not),
@@ -207,6 +225,11 @@ impl Operations {
         let fleet = FleetHealth::of(&lock(&self.queue));
         let none_accepts = !members.iter().any(MemberStatus::is_accepting);
         let capacity = self.capacity();
+        // The cluster's own refusal has a line of its own.
+        let is_news =
+            |it: &&Problem| !matches!(&it.kind, Kind::Refusal(why) if Some(why) == why_not.as_ref());
+        let problems = members.iter().flat_map(|it| &it.problems).filter(is_news).map(Problem::line);
+        let problems = problems.chain(capacity.iter().filter_map(Capacity::problem)).collect();
         ClusterStatus {
             cluster_id: self.cluster_id.clone(),
             config_hash: facts.config_hash(&self.cluster.members()),
@@ -215,10 +238,7 @@ impl Operations {
             term: report.term,
             why_not: why_not.or(none_accepts.then_some(NotAccepting::NoNodeAccepts)),
             feature_level,
-            problems: problems(&members)
-                .into_iter()
-                .chain(capacity.iter().filter_map(Capacity::problem))
-                .collect(),
+            problems,
             stranded,
             warnings: warnings(&members, &facts)
                 .into_iter()
@@ -268,20 +288,6 @@ impl Operations {
         let held = held.map(|(held, _)| held.min(totals.messages - totals.deferred));
         QueueStatus { totals, held, oldest_ms, young, worst, ledger }
     }
-}
-
-fn problems(members: &[MemberStatus]) -> Vec<String> {
-    let mut all = Vec::new();
-    for (id, status) in members.iter().filter_map(|member| Some((member.id, member.status.as_ref()?))) {
-        all.extend(status.problems().into_iter().map(|problem| format!("node {id}: {problem}")));
-        all.extend(status.reach.stranded.iter().map(|Stranded { domain, why, reached_by, .. }| {
-            let others = name_nodes(&reached_by.iter().copied().collect());
-            format!(
-                "mail for {domain} is stranded: node {id} leads and cannot reach it ({why}); {others} can"
-            )
-        }));
-    }
-    all
 }
 
 fn warnings(members: &[MemberStatus], facts: &NodeFileFacts) -> Vec<String> {

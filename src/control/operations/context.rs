@@ -52,6 +52,8 @@ pub struct Operations {
     pub readiness: Readiness,
     /// Held by [`Operations::set_route`] from its read to its commit.
     pub route_set_lock: tokio::sync::Mutex<()>,
+    /// Held while this cluster's mail is handed to another datacenter.
+    pub drain_lock: tokio::sync::Mutex<()>,
     /// This node's certificates.
     pub pki: PkiHandle,
     /// This node's part in steering.

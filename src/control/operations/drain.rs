@@ -12,6 +12,7 @@ use holdfast_relay::receive::limits::admission::AdmissionState;
 use super::context::Operations;
 use super::error::OperationError;
 use super::node_status::NodeStatus;
+use super::problems;
 
 /// Time for sessions to end and leadership to move, after clients are no longer admitted.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -156,6 +157,16 @@ impl Operations {
         let drained = report.nodes.keys().copied().filter(|id| NodeStatus::is_drained(&report, *id));
         let gone: BTreeSet<u64> = drained.chain([self.cluster.id()]).collect();
         self.cluster.can_do_without(&gone).await?;
+        let failing = problems::list(&problems::statuses(&report));
+        let failing = Vec::from_iter(failing.into_iter().filter(|it| it.work().is_some()));
+        // Stopping a node is the way to mend it.
+        if let Some(first) =
+            failing.first().filter(|_| !failing.iter().any(|it| it.node == self.cluster.id()))
+        {
+            let gone = gone.into_iter().chain(failing.iter().map(|it| it.node)).collect();
+            let needed = |_| format!("mail depends on node {}, and {}", first.node, first.text);
+            self.cluster.can_do_without(&gone).await.map_err(needed)?;
+        }
         let (own, others) = (
             NodeStatus::of_member(&report, self.cluster.id()),
             NodeStatus::of_others(&report, self.cluster.id()),

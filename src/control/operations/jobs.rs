@@ -20,6 +20,8 @@ impl Operations {
         background
             .start("uptime", RunsOn::Node, self, move |it, job| it.record_uptime(data_dir.clone(), job));
         background.start("fleet_contact", RunsOn::Leader, self, Self::keep_contact);
+        background.start("fleet_drain", RunsOn::Leader, self, Self::finish_drains);
+        background.start("fleet_stepping_aside", RunsOn::Leader, self, Self::step_aside);
         background.start("stranded_mail", RunsOn::Node, self, Self::watch_for_stranded_mail);
         background.start("drill_cleanup", RunsOn::Node, self, Self::clean_up_drills);
         background.start("model_loading", RunsOn::Node, self, Self::follow_model);

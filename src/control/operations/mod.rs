@@ -20,7 +20,8 @@
 //! | `shared_config` | export and apply routes, lists and pauses; pause and resume |
 //! | `members`, `drain` | add, remove, drain and resume nodes; transfer leadership |
 //! | `audit_recorder`, `audit_spool`, `audit_chain` | record acts; keep records without a quorum; verify them |
-//! | `succession` | which node leads next |
+//! | `fitness`, `succession` | which nodes fail at work that a leader needs; which node leads next |
+//! | `problems` | the one list of problems that every verdict reads |
 //! | `node_status`, `node_file_facts` | the status that each node publishes |
 //! | `cluster_status`, `capacity` | the status of the whole cluster; the bounds that its customers share |
 //! | `fleet_health` | what a fleet means for this cluster's mail; the wait for keepers |
@@ -54,6 +55,7 @@ pub mod dkim;
 pub mod drain;
 pub mod drill;
 pub mod error;
+mod fitness;
 pub mod fleet_call;
 pub mod fleet_health;
 pub(crate) mod fleet_hosts;
@@ -72,6 +74,7 @@ pub mod node_status;
 pub mod outgoing;
 pub mod pki;
 pub mod primary;
+pub mod problems;
 pub(crate) mod quarantine;
 pub(crate) mod quarantine_cells;
 pub(crate) mod quarantine_walk;

@@ -12,6 +12,7 @@ use holdfast_relay::config::filter::Scanner;
 use holdfast_relay::deliver::reach::Reach;
 use holdfast_relay::filter::model::in_use::ModelState;
 use holdfast_relay::filter::scanners::Health;
+use holdfast_relay::health::{Symptom, Work};
 use holdfast_relay::output_state::OutputState;
 use holdfast_relay::receive::not_accepting::NotAccepting;
 use holdfast_relay::tls::certificate::{Certificate, Expiry};
@@ -80,6 +81,9 @@ pub struct NodeStatus {
     /// Seconds for which its delivery has made no progress, once there are too many.
     #[serde(default)]
     pub stalled_s: Option<u64>,
+    /// Its work that has failed lately.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub symptoms: Vec<Symptom>,
     /// The state of `mail_log`, `diagnostics` and `trace_journal`.
     #[serde(default)]
     pub outputs: BTreeMap<String, OutputState>,
@@ -229,8 +233,13 @@ impl NodeStatus {
         by_exit.into_iter().map(line).collect()
     }
 
-    /// Lists what an operator must mend on this node.
-    pub fn problems(&self) -> Vec<String> {
+    /// True if `work` fails now, or has not recovered yet.
+    pub fn has_symptom(&self, work: Work) -> bool {
+        self.symptoms.iter().any(|it| it.work == work)
+    }
+
+    /// Words the faults that the node's parts report themselves. [`super::problems`] has the whole list.
+    pub(super) fn problems(&self) -> Vec<String> {
         let stalled =
             self.stalled_s.map(|seconds| format!("it has made no progress for {}", short_duration(seconds)));
         let outputs = self.outputs.iter().filter_map(|(name, state)| {

@@ -28,7 +28,7 @@ use super::detours::Detours;
 use super::node_status::NodeStatus;
 use super::route_check::{Purpose, Way};
 use super::route_survey::{amount_of_mail, domain_under, next_hop};
-use super::succession::can_succeed;
+use super::succession::is_as_fit;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Time for one round, which may try destinations three times over.
@@ -170,7 +170,7 @@ impl Watch {
         }));
         let served = if stranded.is_empty() { BTreeMap::new() } else { self.served(operations).await };
         let mail = |it: &Stranded| (it.domain.clone(), amount_of_mail(&lock(&operations.queue), &it.domain));
-        others.retain(|id, _| can_succeed(&report, *id));
+        others.retain(|id, _| is_as_fit(&report, *id, operations.cluster.id()));
         let trade = best_trade(&stranded.iter().map(mail).collect(), &served, &others);
         let asked = doubted.into_keys().chain(served.into_keys()).collect();
         (Reach { asked, stranded, ..Reach::default() }, trade)

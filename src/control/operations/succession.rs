@@ -2,19 +2,23 @@
 //!
 //! | occasion | function | choice among the voters that have caught up and make progress |
 //! | --- | --- | --- |
-//! | stop, stall, removal, `cluster transfer` | [`successor`] | not drained, longest log |
+//! | stop, stall, removal, `cluster transfer` | [`successor`] | not drained, fewest flaws, longest log |
 //! | `cluster transfer --to` | `check_successor` | the named node, unless drained |
-//! | leader below its disk reserve | [`replacement`] | most free space, drained nodes last |
-//! | leader drained, or its disk lags | [`replacement`] | most free space, not drained |
+//! | leader below its disk reserve | [`replacement`] | drained nodes last, fewest flaws, most free space |
+//! | leader drained | [`replacement`] | not drained, fewest flaws, most free space |
+//! | leader fails at some work | [`fitter`] | the same, if it is fitter (`fitness.rs`) |
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_cluster::{ClusterReport, FOLLOWER, LogIndex, Placement};
+use holdfast_cluster::{ClusterReport, FOLLOWER, Placement};
 use holdfast_relay::receive::not_accepting::NotAccepting;
 
 use super::error::OperationError;
+use super::fitness::Flaws;
 use super::node_status::NodeStatus;
+use super::problems::statuses;
 
 /// Time without a sign of a quorum from which a node counts as cut off, and not as stalled.
 pub const QUORUM_AGE_MAX: Duration = Duration::from_secs(2);
@@ -30,8 +34,12 @@ pub struct Voter {
     pub free: Option<u64>,
     /// True for a follower that has caught up.
     pub is_eligible_leader: bool,
-    /// True if the voter is drained or stopping, or is a leader whose disk lags.
+    /// True if the voter is drained or stopping.
     pub should_not_lead: bool,
+    /// The kinds of work that fail on it, and its broken links.
+    pub flaws: usize,
+    /// True if it has fewer flaws than the leader, and none that the leader lacks.
+    pub is_fitter: bool,
 }
 
 impl Voter {
@@ -60,13 +68,21 @@ fn is_eligible(report: &ClusterReport, id: u64) -> bool {
 }
 
 /// True if member `id` has caught up, votes, and is neither drained nor stalled.
-pub(super) fn can_succeed(report: &ClusterReport, id: u64) -> bool {
+fn can_succeed(report: &ClusterReport, id: u64) -> bool {
     report.voters.contains(&id) && is_eligible(report, id) && !NodeStatus::is_drained(report, id)
 }
 
 /// Returns the best next leader when this leader leaves.
 pub fn successor(report: &ClusterReport) -> Option<u64> {
-    report.voters.iter().copied().filter(|id| can_succeed(report, *id)).max_by_key(|id| matched(report, *id))
+    let members = statuses(report);
+    let able = report.voters.iter().copied().filter(|id| can_succeed(report, *id));
+    able.max_by_key(|id| (Reverse(Flaws::of_rival(&members, *id).count()), matched(report, *id)))
+}
+
+/// True if member `id` could succeed `leader`, and would have no reason to hand back.
+pub(super) fn is_as_fit(report: &ClusterReport, id: u64, leader: u64) -> bool {
+    let members = statuses(report);
+    can_succeed(report, id) && Flaws::of_rival(&members, id).are_within(&Flaws::of_rival(&members, leader))
 }
 
 /// Checks that the node an operator has named can lead.
@@ -84,34 +100,49 @@ pub(crate) fn check_successor(report: &ClusterReport, id: u64) -> Result<(), Ope
     Err(OperationError::Refused(format!("node {id} {why}")))
 }
 
-/// Assesses the voters. `overdue` is an entry that the leader's disk should have written long ago.
-pub fn voters(report: &ClusterReport, leader: u64, overdue: Option<LogIndex>) -> BTreeMap<u64, Voter> {
+/// Assesses the voters.
+pub fn voters(report: &ClusterReport, leader: u64) -> BTreeMap<u64, Voter> {
+    let members = statuses(report);
+    let leaders_flaws = Flaws::of_leader(&members, leader);
     let mut voters = BTreeMap::new();
     for (&id, (member, node)) in report.nodes.iter().filter(|(id, _)| report.voters.contains(id)) {
-        // A follower that also lacks the overdue entry has no faster disk.
-        let is_faster = overdue.is_none_or(|overdue| matched(report, id) >= overdue.0);
+        let flaws = Flaws::of_rival(&members, id);
         // A voter's own reserve may be larger than the leader's.
         let is_full = NodeStatus::of_member(report, id)
             .is_some_and(|status| status.why_not == Some(NotAccepting::DiskFull));
         let voter = Voter {
             placement: member.placement.clone(),
             free: node.as_ref().map(|node| if is_full { 0 } else { node.disk_free_bytes }),
-            is_eligible_leader: is_eligible(report, id) && is_faster,
-            should_not_lead: NodeStatus::is_drained(report, id) || overdue.is_some() && id == leader,
+            is_eligible_leader: is_eligible(report, id),
+            should_not_lead: NodeStatus::is_drained(report, id),
+            flaws: flaws.count(),
+            is_fitter: flaws.are_within(&leaders_flaws) && flaws.count() < leaders_flaws.count(),
         };
         voters.insert(id, voter);
     }
     voters
 }
 
-/// Returns the voter that should replace an unfit leader. It needs a quarter more than `reserve`.
-pub fn replacement(leader: u64, voters: &BTreeMap<u64, Voter>, reserve: u64) -> Option<u64> {
+/// Lists the voters that could replace `leader`. Each needs a quarter more than `reserve`.
+fn able(leader: u64, voters: &BTreeMap<u64, Voter>, reserve: u64) -> impl Iterator<Item = (&u64, &Voter)> {
     let enough = reserve.saturating_add(reserve / 4);
-    let able = voters
-        .iter()
-        .filter(|(id, voter)| **id != leader && voter.is_eligible_leader && voter.has_free(enough));
-    let (id, best) = able.max_by_key(|(_, voter)| (!voter.should_not_lead, voter.free))?;
+    voters.iter().filter(move |(id, it)| **id != leader && it.is_eligible_leader && it.has_free(enough))
+}
+
+fn rank((_, voter): &(&u64, &Voter)) -> impl Ord + use<> {
+    (!voter.should_not_lead, Reverse(voter.flaws), voter.free)
+}
+
+/// Returns the voter that should replace a leader that is full or drained.
+pub fn replacement(leader: u64, voters: &BTreeMap<u64, Voter>, reserve: u64) -> Option<u64> {
+    let (id, best) = able(leader, voters, reserve).max_by_key(rank)?;
     let has_room = voters.get(&leader).is_some_and(|leader| leader.has_free(reserve));
     let should_go = voters.get(&leader).is_some_and(|leader| leader.should_not_lead);
     (!has_room || should_go && !best.should_not_lead).then_some(*id)
+}
+
+/// Returns a voter that succeeds at work at which `leader` fails.
+pub fn fitter(leader: u64, voters: &BTreeMap<u64, Voter>, reserve: u64) -> Option<u64> {
+    let fitter = able(leader, voters, reserve).filter(|(_, it)| it.is_fitter && !it.should_not_lead);
+    fitter.max_by_key(rank).map(|(id, _)| *id)
 }

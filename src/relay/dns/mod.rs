@@ -13,6 +13,7 @@
 //! | `reverse` | the names of SMTP clients |
 //! | `sender_records` | the records of SPF, DKIM and DMARC |
 //! | `current` | records that have just been changed, past all caches |
+//! | `trial` | whether the name servers answer at all |
 //! | `update`, `tsig_key` | dynamic updates of a name server; the key that signs them |
 #![expect(clippy::disallowed_methods, reason = "the trust anchor is a file")]
 
@@ -21,6 +22,7 @@ pub mod current;
 mod resolvers;
 pub mod reverse;
 pub mod sender_records;
+pub mod trial;
 pub mod tsig_key;
 mod unusable_keys;
 pub mod update;
@@ -91,6 +93,7 @@ pub struct Dns {
     anchor: String,
     /// Time and result of the last probe: true if the name servers pass on DNSSEC signatures.
     gives_proofs: Mutex<Option<(Instant, bool)>>,
+    demand: Mutex<trial::Demand>,
 }
 
 impl Dns {
@@ -134,6 +137,7 @@ impl Dns {
             unsigned: unsigned.map(|zone| zone.trim_end_matches('.').to_ascii_lowercase()).collect(),
             anchor,
             gives_proofs: Mutex::default(),
+            demand: Mutex::default(),
         })
     }
 
@@ -317,8 +321,15 @@ impl Dns {
         if !listed.is_empty() {
             return Ok(listed);
         }
+        self.note_wanted();
+        #[cfg(feature = "sim")]
+        if holdfast_cluster::net::sim::is_simulated() {
+            let name = name.to_ascii();
+            return crate::stand_ins::look_up(&name).await.inspect(|_| self.note_resolved(&name));
+        }
         let resolver = self.with_hosts.as_ref().ok_or("no name server is configured")?;
         let found = resolver.lookup_ip(name.clone()).await.map_err(|e| describe(&e))?;
+        self.note_resolved(&found.query().name().to_ascii());
         let (v4, v6) = found.iter().partition(IpAddr::is_ipv4);
         let addresses = interleave_families(vec![v4, v6]);
         if addresses.len() > RECORDS_MAX {

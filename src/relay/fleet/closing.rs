@@ -2,7 +2,7 @@
 //!
 //! | who closes | when | is fenced |
 //! | --- | --- | --- |
-//! | the home | it drains, or was restored | at once |
+//! | the home | it drains, steps aside, or was restored | at once |
 //! | a witness | it is asked, and has granted nothing for 15 s | once both keepers have closed it |
 //! | a keeper that hears of a closing | 15 s after its last grant | the same |
 //! | a keeper that is forced | the same | at once |
@@ -85,18 +85,19 @@ pub(super) async fn close_if_quiet(
     Ok(context.roster().is_some_and(|roster| roster.standing(home).epoch > epoch))
 }
 
-/// Closes this cluster's own epochs up to `epoch`, and goes on in `state`.
+/// Closes this cluster's own epochs up to `epoch`, and goes on in `state`. `heir` overrides the ring.
 pub(super) async fn close_own(
     context: &FleetContext,
     tenure: &Tenure,
     epoch: u32,
     state: ClusterState,
+    heir: Option<ClusterNumber>,
 ) -> Result<(), String> {
     let (own, mut roster) = context.view(|fleet| (fleet.own, fleet.roster.clone())).ok_or(NO_FLEET)?;
     if roster.standing(own).epoch > epoch {
         return Ok(());
     }
-    roster.close(own, epoch, None);
+    roster.close(own, epoch, heir);
     roster.set_state(own, state);
     merge(context, tenure, &roster).await
 }

@@ -21,6 +21,7 @@ use super::tenure::Tenure;
 use super::wire::Answer;
 use crate::background::Background;
 use crate::clock;
+use crate::health::Health;
 use crate::maillog::MailLog;
 use crate::sync::lock;
 
@@ -50,6 +51,8 @@ pub struct FleetSettings {
     pub is_configured: bool,
     /// `[storage] reserve_bytes`.
     pub reserve_bytes: u64,
+    /// The node's health.
+    pub health: Arc<Health>,
     /// Tells why the other members keep this cluster from placing an entry.
     pub why_unplaced: Box<dyn Fn() -> Option<String> + Send + Sync>,
 }

@@ -33,5 +33,5 @@ pub(super) async fn check(
     let Some(epoch) = forgotten.filter(|epoch| *epoch >= standing.epoch) else { return Ok(()) };
     let keeper = context.name_of(keeper);
     tracing::warn!(keeper, "fleet: a keeper has mail that this cluster has forgotten; the heir takes over");
-    close_own(context, tenure, epoch, standing.state).await
+    close_own(context, tenure, epoch, standing.state, None).await
 }

@@ -23,6 +23,7 @@ use super::wire::Report;
 use super::{dispatch, keeper, reports, tasks};
 use crate::background::{Background, RunsOn};
 use crate::clock;
+use crate::health::Health;
 use crate::maillog::MailLog;
 use crate::sync::lock;
 
@@ -62,6 +63,34 @@ impl Fleet {
 
     pub(super) fn background(&self) -> &Background {
         &self.0.background
+    }
+
+    /// Returns the node's health.
+    pub(crate) fn health(&self) -> &Arc<Health> {
+        &self.0.settings.health
+    }
+
+    /// True if this node has keepers that should answer, and none has within `time`.
+    pub fn hears_no_keeper(&self, time: Duration) -> bool {
+        let is_heard = |keeper| {
+            let heard_at = self.0.peer(keeper, |peer| Some(peer.heard.as_ref()?.at));
+            heard_at.is_some_and(|at| clock::now() < at + time)
+        };
+        let keepers = self.living_keepers();
+        !keepers.is_empty() && !keepers.into_iter().any(is_heard)
+    }
+
+    /// True if this node keeps copies for others, and its disk is too full for more.
+    pub fn lacks_room_for_copies(&self) -> bool {
+        !self.living_keepers().is_empty() && reports::lacks_room(&self.0)
+    }
+
+    fn living_keepers(&self) -> Vec<ClusterNumber> {
+        let living = |fleet: &FleetTable| {
+            let is_living = |it: &ClusterNumber| fleet.roster.standing(*it).state != ClusterState::Lost;
+            fleet.keepers().into_iter().filter(is_living).collect()
+        };
+        self.0.view(living).unwrap_or_default()
     }
 
     /// Returns the link to the other clusters.
@@ -149,7 +178,15 @@ impl Fleet {
     /// # Errors
     /// If a keeper stays behind, or the adoption stalls.
     pub fn hand_over(&self) -> BoxFuture<'_, Result<TakeOver, String>> {
-        Box::pin(takeover::hand_over(&self.0))
+        Box::pin(takeover::hand_over(&self.0, ClusterState::Drained, None))
+    }
+
+    /// Like [`Fleet::hand_over`], but the mail goes to `heir`, and this cluster stays open.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn pass_mail_to(&self, heir: ClusterNumber) -> BoxFuture<'_, Result<TakeOver, String>> {
+        Box::pin(takeover::hand_over(&self.0, ClusterState::Open, Some(heir)))
     }
 
     /// On the leader, waits until the keepers have every change so far. Returns those that lack one.
@@ -157,10 +194,7 @@ impl Fleet {
     /// A lost keeper does not count: it inherits nothing until it returns.
     pub fn wait_for_keepers(&self, timeout: Duration) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async move {
-            let (mut keepers, roster) = (self.0.keepers(), self.0.roster());
-            keepers.retain(|keeper| {
-                roster.as_ref().is_some_and(|it| it.standing(*keeper).state != ClusterState::Lost)
-            });
+            let keepers = self.living_keepers();
             if keepers.is_empty() {
                 return Vec::new();
             }

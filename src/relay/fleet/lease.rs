@@ -14,6 +14,7 @@ use super::tenure::Tenure;
 use super::wire::{Answer, Request};
 use crate::background::IDLE_PAUSE;
 use crate::clock;
+use crate::health::Work;
 use crate::sync::lock;
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,7 +35,10 @@ pub(super) async fn renew(context: Arc<FleetContext>, tenure: Arc<Tenure>, keepe
         let is_fresh = granted.is_some_and(|(epoch, at)| epoch == wanted && asked_at < at + RENEW_INTERVAL);
         // A deposed leader's requests would keep its cluster from being taken over.
         let is_leading = || context.leading().is_some_and(|leading| leading.term == tenure.term);
+        // So would those of a cluster that cannot record a delivery.
+        let can_commit = !context.settings.health.has_stopped(Work::Commit);
         if !is_fresh
+            && can_commit
             && is_leading()
             && !may_have_closed(&context, wanted)
             && !may_be_restored(&context, keeper)

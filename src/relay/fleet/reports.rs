@@ -13,6 +13,7 @@ use super::peers::Peer;
 use super::wire::{Answer, Known, Report, Request};
 use crate::background::Topic;
 use crate::clock;
+use crate::health::Work;
 use crate::sync::lock;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -66,9 +67,14 @@ pub(super) fn report_for(context: &FleetContext, caller: Option<ClusterNumber>) 
     Some(report)
 }
 
+/// True if this node's disk is too full for copies.
+pub(super) fn lacks_room(context: &FleetContext) -> bool {
+    context.cluster.free_bytes() < context.settings.reserve_bytes.saturating_mul(2)
+}
+
 /// Returns why this cluster refuses copies for want of room. It does so before it refuses own mail.
 pub(super) fn why_no_room(context: &FleetContext) -> Option<&'static str> {
-    if context.cluster.free_bytes() < context.settings.reserve_bytes.saturating_mul(2) {
+    if lacks_room(context) {
         return Some("no room: free disk space is below twice reserve_bytes");
     }
     let takes_mail = lock(&context.queue).takes_mail();
@@ -81,6 +87,9 @@ fn why_no_copies(context: &FleetContext) -> Option<String> {
     }
     if context.cluster.has_one_voter() {
         return Some("no second node".into());
+    }
+    if context.settings.health.has_stopped(Work::Commit) {
+        return Some("nothing is being committed".into());
     }
     why_no_room(context).map(String::from).or_else(&context.settings.why_unplaced)
 }

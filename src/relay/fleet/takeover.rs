@@ -25,6 +25,8 @@ const CLOSE_TIMEOUT: Duration = QUIET.saturating_mul(2).saturating_add(Duration:
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time after which a granted lease shows that the home lives, and was not just under way.
 const LIVES_AFTER: Duration = Duration::from_secs(2);
+/// Time without a leader at the witness after which only force can help.
+const WITNESS_GONE_AFTER: Duration = Duration::from_secs(20);
 
 /// Most epochs that one takeover closes.
 const EPOCHS_MAX: usize = 3;
@@ -108,8 +110,11 @@ async fn close_with_witness(context: &FleetContext, home: ClusterNumber, epoch: 
         }
         match (ask_to_close(context, &tenure, home, epoch).await, clock::now() - began) {
             (Ok(true), _) => return Ok(()),
-            (Err(why), waited) if waited > AWAY_AFTER => {
+            (Err(why), waited) if waited > AWAY_AFTER && is_witness_gone(context, home) => {
                 return Err(format!("{why}; if both are gone, add --force, which may deliver mail twice"));
+            }
+            (Err(why), waited) if waited > CLOSE_TIMEOUT => {
+                return Err(format!("{why}; see `holdfast fleet status`, and run the command again"));
             }
             (_, waited) if waited > CLOSE_TIMEOUT => {
                 return Err(format!("the witness still hears {name}; repair the link, or drain {name}"));
@@ -117,6 +122,12 @@ async fn close_with_witness(context: &FleetContext, home: ClusterNumber, epoch: 
             _ => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
+}
+
+/// True if the witness has had no leader for longer than an election or a restart explains.
+fn is_witness_gone(context: &FleetContext, home: ClusterNumber) -> bool {
+    let mut witnesses = context.keepers().into_iter().filter(|keeper| *keeper != home);
+    witnesses.any(|witness| clock::now() >= context.peer(witness, |peer| peer.led_at) + WITNESS_GONE_AFTER)
 }
 
 async fn close_by_force(context: &FleetContext, home: ClusterNumber, epoch: u32) -> Result<(), String> {
@@ -135,7 +146,13 @@ async fn close_by_force(context: &FleetContext, home: ClusterNumber, epoch: u32)
 }
 
 /// Closes this cluster's epoch once its keepers are current, and waits until the heir has adopted.
-pub(super) async fn hand_over(context: &FleetContext) -> Result<TakeOver, String> {
+///
+/// The cluster goes on in `next_state`. `heir` overrides the ring.
+pub(super) async fn hand_over(
+    context: &FleetContext,
+    next_state: ClusterState,
+    heir: Option<ClusterNumber>,
+) -> Result<TakeOver, String> {
     let (own, Standing { epoch, state, .. }) =
         context.view(|it| (it.own, it.standing())).ok_or(NOT_LEADER)?;
     let before = reports(context);
@@ -158,7 +175,10 @@ pub(super) async fn hand_over(context: &FleetContext) -> Result<TakeOver, String
             for keeper in living.into_iter().filter(|_| context.keepers().iter().any(is_lost)) {
                 watermarks::raise(context, &tenure, keeper, &[]).await;
             }
-            close_own(context, &tenure, epoch, ClusterState::Drained).await?;
+            if context.view(FleetTable::standing).is_some_and(|it| it.epoch == epoch && it.state != state) {
+                return Err("another command has changed its state, so nothing was handed over".into());
+            }
+            close_own(context, &tenure, epoch, next_state, heir).await?;
             return wait_for_adoption(context, own, epoch, before).await;
         }
         let left = unshared + report.keepers.values().map(|it| it.owed).sum::<u64>();
@@ -216,9 +236,14 @@ async fn wait_for_adoption(
         if is_closed && left < least {
             (least, deadline) = (left, clock::after(STALL_TIMEOUT));
         } else if clock::now() > deadline {
+            let is_own = context.view(|fleet| fleet.own) == Some(home);
+            let remedy = match !is_own && is_witness_gone(context, home) {
+                true => "add --force if a keeper is gone",
+                false => "run the command again",
+            };
             return Err(format!(
                 "the epoch is closed, but {heir} has not adopted all mail ({left} rows are stranded); \
-                 see `holdfast fleet status`, and add --force if a keeper is gone"
+                 see `holdfast fleet status`, and {remedy}"
             ));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -110,7 +110,7 @@ fn commands_due(
     due
 }
 
-/// Takes over each cluster that is silent for `take_over_after`, if this is its heir and a witness agrees.
+/// Takes over each cluster that is silent or without a lease for `take_over_after`, if this is its heir and a witness agrees.
 pub(super) async fn watch_for_silence(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
     let candidates = |fleet: &FleetTable| {
         let after = Duration::from_millis(fleet.roster.policy.take_over_after_ms?);
@@ -131,8 +131,10 @@ pub(super) async fn watch_for_silence(context: Arc<FleetContext>, tenure: Arc<Te
         });
         let (after, homes) = found.flatten().unwrap_or_default();
         for (home, standing) in homes {
-            let is_silent =
-                clock::now() >= changes.alive_at(home, context.peer(home, |it| it.led_at)) + after;
+            // A leader that answers, but asks for no lease, delivers nothing.
+            let leased_at = lock(&tenure.grants).last(home).unwrap_or(tenure.began);
+            let led_at = context.peer(home, |it| it.led_at).min(leased_at);
+            let is_silent = clock::now() >= changes.alive_at(home, led_at) + after;
             if is_silent && ask_to_close(&context, &tenure, home, standing.epoch).await == Ok(true) {
                 let cluster = context.name_of(home);
                 tracing::warn!(cluster, "fleet: taking over a silent cluster");

@@ -7,6 +7,7 @@
 //! | `DiskFull`, `ClusterFull` | [`Intake::not_accepting`] | 452 to MAIL |
 //! | `NoQuorum`, `NoPlacement` with one voter, `CatchingUp` | [`Intake::not_accepting`] | 451 to MAIL |
 //! | `NotInFleet`, `NotOpen`, `NoKeeper`, `SlowCopies` | [`Intake::not_accepting`] | 451 to MAIL |
+//! | `NoCommits`, `NoLeaderLink`, `Aside` | [`Intake::not_accepting`] | 451 to MAIL |
 //! | `NoQuorum`, on a cut-off leader | [`Intake::why_not`] | a delay, until the row above applies |
 //! | no room on the leader, `NoPlacement` | `node/cluster_readiness.rs` | no 250 after the data |
 //! | `TooManySessions` | [`SessionLimits`] | 421 |
@@ -22,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use super::intake::Intake;
 use super::limits::admission::{Admission, AdmissionState};
 use crate::fleet::Closed;
+use crate::health::{Health, Work};
 use crate::receive::limits::sessions::SessionLimits;
 use crate::reloadable::Reloadable;
 
@@ -50,6 +52,12 @@ pub enum NotAccepting {
     NoQuorum,
     /// The node's state is too old for new message ids.
     CatchingUp,
+    /// The node hears a quorum, but has applied no commit for seconds.
+    NoCommits,
+    /// The node hears its leader, but cannot pass mail to it.
+    NoLeaderLink,
+    /// The cluster could not deliver, and leaves new mail to other datacenters.
+    Aside,
     /// The reachable, up-to-date voters form no placement.
     NoPlacement,
     /// The cluster is empty and awaits its fleet, or was removed from it.
@@ -83,7 +91,10 @@ pub enum NotAccepting {
 
 impl NotAccepting {
     /// The reasons that a node publishes to its peers: those of [`Intake::not_accepting`].
-    const PUBLISHED: [Self; 10] = [
+    const PUBLISHED: [Self; 13] = [
+        Self::NoCommits,
+        Self::NoLeaderLink,
+        Self::Aside,
         Self::NotInFleet,
         Self::NotOpen,
         Self::NoKeeper,
@@ -101,6 +112,11 @@ impl NotAccepting {
         matches!(self, Self::DiskFull | Self::ClusterFull | Self::Other { is_no_room: true, .. })
     }
 
+    /// Returns true if the cluster waits for an operator's next step, and nothing has failed.
+    pub fn is_on_purpose(&self) -> bool {
+        matches!(self, Self::NotOpen | Self::NotInFleet)
+    }
+
     /// Returns the text for operators, load balancers and peers.
     pub fn text(&self) -> &str {
         match self {
@@ -114,6 +130,9 @@ impl NotAccepting {
             }
             Self::NoQuorum => "no quorum",
             Self::CatchingUp => "it was away, and is catching up",
+            Self::NoCommits => "nothing is being committed",
+            Self::NoLeaderLink => "it cannot call the leader",
+            Self::Aside => "no name server answers, so other datacenters take the mail",
             Self::NoPlacement => "no two nodes with power and network of their own",
             Self::NotInFleet => "in no fleet: waiting for `holdfast fleet init` or `fleet add`",
             Self::NotOpen => "the datacenter is closed until `holdfast fleet open`",
@@ -204,6 +223,11 @@ impl Readiness {
 }
 
 impl Intake {
+    /// Returns this node's health.
+    pub fn health(&self) -> &Arc<Health> {
+        self.fleet().health()
+    }
+
     /// Returns the first reason to report. A cut-off leader reports it before it refuses MAIL,
     /// because a short cut must only delay its clients (P5).
     pub fn why_not(&self) -> Option<NotAccepting> {
@@ -236,13 +260,18 @@ impl Intake {
             let reply = Reply::new(451, "4.3.0", "Error: catching up, try again later");
             return Some((NotAccepting::CatchingUp, reply));
         }
-        let (reason, text) = match self.fleet().why_closed(&self.queue())? {
-            Closed::NotInFleet => (NotAccepting::NotInFleet, "Error: not in service, try again later"),
-            Closed::NotOpen => (NotAccepting::NotOpen, "Error: not in service, try again later"),
-            Closed::NoKeeper => (NotAccepting::NoKeeper, "Error: no second datacenter, try again later"),
-            Closed::SlowCopies => (NotAccepting::SlowCopies, "Error: replication is slow, try again later"),
+        let health = self.health();
+        let (reason, text) = match self.fleet().why_closed(&self.queue()) {
+            Some(Closed::NotInFleet) => (NotAccepting::NotInFleet, "not in service"),
+            Some(Closed::NotOpen) => (NotAccepting::NotOpen, "not in service"),
+            Some(Closed::NoKeeper) => (NotAccepting::NoKeeper, "no second datacenter"),
+            Some(Closed::SlowCopies) => (NotAccepting::SlowCopies, "replication is slow"),
+            None if health.has_stopped(Work::Commit) => (NotAccepting::NoCommits, "replication is slow"),
+            None if health.has_stopped(Work::Forward) => (NotAccepting::NoLeaderLink, "replication is slow"),
+            None if health.is_aside() => (NotAccepting::Aside, "not in service"),
+            None => return None,
         };
-        Some((reason, Reply::new(451, "4.3.0", text)))
+        Some((reason, Reply::new(451, "4.3.0", &format!("Error: {text}, try again later"))))
     }
 }
 

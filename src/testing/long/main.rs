@@ -4,6 +4,7 @@
 mod cost;
 mod fleet;
 mod handoffs;
+mod matrix;
 mod models;
 mod outgoing;
 mod random_faults;

@@ -16,9 +16,11 @@ struct Process {
     runtime: Option<Runtime>,
     crew: Arc<SimulatedProcess>,
     disk: SimDisk,
-    /// When it first did something, in simulated time.
+    /// When it first did something, or its clock last changed its rate, in simulated time.
     began: Option<Duration>,
-    /// What its clock says has passed since then: whole milliseconds, as the runtime's clock knows no others.
+    /// What its clock said then.
+    clock_began: Duration,
+    /// What its clock says has passed since its start: whole milliseconds, as the runtime's clock knows no others.
     clock: Duration,
 }
 
@@ -26,7 +28,8 @@ impl Process {
     /// What its clock has to say at a moment.
     fn clock_at(&self, now: Duration, rate: u32) -> Duration {
         let passed = now.saturating_sub(self.began.unwrap_or(now));
-        Duration::from_millis((passed.as_micros() * u128::from(rate) / 1_000_000_000) as u64)
+        self.clock_began
+            + Duration::from_millis((passed.as_micros() * u128::from(rate) / 1_000_000_000) as u64)
     }
 }
 
@@ -93,9 +96,23 @@ impl Host {
             }
         });
         runtime.spawn(main);
-        self.process =
-            Some(Process { runtime: Some(runtime), crew, disk, began: None, clock: Duration::ZERO });
+        self.process = Some(Process {
+            runtime: Some(runtime),
+            crew,
+            disk,
+            began: None,
+            clock_began: Duration::ZERO,
+            clock: Duration::ZERO,
+        });
         self.stopped_until = Duration::ZERO;
+    }
+
+    /// Changes the rate of its clock from `now` on.
+    pub fn set_clock_rate(&mut self, now: Duration, rate: u32) {
+        if let Some(process) = &mut self.process {
+            (process.clock_began, process.began) = (process.clock_at(now, self.clock_rate), Some(now));
+        }
+        self.clock_rate = rate;
     }
 
     /// The process does nothing for a while, as after SIGSTOP.

@@ -4,10 +4,11 @@
 //! | files | job |
 //! | --- | --- |
 //! | `host`, `world`, `chance` | machines, network, time and randomness |
-//! | `relay`, `clients`, `customers`, `record_writers`, `submitters`, `judged_mail`, `sites` | the processes and their addresses |
+//! | `relay`, `clients`, `customers`, `record_writers`, `submitters`, `judged_mail`, `services`, `sites` | the processes and their addresses |
 //! | `nemesis`, `hold` | random faults, and faults at a chosen moment |
 //! | `mail`, `watch`, `succession`, `judge` | the evidence and its checks |
 //! | `fleet`, `datacenters` | three clusters under the faults of datacenters; their evidence |
+//! | `matrix` | parts that half work: each part, each way to fail, each place |
 //!
 //! The scenarios lie beside this folder, in `quick`, `long` and `release`.
 #![cfg(feature = "sim")]
@@ -25,9 +26,11 @@ pub mod host;
 pub mod judge;
 pub mod judged_mail;
 pub mod mail;
+pub mod matrix;
 pub mod nemesis;
 pub mod record_writers;
 pub mod relay;
+pub mod services;
 pub mod sites;
 pub mod submitters;
 pub mod succession;
@@ -72,10 +75,10 @@ pub fn play(
 }
 
 /// Runs `run` on a thread whose randomness follows from `seed`.
-pub fn seeded(
+pub fn seeded<T: Send + 'static>(
     seed: u64,
-    run: impl FnOnce() -> Result<judge::Summary, String> + Send + 'static,
-) -> Result<judge::Summary, String> {
+    run: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
     if std::env::var_os("HOLDFAST_SIM_LOG").is_some() {
         let filter = tracing_subscriber::EnvFilter::from_env("HOLDFAST_SIM_LOG");
         let log = tracing_subscriber::fmt().with_env_filter(filter).without_time().with_ansi(false);

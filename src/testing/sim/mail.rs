@@ -146,6 +146,8 @@ pub struct Ledger {
     pub ambiguous: u64,
     /// Nothing new is sent, and customers have no whims any more.
     pub is_over: bool,
+    /// True if a final dot may take long to reach its customer, and so come after a later leader's.
+    pub has_slow_customers: bool,
     /// Who leads and who hands off.
     pub succession: Succession,
     /// Hand-offs that stand still.
@@ -177,6 +179,7 @@ impl Ledger {
             wrong: Vec::new(),
             ambiguous: 0,
             is_over: false,
+            has_slow_customers: false,
             succession: Succession::default(),
             hold: Hold::default(),
             now: Duration::ZERO,
@@ -228,7 +231,9 @@ impl Ledger {
         if self.datacenters.is_some() {
             return;
         }
-        self.wrong.extend(self.succession.hands_off(node, self.now).err());
+        if !self.has_slow_customers {
+            self.wrong.extend(self.succession.hands_off(node, self.now).err());
+        }
         if let Some(Copy { message, recipients, term }) = copy {
             for recipient in recipients {
                 if self.known.contains(&(*message, recipient.clone(), *term)) {

@@ -8,7 +8,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_cluster::{Bytes, Cluster, Fence, PeerTls};
+use holdfast_control::operations::Operations;
+use holdfast_control::operations::fleet_call::Topic;
 use holdfast_control::operations::journal_answers::recorded_owners;
+use holdfast_control::operations::node_file_facts::NodeFileFacts;
+use holdfast_control::operations::pki::PkiHandle;
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::command::Command;
@@ -16,11 +20,12 @@ use holdfast_core::queue::fleet::Cell;
 use holdfast_core::queue::tables::routes::{RouteChange, TlsPolicy};
 use holdfast_relay::background::Background;
 use holdfast_relay::clock;
-use holdfast_relay::config::{Config, Size, Span};
+use holdfast_relay::config::{Config, DeliverySection, Size, Span};
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::fleet::Fleet;
 use holdfast_relay::maillog::MailLog;
 use holdfast_relay::receive::intake::Intake;
+use holdfast_relay::reloadable::Reloadable;
 use holdfast_relay::sync::lock;
 use holdfast_relay::trace::journal::Journal;
 use holdfast_storage::Keyring;
@@ -85,6 +90,8 @@ pub struct Running {
     pub fleet: Fleet,
     pub intake: Arc<Intake>,
     pub delivery: Arc<DeliveryEngine>,
+    /// Set after [`Files::serve_operators`].
+    pub operations: Option<Arc<Operations>>,
 }
 
 /// What an operator may have a node do.
@@ -115,6 +122,7 @@ pub struct Files {
     configs: BTreeMap<u64, (Config, PeerTls)>,
     keys: Keyring,
     has_journals: bool,
+    has_operations: bool,
     _dir: tempfile::TempDir,
 }
 
@@ -123,7 +131,7 @@ impl Files {
         let dir = tempfile::tempdir().unwrap();
         let of = |place: u64| Files::of_cluster(&dir.path().join(place.to_string()), place, clusters > 1);
         let configs = (0..clusters).flat_map(of).collect();
-        Files { configs, keys: Keyring::default(), has_journals: false, _dir: dir }
+        Files { configs, keys: Keyring::default(), has_journals: false, has_operations: false, _dir: dir }
     }
 
     /// Turns on what customers' mail passes: the checks, a scanner, the journal and encryption at rest.
@@ -135,6 +143,19 @@ impl Files {
             config.smtp.relay_networks.clear();
             config.authentication.domain = "service.test".into();
             config.filter.local = "stand-in".into();
+            std::fs::create_dir_all(&config.node.data_dir).unwrap();
+        }
+    }
+
+    /// Turns on what a real node has beside mail: its status, the jobs of operations, and the watchdog.
+    ///
+    /// Delivery gets its default pauses, so that the times of a run are those of production.
+    pub fn serve_operators(&mut self) {
+        self.has_operations = true;
+        for (config, _) in self.configs.values_mut() {
+            let defaults = DeliverySection::default();
+            config.delivery = DeliverySection { bind: config.delivery.bind.clone(), ..defaults };
+            config.panel.private_networks = vec!["10.0.2.0/24".into()];
             std::fs::create_dir_all(&config.node.data_dir).unwrap();
         }
     }
@@ -177,7 +198,7 @@ impl Files {
         ledger: Arc<Mutex<Ledger>>,
     ) -> impl Future<Output = ()> + Send + 'static {
         let (config, tls) = self.configs[&id].clone();
-        let (keys, has_journal) = (self.keys.clone(), self.has_journals);
+        let (keys, has_journal, has_operations) = (self.keys.clone(), self.has_journals, self.has_operations);
         async move {
             let queue = Arc::new(Mutex::new(Queue::default()));
             let journal = has_journal
@@ -206,21 +227,30 @@ impl Files {
                 tokio::spawn(write_batches(journal));
             }
             let ended = shown.clone();
+            let facts =
+                NodeFileFacts { config: has_operations.then(|| config.clone()), ..Default::default() };
+            let facts = Arc::new(Reloadable::new(facts));
             let relay = MailService::new(
                 &config,
                 log,
                 Arc::default(),
                 queue.clone(),
                 cluster.clone(),
-                Arc::default(),
+                facts.clone(),
                 &Background::new(Arc::new(move |why| lock(&ended).ended = Some(why.to_owned()))),
             )
             .unwrap();
             if let Err(e) = relay.open(&config).await {
                 return lock(&shown).ended = Some(e.to_string());
             }
+            let operations = match has_operations {
+                true => Some(start_operations(&relay, &config, facts).await),
+                false => None,
+            };
             // A cluster of a fleet has its routes from the founder's first start.
-            if config.fleet.listen.is_none() || id <= NODES && lock(&ledger).mails.is_empty() {
+            // A script with operations sets routes of its own, which a restart must not undo.
+            let is_first_start = lock(&ledger).mails.is_empty();
+            if config.fleet.listen.is_none() && !has_operations || id <= NODES && is_first_start {
                 tokio::spawn(routes(cluster.clone()));
             }
             if lock(&ledger).outgoing.is_some() {
@@ -234,7 +264,8 @@ impl Files {
                 shown.orders = Some(orders);
                 let (intake, delivery) = relay.intake_and_delivery();
                 let fleet = intake.fleet().clone();
-                shown.running = Some(Running { cluster: cluster.clone(), queue, fleet, intake, delivery });
+                shown.running =
+                    Some(Running { cluster: cluster.clone(), queue, fleet, intake, delivery, operations });
             }
             while let Some(order) = given.recv().await {
                 match order {
@@ -253,6 +284,31 @@ impl Files {
             std::future::pending::<()>().await;
         }
     }
+}
+
+/// Starts the jobs of operations and the watchdog, and carries other datacenters' connections.
+async fn start_operations(
+    relay: &MailService,
+    config: &Config,
+    facts: Arc<Reloadable<NodeFileFacts>>,
+) -> Arc<Operations> {
+    // No event reaches this journal.
+    let unused = config.node.data_dir.join("unused");
+    let journal = Journal::open(&unused, Keyring::default(), config.trace.clone(), 0);
+    let operations = relay.operations(config, facts, Arc::new(journal), PkiHandle::channel().0).unwrap();
+    let own = operations.clone();
+    operations.serve_clusters(Box::new(move |topic, call| {
+        let operations = own.clone();
+        Box::pin(async move {
+            match topic {
+                Topic::Tunnel => operations.answer_tunnel(call).await,
+                _ => Err("the simulation has no panel".into()),
+            }
+        })
+    }));
+    operations.start_jobs(config.node.data_dir.clone()).await;
+    relay.start_watchdog();
+    operations
 }
 
 /// Does the work of the journal's thread, by the simulated clock.

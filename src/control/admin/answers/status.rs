@@ -97,8 +97,11 @@ pub struct Node {
     pub id: u64,
     /// Its role in Raft, or `unreachable`.
     pub role: String,
-    /// True if it knows a leader, is not recovering, and makes progress.
+    /// True if it knows a leader, is not recovering, and makes progress, and none of its work fails.
     pub healthy: bool,
+    /// Its work that keeps failing, in words. It is among the cluster's problems.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failing: Vec<String>,
     /// True if it takes mail.
     pub accepting: bool,
     /// The reason why it takes none, if one is known.
@@ -252,10 +255,12 @@ impl From<&ClusterStatus> for Status {
 impl From<&MemberStatus> for Node {
     fn from(node: &MemberStatus) -> Node {
         let (report, status) = (node.report.as_ref(), node.status.as_ref());
+        let failing = Vec::from_iter(node.failing().map(String::from));
         Node {
             id: node.id,
             role: report.map_or(UNREACHABLE, |report| &report.role).into(),
-            healthy: node.is_healthy && status.is_none_or(|status| status.stalled_s.is_none()),
+            healthy: node.is_healthy && failing.is_empty() && status.is_none_or(|it| it.stalled_s.is_none()),
+            failing,
             accepting: node.is_accepting(),
             unable: status.map(|status| status.inabilities()).unwrap_or_default(),
             why_not: node.why_not.clone().map(String::from),

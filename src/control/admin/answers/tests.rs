@@ -112,6 +112,7 @@ fn reporting_member() -> (MemberStatus, Value) {
         "live_body_bytes": 5, "erase_backlog": 6, "index": "ready",
     });
     let status = MemberStatus {
+        problems: Vec::new(),
         id: 1,
         member: member(),
         report: Some(report),

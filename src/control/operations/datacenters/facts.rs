@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_core::queue::tagged::Tags;
-use holdfast_relay::receive::not_accepting::NotAccepting;
-use holdfast_relay::tls::certificate::Expiry;
+use holdfast_relay::health::Work;
 use serde::{Deserialize, Serialize};
 
 use crate::operations::capability::{Capability, lost_by_all};
 use crate::operations::node_status::NodeStatus;
+use crate::operations::problems;
 
 /// The name of the note that carries [`ClusterFacts`] in a leader's report.
 pub(super) const NOTE: &str = "cluster";
@@ -52,6 +52,9 @@ pub struct ClusterFacts {
     pub awaited: BTreeMap<String, Vec<u64>>,
     /// The capabilities that all nodes have lost.
     pub unable: Vec<Capability>,
+    /// True if lookups fail on every node that could lead.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_name_servers: bool,
     /// The leader's detours, in words.
     pub detours: Vec<String>,
 }
@@ -84,28 +87,25 @@ impl ClusterFacts {
     }
 
     fn add_health(&mut self, members: &[(u64, Option<NodeStatus>)]) {
-        let mut answering = Vec::new();
-        for (id, status) in members {
-            let Some(mut status) = status.clone() else {
-                self.problems.entry("it does not answer".into()).or_default().push(*id);
-                continue;
-            };
-            // The fleet's status has its own words for these, and a closed datacenter is closed on purpose.
+        let mut members = members.to_vec();
+        for status in members.iter_mut().filter_map(|(_, status)| status.as_mut()) {
+            // The fleet's status has its own words for these, and one stranded domain is enough.
             status.fleet_problems.clear();
-            status.why_not.take_if(|why| matches!(why, NotAccepting::NotOpen | NotAccepting::NotInFleet));
-            let refusal = status.why_not.as_ref().map(|why| format!("it accepts no mail: {}", why.text()));
-            let stranded =
-                status.reach.stranded.first().map(|it| format!("mail for {} is stranded", it.domain));
-            let expired = status.certificates.iter().filter(|it| it.expiry() == Expiry::Expired);
-            let expired = expired.map(|it| format!("its certificate {} has expired", it.setting));
-            for problem in status.problems().into_iter().chain(refusal).chain(stranded).chain(expired) {
-                self.problems.entry(problem).or_default().push(*id);
-            }
+            status.reach.stranded.truncate(1);
+            status.why_not.take_if(|why| why.is_on_purpose());
+        }
+        for problem in problems::list(&members) {
+            self.problems.entry(problem.text).or_default().push(problem.node);
+        }
+        let answering =
+            Vec::from_iter(members.iter().filter_map(|(id, status)| Some((*id, status.as_ref()?))));
+        for (id, status) in &answering {
             status.awaited.iter().for_each(|name| self.awaited.entry(name.clone()).or_default().push(*id));
             self.detours.extend(status.detours_in_words());
-            answering.push(status);
         }
-        self.unable = lost_by_all(&Vec::from_iter(&answering));
+        let statuses = Vec::from_iter(answering.iter().map(|(_, status)| *status));
+        self.unable = lost_by_all(&statuses);
+        self.lacks_name_servers = statuses.iter().all(|it| it.drained || it.has_symptom(Work::Lookup));
     }
 
     /// Words the problems of the cluster `name`, whose report has these `notes`.

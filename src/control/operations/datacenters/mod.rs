@@ -7,6 +7,7 @@
 //! | `facts`, `upkeep` | what a cluster tells of its nodes; keeping that and its contact current |
 //! | `joining` | `fleet init` and `fleet add` |
 //! | `states` | `fleet open`, `drain`, `take-over`, `remove` and `set` |
+//! | `stepping_aside` | passing the mail on without an operator |
 //! | `cells` | closing the clusters of a further cell, and removing it |
 //! | `conflicts` | `fleet conflicts` |
 //! | `status`, `cell_status`, `survey` | the state of all clusters, and its problems; collecting it |
@@ -18,5 +19,6 @@ pub mod facts;
 pub mod joining;
 pub mod states;
 pub mod status;
+mod stepping_aside;
 mod survey;
 mod upkeep;

@@ -73,7 +73,7 @@ impl Changed {
 }
 
 /// Lets delivery go on when it is dropped.
-struct DeliveryPause<'a>(&'a DeliveryEngine);
+pub(super) struct DeliveryPause<'a>(pub(super) &'a DeliveryEngine);
 
 impl Drop for DeliveryPause<'_> {
     fn drop(&mut self) {
@@ -156,6 +156,7 @@ impl Operations {
     /// # Errors
     /// If no other cluster takes mail, or a keeper is away. A later failure leaves it draining.
     pub async fn drain_cluster(&self, name: &str, dry_run: bool) -> Result<Changed, OperationError> {
+        let _turn = if dry_run { None } else { Some(self.drain_lock.lock().await) };
         let table = self.table_as(name)?;
         let (own, state) = (table.own, table.standing().state);
         let waiting = lock(&self.queue).own_count() as u64;
@@ -208,7 +209,8 @@ impl Operations {
         })
     }
 
-    fn check_drain(&self, name: &str) -> Result<(), OperationError> {
+    /// Fails unless all keepers work, and one of them can do all that the cluster `name` does.
+    pub(super) fn check_drain(&self, name: &str) -> Result<(), OperationError> {
         let status = self.fleet_status()?;
         if let Some(away) = status.others(name).find(|other| other.state != "lost" && !other.is_working()) {
             return Err(Refused(format!(

@@ -88,6 +88,11 @@ impl Operations {
             self.facts.get().config.iter().map(|it| it.node.placement.datacenter.clone()).collect();
         facts.quarantined = queue.ledger().map_or(0, |ledger| ledger.quarantined);
         facts.problems.extend(fleet_health::lease_problem(&queue).map(|it| (it, vec![self.cluster.id()])));
+        if self.has_abandoned_drain(&queue) {
+            let text =
+                "its drain is unfinished, and its datacenter takes no mail; drain it again, or open it";
+            facts.problems.insert(text.into(), vec![self.cluster.id()]);
+        }
         facts
     }
 

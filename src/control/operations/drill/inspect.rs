@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
+pub use crate::operations::problems::name_nodes;
 use crate::operations::succession::QUORUM_AGE_MAX;
 
 /// Log entries that a member may lack when a drill begins.
@@ -137,6 +138,7 @@ impl Operations {
                 (None, _) => "does not answer".into(),
                 (_, Some(why)) => format!("takes no mail ({})", why.text()),
                 _ if !member.is_healthy => "knows no leader".into(),
+                _ if let Some(why) = member.failing().next() => format!("is not healthy ({why})"),
                 (Some(report), _) if report.last_index.map(|last| last + LAG_ENTRIES_MAX) < newest => {
                     "is still catching up".into()
                 }
@@ -172,15 +174,5 @@ impl Operations {
         };
         let waiting = self.drill_mail(since).await?.get(&domain).map_or(0, Vec::len);
         Ok(self.drill_sink(secret).map(|_| waiting))
-    }
-}
-
-/// Returns `node 1`, or `nodes 1 and 2`.
-pub fn name_nodes(ids: &BTreeSet<u64>) -> String {
-    let ids: Vec<String> = ids.iter().map(u64::to_string).collect();
-    match ids.split_last() {
-        None => "no node".into(),
-        Some((only, [])) => format!("node {only}"),
-        Some((last, rest)) => format!("nodes {} and {last}", rest.join(", ")),
     }
 }

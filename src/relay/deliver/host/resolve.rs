@@ -378,11 +378,13 @@ impl HostResolver {
         kind: RecordType,
         policy: TlsPolicy,
     ) -> Result<Records, LookupFailure> {
-        match policy {
+        self.dns.note_wanted();
+        let found = match policy {
             TlsPolicy::Dane => self.dns.lookup_secure(name, kind).await,
             TlsPolicy::Opportunistic | TlsPolicy::Verify => self.dns.lookup_checked(name, kind).await,
             TlsPolicy::None | TlsPolicy::Require => self.dns.lookup_plain(name, kind).await,
-        }
+        };
+        found.inspect(|_| self.dns.note_resolved(name))
     }
 
     /// Looks up a host in DNS only. The hosts file is unsigned, and not meant for names from

@@ -3,7 +3,6 @@
 //! It passes SPF, DKIM and DMARC, the filter with its recommended protections, the journal,
 //! encryption at rest, and a second datacenter. DNS and rspamd are stand-ins that answer at once.
 
-use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -22,11 +21,12 @@ use holdfast_relay::tenancy::customer::Customer;
 use holdfast_relay::tenancy::domain::Owner;
 use holdfast_relay::tenancy::{ServiceResult, Transaction, View};
 use holdfast_relay::{clock, stand_ins};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use crate::cost::{CLIENTS, INPUT, guard};
 use holdfast_simulation::clients::{command, greet};
 use holdfast_simulation::fleet::{booted, operator};
+use holdfast_simulation::services::scan;
 use holdfast_simulation::world::World;
 use holdfast_simulation::{judge, number, relay, sites};
 
@@ -50,22 +50,6 @@ fn key_and_message() -> String {
     let signer = Signer { key: &key, domain: "senders.test", selector: "s" };
     let signature = String::from_utf8(signer.sign_message(message.as_bytes(), 1).unwrap()).unwrap();
     format!("{}\n{signature}{message}", key.public_key())
-}
-
-/// Answers one request as rspamd does: its probe as spam, and mail with 16 harmless rules.
-async fn scan(connection: DuplexStream) -> std::io::Result<()> {
-    let (mut connection, mut head) = (BufReader::new(connection), String::new());
-    while !head.ends_with("\r\n\r\n") && connection.read_line(&mut head).await? > 0 {}
-    let length = head.split("content-length: ").nth(1).and_then(|it| it.lines().next()?.parse().ok());
-    connection.read_exact(&mut vec![0; length.expect("a length")]).await?;
-    let (score, first) = if head.contains("queue-id: probe") { (15, "GTUBE") } else { (0, "MIME_GOOD") };
-    let mut body =
-        format!(r#"{{"score":{score},"action":"no action","symbols":{{"{first}":{{"score":{score}}}"#);
-    (1..16).for_each(|n| write!(body, r#","RULE_{n}":{{"name":"RULE_{n}","score":0.0}}"#).unwrap());
-    body += "}}";
-    connection
-        .write_all(format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes())
-        .await
 }
 
 /// Serves one connection of the customer's server, and counts the messages that show [`RESULTS`].

@@ -11,6 +11,7 @@ use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, Contact, FleetMem
 use holdfast_core::queue::message::ClusterTime;
 use holdfast_core::queue::state_machine::RECENT_IDS_MS;
 use holdfast_relay::clock;
+use holdfast_relay::fleet::timers;
 use holdfast_relay::sync::lock;
 
 use crate::relay::{self, Running, nodes_of};
@@ -161,6 +162,18 @@ pub fn set_state(world: &mut World, place: u64, state: ClusterState) -> Result<(
             let own = table(&node)?.own;
             node.fleet.change_roster(|roster| roster.set_state(own, state)).await
         })
+    })
+}
+
+/// As `fleet set`, with the default `alone_after`.
+pub fn set_timers(world: &mut World, place: u64, take_over_after: Duration) -> Result<(), String> {
+    let alone_after_ms = Roster::found(0, String::new(), FleetMember::default()).policy.alone_after_ms;
+    let take_over_after_ms = Some(take_over_after.as_millis() as u64);
+    operate(world, place, "set", |node| {
+        let set = move |it: &mut Roster| {
+            it.policy = timers::changed(it.policy, Some(alone_after_ms), Some(take_over_after_ms), 1);
+        };
+        Box::pin(async move { node.fleet.change_roster(set).await })
     })
 }
 

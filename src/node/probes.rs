@@ -1,0 +1,184 @@
+//! Looks at each kind of this node's work once a second, and tells its [`Health`] what fails.
+//!
+//! | work | fails while | when the node is idle |
+//! | --- | --- | --- |
+//! | `Sync` | a sync takes over 500 ms, or a committed entry waits 5 s for the disk | the leader's tick |
+//! | `Commit` | it hears a quorum, and has applied nothing for 3 s | the same |
+//! | `Forward` | it hears its leader, which has answered no request for 3 s | a poll for the status |
+//! | `Call` | a member does not answer within a lease | a trial each second |
+//! | `Lookup` | the name servers are needed, and fail a trial | a trial every 8 s |
+//! | `Copy` | no other datacenter has answered for 3 s | a poll for the report |
+//! | `Keep` | its disk has no room for copies | |
+//!
+//! Name servers are needed once they have answered, and for an hour after each lookup of a host. A
+//! site that routes by address thus needs none.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use holdfast_cluster::{Cluster, LogIndex};
+use holdfast_control::operations::succession::QUORUM_AGE_MAX;
+use holdfast_core::text::short_duration;
+use holdfast_relay::background::BackgroundJob;
+use holdfast_relay::clock;
+use holdfast_relay::deliver::engine::DeliveryEngine;
+use holdfast_relay::dns::trial::TRIAL_TIMEOUT;
+use holdfast_relay::health::{Failures, Health, Work};
+use holdfast_relay::receive::intake::Intake;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const SYNC_TIME_MAX: Duration = Duration::from_millis(500);
+/// Time after its commit by which an entry must be on this node's disk.
+const WRITE_LAG_MAX: Duration = Duration::from_secs(5);
+/// Time in which work that is due each second must succeed once.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// Time between two trials of name servers that answer, and of those that nothing needs.
+const TRIAL_PAUSE: Duration = Duration::from_secs(8);
+const UNNEEDED_TRIAL_PAUSE: Duration = Duration::from_mins(5);
+const LOOKUPS_NEEDED_FOR: Duration = Duration::from_hours(1);
+
+/// Watches one entry that was committed by `at`, and may not be on the disk yet.
+#[derive(Clone, Copy, Debug)]
+struct WriteLag {
+    index: LogIndex,
+    at: Instant,
+}
+
+impl WriteLag {
+    /// Moves on to the entry `last` once the watched one is written, and returns how long that has waited.
+    ///
+    /// Only one entry's wait shows a lag, because a busy disk always has writes pending.
+    fn advance(&mut self, last: LogIndex, now: Instant, is_written: impl Fn(LogIndex) -> bool) -> Duration {
+        if is_written(self.index) {
+            *self = WriteLag { index: last, at: now };
+        }
+        now.saturating_duration_since(self.at)
+    }
+}
+
+/// The state between two looks.
+struct Probes {
+    cluster: Cluster,
+    intake: Arc<Intake>,
+    write_lag: WriteLag,
+    /// The count of applied entries, and since when it has not grown although a quorum is heard.
+    applied: (u64, Instant),
+}
+
+impl Probes {
+    fn look(&mut self, lookups_fail: bool) -> Failures {
+        let (cluster, fleet) = (self.cluster.clone(), self.intake.fleet().clone());
+        let has_quorum = cluster.quorum_age() < QUORUM_AGE_MAX;
+        let mut failures = Failures::new();
+        let mut add = |work, peer, why: Option<String>| failures.extend(why.map(|why| ((work, peer), why)));
+        add(Work::Sync, None, self.why_slow_disk());
+        add(Work::Commit, None, self.lacks_commits(has_quorum).then(|| "it applies no commits".into()));
+        if let Some(leader) =
+            cluster.leader().filter(|it| has_quorum && cluster.unanswered_for(*it) > SILENCE_MAX)
+        {
+            add(Work::Forward, Some(leader), Some(format!("it cannot pass mail to node {leader}")));
+        }
+        for peer in cluster.failed_trials() {
+            add(
+                Work::Call,
+                Some(peer),
+                Some(format!("no answer within {} ms", cluster.trial_limit().as_millis())),
+            );
+        }
+        let no_names =
+            || format!("its name servers give no answer within {}s; see [dns]", TRIAL_TIMEOUT.as_secs());
+        add(Work::Lookup, None, lookups_fail.then(no_names));
+        add(
+            Work::Copy,
+            None,
+            fleet.hears_no_keeper(SILENCE_MAX).then(|| "it cannot call any other datacenter".into()),
+        );
+        let no_room = || "its disk has no room for copies: free space is below twice reserve_bytes".into();
+        add(Work::Keep, None, fleet.lacks_room_for_copies().then(no_room));
+        failures
+    }
+
+    fn why_slow_disk(&mut self) -> Option<String> {
+        let cluster = &self.cluster;
+        let lag = self.write_lag.advance(last_applied(cluster), clock::now(), |it| cluster.is_written(it));
+        match cluster.sync_time() {
+            time if time.as_secs() > 0 => {
+                Some(format!("its disk takes over {} to sync", short_duration(time.as_secs())))
+            }
+            time if time > SYNC_TIME_MAX => {
+                Some(format!("its disk takes over {} ms to sync", SYNC_TIME_MAX.as_millis()))
+            }
+            _ => (lag >= WRITE_LAG_MAX)
+                .then(|| format!("its disk is {} behind", short_duration(lag.as_secs()))),
+        }
+    }
+
+    fn lacks_commits(&mut self, has_quorum: bool) -> bool {
+        let (applied, now) = (*self.cluster.applied().borrow(), clock::now());
+        if applied != self.applied.0 || !has_quorum {
+            self.applied = (applied, now);
+        }
+        now >= self.applied.1 + SILENCE_MAX
+    }
+}
+
+fn last_applied(cluster: &Cluster) -> LogIndex {
+    LogIndex(cluster.applied().borrow().saturating_sub(1))
+}
+
+/// Looks for as long as the node runs.
+pub(super) async fn run(
+    (cluster, intake, delivery): (Cluster, Arc<Intake>, Arc<DeliveryEngine>),
+    job: BackgroundJob,
+) {
+    let health: Arc<Health> = intake.health().clone();
+    let write_lag = WriteLag { index: last_applied(&cluster), at: clock::now() };
+    let mut probes = Probes { cluster, intake, write_lag, applied: (0, clock::now()) };
+    let lookups_fail = AtomicBool::new(false);
+    let looks = async {
+        loop {
+            job.rest(INTERVAL).await;
+            health.note(probes.look(lookups_fail.load(Ordering::Relaxed)));
+        }
+    };
+    tokio::join!(looks, try_name_servers(&delivery, &lookups_fail, &job));
+}
+
+/// Keeps `lookups_fail` current. A lookup that stays unanswered brings the next trial forward.
+async fn try_name_servers(delivery: &DeliveryEngine, lookups_fail: &AtomicBool, job: &BackgroundJob) {
+    let (mut last, mut has_answered) = (None::<(Instant, bool)>, false);
+    loop {
+        job.rest(INTERVAL).await;
+        let config = delivery.config();
+        let dns = config.resolver.dns_and_tls().0;
+        let (demand, now) = (dns.demand(), clock::now());
+        let is_needed = has_answered || demand.wanted_at.is_some_and(|at| now < at + LOOKUPS_NEEDED_FOR);
+        let is_due = |(at, has_passed): (Instant, bool)| match has_passed {
+            true => now >= at + TRIAL_PAUSE || demand.is_unanswered && demand.wanted_at > Some(at),
+            false => is_needed || now >= at + UNNEEDED_TRIAL_PAUSE,
+        };
+        if last.is_none_or(is_due) {
+            let has_passed = dns.passes_trial().await;
+            last = Some((now, has_passed));
+            has_answered |= has_passed;
+        }
+        lookups_fail.store(is_needed && last.is_some_and(|(_, has_passed)| !has_passed), Ordering::Relaxed);
+    }
+}
+
+/// P8: unwritten entries would fill a slow leader's memory, or slow all mail to its pace.
+#[test]
+fn p8_a_disk_is_behind_when_one_entry_waits_for_long() {
+    let start = clock::now();
+    let mut watched = WriteLag { index: LogIndex(100), at: start };
+    let mut is_behind = |seconds, last, written| {
+        let now = start + Duration::from_secs(seconds);
+        watched.advance(LogIndex(last), now, |index| index.0 <= written) >= WRITE_LAG_MAX
+    };
+    // Busy all the time, and never by much.
+    assert!((0..60).all(|second| !is_behind(second, 100 + second * 10, 70 + second * 10)));
+    assert!((60..62).all(|second| !is_behind(second, 700 + second, 660)), "it hangs, and is watched");
+    assert!(is_behind(66, 800, 660) && is_behind(71, 900, 660));
+    assert!(!is_behind(72, 900, 900), "it has caught up");
+}

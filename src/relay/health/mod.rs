@@ -1,0 +1,163 @@
+//! A node's health, judged from its work of the last seconds.
+//!
+//! `node/probes.rs` looks at each kind of [`Work`] once a second, and [`Trend`] decides when a
+//! failure has lasted. The node publishes the result as [`Symptom`]s, from which
+//! `operations/problems.rs` makes the list that every verdict reads.
+
+mod trend;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde::{Deserialize, Serialize};
+pub use trend::Trend;
+
+use crate::sync::lock;
+
+/// A kind of work that mail depends on. Peers and scripts depend on the names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Work {
+    /// Syncing the log.
+    Sync,
+    /// Applying commits, of which there is at least one a second.
+    Commit,
+    /// Passing proposals to the leader.
+    Forward,
+    /// Calling another member.
+    Call,
+    /// Looking up names.
+    Lookup,
+    /// Calling another datacenter, for copies and leases.
+    Copy,
+    /// Having room for the copies of other datacenters.
+    Keep,
+    /// Work that only a later version knows.
+    #[serde(other)]
+    Other,
+}
+
+impl Work {
+    /// All that this version knows.
+    pub const ALL: [Work; 7] =
+        [Work::Sync, Work::Commit, Work::Forward, Work::Call, Work::Lookup, Work::Copy, Work::Keep];
+
+    /// Returns its name in JSON, logs and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Work::Sync => "sync",
+            Work::Commit => "commit",
+            Work::Forward => "forward",
+            Work::Call => "call",
+            Work::Lookup => "lookup",
+            Work::Copy => "copy",
+            Work::Keep => "keep",
+            Work::Other => "other",
+        }
+    }
+}
+
+/// Work that has failed lately. The field names are part of the peer protocol.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Symptom {
+    /// The kind of work.
+    pub work: Work,
+    /// The member that was called.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer: Option<u64>,
+    /// The last failure, in words for an operator.
+    pub why: String,
+    /// True if it failed at the last look.
+    pub is_current: bool,
+    /// True if it has failed for long enough to be a problem.
+    pub is_lasting: bool,
+}
+
+/// The work that fails at one look, by kind and called member, each with the reason.
+pub type Failures = BTreeMap<(Work, Option<u64>), String>;
+
+/// A node's health. Its parts share it.
+#[derive(Default)]
+pub struct Health {
+    /// The work that has failed within a trend's memory, with the last reason.
+    trends: Mutex<BTreeMap<(Work, Option<u64>), (Trend, String)>>,
+    /// The work that fails now, and has for long enough. Each MAIL reads it.
+    stopped: [AtomicBool; Work::Other as usize + 1],
+    /// The work for which the cluster's list of problems blames this node.
+    blamed: Mutex<BTreeSet<Work>>,
+    is_aside: AtomicBool,
+}
+
+impl Health {
+    /// Notes one look, and logs each problem that begins or ends.
+    pub fn note(&self, mut failures: Failures) {
+        let mut trends = lock(&self.trends);
+        for key in failures.keys() {
+            trends.entry(*key).or_default();
+        }
+        for ((work, peer), (trend, why)) in trends.iter_mut() {
+            let (was_lasting, failure) = (trend.is_lasting(), failures.remove(&(*work, *peer)));
+            trend.note(failure.is_some());
+            *why = failure.unwrap_or_else(|| std::mem::take(why));
+            match (was_lasting, trend.is_lasting()) {
+                (false, true) => tracing::warn!(work = work.name(), peer, why, "work fails on this node"),
+                (true, false) => tracing::info!(work = work.name(), peer, "work succeeds again"),
+                _ => {}
+            }
+        }
+        trends.retain(|_, (trend, _)| !trend.is_forgotten());
+        for work in Work::ALL {
+            let mut own = trends.iter().filter(|((kind, _), _)| *kind == work);
+            let is_stopped = own.any(|(_, (trend, _))| trend.is_lasting() && trend.is_current());
+            self.stopped[work as usize].store(is_stopped, Ordering::Relaxed);
+        }
+    }
+
+    /// Lists the work that fails now, or has not recovered yet.
+    pub fn symptoms(&self) -> Vec<Symptom> {
+        let trends = lock(&self.trends);
+        let all = trends.iter().map(|(&(work, peer), (trend, why))| Symptom {
+            work,
+            peer,
+            why: why.clone(),
+            is_current: trend.is_current(),
+            is_lasting: trend.is_lasting(),
+        });
+        all.filter(|it| it.is_current || it.is_lasting).collect()
+    }
+
+    /// True if `work` fails now, and has for long enough.
+    pub fn has_stopped(&self, work: Work) -> bool {
+        self.stopped[work as usize].load(Ordering::Relaxed)
+    }
+
+    /// Returns the work for which the cluster's list of problems blames this node.
+    pub fn blamed(&self) -> BTreeSet<Work> {
+        lock(&self.blamed).clone()
+    }
+
+    /// Sets that.
+    pub fn set_blamed(&self, blamed: BTreeSet<Work>) {
+        *lock(&self.blamed) = blamed;
+    }
+
+    /// True while the cluster leaves new mail to other datacenters.
+    pub fn is_aside(&self) -> bool {
+        self.is_aside.load(Ordering::Relaxed)
+    }
+
+    /// Sets that. The leader decides, and the followers read its status.
+    pub fn set_aside(&self, is_aside: bool) {
+        self.is_aside.store(is_aside, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn a_symptom_of_a_later_version_is_still_a_symptom() {
+    let json = r#"{"work": "new", "why": "it fails", "is_current": true, "is_lasting": true}"#;
+    assert_eq!(serde_json::from_str::<Symptom>(json).unwrap().work, Work::Other);
+    for work in Work::ALL {
+        assert_eq!(serde_json::json!(work), work.name());
+    }
+}
