@@ -13,11 +13,14 @@ pub(crate) struct ReadIndex {
     /// The leader's applied count that this node has yet to reach, and the time of the request.
     pending: Option<(u64, Instant)>,
     complete: Option<Instant>,
+    /// The time of the last request that a leader answered under its lease.
+    pub(crate) leased: Option<Instant>,
 }
 
 impl ReadIndex {
     /// Records that the leader, asked at `asked`, had applied `entries`. This node has `applied`.
     pub(crate) fn leader_applied(&mut self, entries: u64, applied: u64, asked: Instant) {
+        self.leased = self.leased.max(Some(asked));
         self.complete_as_of(applied);
         // Keeps the oldest target, because under load the newest is never reached.
         self.pending.get_or_insert((entries, asked));

@@ -44,6 +44,11 @@ impl Cluster {
         }
     }
 
+    /// Returns when a leader, this node or another, was last found to hold its lease.
+    pub fn lease_confirmed_at(&self) -> Option<Instant> {
+        self.read_index().leased
+    }
+
     /// True if this node has applied every commit from before its start and before the current term.
     pub fn has_earlier_commits(&self) -> bool {
         let term = Term(self.raft().server_metrics().borrow_watched().vote.leader_id().term);

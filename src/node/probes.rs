@@ -3,7 +3,7 @@
 //! | work | fails while | when the node is idle |
 //! | --- | --- | --- |
 //! | `Sync` | a sync takes over 500 ms, or a committed entry waits 5 s for the disk | the leader's tick |
-//! | `Commit` | it hears a quorum, and has applied nothing for 3 s | the same |
+//! | `Commit` | it hears a quorum, but for 3 s has applied nothing, or found no leased leader | the same |
 //! | `Forward` | it hears its leader, which has answered no request for 3 s | a poll for the status |
 //! | `Call` | a member does not answer within a lease | a trial each second |
 //! | `Lookup` | the name servers are needed, and fail a trial | a trial every 8 s |
@@ -62,8 +62,10 @@ struct Probes {
     cluster: Cluster,
     intake: Arc<Intake>,
     write_lag: WriteLag,
-    /// The count of applied entries, and since when it has not grown although a quorum is heard.
+    /// The count of applied entries, and when it last grew.
     applied: (u64, Instant),
+    /// When this node last lacked a quorum, which is a problem of its own.
+    cut_off_at: Instant,
 }
 
 impl Probes {
@@ -73,7 +75,7 @@ impl Probes {
         let mut failures = Failures::new();
         let mut add = |work, peer, why: Option<String>| failures.extend(why.map(|why| ((work, peer), why)));
         add(Work::Sync, None, self.why_slow_disk());
-        add(Work::Commit, None, self.lacks_commits(has_quorum).then(|| "it applies no commits".into()));
+        add(Work::Commit, None, self.why_no_commits(has_quorum).map(String::from));
         if let Some(leader) =
             cluster.leader().filter(|it| has_quorum && cluster.unanswered_for(*it) > SILENCE_MAX)
         {
@@ -114,12 +116,21 @@ impl Probes {
         }
     }
 
-    fn lacks_commits(&mut self, has_quorum: bool) -> bool {
+    fn why_no_commits(&mut self, has_quorum: bool) -> Option<&'static str> {
         let (applied, now) = (*self.cluster.applied().borrow(), clock::now());
-        if applied != self.applied.0 || !has_quorum {
+        if applied != self.applied.0 {
             self.applied = (applied, now);
         }
-        now >= self.applied.1 + SILENCE_MAX
+        if !has_quorum {
+            self.cut_off_at = now;
+        }
+        let is_overdue =
+            |last: Option<Instant>| now >= self.cut_off_at.max(last.unwrap_or(self.cut_off_at)) + SILENCE_MAX;
+        match is_overdue(Some(self.applied.1)) {
+            true => Some("it applies no commits"),
+            false => is_overdue(self.cluster.lease_confirmed_at())
+                .then_some("no leader confirms a lease to it in time"),
+        }
     }
 }
 
@@ -134,7 +145,8 @@ pub(super) async fn run(
 ) {
     let health: Arc<Health> = intake.health().clone();
     let write_lag = WriteLag { index: last_applied(&cluster), at: clock::now() };
-    let mut probes = Probes { cluster, intake, write_lag, applied: (0, clock::now()) };
+    let mut probes =
+        Probes { cluster, intake, write_lag, applied: (0, clock::now()), cut_off_at: clock::now() };
     let lookups_fail = AtomicBool::new(false);
     let looks = async {
         loop {

@@ -99,7 +99,7 @@ struct World {
     refused: BTreeSet<(IpAddr, IpAddr)>,
     /// Whose calls are dropped, and on the way to which host and port; port 0 means all.
     dropped: BTreeSet<(IpAddr, SocketAddr)>,
-    /// The bytes per second of narrow links, and when each has sent all that waits.
+    /// The bytes per second of narrow links, and when each is free again.
     rates: BTreeMap<(IpAddr, IpAddr), (u64, Duration)>,
     /// Hosts that hold less than others of what they have not read.
     windows: BTreeMap<IpAddr, usize>,
@@ -153,16 +153,24 @@ impl World {
         true
     }
 
+    /// True if a narrow link is free for `piece`, which then takes its time. Else `at` is the next try.
+    fn has_turn(&mut self, link: (IpAddr, IpAddr), piece: &Piece, at: &mut Duration) -> bool {
+        let (Some(&(rate, idle_at)), Piece::Octets(octets)) = (self.rates.get(&link), piece) else {
+            return true;
+        };
+        if self.now < idle_at {
+            // Chance decides which of the waiting connections is next.
+            *at = idle_at + Duration::from_micros(self.random() % 20_000);
+            return false;
+        }
+        let time = Duration::from_micros(octets.len() as u64 * 1_000_000 / rate);
+        self.rates.insert(link, (rate, self.now + time));
+        true
+    }
+
     fn send(&mut self, id: u64, end: usize, piece: Piece) {
         let Some(ends) = self.connections.get(&id).map(|c| c.ends) else { return };
-        let mut at = self.arrival(ends[end].ip(), ends[1 - end].ip());
-        if let Some((rate, idle_at)) = self.rates.get_mut(&(ends[end].ip(), ends[1 - end].ip()))
-            && let Piece::Octets(octets) = &piece
-        {
-            *idle_at =
-                self.now.max(*idle_at) + Duration::from_micros(octets.len() as u64 * 1_000_000 / *rate);
-            at += *idle_at - self.now;
-        }
+        let at = self.arrival(ends[end].ip(), ends[1 - end].ip());
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let pipe = &mut connection.pipes[1 - end];
         let at = pipe.on_its_way.back().map_or(at, |(before, _)| at.max(*before));
@@ -224,7 +232,10 @@ impl World {
                     continue;
                 }
                 while let Some((mut at, piece)) = connection.pipes[end].on_its_way.pop_front() {
-                    if !self.is_through(connection.ends, 1 - end, &mut at) {
+                    let link = (connection.ends[1 - end].ip(), host);
+                    if !self.is_through(connection.ends, 1 - end, &mut at)
+                        || !self.has_turn(link, &piece, &mut at)
+                    {
                         connection.pipes[end].on_its_way.push_front((at, piece));
                         self.expect(host, at, id);
                         break;
@@ -326,7 +337,7 @@ impl Net {
         self.world().dropped.insert((from, to));
     }
 
-    /// Limits the bytes per second from one host to another. All their connections share one queue.
+    /// Limits the bytes per second from one host to another. All their connections share that rate.
     pub fn limit_rate(&self, from: IpAddr, to: IpAddr, bytes_per_s: u64) {
         self.world().rates.insert((from, to), (bytes_per_s, Duration::ZERO));
     }

@@ -7,7 +7,7 @@
 //! | `asking` | ask all nodes, clusters or log stores, and learn who was silent |
 //! | `routes`, `settings_patch` | list, set and remove routes; the merge and checks of `route set` |
 //! | `route_check`, `route_survey` | try a domain's hosts, or all routes, without sending mail |
-//! | `stranded` | find mail that waits only because of the node that leads |
+//! | `silent_ways`, `stranded` | find dead ways to hosts, and mail that waits only because of the leader |
 //! | `tunnel`, `tunnel_state`, `detours` | reach a server through another datacenter |
 //! | `capability` | what a node can do now |
 //! | `route_end` | end the route of a domain that a customer gives up |
@@ -88,6 +88,7 @@ pub mod routes;
 pub mod selector;
 pub mod settings_patch;
 pub mod shared_config;
+mod silent_ways;
 pub mod steering;
 mod stranded;
 pub mod succession;

@@ -35,6 +35,8 @@ const HOST_TIMEOUT: Duration = Duration::from_secs(50);
 const RECIPIENTS_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time for one host when many domains are tried.
 const QUICK_HOST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time for a TCP connection or an optional handshake, if the result steers mail.
+pub(super) const STEERING_CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The reason to skip an MX that is not preferred to this relay (RFC 5321 §5.1).
 const WOULD_LOOP: &str = "this relay is preferred to it, or as much: mail would come back";
@@ -358,7 +360,10 @@ impl Operations {
         time_limit: Duration,
     ) -> (HostProbe, Option<ConnectionError>) {
         let began = clock::now();
-        let dialer = self.delivery.config().checking_dialer(next_hop, tunnel.cloned());
+        let mut dialer = self.delivery.config().checking_dialer(next_hop, tunnel.cloned());
+        if questions.for_report.is_none() && tunnel.is_none() {
+            dialer.connect_timeout = dialer.connect_timeout.min(STEERING_CONNECT_TIMEOUT);
+        }
         let opened = timeout(time_limit, dialer.open(&host, next_hop.tls_min, Duration::MAX)).await;
         let opened = opened.unwrap_or_else(|_| Err(ConnectionError::no_answer(time_limit)));
         let took = clock::now().duration_since(began);

@@ -2,7 +2,7 @@
 //!
 //! | step | node | does |
 //! | --- | --- | --- |
-//! | 1 | leader | asks about the domains whose server has been down or refusing for [`DOUBT_AFTER`] |
+//! | 1 | leader | asks about the domains whose server has been down, silent or refusing for [`DOUBT_AFTER`] |
 //! | 2 | followers | try them, and answer |
 //! | 3 | leader | tries those that a follower reached; if it still fails, they are stranded |
 //! | 4 | leader | asks also about the busiest domains that it serves |
@@ -28,6 +28,7 @@ use super::detours::Detours;
 use super::node_status::NodeStatus;
 use super::route_check::{Purpose, Way};
 use super::route_survey::{amount_of_mail, domain_under, next_hop};
+use super::silent_ways::SilentWays;
 use super::succession::is_as_fit;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -64,6 +65,7 @@ struct Watch {
     down_since: BTreeMap<String, Instant>,
     /// Also the domains whose mail is deferred. Other datacenters overwrite the evidence of a refusal.
     stuck_since: BTreeMap<String, Instant>,
+    silent_ways: SilentWays,
     detours: Detours,
 }
 
@@ -122,6 +124,7 @@ impl Watch {
             attempts: BTreeMap::new(),
             down_since: BTreeMap::new(),
             stuck_since: BTreeMap::new(),
+            silent_ways: SilentWays::default(),
             detours: Detours::default(),
         }
     }
@@ -135,7 +138,7 @@ impl Watch {
 
     /// Tries the domains that the leader asks about.
     async fn answer(&mut self, operations: &Operations) -> Reach {
-        let report = operations.cluster.report().await;
+        let report = operations.cluster.shared_report().await;
         let leader = report.leader.and_then(|leader| NodeStatus::of_member(&report, leader));
         let mut asked = leader.map(|status| status.reach.asked).unwrap_or_default();
         asked.truncate(2 * ASKED_MAX);
@@ -146,7 +149,9 @@ impl Watch {
 
     /// Returns the leader's questions and findings, and a better leader if there is one.
     async fn ask(&mut self, operations: &Operations) -> (Reach, Option<Trade>) {
-        let doubted = self.doubted(operations);
+        let domains = operations.delivery.shape(DOMAINS_SURVEYED).domains;
+        Box::pin(self.silent_ways.renew(operations, &domains)).await;
+        let doubted = self.doubted(operations, domains);
         if doubted.is_empty() {
             self.attempts.clear();
             return (Reach::default(), None);
@@ -177,7 +182,8 @@ impl Watch {
     }
 
     /// Returns the domains that have been down for long enough, with their waiting recipients.
-    fn doubted(&mut self, operations: &Operations) -> BTreeMap<String, u64> {
+    fn doubted(&mut self, operations: &Operations, mut down: Vec<DomainShape>) -> BTreeMap<String, u64> {
+        let silent_since = |it: &DomainShape| self.silent_ways.since(it);
         let is_ordinary = |it: &DomainShape| {
             // Notices and guarded mail have destinations that strangers choose, and that nobody else may try.
             let ordinary = next_hop(&lock(&operations.queue), &it.domain).map(|hop| hop.destination);
@@ -185,15 +191,16 @@ impl Watch {
         };
         // A host that refuses one domain may serve others, so its mail is only deferred.
         let is_down = |it: &DomainShape| match it.state {
+            _ if silent_since(it).is_some() => true,
             DomainState::Deferred => {
                 is_refused(&View::new(&lock(&operations.queue), clock::wall()), &it.domain)
             }
             state => state == DomainState::Down,
         };
-        let mut down = operations.delivery.shape(DOMAINS_SURVEYED).domains;
         let now = clock::now();
         let since = |known: &BTreeMap<String, Instant>, all: &[DomainShape]| {
-            all.iter().map(|it| (it.domain.clone(), *known.get(&it.domain).unwrap_or(&now))).collect()
+            let since = |it: &DomainShape| known.get(&it.domain).copied().or(silent_since(it)).unwrap_or(now);
+            all.iter().map(|it| (it.domain.clone(), since(it))).collect()
         };
         // A detour also carries mail that asks for its own kind of TLS.
         let has_usual_way = |it: &DomainShape| {
@@ -202,8 +209,9 @@ impl Watch {
                 || operations.destinations_of(&it.domain).iter().any(|it| Some(&**it) == destination)
         };
         down.retain(|it| {
-            matches!(it.state, DomainState::Down | DomainState::Deferred | DomainState::Throttled)
-                && has_usual_way(it)
+            let is_stuck =
+                matches!(it.state, DomainState::Down | DomainState::Deferred | DomainState::Throttled);
+            (is_stuck || silent_since(it).is_some()) && has_usual_way(it)
         });
         self.stuck_since = since(&self.stuck_since, &down);
         down.retain(|it| is_ordinary(it) && is_down(it));

@@ -37,6 +37,7 @@ use crate::fleet::settings::SharedSettings;
 use crate::maillog::MailLog;
 use crate::own_hosts::OwnHosts;
 use crate::reloadable::Reloadable;
+use crate::schedule::DestinationId;
 use crate::signing::ActiveKey;
 use crate::sync::lock;
 
@@ -327,6 +328,11 @@ impl DeliveryEngine {
         let (leadership, now_ms) = (self.leadership(), self.context.now_ms());
         Survey { leadership: leadership.as_deref(), now_ms, now_unix_s: clock::unix_s() }
             .shape(&self.context.queue, max)
+    }
+
+    /// Counts the transactions that `destination` has answered; `None` while it has no connection.
+    pub fn answers_of(&self, destination: &DestinationId) -> Option<u64> {
+        lock(&self.leadership()?.scheduler).answers(destination)
     }
 
     /// Returns the host lists of unreachable routes with the reasons; empty unless this node leads.

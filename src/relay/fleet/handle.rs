@@ -23,7 +23,7 @@ use super::wire::Report;
 use super::{dispatch, keeper, reports, tasks};
 use crate::background::{Background, RunsOn};
 use crate::clock;
-use crate::health::Health;
+use crate::health::{Health, Work};
 use crate::maillog::MailLog;
 use crate::sync::lock;
 
@@ -86,11 +86,7 @@ impl Fleet {
     }
 
     fn living_keepers(&self) -> Vec<ClusterNumber> {
-        let living = |fleet: &FleetTable| {
-            let is_living = |it: &ClusterNumber| fleet.roster.standing(*it).state != ClusterState::Lost;
-            fleet.keepers().into_iter().filter(is_living).collect()
-        };
-        self.0.view(living).unwrap_or_default()
+        self.0.view(living_keepers).unwrap_or_default()
     }
 
     /// Returns the link to the other clusters.
@@ -255,6 +251,12 @@ impl Fleet {
             .then_some(Closed::NoKeeper),
             ClusterState::Open if !fleet.shares() => None,
             ClusterState::Open if fleet.keepers().into_iter().all(is_away) => Some(Closed::NoKeeper),
+            // Two other datacenters can copy to each other, and serve senders better.
+            ClusterState::Open
+                if self.health().is_unreliable(Work::Copy) && living_keepers(fleet).len() > 1 =>
+            {
+                Some(Closed::SlowCopies)
+            }
             ClusterState::Open => self.has_slow_copies().then_some(Closed::SlowCopies),
             _ => Some(Closed::NotOpen),
         }
@@ -281,4 +283,9 @@ impl Fleet {
                 && report.why_no_copies.is_none()
         })
     }
+}
+
+/// Lists the keepers that have not been taken over.
+fn living_keepers(fleet: &FleetTable) -> Vec<ClusterNumber> {
+    fleet.keepers().into_iter().filter(|it| fleet.roster.standing(*it).state != ClusterState::Lost).collect()
 }

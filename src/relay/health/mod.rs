@@ -8,7 +8,7 @@ mod trend;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use serde::{Deserialize, Serialize};
 pub use trend::Trend;
@@ -42,6 +42,10 @@ impl Work {
     /// All that this version knows.
     pub const ALL: [Work; 7] =
         [Work::Sync, Work::Commit, Work::Forward, Work::Call, Work::Lookup, Work::Copy, Work::Keep];
+
+    fn bit(self) -> u32 {
+        1 << self as u32
+    }
 
     /// Returns its name in JSON, logs and metrics.
     pub fn name(self) -> &'static str {
@@ -82,8 +86,9 @@ pub type Failures = BTreeMap<(Work, Option<u64>), String>;
 pub struct Health {
     /// The work that has failed within a trend's memory, with the last reason.
     trends: Mutex<BTreeMap<(Work, Option<u64>), (Trend, String)>>,
-    /// The work that fails now, and has for long enough. Each MAIL reads it.
-    stopped: [AtomicBool; Work::Other as usize + 1],
+    /// One bit for each kind of work whose failure lasts, and one if it is also current. Each MAIL reads them.
+    lasting: AtomicU32,
+    stopped: AtomicU32,
     /// The work for which the cluster's list of problems blames this node.
     blamed: Mutex<BTreeSet<Work>>,
     is_aside: AtomicBool,
@@ -107,11 +112,14 @@ impl Health {
             }
         }
         trends.retain(|_, (trend, _)| !trend.is_forgotten());
-        for work in Work::ALL {
-            let mut own = trends.iter().filter(|((kind, _), _)| *kind == work);
-            let is_stopped = own.any(|(_, (trend, _))| trend.is_lasting() && trend.is_current());
-            self.stopped[work as usize].store(is_stopped, Ordering::Relaxed);
-        }
+        let bits = |counts: fn(&Trend) -> bool| {
+            trends
+                .iter()
+                .filter(|(_, (trend, _))| counts(trend))
+                .fold(0, |bits, ((work, _), _)| bits | work.bit())
+        };
+        self.lasting.store(bits(Trend::is_lasting), Ordering::Relaxed);
+        self.stopped.store(bits(|it| it.is_lasting() && it.is_current()), Ordering::Relaxed);
     }
 
     /// Lists the work that fails now, or has not recovered yet.
@@ -129,7 +137,12 @@ impl Health {
 
     /// True if `work` fails now, and has for long enough.
     pub fn has_stopped(&self, work: Work) -> bool {
-        self.stopped[work as usize].load(Ordering::Relaxed)
+        self.stopped.load(Ordering::Relaxed) & work.bit() != 0
+    }
+
+    /// True if `work` has failed for long enough, and has not recovered yet.
+    pub fn is_unreliable(&self, work: Work) -> bool {
+        self.lasting.load(Ordering::Relaxed) & work.bit() != 0
     }
 
     /// Returns the work for which the cluster's list of problems blames this node.

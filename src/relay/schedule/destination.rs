@@ -95,6 +95,8 @@ pub(super) struct Destination {
     pub(super) idle: usize,
     /// Connections opened while the destination was unresponsive.
     pub(super) open_unresponsive: usize,
+    /// Transactions that the host has answered.
+    pub(super) answers: u64,
     limit: usize,
     /// The route's own bound on `limit`.
     route_connections_max: Option<usize>,
@@ -145,6 +147,7 @@ impl Destination {
             open: 0,
             idle: 0,
             open_unresponsive: 0,
+            answers: 0,
             limit: policy
                 .connections_initial
                 .clamp(1, route_connections_max.unwrap_or(policy.connections_max)),

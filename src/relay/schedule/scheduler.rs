@@ -439,13 +439,17 @@ impl Scheduler {
     /// Records a transaction that delivered mail, which grows the destination's concurrency.
     pub fn delivered(&mut self, key: &DestinationId, parties: Parties, now_ms: u64) {
         let policy = self.limits.per_destination;
-        self.destination(key).delivered(parties, now_ms, policy);
+        let destination = self.destination(key);
+        destination.answers += 1;
+        destination.delivered(parties, now_ms, policy);
         self.enqueue_as_up(key);
     }
 
     /// Records a transaction that delivered nothing, with a host that is up.
     pub fn answered(&mut self, key: &DestinationId) {
-        self.destination(key).answered();
+        let destination = self.destination(key);
+        destination.answers += 1;
+        destination.answered();
         self.enqueue_as_up(key);
     }
 
@@ -564,6 +568,11 @@ impl Scheduler {
     /// Returns the reason that a destination is down, for operators and DSNs.
     pub fn why_down(&self, key: &DestinationId) -> Option<DownReason> {
         self.destinations.get(key)?.why.clone()
+    }
+
+    /// Counts the transactions that a destination has answered; `None` while it has no connection.
+    pub fn answers(&self, key: &DestinationId) -> Option<u64> {
+        self.destinations.get(key).filter(|it| it.open > 0).map(|it| it.answers)
     }
 
     /// Drops idle destinations, here and from `about`. Acts only when their number has doubled,

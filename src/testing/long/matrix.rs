@@ -1,15 +1,24 @@
-//! The matrix of faults, with one test for each part. `HOLDFAST_CELL` selects cells by a piece of
+//! The matrix of faults, with one test for each part and size of world. `HOLDFAST_CELL` selects cells by a piece of
 //! their name, such as `Slow/Leader`.
 
-use holdfast_simulation::matrix::cell::{self, Cell, Part};
-use holdfast_simulation::matrix::{run, table};
-use holdfast_simulation::{profile, seeded, single_seed};
+use std::time::Duration;
+
+use holdfast_core::queue::fleet::ClusterState;
+use holdfast_relay::sync::lock;
+use holdfast_simulation::fleet::{episodes, operator};
+use holdfast_simulation::matrix::cell::{self, Cell, Failure, Part, Place};
+use holdfast_simulation::matrix::{run, start, table};
+use holdfast_simulation::{clients, judge, profile, seeded, single_seed, sites};
+
+const NODE: &[Place] = &[Place::Leader, Place::Follower];
+const DATACENTER: &[Place] = &[Place::Datacenter];
 
 #[expect(clippy::disallowed_methods, reason = "the test reads its environment")]
-fn check(part: Part) {
+fn check(part: Part, places: &[Place]) {
     let (seed, wanted) = (single_seed(), std::env::var("HOLDFAST_CELL").unwrap_or_default());
     let mut failures = Vec::new();
-    let is_wanted = |it: &Cell| it.part == part && it.to_string().contains(&wanted);
+    let is_wanted =
+        |it: &Cell| it.part == part && places.contains(&it.place) && it.to_string().contains(&wanted);
     for cell in cell::all().into_iter().filter(is_wanted) {
         let faults = match seeded(seed, move || run(seed, cell)) {
             Ok(history) => {
@@ -29,42 +38,115 @@ fn check(part: Part) {
 }
 
 #[test]
-fn a_disk_half_works() {
-    check(Part::Disk);
+fn a_nodes_disk() {
+    check(Part::Disk, NODE);
 }
 
 #[test]
-fn a_link_between_nodes_half_works() {
-    check(Part::PeerLink);
+fn a_datacenters_disks() {
+    check(Part::Disk, DATACENTER);
 }
 
 #[test]
-fn a_link_between_datacenters_half_works() {
-    check(Part::FleetLink);
+fn a_nodes_links_to_its_peers() {
+    check(Part::PeerLink, NODE);
 }
 
 #[test]
-fn a_name_server_half_works() {
-    check(Part::Resolver);
+fn all_links_between_peers() {
+    check(Part::PeerLink, DATACENTER);
 }
 
 #[test]
-fn a_clock_half_works() {
-    check(Part::Clock);
+fn a_leaders_link_to_other_datacenters() {
+    check(Part::FleetLink, &[Place::Leader]);
 }
 
 #[test]
-fn a_scanner_half_works() {
-    check(Part::Scanner);
+fn a_followers_link_to_other_datacenters() {
+    check(Part::FleetLink, &[Place::Follower]);
 }
 
 #[test]
-fn the_way_to_a_destination_half_works() {
-    check(Part::Destination);
+fn a_datacenters_link() {
+    check(Part::FleetLink, DATACENTER);
+}
+
+#[test]
+fn a_nodes_name_server() {
+    check(Part::Resolver, NODE);
+}
+
+#[test]
+fn a_datacenters_name_server() {
+    check(Part::Resolver, DATACENTER);
+}
+
+#[test]
+fn a_nodes_clock() {
+    check(Part::Clock, NODE);
+}
+
+#[test]
+fn a_datacenters_clocks() {
+    check(Part::Clock, DATACENTER);
+}
+
+#[test]
+fn a_nodes_scanner() {
+    check(Part::Scanner, NODE);
+}
+
+#[test]
+fn a_datacenters_scanners() {
+    check(Part::Scanner, DATACENTER);
+}
+
+#[test]
+fn a_nodes_way_to_a_destination() {
+    check(Part::Destination, NODE);
+}
+
+#[test]
+fn a_datacenters_way_to_a_destination() {
+    check(Part::Destination, DATACENTER);
 }
 
 #[test]
 fn load_and_dead_customers_alarm_nobody() {
-    check(Part::Load);
-    check(Part::CustomersServer);
+    check(Part::Load, NODE);
+    check(Part::CustomersServer, NODE);
+}
+
+/// The leader dies just after `fleet drain` has closed the doors, while mail waits for a dead server.
+#[test]
+fn the_next_leader_finishes_a_drain() {
+    let (seed, cell) =
+        (single_seed(), Cell { part: Part::Disk, failure: Failure::Hung, place: Place::Datacenter });
+    let run = move || {
+        let mut world = start(seed, cell)?;
+        world.others.get_mut(&sites::address(2)).ok_or("no server")?.kill(true);
+        (1..=3).try_for_each(|node| clients::send_to(&world, node, 0).map(drop))?;
+        world.go_on(Duration::from_secs(2))?;
+        operator::set_state(&mut world, 0, ClusterState::Draining)?;
+        world.go_on(Duration::from_secs(3))?;
+        let problems = operator::operate(&mut world, 1, "status", |node| {
+            let status = node.operations.expect("this world has them").fleet_status();
+            Box::pin(async move { status.map(|it| it.problems.concat()).map_err(|why| why.to_string()) })
+        })?;
+        assert!(problems.contains("drain is unfinished"), "{problems}");
+        let leader = operator::leader(&world, 0).ok_or("nobody leads")?.0;
+        world.kill(leader, false);
+        world.wait_until(30 * episodes::SECOND, "the mail at the heir", |world| {
+            let heir = &world.running()[&4];
+            let queue = lock(&heir.queue);
+            queue.own_count() == 3
+                && queue.fleet().is_some_and(|it| it.roster.standing(0).state == ClusterState::Drained)
+        })?;
+        world.boot_all();
+        world.wait_until(90 * episodes::SECOND, "an empty queue everywhere", judge::is_settled)?;
+        world.go_on(8 * episodes::SECOND)?;
+        judge::judge(&world)
+    };
+    assert_eq!(seeded(seed, run).unwrap().taken, 3);
 }

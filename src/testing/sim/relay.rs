@@ -139,6 +139,11 @@ impl Files {
     /// The first two need [`holdfast_relay::stand_ins`]. The journals are real files.
     pub fn serve_customers(&mut self) {
         (self.keys, self.has_journals) = (Keyring::new(&[[7; _]]).unwrap(), true);
+        self.scan_mail();
+    }
+
+    /// Turns on the checks and a scanner alone.
+    pub fn scan_mail(&mut self) {
         for (config, _) in self.configs.values_mut() {
             config.smtp.relay_networks.clear();
             config.authentication.domain = "service.test".into();
@@ -155,6 +160,8 @@ impl Files {
         for (config, _) in self.configs.values_mut() {
             let defaults = DeliverySection::default();
             config.delivery = DeliverySection { bind: config.delivery.bind.clone(), ..defaults };
+            // A connection that stays open would need no name server.
+            config.delivery.max_connection_age = Span(Duration::from_secs(3));
             config.panel.private_networks = vec!["10.0.2.0/24".into()];
             std::fs::create_dir_all(&config.node.data_dir).unwrap();
         }

@@ -124,7 +124,8 @@ impl Cell {
             // Any node of a datacenter takes its calls, and only its leader's are needed.
             (Part::FleetLink, NoCallsIn, Place::Leader | Place::Follower) => &[],
             (Part::FleetLink, ..) => &["other datacenter", "silent"],
-            (Part::Resolver, ..) => &["name server"],
+            (Part::Resolver, Slow | Hung, _) => &["name server"],
+            (Part::Clock, Flapping, Place::Datacenter) => &[],
             (Part::Clock, Hung | Flapping, _) => &["cannot call", "does not answer", "silent"],
             (Part::Scanner, Hung | Refused, _) => &["scanner"],
             _ => &[],

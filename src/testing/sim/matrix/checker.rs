@@ -100,6 +100,11 @@ impl Phase {
         self.last_suffering().map_or(Duration::ZERO, |(at, _)| at)
     }
 
+    /// Returns the longest time from a sender's call to the delivery.
+    pub fn longest_delay(&self) -> Duration {
+        self.sent.iter().filter_map(|it| Some(it.delivered_at? - it.at)).max().unwrap_or_default()
+    }
+
     /// Lists the looks from `time` on.
     pub fn looks_from(&self, time: Duration) -> impl Iterator<Item = &Look> {
         self.looks.iter().filter(move |look| look.at >= time)

@@ -82,12 +82,15 @@ fn excuse(world: &World, time: Duration) {
 }
 
 /// Starts a healthy cluster or fleet, whose mail goes to a named host.
-fn start(seed: u64, cell: Cell) -> Result<World, String> {
+///
+/// # Errors
+/// If it does not form.
+pub fn start(seed: u64, cell: Cell) -> Result<World, String> {
     let clusters = cell.clusters();
     let mut world = World::with_clusters(seed, clusters);
     world.files.serve_operators();
     if cell.part == Part::Scanner {
-        world.files.serve_customers();
+        world.files.scan_mail();
         services::use_scanner_host();
     }
     services::start(&mut world);

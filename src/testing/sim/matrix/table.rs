@@ -4,7 +4,7 @@ use super::cell::{Cell, Failure, Part, Place};
 use super::checker::{History, Phase, SERVED_WITHIN};
 
 /// The table's first two lines.
-pub const HEADING: &str = "| Fault | Where | What Holdfast does | All mail flows after | If the leader then dies | \
+pub const HEADING: &str = "| Fault | Where | What Holdfast does | Mail is delayed up to | If the leader then dies | \
                            What the operator sees |\n| --- | --- | --- | --- | --- | --- |\n";
 
 /// Returns the first two columns of a cell's row.
@@ -70,7 +70,7 @@ pub fn row(history: &History) -> String {
     let time = |phase: &Phase| match phase.served_after() {
         _ if cell.part == Part::CustomersServer => "It waits".into(),
         time if time > cell.limit() => "It waits".into(),
-        time => format!("{} s", time.as_millis().div_ceil(1000)),
+        time => format!("{} s", time.max(phase.longest_delay()).as_millis().div_ceil(1000)),
     };
     let lines = || failing.looks_from(SERVED_WITHIN).flat_map(|look| look.lines());
     let named = cell.names().iter().find_map(|name| lines().find(|line| line.contains(name)));
