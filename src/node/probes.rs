@@ -121,7 +121,8 @@ impl Probes {
         if applied != self.applied.0 {
             self.applied = (applied, now);
         }
-        if !has_quorum {
+        // A quorum that comes and goes must not hide that nothing is committed.
+        if !has_quorum && !self.intake.health().has_stopped(Work::Commit) {
             self.cut_off_at = now;
         }
         let is_overdue =

@@ -154,6 +154,11 @@ impl Detours {
         self.install(operations);
         // Domains may share a destination, and each try on a way that is denied brings a bounce nearer.
         begun.retain(|(before, domain)| way_of(domain) != *before);
+        if !begun.is_empty() {
+            operations
+                .delivery
+                .reroute(begun.iter().flat_map(|it| operations.destinations_of(&it.1)).collect());
+        }
         for route in BTreeSet::from_iter(begun.iter().map(|(_, domain)| route_of(operations, domain))) {
             operations.delivery.retry_now(operations.waiting_under_route(&route).await);
         }

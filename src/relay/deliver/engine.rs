@@ -330,6 +330,13 @@ impl DeliveryEngine {
             .shape(&self.context.queue, max)
     }
 
+    /// Ends the transactions with `destinations` that are before their final dot, so that they take a new way.
+    pub fn reroute(&self, destinations: Vec<DestinationId>) {
+        if let Some(leadership) = self.leadership() {
+            leadership.rerouted.send_replace(destinations);
+        }
+    }
+
     /// Counts the transactions that `destination` has answered; `None` while it has no connection.
     pub fn answers_of(&self, destination: &DestinationId) -> Option<u64> {
         lock(&self.leadership()?.scheduler).answers(destination)

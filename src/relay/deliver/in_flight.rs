@@ -54,6 +54,8 @@ pub(crate) struct OpenTransaction(Arc<InFlight>);
 pub(crate) struct DotSlots {
     in_flight: Arc<InFlight>,
     places: Arc<Semaphore>,
+    /// Calls of [`DotSlots::take`] so far. No final dot goes without one.
+    taken: AtomicUsize,
 }
 
 /// A slot that is free, and reserved for the next final dot.
@@ -128,16 +130,22 @@ impl InFlight {
 
 impl DotSlots {
     pub(crate) fn new(in_flight: Arc<InFlight>) -> DotSlots {
-        DotSlots { in_flight, places: Arc::new(Semaphore::new(SLOTS as usize)) }
+        DotSlots { in_flight, places: Arc::new(Semaphore::new(SLOTS as usize)), taken: AtomicUsize::new(0) }
     }
 
     /// Waits until a slot is free.
     pub(crate) async fn take(&self) -> FreeSlot {
+        self.taken.fetch_add(1, Ordering::Relaxed);
         if self.places.available_permits() == 0 {
             self.in_flight.commit_awaited.notify_one();
         }
         let place = self.places.clone().acquire_owned().await.expect("nobody closes the semaphore");
         FreeSlot { in_flight: self.in_flight.clone(), place }
+    }
+
+    /// Counts the slots that were asked for. While the count stays, no final dot is sent.
+    pub(crate) fn taken(&self) -> usize {
+        self.taken.load(Ordering::Relaxed)
     }
 
     /// Waits until all results of the connection are committed.

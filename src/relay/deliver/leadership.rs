@@ -110,6 +110,8 @@ pub(crate) struct Leadership {
     pub(crate) wake: Notify,
     /// Wakes idle workers.
     pub(crate) job_signal: JobSignal,
+    /// Announces the destinations whose mail has just got another way.
+    pub(crate) rerouted: watch::Sender<Vec<DestinationId>>,
     /// Becomes true when the term's loop has ended.
     pub(crate) ended: watch::Sender<bool>,
     /// Cluster time of the first route change since the last complete scan; else `u64::MAX`.
@@ -125,6 +127,7 @@ impl Leadership {
             next_hops: Mutex::default(),
             wake: Notify::new(),
             job_signal: JobSignal::default(),
+            rerouted: watch::Sender::default(),
             ended: watch::Sender::new(false),
             routes_changed_at: AtomicU64::new(u64::MAX),
             is_first_scan: AtomicBool::new(true),

@@ -15,6 +15,7 @@ use holdfast_core::queue::Message;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::tables::routes::RouteLimits;
 use holdfast_core::smtp::reply::ReceivedReply;
+use tokio::sync::watch;
 use tracing::Instrument;
 
 use super::attempt::{AttemptResult, AttemptSource, FollowUp, RespondingHost};
@@ -28,7 +29,7 @@ use super::context::DeliveryContext;
 use super::diagnostic::{Diagnostic, EnhancedStatus};
 use super::host::candidate::ResolveError;
 use super::host::family::{Refuser, SecondChance, may_depend_on_family};
-use super::host::next_hop::NextHop;
+use super::host::next_hop::{NextHop, without_customer};
 use super::in_flight::{DotSlots, FinalDot, InFlight};
 use super::job_board::{JobBoard, RECHECK_MS};
 use super::leader_actions::give_up::GiveUp;
@@ -324,7 +325,26 @@ impl Worker<'_> {
         };
         drop(config);
         let span = tracing::debug_span!("transaction", id = %message.id);
-        transaction::run(&context, connection, ahead, message, &job.recipients).instrument(span).await
+        let (rerouted, taken) = (leadership.rerouted.subscribe(), self.slots.taken());
+        tokio::select! {
+            biased;
+            end = transaction::run(&context, connection, ahead, message, &job.recipients).instrument(span) => end,
+            () = self.rerouted_before_dot(rerouted, taken) => (TransactionEnd::Stale, Findings::default(), None),
+        }
+    }
+
+    /// Returns once the destination gets another way while the count of slots is still `taken`.
+    ///
+    /// The old way may be dead, and its timeouts take minutes. After a final dot they must run out,
+    /// because the host may have the message.
+    async fn rerouted_before_dot(&self, mut rerouted: watch::Receiver<Vec<DestinationId>>, taken: usize) {
+        while rerouted.changed().await.is_ok() {
+            let is_own = rerouted.borrow().iter().any(|it| **it == *without_customer(self.destination));
+            if is_own && self.slots.taken() == taken {
+                return;
+            }
+        }
+        std::future::pending().await
     }
 
     /// Defers the refusals that the other IP version may not get. Returns true if all recipients go

@@ -1,5 +1,7 @@
 //! The matrix of faults, with one test for each part and size of world. `HOLDFAST_CELL` selects cells by a piece of
-//! their name, such as `Slow/Leader`.
+//! their name, such as `Slow/Leader`. With `HOLDFAST_WRITE_MATRIX=1`, each run rewrites its row of
+//! the manual's table.
+#![expect(clippy::disallowed_methods, reason = "the tests read their environment, and write the manual")]
 
 use std::time::Duration;
 
@@ -13,7 +15,20 @@ use holdfast_simulation::{clients, judge, profile, seeded, single_seed, sites};
 const NODE: &[Place] = &[Place::Leader, Place::Follower];
 const DATACENTER: &[Place] = &[Place::Datacenter];
 
-#[expect(clippy::disallowed_methods, reason = "the test reads its environment")]
+/// Replaces a row of the manual's table. Other tests do the same at the same time.
+fn write_row(new: &str) {
+    let file = std::fs::File::open(table::PAGE).unwrap();
+    file.lock().unwrap();
+    let page = std::fs::read_to_string(table::PAGE).unwrap();
+    let (text, rows) = page.split_once(table::HEADING).unwrap();
+    let row_of = |cell| {
+        let start = table::start_of_row(cell);
+        [new].into_iter().chain(rows.split_inclusive('\n')).find(|row| row.starts_with(&start))
+    };
+    let rows = String::from_iter(cell::all().into_iter().filter_map(row_of));
+    std::fs::write(table::PAGE, [text, table::HEADING, &rows].concat()).unwrap();
+}
+
 fn check(part: Part, places: &[Place]) {
     let (seed, wanted) = (single_seed(), std::env::var("HOLDFAST_CELL").unwrap_or_default());
     let mut failures = Vec::new();
@@ -23,6 +38,9 @@ fn check(part: Part, places: &[Place]) {
         let faults = match seeded(seed, move || run(seed, cell)) {
             Ok(history) => {
                 print!("{}", table::row(&history));
+                if std::env::var_os("HOLDFAST_WRITE_MATRIX").is_some() {
+                    write_row(&table::row(&history));
+                }
                 history.faults()
             }
             Err(why) => vec![why],

@@ -3,6 +3,7 @@
 
 mod fleet;
 mod fuzz;
+mod matrix;
 mod panics;
 mod quarantine;
 mod succession;

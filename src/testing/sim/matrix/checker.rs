@@ -20,6 +20,8 @@ pub const TAKE_OVER_AFTER: Duration = Duration::from_secs(20);
 pub const GREEN_WITHIN: Duration = Duration::from_secs(45);
 /// Time from a sender's call to the delivery, above which a message has suffered.
 const PROMPT: Duration = Duration::from_secs(12);
+/// The same behind a narrow link, which only mail shows to be too narrow.
+const PROMPT_IF_NARROW: Duration = Duration::from_secs(20);
 /// Changes of leader in a fault's phase: an election, and a step aside if a sick node has won it.
 const LEADER_CHANGES_MAX: u32 = 2;
 
@@ -68,6 +70,7 @@ impl Look {
 #[derive(Clone, Debug, Default)]
 pub struct Phase {
     pub length: Duration,
+    pub is_narrow: bool,
     pub sent: Vec<Sent>,
     /// The times at which no node was ready.
     pub closed_at: Vec<Duration>,
@@ -84,9 +87,10 @@ pub struct Phase {
 impl Phase {
     /// Returns the last moment at which mail suffered, and the message that did.
     pub fn last_suffering(&self) -> Option<(Duration, Option<Sent>)> {
+        let prompt = if self.is_narrow { PROMPT_IF_NARROW } else { PROMPT };
         let until = |it: &Sent| match (it.told, it.delivered_at) {
-            (Told::Accepted, Some(at)) => (at > it.at + PROMPT).then_some(at),
-            _ if it.told != Told::Refused && it.at + PROMPT > self.length => None,
+            (Told::Accepted, Some(at)) => (at > it.at + prompt).then_some(at),
+            _ if it.told != Told::Refused && it.at + prompt > self.length => None,
             (Told::Accepted, None) => Some(self.length),
             // Its sender tries another node, or again.
             _ => (!it.is_carried).then_some(it.at),

@@ -10,7 +10,7 @@ use holdfast_control::operations::Operations;
 use holdfast_relay::sync::lock;
 
 use super::SICK;
-use super::cell::{Cell, Part};
+use super::cell::{Cell, Failure, Part};
 use super::checker::{GREEN_WITHIN, Look, Phase, Sent};
 use crate::fleet::episodes::SECOND;
 use crate::mail::{Told, is_long};
@@ -81,7 +81,11 @@ impl Observer {
     ) -> Result<Phase, String> {
         let (began, looks) = (world.now(), Arc::new(Mutex::new(Vec::new())));
         let carried = self.carried.drain(..).map(|it| Sent { at: Duration::ZERO, is_carried: true, ..it });
-        let mut phase = Phase { sent: carried.collect(), ..Phase::default() };
+        let mut phase = Phase {
+            sent: carried.collect(),
+            is_narrow: self.cell.failure == Failure::Narrow,
+            ..Phase::default()
+        };
         let epoch = epoch_of_sick(world);
         while goes_on(&phase) {
             each_turn(world);
