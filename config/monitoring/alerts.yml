@@ -26,6 +26,14 @@ groups:
           summary: "Delivery makes no progress on {{ $labels.instance }}."
           runbook: src/docs/alerts.md#holdfaststalled
 
+      - alert: HoldfastWorkFailing
+        expr: holdfast_work_failing == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Work of the kind {{ $labels.work }} keeps failing on {{ $labels.instance }}."
+          runbook: src/docs/alerts.md#holdfastworkfailing
+
       - alert: HoldfastMailStranded
         expr: max by (cluster) (holdfast_stranded_domains) > 0
         for: 5m

@@ -26,7 +26,9 @@ pub(super) async fn run((cluster, readiness): (Cluster, Readiness), job: Backgro
         let report = cluster.shared_report().await;
         let own = NodeStatus::of_member(&report, cluster.id());
         handicap.set(own.and_then(|own| own.handicap(&NodeStatus::of_others(&report, cluster.id()))));
-        let all = problems::list(&problems::statuses(&report));
+        let members = problems::statuses(&report);
+        intake.health().set_needs_names(members.iter().flat_map(|(_, it)| it).any(|it| it.looks_up_names));
+        let all = problems::list(&members);
         intake
             .health()
             .set_blamed(all.iter().filter(|it| it.node == cluster.id()).filter_map(|it| it.work()).collect());

@@ -10,8 +10,8 @@
 //! | `Copy` | no other datacenter has answered for 3 s | a poll for the report |
 //! | `Keep` | its disk has no room for copies | |
 //!
-//! Name servers are needed once they have answered, and for an hour after each lookup of a host. A
-//! site that routes by address thus needs none.
+//! Name servers are tried for an hour after any member has looked up a host, and for good once they
+//! have answered. A site that routes by address thus needs none.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,10 +33,9 @@ const SYNC_TIME_MAX: Duration = Duration::from_millis(500);
 const WRITE_LAG_MAX: Duration = Duration::from_secs(5);
 /// Time in which work that is due each second must succeed once.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// Time between two trials of name servers that answer, and of those that nothing needs.
+/// Time between two trials of name servers that answer.
 const TRIAL_PAUSE: Duration = Duration::from_secs(8);
-const UNNEEDED_TRIAL_PAUSE: Duration = Duration::from_mins(5);
-const LOOKUPS_NEEDED_FOR: Duration = Duration::from_hours(1);
+pub(super) const LOOKUPS_NEEDED_FOR: Duration = Duration::from_hours(1);
 
 /// Watches one entry that was committed by `at`, and may not be on the disk yet.
 #[derive(Clone, Copy, Debug)]
@@ -155,23 +154,27 @@ pub(super) async fn run(
             health.note(probes.look(lookups_fail.load(Ordering::Relaxed)));
         }
     };
-    tokio::join!(looks, try_name_servers(&delivery, &lookups_fail, &job));
+    tokio::join!(looks, try_name_servers(&delivery, &health, &lookups_fail, &job));
 }
 
 /// Keeps `lookups_fail` current. A lookup that stays unanswered brings the next trial forward.
-async fn try_name_servers(delivery: &DeliveryEngine, lookups_fail: &AtomicBool, job: &BackgroundJob) {
+async fn try_name_servers(
+    delivery: &DeliveryEngine,
+    health: &Health,
+    lookups_fail: &AtomicBool,
+    job: &BackgroundJob,
+) {
     let (mut last, mut has_answered) = (None::<(Instant, bool)>, false);
     loop {
         job.rest(INTERVAL).await;
         let config = delivery.config();
         let dns = config.resolver.dns_and_tls().0;
         let (demand, now) = (dns.demand(), clock::now());
-        let is_needed = has_answered || demand.wanted_at.is_some_and(|at| now < at + LOOKUPS_NEEDED_FOR);
-        let is_due = |(at, has_passed): (Instant, bool)| match has_passed {
-            true => now >= at + TRIAL_PAUSE || demand.is_unanswered && demand.wanted_at > Some(at),
-            false => is_needed || now >= at + UNNEEDED_TRIAL_PAUSE,
+        let is_needed = has_answered || health.needs_names() || demand.is_within(LOOKUPS_NEEDED_FOR);
+        let is_due = |(at, has_passed): (Instant, bool)| {
+            !has_passed || now >= at + TRIAL_PAUSE || demand.is_unanswered && demand.wanted_at > Some(at)
         };
-        if last.is_none_or(is_due) {
+        if is_needed && last.is_none_or(is_due) {
             let has_passed = dns.passes_trial().await;
             last = Some((now, has_passed));
             has_answered |= has_passed;

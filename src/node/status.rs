@@ -22,6 +22,7 @@ use holdfast_relay::receive::not_accepting::Readiness;
 use holdfast_relay::reloadable::Reloadable;
 use holdfast_storage::ScrubReport;
 
+use super::probes::LOOKUPS_NEEDED_FOR;
 use crate::version::VERSION;
 
 /// First and longest pause between two rounds of asking the members for their names.
@@ -138,6 +139,7 @@ pub(super) fn publish_status(
             reload_failures: facts.failures.values().cloned().collect(),
             unnamed_host: facts.unnamed_host.clone(),
             activity: Some(activity),
+            looks_up_names: config.resolver.dns_and_tls().0.demand().is_within(LOOKUPS_NEEDED_FOR),
             symptoms: intake.health().symptoms(),
             stalled_s: delivery.pulse().stalled_s(),
             outputs: outputs.map(|(name, state)| (name.into(), state)).into(),

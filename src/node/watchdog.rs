@@ -51,8 +51,10 @@ pub(super) async fn watch(cluster: &Cluster, delivery: &DeliveryEngine) {
             delivery.drain(DRAIN_TIMEOUT).await;
             cluster.hand_over(Some(to), HAND_OVER_TIMEOUT).await;
             delivery.resume();
-        } else if cluster.permit().is_none() && !cluster.is_cut_off() && clock::now() >= next_resignation {
-            tracing::warn!("no progress, and no follower answers in time: leaving them to elect a leader");
+        }
+        // A transfer needs the very links that may be at fault.
+        if cluster.leading().is_some() && !cluster.is_cut_off() && clock::now() >= next_resignation {
+            tracing::warn!("no progress, and no follower takes over: leaving them to elect a leader");
             cluster.resign(RESIGNATION_TIME).await;
             next_resignation = clock::after(RESIGNATION_PAUSE);
         }

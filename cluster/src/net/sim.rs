@@ -21,6 +21,8 @@ use crate::sync::lock;
 const WINDOW: usize = 256 << 10;
 /// What was lost or held up is sent again after this time.
 const RETRANSMIT_DELAY: Duration = Duration::from_millis(200);
+/// Largest write that passes a link which drops large packets.
+const SMALL_BYTES_MAX: usize = 1200;
 
 thread_local! {
     static HERE: RefCell<Option<Host>> = const { RefCell::new(None) };
@@ -99,6 +101,8 @@ struct World {
     refused: BTreeSet<(IpAddr, IpAddr)>,
     /// Whose calls are dropped, and on the way to which host and port; port 0 means all.
     dropped: BTreeSet<(IpAddr, SocketAddr)>,
+    /// Links that drop large packets.
+    small_only: BTreeSet<(IpAddr, IpAddr)>,
     /// The bytes per second of narrow links, and when each is free again.
     rates: BTreeMap<(IpAddr, IpAddr), (u64, Duration)>,
     /// Hosts that hold less than others of what they have not read.
@@ -155,6 +159,11 @@ impl World {
 
     /// True if a narrow link is free for `piece`, which then takes its time. Else `at` is the next try.
     fn has_turn(&mut self, link: (IpAddr, IpAddr), piece: &Piece, at: &mut Duration) -> bool {
+        if self.small_only.contains(&link) && matches!(piece, Piece::Octets(it) if it.len() > SMALL_BYTES_MAX)
+        {
+            *at = self.now + RETRANSMIT_DELAY;
+            return false;
+        }
         let (Some(&(rate, idle_at)), Piece::Octets(octets)) = (self.rates.get(&link), piece) else {
             return true;
         };
@@ -276,6 +285,7 @@ impl Net {
             cut: BTreeSet::new(),
             refused: BTreeSet::new(),
             dropped: BTreeSet::new(),
+            small_only: BTreeSet::new(),
             rates: BTreeMap::new(),
             windows: BTreeMap::new(),
             dark: BTreeSet::new(),
@@ -337,6 +347,11 @@ impl Net {
         self.world().dropped.insert((from, to));
     }
 
+    /// Drops large packets from one host to another, as a wrong MTU does.
+    pub fn drop_large(&self, from: IpAddr, to: IpAddr) {
+        self.world().small_only.insert((from, to));
+    }
+
     /// Limits the bytes per second from one host to another. All their connections share that rate.
     pub fn limit_rate(&self, from: IpAddr, to: IpAddr, bytes_per_s: u64) {
         self.world().rates.insert((from, to), (bytes_per_s, Duration::ZERO));
@@ -350,6 +365,7 @@ impl Net {
         world.slow.clear();
         world.windows.clear();
         world.dropped.clear();
+        world.small_only.clear();
         world.rates.clear();
     }
 

@@ -17,6 +17,7 @@ mod file_systems;
 mod filter;
 mod fleet;
 mod front_door;
+mod half_working;
 mod hostile_clients;
 mod idle;
 mod interrupted;

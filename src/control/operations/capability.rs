@@ -1,4 +1,4 @@
-//! Pure. The closed list of what a node can do now. Every verdict on health reads it.
+//! Pure. The closed list of what a node can do now. `problems` lists what is wrong with it.
 //!
 //! It follows from the status that a node publishes, so it also covers nodes of earlier versions.
 
@@ -53,7 +53,7 @@ impl Capability {
         }
     }
 
-    /// True if mail from the internet needs it on the node that it reaches. Steering goes by that.
+    /// True if mail from the internet needs it on the node that it reaches.
     pub fn is_for_incoming_mail(self) -> bool {
         match self {
             Self::Accept | Self::Filter => true,
@@ -96,6 +96,11 @@ impl NodeStatus {
             Ability::Able | Ability::Unused => None,
         });
         lacking.collect()
+    }
+
+    /// True if it lacks a capability that mail from the internet needs. Steering goes by that.
+    pub fn is_impaired(&self) -> bool {
+        self.inabilities().keys().any(|it| it.is_for_incoming_mail())
     }
 
     /// Returns a capability that this node has, and all `others` in service have lost.

@@ -81,6 +81,9 @@ pub struct NodeStatus {
     /// Seconds for which its delivery has made no progress, once there are too many.
     #[serde(default)]
     pub stalled_s: Option<u64>,
+    /// True if it has looked up a host within the last hour. The others then try their name servers too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub looks_up_names: bool,
     /// Its work that has failed lately.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub symptoms: Vec<Symptom>,

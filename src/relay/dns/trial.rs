@@ -28,6 +28,13 @@ pub struct Demand {
     last_resolved: Option<String>,
 }
 
+impl Demand {
+    /// True if a lookup has begun within `time`.
+    pub fn is_within(&self, time: Duration) -> bool {
+        self.wanted_at.is_some_and(|at| clock::now() < at + time)
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Reply {
     Answer,

@@ -31,7 +31,7 @@ const PIECES_BEHIND_MAX: usize = 16;
 /// Pause before a failed request goes to the keeper's next node.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Time for a copy, after which a settled message no longer waits for it.
+/// Time for a copy, after which a settled message no longer waits for it, and the link is tried.
 const SETTLED_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The way of one message to one keeper.
@@ -150,7 +150,8 @@ impl FirstCopy {
                     }
                 }
             };
-            let number = lock(&context.copy_backlog).begin(request.len() as u64, clock::now());
+            let began = clock::now();
+            let number = lock(&context.copy_backlog).begin(request.len() as u64, began);
             let covered = tokio::select! {
                 covered = first => covered,
                 () = settled(&context, accepted) => Some(Covered::Settled),
@@ -158,6 +159,9 @@ impl FirstCopy {
             };
             let is_copied = matches!(covered, Some(Covered::By(_)));
             lock(&context.copy_backlog).end(number, is_copied, clock::now());
+            if clock::now() >= began + SETTLED_PATIENCE {
+                context.is_link_doubted.store(true, Ordering::Relaxed);
+            }
             let Some(covered) = covered else { return };
             tell.send(covered).ok();
             if !is_copied {

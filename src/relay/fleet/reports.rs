@@ -1,7 +1,11 @@
 //! Each node asks every other cluster for a report each second, and answers with its own.
+//!
+//! A small request passes a link that is too narrow for mail. After a slow copy, the requests to the
+//! keepers are therefore as large as a short message, until one of them is answered in time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_core::queue::fleet::ClusterNumber;
@@ -21,6 +25,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for one node to answer. Three tries fit into the time after which a cluster is away.
 const TIMEOUT: Duration = Duration::from_millis(1500);
+/// Content that a request carries as a trial of the link. The other side ignores it.
+const PADDING: [u8; 8 << 10] = [0; _];
 /// Time without a sign of a quorum after which a node says that it takes no copies.
 const QUORUM_AGE_MAX: Duration = Duration::from_secs(4);
 
@@ -139,7 +145,13 @@ pub(super) async fn ask_leader(context: &FleetContext, cluster: ClusterNumber) -
         let no_notes = BTreeMap::new();
         let notes = last.as_ref().map_or(&no_notes, |it| &it.report.notes);
         let request = roster.as_ref().map_or(Request::Report, |it| Request::News(Known::of(it, notes)));
-        let answer = context.link.call(cluster, node, Service::Report, request.encode(&[]), TIMEOUT).await;
+        let is_trial =
+            context.is_link_doubted.load(Ordering::Relaxed) && context.keepers().contains(&cluster);
+        let request = request.encode(if is_trial { &PADDING } else { &[] });
+        let answer = context.link.call(cluster, node, Service::Report, request, TIMEOUT).await;
+        if is_trial && answer.is_ok() {
+            context.is_link_doubted.store(false, Ordering::Relaxed);
+        }
         if matches!(answer, Err(LinkError::Removed)) {
             context.peer(cluster, |peer| peer.has_removed_us = true);
         }

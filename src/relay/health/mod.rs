@@ -92,6 +92,7 @@ pub struct Health {
     /// The work for which the cluster's list of problems blames this node.
     blamed: Mutex<BTreeSet<Work>>,
     is_aside: AtomicBool,
+    needs_names: AtomicBool,
 }
 
 impl Health {
@@ -153,6 +154,16 @@ impl Health {
     /// Sets that.
     pub fn set_blamed(&self, blamed: BTreeSet<Work>) {
         *lock(&self.blamed) = blamed;
+    }
+
+    /// True if some member has lately looked up a host.
+    pub fn needs_names(&self) -> bool {
+        self.needs_names.load(Ordering::Relaxed)
+    }
+
+    /// Sets that.
+    pub fn set_needs_names(&self, needs_names: bool) {
+        self.needs_names.store(needs_names, Ordering::Relaxed);
     }
 
     /// True while the cluster leaves new mail to other datacenters.

@@ -61,7 +61,7 @@ pub async fn scan(connection: impl AsyncRead + AsyncWrite + Unpin) -> std::io::R
     let (mut connection, mut head) = (BufReader::new(connection), String::new());
     while !head.ends_with("\r\n\r\n") && connection.read_line(&mut head).await? > 0 {}
     let length = head.split("content-length: ").nth(1).and_then(|it| it.lines().next()?.parse().ok());
-    connection.read_exact(&mut vec![0; length.expect("a length")]).await?;
+    connection.read_exact(&mut vec![0; length.ok_or(std::io::ErrorKind::UnexpectedEof)?]).await?;
     let (score, first) = if head.contains("queue-id: probe") { (15, "GTUBE") } else { (0, "MIME_GOOD") };
     let mut body =
         format!(r#"{{"score":{score},"action":"no action","symbols":{{"{first}":{{"score":{score}}}"#);

@@ -96,8 +96,8 @@ impl Operations {
     /// Returns a keeper that has name servers, if this cluster needs them and has none.
     async fn abler_heir(&self) -> Option<ClusterNumber> {
         let health = self.readiness.intake.health();
-        let wanted_at = self.delivery.config().resolver.dns_and_tls().0.demand().wanted_at;
-        let is_needed = health.is_aside() || wanted_at.is_some_and(|at| clock::now() < at + NEEDED_FOR);
+        let demand = self.delivery.config().resolver.dns_and_tls().0.demand();
+        let is_needed = health.is_aside() || demand.is_within(NEEDED_FOR);
         if !is_needed || !health.symptoms().iter().any(|it| it.work == Work::Lookup) {
             return None;
         }

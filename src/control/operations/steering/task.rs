@@ -143,7 +143,7 @@ impl Operations {
         NodeFacts {
             identity: Identity { addresses, ..Identity::default() },
             load_percent: self.load_percent().await,
-            is_impaired: status.inabilities().keys().any(|it| it.is_for_incoming_mail()),
+            is_impaired: status.is_impaired(),
             defers_mail: status.filter.is_some_and(|it| it.defers_mail),
             why_not: self.readiness.why_not().map(String::from),
             unix_s: clock::unix_s(),

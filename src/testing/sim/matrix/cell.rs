@@ -32,6 +32,8 @@ pub enum Failure {
     NoCallsIn,
     /// It can call nobody.
     NoCallsOut,
+    /// Only small packets get out.
+    DropsLarge,
     Refused,
     /// Hung for four seconds of every eight.
     Flapping,
@@ -62,7 +64,7 @@ pub fn all() -> Vec<Cell> {
         (Part::Disk, &[Slow, Hung, Full, Flapping], everywhere),
         (Part::Disk, &[Low], &[Leader]),
         (Part::PeerLink, &[Slow, Hung, Narrow, Flapping], everywhere),
-        (Part::PeerLink, &[NoCallsIn, NoCallsOut], nodes),
+        (Part::PeerLink, &[NoCallsIn, NoCallsOut, DropsLarge], nodes),
         (Part::FleetLink, &[Slow, Hung, Narrow, NoCallsIn, NoCallsOut, Flapping], everywhere),
         (Part::Resolver, &[Slow, Hung, Flapping], everywhere),
         (Part::Clock, &[Slow, Hung, Flapping], everywhere),

@@ -118,6 +118,7 @@ fn break_links(world: &World, own: IpAddr, others: &[IpAddr], failure: Failure, 
                 Failure::NoCallsIn if from == own => {}
                 Failure::NoCallsOut if to == own => {}
                 Failure::NoCallsIn | Failure::NoCallsOut => net.drop_calls(from, SocketAddr::new(to, 0)),
+                Failure::DropsLarge => net.drop_large(own, other),
                 Failure::Refused => {
                     net.refuse(from, to);
                     net.reset_between(from, to);

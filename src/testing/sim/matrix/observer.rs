@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use holdfast_control::admin::answers::status::Status;
 use holdfast_control::operations::Operations;
+use holdfast_control::operations::node_status::NodeStatus;
 use holdfast_relay::sync::lock;
 
 use super::SICK;
@@ -37,6 +38,10 @@ pub(super) struct Observer {
 fn ask<T>(world: &World, id: u64, read: impl FnOnce(&Arc<Operations>) -> T) -> Option<T> {
     let operations = lock(world.shown.get(&id)?).running.as_ref()?.operations.clone()?;
     world.nodes[&id].within(world.now(), || read(&operations))
+}
+
+fn is_impaired(operations: &Arc<Operations>) -> bool {
+    NodeStatus::of(&operations.cluster.own_report()).is_some_and(|it| it.is_impaired())
 }
 
 /// Returns the node of the cluster at `place` that leads in the newest term, and that term.
@@ -116,7 +121,11 @@ impl Observer {
             return Ok(());
         }
         let is_ready = |id: &u64| ask(world, *id, |it| it.readiness.why_not_ready().is_none()) == Some(true);
-        let ready = BTreeSet::from_iter(world.nodes.keys().copied().filter(is_ready));
+        let mut ready = BTreeSet::from_iter(world.nodes.keys().copied().filter(is_ready));
+        // A load balancer keeps its last nodes, but steering leaves out a datacenter that cannot filter.
+        if self.cell.part == Part::Scanner && world.places().count() > 1 {
+            ready.retain(|id| ask(world, *id, is_impaired) == Some(false));
+        }
         for _ in 0..if is_load { LOAD_PER_TURN } else { 1 } {
             // A stride of four visits all nodes, and alternates between datacenters.
             let count = world.nodes.len() as u64;

@@ -53,6 +53,7 @@ fn predicate(failure: Failure) -> &'static str {
         Failure::Narrow => "is narrow",
         Failure::NoCallsIn => "lets no calls in",
         Failure::NoCallsOut => "lets no calls out",
+        Failure::DropsLarge => "drops large packets",
         Failure::Refused => "refuses connections",
         Failure::Flapping => "flaps",
     }
