@@ -1,4 +1,4 @@
-//! `holdfast drill`. Exit status: 0 all promises kept, 1 broken or refused, 3 not all checked.
+//! `holdfast drill`. Exit status: 0 promises kept, 1 broken or refused, 3 not all checked.
 #![expect(clippy::disallowed_methods, reason = "reports are files on the operator's machine")]
 
 use std::ffi::OsString;
@@ -114,6 +114,11 @@ pub(super) enum BuiltIn {
     CustomerOutage(Options),
     /// Make a follower's disk appear full
     FullDisk(Options),
+    /// Make each sync on the leader's disk take a second
+    SlowDisk(Options),
+    /// Let the leader call its peers, but no peer call the leader
+    #[command(visible_alias = catalog::ONE_WAY)]
+    OneWayLink(Options),
     /// Crash all nodes of a fleet's datacenter, and have another take over; needs HOLDFAST_FLEET
     DatacenterLoss(DatacenterOptions),
     /// Crash all other datacenters, and have this one run alone; needs HOLDFAST_FLEET
@@ -278,6 +283,8 @@ impl BuiltIn {
             BuiltIn::NetworkFeed(feed) => (&catalog::NETWORK_FEED, None, Some(feed.name), feed.options),
             BuiltIn::CustomerOutage(options) => (&catalog::CUSTOMER_OUTAGE, None, None, options),
             BuiltIn::FullDisk(options) => (&catalog::FULL_DISK, None, None, options),
+            BuiltIn::SlowDisk(options) => (&catalog::SLOW_DISK, None, None, options),
+            BuiltIn::OneWayLink(options) => (&catalog::ONE_WAY_LINK, None, None, options),
             BuiltIn::RunAlone { at, .. } => (&catalog::RUN_ALONE, None, Some(at.name), at.options),
             BuiltIn::DatacenterLoss(at) => (&catalog::DATACENTER_LOSS, None, Some(at.name), at.options),
         };
@@ -455,6 +462,7 @@ fn list(json: bool) {
 
 fn schedule(Schedule { drill, on, user, access, options }: Schedule) -> anyhow::Result<()> {
     let absolute = |path: &Path| std::path::absolute(path).map(|path| path.display().to_string());
+    let drill = if drill == catalog::ONE_WAY { catalog::ONE_WAY_LINK.name.into() } else { drill };
     let mut variables = Vec::new();
     match catalog::ALL.iter().find(|known| known.name == drill).map(|known| known.cause) {
         None => bail!("`{drill}` is no drill: see `holdfast drill list`"),

@@ -75,12 +75,16 @@ pub(crate) const CUSTOMER_OUTAGE: Drill =
     drill("customer-outage", "A customer's server is down", Cause::SinkOutage, 20);
 pub(crate) const FULL_DISK: Drill =
     drill("full-disk", "A node's disk is full", Cause::Node(Fault::FullDisk, Target::Follower), 10);
+pub(crate) const SLOW_DISK: Drill =
+    drill("slow-disk", "The leader's disk is slow", Cause::Node(Fault::SlowDisk, Target::Leader), 20);
+pub(crate) const ONE_WAY_LINK: Drill =
+    drill("one-way-link", "No peer can call the leader", Cause::Node(Fault::OneWayLink, Target::Leader), 20);
 pub(crate) const DATACENTER_LOSS: Drill =
     drill("datacenter-loss", "A whole datacenter fails", Cause::Datacenter, 20);
 pub(crate) const RUN_ALONE: Drill =
     drill("run-alone", "Only one datacenter is left", Cause::OtherDatacenters, 20);
 
-pub(crate) const ALL: [&Drill; 12] = [
+pub(crate) const ALL: [&Drill; 14] = [
     &HANDOVER,
     &LEADER_CRASH,
     &NODE_DOWN,
@@ -91,9 +95,23 @@ pub(crate) const ALL: [&Drill; 12] = [
     &NETWORK_FEED,
     &CUSTOMER_OUTAGE,
     &FULL_DISK,
+    &SLOW_DISK,
+    &ONE_WAY_LINK,
     &DATACENTER_LOSS,
     &RUN_ALONE,
 ];
+
+/// The second name of [`ONE_WAY_LINK`].
+pub(crate) const ONE_WAY: &str = "one-way";
+
+/// Returns the words by which `status` must name `fault`, if that leaves a node half working.
+pub(super) fn problem_words(fault: Fault) -> Option<&'static str> {
+    match fault {
+        Fault::SlowDisk => Some("disk"),
+        Fault::OneWayLink => Some("cannot call"),
+        Fault::Crash | Fault::Freeze | Fault::Isolate | Fault::FullDisk | Fault::Restart => None,
+    }
+}
 
 impl Feed {
     pub(super) fn noun(self) -> &'static str {
@@ -145,6 +163,14 @@ impl Cause {
             Cause::Node(Fault::FullDisk, _) => {
                 "The node's storage layer reported zero free bytes to all of its space checks. The file \
                  system was not really filled, so no write failed."
+            }
+            Cause::Node(Fault::SlowDisk, _) => {
+                "The node's storage layer made each sync of its log take a second longer. The disk itself \
+                 was not slowed, so reads and other files kept their speed."
+            }
+            Cause::Node(Fault::OneWayLink, _) => {
+                "The node discarded every byte on the connections that its peers made to it, just above TCP. \
+                 Its own connections to them kept working. No cable or firewall was touched."
             }
             Cause::Node(Fault::Restart, _) => {
                 "Each node stopped as it does on SIGTERM and executed its program again, the leader last. \

@@ -1,10 +1,12 @@
-//! Gathers the nodes' state after a drill: waiting mail, readable bodies, routes and the ledger.
+//! Gathers the nodes' state after a drill: waiting mail, readable bodies, routes, the ledger
+//! and customers' mail.
 
 use std::time::Duration;
 
 use anyhow::ensure;
 use futures_util::future::join_all;
 use holdfast_control::admin::calls;
+use holdfast_control::operations::drill::mail::NodeMail;
 use holdfast_control::operations::drill::search::SearchResult;
 use holdfast_relay::clock;
 use tokio::time::sleep;
@@ -58,7 +60,20 @@ pub(super) async fn gather_all(
     for ((link, setup), evidence) in clusters.iter().zip(&mut all) {
         Box::pin(read_routes_and_ledger(link, setup, evidence)).await;
     }
+    // Last, so that the count includes as many repeats as possible.
+    journal.event("counting customers' mail in each node's trace journal");
+    for ((link, _), evidence) in clusters.iter().zip(&mut all) {
+        for member in &link.members {
+            let mail = Box::pin(read_customer_mail(link, journal, member.id)).await;
+            evidence.mail.insert(member.id, mail);
+        }
+    }
     all
+}
+
+async fn read_customer_mail(link: &Link, journal: &Journal, id: u64) -> Result<NodeMail, String> {
+    link.poll(id).await.ok_or("it does not answer")?;
+    link.customer_mail(id, journal.now_ms()).await.map_err(|error| format!("{error:#}"))
 }
 
 async fn search_all(link: &Link, journal: &Journal, evidence: &mut Evidence, limit: Duration) {

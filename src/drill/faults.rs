@@ -13,9 +13,11 @@ use holdfast_control::operations::drill::state::Fault;
 use holdfast_relay::clock;
 use tokio::time::{sleep, timeout};
 
+use super::catalog::problem_words;
 use super::history::FaultRecord;
 use super::session::{Session, wait_until};
 use super::sink::SinkMode;
+use super::step_aside;
 use crate::node::drill::lifeline::BEAT;
 use crate::testmail::smtp_client::Connection;
 
@@ -92,6 +94,9 @@ impl Step<'_> {
         let session = self.session;
         let id = *self.nodes.first().context("the fault has no target")?;
         let before = session.view(id).with_context(|| format!("node {id} does not answer"))?;
+        if problem_words(fault).is_some() {
+            step_aside::check_green(session).await?;
+        }
         let limit = self.duration + 3 * EFFECT_TIMEOUT;
         session.link.ask(id, DrillAction::Arm(fault, limit.as_millis() as u64)).await?;
         let lifeline = session.sink.lifeline().await?;
@@ -101,6 +106,8 @@ impl Step<'_> {
             Fault::Isolate => ("is cut off from its peers", "is connected again"),
             Fault::FullDisk => ("runs out of disk space", "has disk space again"),
             Fault::Restart => ("restarts", "has started anew"),
+            Fault::SlowDisk => ("takes a second for each sync", "has a fast disk again"),
+            Fault::OneWayLink => ("can call its peers, but they cannot call it", "can be called again"),
         };
         self.begin(&format!(
             "node {id}, {}, {begins}",
@@ -130,12 +137,20 @@ impl Step<'_> {
     async fn confirm_and_hold(&self, id: u64, fault: Fault) -> anyhow::Result<()> {
         let until = clock::after(self.duration);
         let refuses = || self.session.view(id).is_some_and(|view| view.why_not.is_some());
+        // A node that half works may look well from outside, so it has to confirm the fault itself.
+        let has_fault = || self.session.view(id).is_some_and(|view| view.has_fault);
         let is_seen = match fault {
+            Fault::SlowDisk | Fault::OneWayLink => wait_until(EFFECT_TIMEOUT, &has_fault).await,
             Fault::FullDisk => wait_until(EFFECT_TIMEOUT, &refuses).await,
             _ => timeout(EFFECT_TIMEOUT, self.session.until_gone(&self.nodes)).await.is_ok(),
         };
         ensure!(is_seen, "the fault had no visible effect on node {id}: see its standard error");
         self.note(&|fault, _| fault.confirmed = true);
+        if let Some(words) = problem_words(fault)
+            && !Box::pin(step_aside::watch(self, id, words)).await
+        {
+            return Ok(());
+        }
         self.hold(until).await;
         Ok(())
     }
@@ -163,21 +178,7 @@ impl Step<'_> {
     async fn relays_within(&self, limit: Duration) -> bool {
         let journal = &self.session.journal;
         let since = journal.now_ms();
-        let relays = || {
-            let history = journal.history();
-            let recent = history.sent.iter().rev().take_while(|sent| sent.ended_ms >= since);
-            let new: BTreeSet<u64> = recent
-                .filter(|sent| sent.begun_ms >= since && sent.is_accepted())
-                .map(|sent| sent.number)
-                .collect();
-            history
-                .received
-                .iter()
-                .rev()
-                .take_while(|copy| copy.at_ms >= since)
-                .any(|copy| new.contains(&copy.number))
-        };
-        wait_until(limit, &relays).await
+        wait_until(limit, &|| journal.history().has_relayed(since, None)).await
     }
 
     /// Waits until every node of `sessions` has caught up and accepted a new message. Returns true if so.

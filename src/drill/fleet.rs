@@ -327,10 +327,14 @@ async fn confirm_and_take_over(
 /// Reads all clusters, and sums up what the judge needs of the whole fleet.
 async fn gather(sessions: &[Rc<Session>], setup: &Setup, limit: Duration) -> Evidence {
     let clusters = sessions.iter().zip(&setup.datacenters).map(|(session, (_, own))| (&session.link, own));
-    let datacenters = evidence::gather_all(&Vec::from_iter(clusters), &sessions[0].journal, limit).await;
+    let mut datacenters = evidence::gather_all(&Vec::from_iter(clusters), &sessions[0].journal, limit).await;
+    let mail = sessions.iter().zip(&mut datacenters).flat_map(|(session, own)| {
+        std::mem::take(&mut own.mail).into_iter().map(|(id, mail)| (session.number(id), mail))
+    });
+    let mail = mail.collect();
     let searches = sessions.iter().zip(&datacenters).flat_map(|(session, own)| {
         own.searches.iter().map(|(id, found)| (session.number(*id), found.clone()))
     });
     let (searches, waiting) = (searches.collect(), datacenters.iter().map(|own| own.waiting).sum());
-    Evidence { waiting, searches, datacenters, ..Evidence::default() }
+    Evidence { waiting, searches, mail, datacenters, ..Evidence::default() }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_control::operations::drill::fleet::Adoption;
 use holdfast_control::operations::drill::inspect::{DrillMember, NodeView};
+use holdfast_control::operations::drill::mail::NodeMail;
 use holdfast_control::operations::drill::search::SearchResult;
 use holdfast_control::operations::route_survey::RouteSurvey;
 use holdfast_core::queue::fleet::Cell;
@@ -98,6 +99,14 @@ impl Balance {
         };
         views.into_iter().filter_map(balance).collect()
     }
+
+    /// Counts the messages that entered the queue, and are neither there nor settled.
+    pub(super) fn missing(&self) -> u64 {
+        let Balance { ledger, waiting, .. } = self;
+        let known =
+            ledger.handed_off + waiting + ledger.quarantined + ledger.settled_otherwise() + ledger.ceded;
+        (ledger.accepted + ledger.adopted).saturating_sub(known)
+    }
 }
 
 /// The end of one attempt to send.
@@ -128,6 +137,11 @@ impl Sent {
     /// True if the reply's codes say "mail system full" (RFC 3463 §3.4).
     fn lacked_room(&self) -> bool {
         matches!(&self.answer, Answer::Refused(reply) if reply.split([' ', '-']).take(2).eq(["452", "4.3.1"]))
+    }
+
+    /// True if the client would try again.
+    pub(super) fn is_temporary_failure(&self) -> bool {
+        !self.is_accepted() && !matches!(&self.answer, Answer::Refused(reply) if reply.starts_with('5'))
     }
 
     /// Describes the attempt if it got no 250.
@@ -190,6 +204,9 @@ pub(super) struct Sample {
     pub(super) leads: Option<u64>,
     /// Messages in the whole queue.
     pub(super) waiting: u64,
+    /// The most connections to destinations that the node has had during the drill.
+    #[serde(default)]
+    pub(super) connections: u64,
 }
 
 impl Sample {
@@ -245,6 +262,27 @@ pub(super) struct FaultRecord {
     /// The takeover of a crashed datacenter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) take_over: Option<TakeOver>,
+    /// The cluster's reaction to a leader that half works.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) step_aside: Option<StepAside>,
+}
+
+/// The course of a leader's stepping aside. A time is missing if that point was not reached.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(super) struct StepAside {
+    /// The words by which `status` must name the fault.
+    #[serde(skip)]
+    pub(super) words: &'static str,
+    /// The first sight of another leader.
+    pub(super) led_ms: Option<u64>,
+    /// The time by which each other node had relayed a new message under that leader.
+    pub(super) flowed_ms: Option<u64>,
+    /// The first sight of `problem`.
+    pub(super) red_ms: Option<u64>,
+    /// The line of `status` that names the fault.
+    pub(super) problem: Option<String>,
+    /// The first sight of a green `status` after the fault.
+    pub(super) green_ms: Option<u64>,
 }
 
 /// The answer to a drill's request for a takeover.
@@ -301,6 +339,16 @@ impl History {
         }
         arrivals.retain(|_, arrival| arrival.is_none_or(|at_ms| at_ms >= began_ms));
         arrivals
+    }
+
+    /// True if a message has arrived that was sent from `since_ms` on, to `node` or to any.
+    pub(super) fn has_relayed(&self, since_ms: u64, node: Option<u64>) -> bool {
+        let recent = self.sent.iter().rev().take_while(|sent| sent.ended_ms >= since_ms);
+        let new = recent.filter(|sent| sent.begun_ms >= since_ms && sent.is_accepted());
+        let new = new.filter(|sent| node.is_none_or(|node| node == sent.node));
+        let numbers = BTreeSet::from_iter(new.map(|sent| sent.number));
+        let mut arrivals = self.received.iter().rev().take_while(|copy| copy.at_ms >= since_ms);
+        arrivals.any(|copy| numbers.contains(&copy.number))
     }
 
     /// Returns a node's states, each with its start and end.
@@ -373,7 +421,7 @@ impl History {
         let lacked_room = |sent: &Sent| self.faults.is_empty() && sent.lacked_room();
         // The last datacenter rightly defers mail until it stands alone.
         let lacked_keeper = |sent: &Sent| {
-            let is_final = matches!(&sent.answer, Answer::Refused(reply) if reply.starts_with('5'));
+            let is_final = !sent.is_accepted() && !sent.is_temporary_failure();
             !is_final
                 && self
                     .faults
@@ -394,6 +442,8 @@ pub(super) struct Evidence {
     pub(super) searches: BTreeMap<u64, SearchResult>,
     pub(super) after: Vec<Balance>,
     pub(super) routes: Routes,
+    /// Each node's record of customers' mail, or the reason why it gave none.
+    pub(super) mail: BTreeMap<u64, Result<NodeMail, String>>,
     /// The evidence of each cluster in [`Setup::datacenters`]; empty after an interruption.
     pub(super) datacenters: Vec<Evidence>,
 }

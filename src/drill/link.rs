@@ -8,7 +8,9 @@ use futures_util::future::join_all;
 use holdfast_control::admin::calls::{self, Call, Item};
 use holdfast_control::admin::client::{AdminClient, Target, reason_of};
 use holdfast_control::admin::drill::DrillAction;
+use holdfast_control::admin::reason::Reason;
 use holdfast_control::operations::drill::inspect::{DrillMember, NodeView, Survey};
+use holdfast_control::operations::drill::mail::NodeMail;
 use holdfast_control::operations::drill::search::SearchResult;
 use holdfast_relay::clock;
 use serde::de::DeserializeOwned;
@@ -43,9 +45,12 @@ impl Link {
 
     /// Returns the last item of node `id`'s answer.
     pub(super) async fn call<A: DeserializeOwned>(&self, id: u64, call: &Call<A>) -> anyhow::Result<Item<A>> {
+        self.client.call(self.target(id)?, call).await.map_err(|error| explain_at(id, error))
+    }
+
+    fn target(&self, id: u64) -> anyhow::Result<Target<'_>> {
         let member = self.members.iter().find(|member| member.id == id);
-        let member = member.with_context(|| format!("node {id} joined during the drill"))?;
-        self.client.call(Target::At(id, &member.admin), call).await.map_err(explain)
+        Ok(Target::At(id, &member.with_context(|| format!("node {id} joined during the drill"))?.admin))
     }
 
     /// Makes node `id` take a step.
@@ -100,11 +105,33 @@ impl Link {
     pub(super) async fn search(&self, id: u64, age_ms: u64) -> anyhow::Result<SearchResult> {
         Ok(self.call(id, &calls::drill_search(&self.secret, age_ms)).await?.typed)
     }
+
+    /// Reads a node's record of customers' mail during this drill, which is `age_ms` old.
+    pub(super) async fn customer_mail(&self, id: u64, age_ms: u64) -> anyhow::Result<NodeMail> {
+        let (mut mail, call) = (NodeMail::default(), calls::drill_mail(&self.secret, age_ms));
+        let mut add = |page: Item<Option<NodeMail>>| page.typed.into_iter().for_each(|page| mail.add(page));
+        self.client
+            .call_each(self.target(id)?, &call, &mut add)
+            .await
+            .map_err(|error| explain_at(id, error))?;
+        Ok(mail)
+    }
 }
 
 /// Returns the leader of the highest term.
 pub(super) fn leader_among(views: &BTreeMap<u64, NodeView>) -> Option<u64> {
     views.iter().filter(|(_, view)| view.leads).max_by_key(|(_, view)| view.term).map(|(id, _)| *id)
+}
+
+/// Rewords the answer of node `id` if it knows drills, but not this step or fault.
+fn explain_at(id: u64, error: anyhow::Error) -> anyhow::Error {
+    match reason_of(&error) {
+        Reason::UnknownVariant { name } if name != "drill" => anyhow!(
+            "node {id} runs an older version that does not know `{}`: upgrade all nodes first",
+            name.replace('_', "-")
+        ),
+        _ => explain(error),
+    }
 }
 
 /// Rewords the answer of a version that knows no drills.

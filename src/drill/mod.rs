@@ -9,16 +9,20 @@
 //! | `run`, `own` | a built-in drill from start to end; `sink`, `send` and `judge` |
 //! | `session`, `link` | pre-flight checks and polling; requests to the nodes |
 //! | `faults`, `manual` | causing, confirming and healing a fault; faults that the operator causes |
+//! | `step_aside`, `step_aside_verdict` | watching a leader that half works; its judgement |
 //! | `fleet`, `alone`, `fleet_verdict` | the loss of a datacenter, with a session in each cluster; its judgement |
 //! | `traffic`, `sink` | the drill's clients and its destination |
 //! | `history`, `journal`, `evidence` | the record; its writer; the nodes' final state |
 //! | `verdict`, `routes`, `summary` | the judgement; that of the real routes; the result as JSON and text |
+//! | `customers`, `failovers` | the count of customers' mail; the failures that excuse a duplicate |
 //! | `page`, `plot` | the HTML report |
 //! | `timer` | systemd units for regular drills |
 
 mod alone;
 pub(crate) mod catalog;
+mod customers;
 mod evidence;
+mod failovers;
 mod faults;
 pub(crate) mod fleet;
 mod fleet_verdict;
@@ -33,6 +37,8 @@ mod routes;
 pub(crate) mod run;
 pub(crate) mod session;
 mod sink;
+mod step_aside;
+mod step_aside_verdict;
 pub(crate) mod summary;
 pub(crate) mod timer;
 pub(crate) mod traffic;

@@ -13,7 +13,7 @@ use super::verdict::Verdict;
 fn look(verdict: Verdict) -> (&'static str, &'static str, &'static str) {
     match verdict {
         Verdict::Kept => ("good", "✓", "Kept"),
-        Verdict::Unchecked => ("warn", "?", "Not checked"),
+        Verdict::Unchecked => ("warn", "?", "Not shown"),
         Verdict::Broken => ("bad", "✗", "Broken"),
     }
 }
@@ -42,15 +42,16 @@ pub(crate) fn render(summary: &Summary) -> String {
         }
         h2 { "Promises" }
         table.checks {
-            @for check in &summary.checks {
-                @let (class, symbol, word) = look(check.verdict);
+            @for (verdict, subject, finding) in summary.check_rows() {
+                @let (class, symbol, word) = look(verdict);
                 tr {
                     td class=(class) { (symbol) " " (word) }
-                    th scope="row" { (check.promise) }
-                    td { (sentence(&check.finding)) }
+                    th scope="row" { (subject) }
+                    td { (sentence(finding)) }
                 }
             }
         }
+        (customer_mail(summary))
         (plots(summary))
         (timeline(summary))
         @for (name, balances) in summary.balances() { (balance(name, balances)) }
@@ -61,8 +62,8 @@ pub(crate) fn render(summary: &Summary) -> String {
 }
 
 fn verdict(summary: &Summary) -> Markup {
-    let had_outage = summary.verdict == Verdict::Kept && !summary.is_flawless();
-    let (class, symbol, _) = if had_outage { ("warn", "!", "") } else { look(summary.verdict) };
+    let has_caveat = summary.verdict == Verdict::Kept && !summary.is_flawless();
+    let (class, symbol, _) = if has_caveat { ("warn", "!", "") } else { look(summary.verdict) };
     html! {
         div class={ "verdict " (class) } {
             strong { (symbol) " " (summary.headline) }
@@ -81,6 +82,23 @@ fn verdict(summary: &Summary) -> Markup {
                 @for check in summary.checks.iter().filter(|check| check.verdict == summary.verdict) {
                     p { (sentence(&check.finding)) }
                 }
+            }
+        }
+    }
+}
+
+fn customer_mail(summary: &Summary) -> Markup {
+    html! {
+        section.whole {
+            h2 { "Customers' mail during the drill" }
+            table {
+                @for (label, value, is_alarming) in summary.customer_mail.rows() {
+                    tr { td { "Messages " (label) } td.number.bad[is_alarming] { (value) } }
+                }
+            }
+            p.note {
+                "These numbers cover all mail but the drill's, and come from the nodes' trace journals and "
+                "counters. A message was possibly delivered twice if the reply to its hand-off is not on record."
             }
         }
     }

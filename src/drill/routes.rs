@@ -55,6 +55,15 @@ pub(super) fn judge(before: &Routes, after: &Routes, samples: &[Sample]) -> (Ver
         let examples = Vec::from_iter(failed.iter().take(EXAMPLES_MAX).map(name)).join("; ");
         return (Broken, format!("{} worked before: {examples}", counted(failed.len(), "route")));
     }
+    if let Some((route, Some(why))) = last.routes.first_key_value()
+        && last.routes.values().all(Option::is_some)
+    {
+        let all = counted(last.routes.len() + last.untried, "route");
+        return (
+            Unchecked,
+            format!("0 of {all} work, and none worked before the drill: {route} fails ({why})"),
+        );
+    }
     let (doubtful, doubting_nodes): (BTreeSet<_>, BTreeSet<_>) = doubts(first, after).into_iter().unzip();
     let working = last.routes.iter().filter(|(name, why)| why.is_none() && !doubtful.contains(name)).count();
     let mut finding = match last.routes.len() + last.untried {
@@ -77,6 +86,20 @@ pub(super) fn judge(before: &Routes, after: &Routes, samples: &[Sample]) -> (Ver
         (Kept, finding)
     } else {
         (Unchecked, format!("{} were not tried again", counted(last.untried, "route")))
+    }
+}
+
+/// Says which routes were not shown to work, although [`judge`] found the promise kept.
+pub(super) fn limit(before: &Routes, after: &Routes) -> Option<String> {
+    let (first, last) = before.of_leader().zip(after.of_leader())?;
+    let doubtful = BTreeSet::from_iter(doubts(first, after).into_iter().map(|(name, _)| name));
+    let failing =
+        Vec::from_iter(last.routes.iter().filter(|(name, why)| why.is_some() || doubtful.contains(name)));
+    let (all, count) = (last.routes.len() + last.untried, failing.len() + last.untried);
+    match failing.first() {
+        _ if all == 0 => Some("the cluster has no routes to try".into()),
+        Some((route, _)) => Some(format!("{count} of {all} passed no test: see `route check {route}`")),
+        None => (count > 0).then(|| format!("{count} of {all} were not tried")),
     }
 }
 
@@ -111,5 +134,6 @@ fn a_route_whose_host_does_not_accept_the_test_does_not_count_as_working() {
     ] {
         let judged = judge(&routes([before; 2]), &routes(after), &[]);
         assert!(judged.0 == verdict && judged.1.contains(&words), "{before}, {after:?}: {judged:?}");
+        assert_eq!(limit(&routes([before; 2]), &routes(after)).is_none(), words == "1 of 1 route");
     }
 }

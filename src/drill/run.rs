@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use futures_util::future::{join, try_join};
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::AdminClient;
 use holdfast_control::operations::drill::state::Fault;
@@ -16,7 +17,7 @@ use super::journal::{Journal, Printer};
 use super::session::{Addresses, Session, stop_signal, wait_until};
 use super::summary::Summary;
 use super::traffic::{Load, Traffic};
-use super::{evidence, manual};
+use super::{evidence, manual, step_aside};
 
 /// Longest time of undisturbed traffic before and after the fault.
 pub(super) const BASELINE: Duration = Duration::from_secs(3);
@@ -65,7 +66,7 @@ async fn exercise(session: &Session, setup: &Setup, plan: &Plan) -> anyhow::Resu
         Ok(())
     };
     let faults = async { Box::pin(cause_faults(session, setup, plan)).await.map(|()| traffic.stop()) };
-    futures_util::future::try_join(send, faults).await?;
+    try_join(send, faults).await?;
     Ok(Box::pin(evidence::gather(&session.link, &session.journal, setup, plan.timeout)).await)
 }
 
@@ -98,7 +99,8 @@ async fn cause_faults(session: &Session, setup: &Setup, plan: &Plan) -> anyhow::
                 bail!("{} is a drill of a fleet", plan.scenario.drill.name)
             }
         }
-        if !step.recover(&[session]).await {
+        let (is_whole, ()) = join(step.recover(&[session]), Box::pin(step_aside::watch_end(&step))).await;
+        if !is_whole {
             break;
         }
         let is_momentary = matches!(cause, Cause::Handover | Cause::Node(Fault::Restart, _));

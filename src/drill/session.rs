@@ -219,6 +219,7 @@ impl Session {
                 lacks_quorum: view.as_ref().is_some_and(|view| !view.has_quorum),
                 leads: view.as_ref().filter(|view| view.leads).map(|view| view.term),
                 waiting: view.as_ref().map_or(0, |view| view.waiting),
+                connections: view.as_ref().map_or(0, |view| view.connections),
             }));
             let state = describe(view.as_ref());
             if state != known {

@@ -8,8 +8,9 @@ use holdfast_core::text::{Table, counted, measured_duration};
 use serde::Serialize;
 
 use super::catalog::Scenario;
+use super::customers::CustomerMail;
 use super::history::{Answer, Balance, Event, Evidence, FaultRecord, History, NodeState, Setup};
-use super::verdict::{Check, Figures, Judge, Verdict};
+use super::verdict::{Check, Figures, Judge, NotShown, Verdict};
 
 /// Most points of a plot.
 const POINTS_MAX: u64 = 240;
@@ -39,7 +40,10 @@ pub(crate) struct Summary {
     pub(super) interrupted: Option<String>,
     #[serde(flatten)]
     pub(super) figures: Figures,
+    pub(super) customer_mail: CustomerMail,
     pub(super) checks: Vec<Check>,
+    /// All that the drill could not show, whatever the verdict.
+    pub(super) not_shown: Vec<NotShown>,
     pub(super) before: Option<Balance>,
     pub(super) after: Option<Balance>,
     /// The clusters of a fleet's drill, whose balances replace `before` and `after`.
@@ -137,9 +141,10 @@ impl Series {
 impl Summary {
     /// Returns the part that the cluster keeps.
     pub(crate) fn record(&self) -> DrillRecord {
+        let title = [Some(self.title.into()), self.outage(), self.reservation()];
         DrillRecord {
             drill: self.label().map_or(self.drill.into(), |label| format!("{} {label}", self.drill)),
-            title: self.outage().map_or(self.title.into(), |outage| format!("{}. {outage}", self.title)),
+            title: Vec::from_iter(title.into_iter().flatten()).join(". "),
             started_at: self.started.clone().try_into().unwrap_or_default(),
             verdict: self.verdict,
         }
@@ -212,6 +217,8 @@ impl Summary {
             verdict: checks.iter().map(|check| check.verdict).max().unwrap_or(Verdict::Unchecked),
             interrupted: evidence.interrupted.clone(),
             figures: judge.figures(),
+            not_shown: judge.not_shown(&checks),
+            customer_mail: judge.customers,
             checks,
             before: setup.before.first().copied(),
             after: evidence.after.first().copied(),
@@ -239,20 +246,38 @@ impl Summary {
                 .then(|| format!("Living nodes turned away {}", counted(not_accepted, "message"))))
     }
 
+    /// Names what the verdict "kept" does not cover. Any other verdict claims nothing.
+    fn reservation(&self) -> Option<String> {
+        let subjects = Vec::from_iter(self.not_shown.iter().map(|it| it.subject.to_lowercase()));
+        (self.verdict == Verdict::Kept && !subjects.is_empty())
+            .then(|| format!("Not shown: {}", subjects.join(", ")))
+    }
+
     fn word_verdict(&self) -> String {
-        match (self.outage(), self.verdict) {
-            (None, Verdict::Kept) => "All promises were kept".into(),
+        let verdict = match (self.outage(), self.verdict) {
+            (None, Verdict::Kept) if self.not_shown.is_empty() => "All promises were kept".into(),
+            (None, Verdict::Kept) => "No promise was seen to break".into(),
             (None, Verdict::Unchecked) => "Not everything could be checked".into(),
             (None, Verdict::Broken) => "A promise was broken".into(),
             (Some(outage), Verdict::Kept) => format!("{outage}; no accepted mail was lost"),
             (Some(outage), Verdict::Unchecked) => format!("{outage}, and not everything could be checked"),
             (Some(outage), Verdict::Broken) => format!("{outage}, and a promise was broken"),
-        }
+        };
+        let repeats = self.customer_mail.repeats_in_words().filter(|_| self.verdict != Verdict::Broken);
+        let verdict = repeats.map_or(verdict.clone(), |repeats| format!("{verdict}; {repeats}"));
+        self.reservation().map_or(verdict.clone(), |reservation| format!("{verdict}. {reservation}"))
     }
 
-    /// True if all promises were kept without an outage.
+    /// True if all promises were shown to be kept, without an outage.
     pub(super) fn is_flawless(&self) -> bool {
-        self.verdict == Verdict::Kept && self.outage().is_none()
+        self.verdict == Verdict::Kept && self.not_shown.is_empty() && self.outage().is_none()
+    }
+
+    /// Returns the verdict, the subject and the finding of each check, with all that was not shown last.
+    pub(super) fn check_rows(&self) -> impl Iterator<Item = (Verdict, &'static str, &str)> {
+        let made = self.checks.iter().filter(|check| check.verdict != Verdict::Unchecked);
+        let not_shown = self.not_shown.iter().map(|it| (Verdict::Unchecked, it.subject, it.reason.as_str()));
+        made.map(|check| (check.verdict, check.promise, check.finding.as_str())).chain(not_shown)
     }
 
     /// Returns each figure's label and value, and whether it is alarming.
@@ -275,19 +300,23 @@ impl Summary {
 
     /// Returns the verdict as the terminal shows it.
     pub(crate) fn text(&self) -> String {
-        let figures = Table::new(0).left("", 31).right("", 8);
-        let mut lines = Vec::from(self.figure_rows().map(|(label, value, _)| figures.row(&[&label, &value])));
+        let figures = Table::new(0).left("", 33).right("", 8);
+        let row = |(label, value, _): (&str, String, bool)| figures.row(&[&format!("  {label}"), &value]);
+        let mut lines = vec![String::from("test mail")];
+        lines.extend(self.figure_rows().map(row));
+        lines.push("\ncustomers' mail".into());
+        lines.extend(self.customer_mail.rows().map(row));
         for (name, balances) in self.balances() {
             lines.extend(balance_lines(name.unwrap_or("whole cluster"), balances));
         }
         lines.push(String::new());
-        for Check { promise, verdict, finding, .. } in &self.checks {
+        for (verdict, subject, finding) in self.check_rows() {
             let word = match verdict {
                 Verdict::Kept => "kept",
-                Verdict::Unchecked => "UNCHECKED",
+                Verdict::Unchecked => "NOT SHOWN",
                 Verdict::Broken => "BROKEN",
             };
-            lines.push(format!("{word:<10}{promise}: {finding}"));
+            lines.push(format!("{word:<10}{subject}: {finding}"));
         }
         lines.push(format!("\n{}.", self.headline));
         lines.join("\n")

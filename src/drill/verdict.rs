@@ -1,4 +1,7 @@
 //! Pure. Judges a drill's history. A promise without evidence is unchecked, never kept.
+//!
+//! The test mail can show that a promise was kept. Customers' mail can break a promise too, but a
+//! cluster may have none. [`Judge::not_shown`] lists all that the drill could not show, either way.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,12 +10,12 @@ use holdfast_control::operations::drill::inspect::name_nodes;
 use holdfast_core::text::{counted, measured_duration};
 use serde::Serialize;
 
-use super::history::{Answer, Balance, Evidence, History, Setup};
-use super::{fleet_verdict, routes};
+use super::customers::CustomerMail;
+use super::failovers::{self, Failover};
+use super::history::{Answer, Balance, Evidence, FaultRecord, History, Sent, Setup, StepAside};
+use super::{fleet_verdict, routes, step_aside_verdict};
 pub(crate) use holdfast_control::operations::drill::record::Verdict;
 
-/// Time around a change of leader in which a delivery's result may have been lost.
-const SETTLE_MARGIN_MS: u64 = 3000;
 /// Message numbers that a finding lists.
 const EXAMPLES_MAX: usize = 5;
 
@@ -22,6 +25,15 @@ pub(super) struct Check {
     pub(super) promise: &'static str,
     pub(super) verdict: Verdict,
     pub(super) finding: String,
+}
+
+/// Something that the drill could not show.
+#[derive(Debug, Serialize)]
+pub(super) struct NotShown {
+    /// The name of an unchecked [`Check`], or `customer_mail`, or `all_routes`.
+    pub(super) name: &'static str,
+    pub(super) subject: &'static str,
+    pub(super) reason: String,
 }
 
 /// The drill's own mail in numbers. `None` is unknown.
@@ -54,13 +66,15 @@ pub(super) struct Judge<'a> {
     accepted: usize,
     /// Accepted messages that did not arrive.
     missing: Vec<u64>,
+    failovers: Vec<Failover>,
+    pub(super) customers: CustomerMail,
 }
 
-/// Returns `2 messages (no. 7, 9)`.
+/// Returns `2 test messages (no. 7, 9)`.
 fn name_messages(numbers: &[u64]) -> String {
     let examples: Vec<String> = numbers.iter().take(EXAMPLES_MAX).map(u64::to_string).collect();
     let more = if numbers.len() > EXAMPLES_MAX { ", ..." } else { "" };
-    format!("{} (no. {}{more})", counted(numbers.len(), "message"), examples.join(", "))
+    format!("{} (no. {}{more})", counted(numbers.len(), "test message"), examples.join(", "))
 }
 
 impl<'a> Judge<'a> {
@@ -70,7 +84,9 @@ impl<'a> Judge<'a> {
         let accepted: BTreeSet<u64> =
             history.sent.iter().filter(|sent| sent.is_accepted()).map(|sent| sent.number).collect();
         let missing = accepted.iter().copied().filter(|number| !copies.contains_key(number)).collect();
-        Judge { setup, history, evidence, copies, accepted: accepted.len(), missing }
+        let failovers = failovers::find(setup, history);
+        let customers = CustomerMail::count(setup, history, evidence, &failovers);
+        Judge { setup, history, evidence, copies, accepted: accepted.len(), missing, failovers, customers }
     }
 
     pub(super) fn figures(&self) -> Figures {
@@ -103,6 +119,11 @@ impl<'a> Judge<'a> {
         if is_fleet {
             all.push(("take_over", "Another datacenter takes over", fleet_verdict::take_over(self.history)));
         }
+        if let Some((fault, seen)) = self.step_aside() {
+            let judge = |judge: fn(_, _) -> Finding| self.unconfirmed().unwrap_or(judge(fault, seen));
+            all.push(("step_aside", "The leader steps aside", judge(step_aside_verdict::successor)));
+            all.push(("status", "Status shows the fault", judge(step_aside_verdict::status)));
+        }
         if is_built_in {
             let recovers = if is_fleet { "The fleet recovers" } else { "The cluster recovers" };
             all.push(("service", "Living nodes keep serving", self.service()));
@@ -122,6 +143,34 @@ impl<'a> Judge<'a> {
             Check { name, promise, verdict, finding }
         };
         all.into_iter().map(check).collect()
+    }
+
+    /// Lists the unchecked ones among `checks`, and the mail and routes that the others say nothing about.
+    pub(super) fn not_shown(&self, checks: &[Check]) -> Vec<NotShown> {
+        let unchecked = checks.iter().filter(|check| check.verdict == Unchecked);
+        let mut all = Vec::from_iter(unchecked.map(|check| NotShown {
+            name: check.name,
+            subject: check.promise,
+            reason: check.finding.clone(),
+        }));
+        if !self.customers.limits.is_empty() {
+            let reason = self.customers.limits.join("; ");
+            all.push(NotShown { name: "customer_mail", subject: "Customers' mail", reason });
+        }
+        if checks.iter().any(|check| check.name == "routes" && check.verdict == Kept)
+            && let (Unchecked, reason) = self.in_each(|own| {
+                let limit = routes::limit(&own.setup.routes, &own.evidence.routes);
+                limit.map_or((Kept, String::new()), |reason| (Unchecked, reason))
+            })
+        {
+            all.push(NotShown { name: "all_routes", subject: "Working routes", reason });
+        }
+        all
+    }
+
+    /// Returns the fault of a leader that half worked, with what came of it.
+    fn step_aside(&self) -> Option<(&'a FaultRecord, &'a StepAside)> {
+        self.history.faults.iter().find_map(|fault| Some((fault, fault.step_aside.as_ref()?)))
     }
 
     /// Applies `judge` to the one cluster, or to each cluster of a fleet.
@@ -156,11 +205,16 @@ impl<'a> Judge<'a> {
     }
 
     fn loss(&self) -> Finding {
-        let missing = name_messages(&self.missing);
+        let (missing, unaccounted) = (name_messages(&self.missing), self.customers.lost.unwrap_or(0));
         match (self.lost(), self.evidence.waiting) {
-            (Some(0), _) => (Kept, format!("all {} accepted messages arrived", self.accepted)),
-            (Some(_), Some(0)) => (Broken, format!("{missing} left the queue and never arrived")),
-            (Some(lost), _) => (Broken, format!("{missing} did not arrive; at least {lost} left the queue")),
+            (Some(1..), Some(0)) => (Broken, format!("{missing} left the queue and never arrived")),
+            (Some(lost @ 1..), _) => {
+                (Broken, format!("{missing} did not arrive; at least {lost} left the queue"))
+            }
+            _ if unaccounted > 0 => {
+                (Broken, format!("{} left the queue without an outcome", counted(unaccounted, "message")))
+            }
+            (Some(0), _) => (Kept, format!("all {} accepted test messages arrived", self.accepted)),
             (None, Some(_)) => (Unchecked, format!("{missing} still waited when --timeout ran out")),
             (None, None) => (Unchecked, format!("{missing} had not arrived when the drill ended")),
         }
@@ -192,42 +246,17 @@ impl<'a> Judge<'a> {
             .collect()
     }
 
-    /// Returns each unplanned change of leader: the last sight of the old and the first of the new.
-    fn failovers(&self) -> Vec<(u64, u64)> {
-        let mut changes = Vec::new();
-        for history in self.spared() {
-            let mut terms: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
-            for sample in &history.samples {
-                if let Some(term) = sample.leads {
-                    terms.entry(term).or_insert((sample.at_ms, 0)).1 = sample.at_ms;
-                }
-            }
-            let pairs = terms.values().zip(terms.values().skip(1));
-            changes.extend(pairs.map(|(old, new)| (old.1.min(new.0), new.0)));
-        }
-        if !self.setup.datacenters.is_empty() {
-            // A crashed datacenter delivers nothing more, so only the moment of the crash counts.
-            changes.extend(self.history.faults.iter().filter_map(|fault| fault.began_ms.zip(fault.began_ms)));
-            changes.sort_unstable();
-        }
-        for fault in self.history.faults.iter().filter(|fault| fault.hands_over) {
-            if let Some(planned) = changes.iter().position(|(_, new)| *new >= fault.ordered_ms) {
-                changes.remove(planned);
-            }
-        }
-        changes
+    fn duplicates(&self) -> Finding {
+        let (verdict, finding) = self.duplicates_of_test_mail();
+        let Some(repeats) = self.customers.repeats_in_words() else { return (verdict, finding) };
+        (if self.customers.exceeds_bound() { Broken } else { verdict }, format!("{repeats}; {finding}"))
     }
 
     /// P4: each failover may repeat, once, the deliveries that were under way.
-    fn duplicates(&self) -> Finding {
-        let failovers = self.failovers();
+    fn duplicates_of_test_mail(&self) -> Finding {
         let needless = self.repeated(&|times| {
-            let mut unused = failovers.iter();
-            !times[..times.len() - 1].iter().all(|at| {
-                unused.any(|(old, new)| {
-                    (old.saturating_sub(SETTLE_MARGIN_MS)..=new + SETTLE_MARGIN_MS).contains(at)
-                })
-            })
+            let mut unused = self.failovers.iter();
+            !times[..times.len() - 1].iter().all(|at_ms| unused.any(|failover| failover.covers(*at_ms)))
         });
         let twice = self.repeated(&|_| true);
         if !needless.is_empty() && self.evidence.interrupted.is_none() {
@@ -247,7 +276,7 @@ impl<'a> Judge<'a> {
         } else if self.copies.is_empty() {
             (Unchecked, "nothing arrived".into())
         } else {
-            (Kept, "no message arrived twice".into())
+            (Kept, "no test message arrived twice".into())
         }
     }
 
@@ -328,7 +357,16 @@ impl<'a> Judge<'a> {
     }
 
     fn service(&self) -> Finding {
-        let attempts = self.history.at_living_nodes();
+        // A leader that half works may cost temporary failures until it has stepped aside.
+        let is_excused = |sent: &&Sent| {
+            self.step_aside().is_some_and(|(fault, seen)| {
+                sent.is_temporary_failure()
+                    && sent.ended_ms >= fault.ordered_ms
+                    && Some(sent.begun_ms) <= seen.flowed_ms
+            })
+        };
+        let (excused, attempts): (Vec<_>, Vec<_>) =
+            self.history.at_living_nodes().into_iter().partition(is_excused);
         let failures: Vec<String> = attempts.iter().filter_map(|sent| sent.failure(self.setup)).collect();
         if self.history.faults.iter().any(|fault| fault.stalled) {
             (Broken, "the cluster stopped relaying mail during the fault".into())
@@ -338,10 +376,16 @@ impl<'a> Judge<'a> {
             let outage = self.history.faults.iter().find_map(|it| Some(it.alone_ms? - it.ordered_ms));
             let outage = outage.map(|ms| {
                 format!(
-                    "the drill's clients needed {} to get mail accepted again; otherwise  ",
+                    "the drill's clients needed {} to get mail accepted again; otherwise ",
                     measured_duration(ms)
                 )
             });
+            let outage = outage.or((!excused.is_empty()).then(|| {
+                format!(
+                    "{} failed until the leader had stepped aside; otherwise ",
+                    counted(excused.len(), "attempt")
+                )
+            }));
             let finding = format!(
                 "{}all {} attempts at these nodes succeeded",
                 outage.unwrap_or_default(),
@@ -384,298 +428,4 @@ impl<'a> Judge<'a> {
 }
 
 #[cfg(test)]
-mod tests {
-    use holdfast_control::operations::drill::fleet::Adoption;
-    use holdfast_control::operations::drill::inspect::DrillMember;
-    use holdfast_control::operations::drill::search::SearchResult;
-    use holdfast_control::operations::route_survey::RouteSurvey;
-    use holdfast_core::queue::ledger::Ledger;
-
-    use super::*;
-    use crate::drill::history::{FaultRecord, NodeState, Place, Received, Routes, Sample, Sent, TakeOver};
-
-    struct Case {
-        setup: Setup,
-        history: History,
-        evidence: Evidence,
-    }
-
-    impl Case {
-        /// Node 2 relays message `n` at second `10 n`. Node 1 leads and fails at second 10.
-        fn good() -> Case {
-            let member = |id| DrillMember { id, admin: "a".into(), power: "p".into(), network: "n".into() };
-            let balances = |count| {
-                let ledger = Ledger { accepted: count, handed_off: count, ..Ledger::default() };
-                [1, 2].map(|node| Balance { node, ledger, waiting: 0 }).to_vec()
-            };
-            let sent = |n| Sent {
-                number: n,
-                node: 2,
-                begun_ms: n * 10_000,
-                ended_ms: n * 10_000 + 5,
-                answer: Answer::Accepted,
-            };
-            let leads = |node, at_ms| Sample {
-                node,
-                at_ms,
-                state: NodeState::Leader,
-                lacks_quorum: false,
-                leads: Some(node),
-                waiting: 0,
-            };
-            let routes = |leader| {
-                let survey =
-                    RouteSurvey { routes: [("a.example".into(), None)].into(), ..Default::default() };
-                Routes { leader: Some(leader), surveys: [1, 2, 3].map(|id| (id, survey.clone())).into() }
-            };
-            let fault = FaultRecord {
-                nodes: [1].into(),
-                ordered_ms: 10_000,
-                ended_ms: Some(15_000),
-                recovered_ms: Some(16_000),
-                confirmed: true,
-                ..FaultRecord::default()
-            };
-            Case {
-                setup: Setup {
-                    members: vec![member(1), member(2)],
-                    smtp: [1, 2].map(|id| (id, String::new())).into(),
-                    before: balances(5),
-                    search_proven: [1, 2].into(),
-                    routes: routes(1),
-                    ..Setup::default()
-                },
-                history: History {
-                    sent: (0..3).map(sent).collect(),
-                    received: (0..3)
-                        .map(|n| Received { number: n, at_ms: n * 10_000 + 9, is_intact: true })
-                        .collect(),
-                    samples: vec![leads(1, 0), leads(1, 9900), leads(2, 11_000)],
-                    events: Vec::new(),
-                    faults: vec![fault],
-                },
-                evidence: Evidence {
-                    interrupted: None,
-                    waiting: Some(0),
-                    searches: [1, 2].map(|id| (id, SearchResult::default())).into(),
-                    after: balances(8),
-                    routes: routes(2),
-                    datacenters: Vec::new(),
-                },
-            }
-        }
-
-        fn repeat(&mut self, number: u64) -> &mut Case {
-            self.history.received.push(Received { number, at_ms: 11_500, is_intact: true });
-            self
-        }
-
-        fn miss(&mut self, waiting: Option<usize>) {
-            self.history.received.truncate(1);
-            self.evidence.waiting = waiting;
-        }
-
-        fn fail_at(&mut self, node: u64, at: u64) {
-            let answer = Answer::Failed("reset".into());
-            self.history.sent.push(Sent { number: 9, node, begun_ms: at, ended_ms: at, answer });
-        }
-
-        fn block(routes: &mut Routes, node: u64) {
-            routes.surveys.get_mut(&node).unwrap().routes.insert("a.example".into(), Some("refused".into()));
-        }
-
-        fn judge(&self) -> Judge<'_> {
-            Judge::new(&self.setup, &self.history, &self.evidence)
-        }
-    }
-
-    #[test]
-    fn the_longest_wait_counts_only_living_nodes() {
-        let mut case = Case::good();
-        for (node, ended_ms) in [(1, 14_000), (2, 12_400)] {
-            case.history.sent.push(Sent {
-                number: 9,
-                node,
-                begun_ms: 11_000,
-                ended_ms,
-                answer: Answer::Accepted,
-            });
-        }
-        assert_eq!(case.judge().figures().longest_wait_ms, Some(1400));
-    }
-
-    #[test]
-    fn a_restart_in_an_own_drill_hides_no_full_disk() {
-        for (reply, counted) in [
-            ("452 4.3.1 Error: no room", 1),
-            ("452 4.3.1 full", 1),
-            ("421 4.3.2 shutting down", 0),
-            ("421 4.7.0 no room for a session", 0),
-        ] {
-            let mut case = Case::good();
-            case.history.faults.clear();
-            let sent = &mut case.history.sent[0];
-            sent.answer = Answer::Refused(reply.into());
-            let (node, at_ms, state) = (sent.node, sent.ended_ms + 1000, NodeState::Silent);
-            case.history.samples =
-                vec![Sample { node, at_ms, state, lacks_quorum: false, leads: None, waiting: 0 }];
-            assert_eq!(case.judge().figures().not_accepted, counted, "{reply}");
-        }
-    }
-
-    #[test]
-    fn a_lost_quorum_shows_in_the_figures_of_an_own_drill_and_an_election_does_not() {
-        let figures = |silent: &[u64], lacks_quorum| {
-            let mut case = Case::good();
-            case.history.faults.clear();
-            case.history.samples.clear();
-            for (at_ms, node) in [0, 10_000, 19_000].into_iter().flat_map(|at| [(at, 1), (at, 2), (at, 3)]) {
-                let (state, lacks_quorum) = match node {
-                    _ if at_ms == 10_000 && silent.contains(&node) => (NodeState::Silent, false),
-                    _ if at_ms == 10_000 && lacks_quorum => (NodeState::Impaired, true),
-                    2 if at_ms != 10_000 => (NodeState::Leader, false),
-                    _ => (NodeState::Follower, false),
-                };
-                let leads = (state == NodeState::Leader).then_some(1);
-                case.history.samples.push(Sample { node, at_ms, state, lacks_quorum, leads, waiting: 0 });
-            }
-            case.history.sent[1].ended_ms = 19_722;
-            let figures = case.judge().figures();
-            (figures.no_quorum_ms, figures.longest_wait_ms)
-        };
-        assert_eq!(figures(&[1, 3], true), (9000, Some(9722)));
-        assert_eq!(figures(&[], true), (9000, Some(9722)));
-        assert_eq!(figures(&[2], false), (0, Some(5)));
-        assert_eq!(figures(&[1, 2, 3], false).0, 0, "the drill itself may be cut off");
-    }
-
-    #[test]
-    fn each_forged_history_fails_exactly_its_promise() {
-        #[track_caller]
-        fn check(expected: &str, forge: fn(&mut Case)) {
-            let mut case = Case::good();
-            forge(&mut case);
-            let failed = case.judge().checks(true).into_iter().filter(|check| check.verdict != Kept);
-            let failed: Vec<String> =
-                failed.map(|check| format!("{} {:?}", check.name, check.verdict)).collect();
-            assert_eq!(failed.join(", "), expected);
-        }
-        check("", |_| {});
-        check("no_loss Broken", |c| c.miss(Some(0)));
-        check("no_loss Broken", |c| c.miss(Some(1)));
-        check("no_loss Unchecked", |c| c.miss(Some(2)));
-        check("no_loss Unchecked", |c| c.miss(None));
-        check("intact Broken", |c| c.history.received[0].is_intact = false);
-        check("intact Broken, service Broken", |c| c.history.sent[0].answer = Answer::Refused("451".into()));
-        check("", |c| _ = c.repeat(1));
-        check("duplicates Broken", |c| _ = c.repeat(0));
-        check("duplicates Broken", |c| _ = c.repeat(1).repeat(1));
-        check("duplicates Broken", |c| c.repeat(1).history.faults[0].hands_over = true);
-        check("erasure Broken", |c| c.evidence.searches.get_mut(&2).unwrap().readable = 1);
-        check("erasure Unchecked", |c| _ = c.evidence.searches.remove(&2));
-        check("erasure Unchecked", |c| c.setup.search_proven.clear());
-        check("balance Broken", |c| c.setup.before[1].waiting = 1);
-        check("balance Broken", |c| c.evidence.after[1].ledger.handed_off -= 1);
-        check("balance Broken", |c| c.evidence.after = c.setup.before.clone());
-        check("balance Unchecked", |c| c.setup.before.truncate(1));
-        check("balance Unchecked", |c| c.evidence.after.truncate(1));
-        check("", |c| c.fail_at(1, 12_000));
-        check("service Broken", |c| c.fail_at(1, 17_000));
-        check("service Broken", |c| c.fail_at(2, 12_000));
-        check("service Broken", |c| c.history.faults[0].stalled = true);
-        check("routes Broken", |c| Case::block(&mut c.evidence.routes, 2));
-        check("routes Broken", |c| {
-            // Leadership has gone back, because only node 1 is admitted.
-            Case::block(&mut c.evidence.routes, 2);
-            c.evidence.routes.leader = Some(1);
-        });
-        check("", |c| Case::block(&mut c.evidence.routes, 3));
-        check("", |c| {
-            [&mut c.setup.routes, &mut c.evidence.routes].into_iter().for_each(|it| Case::block(it, 1))
-        });
-        check("routes Unchecked", |c| _ = c.evidence.routes.surveys.remove(&2));
-        check("recovery Broken", |c| c.history.faults[0].recovered_ms = None);
-        check("service Unchecked, recovery Unchecked", |c| c.history.faults[0].confirmed = false);
-    }
-
-    /// As [`Case::good`] in `lv`, whose nodes have the numbers 1 and 2. `la`, with node 3, accepts
-    /// message 7 and crashes.
-    fn good_fleet() -> Case {
-        let mut case = Case::good();
-        let place = |name: &str, first, ids: &[u64]| Place { name: name.into(), first, ids: ids.into() };
-        let own = Case::good();
-        case.setup.datacenters =
-            vec![(place("lv", 1, &[1, 2]), own.setup.clone()), (place("la", 3, &[1]), own.setup)];
-        case.evidence.datacenters = vec![own.evidence.clone(), own.evidence];
-        case.history.samples.truncate(2);
-        case.history.sent.push(Sent {
-            number: 7,
-            node: 3,
-            begun_ms: 9000,
-            ended_ms: 9005,
-            answer: Answer::Accepted,
-        });
-        case.history.received.push(Received { number: 7, at_ms: 14_000, is_intact: true });
-        let take_over = Some(TakeOver::Done(Adoption { heir: "lv".into(), adopted: 1 }));
-        let fault = &mut case.history.faults[0];
-        (fault.nodes, fault.began_ms, fault.take_over) = ([3].into(), Some(10_000), take_over);
-        case
-    }
-
-    #[test]
-    fn each_forged_history_of_a_fleet_fails_exactly_its_promise() {
-        type Forgery = fn(&mut Case);
-        let cases: [(&str, &str, Forgery); 12] = [
-            ("", "", |c| {
-                c.history.faults[0].alone_ms = Some(13_000);
-                c.fail_at(2, 12_000)
-            }),
-            ("service Broken", "node 2", |c| {
-                c.history.faults[0].alone_ms = Some(11_000);
-                c.fail_at(2, 12_000)
-            }),
-            ("", "", |_| {}),
-            ("take_over Broken", "1 of 1 test message", |c| c.history.received[3].at_ms = 15_500),
-            ("take_over Unchecked", "no test mail waited", |c| c.history.received[3].at_ms = 9500),
-            ("take_over Broken", "no witness", |c| {
-                c.history.faults[0].take_over = Some(TakeOver::Failed("no witness".into()))
-            }),
-            ("", "", |c| _ = c.repeat(1)),
-            ("duplicates Broken", "no. 7", |c| c.history.received.push(c.history.received[3])),
-            ("erasure Broken", "in la, ", |c| {
-                c.evidence.datacenters[1].searches.get_mut(&1).unwrap().readable = 1
-            }),
-            ("balance Broken", "in la, on node 1", |c| c.evidence.datacenters[1].after[0].ledger.ceded = 1),
-            ("service Broken", "node 2 of lv", |c| c.fail_at(2, 12_000)),
-            ("routes Broken", "in lv, ", |c| Case::block(&mut c.evidence.datacenters[0].routes, 2)),
-        ];
-        for (expected, words, forge) in cases {
-            let mut case = good_fleet();
-            forge(&mut case);
-            let failed =
-                Vec::from_iter(case.judge().checks(true).into_iter().filter(|it| it.verdict != Kept));
-            let names =
-                Vec::from_iter(failed.iter().map(|check| format!("{} {:?}", check.name, check.verdict)));
-            assert_eq!(names.join(", "), expected);
-            assert!(failed.iter().all(|check| check.finding.contains(words)), "{failed:?}");
-        }
-    }
-
-    #[test]
-    fn an_interrupted_or_empty_drill_keeps_nothing() {
-        let (mut interrupted, mut empty) = (Case::good(), Case::good());
-        interrupted.evidence.interrupted = Some("stopped".into());
-        empty.history.sent.clear();
-        for case in [interrupted, empty] {
-            assert!(case.judge().checks(true).iter().all(|check| check.verdict == Unchecked));
-        }
-    }
-
-    #[test]
-    fn idle_time_is_no_pause_in_delivery() {
-        let mut case = Case::good();
-        assert_eq!(case.judge().figures().delivery_pause_ms, Some(9));
-        case.history.received[1].at_ms = 11_400;
-        assert_eq!(case.judge().figures().delivery_pause_ms, Some(1400));
-    }
-}
+mod tests;

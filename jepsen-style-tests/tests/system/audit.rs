@@ -55,6 +55,7 @@ read  | "drill","action":{"check_node":null},"secret":"s" |
 read  | "drill","action":"poll","secret":"s" |
 read  | "drill","action":"count","secret":"s" |
 read  | "drill","action":{"search":0},"secret":"s" |
+read  | "drill","action":{"mail":0},"secret":"s" |
 read  | "drill","action":"view_fleet","secret":"s" |
 read  | "fleet","action":"status" |
 read  | "fleet","action":"availability","span_s":60 |

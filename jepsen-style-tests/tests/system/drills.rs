@@ -17,6 +17,9 @@ use serde_json::Value;
 
 use crate::log_store::{answer, evidence_of_service};
 
+mod half_working;
+mod verdicts;
+
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The promise of the dead man's switch.
 const HEALS_WITHIN: Duration = Duration::from_secs(10);
@@ -141,7 +144,9 @@ impl Drill {
             assert!(!files_contain(&nodes.data(node), format!("canary-{id}").as_bytes()));
         }
         let page = self.report(&result);
-        assert!(page.contains("All promises were kept") && page.contains("<svg"));
+        let headline = result["headline"].as_str().expect("a headline");
+        assert_eq!(headline.contains("All promises were kept"), not_shown(&result).is_empty(), "{headline}");
+        assert!(page.contains(headline) && page.contains("<svg"));
         assert!(!["<script", "src=", "href=", "url("].iter().any(|outside| page.contains(outside)));
         result
     }
@@ -160,6 +165,10 @@ fn with_verdict<'a>(result: &'a Value, verdict: &str) -> Vec<&'a str> {
     checks.filter(|check| check["verdict"] == verdict).filter_map(|check| check["name"].as_str()).collect()
 }
 
+fn not_shown(result: &Value) -> Vec<&str> {
+    result["not_shown"].as_array().into_iter().flatten().filter_map(|it| it["name"].as_str()).collect()
+}
+
 /// Runs drills while a customer's mail waits. A case has the drill, a line of its timeline, the
 /// number of node starts, and whether the leader must change.
 fn run_beside_a_customer(cases: &[(&str, &str, usize, bool)]) {
@@ -168,6 +177,8 @@ fn run_beside_a_customer(cases: &[(&str, &str, usize, bool)]) {
     customer.set_down(true);
     nodes.route("test.example", customer.address());
     nodes.route("*", customer.address());
+    let other = Customer::start_at(&format!("{}:0", Hosts::OUTSIDE));
+    nodes.route("other.example", other.address());
     let (routes_before, mut history) = (routes(&nodes), Vec::new());
     for (name, line, starts, changes_leader) in cases {
         let (term, started) = (nodes.term(), count_logged(&nodes, "serving node="));
@@ -176,7 +187,9 @@ fn run_beside_a_customer(cases: &[(&str, &str, usize, bool)]) {
         drop(client);
         let mut drill = Drill::start(&nodes, &format!("{name} --for 500ms --rate 15"));
         drill.wait_for(line);
-        assert_eq!(drill.is_kept(&nodes)["after"]["waiting"], history.len());
+        let result = drill.is_kept(&nodes);
+        assert_eq!(result["after"]["waiting"], history.len());
+        assert_eq!(not_shown(&result), ["customer_mail", "all_routes"]);
         assert_eq!(count_logged(&nodes, "serving node="), started + starts, "{name}");
         assert!(!changes_leader || nodes.term() > term, "{name}");
         wait_for("the drill's route to go", PATIENCE, || routes(&nodes) == routes_before);
@@ -396,7 +409,7 @@ fn deliberate_defects_make_the_verdict_broken() {
 #[test]
 fn every_listed_drill_without_an_operator_can_be_scheduled() {
     let list = String::from_utf8(holdfast(&["drill", "list", "--json"]).stdout).unwrap();
-    assert_eq!(list.lines().count(), 12);
+    assert_eq!(list.lines().count(), 14);
     let schedule = |name: &str, rate| {
         holdfast(&["drill", "schedule", name, "--config", "/a b/5%.toml", "--", "--rate", rate])
     };

@@ -55,6 +55,7 @@ use crate::operations::datacenters::status::{FleetStatus, Links};
 use crate::operations::dkim::ServiceKeys;
 use crate::operations::drill::fleet::{Adoption, FleetView};
 use crate::operations::drill::inspect::{NodeView, Survey};
+use crate::operations::drill::mail::NodeMail;
 use crate::operations::drill::search::SearchResult;
 use crate::operations::members::{MemberUpdate, NewMember};
 use crate::operations::model::ModelReport;
@@ -521,6 +522,11 @@ pub fn drill_count(secret: &str) -> Call<Option<usize>> {
 /// Searches a node's files for the bodies of a drill that is `age_ms` old.
 pub fn drill_search(secret: &str, age_ms: u64) -> Call<SearchResult> {
     drill(secret, DrillAction::Search(age_ms))
+}
+
+/// Lists a node's record of customers' mail during a drill that is `age_ms` old, in pages.
+pub fn drill_mail(secret: &str, age_ms: u64) -> Call<Option<NodeMail>> {
+    drill(secret, DrillAction::Mail(age_ms))
 }
 
 /// Ends any drill, and removes the mail of all drills.

@@ -1,4 +1,4 @@
-//! Requests for failover drills. Each is answered by one item.
+//! Requests for failover drills. Each is answered by one item, except for the pages of customers' mail.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -53,6 +53,8 @@ pub enum DrillAction {
     Count,
     /// Searches for the drill's bodies in the files of the last so many milliseconds.
     Search(u64),
+    /// Lists what happened to customers' mail on this node in the last so many milliseconds.
+    Mail(u64),
     /// Ends this drill.
     End,
     /// Ends any drill.
@@ -86,7 +88,7 @@ pub(super) async fn answer(
     request: DrillRequest,
     items: &Items,
 ) -> Result<(), OperationError> {
-    let mut result = Box::pin(result_of(operations, act, request));
+    let mut result = Box::pin(result_of(operations, act, request, items));
     loop {
         match tokio::time::timeout(PROGRESS_INTERVAL, &mut result).await {
             Ok(result) => return send(items, result?).await,
@@ -99,6 +101,7 @@ async fn result_of(
     operations: &Operations,
     act: Option<&Act>,
     request: DrillRequest,
+    items: &Items,
 ) -> Result<Value, OperationError> {
     let (secret, id) = (&request.secret, drill_domain::id(&request.secret));
     let done = |()| Value::Null;
@@ -119,6 +122,13 @@ async fn result_of(
         DrillAction::Count => Ok(json!(operations.count_drill_mail(secret).await?)),
         DrillAction::Search(ms) => {
             Ok(json!(operations.search_drill_bodies(&id, Duration::from_millis(ms)).await?))
+        }
+        DrillAction::Mail(ms) => {
+            let mail = operations.list_customer_mail(secret, Duration::from_millis(ms)).await?;
+            for page in mail.pages() {
+                send(items, page).await?;
+            }
+            Ok(Value::Null)
         }
         DrillAction::End | DrillAction::Clean => {
             let only = (request.action == DrillAction::End).then_some(id.as_str());

@@ -55,7 +55,7 @@ impl Request {
 /// Classifies a request. `None` means that it only reads, and stays out of the audit log.
 pub(super) fn change_of(request: &Request) -> Option<Change> {
     use DrillAction::{
-        Arm, Begin, CheckCluster, CheckNode, Clean, Count, End, Poll, Record, Search, Survey, TakeOver,
+        Arm, Begin, CheckCluster, CheckNode, Clean, Count, End, Mail, Poll, Record, Search, Survey, TakeOver,
         ViewFleet,
     };
     use PkiRequest::{Install, NewKey, Retire, Trust};
@@ -81,7 +81,7 @@ pub(super) fn change_of(request: &Request) -> Option<Change> {
         | Request::Pki(PkiRequest::Status)
         | Request::Trace(TraceRequest::Find { .. } | TraceRequest::State { .. })
         | Request::Drill(DrillRequest {
-            action: Survey | CheckCluster(_) | Poll | CheckNode(_) | Count | Search(_) | ViewFleet,
+            action: Survey | CheckCluster(_) | Poll | CheckNode(_) | Count | Search(_) | Mail(_) | ViewFleet,
             ..
         }) => return None,
         // `backup::answer` asks for this role also where nothing is recorded.

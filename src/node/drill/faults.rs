@@ -5,11 +5,11 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::FutureExt;
-use holdfast_cluster::Cluster;
 use holdfast_control::operations::Operations;
 use holdfast_control::operations::drill::state::{Fault, FaultAction, FaultOrder};
 use holdfast_relay::config::Config;
@@ -18,6 +18,9 @@ use super::helpers::{exec_node, stop_signal};
 use super::lifeline::Lifeline;
 use crate::node::signals::Signals;
 use crate::node::{reload, supervisor};
+
+/// Time that each sync takes on a slow disk.
+const SLOW_SYNC: Duration = Duration::from_secs(1);
 
 /// A drill's demand that the node stop in good order and start again.
 pub(crate) struct Restart {
@@ -59,7 +62,7 @@ impl Faults {
             {
                 let word = fault.word();
                 tracing::warn!("drill: fault {word} begins, held from {}", order.sink);
-                match cause(&operations.cluster, fault, limit, lifeline).await {
+                match cause(operations, fault, limit, lifeline).await {
                     Ok(Some(restart)) => return Some(restart),
                     Ok(None) => tracing::info!("drill: fault {word} has ended"),
                     Err(error) => tracing::error!("drill: fault {word} failed: {error}"),
@@ -114,12 +117,12 @@ impl Faults {
 }
 
 async fn cause(
-    cluster: &Cluster,
+    operations: &Operations,
     fault: Fault,
     limit: Duration,
     lifeline: Lifeline,
 ) -> io::Result<Option<Restart>> {
-    let program = std::env::current_exe()?;
+    let (cluster, program) = (&operations.cluster, std::env::current_exe()?);
     let mut helper = Command::new(&program);
     let limit_ms = limit.as_millis().to_string();
     if matches!(fault, Fault::Crash | Fault::Freeze) {
@@ -139,16 +142,24 @@ async fn cause(
             supervisor::excuse(Duration::ZERO);
             ended?;
         }
-        Fault::Isolate => {
-            cluster.set_isolated(true);
-            lifeline.hold(limit).await;
-            cluster.set_isolated(false);
+        Fault::Isolate => keep_up(operations, lifeline, limit, |is_on| cluster.set_isolated(is_on)).await,
+        Fault::FullDisk => keep_up(operations, lifeline, limit, |is_on| cluster.set_disk_full(is_on)).await,
+        Fault::OneWayLink => {
+            keep_up(operations, lifeline, limit, |is_on| cluster.set_unreachable(is_on)).await
         }
-        Fault::FullDisk => {
-            cluster.set_disk_full(true);
-            lifeline.hold(limit).await;
-            cluster.set_disk_full(false);
+        Fault::SlowDisk => {
+            let switch = |is_on| cluster.set_sync_delay(if is_on { SLOW_SYNC } else { Duration::ZERO });
+            keep_up(operations, lifeline, limit, switch).await;
         }
     }
     Ok(None)
+}
+
+/// Turns a fault on with `switch`, and off again when the lifeline ends.
+async fn keep_up(operations: &Operations, lifeline: Lifeline, limit: Duration, switch: impl Fn(bool)) {
+    switch(true);
+    operations.drill.has_fault.store(true, Ordering::Relaxed);
+    lifeline.hold(limit).await;
+    operations.drill.has_fault.store(false, Ordering::Relaxed);
+    switch(false);
 }

@@ -222,6 +222,16 @@ impl DeliveryEngine {
         !self.in_flight.are_dots_committed()
     }
 
+    /// Returns the most connections that this node had at one time. P4 allows two duplicates for each.
+    pub fn connections_peak(&self) -> usize {
+        self.in_flight.connections_peak()
+    }
+
+    /// Makes [`DeliveryEngine::connections_peak`] count from now.
+    pub fn reset_connections_peak(&self) {
+        self.in_flight.reset_connections_peak();
+    }
+
     /// Ends one [`DeliveryEngine::drain`]. After the last, this node delivers whenever it leads.
     pub fn resume(&self) {
         self.in_flight.resume();

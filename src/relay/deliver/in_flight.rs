@@ -29,6 +29,10 @@ pub(crate) type HandOff = (MessageId, Vec<u16>);
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
     open: AtomicUsize,
+    /// The connections that have [`DotSlots`].
+    connections: AtomicUsize,
+    /// The most of them at one time, since the last reset.
+    connections_peak: AtomicUsize,
     /// Drains that forbid new transactions.
     pauses: AtomicUsize,
     dots: Mutex<Dots>,
@@ -74,6 +78,14 @@ impl InFlight {
     pub(crate) fn open(self: &Arc<Self>) -> OpenTransaction {
         self.open.fetch_add(1, Ordering::SeqCst);
         OpenTransaction(self.clone())
+    }
+
+    pub(crate) fn connections_peak(&self) -> usize {
+        self.connections_peak.load(Ordering::SeqCst).max(self.connections.load(Ordering::SeqCst))
+    }
+
+    pub(crate) fn reset_connections_peak(&self) {
+        self.connections_peak.store(self.connections.load(Ordering::SeqCst), Ordering::SeqCst);
     }
 
     /// True while a drain forbids new transactions.
@@ -128,6 +140,8 @@ impl InFlight {
 
 impl DotSlots {
     pub(crate) fn new(in_flight: Arc<InFlight>) -> DotSlots {
+        let connections = in_flight.connections.fetch_add(1, Ordering::SeqCst) + 1;
+        in_flight.connections_peak.fetch_max(connections, Ordering::SeqCst);
         DotSlots { in_flight, places: Arc::new(Semaphore::new(SLOTS as usize)) }
     }
 
@@ -168,6 +182,12 @@ impl Drop for OpenTransaction {
     }
 }
 
+impl Drop for DotSlots {
+    fn drop(&mut self) {
+        self.in_flight.connections.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
 impl Drop for FinalDot {
     fn drop(&mut self) {
         lock(&self.in_flight.dots).uncommitted.remove(&self.number);
@@ -200,6 +220,16 @@ mod tests {
         drop(first);
         assert!(dot(&other, 2).is_some());
         assert!(in_flight.are_dots_committed());
+    }
+
+    #[test]
+    fn the_peak_of_connections_outlasts_them_until_a_reset() {
+        let in_flight = Arc::new(InFlight::default());
+        let [_open, closed] = [(); 2].map(|()| DotSlots::new(in_flight.clone()));
+        drop(closed);
+        assert_eq!(in_flight.connections_peak(), 2);
+        in_flight.reset_connections_peak();
+        assert_eq!(in_flight.connections_peak(), 1);
     }
 
     #[test]

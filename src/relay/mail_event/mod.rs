@@ -35,6 +35,6 @@ pub use self::record::Record;
 pub(crate) use self::record::record_end;
 pub use self::values::{
     Act, Address, Decider, Delays, FilterResult, Greeting, HostTls, NoticeKind, Peer, RefusalReason,
-    RefusedEnvelope, Relay, Service, Status, address_for_log, sanitize,
+    RefusedEnvelope, Relay, Service, Status, UNANSWERED, address_for_log, sanitize,
 };
 pub(crate) use self::values::{COPIES_NOT_NEEDED, EXPIRY_PREFIX, NO_COPIES, unbracket};

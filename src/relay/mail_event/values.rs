@@ -102,6 +102,9 @@ words! {
     }
 }
 
+/// The end of an attempt's reply if the host got the whole message and did not answer.
+pub const UNANSWERED: &str = "sent and not answered, it may be sent more than once";
+
 /// A sender or recipient. It may be empty, or malformed in a refusal. Displays as the log spells it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Address<'a> {

@@ -99,6 +99,19 @@ impl Journal {
         Matching { ids, refusals, coverage }
     }
 
+    /// Passes on each envelope and each attempt from `since` on, newest first. Blocks.
+    pub fn envelopes_and_attempts(&self, since: Time, each: &mut dyn FnMut(Time, MailEvent<'_>)) -> Coverage {
+        let window = Window { since, until: Time(u64::MAX), deadline: clock::after(SEARCH_TIMEOUT) };
+        let _searching = lock(&self.searching);
+        self.read(window, &|_| true, &mut |record| {
+            if matches!(record.kind(), Kind::Envelope | Kind::Attempt)
+                && let Some(event) = record.event()
+            {
+                each(Time(record.unix_ms), event);
+            }
+        })
+    }
+
     /// Returns an account of each of `ids`, in their order. Blocks.
     pub fn accounts(&self, ids: &BTreeSet<MessageId>) -> (Vec<Account>, Coverage) {
         let window = Window { since: Time(0), until: Time(u64::MAX), deadline: clock::after(SEARCH_TIMEOUT) };

@@ -82,6 +82,8 @@ fn the_primarys_heir_delivers_the_customers_mail_too(fleet: &Fleet) {
     let customer = Customer::start();
     customer.set_down(true);
     fleet.route("test.example", customer.address());
+    // Without any route that works, the verdict would be `unchecked`.
+    fleet.route("other.example", Customer::start().address());
     let history = [fleet.send("ams", "real", &["ann"], 2_000)];
 
     let result: Value =

@@ -148,7 +148,7 @@ impl Facts<'_> {
                 "Drills",
                 Measured.if_met(broken == 0),
                 format!(
-                    "Of {} on record, {kept} kept all promises and {broken} broke one.",
+                    "Of {} on record, {kept} kept the promises that they could show and {broken} broke one.",
                     number(all, "drill|drills")
                 ),
             ),

@@ -48,6 +48,12 @@ pub struct NodeView {
     pub smtp: Option<SocketAddr>,
     /// The value of `[queue] erase_within`.
     pub erase_within_ms: u64,
+    /// The most connections to destinations that it had at one time during the drill.
+    #[serde(default)]
+    pub connections: u64,
+    /// True while it keeps up a fault that leaves it running.
+    #[serde(default)]
+    pub has_fault: bool,
 }
 
 /// The members as one node sees them.
@@ -102,6 +108,8 @@ impl Operations {
             has_ended: is_certain && !is_running,
             smtp: self.drill.smtp,
             erase_within_ms: self.drill.erase_within.as_millis() as u64,
+            connections: self.delivery.connections_peak() as u64,
+            has_fault: self.drill.has_fault.load(Ordering::Relaxed),
         }
     }
 

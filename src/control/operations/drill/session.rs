@@ -71,9 +71,13 @@ impl Operations {
         let refuse = |why: String| OperationError::Refused(format!("node {id} {why}"));
         self.catch_up(clock::after(READ_TIMEOUT)).await?;
         let sink = self.drill_sink(secret).ok_or_else(|| refuse("knows no such drill".into()))?;
-        if matches!(action, FaultAction::Arm(..)) {
-            let spared = self.cluster.can_do_without(&BTreeSet::from([id])).await;
-            spared.map_err(|why| refuse(format!("is needed: without it {why}")))?;
+        match action {
+            // Every drill begins with this check, on every node.
+            FaultAction::Check(_) => self.delivery.reset_connections_peak(),
+            FaultAction::Arm(..) => {
+                let spared = self.cluster.can_do_without(&BTreeSet::from([id])).await;
+                spared.map_err(|why| refuse(format!("is needed: without it {why}")))?;
+            }
         }
         let (answer, answered) = oneshot::channel();
         let order = FaultOrder { action, sink, mailbox: drill_domain::mailbox(secret), answer };

@@ -24,6 +24,10 @@ pub enum Fault {
     FullDisk,
     /// Stops as on SIGTERM, and starts again.
     Restart,
+    /// Takes a second for each sync of its log.
+    SlowDisk,
+    /// Discards the traffic of connections that its peers make to it.
+    OneWayLink,
 }
 
 impl Fault {
@@ -35,6 +39,8 @@ impl Fault {
             Fault::Isolate => "isolate",
             Fault::FullDisk => "full-disk",
             Fault::Restart => "restart",
+            Fault::SlowDisk => "slow-disk",
+            Fault::OneWayLink => "one-way-link",
         }
     }
 }
@@ -66,6 +72,8 @@ pub struct DrillState {
     pub(super) is_heard: AtomicBool,
     /// The ledger's count of adopted messages when this node last knew of no drill.
     pub(super) adopted_before: AtomicU64,
+    /// True while the node keeps up a fault.
+    pub has_fault: AtomicBool,
     pub(super) orders: mpsc::Sender<FaultOrder>,
     /// The orders, which the node takes.
     pub incoming_orders: Mutex<mpsc::Receiver<FaultOrder>>,
@@ -89,6 +97,7 @@ impl DrillState {
         DrillState {
             is_heard: AtomicBool::new(false),
             adopted_before: AtomicU64::new(0),
+            has_fault: AtomicBool::new(false),
             orders,
             incoming_orders: Mutex::new(incoming_orders),
             data_dir: Arc::new(Mutex::new(config.node.data_dir.clone())),

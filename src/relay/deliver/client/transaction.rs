@@ -31,6 +31,7 @@ use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
 use crate::deliver::host::hints::AheadLesson;
 use crate::deliver::in_flight::{DotSlots, FinalDot, FreeSlot};
 use crate::deliver::leadership::final_dot_permit;
+use crate::mail_event::UNANSWERED;
 
 /// Wait for a reply sent before the host disconnected. It has either arrived or never will.
 const LAST_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -645,7 +646,7 @@ fn check_not_closing(stage: Stage, reply: &ReceivedReply) -> Result<(), Transact
 
 /// Describes a failure after the final dot, when the host may have the message.
 fn unanswered(error: ConnectionError) -> TransactionError {
-    let text = format!("{}; sent and not answered, it may be sent more than once", error.0.text);
+    let text = format!("{}; {UNANSWERED}", error.0.text);
     TransactionError::Broken(Diagnostic { code: error.0.code, text })
 }
 

@@ -1,0 +1,38 @@
+//! The drills in which the leader half works, and has to step aside.
+
+use jepsen_style_tests::run::nodes::older_binary;
+
+use super::*;
+
+/// Runs a drill after which `status` must have had a problem with `words`.
+fn leader_steps_aside(name: &str, words: &str) {
+    let Some((_hosts, nodes)) = cluster(|text| text) else { return };
+    let term = nodes.term();
+    let mut drill = Drill::start(&nodes, &format!("{name} --for 500ms --rate 15"));
+    let result = drill.is_kept(&nodes);
+    println!("{:#}", result["checks"]);
+    assert!(["step_aside", "status"].iter().all(|name| with_verdict(&result, "kept").contains(name)));
+    assert!(result["faults"][0]["step_aside"]["problem"].to_string().contains(words));
+    assert!(nodes.term() > term && nodes.ask(&["status", "--check"]).status.success());
+    assert_eq!(count_logged(&nodes, &format!("fault {} has ended", result["drill"].as_str().unwrap())), 1);
+}
+
+#[test]
+fn a_leader_with_a_slow_disk_steps_aside_in_a_drill() {
+    leader_steps_aside("slow-disk", "disk");
+}
+
+#[test]
+fn a_leader_that_nobody_can_call_steps_aside_in_a_drill() {
+    leader_steps_aside("one-way", "cannot call");
+}
+
+#[test]
+fn an_older_node_refuses_a_fault_that_it_does_not_know() {
+    let Some(older) = older_binary() else { return };
+    let mut nodes = Nodes::prepare_by(&older);
+    (1..=3).for_each(|id| nodes.start(id));
+    wait_whole(&nodes);
+    Drill::start(&nodes, "slow-disk")
+        .is_refused("node 1 runs an older version that does not know `slow-disk`");
+}
