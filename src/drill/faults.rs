@@ -94,9 +94,6 @@ impl Step<'_> {
         let session = self.session;
         let id = *self.nodes.first().context("the fault has no target")?;
         let before = session.view(id).with_context(|| format!("node {id} does not answer"))?;
-        if problem_words(fault).is_some() {
-            step_aside::check_green(session).await?;
-        }
         let limit = self.duration + 3 * EFFECT_TIMEOUT;
         session.link.ask(id, DrillAction::Arm(fault, limit.as_millis() as u64)).await?;
         let lifeline = session.sink.lifeline().await?;
@@ -147,7 +144,7 @@ impl Step<'_> {
         ensure!(is_seen, "the fault had no visible effect on node {id}: see its standard error");
         self.note(&|fault, _| fault.confirmed = true);
         if let Some(words) = problem_words(fault)
-            && !Box::pin(step_aside::watch(self, id, words)).await
+            && !Box::pin(step_aside::watch(self.session, id, words)).await
         {
             return Ok(());
         }

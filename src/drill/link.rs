@@ -110,11 +110,10 @@ impl Link {
     pub(super) async fn customer_mail(&self, id: u64, age_ms: u64) -> anyhow::Result<NodeMail> {
         let (mut mail, call) = (NodeMail::default(), calls::drill_mail(&self.secret, age_ms));
         let mut add = |page: Item<Option<NodeMail>>| page.typed.into_iter().for_each(|page| mail.add(page));
-        self.client
-            .call_each(self.target(id)?, &call, &mut add)
-            .await
-            .map_err(|error| explain_at(id, error))?;
-        Ok(mail)
+        match self.client.call_each(self.target(id)?, &call, &mut add).await {
+            Err(error) if reason_of(&error).is_not_understood() => Err(anyhow!("its version is too old")),
+            answered => answered.map(|()| mail),
+        }
     }
 }
 

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use futures_util::future::{join, try_join};
+use holdfast_control::admin::answers::status::Status;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::AdminClient;
 use holdfast_control::operations::drill::state::Fault;
 use tokio::time::sleep;
 
-use super::catalog::{Cause, Scenario};
+use super::catalog::{Cause, Scenario, problem_words};
 use super::faults::Step;
 use super::history::{Evidence, Setup};
 use super::journal::{Journal, Printer};
@@ -23,6 +24,8 @@ use super::{evidence, manual, step_aside};
 pub(super) const BASELINE: Duration = Duration::from_secs(3);
 /// Time without an answer from any node after which the nodes have healed and the drill gives up.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// Longest wait for `status` to forget a fault that has ended.
+const GREEN_TIMEOUT: Duration = Duration::from_secs(10);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The operator's choices for a built-in drill.
@@ -86,6 +89,10 @@ pub(super) async fn check_flow(journal: &Journal, setup: &Setup, plan: &Plan) ->
 async fn cause_faults(session: &Session, setup: &Setup, plan: &Plan) -> anyhow::Result<()> {
     let (cause, baseline) = (plan.scenario.drill.cause, BASELINE.min(plan.duration));
     check_flow(&session.journal, setup, plan).await?;
+    let was_green = Box::pin(session.status()).await.is_some_and(|status| status.is_good());
+    // A red status could show neither such a fault nor its end.
+    let needs_green = cause.fault().and_then(problem_words).is_some();
+    ensure!(was_green || !needs_green, "`holdfast status --check` fails even without a fault");
     // Leadership may have moved since the pre-flight checks.
     let survey = session.link.call_leader(&calls::drill_survey(&session.link.secret)).await?;
     for nodes in plan.scenario.steps(&survey)? {
@@ -99,12 +106,16 @@ async fn cause_faults(session: &Session, setup: &Setup, plan: &Plan) -> anyhow::
                 bail!("{} is a drill of a fleet", plan.scenario.drill.name)
             }
         }
-        let (is_whole, ()) = join(step.recover(&[session]), Box::pin(step_aside::watch_end(&step))).await;
+        let (is_whole, ()) = join(step.recover(&[session]), Box::pin(step_aside::watch_end(session))).await;
         if !is_whole {
-            break;
+            return Ok(());
         }
         let is_momentary = matches!(cause, Cause::Handover | Cause::Node(Fault::Restart, _));
         sleep(if is_momentary { plan.duration } else { baseline }).await;
+    }
+    // A problem stays listed for some seconds, and would refuse a drill that follows at once.
+    if was_green {
+        session.wait_for_status(GREEN_TIMEOUT, &Status::is_good).await;
     }
     Ok(())
 }

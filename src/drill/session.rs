@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::future::try_join_all;
+use holdfast_control::admin::answers::status::Status;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::AdminClient;
 use holdfast_control::admin::drill::DrillAction;
@@ -34,6 +35,9 @@ const CONTROL_TIMEOUT: Duration = Duration::from_secs(30);
 const CONTROL_BYTES: usize = 1000;
 /// Searches for the control messages, which a follower may not have written yet.
 const CONTROL_SEARCHES: usize = 10;
+const STATUS_INTERVAL: Duration = Duration::from_millis(500);
+/// Time after which `status` is asked anew, because another node may lead by then.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time to end a drill. After that the leader ends it by itself.
 const END_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -253,6 +257,29 @@ impl Session {
 
     pub(super) fn leader(&self) -> Option<u64> {
         leader_among(&self.views.borrow())
+    }
+
+    /// Returns the status. Like `holdfast status`, it asks the leader.
+    pub(super) async fn status(&self) -> Option<Status> {
+        let answer = timeout(STATUS_TIMEOUT, self.link.call(self.leader()?, &calls::status())).await;
+        Some(answer.ok()?.ok()?.typed)
+    }
+
+    /// Returns the first status within `limit` that is `wanted`.
+    pub(super) async fn wait_for_status(
+        &self,
+        limit: Duration,
+        wanted: &dyn Fn(&Status) -> bool,
+    ) -> Option<Status> {
+        let ask = async {
+            loop {
+                if let Some(status) = self.status().await.filter(wanted) {
+                    return status;
+                }
+                sleep(STATUS_INTERVAL).await;
+            }
+        };
+        timeout(limit, Box::pin(ask)).await.ok()
     }
 
     /// Waits until `nodes` are out of service, and another node confirms that it cannot reach them.

@@ -273,6 +273,7 @@ fn an_interrupted_drill_heals_and_leaves_nothing() {
             assert_eq!(with_verdict(&drill.finish(3), "kept"), [""; 0]);
         }
         wait_whole(&nodes);
+        wait_for("a green status", PATIENCE, || nodes.ask(&["status", "--check"]).status.success());
         wait_for("the drill's route to go", PATIENCE, || routes(&nodes).is_empty());
         nodes.wait_drained(PATIENCE);
     }

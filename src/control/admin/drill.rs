@@ -1,4 +1,4 @@
-//! Requests for failover drills. Each is answered by one item, except for the pages of customers' mail.
+//! Requests for failover drills. Each is answered by one item; customers' mail comes in pages.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -156,7 +156,6 @@ mod tests {
     use holdfast_relay::mail_event::{Decider, Delays};
 
     use super::*;
-    use crate::admin::api::LINE_BYTES_MAX;
 
     fn attempt(recipient: &str, status: Status, reply: &str) -> Option<MailStep> {
         let event = MailEvent::Attempt {
@@ -194,7 +193,8 @@ mod tests {
             let whole = NodeMail { steps: vec![step; count], has_crashed: true, why_incomplete: None };
             let mut joined = NodeMail::default();
             for page in whole.pages() {
-                assert!(serde_json::to_vec(&page).unwrap().len() < LINE_BYTES_MAX);
+                // A line of the admin port has a MiB at most.
+                assert!(serde_json::to_vec(&page).unwrap().len() < 1 << 20);
                 joined.add(page);
             }
             assert!(joined.has_crashed && joined.steps == whole.steps);
