@@ -264,8 +264,10 @@ impl Summary {
             (Some(outage), Verdict::Broken) => format!("{outage}, and a promise was broken"),
         };
         let repeats = self.customer_mail.repeats_in_words().filter(|_| self.verdict != Verdict::Broken);
-        let verdict = repeats.map_or(verdict.clone(), |repeats| format!("{verdict}; {repeats}"));
-        self.reservation().map_or(verdict.clone(), |reservation| format!("{verdict}. {reservation}"))
+        let repeats = repeats.map(|repeats| format!("; {repeats}")).unwrap_or_default();
+        let reservation =
+            self.reservation().map(|reservation| format!(". {reservation}")).unwrap_or_default();
+        format!("{verdict}{repeats}{reservation}")
     }
 
     /// True if all promises were shown to be kept, without an outage.
