@@ -33,6 +33,9 @@ pub(super) struct CustomerMail {
     pub(super) twice_max: u64,
     /// The most further repeats, of hand-offs whose reply is not on record.
     pub(super) possibly_twice: Option<u64>,
+    /// True if a leader crashed while it may have been handing off customers' mail.
+    #[serde(skip)]
+    has_unrecorded: bool,
     /// The reasons why these numbers show nothing, or not everything.
     #[serde(skip)]
     pub(super) limits: Vec<String>,
@@ -87,12 +90,13 @@ impl CustomerMail {
             deferred: known(messages(&[Outcome::Deferred, Outcome::Unanswered])),
             bounced: known(messages(&[Outcome::Bounced])),
             lost: lost(setup, evidence),
-            twice: known(repeats(&records)),
+            twice: known(repeats(&records)).filter(|twice| *twice > 0 || unrecorded == 0),
             twice_max: DUPLICATES_PER_CONNECTION * connections
                 + taken_over.iter().map(|crash| last_hand_offs(crash, evidence)).sum::<u64>(),
             // An heir also repeats hand-offs that were committed, and connections do not bound those.
             possibly_twice: (is_whole && (unrecorded == 0 || taken_over.is_empty()))
                 .then_some(unanswered + unrecorded),
+            has_unrecorded: unrecorded > 0,
             limits,
         }
     }
@@ -109,8 +113,9 @@ impl CustomerMail {
         let seen =
             format!("customers got {}, {side} the bound of {}", counted(twice, "duplicate"), self.twice_max);
         match (twice, possibly) {
-            (0, 0) => None,
+            (0, 0) => self.has_unrecorded.then(|| "customers may have got duplicates".into()),
             (0, _) => Some(format!("customers may have got up to {}", counted(possibly, "duplicate"))),
+            (_, 0) if self.has_unrecorded => Some(format!("{seen}, and possibly more")),
             (_, 0) => Some(seen),
             _ => Some(format!("{seen}, and possibly up to {possibly} more")),
         }

@@ -370,6 +370,17 @@ fn customers_mail_is_counted_in_messages() {
 }
 
 #[test]
+fn a_crashed_leader_leaves_the_number_of_duplicates_unknown() {
+    let (mut cluster, mut fleet) = (Case::good(), good_fleet());
+    cluster.mail(1).has_crashed = true;
+    fleet.mail(3).has_crashed = true;
+    let [cluster, fleet] = [cluster, fleet].map(|case| case.judge().customers);
+    assert_eq!((cluster.twice, cluster.possibly_twice), (None, Some(2)));
+    assert_eq!((fleet.twice, fleet.possibly_twice), (None, None));
+    assert_eq!(fleet.repeats_in_words().unwrap(), "customers may have got duplicates");
+}
+
+#[test]
 fn every_form_of_the_result_says_what_was_not_shown() {
     #[track_caller]
     fn check(names: &str, reason: &str, headline: &str, forge: fn(&mut Case)) {
