@@ -42,15 +42,21 @@ impl ElectionBackoff {
     }
 }
 
-#[test]
-fn each_failed_election_doubles_the_pause_and_a_commit_ends_it() {
-    let (mut backoff, now) = (ElectionBackoff::default(), crate::clock::now());
-    let pause_ms = |it: &ElectionBackoff| (0..).find(|ms| it.may_campaign(now + Duration::from_millis(*ms)));
-    for (term, expected) in [(2, 400), (2, 400), (3, 800), (4, 1600), (5, 3200), (6, 6400), (7, 6400)] {
-        backoff.voted(Term(term), now);
-        backoff.committed(Term(1));
-        assert_eq!(pause_ms(&backoff), Some(expected), "term {term}");
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_failed_election_doubles_the_pause_and_a_commit_ends_it() {
+        let (mut backoff, now) = (ElectionBackoff::default(), crate::clock::now());
+        let pause_ms =
+            |it: &ElectionBackoff| (0..).find(|ms| it.may_campaign(now + Duration::from_millis(*ms)));
+        for (term, expected) in [(2, 400), (2, 400), (3, 800), (4, 1600), (5, 3200), (6, 6400), (7, 6400)] {
+            backoff.voted(Term(term), now);
+            backoff.committed(Term(1));
+            assert_eq!(pause_ms(&backoff), Some(expected), "term {term}");
+        }
+        backoff.committed(Term(7));
+        assert_eq!(pause_ms(&backoff), Some(0));
     }
-    backoff.committed(Term(7));
-    assert_eq!(pause_ms(&backoff), Some(0));
 }

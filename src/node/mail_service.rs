@@ -223,7 +223,8 @@ impl MailService {
     #[cfg(feature = "sim")]
     pub fn start_watchdog(&self) {
         let (cluster, delivery) = (self.cluster.clone(), self.delivery.clone());
-        tokio::spawn(async move { super::watchdog::watch(&cluster, &delivery).await });
+        let watch = async move { super::watchdog::watch(&cluster, &delivery).await };
+        tokio::spawn(self.background.vital("watchdog", Box::pin(watch)));
     }
 
     /// Returns the parts that a change of records needs.

@@ -168,14 +168,14 @@ async fn try_name_servers(
     loop {
         job.rest(INTERVAL).await;
         let config = delivery.config();
-        let dns = config.resolver.dns_and_tls().0;
-        let (demand, now) = (dns.demand(), clock::now());
+        let trials = config.resolver.trials();
+        let (demand, now) = (trials.demand(), clock::now());
         let is_needed = has_answered || health.needs_names() || demand.is_within(LOOKUPS_NEEDED_FOR);
         let is_due = |(at, has_passed): (Instant, bool)| {
             !has_passed || now >= at + TRIAL_PAUSE || demand.is_unanswered && demand.wanted_at > Some(at)
         };
         if is_needed && last.is_none_or(is_due) {
-            let has_passed = dns.passes_trial().await;
+            let has_passed = trials.passes().await;
             last = Some((now, has_passed));
             has_answered |= has_passed;
         }

@@ -139,7 +139,7 @@ pub(super) fn publish_status(
             reload_failures: facts.failures.values().cloned().collect(),
             unnamed_host: facts.unnamed_host.clone(),
             activity: Some(activity),
-            looks_up_names: config.resolver.dns_and_tls().0.demand().is_within(LOOKUPS_NEEDED_FOR),
+            looks_up_names: config.resolver.trials().demand().is_within(LOOKUPS_NEEDED_FOR),
             symptoms: intake.health().symptoms(),
             stalled_s: delivery.pulse().stalled_s(),
             outputs: outputs.map(|(name, state)| (name.into(), state)).into(),

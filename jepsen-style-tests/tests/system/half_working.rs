@@ -1,4 +1,5 @@
-//! One cell of the matrix of faults for each way to fail, on real processes and the kernel's network.
+//! One cell of the matrix of faults for each way to fail, on real processes and the kernel's
+//! network.
 //!
 //! The simulation judges the times. These tests show that the probes see the real thing.
 

@@ -11,6 +11,7 @@ use holdfast_core::queue::tables::pauses::RoutePause;
 use holdfast_relay::clock;
 use holdfast_relay::deliver::reach::Stranded;
 use holdfast_relay::deliver::shape::{DomainShape, DomainState};
+use holdfast_relay::health::Work;
 use holdfast_relay::receive::not_accepting::NotAccepting;
 use holdfast_relay::sync::lock;
 use holdfast_relay::tenancy::flow::RECENT_HOURS;
@@ -108,26 +109,27 @@ pub struct MemberStatus {
     pub why_not: Option<NotAccepting>,
     /// Its part of the cluster's problems.
     pub problems: Vec<Problem>,
+    /// The words of those that make it unfit, so that no other node should be stopped.
+    pub failing: Vec<String>,
 }
 
 impl MemberStatus {
     /// Describes the members in `cluster`, ordered by id.
     pub(crate) fn all(cluster: &ClusterReport) -> Vec<MemberStatus> {
         let problems = problems::list(&problems::statuses(cluster));
-        let own = |id| problems.iter().filter(|it| it.node == id).cloned().collect();
-        cluster
-            .nodes
-            .iter()
-            .map(|(id, node)| MemberStatus::new(cluster, *id, node.clone(), own(*id)))
-            .collect()
+        // A site without name servers has a problem, but no node that is worse than another.
+        let lack_names =
+            problems.iter().filter(|it| it.work() == Some(Work::Lookup)).count() == cluster.nodes.len();
+        let is_unfit = |it: &&Problem| it.work().is_some_and(|work| work != Work::Lookup || !lack_names);
+        let member = |(id, node): (&u64, &(Member, Option<NodeReport>))| {
+            let problems = Vec::from_iter(problems.iter().filter(|it| it.node == *id).cloned());
+            let failing = problems.iter().filter(is_unfit).map(|it| it.text.clone()).collect();
+            MemberStatus { problems, failing, ..MemberStatus::new(cluster, *id, node.clone()) }
+        };
+        cluster.nodes.iter().map(member).collect()
     }
 
-    fn new(
-        cluster: &ClusterReport,
-        id: u64,
-        (member, report): (Member, Option<NodeReport>),
-        problems: Vec<Problem>,
-    ) -> MemberStatus {
+    fn new(cluster: &ClusterReport, id: u64, (member, report): (Member, Option<NodeReport>)) -> MemberStatus {
         let is_recovering = report.as_ref().is_some_and(|report| report.role == RECOVERING);
         let is_healthy = report.as_ref().is_some_and(|report| report.leader.is_some()) && !is_recovering;
         let status = report.as_ref().and_then(NodeStatus::of);
@@ -140,12 +142,8 @@ impl MemberStatus {
             None => None,
         };
         let matched_index = cluster.matched.get(&id).copied();
-        MemberStatus { id, member, report, status, matched_index, is_healthy, why_not, problems }
-    }
-
-    /// Words the work that keeps failing on the member.
-    pub fn failing(&self) -> impl Iterator<Item = &str> {
-        self.problems.iter().filter(|it| it.work().is_some()).map(|it| &*it.text)
+        let (problems, failing) = Default::default();
+        MemberStatus { id, member, report, status, matched_index, is_healthy, why_not, problems, failing }
     }
 
     /// Returns true if the member takes mail.

@@ -1,7 +1,7 @@
 //! Pure. Compares the members by the work that a leader needs, and that fails on them.
 //!
-//! Leadership moves only to a node that is fitter in one respect and less fit in none. Every move is
-//! thus a gain, and two sick nodes do not alternate. The leader is judged by failures that are
+//! Leadership moves only to a node that is fitter in one respect and less fit in none. Every move
+//! is thus a gain, and two sick nodes do not alternate. The leader is judged by failures that are
 //! current and have lasted, and its rival by any symptom. A fault of all nodes therefore moves
 //! nothing, whichever node notices it first.
 

@@ -1,7 +1,7 @@
 //! Pure. The one list of a cluster's problems, made from the statuses of its members.
 //!
-//! `status`, `fleet status`, `upgrade plan`, `node drain`, drills, the panel and the metrics all read
-//! it. A state that an operator has asked for, such as a drain, is no problem.
+//! `status`, `fleet status`, `upgrade plan`, `node drain`, drills, the panel and the metrics all
+//! read it. A state that an operator has asked for, such as a drain, is no problem.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -93,7 +93,8 @@ pub struct Dns {
     anchor: String,
     /// Time and result of the last probe: true if the name servers pass on DNSSEC signatures.
     gives_proofs: Mutex<Option<(Instant, bool)>>,
-    demand: Mutex<trial::Demand>,
+    /// Whether hosts are looked up, and whether the name servers answer.
+    pub trials: trial::Trials,
 }
 
 impl Dns {
@@ -135,9 +136,9 @@ impl Dns {
             trusted,
             policy: settings.dnssec,
             unsigned: unsigned.map(|zone| zone.trim_end_matches('.').to_ascii_lowercase()).collect(),
+            trials: trial::Trials::new(servers.plain(0)?, anchor.clone()),
             anchor,
             gives_proofs: Mutex::default(),
-            demand: Mutex::default(),
         })
     }
 
@@ -321,15 +322,15 @@ impl Dns {
         if !listed.is_empty() {
             return Ok(listed);
         }
-        self.note_wanted();
+        self.trials.note_wanted();
         #[cfg(feature = "sim")]
         if holdfast_cluster::net::sim::is_simulated() {
             let name = name.to_ascii();
-            return crate::stand_ins::look_up(&name).await.inspect(|_| self.note_resolved(&name));
+            return crate::stand_ins::look_up(&name).await.inspect(|_| self.trials.note_resolved(&name));
         }
         let resolver = self.with_hosts.as_ref().ok_or("no name server is configured")?;
         let found = resolver.lookup_ip(name.clone()).await.map_err(|e| describe(&e))?;
-        self.note_resolved(&found.query().name().to_ascii());
+        self.trials.note_resolved(&found.query().name().to_ascii());
         let (v4, v6) = found.iter().partition(IpAddr::is_ipv4);
         let addresses = interleave_families(vec![v4, v6]);
         if addresses.len() > RECORDS_MAX {

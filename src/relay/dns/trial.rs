@@ -3,13 +3,14 @@
 //! A trial asks past our cache for the trust anchor's zone. An internal name server may refuse or
 //! fail that, so the name that was last resolved gets a second question.
 
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::op::ResponseCode;
 use hickory_resolver::proto::rr::RecordType;
 
-use super::Dns;
+use super::resolvers::{CachingResolver, PlainResolver};
 use crate::clock;
 use crate::sync::lock;
 
@@ -42,7 +43,20 @@ enum Reply {
     Failure,
 }
 
-impl Dns {
+/// The means and the memory of the trials.
+pub struct Trials {
+    /// Neither validates nor caches.
+    resolver: Option<CachingResolver<PlainResolver>>,
+    /// The trust anchor's zone.
+    anchor: String,
+    demand: Mutex<Demand>,
+}
+
+impl Trials {
+    pub(super) fn new(resolver: Option<CachingResolver<PlainResolver>>, anchor: String) -> Trials {
+        Trials { resolver, anchor, demand: Mutex::default() }
+    }
+
     /// Returns the lookups of hosts so far.
     pub fn demand(&self) -> Demand {
         lock(&self.demand).clone()
@@ -61,7 +75,7 @@ impl Dns {
     }
 
     /// True if the name servers answer within [`TRIAL_TIMEOUT`].
-    pub async fn passes_trial(&self) -> bool {
+    pub async fn passes(&self) -> bool {
         let known = self.demand().last_resolved;
         let deadline = clock::after(TRIAL_TIMEOUT);
         let ask = async |name: &str, kind| {
@@ -85,7 +99,7 @@ impl Dns {
         if holdfast_cluster::net::sim::is_simulated() {
             return crate::stand_ins::look_up(name).await.map_or(Reply::Failure, |_| Reply::Answer);
         }
-        let Some(resolver) = &self.uncached_plain else { return Reply::Failure };
+        let Some(resolver) = &self.resolver else { return Reply::Failure };
         match resolver.look_up(name, kind).await {
             Ok(_) | Err(NetError::Dns(DnsError::NoRecordsFound(_))) => Reply::Answer,
             Err(NetError::Dns(DnsError::ResponseCode(ResponseCode::Refused))) => Reply::Refusal,

@@ -1,7 +1,7 @@
 //! Each node asks every other cluster for a report each second, and answers with its own.
 //!
-//! A small request passes a link that is too narrow for mail. After a slow copy, the requests to the
-//! keepers are therefore as large as a short message, until one of them is answered in time.
+//! A small request passes a link that is too narrow for mail. After a slow copy, the requests to
+//! the keepers are therefore as large as a short message, until one of them is answered in time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! The matrix of faults, with one test for each part and size of world. `HOLDFAST_CELL` selects cells by a piece of
-//! their name, such as `Slow/Leader`. With `HOLDFAST_WRITE_MATRIX=1`, each run rewrites its row of
-//! the manual's table.
+//! The matrix of faults, with one test for each part and size of world. `HOLDFAST_CELL` selects
+//! cells by a piece of their name, such as `Slow/Leader`. With `HOLDFAST_WRITE_MATRIX=1`, each run
+//! rewrites its row of the manual's table.
 #![expect(clippy::disallowed_methods, reason = "the tests read their environment, and write the manual")]
 
 use std::time::Duration;

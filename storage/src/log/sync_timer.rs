@@ -29,15 +29,20 @@ impl SyncTimer {
     }
 }
 
-#[test]
-fn a_sync_counts_before_it_ends_and_until_the_next_one_has() {
-    let (mut timer, start) = (SyncTimer::default(), crate::clock::now());
-    let at = |ms| start + Duration::from_millis(ms);
-    timer.begin(at(0));
-    assert_eq!(timer.time(at(900)).as_millis(), 900);
-    timer.end(at(1000));
-    timer.begin(at(2000));
-    assert_eq!(timer.time(at(2001)).as_millis(), 1000);
-    timer.end(at(2002));
-    assert_eq!(timer.time(at(9000)).as_millis(), 2);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sync_counts_before_it_ends_and_until_the_next_one_has() {
+        let (mut timer, start) = (SyncTimer::default(), crate::clock::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        timer.begin(at(0));
+        assert_eq!(timer.time(at(900)).as_millis(), 900);
+        timer.end(at(1000));
+        timer.begin(at(2000));
+        assert_eq!(timer.time(at(2001)).as_millis(), 1000);
+        timer.end(at(2002));
+        assert_eq!(timer.time(at(9000)).as_millis(), 2);
+    }
 }

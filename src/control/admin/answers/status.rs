@@ -255,7 +255,7 @@ impl From<&ClusterStatus> for Status {
 impl From<&MemberStatus> for Node {
     fn from(node: &MemberStatus) -> Node {
         let (report, status) = (node.report.as_ref(), node.status.as_ref());
-        let failing = Vec::from_iter(node.failing().map(String::from));
+        let failing = node.failing.clone();
         Node {
             id: node.id,
             role: report.map_or(UNREACHABLE, |report| &report.role).into(),

@@ -113,6 +113,7 @@ fn reporting_member() -> (MemberStatus, Value) {
     });
     let status = MemberStatus {
         problems: Vec::new(),
+        failing: Vec::new(),
         id: 1,
         member: member(),
         report: Some(report),

@@ -96,7 +96,7 @@ impl Operations {
     /// Returns a keeper that has name servers, if this cluster needs them and has none.
     async fn abler_heir(&self) -> Option<ClusterNumber> {
         let health = self.readiness.intake.health();
-        let demand = self.delivery.config().resolver.dns_and_tls().0.demand();
+        let demand = self.delivery.config().resolver.trials().demand();
         let is_needed = health.is_aside() || demand.is_within(NEEDED_FOR);
         if !is_needed || !health.symptoms().iter().any(|it| it.work == Work::Lookup) {
             return None;

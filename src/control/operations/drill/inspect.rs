@@ -146,7 +146,7 @@ impl Operations {
                 (None, _) => "does not answer".into(),
                 (_, Some(why)) => format!("takes no mail ({})", why.text()),
                 _ if !member.is_healthy => "knows no leader".into(),
-                _ if let Some(why) = member.failing().next() => format!("is not healthy ({why})"),
+                _ if let Some(why) = member.failing.first() => format!("is not healthy ({why})"),
                 (Some(report), _) if report.last_index.map(|last| last + LAG_ENTRIES_MAX) < newest => {
                     "is still catching up".into()
                 }

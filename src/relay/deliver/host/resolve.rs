@@ -28,6 +28,7 @@ use crate::deliver::tls::requirement::{HostTlsFacts, TlsaLookup, reason, tls_req
 use crate::deliver::tls::sts_cache::{StsCache, StsLookup};
 use crate::dns::Dns;
 use crate::dns::answer::{LookupFailure, Records, address, interleave_families, text};
+use crate::dns::trial::Trials;
 
 /// Most hosts tried for one connection.
 const HOSTS_MAX: usize = 10;
@@ -241,6 +242,11 @@ impl HostResolver {
         }
     }
 
+    /// Returns the trials of the name servers.
+    pub fn trials(&self) -> &Trials {
+        &self.dns.trials
+    }
+
     /// Returns the MTA-STS cache.
     pub fn policies(&self) -> Arc<StsCache> {
         self.policies.clone()
@@ -378,13 +384,13 @@ impl HostResolver {
         kind: RecordType,
         policy: TlsPolicy,
     ) -> Result<Records, LookupFailure> {
-        self.dns.note_wanted();
+        self.dns.trials.note_wanted();
         let found = match policy {
             TlsPolicy::Dane => self.dns.lookup_secure(name, kind).await,
             TlsPolicy::Opportunistic | TlsPolicy::Verify => self.dns.lookup_checked(name, kind).await,
             TlsPolicy::None | TlsPolicy::Require => self.dns.lookup_plain(name, kind).await,
         };
-        found.inspect(|_| self.dns.note_resolved(name))
+        found.inspect(|_| self.dns.trials.note_resolved(name))
     }
 
     /// Looks up a host in DNS only. The hosts file is unsigned, and not meant for names from
