@@ -10,8 +10,8 @@
 //! | `Copy` | no other datacenter has answered for 3 s | a poll for the report |
 //! | `Keep` | its disk has no room for copies | |
 //!
-//! Name servers are tried for an hour after any member has looked up a host, and for good once they
-//! have answered. A site that routes by address thus needs none.
+//! Name servers are tried for an hour after any member has resolved a name, or had mail wait for
+//! one, and for good once they have answered. A site that routes by address thus needs none.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,7 +35,6 @@ const WRITE_LAG_MAX: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Time between two trials of name servers that answer.
 const TRIAL_PAUSE: Duration = Duration::from_secs(8);
-pub(super) const LOOKUPS_NEEDED_FOR: Duration = Duration::from_hours(1);
 
 /// Watches one entry that was committed by `at`, and may not be on the disk yet.
 #[derive(Clone, Copy, Debug)]
@@ -170,7 +169,7 @@ async fn try_name_servers(
         let config = delivery.config();
         let trials = config.resolver.trials();
         let (demand, now) = (trials.demand(), clock::now());
-        let is_needed = has_answered || health.needs_names() || demand.is_within(LOOKUPS_NEEDED_FOR);
+        let is_needed = has_answered || health.needs_names() || demand.is_needed();
         let is_due = |(at, has_passed): (Instant, bool)| {
             !has_passed || now >= at + TRIAL_PAUSE || demand.is_unanswered && demand.wanted_at > Some(at)
         };

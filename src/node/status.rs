@@ -22,7 +22,6 @@ use holdfast_relay::receive::not_accepting::Readiness;
 use holdfast_relay::reloadable::Reloadable;
 use holdfast_storage::ScrubReport;
 
-use super::probes::LOOKUPS_NEEDED_FOR;
 use crate::version::VERSION;
 
 /// First and longest pause between two rounds of asking the members for their names.
@@ -139,7 +138,7 @@ pub(super) fn publish_status(
             reload_failures: facts.failures.values().cloned().collect(),
             unnamed_host: facts.unnamed_host.clone(),
             activity: Some(activity),
-            looks_up_names: config.resolver.trials().demand().is_within(LOOKUPS_NEEDED_FOR),
+            looks_up_names: config.resolver.trials().demand().is_needed(),
             symptoms: intake.health().symptoms(),
             stalled_s: delivery.pulse().stalled_s(),
             outputs: outputs.map(|(name, state)| (name.into(), state)).into(),

@@ -101,6 +101,8 @@ struct World {
     refused: BTreeSet<(IpAddr, IpAddr)>,
     /// Whose calls are dropped, and on the way to which host and port; port 0 means all.
     dropped: BTreeSet<(IpAddr, SocketAddr)>,
+    /// The connections whose next piece is on a narrow link, each with the receiving host.
+    carried: BTreeSet<(u64, IpAddr)>,
     /// Links that drop large packets.
     small_only: BTreeSet<(IpAddr, IpAddr)>,
     /// The bytes per second of narrow links, and when each is free again.
@@ -157,8 +159,8 @@ impl World {
         true
     }
 
-    /// True if a narrow link is free for `piece`, which then takes its time. Else `at` is the next try.
-    fn has_turn(&mut self, link: (IpAddr, IpAddr), piece: &Piece, at: &mut Duration) -> bool {
+    /// True once `piece` of connection `id` has had its time on a narrow link. Else `at` is the next try.
+    fn has_turn(&mut self, id: u64, link: (IpAddr, IpAddr), piece: &Piece, at: &mut Duration) -> bool {
         if self.small_only.contains(&link) && matches!(piece, Piece::Octets(it) if it.len() > SMALL_BYTES_MAX)
         {
             *at = self.now + RETRANSMIT_DELAY;
@@ -167,14 +169,19 @@ impl World {
         let (Some(&(rate, idle_at)), Piece::Octets(octets)) = (self.rates.get(&link), piece) else {
             return true;
         };
+        if self.carried.remove(&(id, link.1)) {
+            return true;
+        }
         if self.now < idle_at {
             // Chance decides which of the waiting connections is next.
             *at = idle_at + Duration::from_micros(self.random() % 20_000);
             return false;
         }
         let time = Duration::from_micros(octets.len() as u64 * 1_000_000 / rate);
-        self.rates.insert(link, (rate, self.now + time));
-        true
+        *at = self.now + time;
+        self.rates.insert(link, (rate, *at));
+        self.carried.insert((id, link.1));
+        false
     }
 
     fn send(&mut self, id: u64, end: usize, piece: Piece) {
@@ -243,7 +250,7 @@ impl World {
                 while let Some((mut at, piece)) = connection.pipes[end].on_its_way.pop_front() {
                     let link = (connection.ends[1 - end].ip(), host);
                     if !self.is_through(connection.ends, 1 - end, &mut at)
-                        || !self.has_turn(link, &piece, &mut at)
+                        || !self.has_turn(id, link, &piece, &mut at)
                     {
                         connection.pipes[end].on_its_way.push_front((at, piece));
                         self.expect(host, at, id);
@@ -286,6 +293,7 @@ impl Net {
             refused: BTreeSet::new(),
             dropped: BTreeSet::new(),
             small_only: BTreeSet::new(),
+            carried: BTreeSet::new(),
             rates: BTreeMap::new(),
             windows: BTreeMap::new(),
             dark: BTreeSet::new(),
@@ -366,6 +374,7 @@ impl Net {
         world.windows.clear();
         world.dropped.clear();
         world.small_only.clear();
+        world.carried.clear();
         world.rates.clear();
     }
 

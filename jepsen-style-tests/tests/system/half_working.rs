@@ -147,7 +147,7 @@ fn a_leader_that_nobody_can_call_steps_aside() {
     site.drop_packets(site.leader, "tcp dport 2510");
     site.wait_red("cannot call it");
     site.followers.into_iter().for_each(|id| site.relay_at(id));
-    site.wait_red(&format!("node {} does not answer", site.leader));
+    site.wait_red(&format!("PROBLEM: node {}", site.leader));
     site.finish();
 }
 

@@ -81,7 +81,7 @@ pub struct NodeStatus {
     /// Seconds for which its delivery has made no progress, once there are too many.
     #[serde(default)]
     pub stalled_s: Option<u64>,
-    /// True if it has looked up a host within the last hour. The others then try their name servers too.
+    /// True if it has needed name servers within the last hour. The others then try their name servers too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub looks_up_names: bool,
     /// Its work that has failed lately.

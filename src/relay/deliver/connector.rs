@@ -46,7 +46,14 @@ impl Connector {
     pub(crate) async fn connect(&self, next_hop: &NextHop, session: u64) -> Result<Connection, ResolveError> {
         let config = self.context.config.get();
         let dialer = config.dialer_for(next_hop);
-        let Hosts { mut hosts, rejected, error: last } = self.context.hosts(next_hop).await?;
+        let found = self.context.hosts(next_hop).await;
+        if let Ok(Hosts { error: Some(ResolveError::Temporary(why)), .. }) | Err(ResolveError::Temporary(why)) =
+            &found
+            && why.code.is_dns_failure()
+        {
+            config.resolver.trials().note_needed();
+        }
+        let Hosts { mut hosts, rejected, error: last } = found?;
         // A host that greets and then disconnects goes last for a while, or it would block the
         // others.
         let failed_recently = |host: &Host| dialer.hints.failed_recently(host.address, clock::now());

@@ -108,6 +108,11 @@ impl DiagnosticCode {
         self == Self::Local(EnhancedStatus::ROUTING_LOOP)
     }
 
+    /// True if a lookup got no usable answer.
+    pub(crate) fn is_dns_failure(self) -> bool {
+        self == Self::Local(EnhancedStatus::DNS_FAILURE)
+    }
+
     /// True if this node is at fault, not the host.
     pub(crate) fn is_local_fault(self) -> bool {
         matches!(self, Self::Local(status) if status.is_temporary_system_failure())

@@ -18,6 +18,7 @@ use crate::sync::lock;
 pub const TRIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for the first question alone.
 const HEAD_START: Duration = Duration::from_millis(500);
+const NEEDED_FOR: Duration = Duration::from_hours(1);
 
 /// The lookups of hosts so far.
 #[derive(Clone, Default)]
@@ -26,10 +27,17 @@ pub struct Demand {
     pub wanted_at: Option<Instant>,
     /// True until that lookup, or another one after its start, has been answered.
     pub is_unanswered: bool,
+    /// When a name was last resolved, or mail had to wait for a lookup.
+    needed_at: Option<Instant>,
     last_resolved: Option<String>,
 }
 
 impl Demand {
+    /// True if name servers have been of use, or missed by mail, within the last hour.
+    pub fn is_needed(&self) -> bool {
+        self.needed_at.is_some_and(|at| clock::now() < at + NEEDED_FOR)
+    }
+
     /// True if a lookup has begun within `time`.
     pub fn is_within(&self, time: Duration) -> bool {
         self.wanted_at.is_some_and(|at| clock::now() < at + time)
@@ -72,6 +80,12 @@ impl Trials {
     pub(crate) fn note_resolved(&self, name: &str) {
         let mut demand = lock(&self.demand);
         (demand.last_resolved, demand.is_unanswered) = (Some(name.into()), false);
+        demand.needed_at = Some(clock::now());
+    }
+
+    /// Notes that name servers are needed, because mail waits for a lookup.
+    pub fn note_needed(&self) {
+        lock(&self.demand).needed_at = Some(clock::now());
     }
 
     /// True if the name servers answer within [`TRIAL_TIMEOUT`].

@@ -78,14 +78,17 @@ pub struct Symptom {
     pub is_lasting: bool,
 }
 
-/// The work that fails at one look, by kind and called member, each with the reason.
-pub type Failures = BTreeMap<(Work, Option<u64>), String>;
+/// A kind of work, with the member that it calls.
+pub type Subject = (Work, Option<u64>);
+
+/// The work that fails at one look, each with the reason.
+pub type Failures = BTreeMap<Subject, String>;
 
 /// A node's health. Its parts share it.
 #[derive(Default)]
 pub struct Health {
     /// The work that has failed within a trend's memory, with the last reason.
-    trends: Mutex<BTreeMap<(Work, Option<u64>), (Trend, String)>>,
+    trends: Mutex<BTreeMap<Subject, (Trend, String)>>,
     /// One bit for each kind of work whose failure lasts, and one if it is also current. Each MAIL reads them.
     lasting: AtomicU32,
     stopped: AtomicU32,
@@ -156,7 +159,7 @@ impl Health {
         *lock(&self.blamed) = blamed;
     }
 
-    /// True if some member has lately looked up a host.
+    /// True if some member has lately needed name servers.
     pub fn needs_names(&self) -> bool {
         self.needs_names.load(Ordering::Relaxed)
     }

@@ -160,6 +160,8 @@ fn p4_a_new_leader_delivers_nothing_before_its_own_first_entry() {
                 lock(&world.ledger).hold.release(0);
                 let apart = world.chance.ms(150, 330);
                 world.go_on(apart)?;
+                // A result that has not reached the third node by now may be repeated.
+                let is_settled = !has(world, old, message);
                 cut(world, old, third);
                 world.kill(old, true);
                 let until = world.now() + seconds(20);
@@ -173,7 +175,7 @@ fn p4_a_new_leader_delivers_nothing_before_its_own_first_entry() {
                 world.go_on(seconds(8))?;
                 follower.set_sync_time(Duration::from_micros(100), ms(5));
                 let (taken, _) = ends(world, message);
-                let is_known = waits && !has(world, third, message);
+                let is_known = is_settled && waits && !has(world, third, message);
                 if is_known && taken > 1 {
                     return Err(format!("message {message} was settled, and is handed off again"));
                 }

@@ -7,6 +7,8 @@ use holdfast_simulation::matrix::cell::{self, Cell, Failure, Part, Place};
 use holdfast_simulation::matrix::checker::{History, Look, Phase, Sent};
 use holdfast_simulation::matrix::table;
 
+type Spoil = fn(&mut History);
+
 /// Returns a minute in which all mail is served, and the status has these `problems`.
 fn phase(problems: &[&str]) -> Phase {
     let seconds = || (0..60).map(Duration::from_secs);
@@ -23,7 +25,7 @@ fn phase(problems: &[&str]) -> Phase {
 
 #[test]
 fn the_checker_finds_each_kind_of_shortfall() {
-    let faults = |spoil: fn(&mut History)| {
+    let faults = |spoil: Spoil| {
         let cell = Cell { part: Part::Disk, failure: Failure::Slow, place: Place::Leader };
         let phases = [phase(&["its disk"]), phase(&["its disk"]), phase(&[])];
         let mut history = History { cell, sick: vec![1], killed: 2, phases };
@@ -32,7 +34,7 @@ fn the_checker_finds_each_kind_of_shortfall() {
     };
     assert_eq!(faults(|_| {}), "");
     assert_eq!(faults(|it| it.phases[0].sent[20].told = Told::Refused), "");
-    let cases: [(fn(&mut History), &str); 9] = [
+    let cases: [(Spoil, &str); 9] = [
         (|it| it.phases[0].sent[40].told = Told::Refused, "mail suffers 40s after the fault"),
         (|it| it.phases[1].sent[5].delivered_at = None, "mail suffers 60s after the kill"),
         (|it| it.phases[0].closed_at.push(Duration::from_secs(31)), "mail suffers 31s"),

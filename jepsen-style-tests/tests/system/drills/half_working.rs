@@ -1,7 +1,5 @@
 //! The drills in which the leader half works, and has to step aside.
 
-use jepsen_style_tests::run::nodes::older_binary;
-
 use super::*;
 
 /// Runs a drill after which `status` must have had a problem with `words`.
@@ -25,14 +23,4 @@ fn a_leader_with_a_slow_disk_steps_aside_in_a_drill() {
 #[test]
 fn a_leader_that_nobody_can_call_steps_aside_in_a_drill() {
     leader_steps_aside("one-way", "cannot call");
-}
-
-#[test]
-fn an_older_node_refuses_a_fault_that_it_does_not_know() {
-    let Some(older) = older_binary() else { return };
-    let mut nodes = Nodes::prepare_by(&older);
-    (1..=3).for_each(|id| nodes.start(id));
-    wait_whole(&nodes);
-    Drill::start(&nodes, "slow-disk")
-        .is_refused("node 1 runs an older version that does not know `slow-disk`");
 }

@@ -114,6 +114,7 @@ const CAUSES: &[(&str, u32, &str, &str, &str)] = &[
     ("NotAccepting", 1, "accepting", "1+0", "0+0"),
     ("NodeDown", 5, "accepting{instance='b'}", "1+0", "0+0"),
     ("Stalled", 1, "stalled", "0+0", "1+0"),
+    ("WorkFailing", 5, "work_failing{work='sync'}", "0+0", "1+0"),
     ("MailStranded", 5, "stranded_domains", "0+0", "1+0"),
     ("ServerRefuses", 5, "domain_refused{domain='d',state='refusing'}", "0+0", "1+0"),
     ("DiskLow", 5, "disk_free_bytes", "400+0", "399+0"),

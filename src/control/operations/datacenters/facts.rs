@@ -55,6 +55,9 @@ pub struct ClusterFacts {
     /// True if lookups fail on every node that could lead.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_name_servers: bool,
+    /// True if lookups are known to work on one of them. A cluster that needs none has neither flag.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_name_servers: bool,
     /// The leader's detours, in words.
     pub detours: Vec<String>,
 }
@@ -105,7 +108,9 @@ impl ClusterFacts {
         }
         let statuses = Vec::from_iter(answering.iter().map(|(_, status)| *status));
         self.unable = lost_by_all(&statuses);
-        self.lacks_name_servers = statuses.iter().all(|it| it.drained || it.has_symptom(Work::Lookup));
+        let in_service = || statuses.iter().filter(|it| !it.drained);
+        self.has_name_servers = in_service().any(|it| it.looks_up_names && !it.has_symptom(Work::Lookup));
+        self.lacks_name_servers = in_service().all(|it| it.has_symptom(Work::Lookup));
     }
 
     /// Words the problems of the cluster `name`, whose report has these `notes`.

@@ -5,8 +5,8 @@
 //! | was draining when this term began | finishes the drain |
 //! | needs name servers, which answer none of its nodes | refuses new mail, and passes its mail on |
 //!
-//! A cluster steps aside only while a drain would be allowed, and another datacenter has name
-//! servers. It stays open and stores nothing, so it takes mail again as soon as either changes.
+//! A cluster steps aside only while a drain would be allowed, and a keeper has shown that its name
+//! servers answer. It stays open and stores nothing, so it takes mail again once either changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,7 @@ use holdfast_core::queue::Queue;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable};
 use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
+use holdfast_relay::fleet::Heard;
 use holdfast_relay::health::{Trend, Work};
 use holdfast_relay::sync::lock;
 
@@ -72,6 +73,7 @@ impl Operations {
                 trend = Trend::default();
                 continue;
             }
+            Box::pin(self.offer_name_servers()).await;
             let heir = Box::pin(self.abler_heir()).await;
             trend.note(heir.is_some());
             if health.is_aside() != trend.is_lasting() {
@@ -93,6 +95,18 @@ impl Operations {
         }
     }
 
+    /// Tries name servers that this cluster has not needed so far, if another one has lost its own.
+    async fn offer_name_servers(&self) {
+        let config = self.delivery.config();
+        let trials = config.resolver.trials();
+        let is_lacking =
+            |it: &Heard| ClusterFacts::in_notes(&it.report.notes).is_some_and(|it| it.lacks_name_servers);
+        let is_asked = !trials.demand().is_needed() && self.keepers_reports().iter().any(is_lacking);
+        if is_asked && trials.passes().await {
+            trials.note_needed();
+        }
+    }
+
     /// Returns a keeper that has name servers, if this cluster needs them and has none.
     async fn abler_heir(&self) -> Option<ClusterNumber> {
         let health = self.readiness.intake.health();
@@ -107,12 +121,18 @@ impl Operations {
         self.cluster_facts().await.lacks_name_servers.then_some(heir)
     }
 
+    fn keepers_reports(&self) -> Vec<Heard> {
+        let keepers = lock(&self.queue).fleet().map(FleetTable::keepers).unwrap_or_default();
+        let mut heard = self.fleet().heard();
+        keepers.iter().filter_map(|keeper| heard.remove(keeper)).collect()
+    }
+
     fn keeper_with_name_servers(&self, table: &FleetTable) -> Option<ClusterNumber> {
         let heard = self.fleet().heard();
         let is_able = |keeper: &ClusterNumber| {
             let facts = heard.get(keeper).and_then(|it| ClusterFacts::in_notes(&it.report.notes));
             table.roster.standing(*keeper).state == ClusterState::Open
-                && facts.is_some_and(|it| !it.lacks_name_servers)
+                && facts.is_some_and(|it| it.has_name_servers)
         };
         table.keepers().into_iter().filter(is_able).min_by_key(|keeper| keeper.wrapping_sub(table.own))
     }

@@ -122,6 +122,10 @@ impl Cell {
         match (self.part, self.failure, self.place) {
             (Part::Disk, Hung, Place::Datacenter) => &["disk", "no leader"],
             (Part::Disk, ..) => &["disk"],
+            // Trials are small, and pass on their old connections.
+            (Part::PeerLink, DropsLarge, _) => {
+                &["cannot call", "cannot pass", "does not answer", "no quorum"]
+            }
             (Part::PeerLink, ..) => &["cannot call", "does not answer", "no leader"],
             // Any node of a datacenter takes its calls, and only its leader's are needed.
             (Part::FleetLink, NoCallsIn, Place::Leader | Place::Follower) => &[],
