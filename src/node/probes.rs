@@ -35,6 +35,7 @@ const WRITE_LAG_MAX: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Time between two trials of name servers that answer.
 const TRIAL_PAUSE: Duration = Duration::from_secs(8);
+const PEERS_NEED_REMEMBERED_FOR: Duration = Duration::from_mins(10);
 
 /// Watches one entry that was committed by `at`, and may not be on the disk yet.
 #[derive(Clone, Copy, Debug)]
@@ -164,12 +165,19 @@ async fn try_name_servers(
     job: &BackgroundJob,
 ) {
     let (mut last, mut has_answered) = (None::<(Instant, bool)>, false);
+    let mut needed_by_peer_at = None;
     loop {
         job.rest(INTERVAL).await;
         let config = delivery.config();
         let trials = config.resolver.trials();
         let (demand, now) = (trials.demand(), clock::now());
-        let is_needed = has_answered || health.needs_names() || demand.is_needed();
+        // The member that needs them may die, and this node may lead next.
+        if health.needs_names() {
+            needed_by_peer_at = Some(now);
+        }
+        let is_needed = has_answered
+            || demand.is_needed()
+            || needed_by_peer_at.is_some_and(|at| now < at + PEERS_NEED_REMEMBERED_FOR);
         let is_due = |(at, has_passed): (Instant, bool)| {
             !has_passed || now >= at + TRIAL_PAUSE || demand.is_unanswered && demand.wanted_at > Some(at)
         };

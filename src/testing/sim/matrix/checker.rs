@@ -89,6 +89,8 @@ impl Phase {
     pub fn last_suffering(&self) -> Option<(Duration, Option<Sent>)> {
         let prompt = if self.is_narrow { PROMPT_IF_NARROW } else { PROMPT };
         let until = |it: &Sent| match (it.told, it.delivered_at) {
+            // What is on a narrow link already takes its time.
+            (Told::Accepted, Some(at)) if self.is_narrow => (at > it.at + prompt).then_some(it.at),
             (Told::Accepted, Some(at)) => (at > it.at + prompt).then_some(at),
             _ if it.told != Told::Refused && it.at + prompt > self.length => None,
             (Told::Accepted, None) => Some(self.length),
