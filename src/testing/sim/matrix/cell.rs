@@ -60,12 +60,14 @@ pub fn all() -> Vec<Cell> {
     use Failure::*;
     use Place::*;
     let (everywhere, nodes) = (&[Leader, Follower, Datacenter][..], &[Leader, Follower][..]);
-    let rows: [(Part, &[Failure], &[Place]); 11] = [
+    let rows: [(Part, &[Failure], &[Place]); 12] = [
         (Part::Disk, &[Slow, Hung, Full, Flapping], everywhere),
         (Part::Disk, &[Low], &[Leader]),
         (Part::PeerLink, &[Slow, Hung, Narrow, Flapping], everywhere),
         (Part::PeerLink, &[NoCallsIn, NoCallsOut, DropsLarge], nodes),
-        (Part::FleetLink, &[Slow, Hung, Narrow, NoCallsIn, NoCallsOut, Flapping], everywhere),
+        (Part::FleetLink, &[Slow, Hung, NoCallsIn, NoCallsOut, Flapping], everywhere),
+        // A whole datacenter behind a narrow link still gets leases, and may hold its mail for long.
+        (Part::FleetLink, &[Narrow], nodes),
         (Part::Resolver, &[Slow, Hung, Flapping], everywhere),
         (Part::Clock, &[Slow, Hung, Flapping], everywhere),
         (Part::Scanner, &[Slow, Hung, Refused, Flapping], everywhere),
