@@ -1,12 +1,14 @@
 //! Tries the link to each member once a second, and tells which calls fail.
 //!
 //! A trial has a connection of its own, so that waiting bodies do not make a link seem slow. It
-//! must end within a lease, because a slower link could not support this node as leader.
+//! must end within a lease, because a slower link could not support this node as leader. It is
+//! padded, because a link with a wrong MTU passes small packets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use holdfast_storage::Bytes;
 
 use crate::cluster::Cluster;
 use crate::lease;
@@ -15,6 +17,8 @@ use crate::peer::frame::PeerRequest;
 use crate::sync::lock;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// More than an Ethernet frame holds. The other side ignores it.
+const PADDING: &[u8] = &[0; 1600];
 
 impl Cluster {
     /// Returns the members that did not answer their last trial within [`Cluster::trial_limit`].
@@ -49,7 +53,10 @@ pub(crate) async fn run(cluster: Cluster) {
         }
         let limit = cluster.trial_limit();
         let trials = peers.iter().map(|(id, (_, peer))| async move {
-            peer.ask(PeerRequest::Members, Vec::new(), limit).await.is_err().then_some(*id)
+            peer.ask(PeerRequest::Members, vec![Bytes::from_static(PADDING)], limit)
+                .await
+                .is_err()
+                .then_some(*id)
         });
         let failed = join_all(trials).await.into_iter().flatten().collect();
         *lock(&inner.failed_trials) = failed;

@@ -10,6 +10,7 @@ use holdfast_control::admin::calls;
 use holdfast_control::admin::client::Target;
 use holdfast_control::operations::capability::Capability;
 use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus};
+use holdfast_control::operations::problems::is_catching_up;
 use holdfast_core::queue::feature_level::NEWEST;
 use holdfast_core::text::Table;
 use holdfast_relay::receive::not_accepting::NotAccepting;
@@ -17,9 +18,6 @@ use serde_json::json;
 
 use super::access::{Access, block_on, client};
 use crate::version::VERSION;
-
-/// Log entries that a node may lack and still count as caught up.
-const LAG_ENTRIES_MAX: u64 = 10_000;
 
 #[derive(Subcommand)]
 pub(super) enum UpgradeCommand {
@@ -57,7 +55,7 @@ impl Plan {
                 _ if node.is_drained() && remaining.first() == Some(&node.id) => return None,
                 Some(why) => why,
                 None if !node.healthy => node.failing.first().map_or("not healthy", String::as_str),
-                None if node.last_index.unwrap_or(0) + LAG_ENTRIES_MAX < newest => "still catching up",
+                None if is_catching_up(node.last_index.unwrap_or(0), newest) => "still catching up",
                 None => {
                     // `why_not` has covered accepting.
                     let (lost, why) = node.unable.iter().find(|(it, _)| **it != Capability::Accept)?;

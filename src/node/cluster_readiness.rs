@@ -9,11 +9,10 @@ use holdfast_control::operations::node_status::NodeStatus;
 use holdfast_control::operations::problems;
 use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::clock;
+use holdfast_relay::health::Work;
 use holdfast_relay::receive::not_accepting::{NotAccepting, Readiness};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// Log entries that a node may lack and still count for the placement of new mail.
-const PLACEMENT_LAG_ENTRIES_MAX: u64 = 10_000;
 /// Time without a placement that is tolerated, so that a node can restart.
 const NO_PLACEMENT_GRACE: Duration = Duration::from_secs(10);
 
@@ -27,25 +26,25 @@ pub(super) async fn run((cluster, readiness): (Cluster, Readiness), job: Backgro
         let own = NodeStatus::of_member(&report, cluster.id());
         handicap.set(own.and_then(|own| own.handicap(&NodeStatus::of_others(&report, cluster.id()))));
         let members = problems::statuses(&report);
-        intake.health().set_needs_names(members.iter().flat_map(|(_, it)| it).any(|it| it.looks_up_names));
-        let all = problems::list(&members);
-        intake
-            .health()
-            .set_blamed(all.iter().filter(|it| it.node == cluster.id()).filter_map(|it| it.work()).collect());
+        let health = intake.health();
+        let statuses = || members.iter().filter_map(|(_, status)| status.as_ref());
+        health.set_needs_names(statuses().any(|it| it.looks_up_names));
+        health.set_doubts_names(statuses().any(|it| it.has_symptom(Work::Lookup)));
+        let own_problems = problems::list(&members).into_iter().filter(|it| it.node == cluster.id());
+        health.set_blamed(own_problems.filter_map(|it| it.work()).collect());
         // Only the leader knows whether there is room for one more, and whether the cluster steps aside.
         let leader = report.leader.filter(|leader| *leader != cluster.id());
         let leader = leader.and_then(|leader| NodeStatus::of_member(&report, leader));
         let at_leader = leader.and_then(|status| status.why_not);
         if cluster.leading().is_none() {
-            intake.health().set_aside(at_leader == Some(NotAccepting::Aside));
+            health.set_aside(at_leader == Some(NotAccepting::Aside));
         }
         let no_room = at_leader.filter(NotAccepting::is_no_room);
         let last = |node: &Option<NodeReport>| node.as_ref().and_then(|node| node.last_index);
         let newest = report.nodes.values().filter_map(|(_, node)| last(node)).max().unwrap_or(0);
         // A node that is far behind stores no new mail until it has caught up.
-        let is_usable = |node: &Option<NodeReport>| {
-            last(node).is_some_and(|index| index + PLACEMENT_LAG_ENTRIES_MAX >= newest)
-        };
+        let is_usable =
+            |node: &Option<NodeReport>| last(node).is_some_and(|it| !problems::is_catching_up(it, newest));
         let usable =
             report.nodes.iter().filter(|(id, (_, node))| report.voters.contains(id) && is_usable(node));
         let is_unplaced = !is_placed(usable.map(|(_, (member, _))| &member.placement));

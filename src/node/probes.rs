@@ -7,8 +7,8 @@
 //! | `Forward` | it hears its leader, which has answered no request for 3 s | a poll for the status |
 //! | `Call` | a member does not answer within a lease | a trial each second |
 //! | `Lookup` | the name servers are needed, and fail a trial | a trial every 8 s |
-//! | `Copy` | no other datacenter has answered for 3 s | a poll for the report |
-//! | `Keep` | its disk has no room for copies | |
+//! | `Copy` | no other datacenter has answered for 2 s, or only small requests pass | a poll for the report |
+//! | `Keep` | its disk has no room for copies, or no other datacenter can call it | their trial every 8 s |
 //!
 //! Name servers are tried for an hour after any member has resolved a name, or had mail wait for
 //! one, and for good once they have answered. A site that routes by address thus needs none.
@@ -69,7 +69,8 @@ struct Probes {
 
 impl Probes {
     fn look(&mut self, lookups_fail: bool) -> Failures {
-        let (cluster, fleet) = (self.cluster.clone(), self.intake.fleet().clone());
+        let cluster = self.cluster.clone();
+        let fleet = self.intake.fleet().clone();
         let has_quorum = cluster.quorum_age() < QUORUM_AGE_MAX;
         let mut failures = Failures::new();
         let mut add = |work, peer, why: Option<String>| failures.extend(why.map(|why| ((work, peer), why)));
@@ -90,13 +91,8 @@ impl Probes {
         let no_names =
             || format!("its name servers give no answer within {}s; see [dns]", TRIAL_TIMEOUT.as_secs());
         add(Work::Lookup, None, lookups_fail.then(no_names));
-        add(
-            Work::Copy,
-            None,
-            fleet.hears_no_keeper(SILENCE_MAX).then(|| "it cannot call any other datacenter".into()),
-        );
-        let no_room = || "its disk has no room for copies: free space is below twice reserve_bytes".into();
-        add(Work::Keep, None, fleet.lacks_room_for_copies().then(no_room));
+        add(Work::Copy, None, fleet.why_no_copies_sent().map(String::from));
+        add(Work::Keep, None, fleet.why_no_copies_kept().map(String::from));
         failures
     }
 
@@ -157,20 +153,24 @@ pub(super) async fn run(
     tokio::join!(looks, try_name_servers(&delivery, &health, &lookups_fail, &job));
 }
 
-/// Keeps `lookups_fail` current. A lookup that stays unanswered brings the next trial forward.
+/// Keeps `lookups_fail` current. A lookup that gets no answer brings the next trial forward.
 async fn try_name_servers(
     delivery: &DeliveryEngine,
     health: &Health,
     lookups_fail: &AtomicBool,
     job: &BackgroundJob,
 ) {
-    let (mut last, mut has_answered) = (None::<(Instant, bool)>, false);
+    let mut next_trial = clock::now();
+    let mut has_answered = false;
+    let mut has_failed = false;
     let mut needed_by_peer_at = None;
+    let mut last_miss = None;
     loop {
         job.rest(INTERVAL).await;
         let config = delivery.config();
         let trials = config.resolver.trials();
-        let (demand, now) = (trials.demand(), clock::now());
+        let demand = trials.demand();
+        let now = clock::now();
         // The member that needs them may die, and this node may lead next.
         if health.needs_names() {
             needed_by_peer_at = Some(now);
@@ -178,15 +178,15 @@ async fn try_name_servers(
         let is_needed = has_answered
             || demand.is_needed()
             || needed_by_peer_at.is_some_and(|at| now < at + PEERS_NEED_REMEMBERED_FOR);
-        let is_due = |(at, has_passed): (Instant, bool)| {
-            !has_passed || now >= at + TRIAL_PAUSE || demand.is_unanswered && demand.wanted_at > Some(at)
-        };
-        if is_needed && last.is_none_or(is_due) {
-            let has_passed = trials.passes().await;
-            last = Some((now, has_passed));
-            has_answered |= has_passed;
+        let missed_at = demand.missed_at();
+        let is_urgent = has_failed || missed_at > last_miss;
+        if is_needed && (is_urgent || now >= next_trial) {
+            has_failed = !trials.passes(is_urgent || health.doubts_names()).await;
+            has_answered |= !has_failed;
+            last_miss = last_miss.max(missed_at);
+            next_trial = now + TRIAL_PAUSE;
         }
-        lookups_fail.store(is_needed && last.is_some_and(|(_, has_passed)| !has_passed), Ordering::Relaxed);
+        lookups_fail.store(is_needed && has_failed, Ordering::Relaxed);
     }
 }
 

@@ -61,6 +61,12 @@ impl Problem {
     }
 }
 
+/// True if a node whose log ends at `last` is too far behind `newest` to store new mail soon.
+pub fn is_catching_up(last: u64, newest: u64) -> bool {
+    const LAG_ENTRIES_MAX: u64 = 10_000;
+    last + LAG_ENTRIES_MAX < newest
+}
+
 /// Each member's id, with its status if it has answered.
 pub type Statuses = [(u64, Option<NodeStatus>)];
 

@@ -51,7 +51,7 @@ impl Connector {
             &found
             && why.code.is_dns_failure()
         {
-            config.resolver.trials().note_needed();
+            config.resolver.trials().note_failed();
         }
         let Hosts { mut hosts, rejected, error: last } = found?;
         // A host that greets and then disconnects goes last for a while, or it would block the

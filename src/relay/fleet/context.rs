@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -71,8 +71,8 @@ pub(super) struct FleetContext {
     pub(super) tenure: Mutex<Option<Arc<Tenure>>>,
     pub(super) straggler_kib: Semaphore,
     pub(super) copy_backlog: Mutex<CopyBacklog>,
-    /// True from a slow copy until a keeper answers a padded request for its report.
-    pub(super) is_link_doubted: AtomicBool,
+    /// The time of the first slow copy since the link last passed a trial.
+    pub(super) link_doubted_since: Mutex<Option<Instant>>,
     /// The clusters that the timer has taken over, until the audit log has them.
     pub(super) timed_takeovers: Mutex<BTreeSet<String>>,
     /// True once this node has proposed its cluster's removal. One that it only reads from the log erases nothing.
@@ -102,7 +102,7 @@ impl FleetContext {
             tenure,
             straggler_kib,
             copy_backlog: Mutex::default(),
-            is_link_doubted: AtomicBool::new(false),
+            link_doubted_since: Mutex::default(),
             timed_takeovers,
             has_proposed_removal: AtomicBool::new(false),
         }

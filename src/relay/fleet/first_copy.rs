@@ -160,7 +160,7 @@ impl FirstCopy {
             let is_copied = matches!(covered, Some(Covered::By(_)));
             lock(&context.copy_backlog).end(number, is_copied, clock::now());
             if clock::now() >= began + SETTLED_PATIENCE {
-                context.is_link_doubted.store(true, Ordering::Relaxed);
+                lock(&context.link_doubted_since).get_or_insert_with(clock::now);
             }
             let Some(covered) = covered else { return };
             tell.send(covered).ok();

@@ -20,7 +20,7 @@ use super::loans::{self, Lender};
 use super::peers::{AWAY_AFTER, Heard};
 use super::takeover::{self, TakeOver};
 use super::wire::Report;
-use super::{dispatch, keeper, reports, tasks};
+use super::{dispatch, keeper, link_trials, reports, tasks};
 use crate::background::{Background, RunsOn};
 use crate::clock;
 use crate::health::{Health, Work};
@@ -56,6 +56,8 @@ impl Fleet {
         let context = Arc::new(FleetContext::new(cluster, queue, log, settings, background.clone()));
         keeper::serve(&context);
         background.start("fleet_roster", RunsOn::Node, &context, tasks::listen);
+        background
+            .start("fleet_link_trials", RunsOn::Node, &context, |context, _| link_trials::try_width(context));
         // A panic would leave the term's grants and debts in use, with nothing to feed them.
         tokio::spawn(background.vital("fleet_custody", Box::pin(tasks::lead(context.clone()))));
         Fleet(context)
@@ -70,19 +72,25 @@ impl Fleet {
         &self.0.settings.health
     }
 
-    /// True if this node has keepers that should answer, and none has within `time`.
-    pub fn hears_no_keeper(&self, time: Duration) -> bool {
-        let is_heard = |keeper| {
-            let heard_at = self.0.peer(keeper, |peer| Some(peer.heard.as_ref()?.at));
-            heard_at.is_some_and(|at| clock::now() < at + time)
-        };
-        let keepers = self.living_keepers();
-        !keepers.is_empty() && !keepers.into_iter().any(is_heard)
+    /// Returns why this node could not send copies, if it has keepers that should answer.
+    pub fn why_no_copies_sent(&self) -> Option<&'static str> {
+        let keepers = Some(self.living_keepers()).filter(|it| !it.is_empty())?;
+        if !keepers.into_iter().any(|keeper| reports::is_heard(&self.0, keeper)) {
+            return Some("it cannot call any other datacenter");
+        }
+        link_trials::is_narrow(&self.0)
+            .then_some("its link to the other datacenters does not carry a message in time")
     }
 
-    /// True if this node keeps copies for others, and its disk is too full for more.
-    pub fn lacks_room_for_copies(&self) -> bool {
-        !self.living_keepers().is_empty() && reports::lacks_room(&self.0)
+    /// Returns why this node could not keep the copies of other datacenters, if there are any.
+    pub fn why_no_copies_kept(&self) -> Option<&'static str> {
+        if self.living_keepers().is_empty() {
+            return None;
+        }
+        if reports::lacks_room(&self.0) {
+            return Some("its disk has no room for copies: free space is below twice reserve_bytes");
+        }
+        link_trials::is_unreached(&self.0).then_some("no other datacenter can call it; see [fleet] listen")
     }
 
     fn living_keepers(&self) -> Vec<ClusterNumber> {

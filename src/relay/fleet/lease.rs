@@ -35,10 +35,8 @@ pub(super) async fn renew(context: Arc<FleetContext>, tenure: Arc<Tenure>, keepe
         let is_fresh = granted.is_some_and(|(epoch, at)| epoch == wanted && asked_at < at + RENEW_INTERVAL);
         // A deposed leader's requests would keep its cluster from being taken over.
         let is_leading = || context.leading().is_some_and(|leading| leading.term == tenure.term);
-        // So would those of a cluster that cannot record a delivery.
-        let can_commit = !context.settings.health.has_stopped(Work::Commit);
         if !is_fresh
-            && can_commit
+            && can_record_deliveries(&context)
             && is_leading()
             && !may_have_closed(&context, wanted)
             && !may_be_restored(&context, keeper)
@@ -51,6 +49,13 @@ pub(super) async fn renew(context: Arc<FleetContext>, tenure: Arc<Tenure>, keepe
         }
         context.background.rest(RETRY_INTERVAL).await;
     }
+}
+
+/// True unless commits or the keepers' confirmations have stopped. A lease would then deliver
+/// nothing, and only keep another datacenter from taking the mail over.
+fn can_record_deliveries(context: &FleetContext) -> bool {
+    let is_unconfirmed = lock(&context.queue).has_unconfirmed_results(clock::now(), HOLD_AFTER);
+    !is_unconfirmed && !context.settings.health.has_stopped(Work::Commit)
 }
 
 /// True from this node's start until it has checked the copies of `grantor` and of each keeper that

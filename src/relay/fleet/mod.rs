@@ -7,6 +7,7 @@
 //! | `link`, `wire` | calls between clusters, over mutual TLS; the requests of custody |
 //! | `handle`, `context`, `tasks` | [`Fleet`]; what its parts share; their start and stop |
 //! | `reports`, `news`, `peers` | what each node hears from the other clusters |
+//! | `link_trials` | whether a link is too narrow, or a node cannot be called |
 //! | `first_copy`, `copy_backlog` | the copy for which a client's 250 waits; whether the link carries more |
 //! | `keeper`, `updates`, `stored` | a keeper's answers; committing rows and drops; its feed of new copies |
 //! | `tenure`, `dispatch`, `debts` | the leader's state; the queue's changes; what each keeper lacks |
@@ -37,6 +38,7 @@ mod handle;
 mod keeper;
 mod lease;
 pub mod link;
+mod link_trials;
 mod loans;
 mod news;
 mod peers;

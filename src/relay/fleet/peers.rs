@@ -1,5 +1,6 @@
 //! Pure. The last report of each other cluster, and the node of it that this node calls.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -35,6 +36,8 @@ pub(super) struct Peer {
     pub(super) first_led_at: Option<Instant>,
     /// True once this node has checked all its copies.
     pub(super) is_compared: bool,
+    /// Its nodes that did not answer this node's last trial as leader.
+    pub(super) unreached: BTreeSet<u64>,
 }
 
 impl Peer {
@@ -47,6 +50,7 @@ impl Peer {
             led_at: now,
             first_led_at: None,
             is_compared: false,
+            unreached: BTreeSet::new(),
         }
     }
 

@@ -1,11 +1,7 @@
 //! Each node asks every other cluster for a report each second, and answers with its own.
-//!
-//! A small request passes a link that is too narrow for mail. After a slow copy, the requests to
-//! the keepers are therefore as large as a short message, until one of them is answered in time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_core::queue::fleet::ClusterNumber;
@@ -13,6 +9,7 @@ use holdfast_storage::codec;
 
 use super::context::{FleetContext, Reader};
 use super::link::{LinkError, Service};
+use super::link_trials::UNREACHED_NOTE;
 use super::peers::Peer;
 use super::wire::{Answer, Known, Report, Request};
 use crate::background::Topic;
@@ -24,9 +21,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while a cluster of this cell has no leader or does not answer.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for one node to answer. Three tries fit into the time after which a cluster is away.
-const TIMEOUT: Duration = Duration::from_millis(1500);
-/// Content that a request carries as a trial of the link. The other side ignores it.
-const PADDING: [u8; 8 << 10] = [0; _];
+pub(super) const TIMEOUT: Duration = Duration::from_millis(1500);
 /// Time without a sign of a quorum after which a node says that it takes no copies.
 const QUORUM_AGE_MAX: Duration = Duration::from_secs(4);
 
@@ -41,7 +36,11 @@ pub(super) fn report_for(context: &FleetContext, caller: Option<ClusterNumber>) 
     let is_in_cell = context.view(|fleet| caller.is_none_or(|it| fleet.is_in_cell(it)))?;
     let reader = if is_in_cell { Reader::OwnCell } else { Reader::OtherCell };
     let sources = lock(&context.notes).clone();
-    let notes = sources.into_iter().map(|(name, source)| (name.to_owned(), source(reader))).collect();
+    let mut notes = BTreeMap::from_iter(sources.into_iter().map(|(name, it)| (name.to_owned(), it(reader))));
+    let unreached = caller.and_then(|it| Some(lock(&context.peers).get(&it)?.unreached.clone()));
+    if let Some(nodes) = unreached.filter(|it| tenure.is_some() && !it.is_empty()) {
+        notes.insert(UNREACHED_NOTE.into(), codec::encode(&nodes));
+    }
     let (why_no_copies, leader) = (why_no_copies(context), context.cluster.leader());
     let queue = lock(&context.queue);
     let (fleet, holdings) = (queue.fleet()?, queue.holdings());
@@ -71,6 +70,12 @@ pub(super) fn report_for(context: &FleetContext, caller: Option<ClusterNumber>) 
         report.uncopied = lacking.map_or(own, |it| own.min(report.uncopied + it as u64));
     }
     Some(report)
+}
+
+/// True unless `cluster` has left out a report.
+pub(super) fn is_heard(context: &FleetContext, cluster: ClusterNumber) -> bool {
+    let asked_at = context.peer(cluster, |peer| Some(peer.heard.as_ref()?.at));
+    asked_at.is_some_and(|at| clock::now() < at + 2 * INTERVAL)
 }
 
 /// True if this node's disk is too full for copies.
@@ -145,13 +150,7 @@ pub(super) async fn ask_leader(context: &FleetContext, cluster: ClusterNumber) -
         let no_notes = BTreeMap::new();
         let notes = last.as_ref().map_or(&no_notes, |it| &it.report.notes);
         let request = roster.as_ref().map_or(Request::Report, |it| Request::News(Known::of(it, notes)));
-        let is_trial =
-            context.is_link_doubted.load(Ordering::Relaxed) && context.keepers().contains(&cluster);
-        let request = request.encode(if is_trial { &PADDING } else { &[] });
-        let answer = context.link.call(cluster, node, Service::Report, request, TIMEOUT).await;
-        if is_trial && answer.is_ok() {
-            context.is_link_doubted.store(false, Ordering::Relaxed);
-        }
+        let answer = context.link.call(cluster, node, Service::Report, request.encode(&[]), TIMEOUT).await;
         if matches!(answer, Err(LinkError::Removed)) {
             context.peer(cluster, |peer| peer.has_removed_us = true);
         }

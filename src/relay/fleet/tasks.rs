@@ -12,7 +12,7 @@ use super::context::FleetContext;
 use super::dispatch::{dispatch, note_unconfirmed};
 use super::lease::{self, LeaseWatch};
 use super::tenure::Tenure;
-use super::{batches, bulk, comparison, reports, sweep, upkeep, watermarks};
+use super::{batches, bulk, comparison, link_trials, reports, sweep, upkeep, watermarks};
 use crate::background::{BackgroundJob, IDLE_PAUSE, RunsOn, Topic};
 use crate::sync::lock;
 
@@ -100,6 +100,12 @@ fn serve_keeper(context: &Arc<FleetContext>, tenure: &Arc<Tenure>, keeper: Clust
     tasks.spawn(background.restarting("fleet_lease", RunsOn::Leader, &state, move |(context, tenure), _| {
         lease::renew(context, tenure, keeper)
     }));
+    tasks.spawn(background.restarting(
+        "fleet_node_trials",
+        RunsOn::Leader,
+        &state,
+        move |(context, _), _| link_trials::try_nodes(context, keeper),
+    ));
     // A restart would forget the debts that these two have taken.
     tasks.spawn(
         background.vital("fleet_batches", Box::pin(batches::run(context.clone(), tenure.clone(), keeper))),

@@ -31,7 +31,7 @@ pub enum Work {
     Lookup,
     /// Calling another datacenter, for copies and leases.
     Copy,
-    /// Having room for the copies of other datacenters.
+    /// Taking the copies of other datacenters.
     Keep,
     /// Work that only a later version knows.
     #[serde(other)]
@@ -96,6 +96,7 @@ pub struct Health {
     blamed: Mutex<BTreeSet<Work>>,
     is_aside: AtomicBool,
     needs_names: AtomicBool,
+    doubts_names: AtomicBool,
 }
 
 impl Health {
@@ -167,6 +168,16 @@ impl Health {
     /// Sets that.
     pub fn set_needs_names(&self, needs_names: bool) {
         self.needs_names.store(needs_names, Ordering::Relaxed);
+    }
+
+    /// True if the name servers of some member fail. This node may use the same.
+    pub fn doubts_names(&self) -> bool {
+        self.doubts_names.load(Ordering::Relaxed)
+    }
+
+    /// Sets that.
+    pub fn set_doubts_names(&self, doubts_names: bool) {
+        self.doubts_names.store(doubts_names, Ordering::Relaxed);
     }
 
     /// True while the cluster leaves new mail to other datacenters.

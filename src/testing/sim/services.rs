@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use holdfast_authentication::zone::Zone;
 use holdfast_cluster::net::{Listener, Stream, connect_from};
-use holdfast_relay::stand_ins::{self, NAME_SERVER};
+use holdfast_relay::stand_ins::{self, NAME_SERVER, RECURSION};
 use holdfast_storage::disk::sim::SimDisk;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
@@ -22,18 +22,23 @@ pub fn name_of(address: IpAddr) -> String {
 
 /// Adds both hosts to `world`.
 pub fn start(world: &mut World) {
-    for address in [NAME_SERVER, SCANNER] {
-        let mut host = Host::new(address.ip(), &world.net, SimDisk::new(0));
+    for addresses in [&[NAME_SERVER, RECURSION][..], &[SCANNER]] {
+        let mut host = Host::new(addresses[0].ip(), &world.net, SimDisk::new(0));
+        let addresses = addresses.to_vec();
         host.start(0, |_| async move {
-            let listener = Listener::bind(&address.to_string()).await.expect("a free port");
-            while let Ok((connection, _)) = listener.accept().await {
-                match address == SCANNER {
-                    true => tokio::spawn(scan(connection)),
-                    false => tokio::spawn(resolve(connection)),
-                };
-            }
+            futures_util::future::join_all(addresses.into_iter().map(serve)).await;
         });
-        world.others.insert(address.ip(), host);
+        world.others.insert(host.address, host);
+    }
+}
+
+async fn serve(address: SocketAddr) {
+    let listener = Listener::bind(&address.to_string()).await.expect("a free port");
+    while let Ok((connection, _)) = listener.accept().await {
+        match address == SCANNER {
+            true => tokio::spawn(scan(connection)),
+            false => tokio::spawn(resolve(connection)),
+        };
     }
 }
 

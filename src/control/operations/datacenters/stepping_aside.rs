@@ -102,7 +102,7 @@ impl Operations {
         let is_lacking =
             |it: &Heard| ClusterFacts::in_notes(&it.report.notes).is_some_and(|it| it.lacks_name_servers);
         let is_asked = !trials.demand().is_needed() && self.keepers_reports().iter().any(is_lacking);
-        if is_asked && trials.passes().await {
+        if is_asked && trials.passes(true).await {
             trials.note_needed();
         }
     }

@@ -12,11 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
+use crate::operations::problems::is_catching_up;
 pub use crate::operations::problems::name_nodes;
 use crate::operations::succession::QUORUM_AGE_MAX;
-
-/// Log entries that a member may lack when a drill begins.
-const LAG_ENTRIES_MAX: u64 = 10_000;
 
 #[expect(clippy::disallowed_methods, reason = "the kernel offers the boot id only as a file")]
 static BOOT_ID: LazyLock<Option<String>> =
@@ -147,7 +145,7 @@ impl Operations {
                 (_, Some(why)) => format!("takes no mail ({})", why.text()),
                 _ if !member.is_healthy => "knows no leader".into(),
                 _ if let Some(why) = member.failing.first() => format!("is not healthy ({why})"),
-                (Some(report), _) if report.last_index.map(|last| last + LAG_ENTRIES_MAX) < newest => {
+                (Some(report), _) if is_catching_up(report.last_index.unwrap_or(0), newest.unwrap_or(0)) => {
                     "is still catching up".into()
                 }
                 _ if member.status.as_ref().and_then(|s| s.scrub.as_ref()).is_some_and(|s| s.to_mend > 0) => {

@@ -167,10 +167,14 @@ impl Queue {
             && (is_granted || !fleet.has_keepers() || notes.is_isolated && fleet.waives_lease())
     }
 
+    /// True if no keeper has confirmed the results of this leader that are older than `age`.
+    pub fn has_unconfirmed_results(&self, now: Instant, age: Duration) -> bool {
+        self.fleet_notes.unconfirmed_since.is_some_and(|since| now >= since + age)
+    }
+
     /// True if this leader may deliver shared mail at `now`: it has a lease, and a keeper learns the results.
     pub fn may_deliver_shared(&self, now: Instant) -> bool {
-        let is_overdue =
-            self.fleet_notes.unconfirmed_since.is_some_and(|since| now >= since + UNCONFIRMED_MAX);
+        let is_overdue = self.has_unconfirmed_results(now, UNCONFIRMED_MAX);
         self.has_lease(now) && (!is_overdue || self.fleet().is_none_or(FleetTable::waives_lease))
     }
 

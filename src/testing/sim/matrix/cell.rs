@@ -65,10 +65,9 @@ pub fn all() -> Vec<Cell> {
         (Part::Disk, &[Low], &[Leader]),
         (Part::PeerLink, &[Slow, Hung, Narrow, Flapping], everywhere),
         (Part::PeerLink, &[NoCallsIn, NoCallsOut, DropsLarge], nodes),
-        (Part::FleetLink, &[Slow, Hung, NoCallsIn, NoCallsOut, Flapping], everywhere),
-        // A whole datacenter behind a narrow link still gets leases, and may hold its mail for long.
-        (Part::FleetLink, &[Narrow], nodes),
-        (Part::Resolver, &[Slow, Hung, Flapping], everywhere),
+        (Part::FleetLink, &[Slow, Hung, Narrow, NoCallsIn, NoCallsOut, Flapping], everywhere),
+        (Part::FleetLink, &[DropsLarge], &[Datacenter]),
+        (Part::Resolver, &[Slow, Hung, NoCallsOut, Flapping], everywhere),
         (Part::Clock, &[Slow, Hung, Flapping], everywhere),
         (Part::Scanner, &[Slow, Hung, Refused, Flapping], everywhere),
         (Part::Destination, &[Slow, Hung, Refused, Flapping], everywhere),
@@ -124,15 +123,11 @@ impl Cell {
         match (self.part, self.failure, self.place) {
             (Part::Disk, Hung, Place::Datacenter) => &["disk", "no leader"],
             (Part::Disk, ..) => &["disk"],
-            // Trials are small, and pass on their old connections.
-            (Part::PeerLink, DropsLarge, _) => {
-                &["cannot call", "cannot pass", "does not answer", "no quorum"]
-            }
             (Part::PeerLink, ..) => &["cannot call", "does not answer", "no leader"],
-            // Any node of a datacenter takes its calls, and only its leader's are needed.
-            (Part::FleetLink, NoCallsIn, Place::Leader | Place::Follower) => &[],
             (Part::FleetLink, ..) => &["other datacenter", "silent"],
-            (Part::Resolver, Slow | Hung, _) => &["name server"],
+            // It has no lookup to fail until it leads.
+            (Part::Resolver, NoCallsOut, Place::Follower) => &[],
+            (Part::Resolver, Slow | Hung | NoCallsOut, _) => &["name server"],
             (Part::Clock, Flapping, Place::Datacenter) => &[],
             (Part::Clock, Hung | Flapping, _) => &["cannot call", "does not answer", "silent"],
             (Part::Scanner, Hung | Refused, _) => &["scanner"],

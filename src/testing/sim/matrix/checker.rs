@@ -186,8 +186,6 @@ impl History {
 
     fn faults_of_leadership(&self) -> Vec<String> {
         let most = match self.cell {
-            // Only the link to the leader is seen to fail, so another leader might serve that follower.
-            Cell { failure: Failure::DropsLarge, place: Place::Follower, .. } => 1,
             cell if cell.is_control() || cell.place == Place::Follower => 0,
             // Each outage of all its nodes ends with an election.
             Cell { place: Place::Datacenter, part: Part::PeerLink | Part::Clock, .. } => return Vec::new(),

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use holdfast_cluster::net::sim::Link;
-use holdfast_relay::stand_ins::NAME_SERVER;
+use holdfast_relay::stand_ins::{NAME_SERVER, RECURSION};
 
 use super::SICK;
 use super::cell::{Cell, Failure, Part};
@@ -62,6 +62,7 @@ impl Fault {
                 Part::Disk => break_disk(world, id, failure, until - now),
                 Part::PeerLink => break_links(world, own, &others(true), failure, 400),
                 Part::FleetLink => break_links(world, own, &others(false), failure, 1000),
+                Part::Resolver if failure == Failure::NoCallsOut => world.net.drop_calls(own, RECURSION),
                 Part::Resolver => break_links(world, own, &[NAME_SERVER.ip()], failure, 4000),
                 Part::Scanner => break_links(world, own, &[services::SCANNER.ip()], failure, 500),
                 Part::Destination => break_links(world, own, &[customer], failure, 200),

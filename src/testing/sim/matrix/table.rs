@@ -19,6 +19,7 @@ pub fn start_of_row(cell: Cell) -> String {
         (Part::Clock, Slow) => "A clock is 15 % slow".into(),
         (Part::Clock, Hung) => "A machine is frozen".into(),
         (Part::Clock, _) => "A machine freezes again and again".into(),
+        (Part::Resolver, NoCallsOut) => "The name server answers only from its cache".into(),
         (Part::Load, _) => "Load alone".into(),
         (part, failure) => format!("{} {}", subject(part), predicate(failure)),
     };
