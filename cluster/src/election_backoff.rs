@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn each_failed_election_doubles_the_pause_and_a_commit_ends_it() {
-        let (mut backoff, now) = (ElectionBackoff::default(), crate::clock::now());
+        let mut backoff = ElectionBackoff::default();
+        let now = crate::clock::now();
         let pause_ms =
             |it: &ElectionBackoff| (0..).find(|ms| it.may_campaign(now + Duration::from_millis(*ms)));
         for (term, expected) in [(2, 400), (2, 400), (3, 800), (4, 1600), (5, 3200), (6, 6400), (7, 6400)] {

@@ -108,7 +108,8 @@ impl CustomerMail {
 
     /// Words the repeats, if there were any or may have been.
     pub(super) fn repeats_in_words(&self) -> Option<String> {
-        let (twice, possibly) = (self.twice.unwrap_or(0), self.possibly_twice.unwrap_or(0));
+        let twice = self.twice.unwrap_or(0);
+        let possibly = self.possibly_twice.unwrap_or(0);
         let side = if self.exceeds_bound() { "above" } else { "within" };
         let seen =
             format!("customers got {}, {side} the bound of {}", counted(twice, "duplicate"), self.twice_max);

@@ -108,7 +108,8 @@ impl Link {
 
     /// Reads a node's record of customers' mail during this drill, which is `age_ms` old.
     pub(super) async fn customer_mail(&self, id: u64, age_ms: u64) -> anyhow::Result<NodeMail> {
-        let (mut mail, call) = (NodeMail::default(), calls::drill_mail(&self.secret, age_ms));
+        let mut mail = NodeMail::default();
+        let call = calls::drill_mail(&self.secret, age_ms);
         let mut add = |page: Item<Option<NodeMail>>| page.typed.into_iter().for_each(|page| mail.add(page));
         match self.client.call_each(self.target(id)?, &call, &mut add).await {
             Err(error) if reason_of(&error).is_not_understood() => Err(anyhow!("its version is too old")),

@@ -95,7 +95,8 @@ pub(super) fn limit(before: &Routes, after: &Routes) -> Option<String> {
     let doubtful = BTreeSet::from_iter(doubts(first, after).into_iter().map(|(name, _)| name));
     let failing =
         Vec::from_iter(last.routes.iter().filter(|(name, why)| why.is_some() || doubtful.contains(name)));
-    let (all, count) = (last.routes.len() + last.untried, failing.len() + last.untried);
+    let all = last.routes.len() + last.untried;
+    let count = failing.len() + last.untried;
     match failing.first() {
         _ if all == 0 => Some("the cluster has no routes to try".into()),
         Some((route, _)) => Some(format!("{count} of {all} passed no test: see `route check {route}`")),

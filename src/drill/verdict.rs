@@ -205,7 +205,8 @@ impl<'a> Judge<'a> {
     }
 
     fn loss(&self) -> Finding {
-        let (missing, unaccounted) = (name_messages(&self.missing), self.customers.lost.unwrap_or(0));
+        let missing = name_messages(&self.missing);
+        let unaccounted = self.customers.lost.unwrap_or(0);
         match (self.lost(), self.evidence.waiting) {
             (Some(1..), Some(0)) => (Broken, format!("{missing} left the queue and never arrived")),
             (Some(lost @ 1..), _) => {

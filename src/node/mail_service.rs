@@ -222,7 +222,8 @@ impl MailService {
     /// Does the work of the watchdog's thread.
     #[cfg(feature = "sim")]
     pub fn start_watchdog(&self) {
-        let (cluster, delivery) = (self.cluster.clone(), self.delivery.clone());
+        let cluster = self.cluster.clone();
+        let delivery = self.delivery.clone();
         let watch = async move { super::watchdog::watch(&cluster, &delivery).await };
         tokio::spawn(self.background.vital("watchdog", Box::pin(watch)));
     }

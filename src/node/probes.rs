@@ -112,7 +112,8 @@ impl Probes {
     }
 
     fn why_no_commits(&mut self, has_quorum: bool) -> Option<&'static str> {
-        let (applied, now) = (*self.cluster.applied().borrow(), clock::now());
+        let applied = *self.cluster.applied().borrow();
+        let now = clock::now();
         if applied != self.applied.0 {
             self.applied = (applied, now);
         }

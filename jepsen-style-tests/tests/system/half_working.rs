@@ -31,7 +31,8 @@ impl Site {
     fn start() -> Option<Site> {
         let hosts = hosts::are_own().then(|| Hosts::new(3, None).unwrap())?;
         let outside = format!("{}:0", Hosts::OUTSIDE);
-        let (customer, zone) = (Customer::start_at(&outside), ZoneServer::start_at(&outside));
+        let customer = Customer::start_at(&outside);
+        let zone = ZoneServer::start_at(&outside);
         zone.set("mail.test.example", "A", &[&Hosts::OUTSIDE.to_string()]);
         let dns = format!("\n[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n", zone.address());
         let mut nodes = Nodes::prepare_on_hosts(|_, text| text + &dns);
@@ -122,8 +123,9 @@ fn a_slow_follower_is_named_and_elects_a_leader() {
 #[test]
 fn a_full_follower_is_named() {
     let Some(mut site) = Site::start() else { return };
-    let ([full, well], usual, huge) =
-        (site.followers, "reserve_bytes = \"16MiB\"", "reserve_bytes = \"900000GiB\"");
+    let [full, well] = site.followers;
+    let usual = "reserve_bytes = \"16MiB\"";
+    let huge = "reserve_bytes = \"900000GiB\"";
     site.restart_with(full, usual, huge);
     site.wait_red(&format!("node {full} accepts no mail: no room"));
     site.relay_at(well);

@@ -80,7 +80,8 @@ fn only_a_gain_without_a_loss_moves_leadership() {
         let is_fitter = |it: Flaws| it.are_within(&leader) && it.count() < leader.count();
         Vec::from_iter([2, 3].into_iter().filter(|id| is_fitter(Flaws::of_rival(&members, *id))))
     };
-    let (slow, call) = (|id| (id, Work::Sync, None, true), |id, peer| (id, Work::Call, Some(peer), true));
+    let slow = |id| (id, Work::Sync, None, true);
+    let call = |id, peer| (id, Work::Call, Some(peer), true);
     assert_eq!(fitter(&[slow(1), slow(2)]), [3]);
     assert_eq!(fitter(&[slow(1), (2, Work::Sync, None, false), (3, Work::Lookup, None, true)]), [0; 0]);
     assert_eq!(fitter(&[(1, Work::Sync, None, false)]), [0; 0]);

@@ -39,7 +39,9 @@ pub(super) struct SilentWays(BTreeMap<DestinationId, Way>);
 impl SilentWays {
     /// Tries those destinations of `domains` that have answered nothing lately.
     pub(super) async fn renew(&mut self, operations: &Operations, domains: &[DomainShape]) {
-        let (now, mut busy, mut due) = (clock::now(), BTreeSet::new(), Vec::new());
+        let now = clock::now();
+        let mut busy = BTreeSet::new();
+        let mut due = Vec::new();
         for domain in
             domains.iter().filter(|it| matches!(it.state, DomainState::Active | DomainState::Deferred))
         {
@@ -58,7 +60,8 @@ impl SilentWays {
         let results = join_all(due.iter().map(|(_, domain)| takes_no_call(operations, domain))).await;
         for ((key, _), is_silent) in due.into_iter().zip(results) {
             if let Some(way) = self.0.get_mut(key) {
-                (way.is_silent, way.next_trial) = (is_silent, clock::after(TRIAL_PAUSE));
+                way.is_silent = is_silent;
+                way.next_trial = clock::after(TRIAL_PAUSE);
             }
         }
     }

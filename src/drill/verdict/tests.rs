@@ -176,7 +176,9 @@ fn a_restart_in_an_own_drill_hides_no_full_disk() {
         case.history.faults.clear();
         let sent = &mut case.history.sent[0];
         sent.answer = Answer::Refused(reply.into());
-        let (node, at_ms, state) = (sent.node, sent.ended_ms + 1000, NodeState::Silent);
+        let node = sent.node;
+        let at_ms = sent.ended_ms + 1000;
+        let state = NodeState::Silent;
         case.history.samples =
             vec![Sample { node, at_ms, state, lacks_quorum: false, leads: None, waiting: 0, connections: 0 }];
         assert_eq!(case.judge().figures().not_accepted, counted, "{reply}");
@@ -305,7 +307,9 @@ fn good_fleet() -> Case {
     case.history.received.push(Received { number: 7, at_ms: 14_000, is_intact: true });
     let take_over = Some(TakeOver::Done(Adoption { heir: "lv".into(), adopted: 1 }));
     let fault = &mut case.history.faults[0];
-    (fault.nodes, fault.began_ms, fault.take_over) = ([3].into(), Some(10_000), take_over);
+    fault.nodes = [3].into();
+    fault.began_ms = Some(10_000);
+    fault.take_over = take_over;
     case
 }
 
@@ -371,7 +375,8 @@ fn customers_mail_is_counted_in_messages() {
 
 #[test]
 fn a_crashed_leader_leaves_the_number_of_duplicates_unknown() {
-    let (mut cluster, mut fleet) = (Case::good(), good_fleet());
+    let mut cluster = Case::good();
+    let mut fleet = good_fleet();
     cluster.mail(1).has_crashed = true;
     fleet.mail(3).has_crashed = true;
     let [cluster, fleet] = [cluster, fleet].map(|case| case.judge().customers);
@@ -389,7 +394,9 @@ fn every_form_of_the_result_says_what_was_not_shown() {
         let summary = case.summary();
         assert_eq!(Vec::from_iter(summary.not_shown.iter().map(|it| it.name)).join(" "), names);
         assert_eq!(summary.headline, headline);
-        let (text, page, record) = (summary.text(), page::render(&summary), summary.record());
+        let text = summary.text();
+        let page = page::render(&summary);
+        let record = summary.record();
         assert!(text.contains(reason) && page.to_lowercase().contains(reason), "{text}");
         assert_eq!(text.matches("NOT SHOWN").count(), summary.not_shown.len());
         assert_eq!(page.matches("? Not shown").count(), summary.not_shown.len());
@@ -434,7 +441,8 @@ fn every_form_of_the_result_says_what_was_not_shown() {
 
 #[test]
 fn an_interrupted_or_empty_drill_keeps_nothing() {
-    let (mut interrupted, mut empty) = (Case::good(), Case::good());
+    let mut interrupted = Case::good();
+    let mut empty = Case::good();
     interrupted.evidence.interrupted = Some("stopped".into());
     empty.history.sent.clear();
     for case in [interrupted, empty] {

@@ -122,7 +122,8 @@ async fn cause(
     limit: Duration,
     lifeline: Lifeline,
 ) -> io::Result<Option<Restart>> {
-    let (cluster, program) = (&operations.cluster, std::env::current_exe()?);
+    let cluster = &operations.cluster;
+    let program = std::env::current_exe()?;
     let mut helper = Command::new(&program);
     let limit_ms = limit.as_millis().to_string();
     if matches!(fault, Fault::Crash | Fault::Freeze) {

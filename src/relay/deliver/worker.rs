@@ -325,7 +325,8 @@ impl Worker<'_> {
         };
         drop(config);
         let span = tracing::debug_span!("transaction", id = %message.id);
-        let (rerouted, taken) = (leadership.rerouted.subscribe(), self.slots.taken());
+        let rerouted = leadership.rerouted.subscribe();
+        let taken = self.slots.taken();
         tokio::select! {
             biased;
             end = transaction::run(&context, connection, ahead, message, &job.recipients).instrument(span) => end,

@@ -107,7 +107,8 @@ impl Health {
             trends.entry(*key).or_default();
         }
         for ((work, peer), (trend, why)) in trends.iter_mut() {
-            let (was_lasting, failure) = (trend.is_lasting(), failures.remove(&(*work, *peer)));
+            let was_lasting = trend.is_lasting();
+            let failure = failures.remove(&(*work, *peer));
             trend.note(failure.is_some());
             *why = failure.unwrap_or_else(|| std::mem::take(why));
             match (was_lasting, trend.is_lasting()) {

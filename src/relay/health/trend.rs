@@ -34,9 +34,11 @@ impl Trend {
         self.memory = self.memory.saturating_sub(1);
         let good_min = if self.is_relapse { GOOD_AFTER_RELAPSE_MIN } else { GOOD_MIN };
         if self.is_lasting && self.looks.trailing_zeros() >= good_min {
-            (self.is_lasting, self.memory) = (false, MEMORY);
+            self.is_lasting = false;
+            self.memory = MEMORY;
         } else if !self.is_lasting && has_failed && self.looks.count_ones() >= FAILED_MIN {
-            (self.is_lasting, self.is_relapse) = (true, self.memory > 0);
+            self.is_lasting = true;
+            self.is_relapse = self.memory > 0;
         }
     }
 

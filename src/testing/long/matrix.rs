@@ -10,6 +10,7 @@ use holdfast_relay::sync::lock;
 use holdfast_simulation::fleet::{episodes, operator};
 use holdfast_simulation::matrix::cell::{self, Cell, Failure, Part, Place};
 use holdfast_simulation::matrix::{run, start, table};
+use holdfast_simulation::relay::nodes_of;
 use holdfast_simulation::{clients, judge, profile, seeded, single_seed, sites};
 
 const NODE: &[Place] = &[Place::Leader, Place::Follower];
@@ -30,7 +31,8 @@ fn write_row(new: &str) {
 }
 
 fn check(part: Part, places: &[Place]) {
-    let (seed, wanted) = (single_seed(), std::env::var("HOLDFAST_CELL").unwrap_or_default());
+    let seed = single_seed();
+    let wanted = std::env::var("HOLDFAST_CELL").unwrap_or_default();
     let mut failures = Vec::new();
     let is_wanted =
         |it: &Cell| it.part == part && places.contains(&it.place) && it.to_string().contains(&wanted);
@@ -139,8 +141,8 @@ fn load_and_dead_customers_alarm_nobody() {
 /// The leader dies just after `fleet drain` has closed the doors, while mail waits for a dead server.
 #[test]
 fn the_next_leader_finishes_a_drain() {
-    let (seed, cell) =
-        (single_seed(), Cell { part: Part::Disk, failure: Failure::Hung, place: Place::Datacenter });
+    let seed = single_seed();
+    let cell = Cell { part: Part::Disk, failure: Failure::Hung, place: Place::Datacenter };
     let run = move || {
         let mut world = start(seed, cell)?;
         world.others.get_mut(&sites::address(2)).ok_or("no server")?.kill(true);
@@ -167,4 +169,24 @@ fn the_next_leader_finishes_a_drain() {
         judge::judge(&world)
     };
     assert_eq!(seeded(seed, run).unwrap().taken, 3);
+}
+
+/// A witness that is away for seconds is no reason for force, which may deliver mail twice.
+#[test]
+fn a_takeover_advises_force_only_if_the_witness_stays_away() {
+    let seed = single_seed();
+    let take_over = |away: Duration| {
+        seeded(seed, move || {
+            let mut world =
+                start(seed, Cell { part: Part::Disk, failure: Failure::Hung, place: Place::Datacenter })?;
+            nodes_of(0).for_each(|id| world.kill(id, false));
+            world.go_on(14 * episodes::SECOND)?;
+            let now = world.now();
+            nodes_of(2).for_each(|id| world.nodes.get_mut(&id).expect("a node").stop_for(now, away));
+            operator::take_over(&mut world, 1, 0, false)
+        })
+    };
+    assert_eq!(take_over(12 * episodes::SECOND), Ok(()));
+    let refusal = take_over(600 * episodes::SECOND).unwrap_err();
+    assert!(refusal.contains("add --force"), "{refusal}");
 }

@@ -110,7 +110,8 @@ impl Host {
     /// Changes the rate of its clock from `now` on.
     pub fn set_clock_rate(&mut self, now: Duration, rate: u32) {
         if let Some(process) = &mut self.process {
-            (process.clock_began, process.began) = (process.clock_at(now, self.clock_rate), Some(now));
+            process.clock_began = process.clock_at(now, self.clock_rate);
+            process.began = Some(now);
         }
         self.clock_rate = rate;
     }

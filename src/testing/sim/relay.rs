@@ -205,7 +205,9 @@ impl Files {
         ledger: Arc<Mutex<Ledger>>,
     ) -> impl Future<Output = ()> + Send + 'static {
         let (config, tls) = self.configs[&id].clone();
-        let (keys, has_journal, has_operations) = (self.keys.clone(), self.has_journals, self.has_operations);
+        let keys = self.keys.clone();
+        let has_journal = self.has_journals;
+        let has_operations = self.has_operations;
         async move {
             let queue = Arc::new(Mutex::new(Queue::default()));
             let journal = has_journal

@@ -55,7 +55,8 @@ pub fn use_scanner_host() {
 }
 
 async fn resolve(connection: Stream) -> std::io::Result<()> {
-    let (mut connection, mut name) = (BufReader::new(connection), String::new());
+    let mut connection = BufReader::new(connection);
+    let mut name = String::new();
     connection.read_line(&mut name).await?;
     let address = name.split('.').next().unwrap_or_default().replace('-', ".");
     connection.write_all(address.as_bytes()).await
@@ -63,7 +64,8 @@ async fn resolve(connection: Stream) -> std::io::Result<()> {
 
 /// Answers one request as rspamd does: its probe as spam, and mail with 16 harmless rules.
 pub async fn scan(connection: impl AsyncRead + AsyncWrite + Unpin) -> std::io::Result<()> {
-    let (mut connection, mut head) = (BufReader::new(connection), String::new());
+    let mut connection = BufReader::new(connection);
+    let mut head = String::new();
     while !head.ends_with("\r\n\r\n") && connection.read_line(&mut head).await? > 0 {}
     let length = head.split("content-length: ").nth(1).and_then(|it| it.lines().next()?.parse().ok());
     connection.read_exact(&mut vec![0; length.ok_or(std::io::ErrorKind::UnexpectedEof)?]).await?;

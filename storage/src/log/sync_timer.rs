@@ -35,7 +35,8 @@ mod tests {
 
     #[test]
     fn a_sync_counts_before_it_ends_and_until_the_next_one_has() {
-        let (mut timer, start) = (SyncTimer::default(), crate::clock::now());
+        let mut timer = SyncTimer::default();
+        let start = crate::clock::now();
         let at = |ms| start + Duration::from_millis(ms);
         timer.begin(at(0));
         assert_eq!(timer.time(at(900)).as_millis(), 900);

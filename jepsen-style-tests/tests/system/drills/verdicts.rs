@@ -19,7 +19,8 @@ fn p4_a_drill_counts_the_duplicates_that_a_customer_gets() {
     }
     let result = drill.is_kept(&nodes);
     nodes.wait_drained(PATIENCE);
-    let (counted, twice) = (&result["customer_mail"], customer.count() - BACKLOG);
+    let counted = &result["customer_mail"];
+    let twice = customer.count() - BACKLOG;
     println!("{counted}: {}", result["headline"]);
     assert!(twice > 0 && counted["twice"] == twice && counted["accepted"] == BACKLOG, "{twice}");
     let headline = format!("All promises were kept; customers got {twice} duplicate");

@@ -42,7 +42,8 @@ impl Operations {
 
     /// Finishes each drain that an earlier leader has begun.
     pub(crate) async fn finish_drains(self: Arc<Self>, job: BackgroundJob) {
-        let (mut term, mut is_inherited) = (None, false);
+        let mut term = None;
+        let mut is_inherited = false;
         loop {
             job.rest(POLL_INTERVAL).await;
             let leading = self.cluster.permit().map(|it| it.term());
@@ -66,7 +67,8 @@ impl Operations {
     /// Steps aside whenever this cluster cannot deliver for want of name servers, and another can.
     pub(crate) async fn step_aside(self: Arc<Self>, job: BackgroundJob) {
         let health = self.readiness.intake.health();
-        let (mut trend, mut next_hand_over) = (Trend::default(), clock::now());
+        let mut trend = Trend::default();
+        let mut next_hand_over = clock::now();
         loop {
             job.rest(POLL_INTERVAL).await;
             if !job.leads() {

@@ -74,7 +74,8 @@ impl NodeMail {
     /// Adds one of [`NodeMail::pages`].
     pub fn add(&mut self, page: NodeMail) {
         self.steps.extend(page.steps);
-        (self.has_crashed, self.why_incomplete) = (page.has_crashed, page.why_incomplete);
+        self.has_crashed = page.has_crashed;
+        self.why_incomplete = page.why_incomplete;
     }
 }
 
@@ -86,9 +87,11 @@ impl Operations {
     pub async fn list_customer_mail(&self, secret: &str, age: Duration) -> Result<NodeMail, OperationError> {
         self.drill_sink(secret).ok_or_else(|| OperationError::NotFound("the drill has ended".into()))?;
         let since = Time(Time::from(clock::wall()).0.saturating_sub(age.as_millis() as u64));
-        let (journal, key) = (self.journal.clone(), hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()));
+        let journal = self.journal.clone();
+        let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
         let read = move || {
-            let (mut steps, mut is_cut) = (Vec::new(), false);
+            let mut steps = Vec::new();
+            let mut is_cut = false;
             let coverage = journal.envelopes_and_attempts(since, &mut |time, event| {
                 is_cut |= steps.len() >= STEPS_MAX;
                 if !is_cut {

@@ -59,7 +59,8 @@ pub struct Cell {
 pub fn all() -> Vec<Cell> {
     use Failure::*;
     use Place::*;
-    let (everywhere, nodes) = (&[Leader, Follower, Datacenter][..], &[Leader, Follower][..]);
+    let everywhere = &[Leader, Follower, Datacenter][..];
+    let nodes = &[Leader, Follower][..];
     let rows: [(Part, &[Failure], &[Place]); 12] = [
         (Part::Disk, &[Slow, Hung, Full, Flapping], everywhere),
         (Part::Disk, &[Low], &[Leader]),

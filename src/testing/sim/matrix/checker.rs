@@ -20,8 +20,6 @@ pub const TAKE_OVER_AFTER: Duration = Duration::from_secs(20);
 pub const GREEN_WITHIN: Duration = Duration::from_secs(45);
 /// Time from a sender's call to the delivery, above which a message has suffered.
 const PROMPT: Duration = Duration::from_secs(12);
-/// The same behind a narrow link, which only mail shows to be too narrow.
-const PROMPT_IF_NARROW: Duration = Duration::from_secs(20);
 /// Changes of leader in a fault's phase: an election, and a step aside if a sick node has won it.
 const LEADER_CHANGES_MAX: u32 = 2;
 
@@ -70,7 +68,6 @@ impl Look {
 #[derive(Clone, Debug, Default)]
 pub struct Phase {
     pub length: Duration,
-    pub is_narrow: bool,
     pub sent: Vec<Sent>,
     /// The times at which no node was ready.
     pub closed_at: Vec<Duration>,
@@ -87,12 +84,9 @@ pub struct Phase {
 impl Phase {
     /// Returns the last moment at which mail suffered, and the message that did.
     pub fn last_suffering(&self) -> Option<(Duration, Option<Sent>)> {
-        let prompt = if self.is_narrow { PROMPT_IF_NARROW } else { PROMPT };
         let until = |it: &Sent| match (it.told, it.delivered_at) {
-            // What is on a narrow link already takes its time.
-            (Told::Accepted, Some(at)) if self.is_narrow => (at > it.at + prompt).then_some(it.at),
-            (Told::Accepted, Some(at)) => (at > it.at + prompt).then_some(at),
-            _ if it.told != Told::Refused && it.at + prompt > self.length => None,
+            (Told::Accepted, Some(at)) => (at > it.at + PROMPT).then_some(at),
+            _ if it.told != Told::Refused && it.at + PROMPT > self.length => None,
             (Told::Accepted, None) => Some(self.length),
             // Its sender tries another node, or again.
             _ => (!it.is_carried).then_some(it.at),
@@ -141,7 +135,8 @@ impl History {
     }
 
     fn faults_of_service(&self) -> Vec<String> {
-        let ([failing, leaderless, _], mut faults) = (&self.phases, Vec::new());
+        let [failing, leaderless, _] = &self.phases;
+        let mut faults = Vec::new();
         if self.cell.part == Part::CustomersServer {
             let is_taken = failing.sent.iter().rev().skip(2).all(|it| it.told == Told::Accepted);
             return Vec::from_iter((!is_taken).then(|| "mail for a dead server was not taken".into()));
@@ -158,7 +153,8 @@ impl History {
     }
 
     fn faults_of_verdicts(&self) -> Vec<String> {
-        let ([failing, leaderless, repaired], names) = (&self.phases, self.cell.names());
+        let [failing, leaderless, repaired] = &self.phases;
+        let names = self.cell.names();
         let mut faults = Vec::new();
         let mut check =
             |what: &str, look: Option<&Look>| faults.extend(look.map(|it| format!("{what}: {it:?}")));

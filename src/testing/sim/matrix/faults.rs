@@ -36,7 +36,8 @@ impl Fault {
 
     /// Does what is due. It is called at each tenth of a second.
     pub(super) fn apply(&self, world: &mut World) {
-        let (now, elapsed) = (world.now(), world.now() - self.began);
+        let now = world.now();
+        let elapsed = world.now() - self.began;
         match self.cell.failure {
             Failure::Flapping => match elapsed.as_millis() % (2 * FLAP.as_millis()) {
                 0 => self.break_part(world, Failure::Hung, now + FLAP),
@@ -57,7 +58,8 @@ impl Fault {
                 let all = world.nodes.keys().filter(|it| **it != id && (place_of(**it) == SICK) == is_peer);
                 Vec::from_iter(all.map(|it| relay::address(*it)))
             };
-            let (own, customer) = (relay::address(id), sites::address(2));
+            let own = relay::address(id);
+            let customer = sites::address(2);
             match self.cell.part {
                 Part::Disk => break_disk(world, id, failure, until - now),
                 Part::PeerLink => break_links(world, own, &others(true), failure, 400),
@@ -110,7 +112,8 @@ fn break_disk(world: &World, id: u64, failure: Failure, length: Duration) {
 
 /// Breaks the links between `own` and `others`. A slow one takes `slow_ms` in each direction.
 fn break_links(world: &World, own: IpAddr, others: &[IpAddr], failure: Failure, slow_ms: u64) {
-    let (net, delay) = (&world.net, Duration::from_millis(slow_ms));
+    let net = &world.net;
+    let delay = Duration::from_millis(slow_ms);
     for &other in others {
         for (from, to) in [(own, other), (other, own)] {
             match failure {

@@ -106,7 +106,8 @@ pub fn start(seed: u64, cell: Cell) -> Result<World, String> {
         filter: cell.part == Part::Scanner,
         ..DomainSettings::default()
     };
-    let (domain, change) = (sites::DOMAINS[1].into(), RouteChange::Set(route));
+    let domain = sites::DOMAINS[1].into();
+    let change = RouteChange::Set(route);
     operator::commit(&mut world, SICK, &Command::Route { domain, change, only_if: None })?;
     if clusters > 1 {
         operator::found(&mut world, SICK)?;

@@ -11,7 +11,7 @@ use holdfast_control::operations::node_status::NodeStatus;
 use holdfast_relay::sync::lock;
 
 use super::SICK;
-use super::cell::{Cell, Failure, Part};
+use super::cell::{Cell, Part};
 use super::checker::{GREEN_WITHIN, Look, Phase, Sent};
 use crate::fleet::episodes::SECOND;
 use crate::mail::{Told, is_long};
@@ -84,13 +84,10 @@ impl Observer {
         each_turn: impl Fn(&mut World),
         goes_on: impl Fn(&Phase) -> bool,
     ) -> Result<Phase, String> {
-        let (began, looks) = (world.now(), Arc::new(Mutex::new(Vec::new())));
+        let began = world.now();
+        let looks = Arc::new(Mutex::new(Vec::new()));
         let carried = self.carried.drain(..).map(|it| Sent { at: Duration::ZERO, is_carried: true, ..it });
-        let mut phase = Phase {
-            sent: carried.collect(),
-            is_narrow: self.cell.failure == Failure::Narrow,
-            ..Phase::default()
-        };
+        let mut phase = Phase { sent: carried.collect(), ..Phase::default() };
         let epoch = epoch_of_sick(world);
         while goes_on(&phase) {
             each_turn(world);
@@ -168,7 +165,8 @@ fn look(world: &World, at: Duration, looks: Arc<Mutex<Vec<Look>>>) {
     let fleet = fleet.and_then(|(id, _)| ask(world, id, |it| it.fleet_status().ok())?).map(|it| it.problems);
     let asked = leader_of(world, SICK).map(|(id, _)| id).into_iter().chain(nodes_of(SICK));
     let is_asked = asked.into_iter().any(|id| {
-        let (looks, fleet) = (looks.clone(), fleet.clone());
+        let looks = looks.clone();
+        let fleet = fleet.clone();
         let start = |operations: &Arc<Operations>| {
             let operations = operations.clone();
             tokio::spawn(async move {

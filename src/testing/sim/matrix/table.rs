@@ -62,7 +62,8 @@ fn predicate(failure: Failure) -> &'static str {
 
 /// Returns the row of a run.
 pub fn row(history: &History) -> String {
-    let (cell, [failing, leaderless, _]) = (history.cell, &history.phases);
+    let cell = history.cell;
+    let [failing, leaderless, _] = &history.phases;
     let place = if cell.place == Place::Datacenter { "datacenter" } else { "node" };
     let actions = [
         (failing.leader_changes > 0 && cell.place == Place::Leader).then(|| "moves leadership".into()),
