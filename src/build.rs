@@ -3,7 +3,7 @@
 use std::process::Command;
 
 /// Folders of `src` that are no part of the program.
-const NOT_COMPILED: [&str; 3] = ["docs", "testing", "tests"];
+const NOT_COMPILED: [&str; 2] = ["testing", "tests"];
 
 /// Returns the paths whose changes make a build differ from its commit.
 fn sources() -> Vec<String> {

@@ -2,7 +2,7 @@
 //!
 //! A message is acknowledged only when it is on stable storage on at least two nodes that share
 //! neither power nor network. It is erased from every node once its destination has taken it.
-//! `src/docs/architecture.md` has the map.
+//! `docs/architecture.md` has the map.
 //!
 //! This crate assembles a node from `holdfast-core`, `holdfast-relay`, `holdfast-control` and
 //! `holdfast-panel`, and has the command line with its tools. It must not know openraft. A running

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-/// Suits memory that one thread allocates and another frees (`src/docs/dependencies.md`).
+/// Suits memory that one thread allocates and another frees (`docs/dependencies.md`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

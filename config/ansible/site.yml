@@ -1,5 +1,5 @@
 ---
-# Makes the fleet match the inventory. Manual: src/docs/ansible.md.
+# Makes the fleet match the inventory. Manual: docs/ansible.md.
 - name: Compare all nodes, and start those that do not run
   hosts: holdfast
   gather_facts: false

@@ -8,7 +8,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "No node of {{ $labels.cluster }} accepts mail."
-          runbook: src/docs/alerts.md#holdfastnotaccepting
+          runbook: docs/alerts.md#holdfastnotaccepting
 
       - alert: HoldfastNodeDown
         expr: up{job="holdfast"} == 0 or holdfast_accepting == 0
@@ -16,7 +16,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} is down or accepts no mail. One more failure may stop mail."
-          runbook: src/docs/alerts.md#holdfastnodedown
+          runbook: docs/alerts.md#holdfastnodedown
 
       - alert: HoldfastStalled
         expr: holdfast_stalled == 1
@@ -24,7 +24,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "Delivery makes no progress on {{ $labels.instance }}."
-          runbook: src/docs/alerts.md#holdfaststalled
+          runbook: docs/alerts.md#holdfaststalled
 
       - alert: HoldfastWorkFailing
         expr: holdfast_work_failing == 1
@@ -32,7 +32,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Work of the kind {{ $labels.work }} keeps failing on {{ $labels.instance }}."
-          runbook: src/docs/alerts.md#holdfastworkfailing
+          runbook: docs/alerts.md#holdfastworkfailing
 
       - alert: HoldfastMailStranded
         expr: max by (cluster) (holdfast_stranded_domains) > 0
@@ -40,7 +40,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "The leader of {{ $labels.cluster }} cannot reach {{ $value }} domains that other nodes reach."
-          runbook: src/docs/alerts.md#holdfastmailstranded
+          runbook: docs/alerts.md#holdfastmailstranded
 
       - alert: HoldfastServerRefuses
         expr: max by (cluster, domain) (holdfast_domain_refused{state="refusing"}) == 1
@@ -48,7 +48,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "The server of {{ $labels.domain }} refuses all mail."
-          runbook: src/docs/alerts.md#holdfastserverrefuses
+          runbook: docs/alerts.md#holdfastserverrefuses
 
       - alert: HoldfastDiskLow
         expr: holdfast_disk_free_bytes < 4 * holdfast_disk_reserve_bytes
@@ -56,7 +56,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B free."
-          runbook: src/docs/alerts.md#holdfastdisklow
+          runbook: docs/alerts.md#holdfastdisklow
 
       - alert: HoldfastQueueFull
         expr: max by (cluster) (holdfast_queue_messages / holdfast_queue_messages_max) > 0.8
@@ -64,7 +64,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "The queue of {{ $labels.cluster }} is {{ $value | humanizePercentage }} full."
-          runbook: src/docs/alerts.md#holdfastqueuefull
+          runbook: docs/alerts.md#holdfastqueuefull
 
       - alert: HoldfastDestinationDown
         expr: max by (cluster, hosts) (holdfast_route_down) == 1
@@ -72,7 +72,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.hosts }} cannot be reached."
-          runbook: src/docs/alerts.md#holdfastdestinationdown
+          runbook: docs/alerts.md#holdfastdestinationdown
 
       - alert: HoldfastServerRejects
         expr: max by (cluster, domain) (holdfast_domain_refused{state="rejecting"}) == 1
@@ -80,7 +80,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The server of {{ $labels.domain }} rejects one message after another."
-          runbook: src/docs/alerts.md#holdfastserverrejects
+          runbook: docs/alerts.md#holdfastserverrejects
 
       - alert: HoldfastMailOld
         expr: max by (cluster) (holdfast_queue_oldest_age_seconds / holdfast_queue_lifetime_seconds) > 0.5
@@ -88,7 +88,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Mail in {{ $labels.cluster }} has waited for half its lifetime."
-          runbook: src/docs/alerts.md#holdfastmailold
+          runbook: docs/alerts.md#holdfastmailold
 
       - alert: HoldfastMailHeld
         expr: max by (cluster) (holdfast_queue_held_messages) > 0
@@ -96,7 +96,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} messages wait for an operator."
-          runbook: src/docs/alerts.md#holdfastmailheld
+          runbook: docs/alerts.md#holdfastmailheld
 
       - alert: HoldfastBouncing
         expr: sum by (cluster) (increase(holdfast_bounced_recipients_total[30m]))
@@ -105,7 +105,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "A fifth of the mail of {{ $labels.cluster }} bounces."
-          runbook: src/docs/alerts.md#holdfastbouncing
+          runbook: docs/alerts.md#holdfastbouncing
 
       - alert: HoldfastSlow
         expr: histogram_quantile(0.99, sum by (cluster, le) (rate(holdfast_accept_duration_seconds_bucket[10m]))) > 1
@@ -113,7 +113,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Senders wait {{ $value | humanizeDuration }} for the 250."
-          runbook: src/docs/alerts.md#holdfastslow
+          runbook: docs/alerts.md#holdfastslow
 
       - alert: HoldfastPeerLagging
         expr: max by (cluster, peer) (holdfast_peer_lag_entries) > 10000
@@ -121,7 +121,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Node {{ $labels.peer }} lacks {{ $value }} log entries."
-          runbook: src/docs/alerts.md#holdfastpeerlagging
+          runbook: docs/alerts.md#holdfastpeerlagging
 
       - alert: HoldfastLeaderFlapping
         expr: max by (cluster) (increase(holdfast_leader_changes_total[1h])) > 6
@@ -129,7 +129,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The leader of {{ $labels.cluster }} keeps changing."
-          runbook: src/docs/alerts.md#holdfastleaderflapping
+          runbook: docs/alerts.md#holdfastleaderflapping
 
       - alert: HoldfastOutputFailing
         expr: holdfast_output_failing == 1 or increase(holdfast_output_dropped_lines_total[15m]) > 0
@@ -137,7 +137,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The {{ $labels.output }} of {{ $labels.instance }} is blocked or drops lines."
-          runbook: src/docs/alerts.md#holdfastoutputfailing
+          runbook: docs/alerts.md#holdfastoutputfailing
 
       - alert: HoldfastJobFailing
         expr: holdfast_job_failing == 1 or holdfast_job_overdue == 1 or increase(holdfast_job_panics_total[1h]) > 0
@@ -145,7 +145,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The background job {{ $labels.name }} of {{ $labels.instance }} fails or hangs."
-          runbook: src/docs/alerts.md#holdfastjobfailing
+          runbook: docs/alerts.md#holdfastjobfailing
 
       - alert: HoldfastErasureLate
         expr: min_over_time(holdfast_erase_backlog_bodies[10m]) > 1000
@@ -153,7 +153,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Delivered mail stays readable on {{ $labels.instance }}."
-          runbook: src/docs/alerts.md#holdfasterasurelate
+          runbook: docs/alerts.md#holdfasterasurelate
 
       - alert: HoldfastDiskDamaged
         expr: holdfast_scrub_damaged > 0
@@ -161,7 +161,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} has found damage in its files."
-          runbook: src/docs/alerts.md#holdfastdiskdamaged
+          runbook: docs/alerts.md#holdfastdiskdamaged
 
       - alert: HoldfastCertificateExpiring
         expr: holdfast_certificates_expiring > 0
@@ -169,7 +169,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "A certificate of {{ $labels.instance }} will soon expire."
-          runbook: src/docs/alerts.md#holdfastcertificateexpiring
+          runbook: docs/alerts.md#holdfastcertificateexpiring
 
       - alert: HoldfastAcmeFailing
         expr: holdfast_acme_failing > 0
@@ -177,7 +177,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} gets no certificate from its ACME authority."
-          runbook: src/docs/alerts.md#holdfastacmefailing
+          runbook: docs/alerts.md#holdfastacmefailing
 
       - alert: HoldfastReloadFailed
         expr: holdfast_reload_failed > 0
@@ -185,7 +185,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} could not reload its files, and may not start again."
-          runbook: src/docs/alerts.md#holdfastreloadfailed
+          runbook: docs/alerts.md#holdfastreloadfailed
 
       - alert: HoldfastOwnMailUnsigned
         expr: holdfast_own_mail_unsigned > 0
@@ -193,7 +193,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} cannot sign notices and invitations."
-          runbook: src/docs/alerts.md#holdfastownmailunsigned
+          runbook: docs/alerts.md#holdfastownmailunsigned
 
       - alert: HoldfastCannotSign
         expr: increase(holdfast_sending_refusals_total{reason="cannot_sign"}[30m]) > 0
@@ -201,7 +201,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} defers customers' outgoing mail, because it cannot sign."
-          runbook: src/docs/alerts.md#holdfastcannotsign
+          runbook: docs/alerts.md#holdfastcannotsign
 
       - alert: HoldfastSendingLimited
         expr: sum by (cluster) (increase(holdfast_sending_refusals_total{reason="limit"}[1h])) > 0
@@ -209,7 +209,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "A customer of {{ $labels.cluster }} has reached a limit on sending."
-          runbook: src/docs/alerts.md#holdfastsendinglimited
+          runbook: docs/alerts.md#holdfastsendinglimited
 
       - alert: HoldfastScannerDown
         expr: holdfast_scanner_up == 0
@@ -217,7 +217,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "The scanner {{ $labels.scanner }} of {{ $labels.instance }} gives no results."
-          runbook: src/docs/alerts.md#holdfastscannerdown
+          runbook: docs/alerts.md#holdfastscannerdown
 
       - alert: HoldfastVirusSignaturesOld
         expr: time() - holdfast_virus_signatures_timestamp_seconds > 3 * 86400
@@ -225,7 +225,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The virus signatures of {{ $labels.instance }} are over three days old."
-          runbook: src/docs/alerts.md#holdfastvirussignaturesold
+          runbook: docs/alerts.md#holdfastvirussignaturesold
 
       - alert: HoldfastQuarantineFull
         expr: increase(holdfast_quarantine_full_total[15m]) > 0
@@ -233,7 +233,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "A quarantine has no room, so suspicious mail is refused."
-          runbook: src/docs/alerts.md#holdfastquarantinefull
+          runbook: docs/alerts.md#holdfastquarantinefull
 
       - alert: HoldfastModelMissing
         expr: max by (cluster) (holdfast_model_missing) > 0
@@ -241,7 +241,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "A node of {{ $labels.cluster }} lacks the filter's learned model."
-          runbook: src/docs/alerts.md#holdfastmodelmissing
+          runbook: docs/alerts.md#holdfastmodelmissing
 
       - alert: HoldfastModelOld
         expr: time() - max by (cluster) (holdfast_model_timestamp_seconds) > 30 * 86400
@@ -249,7 +249,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The filter's learned model is over 30 days old."
-          runbook: src/docs/alerts.md#holdfastmodelold
+          runbook: docs/alerts.md#holdfastmodelold
 
       - alert: HoldfastFilterListsOld
         expr: max by (cluster) (holdfast_filter_lists_old) > 0
@@ -257,7 +257,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "A node of {{ $labels.cluster }} scores mail with mirrored lists that are over 3 days old."
-          runbook: src/docs/alerts.md#holdfastfilterlistsold
+          runbook: docs/alerts.md#holdfastfilterlistsold
 
       - alert: HoldfastTraceShortened
         expr: holdfast_trace_shortened_to_seconds > 0 and holdfast_trace_shortened_to_seconds < 7 * 86400
@@ -265,7 +265,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The journal of {{ $labels.instance }} reaches back less than a week."
-          runbook: src/docs/alerts.md#holdfasttraceshortened
+          runbook: docs/alerts.md#holdfasttraceshortened
 
       - alert: HoldfastCapacityLow
         expr: max by (cluster, bound) (holdfast_capacity_used / holdfast_capacity_max) >= 0.8
@@ -273,7 +273,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }} uses {{ $value | humanizePercentage }} of its {{ $labels.bound }}."
-          runbook: src/docs/alerts.md#holdfastcapacitylow
+          runbook: docs/alerts.md#holdfastcapacitylow
 
       - alert: HoldfastCountsFull
         expr: max by (cluster) (holdfast_counts_full) > 0
@@ -281,7 +281,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }} has no room for customers' daily counts."
-          runbook: src/docs/alerts.md#holdfastcountsfull
+          runbook: docs/alerts.md#holdfastcountsfull
 
       - alert: HoldfastLogStoreFailing
         expr: max by (cluster) (holdfast_log_stores_failing) > 0
@@ -289,7 +289,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }} sees a log store that is silent, behind or failing."
-          runbook: src/docs/alerts.md#holdfastlogstorefailing
+          runbook: docs/alerts.md#holdfastlogstorefailing
 
       - alert: HoldfastActivityDropped
         expr: increase(holdfast_customer_events_total{event="activity_dropped"}[15m]) > 0
@@ -297,7 +297,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Entries of a customer's activity were dropped that a log store had not fetched."
-          runbook: src/docs/alerts.md#holdfastactivitydropped
+          runbook: docs/alerts.md#holdfastactivitydropped
 
       - alert: HoldfastDirectoriesOverdue
         expr: max by (cluster) (holdfast_directories_overdue) > 0
@@ -305,7 +305,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }} is late with customers' directories."
-          runbook: src/docs/alerts.md#holdfastdirectoriesoverdue
+          runbook: docs/alerts.md#holdfastdirectoriesoverdue
 
       - alert: HoldfastSettingsDiffer
         expr: max by (cluster) (holdfast_settings_checksum) != min by (cluster) (holdfast_settings_checksum)
@@ -313,7 +313,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The node files of {{ $labels.cluster }} differ."
-          runbook: src/docs/alerts.md#holdfastsettingsdiffer
+          runbook: docs/alerts.md#holdfastsettingsdiffer
 
       - alert: HoldfastBackupOld
         expr: time() - max by (cluster) (holdfast_backup_timestamp_seconds) > 25 * 3600
@@ -321,7 +321,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.cluster }} has no backup from the last 26 hours."
-          runbook: src/docs/alerts.md#holdfastbackupold
+          runbook: docs/alerts.md#holdfastbackupold
 
   # These stay quiet outside a fleet.
   - name: holdfast-fleet
@@ -332,7 +332,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.cluster }} does not hear the datacenter {{ $labels.datacenter }}."
-          runbook: src/docs/alerts.md#holdfastdatacentersilent
+          runbook: docs/alerts.md#holdfastdatacentersilent
 
       - alert: HoldfastStandingAlone
         expr: max by (datacenter) (holdfast_fleet_alone) == 1
@@ -340,7 +340,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.datacenter }} takes mail without a copy in another datacenter."
-          runbook: src/docs/alerts.md#holdfaststandingalone
+          runbook: docs/alerts.md#holdfaststandingalone
 
       - alert: HoldfastNoLease
         expr: max by (cluster) (holdfast_fleet_unleased_messages) > 0
@@ -348,7 +348,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.cluster }} holds {{ $value }} messages, because no other datacenter grants it a lease."
-          runbook: src/docs/alerts.md#holdfastnolease
+          runbook: docs/alerts.md#holdfastnolease
 
       - alert: HoldfastMailNotAdopted
         expr: max by (datacenter) (holdfast_fleet_stranded_messages) > 0
@@ -356,7 +356,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.datacenter }} has {{ $value }} stranded messages that no heir adopts."
-          runbook: src/docs/alerts.md#holdfastmailnotadopted
+          runbook: docs/alerts.md#holdfastmailnotadopted
 
       # The second part leaves out a fleet that has only its first cluster.
       - alert: HoldfastMailUncopied
@@ -366,7 +366,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} messages are only in {{ $labels.datacenter }}."
-          runbook: src/docs/alerts.md#holdfastmailuncopied
+          runbook: docs/alerts.md#holdfastmailuncopied
 
       - alert: HoldfastKeeperBehind
         expr: max by (datacenter, keeper) (holdfast_fleet_keeper_behind) == 1
@@ -374,7 +374,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.keeper }} lacks changes to the mail of {{ $labels.datacenter }}."
-          runbook: src/docs/alerts.md#holdfastkeeperbehind
+          runbook: docs/alerts.md#holdfastkeeperbehind
 
       - alert: HoldfastFleetSettingsBehind
         expr: min by (datacenter) (holdfast_fleet_settings_current) == 0
@@ -382,7 +382,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.datacenter }} lacks the newest routes and mailboxes."
-          runbook: src/docs/alerts.md#holdfastfleetsettingsbehind
+          runbook: docs/alerts.md#holdfastfleetsettingsbehind
 
       - alert: HoldfastSettingsConflict
         expr: max(holdfast_fleet_settings_conflicts) > 0
@@ -390,7 +390,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Both sides of a divided fleet have changed the same setting."
-          runbook: src/docs/alerts.md#holdfastsettingsconflict
+          runbook: docs/alerts.md#holdfastsettingsconflict
 
       - alert: HoldfastMailDetoured
         expr: max by (cluster) (holdfast_fleet_detours) > 0
@@ -398,7 +398,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "A server refuses {{ $labels.cluster }}, whose mail leaves through another datacenter."
-          runbook: src/docs/alerts.md#holdfastmaildetoured
+          runbook: docs/alerts.md#holdfastmaildetoured
 
       - alert: HoldfastDatacenterLost
         expr: max by (datacenter) (holdfast_fleet_state{state="lost"}) == 1
@@ -406,7 +406,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.datacenter }} was taken over, and has not returned."
-          runbook: src/docs/alerts.md#holdfastdatacenterlost
+          runbook: docs/alerts.md#holdfastdatacenterlost
 
       - alert: HoldfastFleetUnavailable
         expr: max(holdfast_fleet_available) == 0
@@ -414,7 +414,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "No listed address passes the probes."
-          runbook: src/docs/alerts.md#holdfastfleetunavailable
+          runbook: docs/alerts.md#holdfastfleetunavailable
 
       - alert: HoldfastProbesFailing
         expr: max by (datacenter) (holdfast_fleet_failing_addresses) > 0
@@ -422,7 +422,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.datacenter }} is ready, but a public address does not answer."
-          runbook: src/docs/alerts.md#holdfastprobesfailing
+          runbook: docs/alerts.md#holdfastprobesfailing
 
       - alert: HoldfastDatacenterFlapping
         expr: max by (datacenter) (holdfast_fleet_flapping) == 1
@@ -430,7 +430,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.datacenter }} keeps failing and returning."
-          runbook: src/docs/alerts.md#holdfastdatacenterflapping
+          runbook: docs/alerts.md#holdfastdatacenterflapping
 
       - alert: HoldfastDatacenterLoaded
         expr: max by (datacenter) (holdfast_fleet_load_percent) > 85
@@ -438,7 +438,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.datacenter }} uses over 85 % of a limit."
-          runbook: src/docs/alerts.md#holdfastdatacenterloaded
+          runbook: docs/alerts.md#holdfastdatacenterloaded
 
       - alert: HoldfastNameServerFailing
         expr: max by (datacenter) (holdfast_fleet_name_server_failing) == 1
@@ -446,7 +446,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The name server of {{ $labels.datacenter }} takes no updates."
-          runbook: src/docs/alerts.md#holdfastnameserverfailing
+          runbook: docs/alerts.md#holdfastnameserverfailing
 
       - alert: HoldfastClockWrong
         expr: max by (datacenter) (holdfast_fleet_wrong_clocks) > 0
@@ -454,4 +454,4 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "A clock in {{ $labels.datacenter }} is over 30 s off."
-          runbook: src/docs/alerts.md#holdfastclockwrong
+          runbook: docs/alerts.md#holdfastclockwrong

@@ -1,6 +1,6 @@
 """Usage: pictures.py HOLDFAST
 
-Renews the screenshots in src/docs/pictures. It runs the demo of the program HOLDFAST in a network of its own,
+Renews the screenshots in docs/pictures. It runs the demo of the program HOLDFAST in a network of its own,
 rehearses a handover there, and photographs the panel and the drill's report. Needs root and what .ci/install installs.
 """
 
@@ -20,7 +20,7 @@ from typing import Any
 from chromium import WIDE, Chromium
 
 PROJECT = Path(__file__).resolve().parents[2]
-PICTURES = PROJECT / "src/docs/pictures"
+PICTURES = PROJECT / "docs/pictures"
 SCANNERS = Path(os.environ.get("HOLDFAST_SCANNERS", PROJECT / "target/peers/scanners")) / "bin"
 
 

@@ -1,4 +1,4 @@
-"""Follows src/docs/setup.md on bare machines, and then lives through the service's first weeks."""
+"""Follows docs/setup.md on bare machines, and then lives through the service's first weeks."""
 
 import argparse
 import os
@@ -17,7 +17,7 @@ from customer import ANN, Load, Panel, add_customer, hand_over, letter
 from lab import ACME, MAIL_SERVER, SENDER, Machine, World, prepare_network, remove_cgroups
 from machines import PROJECT, packages, run, wait
 
-PAGE = (PROJECT / "src/docs/setup.md").read_text()
+PAGE = (PROJECT / "docs/setup.md").read_text()
 CONFIG = "--config ~/fleet/la/node-1.toml"
 BEGAN = time.monotonic()
 

@@ -1,4 +1,4 @@
-//! Failover drills, on the operator's side. `src/docs/drills.md` is the runbook.
+//! Failover drills, on the operator's side. `docs/drills.md` is the runbook.
 //!
 //! A drill sends numbered mail through all nodes to its own sink, causes a fault, and judges the
 //! record. The nodes' side is in `operations::drill` and `node::drill`.

@@ -9,7 +9,7 @@ use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd, html};
 /// Declares the pages by their file names, each with what it tells.
 macro_rules! pages {
     ($($name:literal $about:literal,)*) => {
-        pub(super) const PAGES: &[Page] = &[$(Page { name: $name, about: $about, text: include_str!(concat!("../docs/", $name, ".md")) },)*];
+        pub(super) const PAGES: &[Page] = &[$(Page { name: $name, about: $about, text: include_str!(concat!("../../docs/", $name, ".md")) },)*];
     };
 }
 

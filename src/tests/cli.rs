@@ -220,7 +220,7 @@ fn the_page_of_commands_is_the_programs_help() {
     );
     append_help(&mut page, &["holdfast"]);
     assert!(page.contains("\n### holdfast route set\n"), "{page}");
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/src/docs/commands.md");
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/commands.md");
     if std::env::var_os("HOLDFAST_BLESS").is_some() {
         std::fs::write(file, &page).unwrap();
     }

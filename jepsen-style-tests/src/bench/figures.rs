@@ -56,7 +56,7 @@ pub struct Options {
     #[arg(long, value_delimiter = ',', value_parser = BENCHMARKS.map(|(name, _)| name))]
     only: Vec<String>,
     /// The page that gets the tables, once all are measured
-    #[arg(long, default_value = "src/docs/performance.md")]
+    #[arg(long, default_value = "docs/performance.md")]
     page: PathBuf,
 }
 
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn each_table_of_the_page_comes_from_a_benchmark() {
-        let mut page = include_str!("../../../src/docs/performance.md").to_owned();
+        let mut page = include_str!("../../../docs/performance.md").to_owned();
         for name in BENCHMARKS.map(|(name, _)| name).into_iter().chain([BUILD]) {
             page = fill(&page, name, "").unwrap();
         }

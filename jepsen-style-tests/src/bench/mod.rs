@@ -1,4 +1,4 @@
-//! Benchmarks of real processes, driven by `holdfast bench`. `src/docs/performance.md` has results.
+//! Benchmarks of real processes, driven by `holdfast bench`. `docs/performance.md` has results.
 //!
 //! | file | content |
 //! | --- | --- |

@@ -1,4 +1,4 @@
-//! What a history means. Each checker is a function of the history that returns what offends against one promise; `src/docs/guarantees.md`
+//! What a history means. Each checker is a function of the history that returns what offends against one promise; `docs/guarantees.md`
 //! has the promises P1 to P10.
 
 mod custody;

@@ -1,6 +1,6 @@
 //! Measures a fleet of nine nodes, and prints each figure beside its target.
 //!
-//! `src/docs/testing.md` describes the method. All rows but `rate` and `cells` need namespaces and tap devices.
+//! `docs/testing.md` describes the method. All rows but `rate` and `cells` need namespaces and tap devices.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -9,7 +9,7 @@ use jepsen_style_tests::tools::wait_for;
 use crate::common::tools::{NOWHERE, TIMEOUT, run, said};
 
 const PAGES: [&str; 2] =
-    [include_str!("../../../src/docs/configuration.md"), include_str!("../../../src/docs/queue-tools.md")];
+    [include_str!("../../../docs/configuration.md"), include_str!("../../../docs/queue-tools.md")];
 
 /// Returns the words of the first line, without those that have digits.
 fn first_words(text: &str) -> Vec<&str> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use jepsen_style_tests::run::nodes::binary;
 use jepsen_style_tests::tools::{free_port, program, wait_for};
 
-const PAGE: &str = include_str!("../../../src/docs/quickstart.md");
+const PAGE: &str = include_str!("../../../docs/quickstart.md");
 
 /// Ports of the page: SMTP, peers, admin, the sink and the panel.
 const PORTS: [u16; 13] = [2501, 2502, 2503, 2511, 2512, 2513, 2521, 2522, 2523, 2526, 8441, 8442, 8443];

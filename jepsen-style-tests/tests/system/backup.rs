@@ -15,7 +15,7 @@ use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::{program, secret, wait_for};
 use serde_json::{Value, json};
 
-const MANUAL: &str = include_str!("../../../src/docs/backup.md");
+const MANUAL: &str = include_str!("../../../docs/backup.md");
 
 /// Returns a shell in the operator's directory, with the program on its path.
 fn shell(nodes: &Nodes, script: &str) -> Command {

@@ -332,7 +332,7 @@ fn an_old_smtp_certificate_fails_the_check_of_a_healthy_cluster() {
     restart_all(&mut nodes);
     // The manual's hook installs each certificate of 64 days, as certbot would have it do.
     let hook =
-        include_str!("../../../src/docs/tls.md").split("```").find(|block| block.contains("RENEWED_LINEAGE"));
+        include_str!("../../../docs/tls.md").split("```").find(|block| block.contains("RENEWED_LINEAGE"));
     let hook = hook.unwrap().trim_start_matches("sh").replace("/etc/holdfast/public.pem", "pki/smtp.crt");
     let hook = hook.replace("-g holdfast", "");
     for (period, state, code) in

@@ -296,7 +296,7 @@ fn the_search_follows_each_change_of_a_customer_even_after_it_has_missed_many() 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "an included page would be rebuilt with each edit")]
 fn the_manual_has_the_matrix() {
-    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/roles.md")).unwrap();
+    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/roles.md")).unwrap();
     for permission in Permission::ALL {
         let cells = Role::ALL.map(|role| match role.permissions().contains(permission) {
             true if role.needs_consent(*permission) => "consent",

@@ -14,7 +14,7 @@ use jepsen_style_tests::tools::{files_contain, programs, secret, signal, wait_fo
 
 use super::{TIMEOUT, edit, run, wait_log};
 
-const MANUAL: &str = include_str!("../../../../src/docs/operating.md");
+const MANUAL: &str = include_str!("../../../../docs/operating.md");
 /// Gives node 1 the manual's ports, 2510 and 2520.
 const BASE_PORT: u16 = 2499;
 const CREDENTIALS: &str = "relay.example ann:canary-password\n";

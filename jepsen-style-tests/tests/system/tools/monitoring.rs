@@ -27,7 +27,7 @@ pub(crate) const FILTER_GAUGES: [&str; 6] = [
     "holdfast_scanner_up",
     "holdfast_virus_signatures_timestamp_seconds",
 ];
-const RUNBOOKS: &str = include_str!("../../../../src/docs/alerts.md");
+const RUNBOOKS: &str = include_str!("../../../../docs/alerts.md");
 
 /// A process that ends with the test.
 pub(crate) struct Background(pub(crate) Child);
@@ -105,7 +105,7 @@ fn each_alert_has_a_runbook() {
     let after = |prefix| ALERTS.lines().filter_map(move |line| line.trim().strip_prefix(prefix));
     let headings = Vec::from_iter(RUNBOOKS.lines().filter_map(|line| line.strip_prefix("### ")));
     assert_eq!(Vec::from_iter(after("- alert: ")), headings);
-    assert!(after("runbook: src/docs/alerts.md#").eq(headings.iter().map(|name| name.to_lowercase())));
+    assert!(after("runbook: docs/alerts.md#").eq(headings.iter().map(|name| name.to_lowercase())));
 }
 
 /// For each alert, the minutes until it fires, and a series with its healthy and its bad values.

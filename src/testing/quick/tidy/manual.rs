@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::tree::{Sources, assert_none, forged, read_all, root};
 
-const MANUAL: &str = "src/docs/";
+const MANUAL: &str = "docs/";
 /// Endings of the files that may name a place in the manual.
 const CODE: [&str; 5] = ["rs", "toml", "yml", "py", "cfg"];
 
@@ -222,11 +222,11 @@ fn settings_exist() {
 
 #[test]
 fn dead_links_are_caught() {
-    let page = "# A top, too\n[a](../lib.rs#x) [b](gone.md) [c](#a-top-too) [d](../docs/a.md#end)";
-    let documents = forged(&[("src/docs/a.md", page)]);
+    let page = "# A top, too\n[a](../src/main.rs#x) [b](gone.md) [c](#a-top-too) [d](../docs/a.md#end)";
+    let documents = forged(&[("docs/a.md", page)]);
     assert_eq!(
         broken_links(&documents),
-        ["src/docs/a.md: there is no src/docs/gone.md", "src/docs/a.md: src/docs/a.md has no #end"]
+        ["docs/a.md: there is no docs/gone.md", "docs/a.md: docs/a.md has no #end"]
     );
     let code = forged(&[("a.rs", "see a.md#a-top-too, a.md#end. \"/help/b#top\"")]);
     assert_eq!(

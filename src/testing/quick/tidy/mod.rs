@@ -126,7 +126,7 @@ fn nothing_is_left_over() {
 /// Each rule in `standards.md` names the code that follows it and the test that proves it.
 #[test]
 fn files_and_tests_that_rules_name_are_there() {
-    let page = std::fs::read_to_string(root().join("src/docs/standards.md")).unwrap();
+    let page = std::fs::read_to_string(root().join("docs/standards.md")).unwrap();
     assert_none(&missing_names(&page, &other_sources()));
     let tests = cited_names(&page).filter(|name| !name.contains('/')).count();
     assert!(tests > 50, "standards.md names only {tests} tests");
@@ -135,7 +135,7 @@ fn files_and_tests_that_rules_name_are_there() {
 /// Each row of "Where is it decided?" names a file and functions in that file.
 #[test]
 fn decisions_are_where_the_architecture_page_says() {
-    let page = std::fs::read_to_string(root().join("src/docs/architecture.md")).unwrap();
+    let page = std::fs::read_to_string(root().join("docs/architecture.md")).unwrap();
     let table = page.split("\n## ").find(|section| section.starts_with("Where is it decided?")).unwrap();
     let rows: Vec<&str> = table.lines().filter(|line| line.contains('`')).collect();
     assert!(rows.len() > 10, "{table}");
