@@ -167,7 +167,7 @@ impl Service {
             for name in overdue.unwrap_or_default() {
                 if let Err(why) = self.operations.set_pause(&name, None, BY_CUSTOMER).await {
                     tracing::warn!("a customer's pause has not ended yet: {why}");
-                    job.note(&why.into());
+                    job.note(&ServiceError::from(why));
                 }
             }
         }

@@ -172,7 +172,7 @@ impl Operations {
                 && let Err(why) = Box::pin(self.advance_service_keys(&job)).await
             {
                 tracing::debug!("the DKIM keys stay as they are: {why}");
-                job.note(&why.into());
+                job.note(&holdfast_relay::tenancy::ServiceError::from(why));
             }
         }
     }

@@ -33,7 +33,6 @@ use tokio::time::{sleep, sleep_until};
 
 use crate::clock;
 use crate::sync::lock;
-use crate::tenancy::ServiceError;
 use health::{Health, TRANSIENT_SPAN_S};
 use watch::{Rounds, Watches};
 
@@ -48,6 +47,23 @@ pub type Work = BoxFuture<'static, ()>;
 /// Ends the process for the given reason.
 pub type EndProcess = Arc<dyn Fn(&str) + Send + Sync>;
 type LeaderTest = Box<dyn Fn(RunsOn) -> Option<Term> + Send + Sync>;
+
+/// What a failed step means for its job.
+#[derive(Clone, Copy, Debug)]
+pub enum Outlook {
+    /// Repeating the step will not help, so the job is failing.
+    Lasts,
+    /// It usually passes, and is a fault only if it stays.
+    Passes,
+    /// It is never the job's fault, because `status` names its cause, such as a missing quorum.
+    NamedElsewhere,
+}
+
+/// The error of a job's step. The crates above this one define such errors.
+pub trait StepError: Display {
+    /// Tells what the error means for the job.
+    fn outlook(&self) -> Outlook;
+}
 
 /// The node on which a job has work. Its loop runs on the others too, and only rests there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -317,21 +333,22 @@ impl BackgroundJob {
     }
 
     /// Notes the error of a step that the next round repeats.
-    pub fn note(&self, error: &ServiceError) {
+    pub fn note(&self, error: &dyn StepError) {
         self.note_until(error, Duration::ZERO);
     }
 
     /// Notes the error of a step that is repeated within `retry`.
-    ///
-    /// One that usually passes is a fault only if it stays. A missing quorum or primary, an upgrade
-    /// and a restore never are, because `status` names them already.
-    pub fn note_until(&self, error: &ServiceError, retry: Duration) {
-        let has_stayed = || {
-            let mut health = self.health();
-            health.transient.note(self.background.now_s(), retry.as_secs());
-            health.transient.have_lasted(TRANSIENT_SPAN_S)
+    pub fn note_until(&self, error: &dyn StepError, retry: Duration) {
+        let is_fault = match error.outlook() {
+            Outlook::Lasts => true,
+            Outlook::NamedElsewhere => false,
+            Outlook::Passes => {
+                let mut health = self.health();
+                health.transient.note(self.background.now_s(), retry.as_secs());
+                health.transient.have_lasted(TRANSIENT_SPAN_S)
+            }
         };
-        if error.is_lasting() || (!matches!(error, ServiceError::Unavailable(_)) && has_stayed()) {
+        if is_fault {
             self.fail_until(error, retry);
         }
     }

@@ -1,5 +1,6 @@
 //! Jobs that panic, return, fail and hang, on a paused clock.
 
+use std::fmt::Display;
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -10,10 +11,21 @@ use tokio::sync::Notify;
 use tokio::time::{advance, sleep};
 
 use super::health::{PANIC_MEMORY_S, TRANSIENT_SPAN_S, WAIT_MAX_S};
-use super::{Background, IDLE_PAUSE, ROUND_MAX, RunsOn, Topic};
+use super::{Background, IDLE_PAUSE, Outlook, ROUND_MAX, RunsOn, StepError, Topic};
 use crate::clock;
 use crate::sync::lock;
-use crate::tenancy::ServiceError;
+
+impl Display for Outlook {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{self:?}")
+    }
+}
+
+impl StepError for Outlook {
+    fn outlook(&self) -> Outlook {
+        *self
+    }
+}
 
 const SECOND: Duration = Duration::from_secs(1);
 const FAILING: [&str; 1] = ["its background job a keeps failing"];
@@ -63,9 +75,7 @@ async fn only_lasting_errors_count_and_only_while_the_node_leads() {
     let (background, leads) = (background(), Arc::new(AtomicBool::new(true)));
     let seen = leads.clone();
     background.set_leader_test(Box::new(move |_| seen.load(Ordering::Relaxed).then_some(Term(1))));
-    for (name, error) in
-        [("a", ServiceError::Unreadable), ("b", ServiceError::Unavailable("No quorum.".into()))]
-    {
+    for (name, error) in [("a", Outlook::Lasts), ("b", Outlook::NamedElsewhere)] {
         background.start(name, RunsOn::Leader, &error, |error, job| async move {
             loop {
                 job.rest(SECOND).await;
@@ -90,7 +100,7 @@ async fn an_error_that_usually_passes_counts_if_it_stays() {
             for round in 0..2 * TRANSIENT_SPAN_S {
                 job.rest(SECOND).await;
                 if round.is_multiple_of(every) && round < TRANSIENT_SPAN_S + 300 {
-                    job.note(&ServiceError::Unconfirmed);
+                    job.note(&Outlook::Passes);
                 }
             }
         });

@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::background::{Outlook, StepError};
+
 /// The result of a step or an operation of the service.
 pub type ServiceResult<T> = Result<T, ServiceError>;
 
@@ -65,6 +67,17 @@ fn wait(seconds: u64) -> String {
 
 fn join(errors: &[FieldError]) -> String {
     errors.iter().map(|error| error.message.as_str()).collect::<Vec<_>>().join(" ")
+}
+
+impl StepError for ServiceError {
+    fn outlook(&self) -> Outlook {
+        match self {
+            // A missing quorum or primary, an upgrade, or a restore.
+            ServiceError::Unavailable(_) => Outlook::NamedElsewhere,
+            error if error.is_lasting() => Outlook::Lasts,
+            _ => Outlook::Passes,
+        }
+    }
 }
 
 impl ServiceError {

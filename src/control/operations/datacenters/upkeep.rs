@@ -42,7 +42,7 @@ impl Operations {
                 tracing::warn!(
                     "the fleet does not know this cluster's new addresses or authorities yet: {why}"
                 );
-                job.note(&why.into());
+                job.note(&holdfast_relay::tenancy::ServiceError::from(why));
             }
         }
     }
