@@ -2,14 +2,14 @@
 
 use std::io::Read;
 
+use holdfast_base::tls::operator::Operator;
 use holdfast_control::operations::audit_chain::Head;
 use holdfast_core::queue::service_state::StateItem;
 use holdfast_core::queue::tables::restore_state::BackupId;
 use holdfast_core::queue::tagged::Tags;
-use holdfast_relay::tenancy::is_too_new;
-use holdfast_relay::tenancy::kind::Kind;
-use holdfast_relay::tls::operator::Operator;
 use holdfast_storage::Keyring;
+use holdfast_tenancy::is_too_new;
+use holdfast_tenancy::kind::Kind;
 use serde::Serialize;
 
 use super::file::{BadBackup, Header, Reader};

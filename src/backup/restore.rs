@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use data_encoding::BASE64;
+use holdfast_base::clock;
 use holdfast_control::admin::backup::BackupRequest;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::{AdminClient, NoNodeAnswered, RequestFailed, Target};
 use holdfast_control::admin::reason::Reason;
 use holdfast_control::operations::backup::{Authorities, RestoreTarget};
 use holdfast_core::queue::feature_level::PARTITIONS;
-use holdfast_relay::clock;
 use holdfast_storage::Keyring;
 
 use super::contents::Contents;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use futures_util::TryStreamExt;
 use futures_util::stream::FuturesUnordered;
-use holdfast_relay::clock;
+use holdfast_base::clock;
 use serde::Serialize;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;

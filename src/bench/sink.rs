@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use serde::Serialize;
 use tokio::net::TcpListener;

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{anyhow, ensure};
 use clap::Args;
 use futures_util::future::LocalBoxFuture;
+use holdfast_base::config::Config;
 use holdfast_control::admin::calls::{Call, Item};
 use holdfast_control::admin::client::{AdminClient, Target};
-use holdfast_relay::config::Config;
 use serde::de::DeserializeOwned;
 
 /// The node file on a node's own machine.

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
+use holdfast_base::clock;
+use holdfast_base::config::Config;
+use holdfast_base::tls::operator::Operator;
+use holdfast_base::tls::x509::X509;
 use holdfast_control::admin::backup::short_id;
 use holdfast_control::operations::audit::time_text;
 use holdfast_control::operations::backup::{BackupOrigin, NotedMember, RestoreTarget};
 use holdfast_core::text::{counted, short_duration, thousands};
-use holdfast_relay::clock;
-use holdfast_relay::config::Config;
-use holdfast_relay::tls::operator::Operator;
-use holdfast_relay::tls::x509::X509;
 use holdfast_storage::encryption::{KeyId, Keyring};
 use serde_json::json;
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use holdfast_relay::config::Config;
+use holdfast_base::config::Config;
 
 use super::access::OPERATOR_DIR;
 pub(super) use crate::pki::bundle::write;

@@ -8,14 +8,14 @@ use std::num::NonZeroU32;
 use std::ops::Range;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use holdfast_base::config::Span;
 use holdfast_control::operations::routes::route_name;
 use holdfast_control::operations::settings_patch::{Limit, LimitsUpdate, RouteLifetime, SettingsPatch};
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::named_setting::NamedValues;
 use holdfast_core::queue::tables::routes::{Protocol, TlsMin, TlsPolicy};
 use holdfast_core::text::hex;
-use holdfast_relay::config::Span;
-use holdfast_relay::import::address::{self, ListEntry};
+use holdfast_tenancy::import::address::{self, ListEntry};
 use serde::Deserialize;
 use toml::de::{DeTable, DeValue, Deserializer, ValueDeserializer};
 use toml::{Spanned, Value};

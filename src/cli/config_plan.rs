@@ -7,7 +7,7 @@ use anyhow::ensure;
 use holdfast_control::admin::config::{ConfigItem, ConfigRequest, RouteEdit};
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::tables::mailboxes::{ListEdit, address};
-use holdfast_relay::import::difference::Difference;
+use holdfast_tenancy::import::difference::Difference;
 
 use super::config_file::{ConfigFile, quoted, route_lines};
 

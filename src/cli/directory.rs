@@ -9,8 +9,8 @@ use holdfast_control::admin::client::Target;
 use holdfast_control::admin::customer::ListedDirectory;
 use holdfast_control::customers::directories::manage::SyncTerms;
 use holdfast_control::directory::process;
-use holdfast_relay::tenancy::directory::result::ListOutcome;
-use holdfast_relay::tenancy::directory::runs::DirectoryState;
+use holdfast_tenancy::directory::result::ListOutcome;
+use holdfast_tenancy::directory::runs::DirectoryState;
 
 use super::access::Access;
 
@@ -58,7 +58,7 @@ pub(super) fn run(command: DirectoryCommand) -> anyhow::Result<()> {
             Ok(())
         }
         DirectoryCommand::Sync { domain, dry_run, force, access } => sync(
-            holdfast_relay::import::address::domain(&domain)?,
+            holdfast_tenancy::import::address::domain(&domain)?,
             SyncTerms { dry_run, force, confirms: None, wait: Some(0) },
             &access,
         ),

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::Target;
 use holdfast_control::operations::dkim::{KeyReport, ServiceKeys};
-use holdfast_relay::tenancy::dkim_keys::KeyState;
+use holdfast_tenancy::dkim_keys::KeyState;
 
 use super::access::Access;
 

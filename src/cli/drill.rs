@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
+use holdfast_base::config::Size;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::{AdminClient, Target};
 use holdfast_control::admin::drill::DrillAction;
 use holdfast_control::operations::drill::search::MESSAGE_BYTES_MAX;
 use holdfast_core::text::Table;
-use holdfast_relay::config::Size;
 use serde::Serialize;
 use serde_json::{Value, json};
 

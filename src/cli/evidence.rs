@@ -11,9 +11,9 @@ use clap::Args;
 use holdfast_control::admin::logs::LogsRequest;
 use holdfast_control::customers::evidence::files::{EvidenceDays, csv};
 use holdfast_core::text::{counted, hex};
-use holdfast_relay::trace::evidence::document::{Evidence, List, Mark};
-use holdfast_relay::trace::evidence::signed;
-use holdfast_relay::trace::verify::Trust;
+use holdfast_events::trace::evidence::document::{Evidence, List, Mark};
+use holdfast_events::trace::evidence::signed;
+use holdfast_events::trace::verify::Trust;
 use serde_json::json;
 
 use super::fleet_directory::FleetAccess;

@@ -6,9 +6,9 @@ use anyhow::{Context, anyhow, bail};
 use clap::{ArgGroup, Args, ValueEnum};
 use holdfast_core::smtp::address::is_domain;
 use holdfast_core::text::counted;
+use holdfast_events::maillog::sanitize;
 use holdfast_relay::deliver::tls::client::CertificateCheck;
 use holdfast_relay::deliver::tls::requirement::TlsRequirement;
-use holdfast_relay::maillog::sanitize;
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -7,7 +7,8 @@ use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use holdfast_core::queue::quarantine::options::QuarantineAt;
 use holdfast_core::text::{Table, counted};
-use holdfast_relay::filter::rspamd::Scored;
+use holdfast_filter::model::weights::Model;
+use holdfast_filter::rspamd::Scored;
 use serde_json::json;
 
 use super::access::Access;
@@ -15,7 +16,6 @@ use super::learn;
 use crate::rules::corpus::Corpus;
 use crate::rules::fit::{self, Change, Changes, Rates, reaches};
 use crate::rules::seed;
-use holdfast_relay::filter::model::weights::Model;
 
 /// Most messages that are named in the text.
 const NAMED_MAX: usize = 10;

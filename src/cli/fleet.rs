@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
+use holdfast_base::clock;
+use holdfast_base::config::fleet::parse_name;
 use holdfast_control::admin::calls::{self, Item};
 use holdfast_control::operations::datacenters::states::Timer;
 use holdfast_control::operations::datacenters::status::{FleetStatus, KeeperLine};
 use holdfast_core::queue::fleet::Cell;
 use holdfast_core::text::thousands;
-use holdfast_relay::clock;
-use holdfast_relay::config::fleet::parse_name;
-use holdfast_relay::fleet::settings::word::SettingsReport;
+use holdfast_fleet::settings::word::SettingsReport;
 use serde_json::json;
 
 use super::access::Access;

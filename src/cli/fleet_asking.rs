@@ -4,13 +4,13 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::Context;
+use holdfast_base::clock;
+use holdfast_base::config::Config;
 use holdfast_control::admin::calls::{self, Call, Item};
 use holdfast_control::admin::client::{NoNodeAnswered, RequestFailed, Target, reason_of};
 use holdfast_control::admin::reason::Reason;
 use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus};
 use holdfast_control::operations::error::OperationError;
-use holdfast_relay::clock;
-use holdfast_relay::config::Config;
 use serde::de::DeserializeOwned;
 
 use super::access::Access;

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use holdfast_control::admin::calls::{Call, Item};
 use holdfast_control::admin::client::{AdminClient, RequestFailed, Target};
-use holdfast_relay::trace::outline::Outline;
-use holdfast_relay::trace::wording::listed;
+use holdfast_events::trace::outline::Outline;
+use holdfast_events::trace::wording::listed;
 use serde::de::DeserializeOwned;
 
 use super::access::{Access, block_on, client};

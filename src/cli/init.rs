@@ -23,11 +23,11 @@ mod zone;
 use std::path::Path;
 
 use anyhow::{Context, bail};
+use holdfast_base::clock;
+use holdfast_base::config::fleet::parse_name;
+use holdfast_base::tls::cluster_ca::{Authority, write_new};
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_relay::clock;
-use holdfast_relay::config::fleet::parse_name;
-use holdfast_relay::import::address;
-use holdfast_relay::tls::cluster_ca::{Authority, write_new};
+use holdfast_tenancy::import::address;
 pub(crate) use options::Options;
 use plan::{Planned, plan};
 use service::Service;

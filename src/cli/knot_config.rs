@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use holdfast_relay::config::fleet::parse_name_server;
-use holdfast_relay::config::{Config, host};
-use holdfast_relay::dns::update::read_key;
+use holdfast_base::config::fleet::parse_name_server;
+use holdfast_base::config::{Config, host};
+use holdfast_base::dns::update::read_key;
 
 /// The directory of Debian's package.
 const STORAGE: &str = "/var/lib/knot";

@@ -8,14 +8,14 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use data_encoding::BASE64;
+use holdfast_base::clock;
 use holdfast_cluster::BODY_BYTES_MAX;
 use holdfast_control::admin::calls::{self, Call, Item};
 use holdfast_control::admin::client::Target;
 use holdfast_control::operations::model::ModelReport;
 use holdfast_core::text::{Table, hex, short_duration, thousands};
-use holdfast_relay::clock;
-use holdfast_relay::filter::model::choice::{self, Learned, Rates, SCORES};
-use holdfast_relay::filter::model::weights::Model;
+use holdfast_filter::model::choice::{self, Learned, Rates, SCORES};
+use holdfast_filter::model::weights::Model;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 

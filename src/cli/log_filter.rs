@@ -1,16 +1,23 @@
 //! Reads `HOLDFAST_LOG`, in which `holdfast::MODULE` names a module whichever crate it lies in.
+//!
+//! Filters that name a module by a crate in which it once lay keep working too.
 
 use tracing_subscriber::EnvFilter;
 
 const DEFAULT: &str = "holdfast=info,warn,openraft=error,hickory_net=off";
-const CRATES: [&str; 4] = ["holdfast", "holdfast_core", "holdfast_relay", "holdfast_control"];
-/// Names for the crate of the panel.
-const PANEL: [&str; 2] = ["holdfast::panel", "holdfast_control::panel"];
+/// The crates whose modules `holdfast::MODULE` names.
+const CRATES: [&str; 6] = ["core", "base", "events", "relay", "control", "tools"];
+/// The crates that `holdfast::CRATE` names as a whole.
+const MODULE_CRATES: [&str; 6] = ["tenancy", "fleet", "filter", "panel", "node", "cli"];
+/// The crates that `holdfast_relay` also stands for.
+const WITH_RELAY: [&str; 6] = ["base", "tenancy", "events", "fleet", "filter", "relay"];
 /// Other names that are accepted for modules.
-const ALIASES: [(&str, &str); 3] = [
+const ALIASES: [(&str, &str); 5] = [
     ("operations::service::customers", "customers::customer"),
     ("operations::service", "customers"),
     ("service", "tenancy"),
+    ("import", "tenancy::import"),
+    ("rules", "filter::rules"),
 ];
 
 /// Returns the filter of diagnostics. A missing or invalid `HOLDFAST_LOG` gives the default.
@@ -19,26 +26,47 @@ pub(super) fn from_env() -> EnvFilter {
     named.unwrap_or_else(|| EnvFilter::new(DEFAULT))
 }
 
-/// Repeats each directive about a module for every crate.
 fn expand(directives: &str) -> String {
-    let expanded = directives.split(',').flat_map(|directive| {
-        if let Some(rest) = PANEL.iter().find_map(|name| directive.strip_prefix(name)) {
-            return vec![format!("holdfast_panel{rest}")];
-        }
-        let Some(rest) = directive.strip_prefix("holdfast::") else { return vec![directive.into()] };
-        let aliased =
-            ALIASES.iter().find_map(|(alias, name)| Some(format!("{name}{}", rest.strip_prefix(alias)?)));
-        CRATES.iter().map(|name| format!("{name}::{}", aliased.as_deref().unwrap_or(rest))).collect()
-    });
-    expanded.collect::<Vec<String>>().join(",")
+    Vec::from_iter(directives.split(',').flat_map(expand_one)).join(",")
+}
+
+/// Repeats a directive for every crate that it may mean.
+fn expand_one(directive: &str) -> Vec<String> {
+    let (target, level) = directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()));
+    let targets = match target.split_once("::") {
+        None if target == "holdfast_relay" => Vec::from(WITH_RELAY.map(|name| format!("holdfast_{name}"))),
+        Some(("holdfast" | "holdfast_relay" | "holdfast_control", module)) => places_of(module),
+        _ => vec![target.into()],
+    };
+    targets.into_iter().map(|target| target + level).collect()
+}
+
+/// Lists the paths at which `module` may lie.
+fn places_of(module: &str) -> Vec<String> {
+    let aliased =
+        ALIASES.iter().find_map(|(alias, name)| Some(format!("{name}{}", module.strip_prefix(alias)?)));
+    let module = aliased.as_deref().unwrap_or(module);
+    if module.split("::").next().is_some_and(|first| MODULE_CRATES.contains(&first)) {
+        return vec![format!("holdfast_{module}")];
+    }
+    CRATES.map(|name| format!("holdfast_{name}::{module}")).into()
 }
 
 #[test]
 fn a_module_is_found_in_its_crate() {
-    let has = |typed, directive| expand(typed).split(',').any(|it| it == directive);
-    assert!(has("warn,holdfast::deliver=debug", "holdfast_relay::deliver=debug"));
-    assert!(has("holdfast::node=debug", "holdfast::node=debug"));
-    assert!(has("holdfast::operations::service::login=debug", "holdfast_control::customers::login=debug"));
-    assert!(has("holdfast::panel::server=debug", "holdfast_panel::server=debug"));
+    for (typed, directive) in [
+        ("warn,holdfast::deliver=debug", "holdfast_relay::deliver=debug"),
+        ("holdfast::node=debug", "holdfast_node=debug"),
+        ("holdfast::drill", "holdfast_tools::drill"),
+        ("holdfast::operations::service::login=debug", "holdfast_control::customers::login=debug"),
+        ("holdfast::panel::server=debug", "holdfast_panel::server=debug"),
+        ("holdfast_control::panel=debug", "holdfast_panel=debug"),
+        ("holdfast_relay=trace", "holdfast_fleet=trace"),
+        ("holdfast_relay::dns=debug", "holdfast_base::dns=debug"),
+        ("holdfast_relay::fleet::lease[a{b=1}]=debug", "holdfast_fleet::lease[a{b=1}]=debug"),
+        ("holdfast_relay::import=debug", "holdfast_tenancy::import=debug"),
+    ] {
+        assert!(expand(typed).split(',').any(|it| it == directive), "{typed}: {}", expand(typed));
+    }
     assert_eq!(expand(DEFAULT), DEFAULT);
 }

@@ -11,8 +11,8 @@ use holdfast_control::customers::logs::stores::RetentionStep;
 use holdfast_control::operations::log_stores::protocol::{Task, Verification};
 use holdfast_control::operations::log_stores::roster::{StoreStatus, Stores};
 use holdfast_core::text::counted;
-use holdfast_relay::tenancy::retention::in_words;
-use holdfast_relay::trace::wording::listed;
+use holdfast_events::trace::wording::listed;
+use holdfast_tenancy::retention::in_words;
 use serde_json::json;
 
 use super::access::Access;

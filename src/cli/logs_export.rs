@@ -9,12 +9,12 @@ use anyhow::{Context, bail, ensure};
 use aws_lc_rs::digest::{self, SHA256};
 use clap::Args;
 use data_encoding::BASE64;
+use holdfast_base::clock;
 use holdfast_control::admin::logs::LogsRequest;
 use holdfast_control::customers::logs::stores::RetentionStep;
 use holdfast_control::operations::log_stores::protocol::{ArchiveFile, Inventory, Order, Task};
 use holdfast_core::text::{counted, hex};
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::CustomerId;
+use holdfast_tenancy::CustomerId;
 
 use super::fleet_directory::FleetAccess;
 use super::logs_stores::Gateway;

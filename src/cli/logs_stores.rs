@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use holdfast_base::clock;
 use holdfast_control::admin::calls::{self, Item};
 use holdfast_control::admin::client::Target;
 use holdfast_control::admin::logs::LogsRequest;
@@ -10,7 +11,6 @@ use holdfast_control::customers::logs::retention::LogRetention;
 use holdfast_control::customers::logs::stores::RetentionStep;
 use holdfast_control::operations::log_stores::protocol::{Order, Task};
 use holdfast_control::operations::log_stores::roster::Stores;
-use holdfast_relay::clock;
 use serde::de::DeserializeOwned;
 
 use super::access::Access;

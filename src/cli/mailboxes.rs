@@ -13,9 +13,9 @@ use holdfast_control::admin::client::Target;
 use holdfast_control::admin::customer::HolderChange;
 use holdfast_control::customers::holders::HolderUpdate;
 use holdfast_core::queue::tables::mailboxes::{ListChange, MAILBOXES_MAX, address};
-use holdfast_relay::import::address::{self as typed, ListEntry};
-use holdfast_relay::import::difference::Difference;
-use holdfast_relay::import::mailbox_list::{self, FILE_BYTES_MAX, ImportOptions};
+use holdfast_tenancy::import::address::{self as typed, ListEntry};
+use holdfast_tenancy::import::difference::Difference;
+use holdfast_tenancy::import::mailbox_list::{self, FILE_BYTES_MAX, ImportOptions};
 use serde_json::json;
 
 use super::access::Access;

@@ -1,11 +1,11 @@
 //! `holdfast cluster` and `holdfast node`: membership, leadership and maintenance.
 
 use clap::{ArgGroup, Subcommand};
+use holdfast_base::config::host_of;
 use holdfast_control::admin::answers::members::{DrainItem, JoinItem, MemberRemoved, MemberUpdated};
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::Target;
 use holdfast_control::operations::members::{MemberUpdate, NewMember};
-use holdfast_relay::config::host_of;
 
 use super::access::Access;
 use super::parse::socket_text;

@@ -88,9 +88,9 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand};
+use holdfast_base::config::Config;
 use holdfast_control::admin::client::RequestFailed;
-use holdfast_relay::config::Config;
-use holdfast_relay::maillog::diagnostics::{self, Diagnostics};
+use holdfast_events::maillog::diagnostics::{self, Diagnostics};
 use holdfast_relay::receive::policy::users;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 

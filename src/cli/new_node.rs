@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use holdfast_base::config::template::Template;
+use holdfast_base::config::{Config, PeerSection, PlacementLabels, host_of};
+use holdfast_base::tls::cluster_ca::{Authority, write_new};
 use holdfast_control::admin::answers::members::NodeSettings;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::{Target, peers_of, reason_of};
-use holdfast_relay::config::template::Template;
-use holdfast_relay::config::{Config, PeerSection, PlacementLabels, host_of};
-use holdfast_relay::tls::cluster_ca::{Authority, write_new};
 use serde::Serialize;
 use serde_json::json;
 

@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
+use holdfast_base::tls::cluster_ca::{Authority, VALID_DAYS, write_new};
+use holdfast_base::tls::operator::{Operator, Role, UNNAMED, parse_name};
 use holdfast_control::admin::answers::audit::{NewRevocation, RevokedOperator};
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::Target;
 use holdfast_control::operations::audit_recorder::unix_ms;
-use holdfast_relay::tls::cluster_ca::{Authority, VALID_DAYS, write_new};
-use holdfast_relay::tls::operator::{Operator, Role, UNNAMED, parse_name};
-use holdfast_relay::trace::wording::listed;
+use holdfast_events::trace::wording::listed;
 use serde_json::json;
 
 use super::access::Access;

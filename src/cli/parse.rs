@@ -3,8 +3,8 @@
 use std::num::NonZeroU32;
 
 use anyhow::Context;
+use holdfast_base::config::{Size, Span, host};
 use holdfast_control::operations::settings_patch::Limit;
-use holdfast_relay::config::{Size, Span, host};
 
 /// Parses a duration such as `15d` into milliseconds.
 pub(super) fn span_ms(text: &str) -> anyhow::Result<u64> {

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use holdfast_relay::config::{Config, Span};
-use holdfast_relay::tls::cluster_ca::{Authority, VALID_DAYS};
+use holdfast_base::config::{Config, Span};
+use holdfast_base::tls::cluster_ca::{Authority, VALID_DAYS};
 
 use super::access::Access;
 use super::operators::{self, OperatorCommand};

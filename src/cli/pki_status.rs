@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
+use holdfast_base::clock;
+use holdfast_base::config::installed::Port;
+use holdfast_base::tls::certificate::{Certificate, Expiry, date};
+use holdfast_base::tls::cluster_ca::RETIRED_FILE;
+use holdfast_base::tls::x509::{Validity, X509};
 use holdfast_control::admin::answers::status::Status;
 use holdfast_control::operations::pki::NodePki;
 use holdfast_core::text::{Table, or_dash};
-use holdfast_relay::clock;
-use holdfast_relay::config::installed::Port;
-use holdfast_relay::tls::certificate::{Certificate, Expiry, date};
-use holdfast_relay::tls::cluster_ca::RETIRED_FILE;
-use holdfast_relay::tls::x509::{Validity, X509};
 use serde::Serialize;
 use serde_json::json;
 

@@ -13,7 +13,7 @@ use holdfast_control::admin::client::{RequestFailed, Target};
 use holdfast_control::operations::queue_change::{ARRIVALS_MAX, QueueAction};
 use holdfast_control::operations::selector::{MessageState, Selector};
 use holdfast_core::text::counted;
-use holdfast_relay::trace::wording::listed;
+use holdfast_events::trace::wording::listed;
 use serde_json::json;
 
 use super::fleet_directory::FleetAccess;

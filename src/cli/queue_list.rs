@@ -12,7 +12,7 @@ use holdfast_control::admin::calls::{self, Item};
 use holdfast_control::admin::client::Target;
 use holdfast_control::operations::selector::{MessageState, Selector};
 use holdfast_core::text::short_duration;
-use holdfast_relay::trace::wording::listed;
+use holdfast_events::trace::wording::listed;
 
 use super::access::Access;
 use super::fleet_reach::{Reach, Site};

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::bail;
 use clap::Args;
+use holdfast_base::config::Config;
 use holdfast_core::text::counted;
-use holdfast_relay::config::Config;
 use serde_json::json;
 
 use super::print;

@@ -75,7 +75,7 @@ impl OtherNode {
             Err(why) if why.downcast_ref::<RequestFailed>().is_some_and(|failed| failed.0.not_leader) => {
                 "its version checks routes only while it leads".into()
             }
-            Err(why) => holdfast_relay::cause::plain(format_args!("{why:#}")),
+            Err(why) => holdfast_base::cause::plain(format_args!("{why:#}")),
         };
         OtherNode { node, verdict: None, why: Some(why), why_unconfirmed: None }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use holdfast_base::clock;
 use holdfast_control::admin::answers::routes::{ListedRoute, RouteChanged, RouteRemoved};
 use holdfast_control::admin::api::RequestError;
 use holdfast_control::admin::calls::{self, Item};
@@ -15,7 +16,6 @@ use holdfast_control::operations::routes::{QueuedMail, route_name};
 use holdfast_control::operations::settings_patch::{Limit, LimitsUpdate, RouteLifetime, SettingsPatch};
 use holdfast_core::queue::named_setting::NamedValues;
 use holdfast_core::queue::tables::routes::Protocol;
-use holdfast_relay::clock;
 use serde_json::{Value, json};
 
 use super::access::Access;

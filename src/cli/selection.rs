@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use holdfast_control::operations::selector::Selector;
 use holdfast_core::queue::MessageId;
-use holdfast_relay::import::{address, encoding};
+use holdfast_tenancy::import::{address, encoding};
 use serde::Deserialize;
 
 use super::parse::{size_bytes, span_ms};

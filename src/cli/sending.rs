@@ -6,7 +6,7 @@ use holdfast_control::admin::client::Target;
 use holdfast_control::admin::sending::{Case, Cases};
 use holdfast_control::customers::sending::suspensions::LimitsUpdate;
 use holdfast_core::text::thousands;
-use holdfast_relay::tenancy::sending::settings::SendingLimits;
+use holdfast_tenancy::sending::settings::SendingLimits;
 
 use super::access::Access;
 

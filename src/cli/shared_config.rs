@@ -15,7 +15,7 @@ use holdfast_control::admin::{calls, route_fallback};
 use holdfast_control::operations::audit::time_text;
 use holdfast_control::operations::shared_config::too_large;
 use holdfast_core::text::counted;
-use holdfast_relay::import::encoding;
+use holdfast_tenancy::import::encoding;
 use serde_json::json;
 
 use super::access::Access;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
+use holdfast_base::clock;
 use holdfast_control::admin::answers::status::{Node, Status};
 use holdfast_control::admin::calls::{self, Item};
 use holdfast_control::admin::client::Target;
 use holdfast_control::operations::capacity::Capacity;
 use holdfast_control::operations::fleet_health::FleetHealth;
 use holdfast_core::text::{Table, counted, or_dash, short_duration};
-use holdfast_relay::clock;
 
 use super::access::Access;
 use super::{pki_status, shape};

@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use holdfast_base::config::Config;
+use holdfast_base::tls::certificate;
 use holdfast_core::text::hex;
-use holdfast_relay::config::Config;
 use holdfast_relay::deliver::host::resolve::published;
 use holdfast_relay::deliver::tls::dane::DaneAnchors;
 use holdfast_relay::receive::tls::is_for;
-use holdfast_relay::tls::certificate;
 use rustls::pki_types::CertificateDer;
 
 /// A certificate that clients see, or are to see.

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
+use holdfast_base::clock;
 use holdfast_control::admin::answers::shape::Shape;
 use holdfast_control::admin::answers::status::Status;
 use holdfast_control::admin::calls::{self, Item};
 use holdfast_control::admin::client::Target;
-use holdfast_relay::clock;
 use serde_json::json;
 
 use super::access::{Access, client};

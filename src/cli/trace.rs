@@ -8,20 +8,20 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
+use holdfast_base::clock;
+use holdfast_base::config::{Config, Span};
+use holdfast_base::tls::certificate;
+use holdfast_base::tls::cluster_ca::RETIRED_FILE;
 use holdfast_control::admin::trace_client::{Failure, Gathered, Search, gather};
 use holdfast_core::text::Table;
-use holdfast_relay::clock;
-use holdfast_relay::config::{Config, Span};
-use holdfast_relay::maillog::diagnostics;
-use holdfast_relay::tls::certificate;
-use holdfast_relay::tls::cluster_ca::RETIRED_FILE;
-use holdfast_relay::trace::receipt::{AbsenceCause, Receipt};
-use holdfast_relay::trace::refusal::Refusal;
-use holdfast_relay::trace::search::{MESSAGES_MAX, Query};
-use holdfast_relay::trace::statement::{Statement, Time};
-use holdfast_relay::trace::story::Story;
-use holdfast_relay::trace::verify::{Authority, Trust, Verified, verify};
-use holdfast_relay::trace::{page, stories, wording};
+use holdfast_events::maillog::diagnostics;
+use holdfast_events::trace::receipt::{AbsenceCause, Receipt};
+use holdfast_events::trace::refusal::Refusal;
+use holdfast_events::trace::search::{MESSAGES_MAX, Query};
+use holdfast_events::trace::statement::{Statement, Time};
+use holdfast_events::trace::story::Story;
+use holdfast_events::trace::verify::{Authority, Trust, Verified, verify};
+use holdfast_events::trace::{page, stories, wording};
 use serde_json::{Value, json};
 
 use super::access::{Access, block_on};
@@ -192,7 +192,7 @@ fn verify_file(options: &VerifyOptions) -> anyhow::Result<()> {
         .and_then(|file| file.take(RECEIPT_BYTES_MAX + 1).read_to_end(&mut bytes))
         .with_context(|| format!("reading {name}"))?;
     ensure!(bytes.len() as u64 <= RECEIPT_BYTES_MAX, "{name} is too large for a receipt");
-    if holdfast_relay::trace::evidence::signed::is_evidence(&bytes) {
+    if holdfast_events::trace::evidence::signed::is_evidence(&bytes) {
         return super::evidence::verify(&options.file, &bytes, (&trust, &source), options.json);
     }
     let verified = verify(&bytes, &trust);

@@ -18,10 +18,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use futures_util::future::{LocalBoxFuture, join_all, try_join};
+use holdfast_base::clock;
 use holdfast_control::admin::answers::status::Status;
 use holdfast_core::queue::feature_level;
 use holdfast_core::text::thousands;
-use holdfast_relay::clock;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;

@@ -140,7 +140,7 @@ impl Summary {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_relay::clock;
+    use holdfast_base::clock;
 
     use super::*;
 

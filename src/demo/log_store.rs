@@ -7,8 +7,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::ensure;
-use holdfast_relay::clock;
-use holdfast_relay::tls::cluster_ca::write_new;
+use holdfast_base::clock;
+use holdfast_base::tls::cluster_ca::write_new;
 use serde_json::Value;
 use tokio::process::{Child, Command};
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::totp::TotpKey;
+use holdfast_base::clock;
+use holdfast_tenancy::totp::TotpKey;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;

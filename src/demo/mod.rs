@@ -45,9 +45,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use futures_util::future::LocalBoxFuture;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::text::{Table, or_dash};
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
 use log_store::LogStore;
 use name_server::NameServer;
 pub use options::Options;

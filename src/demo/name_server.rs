@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use hickory_resolver::proto::op::Message;
 use hickory_resolver::proto::rr::rdata::{A, MX, TXT};
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
-use holdfast_relay::sync::lock;
+use holdfast_base::sync::lock;
 
 /// Longest string of a TXT record (RFC 1035 §3.3).
 const STRING_BYTES_MAX: usize = 255;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
+use holdfast_base::http::client;
 use holdfast_cluster::net;
 use holdfast_core::queue::tables::routes::TlsMin;
 use holdfast_relay::deliver::tls::client::{CertificateCheck, ClientTls};
-use holdfast_relay::http::client;
 use http_body_util::Full;
 use hyper::{Request, Response};
 use rustls::pki_types::ServerName;

@@ -10,11 +10,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
+use holdfast_base::tls::cluster_ca::{Authority, VALID_DAYS, write_new};
 use holdfast_control::admin::answers::invitation::StaffInvitation;
 use holdfast_control::admin::answers::status::Status;
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tls::cluster_ca::{Authority, VALID_DAYS, write_new};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};

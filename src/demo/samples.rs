@@ -1,6 +1,6 @@
 //! Pure. Made-up mail for the demonstration's filter. None of it can do harm.
 
-use holdfast_relay::filter::clamd;
+use holdfast_filter::clamd;
 
 /// Sender, recipient and content.
 pub(super) type Sample = (String, String, String);

@@ -7,8 +7,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use holdfast_relay::clock;
-use holdfast_relay::filter::{clamd, rspamd};
+use holdfast_base::clock;
+use holdfast_filter::{clamd, rspamd};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::steps::say;

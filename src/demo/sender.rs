@@ -5,8 +5,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 
 use crate::testmail::mail::compose;
 use crate::testmail::smtp_client::Connection;

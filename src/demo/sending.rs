@@ -3,8 +3,8 @@
 use anyhow::{Context, ensure};
 use data_encoding::BASE64;
 use holdfast_authentication::dkim::key_record;
-use holdfast_relay::tenancy::dkim_keys::DkimKey;
-use holdfast_relay::tls::cluster_ca::write_new;
+use holdfast_base::tls::cluster_ca::write_new;
+use holdfast_tenancy::dkim_keys::DkimKey;
 use serde::Serialize;
 
 use super::name_server::NameServer;

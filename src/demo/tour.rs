@@ -53,7 +53,7 @@ fn record(value: &Value) -> (String, String) {
 }
 
 fn date() -> String {
-    holdfast_relay::clock::wall().to_rfc2822()
+    holdfast_base::clock::wall().to_rfc2822()
 }
 
 impl Tour<'_> {

@@ -6,8 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-use holdfast_relay::clock;
-use holdfast_relay::config::Config;
+use holdfast_base::clock;
+use holdfast_base::config::Config;
 use rustix::fs::{Mode, OFlags, open, statfs, statvfs};
 
 use super::finding::Findings;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use holdfast_base::config::Config;
+use holdfast_base::config::installed::Port;
+use holdfast_base::tls::certificate::{Certificate, Expiry};
+use holdfast_base::tls::x509::X509;
 use holdfast_control::operations::cluster_status::PeerView;
-use holdfast_relay::config::Config;
-use holdfast_relay::config::installed::Port;
-use holdfast_relay::tls::certificate::{Certificate, Expiry};
-use holdfast_relay::tls::x509::X509;
 
 use super::finding::Findings;
 use crate::node::preflight;

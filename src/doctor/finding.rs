@@ -62,7 +62,7 @@ impl Findings {
     }
 
     fn add(&mut self, level: Level, text: String) {
-        let text = holdfast_relay::cause::plain(text);
+        let text = holdfast_base::cause::plain(text);
         if !self.all.iter().any(|known| known.text == text) {
             self.all.push(Finding { level, topic: self.topic, text });
         }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_base::config::Config;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::{AdminClient, Target};
-use holdfast_relay::config::Config;
 
 use super::finding::Findings;
 

@@ -32,7 +32,7 @@ mod user;
 
 use std::path::Path;
 
-use holdfast_relay::config::Config;
+use holdfast_base::config::Config;
 
 use self::finding::Findings;
 

@@ -4,11 +4,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use holdfast_authentication::resolver::Resolver;
-use holdfast_relay::config::Config;
+use holdfast_base::config::Config;
+use holdfast_base::dns::Dns;
+use holdfast_base::dns::reverse::{ReverseDns, ReverseName};
+use holdfast_base::dns::sender_records::SenderRecords;
 use holdfast_relay::deliver::host::guard::Guard;
-use holdfast_relay::dns::Dns;
-use holdfast_relay::dns::reverse::{ReverseDns, ReverseName};
-use holdfast_relay::dns::sender_records::SenderRecords;
 use tokio::time::timeout;
 
 use super::finding::Findings;

@@ -6,12 +6,12 @@ use std::net::IpAddr;
 use holdfast_authentication::author::Author;
 use holdfast_authentication::verdict::Verdict;
 use holdfast_authentication::{dmarc, spf};
+use holdfast_base::config::Config;
+use holdfast_base::dns::sender_records::SenderRecords;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::{AdminClient, Target};
 use holdfast_control::operations::dkim::ServiceKeys;
-use holdfast_relay::config::Config;
-use holdfast_relay::dns::sender_records::SenderRecords;
-use holdfast_relay::tenancy::dkim_keys::KeyState;
+use holdfast_tenancy::dkim_keys::KeyState;
 
 use super::finding::Findings;
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use futures_util::future::join_all;
+use holdfast_base::clock;
+use holdfast_base::config::{Config, PeerSection};
 use holdfast_control::admin::calls::{self, Item, Unreadable};
 use holdfast_control::admin::client::{AdminClient, Target, reason_of};
 use holdfast_control::admin::reason::Reason;
 use holdfast_control::operations::cluster_status::PeerView;
-use holdfast_relay::clock;
-use holdfast_relay::config::{Config, PeerSection};
 use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

@@ -5,10 +5,10 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
-use holdfast_relay::config::network::Network;
-use holdfast_relay::config::{Config, ListenerSection, ListenerTls};
+use holdfast_base::config::network::Network;
+use holdfast_base::config::{Config, ListenerSection, ListenerTls};
+use holdfast_events::maillog::sanitize;
 use holdfast_relay::deliver::host::guard::Guard;
-use holdfast_relay::maillog::sanitize;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

@@ -5,8 +5,8 @@ use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use holdfast_base::config::{Config, secret_file};
 use holdfast_control::operations::cluster_status::PeerView;
-use holdfast_relay::config::{Config, secret_file};
 use rustix::fs::{Access, AtFlags, access, accessat};
 
 use super::finding::Findings;

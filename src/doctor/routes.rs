@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_base::config::Config;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::AdminClient;
 use holdfast_control::operations::drill::inspect::name_nodes;
 use holdfast_control::operations::route_survey::RouteSurvey;
 use holdfast_core::text::counted;
-use holdfast_relay::config::Config;
 
 use super::finding::Findings;
 

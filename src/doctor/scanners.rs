@@ -6,13 +6,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use holdfast_base::clock;
+use holdfast_base::config::Config;
+use holdfast_base::config::filter::Scanner;
 use holdfast_core::text::short_duration;
-use holdfast_relay::clock;
-use holdfast_relay::config::Config;
-use holdfast_relay::config::filter::Scanner;
-use holdfast_relay::filter::scanners::{PROBE_TIMEOUT, SIGNATURES_AGE_MAX_S};
-use holdfast_relay::filter::source::ScanError;
-use holdfast_relay::filter::{clamd, rspamd};
+use holdfast_filter::scanners::{PROBE_TIMEOUT, SIGNATURES_AGE_MAX_S};
+use holdfast_filter::source::ScanError;
+use holdfast_filter::{clamd, rspamd};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 

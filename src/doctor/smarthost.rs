@@ -1,10 +1,10 @@
 //! Checks that customers can find and verify the host to which the panel tells them to send.
 
 use holdfast_authentication::resolver::Resolver;
-use holdfast_relay::config::{Cloud, Config};
-use holdfast_relay::dns::sender_records::SenderRecords;
+use holdfast_base::config::{Cloud, Config};
+use holdfast_base::dns::sender_records::SenderRecords;
+use holdfast_base::tls::certificate;
 use holdfast_relay::receive::tls::is_for;
-use holdfast_relay::tls::certificate;
 
 use super::finding::Findings;
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::future::try_join_all;
+use holdfast_base::clock;
 use holdfast_control::admin::calls;
 use holdfast_control::operations::drill::fleet::Adoption;
-use holdfast_relay::clock;
 
 use super::faults::{EFFECT_TIMEOUT, Step};
 use super::link::Link;

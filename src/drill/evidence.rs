@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use futures_util::future::join_all;
+use holdfast_base::clock;
 use holdfast_control::admin::calls;
 use holdfast_control::operations::drill::mail::NodeMail;
 use holdfast_control::operations::drill::search::SearchResult;
-use holdfast_relay::clock;
 use tokio::time::sleep;
 
 use super::history::{Balance, Evidence, Setup};

@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use holdfast_base::clock;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::drill::DrillAction;
 use holdfast_control::operations::drill::state::Fault;
-use holdfast_relay::clock;
 use tokio::time::{sleep, timeout};
 
 use super::catalog::problem_words;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use futures_util::future::{join, join_all, select_all, try_join, try_join_all};
+use holdfast_base::clock;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::AdminClient;
 use holdfast_control::admin::drill::DrillAction;
@@ -18,7 +19,6 @@ use holdfast_control::operations::drill::inspect::DrillMember;
 use holdfast_control::operations::drill::state::Fault;
 use holdfast_core::queue::fleet::Cell;
 use holdfast_core::text::counted;
-use holdfast_relay::clock;
 use tokio::time::{sleep, sleep_until};
 
 use super::faults::{EFFECT_TIMEOUT, Step, beat};

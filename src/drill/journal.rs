@@ -5,8 +5,8 @@ use std::io::Write;
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 
 use super::history::{Event, History, Record};
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use futures_util::future::join_all;
+use holdfast_base::clock;
 use holdfast_control::admin::calls::{self, Call, Item};
 use holdfast_control::admin::client::{AdminClient, Target, reason_of};
 use holdfast_control::admin::drill::DrillAction;
@@ -12,7 +13,6 @@ use holdfast_control::admin::reason::Reason;
 use holdfast_control::operations::drill::inspect::{DrillMember, NodeView, Survey};
 use holdfast_control::operations::drill::mail::NodeMail;
 use holdfast_control::operations::drill::search::SearchResult;
-use holdfast_relay::clock;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 

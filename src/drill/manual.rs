@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::future::LocalBoxFuture;
+use holdfast_base::clock;
 use holdfast_control::operations::drill::inspect::name_nodes;
-use holdfast_relay::clock;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 

@@ -1,7 +1,7 @@
 //! Pure. A drill's HTML report: the verdict first, then the evidence, then the method.
 
+use holdfast_base::report;
 use holdfast_core::text::measured_duration;
-use holdfast_relay::report;
 use maud::{Markup, html};
 
 use super::history::Balance;

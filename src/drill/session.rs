@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::future::try_join_all;
+use holdfast_base::clock;
 use holdfast_control::admin::answers::status::Status;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::AdminClient;
@@ -16,7 +17,6 @@ use holdfast_control::admin::drill::DrillAction;
 use holdfast_control::operations::drill::inspect::{DrillMember, NodeView, Survey};
 use holdfast_control::operations::drill::state::Fault;
 use holdfast_core::queue::drill_domain;
-use holdfast_relay::clock;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 

@@ -1,8 +1,8 @@
 //! Watches a leader that half works: whether it steps aside, and what `status` says meanwhile.
 
 use futures_util::future::join;
+use holdfast_base::clock;
 use holdfast_control::admin::answers::status::Status;
-use holdfast_relay::clock;
 
 use super::history::StepAside;
 use super::journal::Journal;

@@ -7,8 +7,8 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use holdfast_base::clock;
 use holdfast_core::queue::drill_domain;
-use holdfast_relay::clock;
 use tokio::sync::watch;
 
 use super::history::{Answer, Record, Sent, Setup};

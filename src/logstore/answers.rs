@@ -5,11 +5,11 @@ use std::ops::RangeInclusive;
 
 use anyhow::{Context, anyhow, ensure};
 use data_encoding::BASE64;
+use holdfast_base::sync::lock;
 use holdfast_control::operations::log_stores::protocol::{Holdings, Measured, Order, StoreQuestion, Task};
-use holdfast_relay::sync::lock;
-use holdfast_relay::trace::rows::figures::Figures;
-use holdfast_relay::trace::rows::row::SERVICE;
-use holdfast_relay::trace::statement::Time;
+use holdfast_events::trace::rows::figures::Figures;
+use holdfast_events::trace::rows::row::SERVICE;
+use holdfast_events::trace::statement::Time;
 use serde_json::{Value, json};
 
 use super::compressing::compress;

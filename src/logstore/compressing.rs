@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use holdfast_relay::clock;
+use holdfast_base::clock;
 
 use super::disk;
 use super::programs::{command, run};

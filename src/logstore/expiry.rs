@@ -1,14 +1,14 @@
 //! Deletes what is due. Each deletion needs a [`Permit`]: a fresh policy, and clocks that agree.
 
 use anyhow::ensure;
+use holdfast_base::sync::lock;
 use holdfast_control::admin::logs::LogsRequest;
 use holdfast_control::operations::log_stores::protocol::{ManifestHead, Policy};
 use holdfast_core::text::duration_in_words;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::Timestamp;
-use holdfast_relay::tenancy::retention::Retention;
-use holdfast_relay::trace::rows::row::SERVICE;
-use holdfast_relay::trace::statement::Time;
+use holdfast_events::trace::rows::row::SERVICE;
+use holdfast_events::trace::statement::Time;
+use holdfast_tenancy::Timestamp;
+use holdfast_tenancy::retention::Retention;
 
 use super::disk;
 use super::layout::{Manifest, Part, Sealed};

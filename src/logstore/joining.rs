@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use holdfast_relay::trace::rows::figures::Figures;
+use holdfast_events::trace::rows::figures::Figures;
 
 use super::compressing::are_whole;
 use super::disk;
@@ -87,7 +87,7 @@ impl Store {
 #[cfg(test)]
 #[test]
 fn a_run_ends_with_its_day_at_a_joined_part_and_at_its_size() {
-    use holdfast_relay::trace::statement::Time;
+    use holdfast_events::trace::statement::Time;
     let days_and_firsts = [(1, 1), (1, 2), (2, 3), (2, 4), (2, 0), (2, 6), (2, 7), (2, 8), (2, 9), (2, 10)];
     let parts = Vec::from_iter((1..).zip(days_and_firsts).map(|(generation, (day, first))| Part {
         first,

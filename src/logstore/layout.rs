@@ -17,8 +17,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use holdfast_control::operations::log_stores::protocol::{ArchiveFile, ManifestHead};
-use holdfast_relay::trace::rows::figures::Figures;
-use holdfast_relay::trace::statement::Time;
+use holdfast_events::trace::rows::figures::Figures;
+use holdfast_events::trace::statement::Time;
 use serde::{Deserialize, Serialize};
 
 use super::disk;

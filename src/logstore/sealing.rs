@@ -9,9 +9,9 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use holdfast_control::operations::log_stores::protocol::ArchiveFile;
-use holdfast_relay::trace::rows::figures::Figures;
-use holdfast_relay::trace::rows::row::Sorted;
-use holdfast_relay::trace::statement::Time;
+use holdfast_events::trace::rows::figures::Figures;
+use holdfast_events::trace::rows::row::Sorted;
+use holdfast_events::trace::statement::Time;
 
 use super::compressing::{are_whole, compress};
 use super::disk;

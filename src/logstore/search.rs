@@ -6,15 +6,15 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_base::clock;
 use holdfast_control::operations::log_stores::protocol::{StoredList, StoredRecords};
 use holdfast_core::queue::MessageId;
-use holdfast_relay::clock;
-use holdfast_relay::trace::listing::{Search, WRITTEN_WITHIN_MS, Wanted};
-use holdfast_relay::trace::rows::row::Row;
-use holdfast_relay::trace::scope::{Scope, Sight};
-use holdfast_relay::trace::search::Query;
-use holdfast_relay::trace::statement::Time;
-use holdfast_relay::trace::story::Outcome;
+use holdfast_events::trace::listing::{Search, WRITTEN_WITHIN_MS, Wanted};
+use holdfast_events::trace::rows::row::Row;
+use holdfast_events::trace::scope::{Scope, Sight};
+use holdfast_events::trace::search::Query;
+use holdfast_events::trace::statement::Time;
+use holdfast_events::trace::story::Outcome;
 
 use super::clickhouse::ClickHouse;
 use super::layout::Part;

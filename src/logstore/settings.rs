@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use holdfast_relay::config::Size;
-use holdfast_relay::import::encoding;
-use holdfast_relay::tenancy::retention::{DAYS, DEFAULT_DAYS};
+use holdfast_base::config::Size;
+use holdfast_tenancy::import::encoding;
+use holdfast_tenancy::retention::{DAYS, DEFAULT_DAYS};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 

@@ -10,13 +10,13 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use anyhow::{Context, ensure};
+use holdfast_base::sync::lock;
 use holdfast_control::operations::log_stores::supply::{self, ActRow, ActsCursor};
-use holdfast_relay::sync::lock;
-use holdfast_relay::trace::rows::figures::Figures;
-use holdfast_relay::trace::rows::follower::Round;
-use holdfast_relay::trace::rows::row::Sorted;
-use holdfast_relay::trace::rows::splitter::Splitter;
-use holdfast_relay::trace::statement::Time;
+use holdfast_events::trace::rows::figures::Figures;
+use holdfast_events::trace::rows::follower::Round;
+use holdfast_events::trace::rows::row::Sorted;
+use holdfast_events::trace::rows::splitter::Splitter;
+use holdfast_events::trace::statement::Time;
 use serde::{Deserialize, Serialize};
 
 use super::layout::{FORMAT, Layout};
@@ -226,7 +226,7 @@ impl Spool {
             self.live_mut().sort(|state, sorted| {
                 // A lost cluster brings no further round.
                 let is_silent = state.splitter.until.0 + SILENT_MS
-                    < Time::from(holdfast_relay::clock::wall()).0
+                    < Time::from(holdfast_base::clock::wall()).0
                     && writer.bytes == 0;
                 if is_silent {
                     state.splitter.release(true, sorted);

@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use holdfast_base::background::RunsOn;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_control::operations::log_stores::protocol::{Inventory, Task};
-use holdfast_relay::background::RunsOn;
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
-use holdfast_relay::trace::rows::row::SERVICE;
-use holdfast_relay::trace::statement::Time;
-use holdfast_relay::trace::wording::listed;
+use holdfast_events::trace::rows::row::SERVICE;
+use holdfast_events::trace::statement::Time;
+use holdfast_events::trace::wording::listed;
 use serde_json::{Value, json};
 
 use super::clickhouse::Load;

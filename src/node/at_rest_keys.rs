@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::Context;
-use holdfast_relay::config::secret_file;
+use holdfast_base::config::secret_file;
 use holdfast_storage::Keyring;
 
 /// Reads the keys; without a file there are none.

@@ -19,17 +19,17 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_base::background::Background;
+use holdfast_base::clock;
+use holdfast_base::health::{Trend, Work};
+use holdfast_base::sync::lock;
 use holdfast_cluster::Cluster;
 use holdfast_cluster::placement::is_placed;
 use holdfast_control::operations::node_status::NodeStatus;
 use holdfast_control::operations::route_check::note_egress;
 use holdfast_control::operations::succession::{self, Voter};
 use holdfast_core::queue::Queue;
-use holdfast_relay::background::Background;
-use holdfast_relay::clock;
 use holdfast_relay::deliver::engine::DeliveryEngine;
-use holdfast_relay::health::{Trend, Work};
-use holdfast_relay::sync::lock;
 
 use super::leadership::{StepDown, Unfitness};
 

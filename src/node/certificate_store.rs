@@ -11,15 +11,15 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use holdfast_base::clock;
+use holdfast_base::config::Config;
+use holdfast_base::config::installed::{Port, header};
+use holdfast_base::tls::certificate::date;
+use holdfast_base::tls::cluster_ca::is_endorsed;
+use holdfast_base::tls::pem_file;
+use holdfast_base::tls::x509::{Validity, X509, bundle};
 use holdfast_cluster::node_name;
 use holdfast_control::operations::pki::{NodePki, PkiRequest, PortPki, SUCCESSORS_MAX};
-use holdfast_relay::clock;
-use holdfast_relay::config::Config;
-use holdfast_relay::config::installed::{Port, header};
-use holdfast_relay::tls::certificate::date;
-use holdfast_relay::tls::cluster_ca::is_endorsed;
-use holdfast_relay::tls::pem_file;
-use holdfast_relay::tls::x509::{Validity, X509, bundle};
 use rcgen::{KeyPair, PublicKeyData};
 use rustls::pki_types::UnixTime;
 

@@ -3,13 +3,13 @@
 
 use std::time::{Duration, Instant};
 
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::clock;
+use holdfast_base::health::Work;
 use holdfast_cluster::placement::is_placed;
 use holdfast_cluster::{Cluster, NodeReport};
 use holdfast_control::operations::node_status::NodeStatus;
 use holdfast_control::operations::problems;
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::clock;
-use holdfast_relay::health::Work;
 use holdfast_relay::receive::not_accepting::{NotAccepting, Readiness};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(3);

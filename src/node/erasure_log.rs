@@ -3,11 +3,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::Queue;
-use holdfast_relay::mail_event::MailEvent;
-use holdfast_relay::maillog::MailLog;
-use holdfast_relay::sync::lock;
+use holdfast_events::mail_event::MailEvent;
+use holdfast_events::maillog::MailLog;
 
 /// Turns erased bodies into `erased` lines of the mail log.
 pub(super) struct ErasureLog {

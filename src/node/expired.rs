@@ -5,12 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::config::Config;
+use holdfast_base::reloadable::Reloadable;
 use holdfast_control::admin::{renewal_server, server};
 use holdfast_control::operations::audit_recorder::StartupRecorder;
 use holdfast_control::operations::error::OperationError;
 use holdfast_control::operations::pki::{NodePki, PkiHandle};
-use holdfast_relay::config::Config;
-use holdfast_relay::reloadable::Reloadable;
 
 use super::certificate_store::{CertificateStore, self_renew};
 use super::tls;

@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Bytes, Cluster, Fence};
 use holdfast_control::operations::datacenters::facts::ClusterFacts;
 use holdfast_control::operations::node_status::NodeStatus;
@@ -13,10 +16,7 @@ use holdfast_core::queue::feature_level::{NEWEST, OLDEST, TAGS};
 use holdfast_core::queue::fleet::FleetTable;
 use holdfast_core::queue::tagged::Tags;
 use holdfast_core::queue::{Command, Queue, known_tags};
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::clock;
-use holdfast_relay::fleet::Fleet;
-use holdfast_relay::sync::lock;
+use holdfast_fleet::Fleet;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval while a new cluster waits for its first level.

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use anyhow::ensure;
-use holdfast_relay::config::Config;
+use holdfast_base::config::Config;
 use rustix::fs::{IFlags, ioctl_getflags, major, minor, stat, statfs};
 
 const EXT4_MAGIC: u32 = 0xEF53;

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_base::background::Background;
+use holdfast_base::clock;
 use holdfast_cluster::Cluster;
 use holdfast_control::operations::succession::successor;
-use holdfast_relay::background::Background;
-use holdfast_relay::clock;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

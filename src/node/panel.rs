@@ -5,6 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
+use holdfast_base::config::{Config, parse_networks};
+use holdfast_base::reloadable::Reloadable;
 use holdfast_control::admin::forwarded;
 use holdfast_control::customers::sending_offer::SendingOffer;
 use holdfast_control::customers::{Service, ServiceSettings};
@@ -13,12 +15,10 @@ use holdfast_control::operations::fleet_call::Topic;
 use holdfast_core::queue::tables::routes::TlsMin;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_panel::server::{self, Handlers, ListenerSettings};
-use holdfast_relay::config::{Config, parse_networks};
 use holdfast_relay::receive::limits::sessions::SessionLimits;
 use holdfast_relay::receive::tls;
-use holdfast_relay::reloadable::Reloadable;
-use holdfast_relay::tenancy::logo::Logo;
-use holdfast_relay::tenancy::site::{PRODUCT, Site};
+use holdfast_tenancy::logo::Logo;
+use holdfast_tenancy::site::{PRODUCT, Site};
 
 /// The reloadable settings of the panel.
 pub(super) struct PanelSettings {

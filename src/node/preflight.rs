@@ -1,9 +1,9 @@
 //! Reads the keys, certificates and passwords that a node file names, as a start would.
 
 use anyhow::Context;
-use holdfast_relay::config::Config;
+use holdfast_base::config::Config;
+use holdfast_base::tls::certificate::Certificate;
 use holdfast_relay::deliver::client::credentials::HostCredentials;
-use holdfast_relay::tls::certificate::Certificate;
 use rustix::fs::{Access, access};
 
 use super::listeners::{self, all_listeners};

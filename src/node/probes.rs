@@ -17,14 +17,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::clock;
+use holdfast_base::dns::trial::TRIAL_TIMEOUT;
+use holdfast_base::health::{Failures, Health, Work};
 use holdfast_cluster::{Cluster, LogIndex};
 use holdfast_control::operations::succession::QUORUM_AGE_MAX;
 use holdfast_core::text::short_duration;
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::clock;
 use holdfast_relay::deliver::engine::DeliveryEngine;
-use holdfast_relay::dns::trial::TRIAL_TIMEOUT;
-use holdfast_relay::health::{Failures, Health, Work};
 use holdfast_relay::receive::intake::Intake;
 
 const INTERVAL: Duration = Duration::from_secs(1);

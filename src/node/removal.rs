@@ -1,7 +1,7 @@
 //! The error that ends a removed node. It tells the operator what to do with the node's mail.
 
+use holdfast_base::config::Config;
 use holdfast_cluster::Removal;
-use holdfast_relay::config::Config;
 
 /// The last message of a node that is no longer a member.
 #[derive(Debug, thiserror::Error)]

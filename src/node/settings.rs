@@ -3,11 +3,14 @@
 use std::sync::{Arc, Mutex};
 
 use anyhow::Context;
+use holdfast_base::config::Config;
+use holdfast_base::own_hosts::Identity;
+use holdfast_base::tls::certificate;
 use holdfast_cluster::PeerTls;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::retry::Backoff;
 use holdfast_core::queue::tables::routes::AddressFamily;
-use holdfast_relay::config::Config;
+use holdfast_events::maillog::MailLog;
 use holdfast_relay::deliver::client::connection::Dialer;
 use holdfast_relay::deliver::client::credentials::HostCredentials;
 use holdfast_relay::deliver::config::{DeliveryConfig, DeliverySettings};
@@ -17,11 +20,8 @@ use holdfast_relay::deliver::host::resolve::HostResolver;
 use holdfast_relay::deliver::tls::client::ClientTls;
 use holdfast_relay::deliver::tls::report_counts::TlsReportCounts;
 use holdfast_relay::deliver::tls::sts_cache::StsCache;
-use holdfast_relay::maillog::MailLog;
-use holdfast_relay::own_hosts::Identity;
 use holdfast_relay::schedule;
 use holdfast_relay::signing::Signing;
-use holdfast_relay::tls::certificate;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::{IndexStore, Keyring, Options};
 
@@ -82,7 +82,7 @@ pub fn cluster_settings(
 
 /// Returns the suffix of this cluster's greetings, by which delivery detects a loop under any name.
 pub(crate) fn cluster_marker(config: &Config) -> String {
-    holdfast_relay::own_hosts::cluster_marker(&config.cluster.id)
+    holdfast_base::own_hosts::cluster_marker(&config.cluster.id)
 }
 
 /// Loads the TLS of delivery: without the client certificate, and with it if one is set.

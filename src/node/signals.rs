@@ -1,6 +1,6 @@
 //! The signals that stop a node, reload its settings or reopen its mail log.
 
-use holdfast_relay::maillog::diagnostics;
+use holdfast_events::maillog::diagnostics;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Each of these hears what is said after it was made.

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use anyhow::{Context, bail, ensure};
+use holdfast_base::config::{Config, secret_file};
+use holdfast_base::reloadable::Reloadable;
 use holdfast_cluster::Cluster;
 use holdfast_control::operations::node_file_facts::NodeFileFacts;
-use holdfast_relay::config::{Config, secret_file};
+use holdfast_events::maillog::MailLog;
 use holdfast_relay::deliver::engine::DeliveryEngine;
-use holdfast_relay::maillog::MailLog;
-use holdfast_relay::reloadable::Reloadable;
 use holdfast_storage::Keyring;
 
 use super::acme::Acme;

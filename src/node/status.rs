@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::{Background, BackgroundJob, IDLE_PAUSE, JobState, Topic};
+use holdfast_base::config::{Config, host_of};
+use holdfast_base::own_hosts::{Identity, OwnHosts};
+use holdfast_base::reloadable::Reloadable;
 use holdfast_cluster::Cluster;
 use holdfast_control::operations::fleet_health;
 use holdfast_control::operations::node_file_facts::NodeFileFacts;
@@ -11,15 +15,11 @@ use holdfast_control::operations::node_status::{
     AtRest, FilterStatus, NodeActivity, NodeLink, NodeStatus, Scrub,
 };
 use holdfast_control::operations::steering::Steering;
-use holdfast_relay::background::{Background, BackgroundJob, IDLE_PAUSE, JobState, Topic};
-use holdfast_relay::config::{Config, host_of};
-use holdfast_relay::counters::Counters;
+use holdfast_events::counters::Counters;
+use holdfast_events::maillog::diagnostics;
 use holdfast_relay::deliver::engine::DeliveryEngine;
-use holdfast_relay::maillog::diagnostics;
-use holdfast_relay::own_hosts::{Identity, OwnHosts};
 use holdfast_relay::receive::intake::Intake;
 use holdfast_relay::receive::not_accepting::Readiness;
-use holdfast_relay::reloadable::Reloadable;
 use holdfast_storage::ScrubReport;
 
 use crate::version::VERSION;

@@ -7,10 +7,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
+use holdfast_base::tls::pem_file;
 use holdfast_core::queue::Queue;
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tls::pem_file;
 use sd_notify::NotifyState;
 
 /// Signs of life within one timeout of the watchdog.

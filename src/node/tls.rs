@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
+use holdfast_base::config::{Config, secret_file};
+use holdfast_base::tls::certificate::{Certificate, chain, key, key_digest};
+use holdfast_base::{cause, clock};
 use holdfast_cluster::{PeerTls, node_name};
 use holdfast_core::text::hex;
-use holdfast_relay::config::{Config, secret_file};
-use holdfast_relay::tls::certificate::{Certificate, chain, key, key_digest};
-use holdfast_relay::{cause, clock};
 use rustls::pki_types::CertificateDer;
 use rustls::server::WebPkiClientVerifier;
 use tokio_rustls::TlsAcceptor;
@@ -176,9 +176,9 @@ pub fn delivery_authorities(config: &Config) -> anyhow::Result<Vec<CertificateDe
 #[cfg(test)]
 #[expect(clippy::disallowed_methods, reason = "files of the test's own")]
 mod tests {
+    use holdfast_base::tls::cluster_ca::{Authority, write_new};
+    use holdfast_base::tls::x509::{Validity, X509};
     use holdfast_core::queue::tables::routes::TlsMin;
-    use holdfast_relay::tls::cluster_ca::{Authority, write_new};
-    use holdfast_relay::tls::x509::{Validity, X509};
 
     use super::*;
 

@@ -5,10 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::Background;
+use holdfast_base::clock;
 use holdfast_cluster::Cluster;
 use holdfast_control::operations::succession::{QUORUM_AGE_MAX, successor};
-use holdfast_relay::background::Background;
-use holdfast_relay::clock;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 
 /// Time for the transactions that can still end. The next leader may repeat the others (P4).

@@ -2,9 +2,9 @@
 
 use axum::body::Body;
 use axum::response::Response;
+use holdfast_tenancy::logo::Logo;
 
 use super::response;
-use holdfast_relay::tenancy::logo::Logo;
 
 /// A static file.
 pub(super) struct Asset {

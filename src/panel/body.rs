@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use axum::body::{Body, HttpBody};
 use axum::extract::{DefaultBodyLimit, FromRequest, Multipart, Request};
 use bytes::Bytes;
-use holdfast_relay::clock;
+use holdfast_base::clock;
 use holdfast_relay::receive::limits::sessions::{ClientClass, SessionLimits, SessionSlot};
 use http_body_util::BodyExt;
 use tokio::io::{AsyncRead, AsyncReadExt};

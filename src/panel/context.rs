@@ -4,8 +4,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
-use holdfast_relay::tenancy::site::Site;
-use holdfast_relay::tenancy::{PageRequest, ServiceError, Version};
+use holdfast_control::customers::{Caller, Service};
+use holdfast_tenancy::site::Site;
+use holdfast_tenancy::{PageRequest, ServiceError, Version};
 use maud::{Markup, html};
 
 use super::body::{self, ReceivedBody, Upload};
@@ -13,7 +14,6 @@ use super::failure::{Failure, Kind};
 use super::form::{Form, FormState, ID_FIELD, VERSION_FIELD};
 use super::input::{self, Fields};
 use super::ui;
-use holdfast_control::customers::{Caller, Service};
 
 /// A request. Clones share it.
 #[derive(Clone)]

@@ -20,7 +20,8 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use holdfast_relay::tenancy::ServiceError;
+use holdfast_control::customers::{Caller, Service};
+use holdfast_tenancy::ServiceError;
 
 use super::body::{BODY_BYTES_MAX, BodyReader, ReceivedBody, parse_form};
 use super::context::{Context, RequestParts};
@@ -34,7 +35,6 @@ use super::refusal_log::RefusalLog;
 use super::response::{add_header, build, secure};
 use super::routes::{Handler, Route};
 use super::{cookies, frame, table, ui};
-use holdfast_control::customers::{Caller, Service};
 
 /// Longest run of a handler. After it the client gets 503.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(120);

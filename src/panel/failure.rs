@@ -1,6 +1,6 @@
 //! Pure. Failures of HTTP requests, and their form as problem details (RFC 9457).
 
-use holdfast_relay::tenancy::{FieldError, ServiceError};
+use holdfast_tenancy::{FieldError, ServiceError};
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -1,6 +1,6 @@
 //! Shows the flow of mail: key figures, and the last day as an SVG plot with a table.
 
-use holdfast_relay::tenancy::flow::{Flow, MailCounts, WaitingDomain};
+use holdfast_tenancy::flow::{Flow, MailCounts, WaitingDomain};
 use maud::{Markup, html};
 
 use super::chart::{self, Chart};

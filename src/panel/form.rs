@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::Version;
-use holdfast_relay::tenancy::unicode::readable;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
+use holdfast_tenancy::Version;
+use holdfast_tenancy::unicode::readable;
 use maud::{Markup, Render, html};
 
 use super::failure::{Failure, Kind};

@@ -2,7 +2,7 @@
 //!
 //! A link to a page for operators becomes plain text. Prose gets the service's name.
 
-use holdfast_relay::tenancy::site::PRODUCT;
+use holdfast_tenancy::site::PRODUCT;
 use maud::{Markup, PreEscaped};
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd, html};
 

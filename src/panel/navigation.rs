@@ -2,16 +2,16 @@
 //!
 //! Pages are grouped by task. A group leads to its first page that the caller may open.
 
-use holdfast_relay::tenancy::Permission::{
+use holdfast_control::customers::Caller;
+use holdfast_tenancy::Permission::{
     self, ActivityView, ClusterView, CustomersView, DomainChange, DomainView, FilterView, KeysManage,
     LogsView, MailboxFilterChange, MailboxesView, PeopleManage, QuarantineView, RouteView, SendersChange,
     SendingView, SettingsView,
 };
-use holdfast_relay::tenancy::{Realm, Role};
+use holdfast_tenancy::{Realm, Role};
 
 use super::context::Context;
 use super::input::encode;
-use holdfast_control::customers::Caller;
 
 /// A label, a path below some base, and the permission that the page needs.
 type Entry = (&'static str, &'static str, Permission);

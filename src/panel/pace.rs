@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use holdfast_relay::clock;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_relay::receive::limits::rate_limiter::RateLimiter;
-use holdfast_relay::sync::lock;
 
 /// Requests a minute from one network that are served at once.
 const REQUESTS_PER_MINUTE: u32 = 6000;

@@ -3,7 +3,7 @@
 use axum::response::Response;
 use bytes::Bytes;
 use holdfast_control::customers::warnings::Warnings;
-use holdfast_relay::tenancy::Version;
+use holdfast_tenancy::Version;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -12,4 +12,4 @@ pub use super::reply::{PageResult, Reply, Screen};
 pub use super::routes::{Route, Routes};
 pub use super::ui::{self, Tone};
 pub use holdfast_control::customers::warnings::Warnings;
-pub use holdfast_relay::tenancy::ServiceError;
+pub use holdfast_tenancy::ServiceError;

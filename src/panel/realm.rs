@@ -1,10 +1,10 @@
 //! Helpers for routes that exist for each realm, or for both a domain and a mailbox.
 
-use holdfast_relay::tenancy::RealmName;
+use holdfast_control::customers::filter::mailbox::Place;
+use holdfast_tenancy::RealmName;
 
 use super::context::Context;
 use super::input::encode;
-use holdfast_control::customers::filter::mailbox::Place;
 
 /// The beginnings of the routes that each realm has.
 pub(super) const BASES: [&str; 3] = ["/customers/{customer}", "/staff", "/resellers/{reseller}"];

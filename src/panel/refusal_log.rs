@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 use std::sync::Mutex;
 
-use holdfast_relay::clock;
-use holdfast_relay::maillog::sanitize;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
+use holdfast_events::maillog::sanitize;
 use holdfast_relay::receive::limits::rate_limiter::RateLimiter;
-use holdfast_relay::sync::lock;
 
 /// Lines a minute about one network. Further ones are only counted.
 const LINES_PER_MINUTE: u32 = 120;

@@ -1,7 +1,7 @@
 //! The results of page handlers: a screen, a redirect or a file.
 
-use holdfast_relay::tenancy::pasted_list::Pasted;
-use holdfast_relay::tenancy::site::Site;
+use holdfast_tenancy::pasted_list::Pasted;
+use holdfast_tenancy::site::Site;
 use maud::Markup;
 
 use super::failure::Failure;

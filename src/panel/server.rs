@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use anyhow::Context;
 use axum::Router;
+use holdfast_base::background::Background;
+use holdfast_base::config::network::Network;
+use holdfast_base::reloadable::Reloadable;
 use holdfast_cluster::net::{Listener, Stream};
-use holdfast_relay::background::Background;
-use holdfast_relay::config::network::Network;
+use holdfast_control::customers::Service;
+use holdfast_control::operations::fleet_call::Parcel;
 use holdfast_relay::receive::limits::sessions::{ClientClass, SessionLimits};
 use holdfast_relay::receive::{proxy, tls};
-use holdfast_relay::reloadable::Reloadable;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
@@ -30,8 +32,6 @@ use tokio_rustls::server::TlsStream;
 
 use super::refusal_log::RefusalLog;
 use super::{body, dispatch, forward};
-use holdfast_control::customers::Service;
-use holdfast_control::operations::fleet_call::Parcel;
 
 /// Time for the first byte, and again for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

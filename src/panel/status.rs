@@ -1,7 +1,7 @@
 //! Shows a domain's status, in the same words and colours on every page.
 
 use holdfast_core::text::counted;
-use holdfast_relay::tenancy::domain_status::{DomainStatus, MailState};
+use holdfast_tenancy::domain_status::{DomainStatus, MailState};
 use maud::{Markup, html};
 
 use super::ui::{self, Tone};

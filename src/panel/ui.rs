@@ -1,9 +1,9 @@
 //! Components of pages. Each escapes the text that it is given, and none needs a script.
 
+use holdfast_base::clock;
 pub use holdfast_core::text::{duration_in_words as duration, thousands as number};
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::Timestamp;
-use holdfast_relay::tenancy::zone::{MOMENT, TIME, Zone, split_at_times};
+use holdfast_tenancy::Timestamp;
+use holdfast_tenancy::zone::{MOMENT, TIME, Zone, split_at_times};
 use maud::{Markup, html};
 
 tokio::task_local! {

@@ -3,7 +3,7 @@
 //! Text and spoken labels change. Links and the values of fields stay, and so does `code`: what
 //! people copy into DNS, and what a server said.
 
-use holdfast_relay::tenancy::unicode::{A_LABEL_PREFIX, readable};
+use holdfast_tenancy::unicode::{A_LABEL_PREFIX, readable};
 
 const LABEL: &str = " aria-label=\"";
 

@@ -13,8 +13,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use holdfast_relay::clock;
-use holdfast_relay::tls::pem_file;
+use holdfast_base::clock;
+use holdfast_base::tls::pem_file;
 
 use super::service_keys;
 

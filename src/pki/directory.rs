@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
+use holdfast_base::clock;
+use holdfast_base::config::Config;
+use holdfast_base::tls::cluster_ca::{Authority, RETIRED_FILE, VALID_DAYS};
+use holdfast_base::tls::operator::Operator;
+use holdfast_base::tls::pem_file;
+use holdfast_base::tls::x509::X509;
 use holdfast_control::operations::pki::NodePki;
-use holdfast_relay::clock;
-use holdfast_relay::config::Config;
-use holdfast_relay::tls::cluster_ca::{Authority, RETIRED_FILE, VALID_DAYS};
-use holdfast_relay::tls::operator::Operator;
-use holdfast_relay::tls::pem_file;
-use holdfast_relay::tls::x509::X509;
 
 use super::event::{Event, Progress};
 

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use holdfast_relay::config::installed::Port;
-use holdfast_relay::tls::certificate::date;
+use holdfast_base::config::installed::Port;
+use holdfast_base::tls::certificate::date;
 use serde::Serialize;
 
 /// Receives events as they happen.

@@ -1,13 +1,13 @@
 //! Signs new certificates for the keys that nodes hold, and has the nodes install them.
 
 use anyhow::{Context, anyhow, bail, ensure};
+use holdfast_base::clock;
+use holdfast_base::config::installed::Port;
+use holdfast_base::tls::cluster_ca::spread;
+use holdfast_base::tls::pem_file;
+use holdfast_base::tls::x509::Validity;
 use holdfast_cluster::node_name;
 use holdfast_control::operations::pki::{NodePki, PkiRequest, PortPki, SUCCESSORS_MAX};
-use holdfast_relay::clock;
-use holdfast_relay::config::installed::Port;
-use holdfast_relay::tls::cluster_ca::spread;
-use holdfast_relay::tls::pem_file;
-use holdfast_relay::tls::x509::Validity;
 
 use super::directory::{Directory, Signer};
 use super::event::{Event, Progress};

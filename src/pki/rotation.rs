@@ -15,11 +15,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use holdfast_base::clock;
+use holdfast_base::tls::cluster_ca::{Authority, RETIRED_FILE};
+use holdfast_base::tls::pem_file;
+use holdfast_base::tls::x509::{X509, bundle};
 use holdfast_control::operations::pki::{NodePki, PkiRequest};
-use holdfast_relay::clock;
-use holdfast_relay::tls::cluster_ca::{Authority, RETIRED_FILE};
-use holdfast_relay::tls::pem_file;
-use holdfast_relay::tls::x509::{X509, bundle};
 
 use super::directory::Directory;
 use super::event::{Event, Progress};

@@ -5,8 +5,8 @@ use aws_lc_rs::agreement::{PrivateKey, X25519};
 use bech32::{Bech32, Hrp};
 use holdfast_core::text::hex;
 use holdfast_relay::signing::Signing;
-use holdfast_relay::tenancy::dkim_keys::DkimKeys;
 use holdfast_storage::Keyring;
+use holdfast_tenancy::dkim_keys::DkimKeys;
 
 fn random() -> anyhow::Result<[u8; 32]> {
     let mut secret = [0; 32];

@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use holdfast_relay::clock;
-use holdfast_relay::config::Config;
-use holdfast_relay::config::installed::Port;
-use holdfast_relay::tls::cluster_ca::{Authority, VALID_DAYS, spread};
-use holdfast_relay::tls::pem_file;
-use holdfast_relay::tls::x509::{Validity, X509};
+use holdfast_base::clock;
+use holdfast_base::config::Config;
+use holdfast_base::config::installed::Port;
+use holdfast_base::tls::cluster_ca::{Authority, VALID_DAYS, spread};
+use holdfast_base::tls::pem_file;
+use holdfast_base::tls::x509::{Validity, X509};
 use rcgen::{KeyPair, PublicKeyData};
 
 use super::bundle::{self, NODE_FILE, OPERATOR_FILE};

@@ -8,15 +8,14 @@ use std::sync::{Arc, Mutex};
 
 use data_encoding::BASE64;
 use holdfast_authentication::dkim::{Signer, SigningKey};
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::Queue;
 use holdfast_core::text::hex;
 use holdfast_storage::Keyring;
 use holdfast_storage::encryption::KeyId;
-
-use crate::clock;
-use crate::sync::lock;
-use crate::tenancy::dkim_keys::{DkimKey, DkimKeys, KeyState, WrappedKey};
-use crate::tenancy::{Key, Timestamp, View};
+use holdfast_tenancy::dkim_keys::{DkimKey, DkimKeys, KeyState, WrappedKey};
+use holdfast_tenancy::{Key, Timestamp, View};
 
 /// Most keys that are kept unwrapped. A further one empties the cache.
 const PARSED_MAX: usize = 4096;

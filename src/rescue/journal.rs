@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use chrono::SecondsFormat;
+use holdfast_base::clock;
 use holdfast_core::queue::MessageId;
-use holdfast_relay::clock;
-use holdfast_relay::maillog::sanitize;
+use holdfast_events::maillog::sanitize;
 
 use super::inventory::Mail;
 use super::survivor::Survivor;

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use futures_util::future::{join, join_all};
+use holdfast_base::clock;
+use holdfast_base::config::Config;
 use holdfast_cluster::recovery::fencing::{RecoveryFence, is_marked_removed};
 use holdfast_cluster::recovery::offline::{force_sole_member, recovery_position};
 use holdfast_cluster::{Member, StateMachine, net};
@@ -22,8 +24,6 @@ use holdfast_core::queue::settlement::{DeliveryStatus, RecipientOutcome};
 use holdfast_core::queue::tables::audit::{AuditEvent, Stage};
 use holdfast_core::queue::tables::models::ModelStep;
 use holdfast_core::queue::{Command, Message};
-use holdfast_relay::clock;
-use holdfast_relay::config::Config;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::os::OsDisk;
 use holdfast_storage::log::offline::AmbiguousTail;

@@ -9,20 +9,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use holdfast_base::config::EightBit;
+use holdfast_base::tls::certificate;
 use holdfast_core::queue::content::Content;
 use holdfast_core::queue::message::TlsRequest;
 use holdfast_core::queue::tables::routes::{Protocol, TlsMin};
 use holdfast_core::queue::{Message, drill_domain};
 use holdfast_core::smtp::data::Encoder;
 use holdfast_core::smtp::reply::ReceivedReply;
-use holdfast_relay::config::EightBit;
 use holdfast_relay::deliver::client::connection::{Connection, ConnectionError, Dialer};
 use holdfast_relay::deliver::client::credentials::HostCredentials;
 use holdfast_relay::deliver::client::envelope::{EnvelopeCommands, envelope_commands};
 use holdfast_relay::deliver::host::candidate::Host;
 use holdfast_relay::deliver::tls::client::{CertificateCheck, ClientTls};
 use holdfast_relay::deliver::tls::requirement::TlsRequirement;
-use holdfast_relay::tls::certificate;
 use serde::Serialize;
 
 use super::journal::Journal;

@@ -14,10 +14,10 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use aws_lc_rs::digest::{SHA256, digest};
 use futures_util::{StreamExt, stream};
-use holdfast_relay::filter::model::features::Features;
-use holdfast_relay::filter::reading::is_mail;
-use holdfast_relay::filter::rspamd::{self, Scored};
-use holdfast_relay::filter::source::{ScanError, Source};
+use holdfast_filter::model::features::Features;
+use holdfast_filter::reading::is_mail;
+use holdfast_filter::rspamd::{self, Scored};
+use holdfast_filter::source::{ScanError, Source};
 
 /// Largest message.
 const MESSAGE_BYTES_MAX: u64 = 64 << 20;

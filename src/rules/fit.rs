@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_relay::filter::rspamd::Scored;
+use holdfast_filter::rspamd::Scored;
 use serde::Serialize;
 
 /// Points by which the odds of spam grow by the factor e.
@@ -128,7 +128,7 @@ impl Rates {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_relay::filter::rspamd::Rule;
+    use holdfast_filter::rspamd::Rule;
 
     use super::*;
 

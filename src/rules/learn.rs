@@ -1,8 +1,8 @@
 //! Pure. Teaches a model labelled mail: a logistic regression with a rate for each slot (AdaGrad).
 
-use holdfast_relay::filter::model::choice::{Rates, SCORES};
-use holdfast_relay::filter::model::features::{Features, SLOTS};
-use holdfast_relay::filter::model::weights::Model;
+use holdfast_filter::model::choice::{Rates, SCORES};
+use holdfast_filter::model::features::{Features, SLOTS};
+use holdfast_filter::model::weights::Model;
 
 use super::fit::reaches;
 

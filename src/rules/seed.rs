@@ -2,8 +2,8 @@
 //!
 //! `seed/README.md` says how they are made.
 
-use holdfast_relay::filter::model::features::Features;
-use holdfast_relay::filter::model::weights::Model;
+use holdfast_filter::model::features::Features;
+use holdfast_filter::model::weights::Model;
 
 use super::learn::Lesson;
 

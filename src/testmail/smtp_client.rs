@@ -4,10 +4,10 @@ use std::io;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use holdfast_base::clock;
 use holdfast_cluster::net;
 use holdfast_core::queue::tables::routes::TlsMin;
 use holdfast_core::smtp::data::Encoder;
-use holdfast_relay::clock;
 use holdfast_relay::deliver::tls::client::{CertificateCheck, ClientTls};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Context;
+use holdfast_base::config::Config;
+use holdfast_base::config::common::{is_common, is_per_cluster};
+use holdfast_base::config::template::Template;
 use holdfast_control::admin::answers::members::NodeSettings;
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::Target;
-use holdfast_relay::config::Config;
-use holdfast_relay::config::common::{is_common, is_per_cluster};
-use holdfast_relay::config::template::Template;
 use toml::Table;
 
 use crate::cli::access::Access;

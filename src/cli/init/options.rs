@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use holdfast_base::config::fleet::parse_name;
+use holdfast_base::config::host;
+use holdfast_base::config::network::Network;
 use holdfast_core::queue::fleet::Cell;
-use holdfast_relay::config::fleet::parse_name;
-use holdfast_relay::config::host;
-use holdfast_relay::config::network::Network;
 
 use super::panel_url::PanelUrl;
 

@@ -7,13 +7,13 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use holdfast_relay::clock;
-use holdfast_relay::config::{Config, secret_file};
-use holdfast_relay::tenancy::dkim_keys::DkimKey;
-use holdfast_relay::tls::cluster_ca::{Authority, VALID_DAYS, write_new};
-use holdfast_relay::tls::operator::{Operator, Role, parse_name};
-use holdfast_relay::tls::pem_file;
-use holdfast_relay::tls::x509::{self, X509};
+use holdfast_base::clock;
+use holdfast_base::config::{Config, secret_file};
+use holdfast_base::tls::cluster_ca::{Authority, VALID_DAYS, write_new};
+use holdfast_base::tls::operator::{Operator, Role, parse_name};
+use holdfast_base::tls::pem_file;
+use holdfast_base::tls::x509::{self, X509};
+use holdfast_tenancy::dkim_keys::DkimKey;
 use toml::{Table, Value};
 
 const DATACENTERS_MAX: usize = 3;

@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use holdfast_relay::config::acme::CHALLENGE_PORT;
-use holdfast_relay::config::filter::Scanner;
+use holdfast_base::config::acme::CHALLENGE_PORT;
+use holdfast_base::config::filter::Scanner;
 use toml::{Table, Value};
 
 use super::options::Options;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use holdfast_authentication::dkim::key_record;
-use holdfast_relay::tenancy::dkim_keys::DkimKey;
+use holdfast_tenancy::dkim_keys::DkimKey;
 
 use super::machine::Machine;
 

@@ -1,6 +1,6 @@
 //! Requests for operators and the audit log.
 
-use holdfast_relay::tls::operator::Operator;
+use holdfast_base::tls::operator::Operator;
 use serde::{Deserialize, Serialize};
 
 use super::answers::audit::{AuditEnd, AuditedAct, NewRevocation, RevokedOperator};

@@ -4,12 +4,12 @@
 //! only serve those, and repeating one does no harm.
 
 use data_encoding::BASE64;
+use holdfast_base::tls::operator::{Operator, Role};
 use holdfast_core::queue::restore_step::RestoreStep;
 use holdfast_core::queue::service_state::StatePart;
 use holdfast_core::queue::tables::restore_state::BackupId;
 use holdfast_core::queue::tagged::Tags;
 use holdfast_core::text::hex;
-use holdfast_relay::tls::operator::{Operator, Role};
 use serde::{Deserialize, Serialize};
 
 use super::items::{Items, send};

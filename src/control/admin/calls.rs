@@ -9,8 +9,10 @@ use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::fleet::Cell;
 use holdfast_core::queue::tables::audit::AuditRecord;
 use holdfast_core::queue::tables::mailboxes::ListChange;
+use holdfast_core::queue::tables::models::ModelId;
 use holdfast_core::text::hex;
-use holdfast_relay::tenancy::sending::settings::SendingLimits;
+use holdfast_filter::model::choice::Learned;
+use holdfast_tenancy::sending::settings::SendingLimits;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 
@@ -66,8 +68,6 @@ use crate::operations::routes::QueuedMail;
 use crate::operations::selector::Selector;
 use crate::operations::settings_patch::SettingsPatch;
 use crate::operations::steering::availability::Availability;
-use holdfast_core::queue::tables::models::ModelId;
-use holdfast_relay::filter::model::choice::Learned;
 
 /// A request whose answer has items of type `A`.
 pub struct Call<A> {

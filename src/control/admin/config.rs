@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
+use holdfast_base::config::Span;
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::config_change::ConfigChange;
@@ -10,7 +11,6 @@ use holdfast_core::queue::named_setting::NamedValues;
 use holdfast_core::queue::tables::mailboxes::ListEdit;
 use holdfast_core::queue::tables::routes::{Protocol, RouteChange, TlsMin};
 use holdfast_core::text::hex;
-use holdfast_relay::config::Span;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

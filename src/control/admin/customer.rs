@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_relay::tenancy::{PageRequest, ServiceError, ServiceResult, Timestamp, Version};
+use holdfast_tenancy::{PageRequest, ServiceError, ServiceResult, Timestamp, Version};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

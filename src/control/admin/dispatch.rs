@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use holdfast_base::tls::operator::Operator;
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::tables::mailboxes::MailboxList;
-use holdfast_relay::tls::operator::Operator;
 use serde_json::json;
 
 use super::answers::mailboxes::{List, ListChanged, ListItem};

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_base::clock;
+use holdfast_base::tls::operator::Operator;
 use holdfast_core::queue::fleet::ClusterNumber;
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::activity::Topic as ActivityTopic;
-use holdfast_relay::tls::operator::Operator;
+use holdfast_tenancy::activity::Topic as ActivityTopic;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

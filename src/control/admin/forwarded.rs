@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tls::operator::Operator;
+use holdfast_base::sync::lock;
+use holdfast_base::tls::operator::Operator;
 use serde_json::Value;
 use tokio::sync::mpsc;
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_relay::tenancy::{ServiceError, ServiceResult};
-use holdfast_relay::tls::operator::Role;
-use holdfast_relay::trace::rows::tail::Cursor;
+use holdfast_base::tls::operator::Role;
+use holdfast_events::trace::rows::tail::Cursor;
+use holdfast_tenancy::{ServiceError, ServiceResult};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -55,7 +55,7 @@ pub enum LogsRequest {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Called {
     /// The node's clock.
-    pub now: holdfast_relay::trace::statement::Time,
+    pub now: holdfast_events::trace::statement::Time,
     /// The admin address of each member.
     pub members: BTreeMap<u64, String>,
     /// The questions, with their serials.
@@ -136,7 +136,7 @@ impl LogsRequest {
             Self::Call(report, waits) => {
                 let questions = operations.stores.take_call(name, report, waits).await;
                 json!(Called {
-                    now: holdfast_relay::clock::wall().into(),
+                    now: holdfast_base::clock::wall().into(),
                     members: operations
                         .cluster
                         .members()

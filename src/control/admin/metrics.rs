@@ -9,15 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::Arc;
 
+use holdfast_base::background::JobState;
+use holdfast_base::health::Work;
+use holdfast_base::http::responder::{Response, respond};
+use holdfast_base::output_state::OutputState;
+use holdfast_base::tls::certificate::Certificate;
 use holdfast_cluster::NodeReport;
 use holdfast_core::queue::Totals;
-use holdfast_relay::background::JobState;
 use holdfast_relay::deliver::shape::DomainShape;
-use holdfast_relay::health::Work;
-use holdfast_relay::http::responder::{Response, respond};
-use holdfast_relay::output_state::OutputState;
-use holdfast_relay::tenancy::domain_status::MailState;
-use holdfast_relay::tls::certificate::Certificate;
+use holdfast_tenancy::domain_status::MailState;
 
 use crate::operations::node_status::NodeStatus;
 

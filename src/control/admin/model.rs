@@ -1,9 +1,9 @@
 //! Operators' requests about the filter's learned model.
 
 use data_encoding::BASE64;
+use holdfast_base::tls::operator::Role;
 use holdfast_core::queue::tables::models::ModelId;
-use holdfast_relay::filter::model::choice::{self, Learned};
-use holdfast_relay::tls::operator::Role;
+use holdfast_filter::model::choice::{self, Learned};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Requests about members, and about the files of the node that is asked.
 
-use holdfast_relay::tls::operator::Operator;
+use holdfast_base::tls::operator::Operator;
 use serde::{Deserialize, Serialize};
 
 use super::answers::members::{JoinItem, Location, MemberRemoved, MemberUpdated, NodeSettings};

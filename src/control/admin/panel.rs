@@ -5,9 +5,9 @@ use std::sync::Arc;
 use holdfast_core::queue::named_setting::text_of;
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::tables::mailboxes::ListChange;
-use holdfast_relay::import::address;
-use holdfast_relay::tenancy::activity::Topic;
-use holdfast_relay::tenancy::{Role, ServiceError};
+use holdfast_tenancy::activity::Topic;
+use holdfast_tenancy::import::address;
+use holdfast_tenancy::{Role, ServiceError};
 
 use super::answers::invitation::StaffInvitation;
 use super::api::Request;

@@ -2,9 +2,9 @@
 //!
 //! The match has no catch-all arm, so a new request does not compile until it is classified.
 
+use holdfast_base::tls::operator::Role;
 use holdfast_core::queue::tables::mailboxes::ListChange;
 use holdfast_core::text::exact_duration;
-use holdfast_relay::tls::operator::Role;
 use serde_json::{Value, json};
 
 use super::api::Request;

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::reloadable::Reloadable;
+use holdfast_base::tls::operator::{Operator, Role};
 use holdfast_cluster::PendingHandshakes;
-use holdfast_relay::reloadable::Reloadable;
-use holdfast_relay::tls::operator::{Operator, Role};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};

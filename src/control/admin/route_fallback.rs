@@ -3,9 +3,9 @@
 //! Unlike a merge on the leader, it overwrites a change made between its read and its write.
 
 use anyhow::{Context, ensure};
+use holdfast_base::tls::certificate::parse_key_digest;
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::tables::routes::TlsPolicy;
-use holdfast_relay::tls::certificate::parse_key_digest;
 
 use super::answers::routes::{ListedRoute, ListedSettings, RouteChanged};
 use super::api::RequestError;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use holdfast_relay::tenancy::sending::credential::SendingCredential;
-use holdfast_relay::tenancy::sending::settings::SendingLimits;
-use holdfast_relay::tenancy::sending::suspension::Suspension;
-use holdfast_relay::tenancy::{ServiceError, ServiceResult, Timestamp, Version};
+use holdfast_tenancy::sending::credential::SendingCredential;
+use holdfast_tenancy::sending::settings::SendingLimits;
+use holdfast_tenancy::sending::suspension::Suspension;
+use holdfast_tenancy::{ServiceError, ServiceResult, Timestamp, Version};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

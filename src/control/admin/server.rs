@@ -6,15 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::http::responder::{Response, respond};
+use holdfast_base::reloadable::Reloadable;
+use holdfast_base::sync::lock;
+use holdfast_base::tls::certificate::names;
+use holdfast_base::tls::operator::{Operator, Role};
 use holdfast_cluster::{PendingHandshakes, node_name};
-use holdfast_relay::clock;
-use holdfast_relay::http::responder::{Response, respond};
 use holdfast_relay::receive::not_accepting::NotAccepting;
-use holdfast_relay::reloadable::Reloadable;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::{View, domain_status};
-use holdfast_relay::tls::certificate::names;
-use holdfast_relay::tls::operator::{Operator, Role};
+use holdfast_tenancy::{View, domain_status};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};

@@ -1,7 +1,7 @@
 //! Requests for message traces. Each node answers from its own records.
 
-use holdfast_relay::trace::receipt::Inquiry;
-use holdfast_relay::trace::statement::Time;
+use holdfast_events::trace::receipt::Inquiry;
+use holdfast_events::trace::statement::Time;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

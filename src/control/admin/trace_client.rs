@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::anyhow;
 use futures_util::future::join_all;
-use holdfast_relay::clock;
-use holdfast_relay::trace::outline::Outline;
-use holdfast_relay::trace::receipt::{AbsenceCause, Absent, Answer, AskedCluster, Inquiry, Receipt};
-use holdfast_relay::trace::refusal::Refusal;
-use holdfast_relay::trace::statement::Time;
+use holdfast_base::clock;
+use holdfast_events::trace::outline::Outline;
+use holdfast_events::trace::receipt::{AbsenceCause, Absent, Answer, AskedCluster, Inquiry, Receipt};
+use holdfast_events::trace::refusal::Refusal;
+use holdfast_events::trace::statement::Time;
 use serde::de::DeserializeOwned;
 
 use super::api::Request;

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use holdfast_relay::filter::policy::filtered;
-use holdfast_relay::tenancy::activity::ActivityKind;
-use holdfast_relay::tenancy::person::Person;
-use holdfast_relay::tenancy::session::{self, Session, Subject};
-use holdfast_relay::tenancy::throttle::Pair;
-use holdfast_relay::tenancy::zone::Zone;
-use holdfast_relay::tenancy::{
+use holdfast_filter::policy::filtered;
+use holdfast_tenancy::activity::ActivityKind;
+use holdfast_tenancy::person::Person;
+use holdfast_tenancy::session::{self, Session, Subject};
+use holdfast_tenancy::throttle::Pair;
+use holdfast_tenancy::zone::Zone;
+use holdfast_tenancy::{
     CustomerId, KeyId, Page, PageRequest, Permission, Permissions, ResellerId, Role, ServiceError,
     ServiceResult, Timestamp, View,
 };

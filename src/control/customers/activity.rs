@@ -13,10 +13,10 @@
 use std::collections::BTreeMap;
 
 use holdfast_core::queue::tables::mailboxes;
-use holdfast_relay::tenancy::activity::{self, Activity, ActivityKind, Excerpt, Reach, Topic};
-use holdfast_relay::tenancy::ownership;
-use holdfast_relay::tenancy::paging::SCAN_MAX;
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::activity::{self, Activity, ActivityKind, Excerpt, Reach, Topic};
+use holdfast_tenancy::ownership;
+use holdfast_tenancy::paging::SCAN_MAX;
+use holdfast_tenancy::{
     ActorKind, Detail, Event, Page, PageRequest, Permission, Realm, RealmName, Role, ServiceResult, View,
 };
 use schemars::JsonSchema;

@@ -4,12 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use holdfast_relay::tenancy::activity::{self, ActivityKind};
-use holdfast_relay::tenancy::api_key::{ApiKey, KeyUse};
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::domain::Owner;
-use holdfast_relay::tenancy::session::Session;
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::activity::{self, ActivityKind};
+use holdfast_tenancy::api_key::{ApiKey, KeyUse};
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::domain::Owner;
+use holdfast_tenancy::session::Session;
+use holdfast_tenancy::{
     Credential, CustomerId, DomainAccess, Event, Permission, Principal, ServiceError, ServiceResult,
     Transaction, View, input, sent_forms,
 };

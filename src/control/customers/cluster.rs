@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_relay::tenancy::RealmName;
+use holdfast_tenancy::RealmName;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -16,12 +16,13 @@ use super::datacenters::{Datacenter, judge_fleet};
 pub use crate::operations::capacity::Capacity;
 pub use crate::operations::drill::record::{DrillRecord, Verdict};
 pub use crate::operations::steering::availability::Availability;
+use holdfast_tenancy::domain::{Domain, Owner};
+use holdfast_tenancy::egress::{EgressRecord, member_key};
+use holdfast_tenancy::flow::Flow;
+use holdfast_tenancy::{Event, PageRequest, Permission, Realm, ServiceResult, View};
+
 use crate::operations::steering::availability::MONTH_S;
-use holdfast_relay::tenancy::domain::{Domain, Owner};
-use holdfast_relay::tenancy::egress::{EgressRecord, member_key};
-use holdfast_relay::tenancy::flow::Flow;
-use holdfast_relay::tenancy::{Event, PageRequest, Permission, Realm, ServiceResult, View};
-pub use holdfast_relay::tls::certificate::Expiry;
+pub use holdfast_base::tls::certificate::Expiry;
 
 const DRILLS_SHOWN: usize = 10;
 

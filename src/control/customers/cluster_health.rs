@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use holdfast_base::config::filter::Scanner;
+use holdfast_base::tls::certificate::Expiry;
 use holdfast_cluster::placement::is_placed;
 use holdfast_cluster::{ClusterReport, RECOVERING};
-use holdfast_relay::config::filter::Scanner;
 use holdfast_relay::deliver::reach::Stranded;
 use holdfast_relay::receive::not_accepting::NotAccepting;
-use holdfast_relay::tenancy::Timestamp;
-use holdfast_relay::tenancy::flow::Flow;
-use holdfast_relay::tls::certificate::Expiry;
+use holdfast_tenancy::Timestamp;
+use holdfast_tenancy::flow::Flow;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -279,8 +279,8 @@ fn bouncing_finding(flow: &Flow) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_base::tls::certificate::Certificate;
     use holdfast_cluster::{Member, NodeReport, Placement};
-    use holdfast_relay::tls::certificate::Certificate;
 
     use super::*;
 

@@ -6,15 +6,15 @@
 //! With a reseller, `reseller_accounts` limits what a record confirms.
 
 use data_encoding::HEXLOWER;
-use holdfast_relay::tenancy::activity::ActivityKind;
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::dns_checks::DnsRecord;
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::filter::place;
-use holdfast_relay::tenancy::person::Person;
-use holdfast_relay::tenancy::reseller_accounts::{DnsRule, reseller_of};
-use holdfast_relay::tenancy::sso::settings::Sso;
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::activity::ActivityKind;
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::dns_checks::DnsRecord;
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::filter::place;
+use holdfast_tenancy::person::Person;
+use holdfast_tenancy::reseller_accounts::{DnsRule, reseller_of};
+use holdfast_tenancy::sso::settings::Sso;
+use holdfast_tenancy::{
     Event, Permission, PersonId, Realm, RealmName, ServiceError, ServiceResult, Transaction, Version, View,
     confirming_domain, outbox,
 };

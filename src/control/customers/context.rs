@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
+use holdfast_base::clock;
+use holdfast_base::config::filter::FilterSection;
+use holdfast_base::reloadable::Reloadable;
+use holdfast_base::sync::lock;
 use holdfast_cluster::ClusterReport;
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_relay::clock;
-use holdfast_relay::config::filter::FilterSection;
-use holdfast_relay::reloadable::Reloadable;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::customer_search::CustomerSearch;
-use holdfast_relay::tenancy::elsewhere::Elsewhere;
-use holdfast_relay::tenancy::logo::Logo;
-use holdfast_relay::tenancy::mail::Mail;
-use holdfast_relay::tenancy::site::Site;
-use holdfast_relay::tenancy::{Effects, ServiceError, ServiceResult, Transaction, View, sentence};
+use holdfast_tenancy::customer_search::CustomerSearch;
+use holdfast_tenancy::elsewhere::Elsewhere;
+use holdfast_tenancy::logo::Logo;
+use holdfast_tenancy::mail::Mail;
+use holdfast_tenancy::site::Site;
+use holdfast_tenancy::{Effects, ServiceError, ServiceResult, Transaction, View, sentence};
 
 use super::login_limits::LoginLimits;
 use super::sending_offer::SendingOffer;

@@ -4,19 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::clock;
 use holdfast_core::queue::tables::mailboxes::{MailboxLookup, address};
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::counts::{
-    self, Basis, Counts, DAY_S, HOUR_S, KEPT_DAYS, KEPT_HOURS, Measure, Recent,
-};
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::domain::Owner;
-use holdfast_relay::tenancy::{
-    CustomerId, Permission, ServiceError, ServiceResult, Timestamp, Transaction, secret,
-};
-use holdfast_relay::trace::tally::Offer;
+use holdfast_events::trace::tally::Offer;
+use holdfast_tenancy::counts::{self, Basis, Counts, DAY_S, HOUR_S, KEPT_DAYS, KEPT_HOURS, Measure, Recent};
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::domain::Owner;
+use holdfast_tenancy::{CustomerId, Permission, ServiceError, ServiceResult, Timestamp, Transaction, secret};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

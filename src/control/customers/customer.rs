@@ -3,21 +3,21 @@
 use std::collections::BTreeSet;
 
 use holdfast_core::queue::feature_level;
-use holdfast_relay::tenancy::api_key::ApiKey;
-use holdfast_relay::tenancy::customer::{ConfirmingDomain, Customer};
-use holdfast_relay::tenancy::directory::settings::Directory;
-use holdfast_relay::tenancy::domain::{self, Domain};
-use holdfast_relay::tenancy::filter::place;
-use holdfast_relay::tenancy::invitation::{self, Invitee};
-use holdfast_relay::tenancy::notices::contacts::{self, Contacts};
-use holdfast_relay::tenancy::notices::notice::Notice;
-use holdfast_relay::tenancy::person::Person;
-use holdfast_relay::tenancy::reseller_parting;
-use holdfast_relay::tenancy::sending;
-use holdfast_relay::tenancy::sending::credential::SendingCredential;
-use holdfast_relay::tenancy::sso::settings::Sso;
-use holdfast_relay::tenancy::suspension::Suspended;
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::api_key::ApiKey;
+use holdfast_tenancy::customer::{ConfirmingDomain, Customer};
+use holdfast_tenancy::directory::settings::Directory;
+use holdfast_tenancy::domain::{self, Domain};
+use holdfast_tenancy::filter::place;
+use holdfast_tenancy::invitation::{self, Invitee};
+use holdfast_tenancy::notices::contacts::{self, Contacts};
+use holdfast_tenancy::notices::notice::Notice;
+use holdfast_tenancy::person::Person;
+use holdfast_tenancy::reseller_parting;
+use holdfast_tenancy::sending;
+use holdfast_tenancy::sending::credential::SendingCredential;
+use holdfast_tenancy::sso::settings::Sso;
+use holdfast_tenancy::suspension::Suspended;
+use holdfast_tenancy::{
     CustomerId, Event, Permission, Realm, ResellerId, Role, ServiceError, ServiceResult, Timestamp,
     Transaction, Version, Versioned, View, activity, counts, input, roster, warnings,
 };

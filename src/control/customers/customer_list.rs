@@ -1,11 +1,11 @@
 //! Lists customers with their states. A reseller's list begins with those that need attention.
 
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::domain_status::{Faults, MailState};
-use holdfast_relay::tenancy::paging::LIMIT_MAX;
-use holdfast_relay::tenancy::sending::credential::SendingCredential;
-use holdfast_relay::tenancy::{CustomerId, Page, PageRequest, Permission, ResellerId, ServiceResult, counts};
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::domain_status::{Faults, MailState};
+use holdfast_tenancy::paging::LIMIT_MAX;
+use holdfast_tenancy::sending::credential::SendingCredential;
+use holdfast_tenancy::{CustomerId, Page, PageRequest, Permission, ResellerId, ServiceResult, counts};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

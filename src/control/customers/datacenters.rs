@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::{Cell, ClusterNumber, ClusterState};
-use holdfast_relay::fleet::Report;
-use holdfast_relay::fleet::settings::roles;
-use holdfast_relay::fleet::settings::word::SettingsReport;
-use holdfast_relay::sync::lock;
+use holdfast_fleet::Report;
+use holdfast_fleet::settings::roles;
+use holdfast_fleet::settings::word::SettingsReport;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -6,14 +6,12 @@ use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::record_change::{ListWrite, RouteWrite};
 use holdfast_core::queue::tables::mailboxes::{ListChange, address};
 use holdfast_core::queue::tables::routes::RouteChange;
-use holdfast_relay::tenancy::directory::feed::Feed;
-use holdfast_relay::tenancy::filter::place::holder_of;
-use holdfast_relay::tenancy::life_events::LifeEvent;
-use holdfast_relay::tenancy::redirection;
-use holdfast_relay::tenancy::relay::own_route;
-use holdfast_relay::tenancy::{
-    DomainAccess, Permission, ServiceError, ServiceResult, Transaction, alias, sentence,
-};
+use holdfast_tenancy::directory::feed::Feed;
+use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::life_events::LifeEvent;
+use holdfast_tenancy::redirection;
+use holdfast_tenancy::relay::own_route;
+use holdfast_tenancy::{DomainAccess, Permission, ServiceError, ServiceResult, Transaction, alias, sentence};
 
 use super::caller::Caller;
 use super::relay::HELD;

@@ -4,13 +4,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_relay::dns::Dns;
-use holdfast_relay::dns::answer::LookupFailure;
-use holdfast_relay::dns::current::Zone;
-use holdfast_relay::tenancy::ServiceResult;
-use holdfast_relay::tenancy::dns_checks::{DnsRecord, PublishedMx, StepCheck, StepState};
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::egress::EgressRecord;
+use holdfast_base::dns::Dns;
+use holdfast_base::dns::answer::LookupFailure;
+use holdfast_base::dns::current::Zone;
+use holdfast_tenancy::ServiceResult;
+use holdfast_tenancy::dns_checks::{DnsRecord, PublishedMx, StepCheck, StepState};
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::egress::EgressRecord;
 use tokio::time::timeout;
 
 use super::context::Service;

@@ -6,9 +6,9 @@ use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::named_setting::{NamedSetting, NamedValues, text_of};
 use holdfast_core::queue::record_change::RouteWrite;
 use holdfast_core::queue::tables::routes::RouteChange;
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::filter::place::holder_of;
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::{
     DomainAccess, Permission, ServiceError, ServiceResult, Transaction, Version, View, alias, beginnings,
     sentence,
 };

@@ -1,10 +1,10 @@
 //! A domain's status as one caller may see it, with the state of the cluster added.
 
+use holdfast_base::config::filter::Scanner;
 use holdfast_core::queue::quarantine::options::Profile;
-use holdfast_relay::config::filter::Scanner;
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::domain_status::{DomainStatus, Faults};
-use holdfast_relay::tenancy::{Permission, ServiceResult, View};
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::domain_status::{DomainStatus, Faults};
+use holdfast_tenancy::{Permission, ServiceResult, View};
 
 use super::caller::Caller;
 use super::cluster_health::Members;

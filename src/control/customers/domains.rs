@@ -6,15 +6,15 @@ use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::record_change::{ListWrite, RouteWrite};
 use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList};
 use holdfast_core::queue::tables::routes::RouteChange;
-use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
-use holdfast_relay::tenancy::dns_checks::{DnsRecord, StepState};
-use holdfast_relay::tenancy::domain::{self, Domain};
-use holdfast_relay::tenancy::domain_status::DomainStatus;
-use holdfast_relay::tenancy::filter::digest_zone;
-use holdfast_relay::tenancy::filter::place::holder_of;
-use holdfast_relay::tenancy::life_events::LifeEvent;
-use holdfast_relay::tenancy::redirection;
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::activity::{ActivityKind, Topic};
+use holdfast_tenancy::dns_checks::{DnsRecord, StepState};
+use holdfast_tenancy::domain::{self, Domain};
+use holdfast_tenancy::domain_status::DomainStatus;
+use holdfast_tenancy::filter::digest_zone;
+use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::life_events::LifeEvent;
+use holdfast_tenancy::redirection;
+use holdfast_tenancy::{
     CustomerId, DomainAccess, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp,
     Version, Versioned, View, alias, confirming_domain, ownership,
 };

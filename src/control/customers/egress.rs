@@ -3,14 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::{BackgroundJob, Topic};
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::ClusterReport;
-use holdfast_relay::background::{BackgroundJob, Topic};
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::egress::{
-    Announcement, Egress, EgressRecord, MemberPoll, PlannedAddress, member_key,
-};
-use holdfast_relay::tenancy::{Event, Permission, Realm, RealmName, ServiceError, ServiceResult};
+use holdfast_tenancy::egress::{Announcement, Egress, EgressRecord, MemberPoll, PlannedAddress, member_key};
+use holdfast_tenancy::{Event, Permission, Realm, RealmName, ServiceError, ServiceResult};
 
 use super::caller::Caller;
 use super::context::Service;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use holdfast_relay::tenancy::ServiceResult;
+use holdfast_tenancy::ServiceResult;
 
 use super::caller::Caller;
 use super::context::Service;

@@ -4,16 +4,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::{BackgroundJob, ROUND_MAX};
+use holdfast_base::clock;
 use holdfast_core::queue::feature_level;
-use holdfast_relay::background::{BackgroundJob, ROUND_MAX};
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::activity::RingId;
-use holdfast_relay::tenancy::counts::HOUR_S;
-use holdfast_relay::tenancy::history::{self, Blocks, SingleEntries, Walk};
-use holdfast_relay::tenancy::kind::Kind;
-use holdfast_relay::tenancy::packing::StoredRing;
-use holdfast_relay::tenancy::rewrite::Rewrite;
-use holdfast_relay::tenancy::{ServiceError, ServiceResult, View};
+use holdfast_tenancy::activity::RingId;
+use holdfast_tenancy::counts::HOUR_S;
+use holdfast_tenancy::history::{self, Blocks, SingleEntries, Walk};
+use holdfast_tenancy::kind::Kind;
+use holdfast_tenancy::packing::StoredRing;
+use holdfast_tenancy::rewrite::Rewrite;
+use holdfast_tenancy::{ServiceError, ServiceResult, View};
 
 use super::context::Service;
 

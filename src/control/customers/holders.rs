@@ -5,16 +5,16 @@ use std::collections::BTreeSet;
 use holdfast_core::queue::feature_level;
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::tables::mailboxes::address;
-use holdfast_relay::import::address::name_in;
-use holdfast_relay::import::addressee::{ALIASES_MAX, Addressee};
-use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
-use holdfast_relay::tenancy::addresses::{self, Description};
-use holdfast_relay::tenancy::beginnings::{self, Beginning};
-use holdfast_relay::tenancy::directory::feed::Feed;
-use holdfast_relay::tenancy::filter::moving::{self, Mailboxes};
-use holdfast_relay::tenancy::filter::place;
-use holdfast_relay::tenancy::person::Person;
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::activity::{ActivityKind, Topic};
+use holdfast_tenancy::addresses::{self, Description};
+use holdfast_tenancy::beginnings::{self, Beginning};
+use holdfast_tenancy::directory::feed::Feed;
+use holdfast_tenancy::filter::moving::{self, Mailboxes};
+use holdfast_tenancy::filter::place;
+use holdfast_tenancy::import::address::name_in;
+use holdfast_tenancy::import::addressee::{ALIASES_MAX, Addressee};
+use holdfast_tenancy::person::Person;
+use holdfast_tenancy::{
     Permission, ServiceError, ServiceResult, Timestamp, Version, Versioned, View, alias, sentence, warnings,
 };
 use schemars::JsonSchema;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_relay::background::RunsOn;
+use holdfast_base::background::RunsOn;
 
 use super::context::Service;
 

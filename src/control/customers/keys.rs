@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_base::config::parse_networks;
 use holdfast_core::queue::feature_level;
-use holdfast_relay::config::parse_networks;
-use holdfast_relay::tenancy::api_key::{ApiKey, KEYS_MAX, KeyUse};
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::api_key::{ApiKey, KEYS_MAX, KeyUse};
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::{
     Credential, Event, KeyId, Page, PageRequest, Permission, Permissions, Principal, Realm, RealmName, Role,
     ServiceError, ServiceResult, Timestamp, View, input, roster, secret,
 };

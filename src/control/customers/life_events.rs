@@ -5,19 +5,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use holdfast_base::clock;
 use holdfast_core::queue::feature_level;
 use holdfast_core::queue::quarantine::Holder;
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::addresses::{Description, Links, Regrouping, Stored};
-use holdfast_relay::tenancy::beginnings::{self, Beginning};
-use holdfast_relay::tenancy::domain::Owner;
-use holdfast_relay::tenancy::filter::moving::{self, Mailboxes};
-use holdfast_relay::tenancy::filter::place;
-use holdfast_relay::tenancy::filter::settings::Exceptions;
-use holdfast_relay::tenancy::life_events::LifeEvent;
-use holdfast_relay::tenancy::person::Person;
-use holdfast_relay::tenancy::relay::own_route;
-use holdfast_relay::tenancy::{ServiceError, ServiceResult, Transaction, lapsed_logins};
+use holdfast_tenancy::addresses::{Description, Links, Regrouping, Stored};
+use holdfast_tenancy::beginnings::{self, Beginning};
+use holdfast_tenancy::domain::Owner;
+use holdfast_tenancy::filter::moving::{self, Mailboxes};
+use holdfast_tenancy::filter::place;
+use holdfast_tenancy::filter::settings::Exceptions;
+use holdfast_tenancy::life_events::LifeEvent;
+use holdfast_tenancy::person::Person;
+use holdfast_tenancy::relay::own_route;
+use holdfast_tenancy::{ServiceError, ServiceResult, Transaction, lapsed_logins};
 
 use super::context::Service;
 use super::list_work::in_background;
@@ -355,8 +355,7 @@ impl Service {
     /// Gives those of the former `aliases` that have ended the settings of their main domains.
     pub async fn after_ending(&self, aliases: &[(Holder, Holder)]) -> ServiceResult<()> {
         for (alias, main) in aliases {
-            let has_ended =
-                |view: &holdfast_relay::tenancy::View<'_>| Ok(place::followed(view, alias) == *alias);
+            let has_ended = |view: &holdfast_tenancy::View<'_>| Ok(place::followed(view, alias) == *alias);
             if self.read(has_ended)? {
                 self.inherit(main, alias).await?;
                 if self.read(|view| Ok(view.queue().list_for(&alias.domain).is_some()))? {

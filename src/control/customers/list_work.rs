@@ -1,6 +1,6 @@
 //! Runs the work on a whole list of mailboxes on another thread.
 
-use holdfast_relay::tenancy::{ServiceError, ServiceResult};
+use holdfast_tenancy::{ServiceError, ServiceResult};
 use tokio::sync::Semaphore;
 
 /// Bounds the memory and processor time that work on whole lists takes from mail. Others wait.

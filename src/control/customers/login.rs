@@ -6,19 +6,19 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_relay::tenancy::activity::{self, ActivityKind};
-use holdfast_relay::tenancy::filter::digest_zone;
-use holdfast_relay::tenancy::person::{Person, PersonRef};
-use holdfast_relay::tenancy::recovery_codes::Factor;
-use holdfast_relay::tenancy::reseller_accounts::appoint_owner;
-use holdfast_relay::tenancy::session::{self, Subject};
-use holdfast_relay::tenancy::site::Site;
-use holdfast_relay::tenancy::sso::attempt::Purpose;
-use holdfast_relay::tenancy::sso::settings::Sso;
-use holdfast_relay::tenancy::throttle::Pair;
-use holdfast_relay::tenancy::totp::TotpKey;
-use holdfast_relay::tenancy::zone::Zone;
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::activity::{self, ActivityKind};
+use holdfast_tenancy::filter::digest_zone;
+use holdfast_tenancy::person::{Person, PersonRef};
+use holdfast_tenancy::recovery_codes::Factor;
+use holdfast_tenancy::reseller_accounts::appoint_owner;
+use holdfast_tenancy::session::{self, Subject};
+use holdfast_tenancy::site::Site;
+use holdfast_tenancy::sso::attempt::Purpose;
+use holdfast_tenancy::sso::settings::Sso;
+use holdfast_tenancy::throttle::Pair;
+use holdfast_tenancy::totp::TotpKey;
+use holdfast_tenancy::zone::Zone;
+use holdfast_tenancy::{
     Event, Principal, Role, ServiceError, ServiceResult, Transaction, View, input, invitation, login_link,
     password, pasted, secret,
 };

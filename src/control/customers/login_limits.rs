@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::throttle::{Pair, Throttle, network_of};
-use holdfast_relay::tenancy::{ServiceError, ServiceResult, password};
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
+use holdfast_tenancy::throttle::{Pair, Throttle, network_of};
+use holdfast_tenancy::{ServiceError, ServiceResult, password};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 

@@ -6,16 +6,16 @@
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::record_change::ListWrite;
 use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList, address};
-use holdfast_relay::import::export;
-use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
-use holdfast_relay::tenancy::addresses::{self, Description};
-use holdfast_relay::tenancy::directory::feed::Feed;
-use holdfast_relay::tenancy::filter::place::holder_of;
-use holdfast_relay::tenancy::mailboxes::{
+use holdfast_tenancy::activity::{ActivityKind, Topic};
+use holdfast_tenancy::addresses::{self, Description};
+use holdfast_tenancy::directory::feed::Feed;
+use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::import::export;
+use holdfast_tenancy::mailboxes::{
     Addressees, Edit, Force, LastChange, MailboxPlan, Mode, Planned, mailboxes, names_in,
 };
-use holdfast_relay::tenancy::paging::cursor;
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::paging::cursor;
+use holdfast_tenancy::{
     DirectoryId, DomainAccess, PageRequest, Permission, ServiceError, ServiceResult, Version, Versioned,
     View, alias, warnings,
 };

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_relay::background::{BackgroundJob, IDLE_PAUSE, Topic};
-use holdfast_relay::tenancy::outbox;
+use holdfast_base::background::{BackgroundJob, IDLE_PAUSE, Topic};
+use holdfast_tenancy::outbox;
 
 use super::context::Service;
 

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::BackgroundJob;
 use holdfast_core::queue::feature_level;
 use holdfast_core::queue::tables::recent_keys::SeenChanges;
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::fleet::settings::conflict::Conflict;
-use holdfast_relay::tenancy::ServiceResult;
-use holdfast_relay::tenancy::filter::packed_senders::{StoredLists, split_key};
-use holdfast_relay::tenancy::kind::Kind;
+use holdfast_fleet::settings::conflict::Conflict;
+use holdfast_tenancy::ServiceResult;
+use holdfast_tenancy::filter::packed_senders::{StoredLists, split_key};
+use holdfast_tenancy::kind::Kind;
 
 use super::context::Service;
 use super::history::planned;

@@ -10,15 +10,15 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
-use holdfast_relay::tenancy::dns_checks::DnsRecord;
-use holdfast_relay::tenancy::invitation::{self, Invited, Invitee};
-use holdfast_relay::tenancy::person::{Person, PersonRef};
-use holdfast_relay::tenancy::reseller_accounts::{
+use holdfast_tenancy::allowance::{Allowance, Renewal};
+use holdfast_tenancy::dns_checks::DnsRecord;
+use holdfast_tenancy::invitation::{self, Invited, Invitee};
+use holdfast_tenancy::person::{Person, PersonRef};
+use holdfast_tenancy::reseller_accounts::{
     appoint_owner, require_no_owner, require_no_wider_rights, require_other_owner, reseller_of,
 };
-use holdfast_relay::tenancy::throttle::Pair;
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::throttle::Pair;
+use holdfast_tenancy::{
     ActorKind, CustomerId, Event, Page, PageRequest, Permission, PersonId, Principal, Realm, RealmName, Role,
     ServiceError, ServiceResult, Timestamp, Transaction, Version, Versioned, View, input, roster, warnings,
 };

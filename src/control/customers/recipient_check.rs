@@ -3,8 +3,8 @@
 use holdfast_core::queue::settings::RecipientCheck;
 use holdfast_relay::deliver::callout::Trouble;
 use holdfast_relay::receive::policy::callout::Answer;
-use holdfast_relay::tenancy::evidence::without_addresses;
-use holdfast_relay::tenancy::{Permission, ServiceResult};
+use holdfast_tenancy::evidence::without_addresses;
+use holdfast_tenancy::{Permission, ServiceResult};
 use schemars::JsonSchema;
 use serde::Serialize;
 

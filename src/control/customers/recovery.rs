@@ -7,14 +7,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use holdfast_core::queue::feature_level;
-use holdfast_relay::tenancy::activity::{self, ActivityKind};
-use holdfast_relay::tenancy::mail::Mail;
-use holdfast_relay::tenancy::person::Person;
-use holdfast_relay::tenancy::throttle::Pair;
-use holdfast_relay::tenancy::totp::TotpKey;
-use holdfast_relay::tenancy::{
-    Event, ServiceError, ServiceResult, Transaction, input, password_link, session,
-};
+use holdfast_tenancy::activity::{self, ActivityKind};
+use holdfast_tenancy::mail::Mail;
+use holdfast_tenancy::person::Person;
+use holdfast_tenancy::throttle::Pair;
+use holdfast_tenancy::totp::TotpKey;
+use holdfast_tenancy::{Event, ServiceError, ServiceResult, Transaction, input, password_link, session};
 
 use super::caller::Caller;
 use super::context::{Service, require_level};

@@ -12,17 +12,17 @@ use holdfast_core::queue::tables::routes::{Protocol, RouteChange, TlsPolicy};
 use holdfast_core::text::thousands;
 use holdfast_relay::deliver::host::guard::{Blocked, Guard};
 use holdfast_relay::deliver::host::own_addresses;
-use holdfast_relay::tenancy::Timestamp;
-use holdfast_relay::tenancy::Transaction;
-use holdfast_relay::tenancy::activity::{ActivityKind, ActorKind};
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::domain_status::DomainStatus;
-pub use holdfast_relay::tenancy::domain_status::HELD;
-use holdfast_relay::tenancy::filter::place::{self, holder_of};
-use holdfast_relay::tenancy::redirection;
-use holdfast_relay::tenancy::relay::{last_check, own_route, route_version};
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::Timestamp;
+use holdfast_tenancy::Transaction;
+use holdfast_tenancy::activity::{ActivityKind, ActorKind};
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::domain_status::DomainStatus;
+pub use holdfast_tenancy::domain_status::HELD;
+use holdfast_tenancy::filter::place::{self, holder_of};
+use holdfast_tenancy::redirection;
+use holdfast_tenancy::relay::{last_check, own_route, route_version};
+use holdfast_tenancy::{
     Detail, DomainAccess, Permission, ServiceError, ServiceResult, Version, Versioned, View, alias, pasted,
     relay_host,
 };

@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use holdfast_base::clock;
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::message::TlsRequest;
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_relay::clock;
 use holdfast_relay::deliver::client::connection::{ConnectionError, Tunnel};
 use holdfast_relay::deliver::client::recipient_probe::{ProbePlan, ProbeResult, probe};
 use holdfast_relay::deliver::host::candidate::{Host, Hosts, ResolveError};
@@ -17,12 +17,12 @@ use holdfast_relay::deliver::host::family::may_depend_on_family;
 use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_under};
 use holdfast_relay::deliver::host::selection::HostAttempts;
 use holdfast_relay::deliver::tls::requirement::trust_word;
-use holdfast_relay::tenancy::Role;
-use holdfast_relay::tenancy::activity::ActivityKind;
-use holdfast_relay::tenancy::evidence::{self, Outcome, Watch, without_addresses};
-use holdfast_relay::tenancy::relay::{CHECKS, ProbedHost, RelayCheck, own_route, route_version};
-use holdfast_relay::tenancy::relay_advice::{UNKNOWN_POSTMASTER, explain};
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::Role;
+use holdfast_tenancy::activity::ActivityKind;
+use holdfast_tenancy::evidence::{self, Outcome, Watch, without_addresses};
+use holdfast_tenancy::relay::{CHECKS, ProbedHost, RelayCheck, own_route, route_version};
+use holdfast_tenancy::relay_advice::{UNKNOWN_POSTMASTER, explain};
+use holdfast_tenancy::{
     DomainAccess, Permission, ServiceError, ServiceResult, Timestamp, Transaction, Version, View,
 };
 use schemars::JsonSchema;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::{Page, PageRequest, ServiceError, ServiceResult};
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::sync::lock;
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::{Page, PageRequest, ServiceError, ServiceResult};
 
 use super::caller::Caller;
 use super::context::Service;

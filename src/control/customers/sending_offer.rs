@@ -1,6 +1,6 @@
 //! The facts of the node file that customers need in order to send through us.
 
-use holdfast_relay::config::{Cloud, Config, DnsSection, ListenerTls};
+use holdfast_base::config::{Cloud, Config, DnsSection, ListenerTls};
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -1,16 +1,16 @@
 //! Checks the five steps of a domain's setup.
 
 use holdfast_core::queue::settings::RecipientCheck;
-use holdfast_relay::tenancy::directory::feed::Feed;
-use holdfast_relay::tenancy::directory::runs::DirectoryState;
-use holdfast_relay::tenancy::directory::settings::Directory;
-use holdfast_relay::tenancy::dns_checks::StepState::{Blocked, Done, Open, Problem};
-use holdfast_relay::tenancy::dns_checks::{DnsRecord, PublishedMx, StepCheck, judge_mx};
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::domain_status::MailState;
-use holdfast_relay::tenancy::mailboxes::{LastChange, mailboxes};
-use holdfast_relay::tenancy::relay::own_route;
-use holdfast_relay::tenancy::{Permission, ServiceResult, Versioned, View, allow_rules};
+use holdfast_tenancy::directory::feed::Feed;
+use holdfast_tenancy::directory::runs::DirectoryState;
+use holdfast_tenancy::directory::settings::Directory;
+use holdfast_tenancy::dns_checks::StepState::{Blocked, Done, Open, Problem};
+use holdfast_tenancy::dns_checks::{DnsRecord, PublishedMx, StepCheck, judge_mx};
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::domain_status::MailState;
+use holdfast_tenancy::mailboxes::{LastChange, mailboxes};
+use holdfast_tenancy::relay::own_route;
+use holdfast_tenancy::{Permission, ServiceResult, Versioned, View, allow_rules};
 use schemars::JsonSchema;
 use serde::Serialize;
 

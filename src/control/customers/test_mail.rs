@@ -2,25 +2,23 @@
 
 use holdfast_core::queue::settings::RecipientCheck;
 use holdfast_core::queue::tables::mailboxes::MailboxLookup;
-use holdfast_relay::tenancy::Realm;
-use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
-use holdfast_relay::tenancy::mail::Mail;
-use holdfast_relay::tenancy::relay::TEST_MAILS;
-use holdfast_relay::tenancy::relay::own_route;
-use holdfast_relay::tenancy::relay_advice::explain;
+use holdfast_core::smtp::address::Mailbox;
+use holdfast_tenancy::Realm;
+use holdfast_tenancy::activity::{ActivityKind, Topic};
+use holdfast_tenancy::mail::Mail;
+use holdfast_tenancy::relay::TEST_MAILS;
+use holdfast_tenancy::relay::own_route;
+use holdfast_tenancy::relay_advice::explain;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::caller::Caller;
 use super::relay::{RelayState, relay_state};
 use super::relay_check::no_relay;
-use holdfast_core::smtp::address::Mailbox;
-pub use holdfast_relay::tenancy::test_mail::TestMailState;
-use holdfast_relay::tenancy::test_mail::{Attempt, SentMail, Way};
-use holdfast_relay::tenancy::unicode::readable;
-use holdfast_relay::tenancy::{
-    Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, View, pasted,
-};
+pub use holdfast_tenancy::test_mail::TestMailState;
+use holdfast_tenancy::test_mail::{Attempt, SentMail, Way};
+use holdfast_tenancy::unicode::readable;
+use holdfast_tenancy::{Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, View, pasted};
 
 /// The request for a test mail.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]

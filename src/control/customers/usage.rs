@@ -1,15 +1,16 @@
 //! Customers' usage by month, for billing.
 
-use holdfast_relay::tenancy::counts::{self, Counts, DAY_S, KEPT_DAYS, Measure, Month};
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::filter::place::holder_of;
-use holdfast_relay::tenancy::{
+use std::collections::BTreeMap;
+
+use holdfast_tenancy::counts::{self, Counts, DAY_S, KEPT_DAYS, Measure, Month};
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::{
     CustomerId, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, View, addresses,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 use super::activity::csv_cell;
 use super::caller::Caller;

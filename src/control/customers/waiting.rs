@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::BackgroundJob;
 use holdfast_core::queue::tables::pauses::PAUSES_MAX;
 use holdfast_core::queue::{MessageId, feature_level};
 use holdfast_core::text::counted;
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::tenancy::activity::Topic;
-use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
-use holdfast_relay::tenancy::counts::HOUR_S;
-use holdfast_relay::tenancy::pause::{self, BY_CUSTOMER, HOURS_MAX};
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::activity::Topic;
+use holdfast_tenancy::allowance::{Allowance, Renewal};
+use holdfast_tenancy::counts::HOUR_S;
+use holdfast_tenancy::pause::{self, BY_CUSTOMER, HOURS_MAX};
+use holdfast_tenancy::{
     DomainAccess, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, Transaction, evidence,
 };
 use schemars::JsonSchema;

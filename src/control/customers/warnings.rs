@@ -1,9 +1,9 @@
 //! Tells what a life event would erase or weaken, without carrying it out.
 
 use holdfast_core::queue::quarantine::Holder;
-use holdfast_relay::tenancy::filter::place::{self, holder_of};
-use holdfast_relay::tenancy::life_events::LifeEvent;
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::filter::place::{self, holder_of};
+use holdfast_tenancy::life_events::LifeEvent;
+use holdfast_tenancy::{
     DomainAccess, Permission, ServiceError, ServiceResult, View, confirming_domain, input, ownership,
     warnings,
 };

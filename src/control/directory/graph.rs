@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_relay::clock;
+use holdfast_base::clock;
 use holdfast_relay::deliver::tls::client::ClientTls;
 use holdfast_relay::deliver::tls::https;
-use holdfast_relay::tenancy::directory::reading::Reading;
-use holdfast_relay::tenancy::directory::settings::Graph;
+use holdfast_tenancy::directory::reading::Reading;
+use holdfast_tenancy::directory::settings::Graph;
 use http_body_util::Full;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
 use hyper::{Request, Response};

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::tls::certificate::{key_digest, parse_key_digest};
 use holdfast_core::queue::tables::routes::TlsMin;
 use holdfast_core::text::{hex, thousands};
 use holdfast_relay::deliver::tls::client::CertificateCheck;
 use holdfast_relay::deliver::tls::dane::DaneAnchors;
-use holdfast_relay::import::addressee::is_group_class;
-use holdfast_relay::import::attributes::takes_bare_names;
-use holdfast_relay::tenancy::directory::reading::Reading;
-use holdfast_relay::tenancy::directory::settings::Ldap;
-use holdfast_relay::tls::certificate::{key_digest, parse_key_digest};
+use holdfast_tenancy::directory::reading::Reading;
+use holdfast_tenancy::directory::settings::Ldap;
+use holdfast_tenancy::import::addressee::is_group_class;
+use holdfast_tenancy::import::attributes::takes_bare_names;
 use ldap3::controls::{Control, ControlType, PagedResults};
 use ldap3::{LdapConnAsync, LdapConnSettings, LdapError, LdapResult, Scope, SearchEntry, StdStream};
 

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use holdfast_relay::cause::plain;
+use holdfast_base::cause::plain;
+use holdfast_filter::reading::one_line;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::deliver::host::guard::{Blocked, MAIL_PORTS};
 use holdfast_relay::deliver::tls::client::ClientTls;
 use holdfast_relay::deliver::tls::https;
-use holdfast_relay::filter::reading::one_line;
-use holdfast_relay::tenancy::directory::reading::Targets;
-use holdfast_relay::tenancy::directory::settings::Source;
+use holdfast_tenancy::directory::reading::Targets;
+use holdfast_tenancy::directory::settings::Source;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};

@@ -6,8 +6,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::Context;
-use holdfast_relay::tenancy::directory::reading::Reading;
-use holdfast_relay::tenancy::directory::settings::Source;
+use holdfast_tenancy::directory::reading::Reading;
+use holdfast_tenancy::directory::settings::Source;
 use rustix::process::{
     Resource, Rlimit, Signal, getrlimit, nice, set_parent_process_death_signal, setrlimit,
 };

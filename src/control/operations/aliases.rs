@@ -4,9 +4,9 @@ use holdfast_cluster::LogIndex;
 use holdfast_core::queue::config_change::ConfigChange;
 use holdfast_core::queue::tables::routes::RouteChange;
 use holdfast_core::queue::{DomainSettings, Queue};
-use holdfast_relay::tenancy::alias;
-use holdfast_relay::tenancy::directory::feed::Feed;
-use holdfast_relay::tenancy::domain::Owner;
+use holdfast_tenancy::alias;
+use holdfast_tenancy::directory::feed::Feed;
+use holdfast_tenancy::domain::Owner;
 
 use super::error::OperationError;
 

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_cluster::NoAnswer;
-use holdfast_relay::fleet::link::LinkError;
+use holdfast_fleet::link::LinkError;
 use serde::de::DeserializeOwned;
 
 /// The reason why a party gave no answer. Callers decide on the variant and show the text.

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chrono::{DateTime, SecondsFormat};
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
+use holdfast_base::tls::operator::{Operator, Role, parse_name};
 use holdfast_cluster::{Fence, LogIndex};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::tables::audit::{AuditEvent, AuditRecord};
 use holdfast_core::queue::tables::revocations::{REVOCATIONS_MAX, Revocation};
 use holdfast_core::queue::{Command, feature_level};
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tls::operator::{Operator, Role, parse_name};
 
 use super::audit_recorder::{changes_in, unix_ms};
 use super::context::Operations;

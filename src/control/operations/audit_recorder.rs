@@ -10,15 +10,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use holdfast_base::background::{Background, IDLE_PAUSE, RunsOn};
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
+use holdfast_base::tls::operator::{Operator, Role};
 use holdfast_cluster::{Bytes, Cluster, Fence, ProposeError, blocking};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::tables::audit::{AuditEvent, EVENT_BYTES_MAX, FLOOD_DAYS, FLOOD_RECORDS, Stage};
 use holdfast_core::queue::{Command, Queue, feature_level};
-use holdfast_relay::background::{Background, IDLE_PAUSE, RunsOn};
-use holdfast_relay::clock;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tls::operator::{Operator, Role};
 
 use super::audit_spool::AuditSpool;
 use super::error::OperationError;

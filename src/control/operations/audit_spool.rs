@@ -12,8 +12,8 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Mutex;
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::tables::audit::{AuditEvent, EVENT_BYTES_MAX, Stage};
-use holdfast_relay::sync::lock;
 use holdfast_storage::codec::{decode, encode};
 
 const FILE_NAME: &str = "audit-spool";

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_base::sync::lock;
 use holdfast_cluster::Fence;
 use holdfast_cluster::placement::Member;
 use holdfast_core::queue::answer::CommandResult;
@@ -10,9 +11,8 @@ use holdfast_core::queue::service_state::{StateItem, StateItems, StatePart};
 use holdfast_core::queue::tables::restore_state::{BackupId, RestoreState};
 use holdfast_core::queue::tagged::Tags;
 use holdfast_core::queue::{Command, feature_level};
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::encode_new;
-use holdfast_relay::tenancy::kind::{Kind, is_backed_up};
+use holdfast_tenancy::encode_new;
+use holdfast_tenancy::kind::{Kind, is_backed_up};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit};
 

@@ -1,11 +1,11 @@
 //! The bounds that all customers of a cluster share, and how much of each is used.
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::feature_level;
 use holdfast_core::queue::tables::pauses::PAUSES_MAX;
 use holdfast_core::queue::tables::record_partitions::Partition;
 use holdfast_core::queue::tables::revocations::REVOCATIONS_MAX;
 use holdfast_core::text::thousands;
-use holdfast_relay::sync::lock;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::View;
-use holdfast_relay::trace::receipt::AskedCluster;
-use holdfast_relay::trace::rows::figures::{Cases, Figures};
-use holdfast_relay::trace::rows::follower::Follower;
-use holdfast_relay::trace::rows::row::{SERVICE, Sorted};
-use holdfast_relay::trace::rows::splitter::Splitter;
-use holdfast_relay::trace::statement::Time;
-use holdfast_relay::trace::uptime::Uptime;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
+use holdfast_events::trace::receipt::AskedCluster;
+use holdfast_events::trace::rows::figures::{Cases, Figures};
+use holdfast_events::trace::rows::follower::Follower;
+use holdfast_events::trace::rows::row::{SERVICE, Sorted};
+use holdfast_events::trace::rows::splitter::Splitter;
+use holdfast_events::trace::statement::Time;
+use holdfast_events::trace::uptime::Uptime;
+use holdfast_tenancy::View;
 use serde::{Deserialize, Serialize};
 
 use super::asking::{Asked, ask_all};

@@ -4,22 +4,22 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use holdfast_base::background::Background;
+use holdfast_base::clock;
+use holdfast_base::reloadable::Reloadable;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Bytes, Cluster, Fence, LogIndex, ProposeError};
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::command::Command;
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_relay::background::Background;
-use holdfast_relay::clock;
+use holdfast_events::trace::journal::Journal;
+use holdfast_events::trace::signature::Signer;
+use holdfast_fleet::Fleet;
+use holdfast_fleet::settings::SharedSettings;
+use holdfast_fleet::settings::confirm::NotPrimary;
 use holdfast_relay::deliver::engine::DeliveryEngine;
-use holdfast_relay::fleet::Fleet;
-use holdfast_relay::fleet::settings::SharedSettings;
-use holdfast_relay::fleet::settings::confirm::NotPrimary;
 use holdfast_relay::receive::not_accepting::Readiness;
-use holdfast_relay::reloadable::Reloadable;
-use holdfast_relay::sync::lock;
-use holdfast_relay::trace::journal::Journal;
-use holdfast_relay::trace::signature::Signer;
 
 use super::audit_recorder::AuditRecorder;
 use super::drill::state::DrillState;
@@ -73,9 +73,9 @@ pub struct Operations {
     /// This node's part in tunnels between datacenters.
     pub tunnels: super::tunnel_state::Tunnels<Operations>,
     /// The seconds in which this node took mail.
-    pub uptime: Mutex<holdfast_relay::trace::uptime::Uptime>,
+    pub uptime: Mutex<holdfast_events::trace::uptime::Uptime>,
     /// The hour, and the operators' reads that were journaled in it.
-    pub looks: Mutex<(u64, std::collections::BTreeSet<holdfast_relay::trace::look::Look>)>,
+    pub looks: Mutex<(u64, std::collections::BTreeSet<holdfast_events::trace::look::Look>)>,
     /// The identity that signs receipts, as of the last reload.
     pub signer: Reloadable<Signer>,
 }

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::message::TlsRequest;
-use holdfast_relay::clock;
 use holdfast_relay::deliver::host::next_hop::next_hop_under;
 use holdfast_relay::schedule::DestinationId;
-use holdfast_relay::sync::lock;
 
 use super::context::Operations;
 use super::route_check::{Purpose, Way};

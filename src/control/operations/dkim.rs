@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use anyhow::Context;
 use holdfast_authentication::dkim::{key_record, publishes};
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::clock;
-use holdfast_relay::config::secret_file;
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::clock;
+use holdfast_base::config::secret_file;
+use holdfast_base::dns::answer::LookupFailure;
+use holdfast_base::dns::current::Zone;
+use holdfast_base::sync::lock;
 use holdfast_relay::deliver::config::DeliveryConfig;
-use holdfast_relay::dns::answer::LookupFailure;
-use holdfast_relay::dns::current::Zone;
 use holdfast_relay::signing::Signing;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::dkim_keys::{DkimKey, DkimKeys, KeyState, RETIRED_S};
-use holdfast_relay::tenancy::{Key, Timestamp, encode_new};
+use holdfast_tenancy::ServiceError;
+use holdfast_tenancy::dkim_keys::{DkimKey, DkimKeys, KeyState, RETIRED_S};
+use holdfast_tenancy::{Key, Timestamp, encode_new};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -172,7 +173,7 @@ impl Operations {
                 && let Err(why) = Box::pin(self.advance_service_keys(&job)).await
             {
                 tracing::debug!("the DKIM keys stay as they are: {why}");
-                job.note(&holdfast_relay::tenancy::ServiceError::from(why));
+                job.note(&ServiceError::from(why));
             }
         }
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use holdfast_relay::clock;
+use holdfast_base::clock;
 use holdfast_relay::receive::limits::admission::AdmissionState;
 
 use super::context::Operations;

@@ -1,7 +1,7 @@
 //! The ways in which an operation fails. Callers decide on the variant and show the text.
 
 use holdfast_cluster::{ChangeError, ProposeError};
-use holdfast_relay::fleet::settings::confirm::NotPrimary;
+use holdfast_fleet::settings::confirm::NotPrimary;
 
 /// The failure of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_relay::health::{Symptom, Work};
+use holdfast_base::health::{Symptom, Work};
 
 use super::problems::Statuses;
 

@@ -16,10 +16,10 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::ClusterNumber;
-use holdfast_relay::clock;
-use holdfast_relay::fleet::link::{Caller, Service};
-use holdfast_relay::sync::lock;
+use holdfast_fleet::link::{Caller, Service};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

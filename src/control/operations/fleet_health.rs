@@ -2,7 +2,7 @@
 
 use holdfast_core::queue::Queue;
 use holdfast_core::text::counted;
-use holdfast_relay::trace::outline::Outline;
+use holdfast_events::trace::outline::Outline;
 use serde::{Deserialize, Serialize};
 
 /// A cluster's place in its fleet, as part of its status.

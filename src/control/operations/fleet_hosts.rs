@@ -8,14 +8,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::{BackgroundJob, IDLE_PAUSE, Topic};
+use holdfast_base::clock;
+use holdfast_base::own_hosts::{Identity, cluster_marker};
+use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::{ClusterNumber, FleetMember};
-use holdfast_relay::background::{BackgroundJob, IDLE_PAUSE, Topic};
-use holdfast_relay::clock;
-use holdfast_relay::fleet::Report;
-use holdfast_relay::own_hosts::{Identity, cluster_marker};
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::View;
-use holdfast_relay::tenancy::egress::{EgressRecord, MemberPoll, member_key};
+use holdfast_fleet::Report;
+use holdfast_tenancy::View;
+use holdfast_tenancy::egress::{EgressRecord, MemberPoll, member_key};
 use serde::{Deserialize, Serialize};
 
 use super::context::Operations;

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::ClusterNumber;
 use holdfast_core::queue::tables::traffic::{Counts, Day};
-use holdfast_relay::fleet::settings::roles;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::elsewhere::Elsewhere;
-use holdfast_relay::tenancy::sending::suspension::Selection;
+use holdfast_fleet::settings::roles;
 use holdfast_storage::codec;
+use holdfast_tenancy::elsewhere::Elsewhere;
+use holdfast_tenancy::sending::suspension::Selection;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

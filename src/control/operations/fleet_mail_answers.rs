@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::tables::traffic::Day;
-use holdfast_relay::clock;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::elsewhere::Elsewhere;
 use holdfast_storage::codec;
+use holdfast_tenancy::elsewhere::Elsewhere;
 
 use super::context::Operations;
 use super::fleet_call::Parcel;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use holdfast_relay::background::RunsOn;
+use holdfast_base::background::RunsOn;
 
 use super::context::Operations;
 

@@ -3,14 +3,14 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::Cluster;
 use holdfast_core::queue::{Queue, feature_level};
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::View;
-use holdfast_relay::tenancy::domain::Owner;
-use holdfast_relay::trace::attribution::Ownership;
-use holdfast_relay::trace::receipt::Answer;
+use holdfast_events::trace::attribution::Ownership;
+use holdfast_events::trace::receipt::Answer;
+use holdfast_tenancy::View;
+use holdfast_tenancy::domain::Owner;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 

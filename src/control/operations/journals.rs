@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use holdfast_relay::trace::listing::Wanted;
-use holdfast_relay::trace::receipt::{AbsenceCause, Absent, Answer, AskedCluster, Inquiry, Receipt};
-use holdfast_relay::trace::rows::tail::Cursor;
-use holdfast_relay::trace::scope::Scope;
-use holdfast_relay::trace::statement::Time;
+use holdfast_events::trace::listing::Wanted;
+use holdfast_events::trace::receipt::{AbsenceCause, Absent, Answer, AskedCluster, Inquiry, Receipt};
+use holdfast_events::trace::rows::tail::Cursor;
+use holdfast_events::trace::scope::Scope;
+use holdfast_events::trace::statement::Time;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

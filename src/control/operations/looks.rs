@@ -4,13 +4,13 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::domain::Owner;
-use holdfast_relay::tenancy::{CustomerId, View};
-use holdfast_relay::tls::operator::Operator;
-use holdfast_relay::trace::look::Look;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
+use holdfast_base::tls::operator::Operator;
+use holdfast_events::trace::look::Look;
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::domain::Owner;
+use holdfast_tenancy::{CustomerId, View};
 
 use super::context::Operations;
 

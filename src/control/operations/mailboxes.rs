@@ -1,11 +1,11 @@
 //! Reads and changes the lists of valid recipients.
 
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Fence, LogIndex};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::command::Command;
 use holdfast_core::queue::feature_level;
 use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList};
-use holdfast_relay::sync::lock;
 
 use super::context::{Operations, postmaster_of};
 use super::error::OperationError;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::config::common::joining_name;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Member, Placement};
-use holdfast_relay::clock;
-use holdfast_relay::config::common::joining_name;
-use holdfast_relay::sync::lock;
 use serde::{Deserialize, Serialize};
 
 use super::context::Operations;

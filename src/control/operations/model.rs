@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_base::background::{self, BackgroundJob, IDLE_PAUSE};
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{BODY_BYTES_MAX, Fence, LogIndex, ProposeError};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::tables::models::{ModelId, ModelStep, PARTS_MAX};
 use holdfast_core::queue::{Command, feature_level};
-use holdfast_relay::background::{self, BackgroundJob, IDLE_PAUSE};
-use holdfast_relay::clock;
-use holdfast_relay::filter::model::choice::{self, Choice, Learned};
-use holdfast_relay::filter::model::in_use::ModelState;
-use holdfast_relay::filter::model::weights::Model;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::{Timestamp, encode_new};
+use holdfast_filter::model::choice::{self, Choice, Learned};
+use holdfast_filter::model::in_use::ModelState;
+use holdfast_filter::model::weights::Model;
+use holdfast_tenancy::{Timestamp, encode_new};
 use serde::{Deserialize, Serialize};
 
 use super::asking::ask_all;

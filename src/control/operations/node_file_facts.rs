@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use holdfast_base::config::common::{CONTENTS_SUFFIX, is_per_cluster};
+use holdfast_base::config::{Config, PeerSection};
+use holdfast_base::reloadable::Reloadable;
+use holdfast_base::tls::certificate::Certificate;
 use holdfast_cluster::{Member, Placement};
-use holdfast_relay::config::common::{CONTENTS_SUFFIX, is_per_cluster};
-use holdfast_relay::config::{Config, PeerSection};
-use holdfast_relay::reloadable::Reloadable;
-use holdfast_relay::tls::certificate::Certificate;
 
 use super::node_status::{AcmeState, NodeStatus};
 

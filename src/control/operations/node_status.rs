@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use holdfast_base::background::JobState;
+use holdfast_base::cause::plain;
+use holdfast_base::config::filter::Scanner;
+use holdfast_base::health::{Symptom, Work};
+use holdfast_base::output_state::OutputState;
+use holdfast_base::tls::certificate::{Certificate, Expiry};
 use holdfast_cluster::{ClusterReport, NodeReport};
 use holdfast_core::queue::tagged::Tags;
 use holdfast_core::text::short_duration;
-use holdfast_relay::background::JobState;
-use holdfast_relay::cause::plain;
-use holdfast_relay::config::filter::Scanner;
+use holdfast_filter::model::in_use::ModelState;
+use holdfast_filter::scanners::Health;
 use holdfast_relay::deliver::reach::Reach;
-use holdfast_relay::filter::model::in_use::ModelState;
-use holdfast_relay::filter::scanners::Health;
-use holdfast_relay::health::{Symptom, Work};
-use holdfast_relay::output_state::OutputState;
 use holdfast_relay::receive::not_accepting::NotAccepting;
-use holdfast_relay::tls::certificate::{Certificate, Expiry};
 use serde::{Deserialize, Serialize};
 
 use super::steering::note::Beacon;

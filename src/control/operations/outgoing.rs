@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::outgoing::{Account, Limit};
 use holdfast_core::queue::tables::sending::{Excess, KEPT_S, Refusal};
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::clock;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::sending::refusal_mail;
-use holdfast_relay::tenancy::sending::suspension::{Removal, Selection, Suspension};
-use holdfast_relay::tenancy::{ServiceError, View};
+use holdfast_tenancy::sending::refusal_mail;
+use holdfast_tenancy::sending::suspension::{Removal, Selection, Suspension};
+use holdfast_tenancy::{ServiceError, View};
 use serde::{Deserialize, Serialize};
 
 use super::context::Operations;

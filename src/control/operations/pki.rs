@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_relay::config::installed::Port;
-use holdfast_relay::tls::certificate::{Certificate, Expiry};
-use holdfast_relay::tls::operator::Operator;
-use holdfast_relay::tls::x509::{Validity, X509};
+use holdfast_base::config::installed::Port;
+use holdfast_base::tls::certificate::{Certificate, Expiry};
+use holdfast_base::tls::operator::Operator;
+use holdfast_base::tls::x509::{Validity, X509};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::ClusterNumber;
-use holdfast_relay::clock;
-use holdfast_relay::fleet::settings::confirm::NotPrimary;
-use holdfast_relay::fleet::settings::roles;
-use holdfast_relay::sync::lock;
+use holdfast_fleet::settings::confirm::NotPrimary;
+use holdfast_fleet::settings::roles;
 
 use super::context::{LEASE_TIMEOUT, Operations};
 

@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_base::health::Work;
+use holdfast_base::tls::certificate::Expiry;
 use holdfast_cluster::ClusterReport;
 use holdfast_relay::deliver::reach::Stranded;
-use holdfast_relay::health::Work;
 use holdfast_relay::receive::not_accepting::NotAccepting;
-use holdfast_relay::tls::certificate::Expiry;
 
 use super::node_status::NodeStatus;
 
@@ -143,7 +143,7 @@ pub fn name_nodes(ids: &BTreeSet<u64>) -> String {
 
 #[test]
 fn a_failing_call_is_blamed_on_the_node_that_the_failures_share() {
-    use holdfast_relay::health::Symptom;
+    use holdfast_base::health::Symptom;
     let lines = |calls: &[(u64, u64)], silent: u64| {
         let status = |id| {
             let own = calls.iter().filter(|(caller, _)| *caller == id).map(|(_, called)| Symptom {

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
 use futures_util::future::join_all;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::{Cell, ClusterNumber};
 use holdfast_core::queue::quarantine::{Entry, Holder, ItemId, Position};
-use holdfast_relay::sync::lock;
 
 use super::context::Operations;
 use super::error::OperationError;

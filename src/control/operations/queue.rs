@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::{Message, MessageId, Queue, Totals};
 use holdfast_relay::deliver::host::next_hop::{is_held, lifetime_ms, next_hop_of};
 use holdfast_relay::schedule::DestinationId;
-use holdfast_relay::sync::lock;
 
 use super::context::{Operations, Sink};
 use super::error::OperationError;

@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::tables::pauses::REASON_BYTES_MAX;
 use holdfast_core::queue::{Message, MessageId, Queue, feature_level};
-use holdfast_relay::clock;
 use holdfast_relay::deliver::host::next_hop::next_hop_of;
 use holdfast_relay::deliver::leader_actions::operator::Affected;
 use holdfast_relay::deliver::leader_actions::operator_bounce::Return;
-use holdfast_relay::sync::lock;
 use serde::{Deserialize, Serialize};
 
 use super::audit_recorder::Act;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use holdfast_base::clock;
 use holdfast_cluster::{Cluster, Fence, LogIndex, ProposeError, Receipt};
 use holdfast_core::queue::answer::CommandResult;
-use holdfast_relay::clock;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 
 use super::context::{LEASE_TIMEOUT, Operations, confirm, restoring};
@@ -16,7 +16,7 @@ use holdfast_core::queue::notice::Origin;
 pub use holdfast_core::queue::record_change::{ListWrite, RecordChange, RecordWrite, RouteWrite};
 use holdfast_core::queue::state_machine::ACCEPT_TIMEOUT_MAX_MS;
 use holdfast_core::queue::{Command, MessageId, feature_level};
-use holdfast_relay::fleet::settings::confirm::NotPrimary;
+use holdfast_fleet::settings::confirm::NotPrimary;
 use holdfast_relay::receive::accept_log::log_notice;
 use holdfast_relay::receive::intake::Intake;
 

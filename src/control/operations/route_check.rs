@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use futures_util::future::{FutureExt, join_all, ready};
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::ClusterReport;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::message::{Recipient, TlsRequest};
 use holdfast_core::queue::tables::pauses::RoutePause;
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_relay::clock;
 use holdfast_relay::deliver::client::connection::{Connection, ConnectionError, Tunnel};
 use holdfast_relay::deliver::client::recipient_probe::{self, Doubt, ProbePlan, ProbeResult};
 use holdfast_relay::deliver::engine::DeliveryEngine;
@@ -17,9 +18,8 @@ use holdfast_relay::deliver::host::next_hop::{NextHop, has_chosen_server, next_h
 use holdfast_relay::deliver::host::selection::HostAttempts;
 use holdfast_relay::deliver::tls::requirement::trust_word;
 use holdfast_relay::schedule::DestinationId;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::View;
-use holdfast_relay::tenancy::evidence::{Watch, listed, waiting_recipient};
+use holdfast_tenancy::View;
+use holdfast_tenancy::evidence::{Watch, listed, waiting_recipient};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 

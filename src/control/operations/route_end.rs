@@ -9,11 +9,11 @@
 //! Such mail, or a crash before the last step, leaves the route held for an operator. No customer
 //! can set a held route, so the domain's next owner never gets the mail.
 
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Fence, LogIndex};
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::record_change::RouteWrite;
 use holdfast_core::queue::tables::routes::RouteChange;
-use holdfast_relay::sync::lock;
 
 use super::context::Operations;
 use super::error::OperationError;

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::message::{Recipient, TlsRequest};
 use holdfast_core::queue::{Queue, drill_domain};
 use holdfast_relay::deliver::client::recipient_probe::Doubt;
 use holdfast_relay::deliver::host::candidate::ResolveError;
 use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_for};
 use holdfast_relay::schedule::DestinationId;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::flow::recent_deliveries;
+use holdfast_tenancy::flow::recent_deliveries;
 use serde::{Deserialize, Serialize};
 
 use super::context::{Operations, postmaster_of};

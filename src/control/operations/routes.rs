@@ -3,6 +3,10 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use holdfast_base::clock;
+use holdfast_base::config::filter::Scanner;
+pub use holdfast_base::config::host::ascii_name;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Fence, LogIndex, ProposeError};
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::MessageId;
@@ -12,13 +16,9 @@ use holdfast_core::queue::drill_domain;
 use holdfast_core::queue::feature_level;
 use holdfast_core::queue::quarantine::options::Profile;
 use holdfast_core::queue::tables::routes::{RouteChange, TlsMin, TlsPolicy};
-use holdfast_relay::clock;
-use holdfast_relay::config::filter::Scanner;
-pub use holdfast_relay::config::host::ascii_name;
 use holdfast_relay::deliver::host::next_hop::pending_under;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::alias;
+use holdfast_tenancy::alias;
 use serde::{Deserialize, Serialize};
 
 use super::audit_recorder::Act;

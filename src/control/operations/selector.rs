@@ -1,10 +1,10 @@
 //! Pure. The conditions by which operators select messages, as typed and as they are tested.
 
+use holdfast_base::config::network::Network;
 use holdfast_core::queue::{Message, MessageId, Queue};
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_relay::config::network::Network;
 use holdfast_relay::deliver::host::next_hop::is_held;
-use holdfast_relay::import::address;
+use holdfast_tenancy::import::address;
 use serde::{Deserialize, Serialize};
 
 use super::error::OperationError;

@@ -4,13 +4,13 @@
 
 use std::num::NonZeroU32;
 
+use holdfast_base::config::check::LIFETIME_MAX_MS;
+use holdfast_base::tls::certificate::parse_key_digest;
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::named_setting::NamedValues;
 use holdfast_core::queue::tables::routes::{Protocol, RouteLimits, TlsMin, TlsPolicy};
 use holdfast_core::queue::tagged::Tags;
-use holdfast_relay::config::check::LIFETIME_MAX_MS;
-use holdfast_relay::tenancy::alias;
-use holdfast_relay::tls::certificate::parse_key_digest;
+use holdfast_tenancy::alias;
 use serde::{Deserialize, Serialize};
 
 /// Pinned keys of one route: the current and the next key of several hosts.

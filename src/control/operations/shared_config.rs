@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{COMMAND_BYTES_MAX, Fence, LogIndex};
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::answer::CommandResult;
@@ -14,10 +16,8 @@ use holdfast_core::queue::tables::mailboxes::MailboxList;
 use holdfast_core::queue::tables::pauses::{PAUSES_MAX, REASON_BYTES_MAX, RoutePause};
 use holdfast_core::queue::tables::routes::RouteChange;
 use holdfast_core::queue::{Command, Queue, RouteEntry, drill_domain, feature_level};
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::domain::Owner;
-use holdfast_relay::tenancy::pause::BY_CUSTOMER;
+use holdfast_tenancy::domain::Owner;
+use holdfast_tenancy::pause::BY_CUSTOMER;
 
 use super::audit_recorder::changes::{self, RouteState};
 use super::context::{Operations, postmaster_of};

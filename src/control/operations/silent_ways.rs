@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use holdfast_relay::clock;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_relay::deliver::shape::{DomainShape, DomainState};
 use holdfast_relay::schedule::DestinationId;
-use holdfast_relay::sync::lock;
 use tokio::time::timeout;
 
 use super::context::Operations;

@@ -13,15 +13,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::ClusterReport;
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::clock;
 use holdfast_relay::deliver::host::next_hop::{has_chosen_server, without_customer};
 use holdfast_relay::deliver::reach::{Reach, Stranded, Trade, best_trade};
 use holdfast_relay::deliver::shape::{DomainShape, DomainState};
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::View;
-use holdfast_relay::tenancy::evidence::is_refused;
+use holdfast_tenancy::View;
+use holdfast_tenancy::evidence::is_refused;
 
 use super::context::Operations;
 use super::detours::Detours;

@@ -10,13 +10,12 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::feature_level;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState};
-use holdfast_relay::clock;
 use holdfast_relay::deliver::client::connection::Tunnel;
 use holdfast_relay::deliver::client::remedy::explained;
-use holdfast_relay::sync::lock;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::timeout;

@@ -5,9 +5,9 @@ use std::io;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::net::Stream;
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
 use tokio::io::{ReadHalf, WriteHalf};
 
 /// Time without a call after which a connection is closed.

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::{Message, MessageId, Queue};
-use holdfast_relay::clock;
+use holdfast_events::maillog::{address_for_log, sanitize};
 use holdfast_relay::deliver::host::next_hop::{is_held_by_operator, lifetime_ms};
-use holdfast_relay::maillog::{address_for_log, sanitize};
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::evidence::{Outcome, Watch};
-use holdfast_relay::tenancy::{Timestamp, View, suspension};
+use holdfast_tenancy::evidence::{Outcome, Watch};
+use holdfast_tenancy::{Timestamp, View, suspension};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -7,8 +7,8 @@ use anyhow::Context;
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use data_encoding::BASE64URL_NOPAD;
-use holdfast_relay::http::responder::{Response, respond};
-use holdfast_relay::tenancy::secret::keyed_hash;
+use holdfast_base::http::responder::{Response, respond};
+use holdfast_tenancy::secret::keyed_hash;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 
 /// The path of challenges, up to the token.

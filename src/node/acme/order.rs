@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
-use holdfast_relay::clock;
+use holdfast_base::clock;
+use holdfast_base::dns::Dns;
+use holdfast_base::tls::x509::X509;
 use holdfast_relay::deliver::tls::client::ClientTls;
 use holdfast_relay::deliver::tls::https::{ask_over, connect};
-use holdfast_relay::dns::Dns;
-use holdfast_relay::tls::x509::X509;
 use http_body_util::{BodyExt, Full};
 use hyper::header::RETRY_AFTER;
 use hyper::{Request, Response, StatusCode};

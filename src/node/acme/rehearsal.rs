@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use holdfast_relay::config::acme::CHALLENGE_PORT;
+use holdfast_base::config::acme::CHALLENGE_PORT;
+use holdfast_base::dns::Dns;
+use holdfast_base::http::client::exchange;
 use holdfast_relay::deliver::tls::https::connect;
-use holdfast_relay::dns::Dns;
-use holdfast_relay::http::client::exchange;
 use http_body_util::Full;
 use hyper::Request;
 use hyper::header::HOST;

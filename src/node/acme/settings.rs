@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::Context;
+use holdfast_base::config::{Config, DnsSection, secret_file};
+use holdfast_base::tls::x509::{Validity, X509};
+use holdfast_base::tls::{certificate, pem_file};
 use holdfast_core::text::hex;
-use holdfast_relay::config::{Config, DnsSection, secret_file};
 use holdfast_relay::deliver::tls::client::ClientTls;
-use holdfast_relay::tls::x509::{Validity, X509};
-use holdfast_relay::tls::{certificate, pem_file};
 use holdfast_storage::Keyring;
 use rustls::pki_types::PrivateKeyDer;
 

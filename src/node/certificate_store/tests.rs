@@ -1,7 +1,7 @@
 //! Tests of a node's checks on certificates, and of its files after each write.
 #![expect(clippy::disallowed_methods, reason = "files of the test's own")]
 
-use holdfast_relay::tls::cluster_ca::Authority;
+use holdfast_base::tls::cluster_ca::Authority;
 
 use super::*;
 use crate::node::tls::{admin_tls, peer_tls};

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::FutureExt;
+use holdfast_base::config::Config;
 use holdfast_control::operations::Operations;
 use holdfast_control::operations::drill::state::{Fault, FaultAction, FaultOrder};
-use holdfast_relay::config::Config;
 
 use super::helpers::{exec_node, stop_signal};
 use super::lifeline::Lifeline;

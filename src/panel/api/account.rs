@@ -1,9 +1,9 @@
 //! API operations for the key itself and for the sessions of its maker.
 
-use holdfast_relay::tenancy::{Page, PageRequest};
+use holdfast_control::customers::account::{Me, SessionInfo};
+use holdfast_tenancy::{Page, PageRequest};
 
 use crate::prelude::*;
-use holdfast_control::customers::account::{Me, SessionInfo};
 
 pub(super) fn routes(routes: &mut Routes) {
     let sessions = "Concerns the browser sessions of the key's maker. Needs `people_manage`.";

@@ -1,9 +1,9 @@
 //! The API for the cluster's state and a domain's traffic.
 
-use holdfast_relay::tenancy::flow::Flow;
+use holdfast_control::customers::cluster::ClusterOverview;
+use holdfast_tenancy::flow::Flow;
 
 use crate::prelude::*;
-use holdfast_control::customers::cluster::ClusterOverview;
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.get("/api/v1/cluster", "Get the state of the cluster", cluster).describe("Needs `cluster_view`.");

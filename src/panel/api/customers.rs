@@ -1,10 +1,10 @@
 //! API operations for customers.
 
-use holdfast_relay::tenancy::Page;
-
-use crate::prelude::*;
 use holdfast_control::customers::customer::{CreatedCustomer, CustomerChange, CustomerInfo, NewCustomer};
 use holdfast_control::customers::customer_list::{CustomerSummary, CustomersQuery};
+use holdfast_tenancy::Page;
+
+use crate::prelude::*;
 
 pub(super) fn routes(routes: &mut Routes) {
     let (all, one) = ("/api/v1/customers", "/api/v1/customers/{customer}");

@@ -1,11 +1,11 @@
 //! API operations for directories.
 
-use holdfast_relay::tenancy::{Page, PageRequest};
-
-use crate::prelude::*;
 use holdfast_control::customers::directories::info::DirectoryInfo;
 use holdfast_control::customers::directories::input::DirectorySettings;
 use holdfast_control::customers::directories::manage::SyncTerms;
+use holdfast_tenancy::{Page, PageRequest};
+
+use crate::prelude::*;
 
 pub(super) fn routes(routes: &mut Routes) {
     let all = "/api/v1/customers/{customer}/directories";

@@ -1,11 +1,10 @@
 //! API operations for domains.
 
-use holdfast_relay::tenancy::{Page, PageRequest, Permission, Versioned};
-use schemars::JsonSchema;
-use serde::Deserialize;
-
 use holdfast_control::customers::domains::{DomainInfo, DomainUpdate};
 use holdfast_control::customers::warnings::DomainChange;
+use holdfast_tenancy::{Page, PageRequest, Permission, Versioned};
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use crate::prelude::*;
 

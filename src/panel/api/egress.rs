@@ -1,6 +1,6 @@
 //! The API for the addresses from which mail leaves.
 
-use holdfast_relay::tenancy::egress::{Announcement, Egress, PlannedAddress};
+use holdfast_tenancy::egress::{Announcement, Egress, PlannedAddress};
 
 use crate::prelude::*;
 

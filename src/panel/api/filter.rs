@@ -1,17 +1,17 @@
 //! API operations for the filter's settings and sender lists.
 
-use holdfast_relay::tenancy::filter::senders::{SenderAction, SenderEntry};
-use holdfast_relay::tenancy::filter::settings::{Exceptions, MailboxWithExceptions};
-use holdfast_relay::tenancy::{Page, PageRequest};
+use holdfast_control::customers::filter::reports::Label;
+use holdfast_control::customers::filter::senders::NewSenders;
+use holdfast_control::customers::filter::settings::{Filter, FilterUpdate};
+use holdfast_tenancy::filter::senders::{SenderAction, SenderEntry};
+use holdfast_tenancy::filter::settings::{Exceptions, MailboxWithExceptions};
+use holdfast_tenancy::{Page, PageRequest};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::domains::tagged;
 use crate::prelude::*;
 use crate::realm::place;
-use holdfast_control::customers::filter::reports::Label;
-use holdfast_control::customers::filter::senders::NewSenders;
-use holdfast_control::customers::filter::settings::{Filter, FilterUpdate};
 
 /// A sender to allow or to block.
 #[derive(Deserialize, JsonSchema)]

@@ -1,10 +1,10 @@
 //! API operations for the keys of each realm.
 
-use holdfast_relay::tenancy::{Page, PageRequest};
+use holdfast_control::customers::keys::{CreatedKey, KeyInfo, NewKey};
+use holdfast_tenancy::{Page, PageRequest};
 
 use crate::prelude::*;
 use crate::realm::{BASES, realm};
-use holdfast_control::customers::keys::{CreatedKey, KeyInfo, NewKey};
 
 const SUMMARIES: [[&str; 4]; 3] = [
     ["List keys", "Create a key", "Get a key", "Revoke a key"],

@@ -2,9 +2,12 @@
 
 use std::fmt;
 
-use holdfast_relay::import::mailbox_list::{ImportOptions, Interface};
-use holdfast_relay::tenancy::mailboxes::{CUSTOMER_MAILBOXES_MAX, Edit, Force, MailboxPlan, Mode, Source};
-use holdfast_relay::tenancy::{PageRequest, Version};
+use holdfast_control::customers::holders::{HolderUpdate, MailboxHolder};
+use holdfast_control::customers::mailboxes::MailboxPage;
+use holdfast_control::customers::recipient_check::ServerTest;
+use holdfast_tenancy::import::mailbox_list::{ImportOptions, Interface};
+use holdfast_tenancy::mailboxes::{CUSTOMER_MAILBOXES_MAX, Edit, Force, MailboxPlan, Mode, Source};
+use holdfast_tenancy::{PageRequest, Version};
 use schemars::JsonSchema;
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -12,9 +15,6 @@ use serde::{Deserialize, Deserializer};
 use super::domains::tagged;
 use crate::prelude::*;
 use crate::realm::place;
-use holdfast_control::customers::holders::{HolderUpdate, MailboxHolder};
-use holdfast_control::customers::mailboxes::MailboxPage;
-use holdfast_control::customers::recipient_check::ServerTest;
 
 /// Mailboxes of one domain.
 #[derive(Deserialize, JsonSchema)]

@@ -1,9 +1,9 @@
 //! API operations for the contacts who are told of an outage.
 
-use holdfast_relay::tenancy::Versioned;
+use holdfast_control::customers::notices::contacts::{Notices, NoticesUpdate};
+use holdfast_tenancy::Versioned;
 
 use crate::prelude::*;
-use holdfast_control::customers::notices::contacts::{Notices, NoticesUpdate};
 
 pub(super) fn routes(routes: &mut Routes) {
     const PATH: &str = "/api/v1/customers/{customer}/notices";

@@ -1,12 +1,12 @@
 //! API operations for the people of each realm.
 
-use holdfast_relay::tenancy::{Page, PageRequest};
+use holdfast_control::customers::people::{IssuedInvitation, NewPerson, PersonInfo, PersonUpdate};
+use holdfast_tenancy::{Page, PageRequest};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::prelude::*;
 use crate::realm::{BASES, realm};
-use holdfast_control::customers::people::{IssuedInvitation, NewPerson, PersonInfo, PersonUpdate};
 
 const SUMMARIES: [[&str; 6]; 3] = [
     [

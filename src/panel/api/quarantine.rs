@@ -1,15 +1,15 @@
 //! API operations for quarantined mail.
 
+use holdfast_control::customers::quarantine::access::{Found, QuarantineItem};
+use holdfast_control::customers::quarantine::acts::{Acted, Choice};
+use holdfast_control::customers::quarantine::list::{QuarantineItemPage, QuarantineQuery};
 use holdfast_core::queue::quarantine::QuarantineAct;
-use holdfast_relay::filter::reading::Reading;
-use holdfast_relay::tenancy::Page;
+use holdfast_filter::reading::Reading;
+use holdfast_tenancy::Page;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::prelude::*;
-use holdfast_control::customers::quarantine::access::{Found, QuarantineItem};
-use holdfast_control::customers::quarantine::acts::{Acted, Choice};
-use holdfast_control::customers::quarantine::list::{QuarantineItemPage, QuarantineQuery};
 
 #[derive(Deserialize, JsonSchema)]
 struct Recovery {

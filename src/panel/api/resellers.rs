@@ -1,16 +1,16 @@
 //! API operations for resellers, and for a customer's terms with one.
 
-use holdfast_relay::tenancy::filter::senders::{SenderAction, SenderEntry};
-use holdfast_relay::tenancy::{Page, PageRequest};
+use holdfast_control::customers::resellers::manage::{
+    CreatedReseller, NewReseller, ResellerChange, ResellerInfo, ResellerSummary,
+};
+use holdfast_control::customers::resellers::terms::{CustomersReseller, TermsChange};
+use holdfast_tenancy::filter::senders::{SenderAction, SenderEntry};
+use holdfast_tenancy::{Page, PageRequest};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{customers, usage};
 use crate::prelude::*;
-use holdfast_control::customers::resellers::manage::{
-    CreatedReseller, NewReseller, ResellerChange, ResellerInfo, ResellerSummary,
-};
-use holdfast_control::customers::resellers::terms::{CustomersReseller, TermsChange};
 
 /// A sender to allow or block for all customers.
 #[derive(Deserialize, JsonSchema)]

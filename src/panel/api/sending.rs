@@ -1,14 +1,14 @@
 //! API operations for outgoing mail.
 
-use holdfast_relay::tenancy::sending::settings::SendingLimits;
-use holdfast_relay::tenancy::{Page, PageRequest};
-
-use super::domains::tagged;
-use crate::prelude::*;
 use holdfast_control::customers::sending::credentials::{CreatedCredential, CredentialInfo, NewCredential};
 use holdfast_control::customers::sending::keys::{KeyInUse, KeyReport};
 use holdfast_control::customers::sending::overview::{Sending, SendingSettings};
 use holdfast_control::customers::sending::suspensions::{LimitsUpdate, SuspensionDetails, SuspensionInfo};
+use holdfast_tenancy::sending::settings::SendingLimits;
+use holdfast_tenancy::{Page, PageRequest};
+
+use super::domains::tagged;
+use crate::prelude::*;
 
 pub(super) fn routes(routes: &mut Routes) {
     let at = |rest: &str| format!("/api/v1/customers/{{customer}}{rest}");

@@ -1,9 +1,9 @@
 //! API operations for test mails.
 
-use holdfast_relay::tenancy::{Page, PageRequest};
+use holdfast_control::customers::test_mail::{NewTestMail, TestMail};
+use holdfast_tenancy::{Page, PageRequest};
 
 use crate::prelude::*;
-use holdfast_control::customers::test_mail::{NewTestMail, TestMail};
 
 pub(super) fn routes(routes: &mut Routes) {
     let path = "/api/v1/customers/{customer}/domains/{domain}/route/test-mail";

@@ -1,9 +1,9 @@
 //! API operations for usage by month.
 
-use holdfast_relay::tenancy::Page;
+use holdfast_control::customers::usage::{Usage, UsageQuery};
+use holdfast_tenancy::Page;
 
 use crate::prelude::*;
-use holdfast_control::customers::usage::{Usage, UsageQuery};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes

@@ -1,11 +1,11 @@
 //! API operations for the mail that waits for a domain.
 
-use holdfast_relay::tenancy::Timestamp;
+use holdfast_control::customers::waiting::{NewPause, WaitingPage, WaitingQuery};
+use holdfast_tenancy::Timestamp;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::prelude::*;
-use holdfast_control::customers::waiting::{NewPause, WaitingPage, WaitingQuery};
 
 /// A pause that runs.
 #[derive(Serialize, JsonSchema)]

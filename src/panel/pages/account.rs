@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_control::customers::account::SessionInfo;
+use holdfast_control::customers::activity::ActivityQuery;
 use holdfast_core::text::counted;
-use holdfast_relay::tenancy::zone::Zone;
-use holdfast_relay::tenancy::{PageRequest, Permission, Role};
+use holdfast_tenancy::zone::Zone;
+use holdfast_tenancy::{PageRequest, Permission, Role};
 
 use super::activity;
 use super::login::{new_password, new_password_fields};
 use crate::prelude::*;
-use holdfast_control::customers::account::SessionInfo;
-use holdfast_control::customers::activity::ActivityQuery;
 
 const RECENT_ACTS: usize = 10;
 

@@ -1,11 +1,11 @@
 //! Pages for the activity of each realm.
 
-use holdfast_relay::tenancy::activity::{Activity, ActivityKind, RETENTION_DAYS, Reach, Topic};
-use holdfast_relay::tenancy::{ActorKind, PageRequest, RealmName};
+use holdfast_control::customers::activity::{ActivityFilter, ActivityQuery, in_page_words};
+use holdfast_tenancy::activity::{Activity, ActivityKind, RETENTION_DAYS, Reach, Topic};
+use holdfast_tenancy::{ActorKind, PageRequest, RealmName};
 
 use crate::prelude::*;
 use crate::realm::{BASES, is_customers, realm};
-use holdfast_control::customers::activity::{ActivityFilter, ActivityQuery, in_page_words};
 
 /// A choice of entries: its part of the query, its label, and its kind or topic.
 type Filter = (&'static str, &'static str, Option<ActivityKind>, Option<Topic>);

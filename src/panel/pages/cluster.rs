@@ -1,17 +1,17 @@
 //! The cluster page: one verdict, then the fleet, mail, nodes, capacity, certificates and drills.
 
-use holdfast_core::text::short_duration;
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::Timestamp;
-use holdfast_relay::tenancy::flow::{Flow, WaitingDomain};
-
-use crate::flow;
-use crate::prelude::*;
+use holdfast_base::clock;
 use holdfast_control::customers::cluster::{
     Availability, Capacity, ClusterOverview, DrillRecord, Expiry, Verdict,
 };
 use holdfast_control::customers::cluster_health::{CertificateInUse, ClusterNode, Health};
 use holdfast_control::customers::datacenters::Datacenter;
+use holdfast_core::text::short_duration;
+use holdfast_tenancy::Timestamp;
+use holdfast_tenancy::flow::{Flow, WaitingDomain};
+
+use crate::flow;
+use crate::prelude::*;
 
 const REFRESH_S: u64 = 30;
 /// Waiting domains that show without a click. More would push the nodes far down on a phone.

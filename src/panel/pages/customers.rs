@@ -1,13 +1,13 @@
 //! Pages for customers: the list, the form that creates one, its settings and its removal.
 
-use holdfast_relay::tenancy::domain_status::MailState;
-use holdfast_relay::tenancy::{PageRequest, Permission, Version, Versioned};
+use holdfast_control::customers::customer::{CreatedCustomer, CustomerChange, CustomerInfo, NewCustomer};
+use holdfast_control::customers::customer_list::{CustomerState, CustomerSummary, CustomersQuery};
+use holdfast_tenancy::domain_status::MailState;
+use holdfast_tenancy::{PageRequest, Permission, Version, Versioned};
 
 use crate::prelude::*;
 use crate::realm::reseller;
 use crate::status;
-use holdfast_control::customers::customer::{CreatedCustomer, CustomerChange, CustomerInfo, NewCustomer};
-use holdfast_control::customers::customer_list::{CustomerState, CustomerSummary, CustomersQuery};
 
 const RESTRICTED: &str = "Restricted (ITAR)";
 const RESTRICTED_HINT: &str = "Only people who are marked as US persons can see that this customer exists.";

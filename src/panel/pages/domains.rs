@@ -1,16 +1,16 @@
 //! Pages for a customer's domains: the list, and one domain's settings, assignment and removal.
 
+use holdfast_control::customers::domain_settings::{SettingsChange, offered};
+use holdfast_control::customers::domains::{DomainInfo, DomainUpdate};
+use holdfast_control::customers::warnings::{DomainChange, DomainEvent};
 use holdfast_core::queue::named_setting::text_of;
-use holdfast_relay::tenancy::mailboxes::mailboxes;
-use holdfast_relay::tenancy::unicode::readable;
-use holdfast_relay::tenancy::{PageRequest, Permission, Versioned};
+use holdfast_tenancy::mailboxes::mailboxes;
+use holdfast_tenancy::unicode::readable;
+use holdfast_tenancy::{PageRequest, Permission, Versioned};
 
 use crate::form::Form;
 use crate::prelude::*;
 use crate::status;
-use holdfast_control::customers::domain_settings::{SettingsChange, offered};
-use holdfast_control::customers::domains::{DomainInfo, DomainUpdate};
-use holdfast_control::customers::warnings::{DomainChange, DomainEvent};
 
 /// The route of a domain's home page, below which its other pages are.
 pub(super) const DOMAIN: &str = "/customers/{customer}/domains/{domain}";

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::egress::{Announcement, Egress};
-use holdfast_relay::tenancy::{Permission, allow_rules};
+use holdfast_base::clock;
+use holdfast_tenancy::egress::{Announcement, Egress};
+use holdfast_tenancy::{Permission, allow_rules};
 
 use crate::prelude::*;
 

@@ -1,10 +1,10 @@
 //! The page with a customer's answers for an auditor, and their signed files.
 
+use holdfast_control::customers::evidence::files::{EvidenceDays, csv};
 use holdfast_core::text::thousands;
-use holdfast_relay::trace::evidence::document::{Evidence, Mark};
+use holdfast_events::trace::evidence::document::{Evidence, Mark};
 
 use crate::prelude::*;
-use holdfast_control::customers::evidence::files::{EvidenceDays, csv};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/customers/{customer}/evidence", show);

@@ -1,12 +1,12 @@
 //! The page of one mailbox: its addresses, a group's managers, and a change of its holder.
 
-use holdfast_relay::tenancy::{Permission, Versioned};
+use holdfast_control::customers::holders::{HolderUpdate, MailboxHolder};
+use holdfast_tenancy::{Permission, Versioned};
 
 use super::domains::{DOMAIN, below, may};
 use crate::navigation::mailbox_page;
 use crate::prelude::*;
 use crate::realm::place;
-use holdfast_control::customers::holders::{HolderUpdate, MailboxHolder};
 
 pub(super) fn routes(routes: &mut Routes) {
     let path = format!("{DOMAIN}/mailboxes/{{mailbox}}/holder");

@@ -1,14 +1,14 @@
 //! Pages for the API keys of each realm.
 
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::{Permission, Timestamp};
+use holdfast_base::clock;
+use holdfast_control::customers::keys::{
+    CreatedKey, DAYS_DEFAULT, DAYS_MAX, KeyInfo, KeyOwner, KeyState, NewKey,
+};
+use holdfast_tenancy::{Permission, Timestamp};
 
 use crate::failure::Kind;
 use crate::prelude::*;
 use crate::realm::{BASES, is_customers, path, realm};
-use holdfast_control::customers::keys::{
-    CreatedKey, DAYS_DEFAULT, DAYS_MAX, KeyInfo, KeyOwner, KeyState, NewKey,
-};
 
 pub(super) fn routes(routes: &mut Routes) {
     for base in BASES {

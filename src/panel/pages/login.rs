@@ -2,18 +2,18 @@
 //!
 //! Opening a link changes nothing, because mail scanners open every link.
 
-use holdfast_relay::tenancy::login_link::LINK_MINUTES;
-use holdfast_relay::tenancy::password::CHARS_MIN;
-use holdfast_relay::tenancy::recovery_codes::Factor;
-use holdfast_relay::tenancy::site::Site;
-use holdfast_relay::tenancy::totp::TotpKey;
-use holdfast_relay::tenancy::unicode::readable;
+use holdfast_control::customers::login::NewPassword;
+use holdfast_control::customers::sso::login::OwnLogins;
+use holdfast_tenancy::login_link::LINK_MINUTES;
+use holdfast_tenancy::password::CHARS_MIN;
+use holdfast_tenancy::recovery_codes::Factor;
+use holdfast_tenancy::site::Site;
+use holdfast_tenancy::totp::TotpKey;
+use holdfast_tenancy::unicode::readable;
 use qrcodegen::{QrCode, QrCodeEcc};
 
 use crate::failure::Kind;
 use crate::prelude::*;
-use holdfast_control::customers::login::NewPassword;
-use holdfast_control::customers::sso::login::OwnLogins;
 
 /// The blank margin that a QR code needs, in modules.
 const QUIET_ZONE: i32 = 4;

@@ -1,18 +1,18 @@
 //! The log: a search for messages and refusals, and the timeline of one message.
 
-use holdfast_relay::config::network::Network;
-use holdfast_relay::tenancy::Permission;
-use holdfast_relay::tenancy::counts::Measure;
-use holdfast_relay::tenancy::filter::senders::{self, Remedy, list_address};
-use holdfast_relay::trace::page;
-use holdfast_relay::trace::story::Outcome;
+use holdfast_base::config::network::Network;
+use holdfast_control::customers::logs::list::{Direction, LogItem, LogPage, LogQuery};
+use holdfast_control::customers::logs::story::{LogStep, LogStory};
+use holdfast_events::trace::page;
+use holdfast_events::trace::story::Outcome;
+use holdfast_tenancy::Permission;
+use holdfast_tenancy::counts::Measure;
+use holdfast_tenancy::filter::senders::{self, Remedy, list_address};
 
 use super::domains::may;
 use crate::navigation::mailbox_page;
 use crate::prelude::*;
 use crate::realm;
-use holdfast_control::customers::logs::list::{Direction, LogItem, LogPage, LogQuery};
-use holdfast_control::customers::logs::story::{LogStep, LogStory};
 
 const PAGE_SIZE: usize = 50;
 /// Each outcome with its word in a query, its label and its colour.

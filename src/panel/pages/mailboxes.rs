@@ -2,19 +2,19 @@
 //!
 //! The form of a preview carries the addresses and the list's version, so any node can confirm it.
 
+use holdfast_control::customers::mailboxes::MailboxPage;
 use holdfast_core::queue::settings::RecipientCheck;
 use holdfast_core::text::counted;
-use holdfast_relay::import::mailbox_list::{ImportOptions, Interface};
-use holdfast_relay::tenancy::mailboxes::{
+use holdfast_tenancy::import::mailbox_list::{ImportOptions, Interface};
+use holdfast_tenancy::mailboxes::{
     CUSTOMER_MAILBOXES_MAX, Edit, Force, MailboxPlan, Mode, Planned, Source, mailboxes,
 };
-use holdfast_relay::tenancy::{PageRequest, Permission, Versioned};
+use holdfast_tenancy::{PageRequest, Permission, Versioned};
 
 use super::domains::{DOMAIN, alias_note, below, may, place};
 use crate::navigation::mailbox_page;
 use crate::prelude::*;
 use crate::realm;
-use holdfast_control::customers::mailboxes::MailboxPage;
 
 /// Mailboxes on a page.
 const PAGE_SIZE: usize = 50;

@@ -1,13 +1,13 @@
 //! The page of the contacts who are told of an outage.
 
-use holdfast_relay::tenancy::notices::contacts::ADDRESSES_MAX;
-use holdfast_relay::tenancy::{Permission, Versioned};
+use holdfast_control::customers::notices::contacts::{Notices, NoticesUpdate};
+use holdfast_tenancy::notices::contacts::ADDRESSES_MAX;
+use holdfast_tenancy::pasted_list::Pasted;
+use holdfast_tenancy::{Permission, Versioned};
 
 use super::domains::may;
 use crate::prelude::*;
 use crate::realm;
-use holdfast_control::customers::notices::contacts::{Notices, NoticesUpdate};
-use holdfast_relay::tenancy::pasted_list::Pasted;
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/customers/{customer}/notices", show);

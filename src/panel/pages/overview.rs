@@ -1,17 +1,17 @@
 //! A domain's home page once it is set up: its present state, what waits, and its mail over time.
 
+use holdfast_base::clock;
+use holdfast_control::customers::counts::{CountsQuery, DomainCounts, MailFigures};
+use holdfast_control::customers::start::DomainChecks;
 use holdfast_core::text::counted;
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::counts::{DAY_S, Measure};
-use holdfast_relay::tenancy::{Permission, Timestamp};
+use holdfast_tenancy::counts::{DAY_S, Measure};
+use holdfast_tenancy::{Permission, Timestamp};
 
 use super::domains::{DOMAIN, below, may, place};
 use super::{start, waiting};
 use crate::chart::{self, Chart};
 use crate::prelude::*;
 use crate::{realm, status};
-use holdfast_control::customers::counts::{CountsQuery, DomainCounts, MailFigures};
-use holdfast_control::customers::start::DomainChecks;
 
 /// The periods: the word in the link, the label, and the days.
 const PERIODS: [(&str, &str, u64); 3] = [("day", "Day", 1), ("week", "Week", 7), ("month", "Month", 30)];

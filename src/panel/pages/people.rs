@@ -1,13 +1,13 @@
 //! Pages for the people of each realm.
 
-use holdfast_relay::tenancy::{Permission, RealmName, Role, Version, Versioned};
+use holdfast_control::customers::people::{
+    IssuedInvitation, NewPerson, PersonInfo, PersonState, PersonUpdate,
+};
+use holdfast_tenancy::{Permission, RealmName, Role, Version, Versioned};
 
 use super::login::code_field;
 use crate::prelude::*;
 use crate::realm::{BASES, is_customers, path, realm, reseller};
-use holdfast_control::customers::people::{
-    IssuedInvitation, NewPerson, PersonInfo, PersonState, PersonUpdate,
-};
 
 pub(super) fn routes(routes: &mut Routes) {
     for base in BASES {

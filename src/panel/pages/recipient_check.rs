@@ -1,12 +1,12 @@
 //! The page on which a domain chooses between its list and its server, with a test of that server.
 
+use holdfast_control::customers::domain_settings::offered;
+use holdfast_control::customers::recipient_check::{ServerTest, ServerTestState};
 use holdfast_core::queue::named_setting::text_of;
-use holdfast_relay::tenancy::{Permission, Versioned};
+use holdfast_tenancy::{Permission, Versioned};
 
 use super::domains::{DOMAIN, alias_note, below, choices_of, may, place, save_named};
 use crate::prelude::*;
-use holdfast_control::customers::domain_settings::offered;
-use holdfast_control::customers::recipient_check::{ServerTest, ServerTestState};
 
 const NAMES: [&str; 2] = ["recipient_check", "control_address"];
 

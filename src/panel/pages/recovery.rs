@@ -1,10 +1,10 @@
 //! Pages for recovery codes, a new second factor and a forgotten password.
 
-use holdfast_relay::tenancy::login_link::LINK_MINUTES;
+use holdfast_control::customers::recovery::Proof;
+use holdfast_tenancy::login_link::LINK_MINUTES;
 
 use super::login::{code_field, dead_link, new_factor_fields, new_password, new_password_fields};
 use crate::prelude::*;
-use holdfast_control::customers::recovery::Proof;
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/account/recovery-codes", codes_form);

@@ -1,13 +1,13 @@
 //! Pages for a domain's relay: its servers, their encryption, and the last check.
 
-use holdfast_relay::tenancy::domain_status::MailState;
-use holdfast_relay::tenancy::unicode::readable;
-use holdfast_relay::tenancy::{Permission, Version, Versioned};
+use holdfast_control::customers::relay::{HELD, Relay, RelayChange, RelayState, RelayTls, Saved, Saving};
+use holdfast_control::customers::relay_check::{HostReport, RelayReport};
+use holdfast_tenancy::domain_status::MailState;
+use holdfast_tenancy::unicode::readable;
+use holdfast_tenancy::{Permission, Version, Versioned};
 
 use crate::prelude::*;
 use crate::status;
-use holdfast_control::customers::relay::{HELD, Relay, RelayChange, RelayState, RelayTls, Saved, Saving};
-use holdfast_control::customers::relay_check::{HostReport, RelayReport};
 
 const TLS_CHOICES: [(RelayTls, &str); 5] = [
     (RelayTls::Verify, "Always, and check the certificate (recommended)"),

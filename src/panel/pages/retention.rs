@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::retention::{Retention, in_words};
-use holdfast_relay::tenancy::{Permission, Versioned};
-use holdfast_relay::trace::statement::Time;
+use holdfast_base::clock;
+use holdfast_control::customers::logs::retention::{Archiving, LogRetention, RetentionUpdate};
+use holdfast_events::trace::statement::Time;
+use holdfast_tenancy::retention::{Retention, in_words};
+use holdfast_tenancy::{Permission, Versioned};
 
 use crate::prelude::*;
-use holdfast_control::customers::logs::retention::{Archiving, LogRetention, RetentionUpdate};
 
 const PATH: &str = "/customers/{customer}/retention";
 const CHOICES: [u64; 10] = [30, 90, 180, 366, 731, 1096, 1827, 2192, 2557, 3653];

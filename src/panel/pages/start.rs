@@ -1,15 +1,15 @@
 //! The Start page: five steps from a claimed domain to relayed mail.
 
-use holdfast_relay::tenancy::dns_checks::{MX_PREFERENCE, StepCheck, StepState};
-use holdfast_relay::tenancy::domain_status::MailState;
-use holdfast_relay::tenancy::{Permission, Version, Versioned};
+use holdfast_control::customers::domains::DomainUpdate;
+use holdfast_control::customers::filter::settings::FilterUpdate;
+use holdfast_control::customers::start::DomainChecks;
+use holdfast_tenancy::dns_checks::{MX_PREFERENCE, StepCheck, StepState};
+use holdfast_tenancy::domain_status::MailState;
+use holdfast_tenancy::{Permission, Version, Versioned};
 
 use super::domains::{DOMAIN, below, may, place};
 use crate::prelude::*;
 use crate::{flow, status};
-use holdfast_control::customers::domains::DomainUpdate;
-use holdfast_control::customers::filter::settings::FilterUpdate;
-use holdfast_control::customers::start::DomainChecks;
 
 /// Interval of reloads while the page waits for a DNS record. It leaves time to copy a value.
 const REFRESH_S: u64 = 30;

@@ -1,12 +1,12 @@
 //! Pages for test mails: the form with the latest ones, and the way of one.
 
-use holdfast_relay::tenancy::unicode::readable;
-use holdfast_relay::tenancy::{PageRequest, Permission};
+use holdfast_control::customers::relay::RelayState;
+use holdfast_control::customers::test_mail::{NewTestMail, TestMail, TestMailAttempt, TestMailState};
+use holdfast_tenancy::unicode::readable;
+use holdfast_tenancy::{PageRequest, Permission};
 
 use super::relay::{domain_page, obstacle};
 use crate::prelude::*;
-use holdfast_control::customers::relay::RelayState;
-use holdfast_control::customers::test_mail::{NewTestMail, TestMail, TestMailAttempt, TestMailState};
 
 /// Seconds between reloads until the first attempt, and after it.
 const REFRESH_S: [u64; 2] = [2, 10];

@@ -1,11 +1,11 @@
 //! Pages of usage by month: all customers' for staff and resellers, and a customer's own.
 
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::Timestamp;
+use holdfast_base::clock;
+use holdfast_control::customers::usage::{Usage, UsageQuery, months};
+use holdfast_tenancy::Timestamp;
 
 use crate::prelude::*;
 use crate::realm::reseller;
-use holdfast_control::customers::usage::{Usage, UsageQuery, months};
 
 const HEADINGS: [&str; 8] =
     ["#Domains", "#Mailboxes", "#Received", "#Delivered", "#Quarantined", "#Refused", "#Sent", "#People"];

@@ -1,14 +1,14 @@
 //! The page of a domain's waiting mail, with an attempt now and a pause for planned work.
 
-use holdfast_relay::tenancy::Permission;
-use holdfast_relay::tenancy::domain_status::{DomainStatus, MailState};
+use holdfast_control::customers::logs::list::{Direction, LogItem, LogPage, LogQuery};
+use holdfast_control::customers::waiting::{WaitingItem, WaitingPage, WaitingQuery};
+use holdfast_tenancy::Permission;
+use holdfast_tenancy::domain_status::{DomainStatus, MailState};
 
 use super::domains::{DOMAIN, below, may, place};
 use super::logs::sender;
 use crate::prelude::*;
 use crate::{realm, status};
-use holdfast_control::customers::logs::list::{Direction, LogItem, LogPage, LogQuery};
-use holdfast_control::customers::waiting::{WaitingItem, WaitingPage, WaitingQuery};
 
 const PAGE_SIZE: usize = 50;
 const HOURS: [(&str, &str); 5] =

@@ -5,6 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::config::EightBit;
+use holdfast_base::own_hosts::Identity;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::retry::Backoff;
 
 use super::client::connection::{Dialer, Tunnel};
@@ -14,12 +18,8 @@ use super::host::next_hop::{Lifetimes, NextHop, without_customer};
 use super::host::resolve::HostResolver;
 use super::late_denials::LateDenials;
 use super::tls::client::ClientTls;
-use crate::clock;
-use crate::config::EightBit;
-use crate::own_hosts::Identity;
 use crate::schedule::{ConnectionLimits, DestinationId};
 use crate::signing::Signing;
-use crate::sync::lock;
 
 /// The settings, with the dialer and resolver built from the node file.
 pub struct DeliveryConfig {

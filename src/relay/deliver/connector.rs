@@ -4,6 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
+use holdfast_events::mail_event::MailEvent;
+
 use super::client::connection::Connection;
 use super::context::DeliveryContext;
 use super::diagnostic::Diagnostic;
@@ -11,11 +15,7 @@ use super::host::candidate::{Host, Hosts, ResolveError};
 use super::host::family::{OtherFamily, Refuser};
 use super::host::next_hop::NextHop;
 use super::host::selection::{HostAttempts, put_self_in_place};
-
-use crate::clock;
-use crate::mail_event::MailEvent;
 use crate::schedule::BACKSCATTER_SUFFIX;
-use crate::sync::lock;
 
 /// Approximate time for all hosts but the last. Destinations share the connection limit, and a
 /// domain may list many silent hosts.

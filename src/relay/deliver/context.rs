@@ -4,8 +4,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
+use holdfast_base::clock;
+use holdfast_base::own_hosts::OwnHosts;
+use holdfast_base::reloadable::Reloadable;
 use holdfast_cluster::Cluster;
 use holdfast_core::queue::Queue;
+use holdfast_events::counters::Counters;
+use holdfast_events::maillog::MailLog;
+use holdfast_fleet::settings::SharedSettings;
 
 use super::client::refusal::Repeated;
 use super::config::DeliveryConfig;
@@ -16,12 +22,6 @@ use super::host::guard::Guard;
 use super::host::next_hop::{HostSource, NextHop};
 use super::host::own_addresses::{OwnAddresses, with_published};
 use super::host::selection::put_self_in_place;
-use crate::clock;
-use crate::counters::Counters;
-use crate::fleet::settings::SharedSettings;
-use crate::maillog::MailLog;
-use crate::own_hosts::OwnHosts;
-use crate::reloadable::Reloadable;
 
 /// The node, as delivery sees it.
 pub(crate) struct DeliveryContext {

@@ -5,8 +5,15 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::own_hosts::OwnHosts;
+use holdfast_base::reloadable::Reloadable;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Cluster, ProposeError};
 use holdfast_core::queue::{Message, MessageId, Queue, feature_level};
+use holdfast_events::counters::Counters;
+use holdfast_events::maillog::MailLog;
+use holdfast_fleet::settings::SharedSettings;
 use tokio::sync::watch;
 
 use super::callout::Callouts;
@@ -31,15 +38,8 @@ use super::results::record::Results;
 use super::results::settle::Settler;
 use super::shape::{QueueShape, Survey};
 use super::worker::Workers;
-use crate::clock;
-use crate::counters::Counters;
-use crate::fleet::settings::SharedSettings;
-use crate::maillog::MailLog;
-use crate::own_hosts::OwnHosts;
-use crate::reloadable::Reloadable;
 use crate::schedule::DestinationId;
 use crate::signing::ActiveKey;
-use crate::sync::lock;
 
 /// Domains that stand for all mail that goes by MX.
 const MX_SAMPLES_MAX: usize = 8;

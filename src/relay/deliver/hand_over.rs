@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Bytes, Fence};
 use holdfast_core::queue::hand_offs::HAND_OFFS_LAST_MS;
 use holdfast_core::queue::{Command, MessageId, Queue};
@@ -15,8 +17,6 @@ use holdfast_core::queue::{Command, MessageId, Queue};
 use super::context::DeliveryContext;
 use super::in_flight::{HandOff, InFlight};
 use super::job_board::JobBoard;
-use crate::clock;
-use crate::sync::lock;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time after which an unchanged list is renewed, and the time for its commit.

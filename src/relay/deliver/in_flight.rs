@@ -11,11 +11,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::MessageId;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
-
-use crate::clock;
-use crate::sync::lock;
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Hand-offs of one connection whose results may be uncommitted. With one, a connection waits for

@@ -15,11 +15,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::message::TlsRequest;
 use holdfast_core::queue::tables::routes::Protocol;
 use holdfast_core::queue::{Change, Message, MessageId, Queue};
+use holdfast_events::mail_event::MailEvent;
 use holdfast_storage::packed::PackedMap;
+use holdfast_tenancy::evidence::{alarmed, retry_requests};
+use holdfast_tenancy::test_mail::is_test_mail;
 
 use super::attempt::NO_SESSION;
 use super::context::DeliveryContext;
@@ -28,12 +33,7 @@ use super::host::next_hop::{NextHop, is_backscatter, next_hop_of, next_hop_under
 use super::leadership::Leadership;
 use super::results::dsn_tracker::DsnTracker;
 use super::results::settle::Settler;
-use crate::clock;
-use crate::mail_event::MailEvent;
 use crate::schedule::{DestinationId, Job, NoJob, Scheduler};
-use crate::sync::lock;
-use crate::tenancy::evidence::{alarmed, retry_requests};
-use crate::tenancy::test_mail::is_test_mail;
 
 /// Recipients per transaction: the number that every server must take (RFC 5321 §4.5.3.1.8).
 const RECIPIENTS_PER_TRANSACTION: usize = 100;

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Bytes, Fence};
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::command::Command;
@@ -21,8 +23,6 @@ use super::pulse::Pulse;
 use super::results::record::Results;
 use super::route_shares::RouteShares;
 use super::worker::Workers;
-use crate::clock;
-use crate::sync::lock;
 
 /// Interval at which the leader advances cluster time.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);

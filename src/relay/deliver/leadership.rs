@@ -17,6 +17,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_base::background::{Background, IDLE_PAUSE, Topic};
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Cluster, FinalDotPermit, Term};
 use holdfast_core::queue::message::ClusterTime;
 use holdfast_core::queue::{MessageId, Queue};
@@ -25,10 +28,7 @@ use tokio::sync::{Notify, watch};
 use super::host::next_hop::{HostSource, NextHop};
 use super::job_signal::JobSignal;
 use super::pulse::Pulse;
-use crate::background::{Background, IDLE_PAUSE, Topic};
-use crate::clock;
 use crate::schedule::{BACKSCATTER_SUFFIX, ConnectionLimits, DestinationId, DownReason, Pause, Scheduler};
-use crate::sync::lock;
 
 /// Pause between checks for a permit on a leader that does not deliver.
 const PERMIT_POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -3,15 +3,15 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::{ClusterNumber, FleetTable};
+use holdfast_fleet::Heard;
 use holdfast_storage::codec;
 
 use super::context::DeliveryContext;
 use super::leadership::Leadership;
-use crate::clock;
-use crate::fleet::Heard;
 use crate::schedule::{Division, Other};
-use crate::sync::lock;
 
 /// The name of the claims in a leader's report. The note is empty while it keeps to its even shares.
 const NOTE: &str = "limits";

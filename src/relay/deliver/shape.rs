@@ -5,6 +5,7 @@
 
 use std::sync::Mutex;
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::backlog::{Arrivals, DomainBacklog};
 use holdfast_core::queue::message::{Recipient, TlsRequest};
@@ -14,7 +15,6 @@ use super::host::next_hop::{next_hop_for, next_hop_of};
 use super::leader_actions::wait_reason::{NO_LEASE, ON_HOLD, custody_text};
 use super::leadership::{Leadership, down_text};
 use crate::schedule::{DestinationId, Parties};
-use crate::sync::lock;
 
 /// Upper bounds of the age classes in seconds. One more class takes all older mail.
 pub const AGE_BOUNDS_S: [u64; 7] = [300, 900, 3600, 4 * 3600, 12 * 3600, 86_400, 4 * 86_400];

@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
+use holdfast_base::clock;
+use holdfast_tenancy::notices::contacts::Webhook;
+use holdfast_tenancy::notices::webhook::{Call, signature};
 use http_body_util::Full;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Response, Uri};
@@ -11,9 +14,6 @@ use hyper::{Request, Response, Uri};
 use super::engine::DeliveryEngine;
 use super::host::guard::{Guard, MAIL_PORTS};
 use super::tls::https;
-use crate::clock;
-use crate::tenancy::notices::contacts::Webhook;
-use crate::tenancy::notices::webhook::{Call, signature};
 
 /// Time for one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);

@@ -11,10 +11,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::Message;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::tables::routes::RouteLimits;
 use holdfast_core::smtp::reply::ReceivedReply;
+use holdfast_events::mail_event::MailEvent;
 use tokio::sync::watch;
 use tracing::Instrument;
 
@@ -37,10 +40,7 @@ use super::leadership::{LEASE_POLL_INTERVAL, Leadership, may_deliver, pause_text
 use super::results::evidence::Observer;
 use super::results::record::Results;
 use super::tls::requirement::{TlsRequirement, trust_word};
-use crate::clock;
-use crate::mail_event::MailEvent;
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, Job, Refusal, limits_of};
-use crate::sync::lock;
 
 /// Command timeout for backscatter, which has few connections and hosts chosen by untrusted
 /// clients. The final dot keeps the normal timeout, or the DSN would be sent twice.

@@ -5,11 +5,11 @@ use holdfast_cluster::{Member, Receipt};
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::message::Envelope;
 use holdfast_core::smtp::reply::Reply;
+use holdfast_events::mail_event::{Greeting, MailEvent};
+use holdfast_events::maillog::{Batch, MailLog};
 
 use super::client::Client;
 use super::transaction::Transaction;
-use crate::mail_event::{Greeting, MailEvent};
-use crate::maillog::{Batch, MailLog};
 
 /// Adds the arrival of message `id`, which has `message_id` in its header.
 pub(super) fn add_arrival(

@@ -5,8 +5,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use holdfast_base::cause::plain;
+use holdfast_base::clock;
+use holdfast_base::config::Cloud;
+use holdfast_base::tls::certificate;
+use holdfast_base::tls::raw_key::has_short_rsa_key;
 use holdfast_core::smtp::lenient::has_verb;
 use holdfast_core::smtp::reply::Reply;
+use holdfast_events::mail_event::{Address, MailEvent, RefusalReason, RefusedEnvelope};
+use holdfast_tenancy::sending::applicant::Applicant;
+use holdfast_tenancy::sending::denial::Denial;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -16,14 +24,6 @@ use super::limits::pace::{IDLE_MAX_UNDER_LOAD, IdleLimit, POLL_INTERVAL, drain_t
 use super::refused_command::RefusedCommand;
 use super::session::SessionSettings;
 use super::tls::ReadAhead;
-use crate::cause::plain;
-use crate::clock;
-use crate::config::Cloud;
-use crate::mail_event::{Address, MailEvent, RefusalReason, RefusedEnvelope};
-use crate::tenancy::sending::applicant::Applicant;
-use crate::tenancy::sending::denial::Denial;
-use crate::tls::certificate;
-use crate::tls::raw_key::has_short_rsa_key;
 
 /// Time allowed for a TLS handshake, for sending replies, and for closing.
 const IO_TIMEOUT: Duration = Duration::from_secs(30);

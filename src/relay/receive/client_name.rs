@@ -5,12 +5,12 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use holdfast_base::clock;
+use holdfast_base::dns::reverse::ReverseName;
+use holdfast_events::mail_event::{MailEvent, Peer};
 use tokio::task::JoinHandle;
 
 use super::context::ListenerContext;
-use crate::clock;
-use crate::dns::reverse::ReverseName;
-use crate::mail_event::{MailEvent, Peer};
 
 /// A client's name and address.
 pub(crate) struct ClientName {

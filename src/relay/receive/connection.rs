@@ -10,12 +10,14 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use holdfast_base::clock;
 use holdfast_cluster::net::Stream;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_core::smtp::auth::Credentials;
 use holdfast_core::smtp::line::{self, Line};
 use holdfast_core::smtp::reply::Reply;
 use holdfast_core::smtp::xclient::XclientAttributes;
+use holdfast_events::mail_event::MailEvent;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -33,8 +35,6 @@ use super::refused_command::{CredentialLines, RefusedCommand};
 use super::refused_mail::RefusedMail;
 use super::session::{ERRORS_MAX, Session, SessionAction};
 use super::transaction::Transaction;
-use crate::clock;
-use crate::mail_event::MailEvent;
 
 /// Time after a message or chunk during which pipelined input may still be in transit.
 const PIPELINE_GRACE: Duration = Duration::from_secs(5);

@@ -7,8 +7,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::config::OutboundTls;
+use holdfast_base::config::network::Network;
+use holdfast_base::dns::reverse::ReverseDns;
 use holdfast_core::queue::feature_level;
 use holdfast_core::smtp::reply::Reply;
+use holdfast_events::counters::Counters;
+use holdfast_events::maillog::MailLog;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
@@ -24,11 +29,6 @@ use super::policy::greylist::GreylistPolicy;
 use super::policy::users::Users;
 use super::session::SessionSettings;
 use super::smarthost::gate::Smarthost;
-use crate::config::OutboundTls;
-use crate::config::network::Network;
-use crate::counters::Counters;
-use crate::dns::reverse::ReverseDns;
-use crate::maillog::MailLog;
 
 /// A listener's settings, and its handles to the rest of the node.
 pub struct ListenerContext {

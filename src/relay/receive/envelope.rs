@@ -1,5 +1,7 @@
 //! The envelope of a received message.
 
+use holdfast_base::clock;
+use holdfast_base::config::OutboundTls;
 use holdfast_core::queue::message::{Envelope, Extensions, Recipient, Submitter, TlsRequest};
 
 use super::client::Client;
@@ -7,8 +9,6 @@ use super::context::ListenerContext;
 use super::policy::recipient_policy::RelayRight;
 use super::trace::MessageHeader;
 use super::transaction::{AcceptedRecipient, Transaction};
-use crate::clock;
-use crate::config::OutboundTls;
 
 /// Builds the envelope that is stored with a message.
 pub(super) fn envelope(

@@ -6,14 +6,14 @@ use holdfast_core::queue::message::Envelope;
 use holdfast_core::queue::outgoing::Outgoing;
 use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::smtp::reply::Reply;
+use holdfast_events::mail_event::MailEvent;
+use holdfast_tenancy::sending::denial::Denial;
 
 use super::client::Client;
 use super::context::ListenerContext;
 use super::inspection::{self, Inspected, Inspection};
 use super::smarthost::submission::{Submission, Submitted};
 use super::transaction::Transaction;
-use crate::mail_event::MailEvent;
-use crate::tenancy::sending::denial::Denial;
 
 enum Work {
     Incoming(Box<Inspection>),

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use holdfast_authentication::dmarc::Policy;
 use holdfast_authentication::verdict::Verdict;
+use holdfast_base::clock;
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::message::{Envelope, HOLDERS_TAG, RecipientState};
 use holdfast_core::queue::quarantine::protection::Treatment;
@@ -15,6 +16,18 @@ use holdfast_core::queue::quarantine::{Cause, Class, Holder, Judged, Judgement, 
 use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
 use holdfast_core::smtp::reply::Reply;
+use holdfast_events::mail_event::{FilterResult, MailEvent};
+use holdfast_events::maillog::Batch;
+use holdfast_filter::impersonation::Known;
+use holdfast_filter::judge::{Action, Case, Scans, Wishes};
+use holdfast_filter::policy::{self, DomainPolicy};
+use holdfast_filter::scanners::Order;
+use holdfast_filter::source::Source;
+use holdfast_filter::{reading, rspamd};
+use holdfast_tenancy::filter::place;
+use holdfast_tenancy::filter::senders::{Origin, Remedy};
+use holdfast_tenancy::sending::grant::domain_of;
+use holdfast_tenancy::{ServiceResult, View};
 
 use super::client::Client;
 use super::context::ListenerContext;
@@ -24,19 +37,6 @@ use super::inspection::action_of;
 use super::policy::recipient_policy::RejectReason;
 use super::reject_replies::filter_away;
 use super::transaction::Transaction;
-use crate::clock;
-use crate::filter::impersonation::Known;
-use crate::filter::judge::{Action, Case, Scans, Wishes};
-use crate::filter::policy::{self, DomainPolicy};
-use crate::filter::scanners::Order;
-use crate::filter::source::Source;
-use crate::filter::{reading, rspamd};
-use crate::mail_event::{FilterResult, MailEvent};
-use crate::maillog::Batch;
-use crate::tenancy::filter::place;
-use crate::tenancy::filter::senders::{Origin, Remedy};
-use crate::tenancy::sending::grant::domain_of;
-use crate::tenancy::{ServiceResult, View};
 
 fn read<T>(context: &ListenerContext, read: impl FnOnce(&View<'_>) -> ServiceResult<T>) -> Option<T> {
     read(&View::new(&context.intake.queue(), clock::wall())).ok()

@@ -12,8 +12,7 @@ use holdfast_authentication::verdict::Verdict;
 use holdfast_authentication::{dkim, dmarc, spf};
 use holdfast_core::queue::MessageId;
 use holdfast_core::smtp::reply::Reply;
-
-use crate::mail_event::MailEvent;
+use holdfast_events::mail_event::MailEvent;
 
 /// The results of the three checks.
 pub(super) struct Findings {

@@ -6,11 +6,11 @@
 
 use std::sync::{Arc, OnceLock};
 
+use holdfast_base::http::responder::{Response, respond};
 use holdfast_cluster::net::Listener;
 
 use super::not_accepting::{Listed, NotAccepting, Readiness};
 use super::plain_http;
-use crate::http::responder::{Response, respond};
 
 /// Serves the health port. The node counts as starting until `readiness` is set.
 pub async fn run(listener: Listener, readiness: Arc<OnceLock<Readiness>>) {

@@ -11,19 +11,19 @@ use holdfast_authentication::dkim::Verifier;
 use holdfast_authentication::dmarc::{self, Identifier};
 use holdfast_authentication::header::{self, Header, HeaderEnd};
 use holdfast_authentication::{results, spf};
+use holdfast_base::clock;
+use holdfast_base::config::Config;
+use holdfast_base::dns::sender_records::SenderRecords;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::queue::tagged::Tag;
 use holdfast_core::smtp::reply::Reply;
+use holdfast_tenancy::domain::Owner;
 use tokio::sync::Semaphore;
 
 use super::findings::Findings;
 use super::trace::begins_with_body;
 use super::transaction::Transaction;
-use crate::clock;
-use crate::config::Config;
-use crate::dns::sender_records::SenderRecords;
-use crate::tenancy::domain::Owner;
 
 /// Longest header. Forged fields could hide behind a longer one, in a piece that has left memory.
 const HEADER_BYTES_MAX: usize = 240 << 10;

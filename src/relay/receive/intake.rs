@@ -15,6 +15,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Cluster, Fence, ProposeError, Receipt};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::command::Command;
@@ -25,19 +27,17 @@ use holdfast_core::queue::pieces::PieceRef;
 use holdfast_core::queue::tables::greylist::GreylistKey;
 use holdfast_core::queue::{MessageId, Queue};
 use holdfast_core::smtp::reply::Reply;
+use holdfast_events::mail_event::NO_COPIES;
+use holdfast_filter::model::in_use::ModelInUse;
+use holdfast_filter::model::weights::Model;
+use holdfast_filter::policy::Room;
+use holdfast_filter::scanners::Scanners;
+use holdfast_filter::source::Source;
+use holdfast_fleet::settings::SharedSettings;
+use holdfast_fleet::{FirstCopy, Fleet};
 
 use super::limits::partial_quota::PartialQuota;
 use super::limits::receive_memory::ReceiveMemory;
-use crate::clock;
-use crate::filter::model::in_use::ModelInUse;
-use crate::filter::model::weights::Model;
-use crate::filter::policy::Room;
-use crate::filter::scanners::Scanners;
-use crate::filter::source::Source;
-use crate::fleet::settings::SharedSettings;
-use crate::fleet::{FirstCopy, Fleet};
-use crate::mail_event::NO_COPIES;
-use crate::sync::lock;
 
 /// Attempts to withdraw the pieces of an abandoned message.
 const ABANDON_TRIES: usize = 8;

@@ -5,8 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::Background;
+use holdfast_base::reloadable::Reloadable;
 use holdfast_cluster::net::{Listener, Stream};
 use holdfast_core::smtp::reply::Reply;
+use holdfast_events::mail_event::{MailEvent, RefusalReason};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpSocket;
 use tokio::sync::OwnedSemaphorePermit;
@@ -17,9 +20,6 @@ use super::connection::serve;
 use super::context::ListenerContext;
 use super::limits::admission::AdmissionState;
 use super::proxy;
-use crate::background::Background;
-use crate::mail_event::{MailEvent, RefusalReason};
-use crate::reloadable::Reloadable;
 
 /// Connections that wait to be accepted.
 const BACKLOG: u32 = 1024;

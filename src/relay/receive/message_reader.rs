@@ -11,12 +11,16 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use holdfast_authentication::header::Header;
+use holdfast_base::clock;
 use holdfast_core::queue::message::MessageId;
 use holdfast_core::queue::outgoing::Outgoing;
 use holdfast_core::queue::pieces::PieceRef;
 use holdfast_core::smtp::line_ends::Normalizer;
 use holdfast_core::smtp::reply::Reply;
 use holdfast_core::smtp::{chunk, data};
+use holdfast_filter::source::Source;
+use holdfast_fleet::FirstCopy;
+use holdfast_tenancy::filter::senders::Remedy;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -38,10 +42,6 @@ use super::smarthost::provenance::poses_as;
 use super::smarthost::repair::{Defaults, repair};
 use super::trace::{self, MessageHeader, Trace};
 use super::transaction::Transaction;
-use crate::clock;
-use crate::filter::source::Source;
-use crate::fleet::FirstCopy;
-use crate::tenancy::filter::senders::Remedy;
 
 /// Most message bytes in one log entry. A longer message is cut into pieces.
 const PIECE_BYTES: usize = holdfast_cluster::BODY_BYTES_MAX;

@@ -17,15 +17,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::health::{Health, Work};
+use holdfast_base::reloadable::Reloadable;
 use holdfast_core::smtp::reply::Reply;
+use holdfast_fleet::Closed;
 use serde::{Deserialize, Serialize};
 
 use super::intake::Intake;
 use super::limits::admission::{Admission, AdmissionState};
-use crate::fleet::Closed;
-use crate::health::{Health, Work};
 use crate::receive::limits::sessions::SessionLimits;
-use crate::reloadable::Reloadable;
 
 /// Time without a sign of a quorum after which MAIL gets 451.
 const QUORUM_LOST_AFTER: Duration = Duration::from_secs(10);

@@ -2,12 +2,12 @@
 
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_core::smtp::reply::Reply;
+use holdfast_events::counters::{refusal_reason, refusal_reason_of_customer};
+use holdfast_events::mail_event::MailEvent;
+use holdfast_tenancy::filter::senders::Remedy;
 
 use super::client::Client;
 use super::context::ListenerContext;
-use crate::counters::{refusal_reason, refusal_reason_of_customer};
-use crate::mail_event::MailEvent;
-use crate::tenancy::filter::senders::Remedy;
 
 /// The transaction in which recipients were refused.
 pub(super) struct RefusedMail<'a> {

@@ -3,9 +3,9 @@
 use holdfast_core::smtp::address::{BadAddress, Mailbox};
 use holdfast_core::smtp::command::BadCommand;
 use holdfast_core::smtp::reply::Reply;
+use holdfast_events::maillog::address_for_log;
 
 use super::policy::recipient_policy::RejectReason;
-use crate::maillog::address_for_log;
 
 /// Answers a rejected recipient.
 pub(crate) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {

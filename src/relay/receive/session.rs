@@ -33,8 +33,9 @@ use super::reject_replies::{
     bad_helo, bad_sequence, no_valid_recipients, not_offered, refusal, tls_required, to_recipient,
 };
 pub use super::session_policy::SessionPolicy;
+use holdfast_base::own_hosts::OwnHosts;
+
 use super::transaction::{AcceptedRecipient, Transaction};
-use crate::own_hosts::OwnHosts;
 
 /// Errors after which the session is ended with 421.
 pub const ERRORS_MAX: u32 = 20;

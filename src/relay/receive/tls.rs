@@ -21,8 +21,8 @@ use tokio_rustls::TlsAcceptor;
 
 pub(super) use self::read_ahead::ReadAhead;
 pub use self::server_name::accept;
-use crate::tls::certificate;
-use crate::tls::raw_key::RawKeyVerifier;
+use holdfast_base::tls::certificate;
+use holdfast_base::tls::raw_key::RawKeyVerifier;
 
 /// TLS with certificates and their keys, 1.2 and later (RFC 8996 forbids what is older). `None` without a certificate. With `asks_clients` they may show
 /// certificates of their own.

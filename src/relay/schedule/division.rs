@@ -11,11 +11,11 @@
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
+use holdfast_base::limit_share::LimitShare;
 use holdfast_core::queue::fleet::ClusterNumber;
 
 use super::allowance::{Allowance, Demand};
 use super::job::DestinationId;
-use crate::limit_share::LimitShare;
 
 /// Most destinations of which a report has claims.
 const CLAIMS_MAX: usize = 1000;

@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_cluster::net::sim::Link;
-use holdfast_relay::sync::lock;
-
-use crate::schedules::{leader, schedule, wait_leader};
 use holdfast_simulation::hold::Saying;
 use holdfast_simulation::mail::Told;
 use holdfast_simulation::relay::{self, NODES, Order};
 use holdfast_simulation::world::World;
 use holdfast_simulation::{clients, judge, sites};
+
+use crate::schedules::{leader, schedule, wait_leader};
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)

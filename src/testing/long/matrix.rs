@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::ClusterState;
-use holdfast_relay::sync::lock;
 use holdfast_simulation::fleet::{episodes, operator};
 use holdfast_simulation::matrix::cell::{self, Cell, Failure, Part, Place};
 use holdfast_simulation::matrix::{run, start, table};

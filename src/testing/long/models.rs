@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Bytes, Fence, LogIndex};
 use holdfast_core::queue::Command;
 use holdfast_core::queue::tables::models::{ModelId, ModelStep};
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
-
 use holdfast_simulation::mail::{Told, is_long, octets_of};
 use holdfast_simulation::relay::Running;
 use holdfast_simulation::world::World;

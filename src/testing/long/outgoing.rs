@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::outgoing::Limit;
-use holdfast_relay::sync::lock;
-
 use holdfast_simulation::relay::NODES;
 use holdfast_simulation::submitters::{LIMIT, account};
 use holdfast_simulation::world::World;

@@ -22,8 +22,8 @@ fn p1_whatever_is_broken_no_mail_is_lost() {
         stay_on(core as usize);
     }
     let script = move |world: &mut World| {
-        holdfast_relay::sync::lock(&world.ledger).writes_records = true;
-        holdfast_relay::sync::lock(&world.ledger).judges_mail = true;
+        holdfast_base::sync::lock(&world.ledger).writes_records = true;
+        holdfast_base::sync::lock(&world.ledger).judges_mail = true;
         nemesis::torment(world, faults)
     };
     match play(seed, script) {

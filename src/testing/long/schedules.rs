@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::net::sim::Link;
 use holdfast_cluster::{Bytes, Fence};
 use holdfast_control::operations::error::OperationError;
 use holdfast_core::queue::{Command, feature_level};
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
-
 use holdfast_simulation::judge::Summary;
 use holdfast_simulation::mail::Told;
 use holdfast_simulation::relay::{self, NODES, Order};

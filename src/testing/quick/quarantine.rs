@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Bytes, Fence};
 use holdfast_core::queue::Command;
 use holdfast_core::queue::message::ClusterTime;
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
-
 use holdfast_simulation::world::World;
 use holdfast_simulation::{clients, nemesis, play, single_seed};
 

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_cluster::net::{Stream, connect_from};
 use holdfast_core::smtp::data::Encoder;
-use holdfast_relay::sync::lock;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::time::{sleep, timeout};
 

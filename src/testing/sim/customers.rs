@@ -5,9 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_cluster::net::{Listener, Stream};
 use holdfast_core::smtp::data::Decoder;
-use holdfast_relay::sync::lock;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::sleep;
 

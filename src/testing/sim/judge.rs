@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_control::operations::error::OperationError;
 use holdfast_core::queue::Queue;
-use holdfast_relay::sync::lock;
 
 use super::mail::{Told, is_long, marked};
 use super::relay::{NODES, place_of};

@@ -4,18 +4,18 @@
 
 use std::sync::{Arc, Mutex};
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Bytes, Cluster, LogIndex};
 use holdfast_control::operations::records::{RecordChange, RecordWrite, commit};
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::message::{Envelope, Extensions, Recipient, RecipientState};
 use holdfast_core::queue::quarantine::{Class, Holder, Judged, Judgement, Position, QuarantineAct};
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
-use holdfast_relay::clock;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::receive::intake::{AcceptOutcome, Intake};
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::Timestamp;
-use holdfast_relay::tenancy::filter::decision::Decision;
+use holdfast_tenancy::Timestamp;
+use holdfast_tenancy::filter::decision::Decision;
 use tokio::time::sleep;
 
 use super::chance::Chance;

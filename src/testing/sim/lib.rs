@@ -170,7 +170,7 @@ pub fn run_seeds(test: &str, seeds: std::ops::Range<u64>, faults: Duration) -> u
                     said.lines()
                         .filter(|line| !line.starts_with("counts "))
                         .for_each(|line| println!("{line}"));
-                    add_up(&mut holdfast_relay::sync::lock(totals), &said);
+                    add_up(&mut holdfast_base::sync::lock(totals), &said);
                     bad.fetch_add(u64::from(!is_well), Ordering::Relaxed);
                 }
             });

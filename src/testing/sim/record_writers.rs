@@ -4,6 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Cluster, LogIndex};
 use holdfast_control::operations::records::{ListWrite, Notice, RecordChange, RecordWrite, commit};
 use holdfast_core::queue::Queue;
@@ -11,7 +12,6 @@ use holdfast_core::queue::tables::mailboxes::ListChange;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::receive::intake::Intake;
-use holdfast_relay::sync::lock;
 use tokio::time::sleep;
 
 use super::chance::Chance;

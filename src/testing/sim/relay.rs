@@ -7,6 +7,14 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast::cli::run_init;
+use holdfast::node::tls::peer_tls;
+use holdfast::node::{MailService, NodeStorage, cluster_settings};
+use holdfast_base::background::Background;
+use holdfast_base::clock;
+use holdfast_base::config::{Config, DeliverySection, Size, Span};
+use holdfast_base::reloadable::Reloadable;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Bytes, Cluster, Fence, PeerTls};
 use holdfast_control::operations::Operations;
 use holdfast_control::operations::fleet_call::Topic;
@@ -18,16 +26,11 @@ use holdfast_core::queue::Queue;
 use holdfast_core::queue::command::Command;
 use holdfast_core::queue::fleet::Cell;
 use holdfast_core::queue::tables::routes::{RouteChange, TlsPolicy};
-use holdfast_relay::background::Background;
-use holdfast_relay::clock;
-use holdfast_relay::config::{Config, DeliverySection, Size, Span};
+use holdfast_events::maillog::MailLog;
+use holdfast_events::trace::journal::Journal;
+use holdfast_fleet::Fleet;
 use holdfast_relay::deliver::engine::DeliveryEngine;
-use holdfast_relay::fleet::Fleet;
-use holdfast_relay::maillog::MailLog;
 use holdfast_relay::receive::intake::Intake;
-use holdfast_relay::reloadable::Reloadable;
-use holdfast_relay::sync::lock;
-use holdfast_relay::trace::journal::Journal;
 use holdfast_storage::Keyring;
 use holdfast_storage::disk::sim::SimDisk;
 use holdfast_storage::index::sim::SimIndexStore;
@@ -35,9 +38,6 @@ use tokio::sync::mpsc;
 
 use super::mail::Ledger;
 use super::{judged_mail, record_writers, sites, submitters};
-use holdfast::cli::run_init;
-use holdfast::node::tls::peer_tls;
-use holdfast::node::{MailService, NodeStorage, cluster_settings};
 
 /// Nodes of a cluster. In a fleet, the world numbers the nodes of all clusters in one row.
 pub const NODES: u64 = 3;
@@ -136,7 +136,7 @@ impl Files {
 
     /// Turns on what customers' mail passes: the checks, a scanner, the journal and encryption at rest.
     ///
-    /// The first two need [`holdfast_relay::stand_ins`]. The journals are real files.
+    /// The first two need [`holdfast_base::stand_ins`]. The journals are real files.
     pub fn serve_customers(&mut self) {
         (self.keys, self.has_journals) = (Keyring::new(&[[7; _]]).unwrap(), true);
         self.scan_mail();

@@ -4,8 +4,8 @@ use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use holdfast_authentication::zone::Zone;
+use holdfast_base::stand_ins::{self, NAME_SERVER, RECURSION};
 use holdfast_cluster::net::{Listener, Stream, connect_from};
-use holdfast_relay::stand_ins::{self, NAME_SERVER, RECURSION};
 use holdfast_storage::disk::sim::SimDisk;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 

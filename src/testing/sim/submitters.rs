@@ -5,15 +5,15 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Bytes, Cluster, Fence};
 use holdfast_core::queue::command::Command;
 use holdfast_core::queue::message::{Envelope, Extensions, Recipient};
 use holdfast_core::queue::outgoing::{Account, Outgoing};
 use holdfast_core::queue::tables::routes::RouteChange;
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
-use holdfast_relay::clock;
 use holdfast_relay::receive::intake::{AcceptOutcome, Intake};
-use holdfast_relay::sync::lock;
 use tokio::time::sleep;
 
 use super::chance::Chance;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::ClusterState;
-use holdfast_relay::sync::lock;
 
 use super::host::Host;
 use super::mail::Ledger;

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_cluster::net::sim::{Link, Net};
-use holdfast_relay::sync::lock;
 use holdfast_storage::Keyring;
 use holdfast_storage::disk::sim::SimDisk;
 use holdfast_storage::index::sim::SimIndexStore;

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use holdfast_base::background::JobState;
+use holdfast_base::output_state::OutputState;
+use holdfast_base::tls::certificate::Certificate;
 use holdfast_core::queue::ledger::Ledger;
 use holdfast_core::queue::tagged::Tags;
-use holdfast_relay::background::JobState;
 use holdfast_relay::deliver::reach::Stranded;
-use holdfast_relay::output_state::OutputState;
-use holdfast_relay::tls::certificate::Certificate;
 use serde::{Deserialize, Serialize};
 
 use super::pause::Pause;

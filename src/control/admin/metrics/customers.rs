@@ -1,13 +1,13 @@
 //! The gauges of customers' shared bounds, notices, suspensions, counts, log and directories.
 
-use holdfast_relay::clock;
-use holdfast_relay::filter::model::choice::Choice;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::directory::runs::DirectoryState;
-use holdfast_relay::tenancy::directory::settings::Directory;
-use holdfast_relay::tenancy::notices::outage::Outage;
-use holdfast_relay::tenancy::notices::webhook;
-use holdfast_relay::tenancy::{View, counts, suspension};
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
+use holdfast_filter::model::choice::Choice;
+use holdfast_tenancy::directory::runs::DirectoryState;
+use holdfast_tenancy::directory::settings::Directory;
+use holdfast_tenancy::notices::outage::Outage;
+use holdfast_tenancy::notices::webhook;
+use holdfast_tenancy::{View, counts, suspension};
 
 use super::Gauges;
 use crate::customers::directories::info::standing;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_relay::sync::lock;
+use holdfast_base::sync::lock;
 
 use super::{Gauges, Series, quoted};
 use crate::operations::Operations;

@@ -1,11 +1,11 @@
 //! Pure. A directory as the panel, the API and the metrics show it: without its secrets.
 
-use holdfast_relay::import::address::written;
-use holdfast_relay::tenancy::directory::feed::Feed;
-use holdfast_relay::tenancy::directory::result::{FeedResult, ListResult};
-use holdfast_relay::tenancy::directory::runs::{DirectoryState, Run, Runs};
-use holdfast_relay::tenancy::directory::settings::{Directory, DirectoryKind, GraphCloud, Source};
-use holdfast_relay::tenancy::{DirectoryId, ServiceResult, Timestamp, Versioned, View};
+use holdfast_tenancy::directory::feed::Feed;
+use holdfast_tenancy::directory::result::{FeedResult, ListResult};
+use holdfast_tenancy::directory::runs::{DirectoryState, Run, Runs};
+use holdfast_tenancy::directory::settings::{Directory, DirectoryKind, GraphCloud, Source};
+use holdfast_tenancy::import::address::written;
+use holdfast_tenancy::{DirectoryId, ServiceResult, Timestamp, Versioned, View};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

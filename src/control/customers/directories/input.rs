@@ -2,18 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_base::tls::certificate::parse_key_digest;
 use holdfast_core::smtp::address::is_host_name;
 use holdfast_core::text::hex;
-use holdfast_relay::import::address::{ListEntry, shown};
-use holdfast_relay::import::attributes::ADDRESS_ATTRIBUTES;
-use holdfast_relay::tenancy::directory::feed::Feed;
-use holdfast_relay::tenancy::directory::settings::{
-    Directory, DirectoryKind, Graph, GraphCloud, Ldap, Source,
-};
-use holdfast_relay::tenancy::domain::{DOMAINS_MAX, Domain};
-use holdfast_relay::tenancy::pasted_list::Pasted;
-use holdfast_relay::tenancy::{FieldError, ServiceError, ServiceResult, View, input, relay_host, sentence};
-use holdfast_relay::tls::certificate::parse_key_digest;
+use holdfast_tenancy::directory::feed::Feed;
+use holdfast_tenancy::directory::settings::{Directory, DirectoryKind, Graph, GraphCloud, Ldap, Source};
+use holdfast_tenancy::domain::{DOMAINS_MAX, Domain};
+use holdfast_tenancy::import::address::{ListEntry, shown};
+use holdfast_tenancy::import::attributes::ADDRESS_ATTRIBUTES;
+use holdfast_tenancy::pasted_list::Pasted;
+use holdfast_tenancy::{FieldError, ServiceError, ServiceResult, View, input, relay_host, sentence};
 use schemars::JsonSchema;
 use serde::Deserialize;
 

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use holdfast_base::clock;
 use holdfast_core::queue::feature_level;
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::activity::Topic;
-use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
-use holdfast_relay::tenancy::directory::feed::Feed;
-use holdfast_relay::tenancy::directory::runs::{RunRequest, Runs};
-use holdfast_relay::tenancy::directory::settings::{
+use holdfast_tenancy::activity::Topic;
+use holdfast_tenancy::allowance::{Allowance, Renewal};
+use holdfast_tenancy::directory::feed::Feed;
+use holdfast_tenancy::directory::runs::{RunRequest, Runs};
+use holdfast_tenancy::directory::settings::{
     DIRECTORIES_MAX, Directory, DirectoryKind, Graph, GraphKey, Ldap, Source,
 };
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::{
     CustomerId, DirectoryId, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Transaction,
     Version, Versioned, View,
 };
@@ -142,7 +142,7 @@ impl Caller {
 
     /// True if the last run of a visible customer's directory has failed, is late or waits for a person.
     pub fn is_out_of_sync(&self, customer: &str, id: &DirectoryId) -> ServiceResult<bool> {
-        use holdfast_relay::tenancy::directory::runs::DirectoryState::{Failed, NeedsAttention, Overdue};
+        use holdfast_tenancy::directory::runs::DirectoryState::{Failed, NeedsAttention, Overdue};
         let key = Directory::prefix(&self.visible_customer(customer)?.id).key(id.as_str());
         let standing =
             self.read(|view| view.get(&key)?.map(|it| super::info::standing(view, &it)).transpose())?;

@@ -1,16 +1,16 @@
 //! Pure. Stores the end of a directory's run, and tells people what needs them.
 
 use holdfast_core::text::thousands;
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::directory::feed::Feed;
-use holdfast_relay::tenancy::directory::reading::ReadingCounts;
-use holdfast_relay::tenancy::directory::result::{FeedResult, ListOutcome, ListResult};
-use holdfast_relay::tenancy::directory::runs::{DirectoryState, FAILURES_TOLD, Run, Runs};
-use holdfast_relay::tenancy::directory::settings::{Directory, Source};
-use holdfast_relay::tenancy::notices::contacts::Contacts;
-use holdfast_relay::tenancy::notices::notice::Notice;
-use holdfast_relay::tenancy::site::Site;
-use holdfast_relay::tenancy::{Actor, ServiceError, ServiceResult, Transaction, View, outbox};
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::directory::feed::Feed;
+use holdfast_tenancy::directory::reading::ReadingCounts;
+use holdfast_tenancy::directory::result::{FeedResult, ListOutcome, ListResult};
+use holdfast_tenancy::directory::runs::{DirectoryState, FAILURES_TOLD, Run, Runs};
+use holdfast_tenancy::directory::settings::{Directory, Source};
+use holdfast_tenancy::notices::contacts::Contacts;
+use holdfast_tenancy::notices::notice::Notice;
+use holdfast_tenancy::site::Site;
+use holdfast_tenancy::{Actor, ServiceError, ServiceResult, Transaction, View, outbox};
 
 /// Bytes for the added addresses that all results of a run name, and likewise for the removed ones.
 const NAMED_BYTES_MAX: usize = 16 << 10;

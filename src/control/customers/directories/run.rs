@@ -6,21 +6,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use holdfast_base::clock;
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::record_change::ListWrite;
 use holdfast_core::queue::tables::mailboxes::ListChange;
-use holdfast_relay::clock;
-use holdfast_relay::import::addressee::Addressee;
-use holdfast_relay::tenancy::activity::{self, ActivityKind, Topic};
-use holdfast_relay::tenancy::addresses::Description;
-use holdfast_relay::tenancy::directory::decision::{Decision, Facts, decide_changes};
-use holdfast_relay::tenancy::directory::feed::Feed;
-use holdfast_relay::tenancy::directory::reading::{Reading, Targets};
-use holdfast_relay::tenancy::directory::result::{FeedResult, ListOutcome, ListResult};
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::mailboxes::{LastChange, MailboxPlan, names_in};
-use holdfast_relay::tenancy::{Event, ServiceError, ServiceResult, Transaction, View};
+use holdfast_tenancy::activity::{self, ActivityKind, Topic};
+use holdfast_tenancy::addresses::Description;
+use holdfast_tenancy::directory::decision::{Decision, Facts, decide_changes};
+use holdfast_tenancy::directory::feed::Feed;
+use holdfast_tenancy::directory::reading::{Reading, Targets};
+use holdfast_tenancy::directory::result::{FeedResult, ListOutcome, ListResult};
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::import::addressee::Addressee;
+use holdfast_tenancy::mailboxes::{LastChange, MailboxPlan, names_in};
+use holdfast_tenancy::{Event, ServiceError, ServiceResult, Transaction, View};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::report::{Finished, Job};

@@ -13,14 +13,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::{BackgroundJob, ChildTask, IDLE_PAUSE, Topic};
+use holdfast_base::clock;
 use holdfast_core::queue::tables::recent_keys::SeenChanges;
-use holdfast_relay::background::{BackgroundJob, ChildTask, IDLE_PAUSE, Topic};
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::directory::feed::Feed;
-use holdfast_relay::tenancy::directory::runs::Runs;
-use holdfast_relay::tenancy::directory::settings::Directory;
-use holdfast_relay::tenancy::kind::Kind;
-use holdfast_relay::tenancy::{CustomerId, ServiceResult, Timestamp, View};
+use holdfast_tenancy::directory::feed::Feed;
+use holdfast_tenancy::directory::runs::Runs;
+use holdfast_tenancy::directory::settings::Directory;
+use holdfast_tenancy::kind::Kind;
+use holdfast_tenancy::{CustomerId, ServiceResult, Timestamp, View};
 use tokio::sync::Semaphore;
 
 use super::report::Job;

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use holdfast_base::clock;
 use holdfast_core::text::thousands;
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::{ServiceResult, Timestamp, View};
-use holdfast_relay::trace::evidence::document::Mark;
-use holdfast_relay::trace::rows::figures::{Cases, Figures};
-use holdfast_relay::trace::rows::row::SERVICE;
-use holdfast_relay::trace::statement::Time;
-use holdfast_relay::trace::uptime::Uptime;
+use holdfast_events::trace::evidence::document::Mark;
+use holdfast_events::trace::rows::figures::{Cases, Figures};
+use holdfast_events::trace::rows::row::SERVICE;
+use holdfast_events::trace::statement::Time;
+use holdfast_events::trace::uptime::Uptime;
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::{ServiceResult, Timestamp, View};
 
 use crate::customers::context::Service;
 use crate::operations::asking::{Asked, ask_all};

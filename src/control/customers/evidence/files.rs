@@ -3,12 +3,12 @@
 use std::ops::RangeInclusive;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use holdfast_base::clock;
 use holdfast_core::text::hex;
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::{ActorKind, Event, ServiceError, ServiceResult};
-use holdfast_relay::trace::evidence::document::{Evidence, FORMAT, List};
-use holdfast_relay::trace::evidence::signed;
-use holdfast_relay::trace::statement::{Coverage, Time};
+use holdfast_events::trace::evidence::document::{Evidence, FORMAT, List};
+use holdfast_events::trace::evidence::signed;
+use holdfast_events::trace::statement::{Coverage, Time};
+use holdfast_tenancy::{ActorKind, Event, ServiceError, ServiceResult};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_base::tls::certificate;
 use holdfast_core::queue::tables::routes::TlsPolicy;
 use holdfast_core::text::{duration_in_words, thousands};
-use holdfast_relay::tenancy::ServiceResult;
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tls::certificate;
-use holdfast_relay::trace::evidence::document::Mark::{Configured, Measured, NoData};
-use holdfast_relay::trace::evidence::document::Section;
-use holdfast_relay::trace::rows::figures::{Cases, NO_TLS, UNKNOWN_TLS};
+use holdfast_events::trace::evidence::document::Mark::{Configured, Measured, NoData};
+use holdfast_events::trace::evidence::document::Section;
+use holdfast_events::trace::rows::figures::{Cases, NO_TLS, UNKNOWN_TLS};
+use holdfast_tenancy::ServiceResult;
+use holdfast_tenancy::domain::Domain;
 
 use super::facts::{Facts, node_name, number, yes};
 

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use holdfast_core::text::thousands;
-use holdfast_relay::tenancy::ServiceResult;
-use holdfast_relay::tenancy::retention::{Retention, in_words};
-use holdfast_relay::trace::evidence::document::Mark::{Configured, Measured, NoData, NotMet};
-use holdfast_relay::trace::evidence::document::Section;
-use holdfast_relay::trace::rows::figures::Cases;
-use holdfast_relay::trace::statement::Time;
-use holdfast_relay::trace::wording::listed;
+use holdfast_events::trace::evidence::document::Mark::{Configured, Measured, NoData, NotMet};
+use holdfast_events::trace::evidence::document::Section;
+use holdfast_events::trace::rows::figures::Cases;
+use holdfast_events::trace::statement::Time;
+use holdfast_events::trace::wording::listed;
+use holdfast_tenancy::ServiceResult;
+use holdfast_tenancy::retention::{Retention, in_words};
 
 use super::facts::{Facts, number, time};
 use crate::operations::drill::record::Verdict;

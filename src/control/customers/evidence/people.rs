@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 
 use holdfast_core::queue::tables::mailboxes::MailboxList;
-use holdfast_relay::tenancy::activity::{self, Activity, ActivityKind, RETENTION_DAYS};
-use holdfast_relay::tenancy::api_key::ApiKey;
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::filter::place::holder_of;
-use holdfast_relay::tenancy::mailbox_user::MailboxUser;
-use holdfast_relay::tenancy::person::Person;
-use holdfast_relay::tenancy::reseller::Reseller;
-use holdfast_relay::tenancy::sso::settings::Sso;
-use holdfast_relay::tenancy::{Realm, Role, ServiceResult};
-use holdfast_relay::trace::evidence::document::Mark::{Configured, Measured, NoData, NotMet, Stated};
-use holdfast_relay::trace::evidence::document::Section;
-use holdfast_relay::trace::rows::figures::Cases;
-use holdfast_relay::trace::wording::listed;
+use holdfast_events::trace::evidence::document::Mark::{Configured, Measured, NoData, NotMet, Stated};
+use holdfast_events::trace::evidence::document::Section;
+use holdfast_events::trace::rows::figures::Cases;
+use holdfast_events::trace::wording::listed;
+use holdfast_tenancy::activity::{self, Activity, ActivityKind, RETENTION_DAYS};
+use holdfast_tenancy::api_key::ApiKey;
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::mailbox_user::MailboxUser;
+use holdfast_tenancy::person::Person;
+use holdfast_tenancy::reseller::Reseller;
+use holdfast_tenancy::sso::settings::Sso;
+use holdfast_tenancy::{Realm, Role, ServiceResult};
 
 use super::facts::{Facts, number, time, yes};
 
@@ -241,8 +241,9 @@ impl Facts<'_> {
             by_staff += u64::from(it.actor.is_staff);
         }
         let reach = self.read(|view| activity::reach(view, &self.realm(), true))?;
-        let expired =
-            holdfast_relay::trace::statement::Time::of_day(self.now.day().saturating_sub(RETENTION_DAYS - 1));
+        let expired = holdfast_events::trace::statement::Time::of_day(
+            self.now.day().saturating_sub(RETENTION_DAYS - 1),
+        );
         let since = reach.iter().filter_map(|it| it.complete_since.map(time)).fold(expired, Ord::max);
         Ok((
             cases,

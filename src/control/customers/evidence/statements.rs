@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use holdfast_core::queue::feature_level;
-use holdfast_relay::tenancy::kind::Kind;
-use holdfast_relay::tenancy::{Event, Key, Realm, ServiceError, ServiceResult, View};
-use holdfast_relay::trace::evidence::document::{Mark, Section};
-use holdfast_relay::trace::statement::Time;
+use holdfast_events::trace::evidence::document::{Mark, Section};
+use holdfast_events::trace::statement::Time;
+use holdfast_tenancy::kind::Kind;
+use holdfast_tenancy::{Event, Key, Realm, ServiceError, ServiceResult, View};
 use serde::{Deserialize, Serialize};
 
 use crate::customers::caller::Caller;
@@ -50,7 +50,7 @@ impl Caller {
             let fault = if TOPICS.iter().all(|known| known.0 != topic) {
                 format!("is no topic; use {}", TOPICS.map(|it| it.0).join(", "))
             } else if Time::parse_day(&it.date)
-                .is_none_or(|day| day > Time::from(holdfast_relay::clock::wall()).day() + 1)
+                .is_none_or(|day| day > Time::from(holdfast_base::clock::wall()).day() + 1)
             {
                 "needs a date such as 2026-01-31 that is not in the future".into()
             } else if it.text.trim().is_empty()

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::clock;
 use holdfast_core::queue::feature_level;
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::filter::authors::{self, Changes};
-use holdfast_relay::tenancy::{Realm, ServiceResult};
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::filter::authors::{self, Changes};
+use holdfast_tenancy::{Realm, ServiceResult};
 
 use crate::customers::context::Service;
 use crate::customers::list_work::in_background;

@@ -4,11 +4,11 @@ use holdfast_core::queue::feature_level;
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
-use holdfast_relay::tenancy::filter::digest::Cursor;
-use holdfast_relay::tenancy::filter::place::holder_of;
-use holdfast_relay::tenancy::filter::settings::{Exceptions, MailboxWithExceptions, digest_hours};
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::activity::{ActivityKind, Topic};
+use holdfast_tenancy::filter::digest::Cursor;
+use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::filter::settings::{Exceptions, MailboxWithExceptions, digest_hours};
+use holdfast_tenancy::{
     DomainAccess, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Version, Versioned,
     View, addresses, pasted,
 };

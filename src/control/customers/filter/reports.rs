@@ -11,11 +11,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::BackgroundJob;
 use holdfast_core::queue::quarantine::Holder;
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::filter::reading;
-use holdfast_relay::tenancy::filter::settings::DomainFilter;
-use holdfast_relay::tenancy::{Permission, ServiceError, ServiceResult, View, secret};
+use holdfast_filter::reading;
+use holdfast_tenancy::filter::settings::DomainFilter;
+use holdfast_tenancy::{Permission, ServiceError, ServiceResult, View, secret};
 use schemars::JsonSchema;
 use serde::Deserialize;
 

@@ -3,10 +3,10 @@
 use holdfast_core::queue::named_setting::quoted;
 use holdfast_core::queue::tables::mailboxes::MailboxList;
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_relay::tenancy::activity::ActivityKind;
-use holdfast_relay::tenancy::filter::packed_senders;
-use holdfast_relay::tenancy::filter::senders::{self, LIST_MAX, Match, Origin, SenderAction, SenderEntry};
-use holdfast_relay::tenancy::{Page, PageRequest, Permission, ServiceError, ServiceResult};
+use holdfast_tenancy::activity::ActivityKind;
+use holdfast_tenancy::filter::packed_senders;
+use holdfast_tenancy::filter::senders::{self, LIST_MAX, Match, Origin, SenderAction, SenderEntry};
+use holdfast_tenancy::{Page, PageRequest, Permission, ServiceError, ServiceResult};
 
 use super::mailbox::Place;
 use super::settings::require_level;

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use holdfast_authentication::author::organizational_domain;
 use holdfast_authentication::dmarc;
+use holdfast_base::config::filter::Scanner;
+use holdfast_base::dns::answer::LookupFailure;
 use holdfast_core::queue::named_setting::text_of;
 use holdfast_core::queue::quarantine::options::{
     Days, IfAway, Profile, QuarantineAt, RefuseAt, UsuallyOn, VirusAction,
@@ -11,19 +13,15 @@ use holdfast_core::queue::quarantine::options::{
 use holdfast_core::queue::quarantine::protection::{BannedExtensions, Treatment};
 use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::queue::{DomainSettings, feature_level};
-use holdfast_relay::config::filter::Scanner;
-use holdfast_relay::dns::answer::LookupFailure;
-use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
-use holdfast_relay::tenancy::alias;
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::filter::digest::Cursor;
-use holdfast_relay::tenancy::filter::place::{self, holder_of};
-use holdfast_relay::tenancy::filter::protected::{Protected, ProtectedName};
-use holdfast_relay::tenancy::filter::settings::{DomainFilter, SomeRights, UserRights, digest_hours};
-use holdfast_relay::tenancy::zone::Zone;
-use holdfast_relay::tenancy::{
-    DomainAccess, Permission, ServiceError, ServiceResult, Version, Versioned, View,
-};
+use holdfast_tenancy::activity::{ActivityKind, Topic};
+use holdfast_tenancy::alias;
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::filter::digest::Cursor;
+use holdfast_tenancy::filter::place::{self, holder_of};
+use holdfast_tenancy::filter::protected::{Protected, ProtectedName};
+use holdfast_tenancy::filter::settings::{DomainFilter, SomeRights, UserRights, digest_hours};
+use holdfast_tenancy::zone::Zone;
+use holdfast_tenancy::{DomainAccess, Permission, ServiceError, ServiceResult, Version, Versioned, View};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -1,16 +1,16 @@
 //! A caller's scope in the journals, and the nodes' statements within it.
 
+use holdfast_base::clock;
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::quarantine::options::Days;
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::{Event, Permission, ServiceResult, addresses, beginnings, input};
-use holdfast_relay::trace::receipt::{AskedCluster, Inquiry, Receipt};
-use holdfast_relay::trace::scope::Scope;
-use holdfast_relay::trace::statement::{Step, Time};
-use holdfast_relay::trace::story::Story;
+use holdfast_events::trace::receipt::{AskedCluster, Inquiry, Receipt};
+use holdfast_events::trace::scope::Scope;
+use holdfast_events::trace::statement::{Step, Time};
+use holdfast_events::trace::story::Story;
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::{Event, Permission, ServiceResult, addresses, beginnings, input};
 
 use crate::customers::caller::Caller;
 use crate::operations::journals::{Purpose, Question, name_answering};

@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use holdfast_core::queue::feature_level;
 use holdfast_core::queue::tables::restore_state::RestoreState;
-use holdfast_relay::tenancy::activity::{self, Activity, RingCopy};
-use holdfast_relay::tenancy::{
+use holdfast_events::trace::rows::events::NodeEvents;
+use holdfast_events::trace::rows::tail::Cursor;
+use holdfast_events::trace::scope::Scope;
+use holdfast_events::trace::statement::Time;
+use holdfast_tenancy::activity::{self, Activity, RingCopy};
+use holdfast_tenancy::{
     CustomerId, Permission, Realm, ServiceError, ServiceResult, Timestamp, View, deflate, inflate, secret,
 };
-use holdfast_relay::trace::rows::events::NodeEvents;
-use holdfast_relay::trace::rows::tail::Cursor;
-use holdfast_relay::trace::scope::Scope;
-use holdfast_relay::trace::statement::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

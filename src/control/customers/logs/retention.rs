@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use data_encoding::BASE64;
+use holdfast_base::clock;
 use holdfast_core::queue::feature_level;
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::retention::{CLEAR_DAYS, DAYS, Retention, in_words};
-use holdfast_relay::tenancy::{
+use holdfast_events::trace::statement::Time;
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::retention::{CLEAR_DAYS, DAYS, Retention, in_words};
+use holdfast_tenancy::{
     CustomerId, Event, Permission, ServiceError, ServiceResult, Transaction, Version, Versioned, outbox,
 };
-use holdfast_relay::trace::statement::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

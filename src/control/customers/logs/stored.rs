@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_relay::trace::listing::{Listed, Wanted};
-use holdfast_relay::trace::receipt::{Answer, AskedCluster, Receipt};
-use holdfast_relay::trace::rows::tail::NodeGap;
-use holdfast_relay::trace::scope::Scope;
-use holdfast_relay::trace::search::accounts_in;
-use holdfast_relay::trace::statement::{Account, Statement, Time};
+use holdfast_events::trace::listing::{Listed, Wanted};
+use holdfast_events::trace::receipt::{Answer, AskedCluster, Receipt};
+use holdfast_events::trace::rows::tail::NodeGap;
+use holdfast_events::trace::scope::Scope;
+use holdfast_events::trace::search::accounts_in;
+use holdfast_events::trace::statement::{Account, Statement, Time};
 use serde::de::DeserializeOwned;
 
 use crate::operations::Operations;
@@ -183,7 +183,7 @@ fn merge(own: &mut Account, stored: Account) {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_relay::trace::statement::{Event, Step};
+    use holdfast_events::trace::statement::{Event, Step};
 
     use super::*;
 

@@ -1,11 +1,11 @@
 //! The replicated side of the log stores: their records, their policy, and operators' orders.
 
+use holdfast_base::clock;
 use holdfast_core::queue::feature_level;
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::counts::DAY_S;
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::retention::{self, CLEAR_DAYS, Retention};
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::counts::DAY_S;
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::retention::{self, CLEAR_DAYS, Retention};
+use holdfast_tenancy::{
     CustomerId, Event, Realm, ServiceError, ServiceResult, Transaction, activity, archiving,
 };
 use serde::{Deserialize, Serialize};

@@ -1,20 +1,20 @@
 //! One message's way as its customer sees it, and the signed receipt.
 
 use holdfast_core::queue::MessageId;
-use holdfast_relay::tenancy::{ServiceError, ServiceResult, Timestamp};
-use holdfast_relay::trace::receipt::{AskedCluster, Receipt};
-use holdfast_relay::trace::scope::Scope;
-use holdfast_relay::trace::search::Query;
-use holdfast_relay::trace::statement::{Step, Time};
-use holdfast_relay::trace::story::{Outcome, Story};
-use holdfast_relay::trace::{stories, wording};
+use holdfast_events::trace::receipt::{AskedCluster, Receipt};
+use holdfast_events::trace::scope::Scope;
+use holdfast_events::trace::search::Query;
+use holdfast_events::trace::statement::{Step, Time};
+use holdfast_events::trace::story::{Outcome, Story};
+use holdfast_events::trace::{stories, wording};
+use holdfast_tenancy::View;
+use holdfast_tenancy::{ServiceError, ServiceResult, Timestamp};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::stored::StoreSearch;
 use crate::customers::caller::Caller;
 use crate::operations::journals::Purpose;
-use holdfast_relay::tenancy::View;
 
 /// Rounds of signing. Each signature covers the list of nodes, so one that fails makes all void.
 const SIGNING_ROUNDS_MAX: usize = 3;

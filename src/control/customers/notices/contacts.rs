@@ -1,13 +1,13 @@
 //! Reads and changes a customer's contacts, and sends them a test.
 
-use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
-use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::notices::contacts::{self, Contacts, MINUTES_MAX, Webhook};
-use holdfast_relay::tenancy::notices::notice::Notice;
-use holdfast_relay::tenancy::notices::outage::Outage;
-use holdfast_relay::tenancy::notices::webhook::{self, LastCall};
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::activity::{ActivityKind, Topic};
+use holdfast_tenancy::allowance::{Allowance, Renewal};
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::notices::contacts::{self, Contacts, MINUTES_MAX, Webhook};
+use holdfast_tenancy::notices::notice::Notice;
+use holdfast_tenancy::notices::outage::Outage;
+use holdfast_tenancy::notices::webhook::{self, LastCall};
+use holdfast_tenancy::{
     CustomerId, Event, Permission, ServiceError, ServiceResult, Timestamp, Transaction, Version, Versioned,
     View,
 };

@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::{BackgroundJob, ChildTask, IDLE_PAUSE, Topic};
+use holdfast_base::cause::plain;
 use holdfast_core::queue::tables::recent_keys::SeenChanges;
-use holdfast_relay::background::{BackgroundJob, ChildTask, IDLE_PAUSE, Topic};
-use holdfast_relay::cause::plain;
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::domain_status::Faults;
-use holdfast_relay::tenancy::kind::Kind;
-use holdfast_relay::tenancy::notices::contacts::Contacts;
-use holdfast_relay::tenancy::notices::outage::{self, Sighting};
-use holdfast_relay::tenancy::notices::{notice, webhook};
-use holdfast_relay::tenancy::reseller::Reseller;
-use holdfast_relay::tenancy::{CustomerId, ServiceResult, View};
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::domain_status::Faults;
+use holdfast_tenancy::kind::Kind;
+use holdfast_tenancy::notices::contacts::Contacts;
+use holdfast_tenancy::notices::outage::{self, Sighting};
+use holdfast_tenancy::notices::{notice, webhook};
+use holdfast_tenancy::reseller::Reseller;
+use holdfast_tenancy::{CustomerId, ServiceResult, View};
 
 use crate::customers::context::Service;
 

@@ -9,15 +9,15 @@
 
 use holdfast_core::queue::quarantine::{Cause, Class, ItemId, QuarantineAct, Score, Unchecked};
 use holdfast_core::queue::tables::mailboxes;
-use holdfast_relay::filter::reading::{Heading, one_line};
-use holdfast_relay::tenancy::activity::Topic;
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::domain::Owner;
-use holdfast_relay::tenancy::filter::decision::{Decision, Request};
-use holdfast_relay::tenancy::filter::settings::RecoverRight;
-use holdfast_relay::tenancy::filter::{place, senders};
-use holdfast_relay::tenancy::redirection;
-use holdfast_relay::tenancy::{CustomerId, Event, Permission, ServiceResult, Timestamp, View, beginnings};
+use holdfast_filter::reading::{Heading, one_line};
+use holdfast_tenancy::activity::Topic;
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::domain::Owner;
+use holdfast_tenancy::filter::decision::{Decision, Request};
+use holdfast_tenancy::filter::settings::RecoverRight;
+use holdfast_tenancy::filter::{place, senders};
+use holdfast_tenancy::redirection;
+use holdfast_tenancy::{CustomerId, Event, Permission, ServiceResult, Timestamp, View, beginnings};
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -5,19 +5,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_base::config::network::Network;
 use holdfast_core::queue::quarantine::{ITEMS_MAX, ItemId, QuarantineAct};
-use holdfast_relay::config::network::Network;
-use holdfast_relay::filter::reading::Heading;
-use holdfast_relay::tenancy::Realm;
-use holdfast_relay::tenancy::activity::ActivityKind;
-use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
-use holdfast_relay::tenancy::filter::decision::{Block, Decision, Request};
-use holdfast_relay::tenancy::filter::packed_senders;
-use holdfast_relay::tenancy::filter::place;
-use holdfast_relay::tenancy::filter::senders::{self, SenderAction, SenderEntry};
-use holdfast_relay::tenancy::filter::settings::RecoverRight;
-use holdfast_relay::tenancy::unicode::readable;
-use holdfast_relay::tenancy::{
+use holdfast_filter::reading::Heading;
+use holdfast_tenancy::Realm;
+use holdfast_tenancy::activity::ActivityKind;
+use holdfast_tenancy::allowance::{Allowance, Renewal};
+use holdfast_tenancy::filter::decision::{Block, Decision, Request};
+use holdfast_tenancy::filter::packed_senders;
+use holdfast_tenancy::filter::place;
+use holdfast_tenancy::filter::senders::{self, SenderAction, SenderEntry};
+use holdfast_tenancy::filter::settings::RecoverRight;
+use holdfast_tenancy::unicode::readable;
+use holdfast_tenancy::{
     CustomerId, Permission, ServiceError, ServiceResult, Transaction, View, addresses, outbox, redirection,
 };
 use schemars::JsonSchema;

@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::clock;
 use holdfast_core::queue::quarantine::Holder;
 use holdfast_core::queue::tables::recent_keys::SeenChanges;
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::View;
-use holdfast_relay::tenancy::filter::digest::Cursor;
-use holdfast_relay::tenancy::filter::place;
-use holdfast_relay::tenancy::kind::Kind;
+use holdfast_tenancy::View;
+use holdfast_tenancy::filter::digest::Cursor;
+use holdfast_tenancy::filter::place;
+use holdfast_tenancy::kind::Kind;
 use tokio::time::timeout;
 
 use crate::customers::context::Service;

@@ -1,10 +1,10 @@
 //! Pure. The wording of digests. They have text and HTML, and the only links in them are ours.
 
 use holdfast_core::text::{counted, thousands};
-use holdfast_relay::filter::reading::{Heading, one_line};
-use holdfast_relay::tenancy::mail_html::{MUTED, PARAGRAPH, button};
-use holdfast_relay::tenancy::unicode::readable;
-use holdfast_relay::tenancy::zone::Zone;
+use holdfast_filter::reading::{Heading, one_line};
+use holdfast_tenancy::mail_html::{MUTED, PARAGRAPH, button};
+use holdfast_tenancy::unicode::readable;
+use holdfast_tenancy::zone::Zone;
 use maud::{Markup, html};
 
 use super::access::from_of;

@@ -15,15 +15,15 @@ use holdfast_core::queue::fleet::Cell;
 use holdfast_core::queue::quarantine::{Class, Entry, Holder, ItemId};
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_relay::filter::reading::Heading;
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::filter::digest::{Cursor, Mark, Reader, Round};
-use holdfast_relay::tenancy::filter::settings::{DomainFilter, Exceptions};
-use holdfast_relay::tenancy::filter::{link, place};
-use holdfast_relay::tenancy::mail::Mail;
-use holdfast_relay::tenancy::person::PersonRef;
-use holdfast_relay::tenancy::zone::Zone;
-use holdfast_relay::tenancy::{
+use holdfast_filter::reading::Heading;
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::filter::digest::{Cursor, Mark, Reader, Round};
+use holdfast_tenancy::filter::settings::{DomainFilter, Exceptions};
+use holdfast_tenancy::filter::{link, place};
+use holdfast_tenancy::mail::Mail;
+use holdfast_tenancy::person::PersonRef;
+use holdfast_tenancy::zone::Zone;
+use holdfast_tenancy::{
     CustomerId, Realm, ServiceError, ServiceResult, Timestamp, View, addresses, beginnings, mailbox_user,
     outbox, redirection,
 };

@@ -6,14 +6,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use holdfast_core::queue::tables::mailboxes;
-use holdfast_relay::tenancy::filter::decision::Decision;
-use holdfast_relay::tenancy::filter::link;
-use holdfast_relay::tenancy::mailbox_user::MailboxUser;
-use holdfast_relay::tenancy::session::Subject;
-use holdfast_relay::tenancy::site::Site;
-use holdfast_relay::tenancy::{
-    Credential, CustomerId, Permission, Principal, Realm, ServiceError, ServiceResult,
-};
+use holdfast_tenancy::filter::decision::Decision;
+use holdfast_tenancy::filter::link;
+use holdfast_tenancy::mailbox_user::MailboxUser;
+use holdfast_tenancy::session::Subject;
+use holdfast_tenancy::site::Site;
+use holdfast_tenancy::{Credential, CustomerId, Permission, Principal, Realm, ServiceError, ServiceResult};
 
 use super::access::{Found, QuarantineItem, for_user};
 use super::acts::{Acted, Choice};

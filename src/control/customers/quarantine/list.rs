@@ -10,15 +10,15 @@ use holdfast_core::queue::fleet::Cell;
 use holdfast_core::queue::quarantine::{Class, Entry, Holder, ITEMS_MAX, ItemId};
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_relay::filter::policy::filtered;
-use holdfast_relay::filter::reading::Reading;
-use holdfast_relay::tenancy::Realm;
-use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::filter::decision::Request;
-use holdfast_relay::tenancy::filter::place;
-use holdfast_relay::tenancy::paging::{SCAN_MAX, cursor};
-use holdfast_relay::tenancy::{
+use holdfast_filter::policy::filtered;
+use holdfast_filter::reading::Reading;
+use holdfast_tenancy::Realm;
+use holdfast_tenancy::activity::{ActivityKind, Topic};
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::filter::decision::Request;
+use holdfast_tenancy::filter::place;
+use holdfast_tenancy::paging::{SCAN_MAX, cursor};
+use holdfast_tenancy::{
     CustomerId, Event, PageRequest, Permission, ServiceError, ServiceResult, View, addresses, input, outbox,
     pasted,
 };

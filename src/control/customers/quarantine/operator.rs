@@ -5,18 +5,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use holdfast_base::clock;
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::fleet::Cell;
 use holdfast_core::queue::quarantine::{Class, Entry, Holder, ITEMS_MAX, ItemId, QuarantineAct, Score};
 use holdfast_core::text::counted;
-use holdfast_relay::clock;
-use holdfast_relay::maillog::address_for_log;
-use holdfast_relay::tenancy::activity::{ActivityKind, Topic};
-use holdfast_relay::tenancy::filter::decision::Decision;
-use holdfast_relay::tenancy::filter::place;
-use holdfast_relay::tenancy::{
-    CustomerId, Event, ServiceError, ServiceResult, Timestamp, Transaction, input,
-};
+use holdfast_events::maillog::address_for_log;
+use holdfast_tenancy::activity::{ActivityKind, Topic};
+use holdfast_tenancy::filter::decision::Decision;
+use holdfast_tenancy::filter::place;
+use holdfast_tenancy::{CustomerId, Event, ServiceError, ServiceResult, Timestamp, Transaction, input};
 use serde::{Deserialize, Serialize};
 
 use super::access::event;

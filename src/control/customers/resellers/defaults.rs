@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::clock;
 use holdfast_core::queue::quarantine::options::Days;
 use holdfast_core::queue::tables::recent_keys::SeenChanges;
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::activity::{self, ActivityKind, Topic};
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::filter::defaults::FilterDefaults;
-use holdfast_relay::tenancy::filter::place::holder_of;
-use holdfast_relay::tenancy::filter::settings::{DomainFilter, digest_hours};
-use holdfast_relay::tenancy::kind::Kind;
-use holdfast_relay::tenancy::relay::own_route;
-use holdfast_relay::tenancy::reseller::Reseller;
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::activity::{self, ActivityKind, Topic};
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::filter::defaults::FilterDefaults;
+use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::filter::settings::{DomainFilter, digest_hours};
+use holdfast_tenancy::kind::Kind;
+use holdfast_tenancy::relay::own_route;
+use holdfast_tenancy::reseller::Reseller;
+use holdfast_tenancy::{
     Actor, CustomerId, DomainAccess, Permission, Realm, ResellerId, ServiceError, ServiceResult, Transaction,
     View,
 };

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use data_encoding::BASE64;
 use holdfast_core::queue::feature_level;
-use holdfast_relay::tenancy::activity::ActivityKind;
-use holdfast_relay::tenancy::filter::defaults::FilterDefaults;
-use holdfast_relay::tenancy::invitation::{self, Invitee};
-use holdfast_relay::tenancy::logo::Logo;
-use holdfast_relay::tenancy::person::{Person, PersonRef};
-use holdfast_relay::tenancy::reseller::{RESELLERS_MAX, Reseller};
-use holdfast_relay::tenancy::site::Site;
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::activity::ActivityKind;
+use holdfast_tenancy::filter::defaults::FilterDefaults;
+use holdfast_tenancy::invitation::{self, Invitee};
+use holdfast_tenancy::logo::Logo;
+use holdfast_tenancy::person::{Person, PersonRef};
+use holdfast_tenancy::reseller::{RESELLERS_MAX, Reseller};
+use holdfast_tenancy::site::Site;
+use holdfast_tenancy::{
     CustomerId, Event, Page, PageRequest, Permission, Realm, RealmName, ResellerId, Role, ServiceError,
     ServiceResult, Timestamp, Transaction, Version, Versioned, View, input,
 };

@@ -1,10 +1,10 @@
 //! A reseller's allowed and blocked senders, which count for all its customers.
 
 use holdfast_core::queue::quarantine::Holder;
-use holdfast_relay::tenancy::filter::packed_senders;
-use holdfast_relay::tenancy::filter::senders::{self, SenderAction, SenderEntry};
-use holdfast_relay::tenancy::reseller::Reseller;
-use holdfast_relay::tenancy::{Event, Page, PageRequest, Permission, ServiceError, ServiceResult, View};
+use holdfast_tenancy::filter::packed_senders;
+use holdfast_tenancy::filter::senders::{self, SenderAction, SenderEntry};
+use holdfast_tenancy::reseller::Reseller;
+use holdfast_tenancy::{Event, Page, PageRequest, Permission, ServiceError, ServiceResult, View};
 
 use crate::customers::caller::Caller;
 use crate::customers::filter::senders::{read_senders, verb};

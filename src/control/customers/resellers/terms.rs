@@ -10,16 +10,16 @@
 //! An unconfirmed issuer ends with the terms, which may lock everybody out. So only staff, who can
 //! reset accounts, end the terms while there is one.
 
-use holdfast_relay::tenancy::activity::ActivityKind;
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::filter::place::holder_of;
-use holdfast_relay::tenancy::person::Person;
-use holdfast_relay::tenancy::reseller::{self, Reseller};
-use holdfast_relay::tenancy::reseller_accounts::appoint_owner;
-use holdfast_relay::tenancy::reseller_parting;
-use holdfast_relay::tenancy::reseller_terms::{MailAccess, Terms};
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::activity::ActivityKind;
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::person::Person;
+use holdfast_tenancy::reseller::{self, Reseller};
+use holdfast_tenancy::reseller_accounts::appoint_owner;
+use holdfast_tenancy::reseller_parting;
+use holdfast_tenancy::reseller_terms::{MailAccess, Terms};
+use holdfast_tenancy::{
     CustomerId, Event, Permission, Realm, ResellerId, Role, ServiceError, ServiceResult, Transaction,
     Version, Versioned, View,
 };

@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use futures_util::future::BoxFuture;
+use holdfast_base::dns::sender_records::SenderRecords;
 use holdfast_core::queue::feature_level;
-use holdfast_relay::dns::sender_records::SenderRecords;
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::dkim_keys::{DkimKey, DkimKeys, KeyState};
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::egress::Egress;
-use holdfast_relay::tenancy::sending::settings::LastCheck;
-use holdfast_relay::tenancy::{ServiceError, ServiceResult, Transaction, View, outbox};
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::dkim_keys::{DkimKey, DkimKeys, KeyState};
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::egress::Egress;
+use holdfast_tenancy::sending::settings::LastCheck;
+use holdfast_tenancy::{ServiceError, ServiceResult, Transaction, View, outbox};
 
 use super::records::{Published, RecordCheck, judge_dkim};
 use crate::customers::context::Service;

@@ -5,19 +5,17 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_relay::config::parse_networks;
-use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::paging::LIMIT_MAX;
-use holdfast_relay::tenancy::sending::credential::{
-    Bucket, CREDENTIALS_MAX, CredentialKind, SendingCredential,
-};
-use holdfast_relay::tenancy::{
+use holdfast_base::config::parse_networks;
+use holdfast_tenancy::allowance::{Allowance, Renewal};
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::paging::LIMIT_MAX;
+use holdfast_tenancy::sending::credential::{Bucket, CREDENTIALS_MAX, CredentialKind, SendingCredential};
+use holdfast_tenancy::{
     CredentialId, CustomerId, Event, Page, PageRequest, Permission, Realm, ServiceError, ServiceResult,
     Timestamp, View, input, roster, secret,
 };
-use holdfast_relay::tenancy::{Transaction, outbox};
+use holdfast_tenancy::{Transaction, outbox};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,8 @@
 //! Lists, makes and revokes a domain's DKIM keys.
 
-use holdfast_relay::tenancy::dkim_keys::{DkimKey, DkimKeys, KeyState};
-use holdfast_relay::tenancy::sending::suspension::Selection;
-use holdfast_relay::tenancy::{DomainAccess, Permission, ServiceError, ServiceResult, View, sentence};
+use holdfast_tenancy::dkim_keys::{DkimKey, DkimKeys, KeyState};
+use holdfast_tenancy::sending::suspension::Selection;
+use holdfast_tenancy::{DomainAccess, Permission, ServiceError, ServiceResult, View, sentence};
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -1,12 +1,12 @@
 //! All about a domain's outgoing mail in one answer, and its one setting.
 
 use holdfast_core::queue::tables::sending::Refusal;
-use holdfast_relay::tenancy::activity::ActivityKind;
-use holdfast_relay::tenancy::activity::HIDDEN_SENDER;
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::sending::grant::domain_of;
-use holdfast_relay::tenancy::sending::settings::{DomainSending, SendingLimits};
-use holdfast_relay::tenancy::{PageRequest, Permission, ServiceResult, Timestamp, Version, Versioned};
+use holdfast_tenancy::activity::ActivityKind;
+use holdfast_tenancy::activity::HIDDEN_SENDER;
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::sending::grant::domain_of;
+use holdfast_tenancy::sending::settings::{DomainSending, SendingLimits};
+use holdfast_tenancy::{PageRequest, Permission, ServiceResult, Timestamp, Version, Versioned};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

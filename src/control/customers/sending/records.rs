@@ -8,11 +8,11 @@ use holdfast_authentication::author::Author;
 use holdfast_authentication::resolver::{Lookup, LookupFailed, Resolver};
 use holdfast_authentication::verdict::Verdict;
 use holdfast_authentication::{dmarc, spf};
-use holdfast_relay::dns::answer::LookupFailure;
-use holdfast_relay::dns::current::Zone;
-use holdfast_relay::tenancy::dkim_keys::KeyState;
-use holdfast_relay::tenancy::dns_checks::DnsRecord;
-use holdfast_relay::tenancy::dns_checks::StepState::{self, Done, Open, Problem};
+use holdfast_base::dns::answer::LookupFailure;
+use holdfast_base::dns::current::Zone;
+use holdfast_tenancy::dkim_keys::KeyState;
+use holdfast_tenancy::dns_checks::DnsRecord;
+use holdfast_tenancy::dns_checks::StepState::{self, Done, Open, Problem};
 use schemars::JsonSchema;
 use serde::Serialize;
 

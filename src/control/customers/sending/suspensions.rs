@@ -2,12 +2,12 @@
 
 use holdfast_core::queue::outgoing::Limit;
 use holdfast_core::text::thousands;
-use holdfast_relay::tenancy::activity::{ActivityKind, HIDDEN_SENDER, Topic};
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::reseller_terms::MailAccess;
-use holdfast_relay::tenancy::sending::settings::SendingLimits;
-use holdfast_relay::tenancy::sending::suspension::{Removal, Suspension};
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::activity::{ActivityKind, HIDDEN_SENDER, Topic};
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::reseller_terms::MailAccess;
+use holdfast_tenancy::sending::settings::SendingLimits;
+use holdfast_tenancy::sending::suspension::{Removal, Suspension};
+use holdfast_tenancy::{
     CustomerId, Detail, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp,
     Version, Versioned, View,
 };

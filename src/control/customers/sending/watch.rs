@@ -10,17 +10,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, stream};
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::tables::sending::Refusal;
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::dkim_keys::{DkimKeys, KeyState};
-use holdfast_relay::tenancy::domain::Domain;
-use holdfast_relay::tenancy::kind::Kind;
-use holdfast_relay::tenancy::sending::refusal_mail;
-use holdfast_relay::tenancy::sending::suspension::Suspension;
-use holdfast_relay::tenancy::{CustomerId, ServiceError, ServiceResult};
+use holdfast_tenancy::dkim_keys::{DkimKeys, KeyState};
+use holdfast_tenancy::domain::Domain;
+use holdfast_tenancy::kind::Kind;
+use holdfast_tenancy::sending::refusal_mail;
+use holdfast_tenancy::sending::suspension::Suspension;
+use holdfast_tenancy::{CustomerId, ServiceError, ServiceResult};
 
 use crate::customers::context::Service;
 

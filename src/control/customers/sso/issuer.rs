@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use data_encoding::BASE64;
 use holdfast_relay::deliver::engine::DeliveryEngine;
-use holdfast_relay::tenancy::sso::attempt::Attempt;
-use holdfast_relay::tenancy::sso::settings::{Endpoints, Sso};
+use holdfast_tenancy::sso::attempt::Attempt;
+use holdfast_tenancy::sso::settings::{Endpoints, Sso};
 use http_body_util::Full;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use hyper::http::request::Builder;

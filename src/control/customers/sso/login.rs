@@ -4,17 +4,17 @@
 
 use std::net::IpAddr;
 
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::activity::{self, ActivityKind};
-use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
-use holdfast_relay::tenancy::person::{Identity, Person};
-use holdfast_relay::tenancy::reseller_accounts::appoint_owner;
-use holdfast_relay::tenancy::sso::attempt::{Attempt, Purpose, Returned, over};
-use holdfast_relay::tenancy::sso::settings::Sso;
-use holdfast_relay::tenancy::sso::token;
-use holdfast_relay::tenancy::throttle::Pair;
-use holdfast_relay::tenancy::totp::TotpKey;
-use holdfast_relay::tenancy::{
+use holdfast_base::clock;
+use holdfast_tenancy::activity::{self, ActivityKind};
+use holdfast_tenancy::allowance::{Allowance, Renewal};
+use holdfast_tenancy::person::{Identity, Person};
+use holdfast_tenancy::reseller_accounts::appoint_owner;
+use holdfast_tenancy::sso::attempt::{Attempt, Purpose, Returned, over};
+use holdfast_tenancy::sso::settings::Sso;
+use holdfast_tenancy::sso::token;
+use holdfast_tenancy::throttle::Pair;
+use holdfast_tenancy::totp::TotpKey;
+use holdfast_tenancy::{
     Event, Principal, ServiceError, ServiceResult, Transaction, View, invitation, session,
 };
 

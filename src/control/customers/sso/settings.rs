@@ -1,10 +1,10 @@
 //! Shows and changes a customer's single sign-on. No change locks all administrators out.
 
 use holdfast_core::queue::feature_level;
-use holdfast_relay::tenancy::allowance::{Allowance, Renewal};
-use holdfast_relay::tenancy::person::Person;
-use holdfast_relay::tenancy::sso::settings::{Sso, Statement};
-use holdfast_relay::tenancy::{
+use holdfast_tenancy::allowance::{Allowance, Renewal};
+use holdfast_tenancy::person::Person;
+use holdfast_tenancy::sso::settings::{Sso, Statement};
+use holdfast_tenancy::{
     CustomerId, Event, Permission, Realm, Role, ServiceError, ServiceResult, Transaction, Version, Versioned,
     View, input, roster, session,
 };

@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable, Roster};
 use holdfast_core::queue::shared_settings::position::Position;
 use holdfast_core::text::counted;
-use holdfast_relay::sync::lock;
 use holdfast_storage::codec;
 
 use super::states::Changed;

@@ -1,9 +1,9 @@
 //! Lists the values that lost in a merge of settings, and applies or dismisses them.
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::shared_settings::change::SettingsChange;
 use holdfast_core::queue::shared_settings::copy::SettingsCopy;
-use holdfast_relay::fleet::settings::conflict::Conflict;
-use holdfast_relay::sync::lock;
+use holdfast_fleet::settings::conflict::Conflict;
 use serde::{Deserialize, Serialize};
 
 use super::upkeep::unknown;

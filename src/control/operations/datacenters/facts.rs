@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use holdfast_base::health::Work;
 use holdfast_core::queue::tagged::Tags;
-use holdfast_relay::health::Work;
 use serde::{Deserialize, Serialize};
 
 use crate::operations::capability::{Capability, lost_by_all};

@@ -11,6 +11,10 @@ use std::time::Duration;
 
 use data_encoding::BASE64;
 use futures_util::future::join_all;
+use holdfast_base::cause::plain;
+use holdfast_base::clock;
+use holdfast_base::config::fleet::parse_name;
+use holdfast_base::sync::lock;
 use holdfast_cluster::net;
 use holdfast_core::queue::command::Command;
 use holdfast_core::queue::feature_level::{CELLS, FLEET};
@@ -20,11 +24,7 @@ use holdfast_core::queue::fleet::{
 use holdfast_core::queue::message::ClusterTime;
 use holdfast_core::queue::state_machine::RECENT_IDS_MS;
 use holdfast_core::queue::tagged::Tags;
-use holdfast_relay::cause::plain;
-use holdfast_relay::clock;
-use holdfast_relay::config::fleet::parse_name;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::kind::Kind;
+use holdfast_tenancy::kind::Kind;
 use serde::{Deserialize, Serialize};
 
 use super::facts::ClusterFacts;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable, Roster};
 use holdfast_core::text::counted;
-use holdfast_relay::clock;
+use holdfast_fleet::timers;
 use holdfast_relay::deliver::engine::DeliveryEngine;
-use holdfast_relay::fleet::timers;
-use holdfast_relay::sync::lock;
 use serde::{Deserialize, Serialize};
 
 use super::status::{ClusterLine, Timers, state_word};

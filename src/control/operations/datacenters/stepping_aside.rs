@@ -11,13 +11,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::clock;
+use holdfast_base::health::{Trend, Work};
+use holdfast_base::sync::lock;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable};
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::clock;
-use holdfast_relay::fleet::Heard;
-use holdfast_relay::health::{Trend, Work};
-use holdfast_relay::sync::lock;
+use holdfast_fleet::Heard;
 
 use super::facts::ClusterFacts;
 use super::states::DeliveryPause;

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
+use holdfast_base::tls::x509::X509;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable, Roster};
-use holdfast_relay::clock;
-use holdfast_relay::fleet::Report;
-use holdfast_relay::fleet::settings::conflict::Conflict;
-use holdfast_relay::fleet::settings::word::SettingsReport;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tls::x509::X509;
+use holdfast_fleet::Report;
+use holdfast_fleet::settings::conflict::Conflict;
+use holdfast_fleet::settings::word::SettingsReport;
 
 use super::facts::ClusterFacts;
 use super::status::{ClusterLine, FleetStatus, KeeperLine, Links, SILENT_MS, Timers, state_word};

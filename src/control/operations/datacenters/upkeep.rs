@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::reloadable::Reloadable;
+use holdfast_base::sync::lock;
+use holdfast_base::tls::operator::{Operator, Role};
 use holdfast_cluster::ClusterReport;
 use holdfast_core::queue::fleet::{ClusterNumber, Contact, FleetMember, FleetTable, Roster};
-use holdfast_relay::background::BackgroundJob;
-use holdfast_relay::reloadable::Reloadable;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tls::operator::{Operator, Role};
+use holdfast_tenancy::ServiceError;
 
 use super::facts::{ClusterFacts, JOBS_NOTE, NOTE};
 use crate::operations::audit_recorder::Scope;
@@ -42,7 +43,7 @@ impl Operations {
                 tracing::warn!(
                     "the fleet does not know this cluster's new addresses or authorities yet: {why}"
                 );
-                job.note(&holdfast_relay::tenancy::ServiceError::from(why));
+                job.note(&ServiceError::from(why));
             }
         }
     }

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::sync::lock;
 use holdfast_cluster::Fence;
 use holdfast_core::queue::message::ClusterTime;
 use holdfast_core::queue::tables::routes::RouteChange;
 use holdfast_core::queue::{Command, MessageId, drill_domain};
-use holdfast_relay::background::BackgroundJob;
 use holdfast_relay::deliver::leader_actions::operator::Actor;
-use holdfast_relay::sync::lock;
 
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;

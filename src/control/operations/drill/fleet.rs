@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::{Cell, ClusterNumber, ClusterState, FleetMember};
-use holdfast_relay::fleet::Report;
-use holdfast_relay::sync::lock;
+use holdfast_fleet::Report;
 use serde::{Deserialize, Serialize};
 
 use crate::operations::context::Operations;

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::drill_domain;
 use holdfast_core::queue::ledger::Ledger;
-use holdfast_relay::sync::lock;
 use serde::{Deserialize, Serialize};
 
 use crate::operations::context::Operations;

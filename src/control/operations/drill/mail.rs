@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
+use holdfast_base::clock;
 use holdfast_core::queue::drill_domain;
-use holdfast_relay::clock;
-use holdfast_relay::mail_event::{Address, MailEvent, Status, UNANSWERED};
-use holdfast_relay::trace::statement::{Coverage, GapCause, Time};
+use holdfast_events::mail_event::{Address, MailEvent, Status, UNANSWERED};
+use holdfast_events::trace::statement::{Coverage, GapCause, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::operations::context::Operations;
@@ -156,7 +156,7 @@ fn why_incomplete(coverage: &Coverage, since: Time) -> Option<&'static str> {
 mod tests {
     use holdfast_core::queue::MessageId;
     use holdfast_core::queue::tables::routes::Protocol;
-    use holdfast_relay::mail_event::{Decider, Delays};
+    use holdfast_events::mail_event::{Decider, Delays};
 
     use super::*;
 

@@ -1,8 +1,8 @@
 //! Keeps the verdicts of the last drills in the table of records, for the panel.
 
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::kind::Kind;
-use holdfast_relay::tenancy::{Prefix, Timestamp};
+use holdfast_base::sync::lock;
+use holdfast_tenancy::kind::Kind;
+use holdfast_tenancy::{Prefix, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -64,11 +64,7 @@ impl Operations {
             let oldest = others.filter(|other| *other != key).skip(DRILLS_MAX - 1);
             oldest.map(|key| RecordWrite { key, value: None, ttl_ms: None }).collect()
         };
-        writes.push(RecordWrite {
-            key,
-            value: Some(holdfast_relay::tenancy::encode_new(record)),
-            ttl_ms: None,
-        });
+        writes.push(RecordWrite { key, value: Some(holdfast_tenancy::encode_new(record)), ttl_ms: None });
         self.commit_records(RecordChange { writes, ..RecordChange::default() }).await.map(drop)
     }
 }

@@ -10,8 +10,8 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::drill_domain;
-use holdfast_relay::sync::lock;
 use holdfast_storage::Bytes;
 use holdfast_storage::record::MAGIC;
 use memchr::memmem;

@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::Fence;
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::message::ClusterTime;
 use holdfast_core::queue::tables::routes::{RouteChange, TlsPolicy};
 use holdfast_core::queue::{Command, drill_domain};
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
 use tokio::sync::oneshot;
 
 use super::state::{FaultAction, FaultOrder};

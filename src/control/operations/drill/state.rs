@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-use holdfast_relay::config::{Config, ListenerTls, OutboundTls};
+use holdfast_base::config::{Config, ListenerTls, OutboundTls};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, mpsc, oneshot};
 

@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, oneshot};
 

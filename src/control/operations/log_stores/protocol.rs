@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use holdfast_relay::tenancy::CustomerId;
-use holdfast_relay::tenancy::retention::Retention;
-use holdfast_relay::trace::listing::{Listed, Wanted};
-use holdfast_relay::trace::rows::figures::Figures;
-use holdfast_relay::trace::rows::tail::NodeGap;
-use holdfast_relay::trace::scope::Scope;
-use holdfast_relay::trace::statement::Time;
-use holdfast_relay::trace::uptime::Uptime;
+use holdfast_events::trace::listing::{Listed, Wanted};
+use holdfast_events::trace::rows::figures::Figures;
+use holdfast_events::trace::rows::tail::NodeGap;
+use holdfast_events::trace::scope::Scope;
+use holdfast_events::trace::statement::Time;
+use holdfast_events::trace::uptime::Uptime;
+use holdfast_tenancy::CustomerId;
+use holdfast_tenancy::retention::Retention;
 use serde::{Deserialize, Serialize};
 
 /// A question to a store.

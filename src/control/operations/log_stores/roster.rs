@@ -1,9 +1,9 @@
 //! The stores that have ever called. They are replicated, so that a silent one is missed.
 
-use holdfast_relay::clock;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::kind::Kind;
-use holdfast_relay::tenancy::{Prefix, View};
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
+use holdfast_tenancy::kind::Kind;
+use holdfast_tenancy::{Prefix, View};
 use serde::{Deserialize, Serialize};
 
 use super::link::SILENT;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use holdfast_base::background::{BackgroundJob, Topic};
+use holdfast_base::cause::plain;
 use holdfast_cluster::net;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable};
-use holdfast_relay::background::{BackgroundJob, Topic};
-use holdfast_relay::cause::plain;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
 use super::availability::INTERVAL_S;

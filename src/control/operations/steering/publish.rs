@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_base::background::{BackgroundJob, Topic};
+use holdfast_base::clock;
+use holdfast_base::config::fleet::DnsUpdateSection;
+use holdfast_base::dns::update::{self, Records};
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable};
-use holdfast_relay::background::{BackgroundJob, Topic};
-use holdfast_relay::clock;
-use holdfast_relay::config::fleet::DnsUpdateSection;
-use holdfast_relay::dns::update::{self, Records};
 
 use super::note::Server;
 use crate::operations::context::Operations;

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
+use holdfast_base::tls::pem_file;
 use holdfast_core::queue::fleet::ClusterNumber;
-use holdfast_relay::clock;
-use holdfast_relay::fleet::Reader;
-use holdfast_relay::sync::lock;
-use holdfast_relay::tls::pem_file;
+use holdfast_fleet::Reader;
 use serde::{Deserialize, Serialize};
 
 use super::availability::{Availability, Record};

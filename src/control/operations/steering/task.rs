@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use holdfast_base::background::{BackgroundJob, IDLE_PAUSE, RunsOn};
+use holdfast_base::clock;
+use holdfast_base::config::Config;
+use holdfast_base::config::fleet::FleetSection;
+use holdfast_base::sync::lock;
 use holdfast_cluster::ClusterReport;
 use holdfast_core::queue::fleet::{ClusterNumber, FleetTable};
-use holdfast_relay::background::{BackgroundJob, IDLE_PAUSE, RunsOn};
-use holdfast_relay::clock;
-use holdfast_relay::config::Config;
-use holdfast_relay::config::fleet::FleetSection;
 use holdfast_relay::receive::not_accepting::Listed;
-use holdfast_relay::sync::lock;
 
 use super::listing::{Identity, Step};
 use super::note::{Beacon, NOTE, NodeFacts, Note};

@@ -1,17 +1,17 @@
 //! The list of directories, and the page that says what one's last run did, or why it failed.
 
+use holdfast_control::customers::directories::info::{DirectoryInfo, GraphInfo};
+use holdfast_control::customers::directories::manage::SyncTerms;
 use holdfast_core::text::counted;
-use holdfast_relay::tenancy::Permission;
-use holdfast_relay::tenancy::directory::result::{ListOutcome, ListResult};
-use holdfast_relay::tenancy::directory::runs::{DirectoryState, Run};
-use holdfast_relay::tenancy::unicode::readable;
+use holdfast_tenancy::Permission;
+use holdfast_tenancy::directory::result::{ListOutcome, ListResult};
+use holdfast_tenancy::directory::runs::{DirectoryState, Run};
+use holdfast_tenancy::unicode::readable;
 
 use crate::pages::domains::may;
 use crate::pages::mailboxes::changes;
 use crate::prelude::*;
 use crate::realm;
-use holdfast_control::customers::directories::info::{DirectoryInfo, GraphInfo};
-use holdfast_control::customers::directories::manage::SyncTerms;
 
 pub(super) const DIRECTORY: &str = "/customers/{customer}/directories/{directory}";
 /// Time for which a form waits for its run, and between two looks of the page afterwards.

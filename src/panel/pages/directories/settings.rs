@@ -1,19 +1,18 @@
 //! The forms that add, change and remove a directory.
 
-use holdfast_core::queue::named_setting::text_of;
-use holdfast_relay::tenancy::directory::settings::DirectoryKind;
-use holdfast_relay::tenancy::pasted_list::Pasted;
-use holdfast_relay::tenancy::unicode::readable;
-use holdfast_relay::tenancy::{Permission, Versioned};
-use serde_json::json;
-
-use super::run::{DIRECTORY, WAIT_S, below, place};
-
-use crate::prelude::*;
-use crate::realm;
 use holdfast_control::customers::directories::info::DirectoryInfo;
 use holdfast_control::customers::directories::input::DirectorySettings;
 use holdfast_control::customers::directories::manage::SyncTerms;
+use holdfast_core::queue::named_setting::text_of;
+use holdfast_tenancy::directory::settings::DirectoryKind;
+use holdfast_tenancy::pasted_list::Pasted;
+use holdfast_tenancy::unicode::readable;
+use holdfast_tenancy::{Permission, Versioned};
+use serde_json::json;
+
+use super::run::{DIRECTORY, WAIT_S, below, place};
+use crate::prelude::*;
+use crate::realm;
 
 const CLOUDS: [(&str, &str); 3] = [("global", "Global, or GCC"), ("gcc_high", "GCC High"), ("dod", "DoD")];
 

@@ -1,9 +1,13 @@
 //! The page of a domain's filter.
 
+use holdfast_control::customers::filter::mailbox::Place;
+use holdfast_control::customers::filter::reports::Label;
+use holdfast_control::customers::filter::settings::{Filter, FilterOffer, FilterUpdate};
+use holdfast_control::customers::resellers::defaults::Following;
 use holdfast_core::queue::quarantine::options::{IfAway, Profile};
 use holdfast_core::queue::tables::mailboxes;
-use holdfast_relay::tenancy::filter::settings::MailboxWithExceptions;
-use holdfast_relay::tenancy::{Page, Permission, Versioned};
+use holdfast_tenancy::filter::settings::MailboxWithExceptions;
+use holdfast_tenancy::{Page, Permission, Versioned};
 use serde_json::json;
 
 use super::fields::DEFAULTS;
@@ -15,10 +19,6 @@ use crate::navigation::mailbox_page;
 use crate::pages::domains::{DOMAIN, below, choices_of, may, place};
 use crate::prelude::*;
 use crate::realm;
-use holdfast_control::customers::filter::mailbox::Place;
-use holdfast_control::customers::filter::reports::Label;
-use holdfast_control::customers::filter::settings::{Filter, FilterOffer, FilterUpdate};
-use holdfast_control::customers::resellers::defaults::Following;
 
 pub(super) fn routes(routes: &mut Routes) {
     let at = |rest: &str| format!("{DOMAIN}/filter{rest}");

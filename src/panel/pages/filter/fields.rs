@@ -1,8 +1,8 @@
 //! The fields that the forms of a domain's and of a mailbox's filter share.
 
 use holdfast_core::queue::named_setting::text_of;
-use holdfast_relay::tenancy::filter::settings::SomeRights;
-use holdfast_relay::tenancy::sentence;
+use holdfast_tenancy::filter::settings::SomeRights;
+use holdfast_tenancy::sentence;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 

@@ -1,7 +1,8 @@
 //! The page of one mailbox's exceptions, for its user and for administrators.
 
-use holdfast_relay::tenancy::Permission;
-use holdfast_relay::tenancy::filter::settings::Exceptions;
+use holdfast_control::customers::filter::mailbox::MailboxFilter;
+use holdfast_tenancy::Permission;
+use holdfast_tenancy::filter::settings::Exceptions;
 use serde_json::{Value, json};
 
 use super::fields::{
@@ -13,7 +14,6 @@ use crate::navigation::mailbox_page;
 use crate::pages::domains::{DOMAIN, may};
 use crate::prelude::*;
 use crate::realm::{self, place};
-use holdfast_control::customers::filter::mailbox::MailboxFilter;
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page(&format!("{DOMAIN}/mailboxes/{{mailbox}}/filter"), show);

@@ -2,8 +2,8 @@
 
 use holdfast_control::customers::filter::settings::{Filter, FilterUpdate};
 use holdfast_core::queue::quarantine::protection::BannedExtensions;
-use holdfast_relay::tenancy::filter::protected::ProtectedName;
-use holdfast_relay::tenancy::sentence;
+use holdfast_tenancy::filter::protected::ProtectedName;
+use holdfast_tenancy::sentence;
 
 use super::fields::posted;
 use crate::prelude::*;

@@ -1,15 +1,15 @@
 //! The page of a domain's or a mailbox's allowed and blocked senders.
 
+use holdfast_control::customers::filter::senders::{MAILBOX_ENTRIES_MAX, NewSenders, RefusedMessage};
 use holdfast_core::text::counted;
-use holdfast_relay::tenancy::filter::senders::{LIST_MAX, SenderAction, SenderEntry};
-use holdfast_relay::tenancy::pasted_list::Pasted;
-use holdfast_relay::tenancy::{PageRequest, Permission, Role};
+use holdfast_tenancy::filter::senders::{LIST_MAX, SenderAction, SenderEntry};
+use holdfast_tenancy::pasted_list::Pasted;
+use holdfast_tenancy::{PageRequest, Permission, Role};
 
 use crate::navigation::mailbox_page;
 use crate::pages::domains::{DOMAIN, may};
 use crate::prelude::*;
 use crate::realm::{self, place};
-use holdfast_control::customers::filter::senders::{MAILBOX_ENTRIES_MAX, NewSenders, RefusedMessage};
 
 pub(super) fn routes(routes: &mut Routes) {
     for base in [DOMAIN, &format!("{DOMAIN}/mailboxes/{{mailbox}}")] {

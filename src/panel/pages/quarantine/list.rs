@@ -1,19 +1,19 @@
 //! The list of quarantined mail. One message takes one press; several need a second.
 
+use holdfast_control::customers::Caller;
+use holdfast_control::customers::quarantine::access::QuarantineItem;
+use holdfast_control::customers::quarantine::acts::{Acted, ItemState};
+use holdfast_control::customers::quarantine::list::{Overview, QuarantineQuery};
 use holdfast_core::queue::quarantine::{Class, QuarantineAct};
 use holdfast_core::text::counted;
-use holdfast_relay::tenancy::Permission;
-use holdfast_relay::tenancy::filter::settings::RecoverRight;
+use holdfast_tenancy::Permission;
+use holdfast_tenancy::filter::settings::RecoverRight;
 
 use super::message::{ASKED, class_badge, sender, subject};
 use crate::input::Fields;
 use crate::pages::domains::may;
 use crate::prelude::*;
 use crate::realm;
-use holdfast_control::customers::Caller;
-use holdfast_control::customers::quarantine::access::QuarantineItem;
-use holdfast_control::customers::quarantine::acts::{Acted, ItemState};
-use holdfast_control::customers::quarantine::list::{Overview, QuarantineQuery};
 
 const PAGE_SIZE: usize = 50;
 /// The query parameters that narrow the list.

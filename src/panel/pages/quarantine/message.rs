@@ -1,16 +1,16 @@
 //! The page of one quarantined message, and the parts that a digest's link shares with it.
 
+use holdfast_control::customers::quarantine::access::{Found, QuarantineItem};
+use holdfast_control::customers::quarantine::acts::{Choice, FORMER_DOMAIN};
 use holdfast_core::queue::quarantine::{Class, QuarantineAct};
-use holdfast_relay::filter::reading::Reading;
-use holdfast_relay::tenancy::Permission;
-use holdfast_relay::tenancy::filter::decision::Decision;
-use holdfast_relay::tenancy::filter::settings::RecoverRight;
+use holdfast_filter::reading::Reading;
+use holdfast_tenancy::Permission;
+use holdfast_tenancy::filter::decision::Decision;
+use holdfast_tenancy::filter::settings::RecoverRight;
 
 use crate::pages::domains::may;
 use crate::prelude::*;
 use crate::realm;
-use holdfast_control::customers::quarantine::access::{Found, QuarantineItem};
-use holdfast_control::customers::quarantine::acts::{Choice, FORMER_DOMAIN};
 
 /// The confirmation of a request.
 pub(super) const ASKED: &str =

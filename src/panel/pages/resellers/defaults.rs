@@ -1,10 +1,11 @@
 //! The pages of a reseller's defaults for the filter, and of its allowed and blocked senders.
 
+use holdfast_control::customers::resellers::manage::ResellerChange;
 use holdfast_core::text::counted;
-use holdfast_relay::tenancy::filter::defaults::FilterDefaults;
-use holdfast_relay::tenancy::filter::senders::{SenderAction, SenderEntry};
-use holdfast_relay::tenancy::pasted_list::Pasted;
-use holdfast_relay::tenancy::{Permission, Versioned};
+use holdfast_tenancy::filter::defaults::FilterDefaults;
+use holdfast_tenancy::filter::senders::{SenderAction, SenderEntry};
+use holdfast_tenancy::pasted_list::Pasted;
+use holdfast_tenancy::{Permission, Versioned};
 use serde_json::json;
 
 use crate::pages::domains::choices_of;
@@ -12,7 +13,6 @@ use crate::pages::filter::fields::{HOURS, QUARANTINE_AT, REFUSE_AT, filled, post
 use crate::pages::filter::senders::action;
 use crate::prelude::*;
 use crate::realm::path;
-use holdfast_control::customers::resellers::manage::ResellerChange;
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/resellers/{reseller}/defaults", show);

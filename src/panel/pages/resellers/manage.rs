@@ -1,11 +1,11 @@
 //! The list of resellers, the form that creates one, and its brand.
 
 use data_encoding::BASE64;
-use holdfast_relay::tenancy::{Permission, Versioned};
+use holdfast_control::customers::resellers::manage::{NewReseller, ResellerChange, ResellerSummary};
+use holdfast_tenancy::{Permission, Versioned};
 
 use crate::prelude::*;
 use crate::realm::path;
-use holdfast_control::customers::resellers::manage::{NewReseller, ResellerChange, ResellerSummary};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/resellers", list);

@@ -1,14 +1,14 @@
 //! The page on which a customer chooses its reseller, and what that sees.
 
-use holdfast_relay::tenancy::reseller_terms::MailAccess;
-use holdfast_relay::tenancy::{Permission, Versioned};
+use holdfast_control::customers::resellers::terms::{CustomersReseller, TermsChange};
+use holdfast_tenancy::reseller_terms::MailAccess;
+use holdfast_tenancy::{Permission, Versioned};
 use serde_json::json;
 
 use crate::pages::domains::may;
 use crate::pages::filter::fields::{posted, typed};
 use crate::prelude::*;
 use crate::realm::path;
-use holdfast_control::customers::resellers::terms::{CustomersReseller, TermsChange};
 
 const CHOICES: [(MailAccess, &str, &str); 3] = [
     (MailAccess::None, "none", "Nothing: no log, quarantine or lists of senders"),

@@ -1,18 +1,18 @@
 //! Pages that create, show, approve and revoke a credential for sending.
 
-use holdfast_relay::clock;
-use holdfast_relay::tenancy::sending::credential::CredentialKind;
-use holdfast_relay::tenancy::{Permission, Timestamp};
+use holdfast_base::clock;
+use holdfast_control::customers::sending::credentials::{
+    CreatedCredential, CredentialInfo, CredentialState, NewCredential,
+};
+use holdfast_control::customers::sending::overview::Smarthost;
+use holdfast_tenancy::sending::credential::CredentialKind;
+use holdfast_tenancy::{Permission, Timestamp};
 
 use super::server_lines;
 use crate::failure::Kind;
 use crate::pages::domains::{DOMAIN, below, may, place};
 use crate::pages::keys::limit;
 use crate::prelude::*;
-use holdfast_control::customers::sending::credentials::{
-    CreatedCredential, CredentialInfo, CredentialState, NewCredential,
-};
-use holdfast_control::customers::sending::overview::Smarthost;
 
 pub(super) fn routes(routes: &mut Routes) {
     let at = |rest: &str| format!("{DOMAIN}/sending/credentials/{rest}");

@@ -1,12 +1,12 @@
 //! The list of a domain's DKIM keys, and the page that revokes one.
 
+use holdfast_control::customers::sending::keys::{KeyInUse, KeyReport};
 use holdfast_core::text::counted;
-use holdfast_relay::tenancy::Permission;
-use holdfast_relay::tenancy::dkim_keys::KeyState;
+use holdfast_tenancy::Permission;
+use holdfast_tenancy::dkim_keys::KeyState;
 
 use crate::pages::domains::{DOMAIN, below, may, place};
 use crate::prelude::*;
-use holdfast_control::customers::sending::keys::{KeyInUse, KeyReport};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page(&format!("{DOMAIN}/sending/dkim/{{selector}}/revoke"), ask_to_revoke);

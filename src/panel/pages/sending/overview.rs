@@ -1,19 +1,19 @@
 //! The page *Sending*: four steps to a first signed mail, then usage and refusals.
 
-use holdfast_relay::tenancy::dkim_keys::KeyState;
-use holdfast_relay::tenancy::dns_checks::{StepCheck, StepState};
-use holdfast_relay::tenancy::sending::settings::SendingLimits;
-use holdfast_relay::tenancy::{Permission, Version, Versioned};
-
-use super::{credentials, keys, server_lines, suspensions};
-use crate::pages::domains::{DOMAIN, below, may, place};
-use crate::pages::start::{self, relative};
-use crate::prelude::*;
 use holdfast_control::customers::sending::credentials::CredentialState;
 use holdfast_control::customers::sending::overview::{
     CredentialUsage, Sending, SendingRefusal, SendingSettings,
 };
 use holdfast_control::customers::sending::records::RecordCheck;
+use holdfast_tenancy::dkim_keys::KeyState;
+use holdfast_tenancy::dns_checks::{StepCheck, StepState};
+use holdfast_tenancy::sending::settings::SendingLimits;
+use holdfast_tenancy::{Permission, Version, Versioned};
+
+use super::{credentials, keys, server_lines, suspensions};
+use crate::pages::domains::{DOMAIN, below, may, place};
+use crate::pages::start::{self, relative};
+use crate::prelude::*;
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page(&format!("{DOMAIN}/sending"), show);

@@ -1,10 +1,10 @@
 //! The lines and steps by which a customer's server sends through us.
 
-use holdfast_relay::tenancy::sending::credential::CredentialKind;
-
-use crate::prelude::*;
 use holdfast_control::customers::sending::credentials::CredentialInfo;
 use holdfast_control::customers::sending::overview::Smarthost;
+use holdfast_tenancy::sending::credential::CredentialKind;
+
+use crate::prelude::*;
 
 /// Words the ports, as in `587 (STARTTLS) or 465 (TLS)`.
 pub(super) fn ports(smarthost: &Smarthost) -> String {

@@ -1,15 +1,15 @@
 //! The page of a reached limit, and that on which staff set the limits.
 
+use holdfast_control::customers::sending::suspensions::SuspensionDetails;
 use holdfast_core::queue::outgoing::Limit;
 use holdfast_core::text::counted;
-use holdfast_relay::tenancy::sending::grant::domain_of;
-use holdfast_relay::tenancy::sending::settings::SendingLimits;
-use holdfast_relay::tenancy::{Permission, Versioned};
+use holdfast_tenancy::sending::grant::domain_of;
+use holdfast_tenancy::sending::settings::SendingLimits;
+use holdfast_tenancy::{Permission, Versioned};
 
 use crate::pages::domains::may;
 use crate::prelude::*;
 use crate::realm;
-use holdfast_control::customers::sending::suspensions::SuspensionDetails;
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/customers/{customer}/suspensions/{suspension}", show);

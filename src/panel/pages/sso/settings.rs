@@ -1,11 +1,11 @@
 //! The page on which a customer names its issuer.
 
-use holdfast_relay::tenancy::Versioned;
+use holdfast_control::customers::sso::settings::{SingleSignOn, SingleSignOnUpdate};
+use holdfast_tenancy::Versioned;
 
 use crate::pages::directories::unencrypted_warning;
 use crate::prelude::*;
 use crate::realm;
-use holdfast_control::customers::sso::settings::{SingleSignOn, SingleSignOnUpdate};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/customers/{customer}/sso", show);

@@ -5,24 +5,24 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::message::TlsRequest;
 use holdfast_core::queue::settings::DomainSettings;
 use holdfast_core::queue::tables::mailboxes::name;
 use holdfast_core::smtp::address::Mailbox;
+use holdfast_events::counters::CALLOUT_ANSWERS;
+use holdfast_tenancy::{alias, secret};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::cache::{Cache, Question};
 use super::dialogue::{Dialogue, Trouble};
-use crate::clock;
-use crate::counters::CALLOUT_ANSWERS;
 use crate::deliver::connector::Connector;
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::host::candidate::ResolveError;
 use crate::deliver::host::next_hop::{NextHop, next_hop_under};
 use crate::receive::policy::callout::{Answer, MailboxServers};
-use crate::sync::lock;
-use crate::tenancy::{alias, secret};
 
 /// Time for which a sender waits.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);

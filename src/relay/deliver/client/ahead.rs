@@ -17,13 +17,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::clock;
 use holdfast_core::queue::Message;
 use holdfast_core::smtp::reply::ReceivedReply;
 use tokio::time::timeout;
 
 use super::connection::{Connection, ConnectionError};
 use super::reply_policy::blames_protocol;
-use crate::clock;
 use crate::deliver::host::hints::AheadLesson;
 
 /// Longest wait of a claimed job for the earlier message's reply, and then for its own replies.

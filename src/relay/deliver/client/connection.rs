@@ -13,16 +13,17 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
 pub use self::dialer::{Dialer, Tunnel};
+use holdfast_base::clock;
+use holdfast_events::mail_event::{HostTls, MailEvent, Relay};
+use holdfast_events::maillog::MailLog;
+
 use super::envelope::Capabilities;
 use super::remedy::explained;
-use crate::clock;
 use crate::deliver::diagnostic::{Diagnostic, DiagnosticCode, EnhancedStatus};
 use crate::deliver::host::candidate::Host;
 use crate::deliver::host::family::{OtherFamily, Refuser};
 use crate::deliver::host::hints::HostHints;
 use crate::deliver::tls::requirement::trust_word;
-use crate::mail_event::{HostTls, MailEvent, Relay};
-use crate::maillog::MailLog;
 
 trait HostStream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> HostStream for T {}

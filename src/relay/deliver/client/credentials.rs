@@ -7,9 +7,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, bail};
+use holdfast_base::config::{host, secret_file};
 use holdfast_core::smtp::auth::Credentials;
-
-use crate::config::{host, secret_file};
 
 /// What is said to whom.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

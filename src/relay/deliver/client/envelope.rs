@@ -5,11 +5,10 @@
 //! (RFC 6531 §3.6). ASCII mail goes without that parameter. So may mail that needs it only for its
 //! header, if the host lacks it.
 
+use holdfast_base::config::EightBit;
 use holdfast_core::queue::Message;
 use holdfast_core::queue::content::Content;
 use holdfast_core::smtp::reply::ReceivedReply;
-
-use crate::config::EightBit;
 
 /// What a host offers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -147,13 +146,13 @@ pub fn envelope_commands(
 
 #[cfg(test)]
 mod tests {
+    use holdfast_base::config::EightBit::{Bounce, Send};
     use holdfast_core::queue::MessageId;
     use holdfast_core::queue::message::{Envelope, Extensions, Recipient};
     use holdfast_core::smtp::address::{Mailbox, ReversePath};
     use holdfast_core::smtp::dsn_options::{DsnOptions, DsnRecipientOptions, Notify, Ret};
 
     use super::*;
-    use crate::config::EightBit::{Bounce, Send};
 
     fn message(sender: &str, recipients: &[&str], extensions: Extensions) -> Message {
         let mailbox = |text: &&str| Mailbox::parse_international(text).unwrap();

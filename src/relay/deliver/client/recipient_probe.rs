@@ -5,14 +5,14 @@
 
 use std::time::Instant;
 
+use holdfast_base::clock;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_core::smtp::reply::ReceivedReply;
+use holdfast_tenancy::evidence::without_addresses;
 
 use super::connection::{Connection, ConnectionError};
 use super::reply_policy::mentions;
-use crate::clock;
 use crate::deliver::diagnostic::{Diagnostic, DiagnosticCode, EnhancedStatus};
-use crate::tenancy::evidence::without_addresses;
 
 /// Recipients that each sender after the first tries. Hosts slow down or close after many errors.
 const REPEATED_MAX: usize = 2;

@@ -19,18 +19,18 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::{Message, MessageId};
 use holdfast_core::smtp::address::Mailbox;
 
 use super::connection::Connection;
 use super::recipient_probe::{ProbePlan, ProbeResult, denies_client, probe};
-use crate::clock;
 use crate::deliver::attempt::AttemptResult;
 use crate::deliver::config::DeliveryConfig;
 use crate::deliver::diagnostic::DiagnosticCode;
 use crate::deliver::host::next_hop::NextHop;
-use crate::sync::lock;
 
 /// Time for the probe on one connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -2,9 +2,8 @@
 
 use std::io::{self, ErrorKind};
 
+use holdfast_base::cause::plain;
 use rustls::{AlertDescription, CertificateError, Error, OtherError};
-
-use crate::cause::plain;
 
 const TRUST: &str =
     "the host needs one from a public authority with its intermediates, or an entry in [delivery] ca";

@@ -10,11 +10,14 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::config::EightBit;
 use holdfast_cluster::{Cluster, FinalDotPermit, Term};
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::tables::routes::Protocol;
 use holdfast_core::queue::{Message, Queue};
 use holdfast_core::smtp::reply::ReceivedReply;
+use holdfast_events::mail_event::UNANSWERED;
 
 use super::ahead::{Ahead, Answer, FinalReply, NextJob};
 use super::body::{BodySent, needs_no_chunks, send_chunks, send_data};
@@ -24,14 +27,11 @@ use super::reply_policy::{ReplyClass, Stage, blames_protocol, classify_reply, de
 use super::split::{Split, refuses_several_domains, says_too_many};
 use super::throttling::Throttling;
 use super::transaction_end::{DisconnectStage, Findings, TransactionEnd, TransactionError};
-use crate::clock;
-use crate::config::EightBit;
 use crate::deliver::attempt::AttemptResult;
 use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
 use crate::deliver::host::hints::AheadLesson;
 use crate::deliver::in_flight::{DotSlots, FinalDot, FreeSlot};
 use crate::deliver::leadership::final_dot_permit;
-use crate::mail_event::UNANSWERED;
 
 /// Wait for a reply sent before the host disconnected. It has either arrived or never will.
 const LAST_REPLY_TIMEOUT: Duration = Duration::from_secs(1);

@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use holdfast_base::own_hosts::Identity;
 use holdfast_core::queue::tables::routes::Protocol;
 
 use crate::deliver::diagnostic::Diagnostic;
 use crate::deliver::tls::report::{AppliedTlsPolicy, TlsFailure};
 use crate::deliver::tls::requirement::TlsRequirement;
-use crate::own_hosts::Identity;
 
 /// A host to try, by its name and one address.
 #[derive(Clone, PartialEq, Eq, Debug)]

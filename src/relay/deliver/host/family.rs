@@ -13,11 +13,11 @@ use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use holdfast_base::own_hosts::source_for;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::MessageId;
 
 use super::candidate::Host;
-use crate::own_hosts::source_for;
-use crate::sync::lock;
 
 /// Subjects and details of the statuses that may depend on our address: SPF (23), reverse DNS (25),
 /// authentication (26, 27), and the connectors of Exchange Online (51, 64).
@@ -161,8 +161,9 @@ impl FamilyRefusals {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_base::clock;
+
     use super::*;
-    use crate::clock;
 
     #[test]
     fn refusals_of_our_address_are_told_from_others() {

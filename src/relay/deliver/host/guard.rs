@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use crate::config::network::{Network, parse_networks};
+use holdfast_base::config::network::{Network, parse_networks};
 
 /// The ports of LMTP, SMTP, implicit TLS, submission, and the common substitute for 25.
 pub const MAIL_PORTS: [u16; 5] = [24, 25, 465, 587, 2525];

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::sync::lock;
+use holdfast_base::sync::lock;
 
 /// Hosts that are remembered in each respect; the oldest goes when there are more.
 const HOSTS_MAX: usize = 1000;
@@ -256,8 +256,9 @@ fn any_address((name, address): (&str, SocketAddr)) -> (&str, SocketAddr) {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_base::clock;
+
     use super::*;
-    use crate::clock;
 
     /// Mail to a host whose TLS never comes about fails in the meantime as well, and must not have
     /// it forgotten that one message is tried with TLS.

@@ -19,10 +19,10 @@ use holdfast_core::queue::retry::{GRACE_MS, is_expired};
 use holdfast_core::queue::tables::routes::{AddressFamily, Protocol, TlsMin, TlsPolicy};
 use holdfast_core::queue::{Message, Queue, RouteEntry};
 use holdfast_core::text::hex;
+use holdfast_tenancy::domain::Owner;
+use holdfast_tenancy::suspension;
 
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, append_limits};
-use crate::tenancy::domain::Owner;
-use crate::tenancy::suspension;
 
 /// Marks the destinations to which the guard applies.
 const GUARDED_LABEL: &str = "/guarded";

@@ -6,13 +6,13 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use holdfast_base::dns::Dns;
+use holdfast_base::own_hosts::{Identity, is_local};
+use holdfast_base::sync::lock;
 use holdfast_cluster::Member;
 use tokio::time::timeout;
 
 use super::guard::{Blocked, Guard, MAIL_PORTS};
-use crate::dns::Dns;
-use crate::own_hosts::{Identity, is_local};
-use crate::sync::lock;
 
 /// Time for the lookup of a member's name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);

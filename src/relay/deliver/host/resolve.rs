@@ -9,6 +9,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use hickory_resolver::proto::rr::{RData, RecordType};
+use holdfast_base::clock;
+use holdfast_base::config;
+use holdfast_base::dns::Dns;
+use holdfast_base::dns::answer::{LookupFailure, Records, address, interleave_families, text};
+use holdfast_base::dns::trial::Trials;
 use holdfast_core::queue::message::TlsRequest;
 use holdfast_core::queue::tables::routes::{AddressFamily, TlsPolicy};
 use tokio::time::timeout;
@@ -17,8 +22,6 @@ use super::candidate::{Host, Hosts, RejectedHost, ResolveError};
 use super::guard::{Blocked, Guard};
 use super::next_hop::{HostSource, NextHop};
 use super::own_addresses;
-use crate::clock;
-use crate::config;
 use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
 use crate::deliver::tls::client::ClientTls;
 use crate::deliver::tls::dane::{self, DaneAnchors};
@@ -26,9 +29,6 @@ use crate::deliver::tls::mta_sts::Mode;
 use crate::deliver::tls::report::{AppliedTlsPolicy, TlsFailure};
 use crate::deliver::tls::requirement::{HostTlsFacts, TlsaLookup, reason, tls_requirement};
 use crate::deliver::tls::sts_cache::{StsCache, StsLookup};
-use crate::dns::Dns;
-use crate::dns::answer::{LookupFailure, Records, address, interleave_families, text};
-use crate::dns::trial::Trials;
 
 /// Most hosts tried for one connection.
 const HOSTS_MAX: usize = 10;

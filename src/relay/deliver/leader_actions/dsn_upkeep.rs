@@ -1,5 +1,7 @@
 //! Periodic work on DSNs: sends the delay DSNs that are due, and drops excess backscatter.
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::message::ClusterTime;
 use holdfast_core::queue::retry::is_expired;
 use holdfast_core::queue::settlement::DeliveryStatus;
@@ -7,14 +9,12 @@ use holdfast_core::queue::{Message, Queue};
 
 use super::give_up::GiveUp;
 use super::wait_reason;
-use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource, NO_SESSION};
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::diagnostic::Diagnostic;
 use crate::deliver::job_board::JobBoard;
 use crate::deliver::leadership::{Leadership, down_text, may_deliver};
 use crate::deliver::results::record::Results;
-use crate::sync::lock;
 
 /// Unreachable destinations checked per tick, and jobs checked for each.
 const DROP_BATCH: usize = 100;

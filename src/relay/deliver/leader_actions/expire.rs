@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::message::ClusterTime;
 use holdfast_core::queue::retry::is_expired;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::{Message, MessageId, Queue};
+use holdfast_events::mail_event::MailEvent;
 
 use super::give_up::GiveUp;
 use super::wait_reason;
@@ -15,8 +17,6 @@ use crate::deliver::host::next_hop::{Lifetimes, is_too_old};
 use crate::deliver::job_board::JobBoard;
 use crate::deliver::leadership::{Leadership, may_deliver};
 use crate::deliver::results::record::Results;
-use crate::mail_event::MailEvent;
-use crate::sync::lock;
 
 /// Messages checked under one lock of the queue.
 const PAGE_MESSAGES: usize = 100;

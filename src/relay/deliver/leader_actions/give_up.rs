@@ -1,5 +1,6 @@
 //! Gives up claimed recipients without a transaction: logs, settles with a DSN, and releases.
 
+use holdfast_base::sync::lock;
 use holdfast_cluster::Term;
 use holdfast_core::queue::Message;
 use holdfast_core::queue::settlement::DeliveryStatus;
@@ -10,7 +11,6 @@ use crate::deliver::diagnostic::Diagnostic;
 use crate::deliver::job_board::JobBoard;
 use crate::deliver::results::record::Results;
 use crate::schedule::Job;
-use crate::sync::lock;
 
 /// Gives up mail. The decisions count only if they commit in `term`.
 pub(crate) struct GiveUp<'a> {

@@ -10,20 +10,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Bytes, Fence, ProposeError, Term};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::command::Command;
 use holdfast_core::queue::settlement::{DeliveryStatus, RecipientOutcome};
 use holdfast_core::queue::{Message, MessageId};
+use holdfast_events::mail_event::{Act, MailEvent};
+use holdfast_events::maillog;
 
-use crate::clock;
 use crate::deliver::attempt::NO_SESSION;
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::host::next_hop::pending_under;
 use crate::deliver::job_board::JobBoard;
-use crate::mail_event::{Act, MailEvent};
-use crate::maillog;
-use crate::sync::lock;
 
 /// Removed recipients at which a log entry takes no further message.
 const REMOVALS_PER_ENTRY: usize = 200;

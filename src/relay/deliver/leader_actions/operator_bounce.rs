@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{ProposeError, Term};
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::{Message, MessageId};
 
 use super::operator::{Actor, Affected, BATCH_MESSAGES, COMMIT_TIMEOUT, in_batches};
 use super::wait_reason;
-use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource, NO_SESSION};
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
@@ -19,7 +20,6 @@ use crate::deliver::job_board::JobBoard;
 use crate::deliver::leadership::{Leadership, may_deliver};
 use crate::deliver::results::log::log_results;
 use crate::deliver::results::record::Results;
-use crate::sync::lock;
 
 /// Pause between checks whether the results of a batch are committed.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);

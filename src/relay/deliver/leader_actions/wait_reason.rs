@@ -1,5 +1,6 @@
 //! Explains to operators and senders why a recipient is still queued.
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::message::{Recipient, RecipientState};
 use holdfast_core::queue::{Message, Queue};
 
@@ -7,7 +8,6 @@ use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
 use crate::deliver::host::next_hop::next_hop_of;
 use crate::deliver::leadership::{Leadership, down_text, pause_text};
 use crate::schedule::{DownReason, Parties, Pause};
-use crate::sync::lock;
 
 /// The reason of a recipient that `queue hold` holds.
 pub(crate) const ON_HOLD: &str = "on hold until `queue release`";

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::dsn::DsnAction;
 
 use super::backscatter::Backscatter;
 use super::delay_notices::DelayNotices;
-use crate::sync::lock;
 
 /// DSN state by message. No other lock is taken while one of these is held.
 #[derive(Default)]

@@ -8,25 +8,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Fence, LogIndex, Term};
 use holdfast_core::queue::fleet::CLUSTERS_MAX;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::{Message, Queue};
 use holdfast_core::smtp::address::Mailbox;
+use holdfast_tenancy::evidence::{Evidence, Observation, Outcome, Watch, request_retry};
+use holdfast_tenancy::relay::RelayCheck;
+use holdfast_tenancy::test_mail::is_test_mail;
+use holdfast_tenancy::{Key, ServiceResult, Timestamp, Transaction, View};
 
 use super::notify::Notifier;
 use super::record_change::{self, Written};
-use crate::clock;
 use crate::deliver::attempt::AttemptResult;
 use crate::deliver::client::transaction_end::Findings;
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::diagnostic::{Diagnostic, DiagnosticCode};
 use crate::deliver::host::next_hop::{NextHop, next_hop_under};
-use crate::sync::lock;
-use crate::tenancy::evidence::{Evidence, Observation, Outcome, Watch, request_retry};
-use crate::tenancy::relay::RelayCheck;
-use crate::tenancy::test_mail::is_test_mail;
-use crate::tenancy::{Key, ServiceResult, Timestamp, Transaction, View};
 
 /// Pause between two log entries with evidence, for each cell. Every cluster applies those of all cells.
 const WRITE_INTERVAL: Duration = Duration::from_millis(250);

@@ -1,13 +1,13 @@
 //! Writes delivery results to the mail log.
 
+use holdfast_base::clock;
 use holdfast_core::queue::Message;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::tables::routes::Protocol;
+use holdfast_events::mail_event::{Decider, Delays, MailEvent, Relay, Status};
+use holdfast_events::maillog::MailLog;
 
-use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource};
-use crate::mail_event::{Decider, Delays, MailEvent, Relay, Status};
-use crate::maillog::MailLog;
 
 /// Writes the message's `queue active` line and one line per result. The journal also gets the TLS.
 /// `operator` names the operator who decided the results, if one did.

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use holdfast_authentication::dkim::SIGNATURE_BYTES_MAX;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{BODY_BYTES_MAX, Bytes};
 use holdfast_core::queue::dsn::{self, DsnAction, DsnContext, DsnRecipient, compose};
 use holdfast_core::queue::message::{Envelope, Extensions, Recipient, RecipientState, TlsRequest};
@@ -10,16 +12,14 @@ use holdfast_core::queue::settlement::{DeliveryStatus, Dsn};
 use holdfast_core::queue::{Message, MessageId, feature_level};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_core::smtp::dsn_options::{DsnRecipientOptions, Notify};
+use holdfast_events::mail_event::{MailEvent, NoticeKind};
+use holdfast_tenancy::View;
+use holdfast_tenancy::sending::srs::{self, Srs};
 
 use super::dsn_tracker::DsnTracker;
-use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource, NO_SESSION};
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::host::next_hop::{is_routed, lifetime_ms, needs_guarded_dsn, route_may_require_tls};
-use crate::mail_event::{MailEvent, NoticeKind};
-use crate::sync::lock;
-use crate::tenancy::View;
-use crate::tenancy::sending::srs::{self, Srs};
 
 /// Returns a fresh message id. May lock the queue.
 pub(crate) type IdSource = Box<dyn Fn() -> MessageId + Send + Sync>;

@@ -6,19 +6,19 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::Fence;
 use holdfast_core::queue::Message;
 use holdfast_core::queue::settlement::DeliveryStatus;
+use holdfast_events::maillog::sanitize;
+use holdfast_tenancy::invitation;
+use holdfast_tenancy::test_mail::{Attempt, TestMailState, exist_for, note_attempt};
 
 use super::notify::Notifier;
 use super::record_change::{self, Written};
-use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource};
 use crate::deliver::context::DeliveryContext;
-use crate::maillog::sanitize;
-use crate::sync::lock;
-use crate::tenancy::invitation;
-use crate::tenancy::test_mail::{Attempt, TestMailState, exist_for, note_attempt};
 
 /// Longest delay of a settlement.
 const NOTE_TIMEOUT: Duration = Duration::from_secs(5);

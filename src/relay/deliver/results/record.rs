@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_base::background::RunsOn;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Fence, Term};
 use holdfast_core::queue::dsn::{DsnAction, RECIPIENTS_NAMED_MAX};
 use holdfast_core::queue::settlement::DeliveryStatus;
@@ -16,14 +19,11 @@ use super::log::log_results;
 use super::notify::Notifier;
 use super::panel_mail;
 use super::settle::{Settlement, Settler};
-use crate::background::RunsOn;
-use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource};
 use crate::deliver::client::transaction_end::Findings;
 use crate::deliver::context::DeliveryContext;
 use crate::deliver::diagnostic::Diagnostic;
 use crate::deliver::host::next_hop::is_backscatter;
-use crate::sync::lock;
 
 /// Takes the results of workers and leader actions. The caller releases its claims afterwards.
 pub(crate) struct Results {

@@ -3,16 +3,16 @@
 
 use std::time::Instant;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Bytes, Fence};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::record_change::RecordsCommand;
 use holdfast_core::queue::{Command, MessageId};
+use holdfast_fleet::settings::confirm::ForwardedWrites;
+use holdfast_tenancy::{Effects, ServiceResult, Transaction, View};
 
-use crate::clock;
 use crate::deliver::context::DeliveryContext;
-use crate::fleet::settings::confirm::ForwardedWrites;
-use crate::sync::lock;
-use crate::tenancy::{Effects, ServiceResult, Transaction, View};
 
 /// A change that is ready to be committed.
 pub(super) enum Prepared {

@@ -11,17 +11,17 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_base::background::Background;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{COMMAND_BYTES_MAX, Cluster, Fence, ProposeError};
 use holdfast_core::queue::command::{Command, RECIPIENT_BYTES_MAX, RECIPIENTS_MAX};
 use holdfast_core::queue::settlement::{DeliveryStatus, Dsn, RecipientOutcome};
 use holdfast_core::queue::{MessageId, Queue};
+use holdfast_events::maillog::MailLog;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::background::Background;
-use crate::clock;
 use crate::deliver::in_flight::{FinalDot, InFlight};
-use crate::maillog::MailLog;
-use crate::sync::lock;
 
 /// Time that a result waits for others to share its log entry.
 const BATCH_DELAY: Duration = Duration::from_millis(5);

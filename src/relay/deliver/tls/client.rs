@@ -4,6 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::tls::certificate::versions;
+use holdfast_base::tls::raw_key::RawKeyVerifier;
 use holdfast_core::queue::tables::routes::TlsMin;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -14,9 +17,6 @@ use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme
 
 use super::dane::{DaneAnchors, Verifier};
 use super::listed::WebPkiOrListed;
-use crate::clock;
-use crate::tls::certificate::versions;
-use crate::tls::raw_key::RawKeyVerifier;
 
 /// Accepts any certificate, because `opportunistic` and `require` promise only encryption (RFC
 /// 7435).
@@ -209,7 +209,7 @@ mod tests {
         let [own, other] = [(); 2].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let names = vec!["mx.example".to_string()];
         let certificate = CertificateParams::new(names).unwrap().self_signed(&own).unwrap().der().clone();
-        let pin = crate::tls::certificate::key_digest(&certificate).unwrap();
+        let pin = holdfast_base::tls::certificate::key_digest(&certificate).unwrap();
         let pinned = CertificateCheck::Anchors(Arc::new(DaneAnchors::of_pins(&[pin], "mx.example").unwrap()));
         let tls = ClientTls::new(Vec::new()).unwrap();
         let shakes = |key: &KeyPair, trust: &CertificateCheck, version| {

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, SHA512, digest};
+use holdfast_base::tls::raw_key::{RawKeyVerifier, key_of};
 use holdfast_core::text::hex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
@@ -16,8 +17,6 @@ use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorit
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use webpki::{EndEntityCert, KeyUsage, RawPublicKeyEntity};
 use x509_parser::prelude::{FromDer, X509Certificate};
-
-use crate::tls::raw_key::{RawKeyVerifier, key_of};
 
 /// Most TLSA records considered for one name; two or three are usual.
 const RECORDS_MAX: usize = 32;

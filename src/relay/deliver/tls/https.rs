@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
+use holdfast_base::dns::Dns;
+use holdfast_base::http::client::exchange;
 use holdfast_core::queue::tables::routes::TlsMin;
 use http_body_util::Full;
 use hyper::header::{HOST, HeaderValue, USER_AGENT};
@@ -18,8 +20,6 @@ use tokio_rustls::TlsConnector;
 use super::client::{CertificateCheck, ClientTls};
 use crate::deliver::host::guard::Guard;
 use crate::deliver::host::own_addresses;
-use crate::dns::Dns;
-use crate::http::client::exchange;
 
 /// For one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,10 +5,11 @@
 use std::net::IpAddr;
 use std::sync::Mutex;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
+
 use super::report::{AppliedTlsPolicy, DailyCounts, SessionAddresses, TlsFailure};
-use crate::clock;
 use crate::deliver::host::candidate::{Host, RejectedHost};
-use crate::sync::lock;
 
 /// Period after midnight (UTC) over which senders spread their reports (RFC 8460 §4.1).
 const SPREAD_S: u64 = 4 * 3600;

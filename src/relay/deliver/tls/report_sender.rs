@@ -6,6 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use futures_util::StreamExt;
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::clock;
 use http_body_util::Full;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Uri};
@@ -13,8 +15,6 @@ use tokio::time::timeout;
 
 use super::https;
 use super::report::{DailyCounts, ReportHeader, collectors};
-use crate::background::BackgroundJob;
-use crate::clock;
 use crate::deliver::config::DeliveryConfig;
 use crate::deliver::engine::DeliveryEngine;
 

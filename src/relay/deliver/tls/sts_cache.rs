@@ -10,6 +10,10 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use hickory_resolver::proto::rr::RecordType;
+use holdfast_base::clock;
+use holdfast_base::dns::Dns;
+use holdfast_base::dns::answer::LookupFailure;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Bytes, Cluster, Fence};
 use holdfast_core::queue::message::ClusterTime;
 use holdfast_core::queue::tables::sts_policies::{FetchedPolicy, POLICY_BYTES_MAX as SHARED_BYTES_MAX};
@@ -23,11 +27,7 @@ use tokio::time::timeout;
 use super::client::ClientTls;
 use super::https;
 use super::mta_sts::{CachedPolicy, POLICY_BYTES_MAX, Policy, StsRecord, fetch, record_id};
-use crate::clock;
 use crate::deliver::host::guard::{Blocked, Guard};
-use crate::dns::Dns;
-use crate::dns::answer::LookupFailure;
-use crate::sync::lock;
 
 /// Memory for cached policies, in bytes.
 const WEIGHT_MAX: usize = 16 << 20;

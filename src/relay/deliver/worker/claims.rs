@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::Message;
 use holdfast_core::queue::content::Content;
 use tokio::sync::watch;
 
 use super::{IdleEnd, Worker};
-use crate::clock;
 use crate::deliver::client::ahead::NextJob;
 use crate::deliver::client::connection::Connection;
 use crate::deliver::host::family::{OtherFamily, Refuser};
 use crate::schedule::{Job, NoJob};
-use crate::sync::lock;
 
 /// Time that an idle connection waits for the next job.
 const KEEPALIVE: Duration = Duration::from_secs(2);

@@ -9,10 +9,11 @@
 //! A rejection does not count, because a backup server may be set up wrongly, and the first host
 //! may still take the mail.
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::Message;
 
 use super::{Worker, responding_host};
-use crate::clock;
 use crate::deliver::attempt::{AttemptResult, AttemptSource};
 use crate::deliver::client::connection::Connection;
 use crate::deliver::client::transaction_end::{Findings, TransactionEnd};
@@ -20,7 +21,6 @@ use crate::deliver::connector::relay_of;
 use crate::deliver::host::next_hop::NextHop;
 use crate::deliver::leadership::may_deliver;
 use crate::schedule::Job;
-use crate::sync::lock;
 
 impl Worker<'_> {
     /// Counts the host's deferrals. Returns true if other hosts should get the deferred recipients.

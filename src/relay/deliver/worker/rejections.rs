@@ -2,21 +2,21 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::Message;
 use holdfast_core::queue::fleet::FleetTable;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::smtp::address::Mailbox;
+use holdfast_tenancy::evidence::{Watch, listed};
 
 use super::Worker;
-use crate::clock;
 use crate::deliver::attempt::AttemptResult;
 use crate::deliver::client::connection::Connection;
 use crate::deliver::client::recipient_probe::denies_client;
 use crate::deliver::client::refusal::{Rejection, Verdict, is_denial};
 use crate::deliver::client::transaction_end::Findings;
 use crate::deliver::host::next_hop::{HostSource, NextHop, is_routed};
-use crate::sync::lock;
-use crate::tenancy::evidence::{Watch, listed};
 
 impl Worker<'_> {
     /// Turns the rejections in watched domains into deferrals, unless the host takes other mail.

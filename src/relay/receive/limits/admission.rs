@@ -4,9 +4,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_base::clock;
 use tokio::sync::watch;
-
-use crate::clock;
 
 /// The stage of a node between serving and refusing clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

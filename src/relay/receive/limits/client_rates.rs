@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::smtp::address::Mailbox;
 
 use super::rate_limiter::{PAUSE_MAX, RateLimiter, Throttle};
-use crate::clock;
-use crate::sync::lock;
 
 /// Bounces at SRS addresses that a node takes in an hour for one outside sender.
 const RETURNS_PER_HOUR: u8 = 50;

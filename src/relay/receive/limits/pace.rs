@@ -3,8 +3,9 @@
 
 use std::time::{Duration, Instant};
 
+use holdfast_base::clock;
+
 use super::admission::AdmissionState;
-use crate::clock;
 
 /// Interval at which a waiting session recomputes its idle limit, which load may have shortened.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(10);

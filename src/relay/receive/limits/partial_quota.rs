@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::pieces::PIECE_BYTES_MAX;
 
 use super::rate_limiter::{NetworkScope, network, scopes};
-use crate::sync::lock;
 
 /// What all strangers may have at one node: who may relay finds room beside those of several nodes.
 const UNTRUSTED_BYTES_MAX: u64 = PIECE_BYTES_MAX / 8;

@@ -13,10 +13,10 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use holdfast_base::sync::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::rate_limiter::{NetworkScope, network, scopes};
-use crate::sync::lock;
 
 /// Counts of concurrent sessions, in total and per client.
 pub struct SessionLimits {

@@ -12,24 +12,24 @@
 //!
 //! At a listener for customers nobody may relay. A sender that passes there reaches any domain.
 
+use holdfast_base::clock;
+use holdfast_base::config::OutboundTls;
 use holdfast_core::queue::tables::mailboxes::MailboxLookup;
 use holdfast_core::queue::{drill_domain, feature_level};
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
 use holdfast_core::smtp::reply::Reply;
+use holdfast_tenancy::sending::denial::Denial;
+use holdfast_tenancy::sending::srs::{self, Srs};
+use holdfast_tenancy::{View, suspension};
 
 use super::callout::{Answer, Callout};
 use super::recipient_policy::{self, DomainFacts, RejectReason, RelayRight};
 use super::return_tags;
-use crate::clock;
-use crate::config::OutboundTls;
 use crate::receive::client::Client;
 use crate::receive::context::ListenerContext;
 use crate::receive::filtering;
 use crate::receive::intake::Intake;
 use crate::receive::session::SessionPolicy;
-use crate::tenancy::sending::denial::Denial;
-use crate::tenancy::sending::srs::{self, Srs};
-use crate::tenancy::{View, suspension};
 
 /// Answers a session's policy questions from the listener's settings and the queue's tables.
 pub(crate) struct ClientPolicy<'a> {

@@ -7,15 +7,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use hickory_resolver::proto::rr::{RData, RecordType};
+use holdfast_base::clock;
+use holdfast_base::config;
+use holdfast_base::dns::Dns;
+use holdfast_base::dns::answer::LookupFailure;
+use holdfast_base::sync::lock;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-
-use crate::clock;
-use crate::config;
-use crate::dns::Dns;
-use crate::dns::answer::LookupFailure;
-use crate::sync::lock;
 
 /// How long a client waits for all lists together.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -9,17 +9,17 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::tables::greylist::{
     GreylistDecision, GreylistKey, GreylistKeys, KEYS_PER_COMMAND_MAX,
 };
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
 use tokio::sync::Notify;
 
-use crate::background::BackgroundJob;
-use crate::clock;
 use crate::receive::intake::Intake;
 use crate::receive::limits::rate_limiter::RateLimiter;
-use crate::sync::lock;
 
 /// What was seen within this time is committed together.
 const BATCH_INTERVAL: Duration = Duration::from_millis(200);

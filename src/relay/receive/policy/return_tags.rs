@@ -12,8 +12,7 @@
 
 use holdfast_core::queue::tables::mailboxes::{MailboxLookup, address, name};
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
-
-use crate::import::tags;
+use holdfast_tenancy::import::tags;
 
 /// Looks up `mailbox` with `lookup`, and if it is missing, the mailbox within its tags.
 pub(super) fn look_up(

@@ -9,11 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use holdfast_base::config::secret_file;
 use holdfast_core::smtp::auth::{AuthStep, Credentials, Exchange};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-
-use crate::config::secret_file;
 
 /// Passwords that are verified concurrently.
 const VERIFICATIONS_MAX: usize = 2;
@@ -103,9 +102,9 @@ mod tests {
         }
         // Who is there is not to be told by the clock.
         let took = async |name: &str| {
-            let began = crate::clock::now();
+            let began = holdfast_base::clock::now();
             users.verify(credentials(name, "wrong")).await;
-            crate::clock::now().duration_since(began)
+            holdfast_base::clock::now().duration_since(began)
         };
         let (known, unknown) =
             (took("ann").await.min(took("ann").await), took("eve").await.max(took("eve").await));

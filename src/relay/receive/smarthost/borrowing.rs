@@ -11,12 +11,12 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::outgoing::{Account, Limit, Loan, LoanStep, Outgoing, Quota};
+use holdfast_fleet::{Lender, Lent};
 
-use crate::clock;
-use crate::fleet::{Lender, Lent};
 use crate::receive::intake::Intake;
-use crate::sync::lock;
 
 /// Nodes of a cluster that are taken to have as many of a customer's messages under way as this one.
 const NODES: u32 = 3;

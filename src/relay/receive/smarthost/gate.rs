@@ -6,24 +6,24 @@ use std::sync::Arc;
 
 use holdfast_authentication::spf;
 use holdfast_authentication::verdict::Verdict;
+use holdfast_base::clock;
+use holdfast_base::config::{Cloud, Config};
+use holdfast_base::dns::sender_records::SenderRecords;
 use holdfast_core::queue::feature_level;
 use holdfast_core::queue::tables::sending::Refusal;
 use holdfast_core::smtp::auth::Credentials;
+use holdfast_events::counters::Counters;
+use holdfast_tenancy::domain::Owner;
+use holdfast_tenancy::sending::applicant::Applicant;
+use holdfast_tenancy::sending::credential::SendingCredential;
+use holdfast_tenancy::sending::denial::Denial;
+use holdfast_tenancy::sending::grant::{Claim, Rights, domain_of};
+use holdfast_tenancy::{View, secret};
 
 use super::borrowing::Borrower;
 use super::refusals::Refusals;
-use crate::clock;
-use crate::config::{Cloud, Config};
-use crate::counters::Counters;
-use crate::dns::sender_records::SenderRecords;
 use crate::receive::intake::Intake;
 use crate::signing::Signing;
-use crate::tenancy::domain::Owner;
-use crate::tenancy::sending::applicant::Applicant;
-use crate::tenancy::sending::credential::SendingCredential;
-use crate::tenancy::sending::denial::Denial;
-use crate::tenancy::sending::grant::{Claim, Rights, domain_of};
-use crate::tenancy::{View, secret};
 
 /// The means that all listeners for customers share.
 pub struct Smarthost {

@@ -2,9 +2,8 @@
 
 use holdfast_authentication::author::{self, Author, organizational_domain};
 use holdfast_authentication::header::Header;
+use holdfast_tenancy::sending::grant::domain_of;
 use memchr::memmem;
-
-use crate::tenancy::sending::grant::domain_of;
 
 /// The fields in which a server names the mailbox that forwards or bounces, the most telling first.
 const TELLING_FIELDS: [&str; 8] =

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_base::background::BackgroundJob;
+use holdfast_base::sync::lock;
 use holdfast_core::queue::Command;
 use holdfast_core::queue::tables::sending::Refusal;
 use tokio::sync::Notify;
 
-use crate::background::BackgroundJob;
 use crate::receive::intake::Intake;
-use crate::sync::lock;
 
 const COMMIT_PAUSE: Duration = Duration::from_secs(1);
 /// Most customers in a batch, so that it fits into a log entry. Refusals of further ones are dropped.

@@ -9,20 +9,20 @@ use holdfast_authentication::author::{self, Author, organizational_domain};
 use holdfast_authentication::dkim::{self, BodyHasher, Signer, Verifier};
 use holdfast_authentication::header::Header;
 use holdfast_authentication::verdict::Verdict;
+use holdfast_base::clock;
 use holdfast_core::queue::message::{Envelope, TlsRequest};
 use holdfast_core::queue::outgoing::Outgoing;
 use holdfast_core::smtp::address::Mailbox;
+use holdfast_tenancy::dkim_keys::DkimKeys;
+use holdfast_tenancy::sending::applicant::Applicant;
+use holdfast_tenancy::sending::denial::Denial;
+use holdfast_tenancy::sending::grant::{Claim, Grant, Rights, domain_of};
+use holdfast_tenancy::sending::srs::Srs;
 
 use super::borrowing::UnderWay;
 use super::gate::Smarthost;
 use super::provenance::{self, Arrival};
-use crate::clock;
 use crate::receive::transaction::Transaction;
-use crate::tenancy::dkim_keys::DkimKeys;
-use crate::tenancy::sending::applicant::Applicant;
-use crate::tenancy::sending::denial::Denial;
-use crate::tenancy::sending::grant::{Claim, Grant, Rights, domain_of};
-use crate::tenancy::sending::srs::Srs;
 
 /// The field in which Microsoft names the sending tenant.
 const TENANT_FIELD: &str = "X-MS-Exchange-CrossTenant-Id";

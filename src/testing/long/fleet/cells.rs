@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::ClusterState;
 use holdfast_core::queue::tables::routes::RouteChange;
 use holdfast_core::queue::{Command, DomainSettings, Queue};
-use holdfast_relay::sync::lock;
-
 use holdfast_simulation::fleet::episodes::{self, SECOND, change_a_setting, evidence, power_off};
 use holdfast_simulation::fleet::{operator, unformed};
 use holdfast_simulation::judge;

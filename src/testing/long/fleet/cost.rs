@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use holdfast_authentication::dkim::{Signer, SigningKey, key_record};
 use holdfast_authentication::zone::Zone;
+use holdfast_base::sync::lock;
+use holdfast_base::{clock, stand_ins};
 use holdfast_cluster::LogIndex;
 use holdfast_cluster::net::{Listener, Stream};
 use holdfast_control::operations::records::{ListWrite, RecordChange, commit};
@@ -16,19 +18,17 @@ use holdfast_core::queue::quarantine::protection::{BannedExtensions, Treatment};
 use holdfast_core::queue::tables::mailboxes::ListChange;
 use holdfast_core::queue::tables::routes::{RouteChange, TlsPolicy};
 use holdfast_core::queue::{Command, DomainSettings, Queue};
-use holdfast_relay::sync::lock;
-use holdfast_relay::tenancy::customer::Customer;
-use holdfast_relay::tenancy::domain::Owner;
-use holdfast_relay::tenancy::{ServiceResult, Transaction, View};
-use holdfast_relay::{clock, stand_ins};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-
-use crate::cost::{CLIENTS, INPUT, guard};
 use holdfast_simulation::clients::{command, greet};
 use holdfast_simulation::fleet::{booted, operator};
 use holdfast_simulation::services::scan;
 use holdfast_simulation::world::World;
 use holdfast_simulation::{judge, number, relay, sites};
+use holdfast_tenancy::customer::Customer;
+use holdfast_tenancy::domain::Owner;
+use holdfast_tenancy::{ServiceResult, Transaction, View};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+
+use crate::cost::{CLIENTS, INPUT, guard};
 
 /// The count to keep. Lower it with each gain; raise it only for a reason that the commit gives.
 const INSTRUCTIONS: u64 = 5_150_000;

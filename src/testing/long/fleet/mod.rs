@@ -5,7 +5,7 @@ mod cost;
 
 use std::time::Duration;
 
-use holdfast_relay::sync::lock;
+use holdfast_base::sync::lock;
 use holdfast_simulation::fleet::episodes::{EPISODES, Episode};
 use holdfast_simulation::fleet::{operator, run, unformed};
 use holdfast_simulation::mail::{Told, is_long};

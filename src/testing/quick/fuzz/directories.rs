@@ -2,10 +2,10 @@
 
 use data_encoding::BASE64URL_NOPAD;
 use holdfast_core::queue::tables::mailboxes::NAME_BYTES_MAX;
-use holdfast_relay::tenancy::Timestamp;
-use holdfast_relay::tenancy::directory::reading::Reading;
-use holdfast_relay::tenancy::sso::settings::Sso;
-use holdfast_relay::tenancy::sso::token;
+use holdfast_tenancy::Timestamp;
+use holdfast_tenancy::directory::reading::Reading;
+use holdfast_tenancy::sso::settings::Sso;
+use holdfast_tenancy::sso::token;
 
 /// No value yields a catch-all, a name that a list would refuse, or one for another domain.
 pub(super) fn directory_values(input: &[u8]) -> u64 {

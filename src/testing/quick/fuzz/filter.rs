@@ -1,12 +1,12 @@
 //! The fuzz targets for the filter: strangers' messages, and the scanners' answers about them.
 
 use holdfast_core::queue::quarantine::protection::BannedExtensions;
-use holdfast_relay::filter::attachments::find_banned;
-use holdfast_relay::filter::encrypted::Detector;
-use holdfast_relay::filter::impersonation::Known;
-use holdfast_relay::filter::model::features::Features;
-use holdfast_relay::filter::reading::{Heading, Reading};
-use holdfast_relay::filter::{clamd, rspamd};
+use holdfast_filter::attachments::find_banned;
+use holdfast_filter::encrypted::Detector;
+use holdfast_filter::impersonation::Known;
+use holdfast_filter::model::features::Features;
+use holdfast_filter::reading::{Heading, Reading};
+use holdfast_filter::{clamd, rspamd};
 
 /// Whatever a message has, people get short lines of visible text. Its pieces do not change the result.
 pub(super) fn filtered_mail(input: &[u8]) -> u64 {

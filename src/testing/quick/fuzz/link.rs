@@ -1,7 +1,7 @@
 //! The fuzz target for the frames of the link between clusters.
 
 use bytes::BytesMut;
-use holdfast_relay::fleet::link::frame::{FrameError, FrameReader, FrameWriter, HEADER_BYTES};
+use holdfast_fleet::link::frame::{FrameError, FrameReader, FrameWriter, HEADER_BYTES};
 
 const PAYLOAD_BYTES_MAX: usize = 300;
 

@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use futures_util::FutureExt;
 use hickory_resolver::proto::op::Message as Answer;
 use hickory_resolver::proto::rr::{RData, RecordType};
+use holdfast_base::dns::answer::{follow, is_expansion, is_of_zone_above};
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::command::RECIPIENTS_MAX;
 use holdfast_core::queue::dsn::{self, DsnContext, DsnRecipient};
@@ -20,25 +21,24 @@ use holdfast_core::smtp::line::{self, Line};
 use holdfast_core::smtp::line_ends::Normalizer;
 use holdfast_core::smtp::reply::{ReceivedReply, Reply};
 use holdfast_core::smtp::{chunk, data};
+use holdfast_events::mail_event::{Lines, MailEvent, Peer, Record, sanitize};
+use holdfast_events::trace::account::account;
+use holdfast_events::trace::statement::{Step, Time};
+use holdfast_events::trace::verify::{Trust, verify};
 use holdfast_panel::body::parse_form;
 use holdfast_panel::input::{self as http, Fields};
 use holdfast_relay::deliver::client::envelope::Capabilities;
 use holdfast_relay::deliver::tls::dane::{DaneAnchors, Tlsa};
 use holdfast_relay::deliver::tls::mta_sts::{Policy, record_id};
-use holdfast_relay::dns::answer::{follow, is_expansion, is_of_zone_above};
-use holdfast_relay::import::address::claimed_domain;
-use holdfast_relay::import::mailbox_list::{self, ImportOptions};
-use holdfast_relay::import::workbook;
-use holdfast_relay::mail_event::{Lines, MailEvent, Peer, Record, sanitize};
 use holdfast_relay::receive::proxy;
 use holdfast_relay::receive::refused_command::RefusedCommand;
 use holdfast_relay::receive::session::doubles::{Open, Proxy};
 use holdfast_relay::receive::session::{Session, SessionAction, SessionPolicy, SessionSettings};
 use holdfast_relay::receive::trace::MessageHeader;
-use holdfast_relay::tenancy::PageRequest;
-use holdfast_relay::trace::account::account;
-use holdfast_relay::trace::statement::{Step, Time};
-use holdfast_relay::trace::verify::{Trust, verify};
+use holdfast_tenancy::PageRequest;
+use holdfast_tenancy::import::address::claimed_domain;
+use holdfast_tenancy::import::mailbox_list::{self, ImportOptions};
+use holdfast_tenancy::import::workbook;
 use rustls::pki_types::CertificateDer;
 
 pub(super) use super::directories::{directory_values, id_tokens};
@@ -515,7 +515,7 @@ pub(super) fn traces(input: &[u8]) -> u64 {
 
 /// A customer's host is read back as the form shows it, and cannot imitate a destination's options.
 pub(super) fn relay_hosts(input: &[u8]) -> u64 {
-    use holdfast_relay::tenancy::relay_host::{parse, text};
+    use holdfast_tenancy::relay_host::{parse, text};
     let parsed = parse(&String::from_utf8_lossy(input));
     if let Ok(host) = &parsed {
         assert!(

@@ -11,8 +11,8 @@ use holdfast_authentication::zone::{Zone, finish};
 use holdfast_authentication::{author, spf};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_relay::receive::smarthost::repair::{Defaults, repair};
-use holdfast_relay::tenancy::pasted_list::Pasted;
-use holdfast_relay::tenancy::sending::srs;
+use holdfast_tenancy::pasted_list::Pasted;
+use holdfast_tenancy::sending::srs;
 
 /// Most lookups of one message: SPF's ten terms with ten names each, ten keys, and DMARC's walks.
 const LOOKUPS_MAX: usize = 150;

@@ -1,42 +1,52 @@
-//! Checks the order of the modules of `src/`, and that no files import each other in a circle.
+//! Checks the order of the modules within a crate, and that no files import each other in a circle.
 //!
 //! The order holds for tests too. For circles, a file depends on the files that define the items
 //! which its product code names. `mod x;` and `pub use` alone are no dependencies.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::modules::{ModuleTree, Reference, TestCode, crate_folders};
-use super::tree::{PANEL, PRODUCT_CRATES, Sources, assert_none, forged, read_all};
+use super::modules::{ModuleTree, Reference, TestCode};
+use super::tree::{Sources, assert_none, crates, forged, read_all};
 
 /// Each file's dependencies, with the first line and path that cause them.
 type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
 
-/// Reads the order from the first `text` block in the head of a `lib.rs`.
-fn declared_order(lib: &str) -> Vec<&str> {
-    let head = lib.lines().map_while(|line| line.strip_prefix("//!")).map(str::trim);
+/// The words with which the head of a `lib.rs` announces an order.
+const ORDER_RULE: &str = "A module may name only the modules listed before it.";
+
+/// Reads the order from the `text` block that follows [`ORDER_RULE`].
+fn declared_order(lib: &str) -> Option<Vec<&str>> {
+    let head = lib.split_once(ORDER_RULE)?.1.lines().skip(1);
+    let head = head.map_while(|line| line.strip_prefix("//!")).map(str::trim);
     let block = head.skip_while(|line| *line != "```text").skip(1).take_while(|line| *line != "```");
-    block.filter_map(|line| line.split_whitespace().next()).collect()
+    Some(block.filter_map(|line| line.split_whitespace().next()).collect())
 }
 
 fn order_offenders(sources: &Sources) -> Vec<String> {
-    let tree = ModuleTree::read(sources, "src", TestCode::Included);
-    let libs = crate_folders(sources, "src").into_iter().map(|folder| &sources[&format!("{folder}/lib.rs")]);
-    let order: Vec<&str> = libs.flat_map(|lib| declared_order(lib)).collect();
-    let mut modules: BTreeSet<&str> =
-        tree.files.keys().filter_map(|module| module.first().copied()).collect();
-    // Cargo keeps the panel in its place.
-    modules.remove(PANEL);
+    let tree = ModuleTree::read(sources, TestCode::Included);
+    let of_crate = |(name, folder)| {
+        let lib = format!("{folder}/lib.rs");
+        Some(disorder(&tree, name, &lib, &declared_order(&sources[&lib])?))
+    };
+    crates(sources).into_iter().filter_map(of_crate).flatten().collect()
+}
+
+/// Compares the crate `name` with the `order` that its file `lib` declares.
+fn disorder<'a>(tree: &ModuleTree<'a>, name: &str, lib: &str, order: &[&str]) -> Vec<String> {
+    let top = |module: &[&'a str]| module.get(1).copied().filter(|_| module[0] == name);
+    let modules = BTreeSet::from_iter(tree.files.keys().filter_map(|module| top(module)));
     let listed = order.iter().copied().collect();
     let mut offenders = Vec::new();
-    offenders.extend(modules.difference(&listed).map(|name| format!("lib.rs: the order lacks {name}")));
-    offenders.extend(listed.difference(&modules).map(|name| format!("lib.rs: {name} is no module")));
-    let rank = |module: &[&str]| order.iter().position(|name| Some(name) == module.first());
+    offenders.extend(modules.difference(&listed).map(|name| format!("{lib}: the order lacks {name}")));
+    offenders.extend(listed.difference(&modules).map(|name| format!("{lib}: {name} is no module")));
+    let rank = |module: &[&'a str]| order.iter().position(|name| Some(*name) == top(module));
     let mut reported = BTreeSet::new();
     for Reference { module, line, path, .. } in &tree.references {
+        let Some(own) = rank(module) else { continue };
         // Every prefix counts, because a later module may re-export an item of an earlier one.
         let targets = (1..=path.len()).filter_map(|length| tree.resolve(module, &path[..length]));
-        let (file, latest) = (tree.files[module], targets.filter_map(|target| rank(&target.module)).max());
-        if let (Some(own), Some(latest)) = (rank(module), latest)
+        let file = tree.files[module];
+        if let Some(latest) = targets.filter_map(|target| rank(&target.module)).max()
             && latest > own
             && reported.insert((file, latest))
         {
@@ -76,8 +86,8 @@ fn shortest_circle<'a>(graph: &Graph<'a>, start: &'a str) -> Option<Vec<&'a str>
 }
 
 /// Describes enough circles to cover every file that lies on one.
-fn circles(sources: &Sources, folder: &str) -> Vec<String> {
-    let graph = dependencies(&ModuleTree::read(sources, folder, TestCode::Excluded));
+fn circles(sources: &Sources) -> Vec<String> {
+    let graph = dependencies(&ModuleTree::read(sources, TestCode::Excluded));
     let (mut covered, mut offenders) = (BTreeSet::new(), Vec::new());
     for &file in graph.keys() {
         if !covered.contains(file)
@@ -93,23 +103,29 @@ fn circles(sources: &Sources, folder: &str) -> Vec<String> {
 
 #[test]
 fn modules_know_only_what_stands_below_them() {
-    assert_none(&order_offenders(&read_all("rs")));
+    let sources = read_all("rs");
+    assert!(declared_order(&sources["src/relay/lib.rs"]).is_some_and(|it| it.contains(&"deliver")));
+    assert_none(&order_offenders(&sources));
 }
 
 #[test]
 fn no_files_import_each_other_in_a_circle() {
-    let sources = read_all("rs");
-    assert_none(&PRODUCT_CRATES.map(|folder| circles(&sources, folder)).concat());
+    assert_none(&circles(&read_all("rs")));
 }
 
 #[test]
 fn a_later_module_is_caught_however_it_is_named() {
     let check = |code| {
         order_offenders(&forged(&[
-            ("src/lib.rs", "//! ```text\n//! low  first\n//! high  second\n//! ```\nmod high; mod low;"),
-            ("src/high.rs", "pub use crate::low::Low;"),
-            ("src/low/mod.rs", "mod inner;"),
-            ("src/low/inner.rs", code),
+            (
+                "src/x/lib.rs",
+                &format!(
+                    "//! {ORDER_RULE}\n//! ```text\n//! low  a\n//! high  b\n//! ```\nmod high; mod low;"
+                ),
+            ),
+            ("src/x/high.rs", "pub use crate::low::Low;"),
+            ("src/x/low/mod.rs", "mod inner;"),
+            ("src/x/low/inner.rs", code),
         ]))
     };
     for code in [
@@ -120,31 +136,37 @@ fn a_later_module_is_caught_however_it_is_named() {
         "type T = super::super::high::High;",
         "#[cfg(test)] mod tests { use super::super::super::high::*; }",
     ] {
-        assert_eq!(check(code), ["src/low/inner.rs:1: low may not name high"], "{code}");
+        assert_eq!(check(code), ["src/x/low/inner.rs:1: low may not name high"], "{code}");
     }
     assert_none(&check("use other::high; const A: &str = \"crate::high\"; // crate::high"));
 }
 
 #[test]
 fn an_outdated_order_is_caught() {
-    let sources = forged(&[("src/lib.rs", "//! ```text\n//! old\n//! ```\nmod new;"), ("src/new.rs", "")]);
-    assert_eq!(order_offenders(&sources), ["lib.rs: the order lacks new", "lib.rs: old is no module"]);
+    let sources = forged(&[
+        ("src/x/lib.rs", &format!("//! {ORDER_RULE}\n//! ```text\n//! old\n//! ```\nmod new;")),
+        ("src/x/new.rs", ""),
+    ]);
+    assert_eq!(
+        order_offenders(&sources),
+        ["src/x/lib.rs: the order lacks new", "src/x/lib.rs: old is no module"]
+    );
 }
 
 #[test]
 fn a_circle_is_caught_through_reexports() {
     let check = |parent: &str, b| {
         let lib = format!("mod a; mod b; pub use a::A; pub(crate) use b::B; {parent}");
-        circles(&forged(&[("src/lib.rs", &lib), ("src/a.rs", "use crate::B;"), ("src/b.rs", b)]), "src")
+        circles(&forged(&[("src/x/lib.rs", &lib), ("src/x/a.rs", "use crate::B;"), ("src/x/b.rs", b)]))
     };
     assert_eq!(
         check("", "fn f(_: super::A) {}"),
-        ["src/a.rs:1 (crate::B) -> src/b.rs:1 (super::A) -> src/a.rs"]
+        ["src/x/a.rs:1 (crate::B) -> src/x/b.rs:1 (super::A) -> src/x/a.rs"]
     );
     assert_none(&check("", "#[cfg(test)] mod tests { use crate::A; }"));
     assert_none(&check("struct Top;", "use super::Top;"));
     assert_eq!(
         check("struct Top(A);", "use super::Top;"),
-        ["src/a.rs:1 (crate::B) -> src/b.rs:1 (super::Top) -> src/lib.rs:1 (A) -> src/a.rs"]
+        ["src/x/a.rs:1 (crate::B) -> src/x/b.rs:1 (super::Top) -> src/x/lib.rs:1 (A) -> src/x/a.rs"]
     );
 }

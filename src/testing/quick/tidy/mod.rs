@@ -46,7 +46,7 @@ fn impurities(sources: &Sources) -> Vec<String> {
         "std::fs",
         "std::net::Tcp",
         "crate::clock",
-        "relay::clock",
+        "base::clock",
         "Mutex",
         "std::thread",
         "SystemTime",

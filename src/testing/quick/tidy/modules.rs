@@ -1,16 +1,16 @@
-//! A crate's module tree and the paths in its code, read from `lib.rs` downwards.
+//! The modules of the product's crates and the paths in their code, read from `lib.rs` downwards.
 //!
 //! Method calls are not seen, and an import inside a function counts for its whole module.
 
 use std::collections::BTreeMap;
 
 use super::tokens::{Token, is_word, item_end, lex, without_tests};
-use super::tree::{INNER_CRATES, PANEL, Sources};
+use super::tree::{Sources, crates};
 
 /// Longest chain of imports that is followed. Ends the search in cases like `use a::a;`.
 const IMPORT_CHAIN_MAX: usize = 12;
 
-/// The segments of a path. The path of the crate's root is empty.
+/// The segments of a path. A module's path begins with the name of its crate.
 type Segments<'a> = Vec<&'a str>;
 
 /// Selects whether code under `#[cfg(test)]` is read.
@@ -30,7 +30,7 @@ pub(super) struct Reference<'a> {
     pub(super) is_reexport: bool,
 }
 
-/// The end of a path inside the crate.
+/// The end of a path inside the product.
 pub(super) struct Target<'a> {
     pub(super) module: Segments<'a>,
     /// True for an item that `module` defines, false for the module itself.
@@ -39,8 +39,8 @@ pub(super) struct Target<'a> {
 
 pub(super) struct ModuleTree<'a> {
     sources: &'a Sources,
-    /// The folder of the crate that is being read.
-    folder: String,
+    /// The folder of each crate.
+    folders: BTreeMap<&'a str, &'a str>,
     test_code: TestCode,
     /// The file of each module, inline modules included.
     pub(super) files: BTreeMap<Segments<'a>, &'a str>,
@@ -50,21 +50,18 @@ pub(super) struct ModuleTree<'a> {
 }
 
 impl<'a> ModuleTree<'a> {
-    /// Reads the crate whose `lib.rs` is in `folder`, and the crates within it, under one root.
-    pub(super) fn read(sources: &'a Sources, folder: &str, test_code: TestCode) -> ModuleTree<'a> {
+    /// Reads all crates of the product.
+    pub(super) fn read(sources: &'a Sources, test_code: TestCode) -> ModuleTree<'a> {
         let (files, imports, references) = Default::default();
-        let mut tree = ModuleTree { sources, folder: String::new(), test_code, files, imports, references };
-        for folder in crate_folders(sources, folder) {
-            tree.folder = folder;
-            tree.read_file(&[]);
-        }
-        if sources.contains_key(&format!("{folder}/{PANEL}/lib.rs")) {
-            tree.read_file(&[PANEL]);
+        let mut tree =
+            ModuleTree { sources, folders: crates(sources), test_code, files, imports, references };
+        for name in crates(sources).into_keys() {
+            tree.read_file(&[name]);
         }
         tree
     }
 
-    /// Follows `path`, written in `module`, through imports to its definition in this crate.
+    /// Follows `path`, written in `module`, through imports to its definition in the product.
     pub(super) fn resolve(&self, module: &[&'a str], path: &[&'a str]) -> Option<Target<'a>> {
         self.follow(module, path, IMPORT_CHAIN_MAX)
     }
@@ -73,10 +70,11 @@ impl<'a> ModuleTree<'a> {
         let mut module = module.to_vec();
         for (at, &name) in path.iter().enumerate() {
             match name {
-                "crate" => module.truncate(usize::from(module.first() == Some(&PANEL))),
-                "holdfast_panel" => module = vec![PANEL],
-                _ if name.strip_prefix("holdfast_").is_some_and(|name| INNER_CRATES.contains(&name)) => {
-                    module.clear()
+                "crate" => module.truncate(1),
+                _ if let Some(name) =
+                    name.strip_prefix("holdfast_").filter(|it| self.folders.contains_key(it)) =>
+                {
+                    module = vec![name]
                 }
                 "super" => module.truncate(module.len().checked_sub(1)?),
                 "self" => {}
@@ -105,8 +103,8 @@ impl<'a> ModuleTree<'a> {
     }
 
     fn read_file(&mut self, module: &[&'a str]) {
-        let name = if module.is_empty() { "lib".into() } else { module.join("/") };
-        let candidates = [".rs", "/mod.rs", "/lib.rs"].map(|end| format!("{}/{name}{end}", self.folder));
+        let name = if module.len() == 1 { "lib".into() } else { module[1..].join("/") };
+        let candidates = [".rs", "/mod.rs"].map(|end| format!("{}/{name}{end}", self.folders[module[0]]));
         let found = candidates.iter().find_map(|path| self.sources.get_key_value(path));
         let (file, text) = found.unwrap_or_else(|| panic!("none of {candidates:?} exists"));
         match self.test_code {
@@ -183,12 +181,6 @@ impl<'a> ModuleTree<'a> {
             }
         }
     }
-}
-
-/// Returns the folders of the crates within `folder`, lowest first, and then `folder` itself.
-pub(super) fn crate_folders(sources: &Sources, folder: &str) -> Vec<String> {
-    let inner = INNER_CRATES.iter().map(|name| format!("{folder}/{name}"));
-    inner.filter(|inner| sources.contains_key(&format!("{inner}/lib.rs"))).chain([folder.into()]).collect()
 }
 
 fn child<'a>(module: &[&'a str], name: &'a str) -> Segments<'a> {

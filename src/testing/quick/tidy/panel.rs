@@ -10,9 +10,9 @@ const OUT_OF_BOUNDS: [&str; 8] = [
     "src/control/operations/context.rs",
     "src/core/queue/state.rs",
     "src/relay/receive/intake.rs",
-    "src/relay/tenancy/transaction.rs",
-    "src/relay/tenancy/view.rs",
-    "src/relay/trace/journal.rs",
+    "src/tenancy/transaction.rs",
+    "src/tenancy/view.rs",
+    "src/events/trace/journal.rs",
 ];
 /// Ways to rights without credentials, and to unescaped HTML.
 const FORBIDDEN_WORDS: [&str; 3] = ["operator_caller", "holdfast_cluster::Cluster", "PreEscaped"];
@@ -20,7 +20,7 @@ const FORBIDDEN_WORDS: [&str; 3] = ["operator_caller", "holdfast_cluster::Cluste
 const OWN_TEXTS: [&str; 2] = ["src/panel/assets.rs", "src/panel/manual.rs"];
 
 fn offenders(sources: &Sources) -> Vec<String> {
-    let (tree, mut offenders) = (ModuleTree::read(sources, "src", TestCode::Excluded), Vec::new());
+    let (tree, mut offenders) = (ModuleTree::read(sources, TestCode::Excluded), Vec::new());
     for Reference { module, line, path, .. } in
         tree.references.iter().filter(|r| r.module.first() == Some(&"panel"))
     {
@@ -48,7 +48,6 @@ fn the_panel_has_no_rights_of_its_own() {
 #[test]
 fn a_way_around_the_caller_is_caught() {
     let sources = forged(&[
-        ("src/lib.rs", ""),
         ("src/core/lib.rs", "mod queue;"),
         ("src/core/queue/mod.rs", "mod state; pub use state::Queue;"),
         ("src/core/queue/state.rs", "pub struct Queue;"),

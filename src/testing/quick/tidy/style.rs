@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::modules::{ModuleTree, TestCode};
 use super::tokens::{is_word, item_end, lex, without_tests};
-use super::tree::{PRODUCT_CRATES, Sources, assert_none, forged, read_all};
+use super::tree::{PRODUCT_FOLDERS, Sources, assert_none, forged, read_all};
 
 /// Most lines of a function outside tests, from `fn` to the closing brace.
 const FUNCTION_LINES_MAX: usize = 120;
@@ -29,8 +29,8 @@ fn lookups_by_key(file: &str, text: &str) -> Vec<String> {
     lookups.map(|four| format!("{file}:{}: looks up {}", four[2].line, four[2].text)).collect()
 }
 
-fn long_functions(sources: &Sources, folder: &str) -> Vec<String> {
-    let tree = ModuleTree::read(sources, folder, TestCode::Excluded);
+fn long_functions(sources: &Sources) -> Vec<String> {
+    let tree = ModuleTree::read(sources, TestCode::Excluded);
     let mut offenders = Vec::new();
     for file in tree.files.into_values().collect::<BTreeSet<_>>() {
         let tokens = without_tests(&lex(&sources[file]));
@@ -69,14 +69,13 @@ fn head_faults(file: &str, text: &str) -> Vec<String> {
 
 #[test]
 fn functions_are_short() {
-    let sources = read_all("rs");
-    assert_none(&PRODUCT_CRATES.map(|folder| long_functions(&sources, folder)).concat());
+    assert_none(&long_functions(&read_all("rs")));
 }
 
 #[test]
 fn module_heads_are_narrow_and_name_their_subject() {
     let mut sources = read_all("rs");
-    sources.retain(|file, _| PRODUCT_CRATES.iter().any(|folder| file.starts_with(folder)));
+    sources.retain(|file, _| PRODUCT_FOLDERS.iter().any(|folder| file.starts_with(folder)));
     assert_none(&sources.iter().flat_map(|(file, text)| head_faults(file, text)).collect::<Vec<_>>());
 }
 
@@ -99,9 +98,9 @@ fn a_lookup_by_key_is_caught() {
 fn a_long_function_is_caught_outside_tests() {
     let check = |attribute, lines: usize| {
         let text = format!("{attribute} fn f(_: [u8; 1]) {{\n{}}}", "g('}');\n".repeat(lines - 2));
-        long_functions(&forged(&[("src/lib.rs", &text)]), "src")
+        long_functions(&forged(&[("src/x/lib.rs", &text)]))
     };
-    assert_eq!(check("", 121), ["src/lib.rs:1: f has 121 lines"]);
+    assert_eq!(check("", 121), ["src/x/lib.rs:1: f has 121 lines"]);
     assert_none(&check("", 120));
     assert_none(&check("#[cfg(test)]", 121));
 }

@@ -3,12 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// The crates within `src/`, lowest first. They count as one tree with the root package.
-pub(super) const INNER_CRATES: [&str; 4] = ["authentication", "core", "relay", "control"];
-/// The crate within `src/` that counts as one module of that tree, just below the root package.
-pub(super) const PANEL: &str = "panel";
-/// Source folders of the product's crates.
-pub(super) const PRODUCT_CRATES: [&str; 3] = ["src", "cluster/src", "storage/src"];
+/// Folders that contain the product's code.
+pub(super) const PRODUCT_FOLDERS: [&str; 3] = ["src", "cluster/src", "storage/src"];
 
 /// File contents by path, relative to the repository's root.
 pub(super) type Sources = BTreeMap<String, String>;
@@ -36,6 +32,17 @@ fn read_folder(folder: &Path, extension: &str, found: &mut Sources) {
             found.insert(relative, std::fs::read_to_string(&path).unwrap());
         }
     }
+}
+
+/// Returns the folder of each of the product's crates, by its name without `holdfast_`.
+pub(super) fn crates(sources: &Sources) -> BTreeMap<&str, &str> {
+    let folders = sources.keys().filter_map(|file| file.strip_suffix("/lib.rs"));
+    let named = folders.filter_map(|folder| match folder.split_once('/')? {
+        ("src", name) if !name.contains('/') => Some((name, folder)),
+        (name @ ("cluster" | "storage"), "src") => Some((name, folder)),
+        _ => None,
+    });
+    named.collect()
 }
 
 /// Builds a tree from `(path, text)` pairs, to test a check itself.

@@ -5,11 +5,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_cluster::net::sim::Link;
 use holdfast_core::queue::fleet::ClusterState;
 use holdfast_core::queue::tables::routes::RouteChange;
 use holdfast_core::queue::{Command, DomainSettings, MessageId};
-use holdfast_relay::sync::lock;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::disk::sim::SimDisk;
 

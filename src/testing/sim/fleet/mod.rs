@@ -12,7 +12,7 @@ pub mod operator;
 use std::time::{Duration, Instant};
 
 use episodes::Episode;
-use holdfast_relay::sync::lock;
+use holdfast_base::sync::lock;
 
 use super::mail::Told;
 use super::world::World;

@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Bytes, Fence};
 use holdfast_core::queue::Command;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, Contact, FleetMember, FleetTable, Roster};
 use holdfast_core::queue::message::ClusterTime;
 use holdfast_core::queue::state_machine::RECENT_IDS_MS;
-use holdfast_relay::clock;
-use holdfast_relay::fleet::timers;
-use holdfast_relay::sync::lock;
+use holdfast_fleet::timers;
 
 use crate::relay::{self, Running, nodes_of};
 use crate::sites;

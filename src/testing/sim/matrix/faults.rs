@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use holdfast_base::stand_ins::{NAME_SERVER, RECURSION};
 use holdfast_cluster::net::sim::Link;
-use holdfast_relay::stand_ins::{NAME_SERVER, RECURSION};
 
 use super::SICK;
 use super::cell::{Cell, Failure, Part};

@@ -18,9 +18,9 @@ pub mod table;
 
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_core::queue::tables::routes::{RouteChange, TlsPolicy};
 use holdfast_core::queue::{Command, DomainSettings};
-use holdfast_relay::sync::lock;
 
 use self::cell::{Cell, Part, Place};
 use self::checker::{History, Phase, TAKE_OVER_AFTER};

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_base::sync::lock;
 use holdfast_control::admin::answers::status::Status;
 use holdfast_control::operations::Operations;
 use holdfast_control::operations::node_status::NodeStatus;
-use holdfast_relay::sync::lock;
 
 use super::SICK;
 use super::cell::{Cell, Part};

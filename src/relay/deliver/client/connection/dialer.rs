@@ -11,14 +11,15 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::future::BoxFuture;
+use holdfast_base::clock;
 use holdfast_cluster::net;
 use holdfast_core::queue::tables::routes::{Protocol, TlsMin};
 use holdfast_core::smtp::auth::Credentials;
+use holdfast_tenancy::relay_advice::session_refusal;
 use tokio::io::DuplexStream;
 use tokio::time::timeout;
 
 use super::{Connection, ConnectionError, Hello, HostStream, PlaintextCause, broken, reply_timed_out};
-use crate::clock;
 use crate::deliver::client::credentials::HostCredentials;
 use crate::deliver::client::envelope::Capabilities;
 use crate::deliver::client::remedy::explained;
@@ -30,7 +31,6 @@ use crate::deliver::tls::client::{CertificateCheck, ClientTls};
 use crate::deliver::tls::report::TlsFailure;
 use crate::deliver::tls::report_counts::TlsReportCounts;
 use crate::deliver::tls::requirement::TlsRequirement;
-use crate::tenancy::relay_advice::session_refusal;
 
 /// The port of implicit TLS (RFC 8314 §3.3).
 const SUBMISSIONS_PORT: u16 = 465;
@@ -75,7 +75,7 @@ pub struct Tunnel {
 
 impl Dialer {
     fn is_own_greeting(&self, line: &str) -> bool {
-        crate::sync::lock(&self.fleet_markers)
+        holdfast_base::sync::lock(&self.fleet_markers)
             .iter()
             .chain([&self.cluster_marker])
             .any(|it| line.ends_with(it))

@@ -4,6 +4,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use holdfast_base::cause::plain;
+use holdfast_base::clock;
+use holdfast_base::tls::certificate;
 use holdfast_core::queue::tables::routes::TlsMin;
 use rustls::AlertDescription;
 use rustls::pki_types::ServerName;
@@ -11,15 +14,12 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::{Connection, ConnectionError, Dialer, Hello, broken};
-use crate::cause::plain;
-use crate::clock;
 use crate::deliver::client::remedy::explained;
 use crate::deliver::diagnostic::EnhancedStatus;
 use crate::deliver::host::candidate::Host;
 use crate::deliver::tls::client::CertificateCheck;
 use crate::deliver::tls::report::TlsFailure;
 use crate::deliver::tls::requirement::TlsRequirement;
-use crate::tls::certificate;
 
 /// Time for a handshake with post-quantum key exchange. It is short, so that the second handshake
 /// fits into the time that checks and notices allow for a host.

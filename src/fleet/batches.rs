@@ -1,0 +1,148 @@
+//! Tells one keeper what has changed, in batches, and checks the copies that it has stored.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_base::clock;
+use holdfast_base::sync::lock;
+use holdfast_core::queue::MessageId;
+use holdfast_core::queue::fleet::{ClusterNumber, Owed, Update, Verdict};
+use holdfast_storage::codec;
+
+use super::bulk::NOTICE_PAUSE;
+use super::context::{CALL_TIMEOUT, FleetContext};
+use super::debts::Debts;
+use super::dispatch::note_unconfirmed;
+use super::findings;
+use super::link::Service;
+use super::stored::ANSWER_MAX;
+use super::tenure::Tenure;
+use super::wire::{Answer, FeedPosition, Request};
+
+const INTERVAL: Duration = Duration::from_millis(100);
+/// Pause after a batch without an answer.
+const RETRY_PAUSE: Duration = Duration::from_millis(300);
+/// Pause before an update that the keeper refuses is sent again.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(30);
+/// Most updates of a batch, and their bytes. A larger update goes alone.
+const UPDATES_MAX: usize = 1000;
+const BYTES_MAX: usize = 512 << 10;
+/// The limit of a batch after several have failed.
+const UPDATES_MIN: usize = 16;
+
+/// Sends batches for as long as the task runs.
+pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper: ClusterNumber) {
+    let (mut seen, mut has_failed, mut limit) = (None, false, UPDATES_MAX);
+    let mut leftovers = Vec::new();
+    loop {
+        let next = context.background.deadline(INTERVAL);
+        if context.leading().is_none() {
+            // A deposed leader would disturb its successor's reading of the keeper's feed.
+            context.background.rest(INTERVAL).await;
+            continue;
+        }
+        // An empty batch finds out cheaply whether a silent keeper is back.
+        let (mut updates, is_full) =
+            if has_failed { (Vec::new(), true) } else { gather(&context, &tenure, keeper, limit) };
+        updates.extend(leftovers.drain(..).map(|id| Update::DropPieces { id }));
+        let exchanged = exchange(&context, &tenure, keeper, updates, (&mut seen, &mut leftovers)).await;
+        note_unconfirmed(&context, &tenure);
+        // A keeper that is short of time must still finish some batch.
+        limit = match (exchanged.is_err(), has_failed) {
+            (_, true) => limit,
+            (true, false) => (limit / 4).max(UPDATES_MIN),
+            (false, false) => (limit * 2).min(UPDATES_MAX),
+        };
+        has_failed = exchanged.is_err();
+        match exchanged {
+            Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+            Ok(has_more) if has_more || is_full => tokio::task::yield_now().await,
+            Ok(_) => tokio::time::sleep_until(next.into()).await,
+        }
+    }
+}
+
+/// Takes the next updates. The flag is true if more may be due.
+fn gather(
+    context: &FleetContext,
+    tenure: &Tenure,
+    keeper: ClusterNumber,
+    limit: usize,
+) -> (Vec<Update>, bool) {
+    let (now, placed) = (clock::now(), context.placed(tenure.term));
+    let next_round = context.background.deadline(INTERVAL);
+    let due = tenure.debts(keeper, |debts| debts.take(false, limit, now));
+    let (mut updates, mut bytes, is_full) = (Vec::new(), 0, due.len() == limit);
+    for (id, debt) in due {
+        if bytes > BYTES_MAX {
+            tenure.debts(keeper, |debts| debts.put_off(id, now, false));
+            continue;
+        }
+        let owed = lock(&context.queue).owed_to(keeper, id, debt.settled, placed);
+        match owed {
+            Owed::Nothing => tenure.debts(keeper, |debts| debts.paid(id)),
+            Owed::Later => tenure.debts(keeper, |debts| debts.put_off(id, next_round, false)),
+            Owed::Update(update) => {
+                bytes += codec::encode(&update).len();
+                match bytes <= BYTES_MAX || updates.is_empty() {
+                    true => updates.push(update),
+                    false => tenure.debts(keeper, |debts| debts.put_off(id, now, false)),
+                }
+            }
+        }
+    }
+    (updates, is_full || bytes > BYTES_MAX)
+}
+
+/// Sends a batch and takes in the answer. Returns true if the keeper has more to list.
+///
+/// `leftovers` gets the messages that have left this cluster, and of which the keeper still has pieces.
+async fn exchange(
+    context: &FleetContext,
+    tenure: &Tenure,
+    keeper: ClusterNumber,
+    updates: Vec<Update>,
+    (seen, leftovers): (&mut Option<FeedPosition>, &mut Vec<MessageId>),
+) -> Result<bool, String> {
+    let request = Request::Sync { updates: updates.clone(), seen: *seen }.encode(&[]);
+    let (count, mut updates) = (updates.len(), updates);
+    // Leftovers come last, and pay no debt.
+    updates.retain(|update| !matches!(update, Update::DropPieces { .. }));
+    let (stored, position) = match context.ask((keeper, 0), Service::Sync, request, CALL_TIMEOUT).await {
+        Ok(Answer::Synced { verdicts, stored, seen, unfinished }) if verdicts.len() == count => {
+            if !unfinished.is_empty() {
+                let queue = lock(&context.queue);
+                leftovers
+                    .extend(unfinished.into_iter().filter(|id| queue.has_left(*id) && !queue.has_row(*id)));
+            }
+            tenure.debts(keeper, |debts| updates.iter().zip(verdicts).for_each(|it| settle(debts, it)));
+            (stored, seen)
+        }
+        failure => {
+            let now = clock::now();
+            tenure.debts(keeper, |debts| updates.iter().for_each(|it| debts.put_off(it.id(), now, false)));
+            return Err(failure.err().unwrap_or_default());
+        }
+    };
+    tenure.debts(keeper, |debts| debts.follow_feed(position.feed));
+    findings::check(context, tenure, keeper, &stored).await?;
+    *seen = Some(position);
+    Ok(stored.len() == ANSWER_MAX)
+}
+
+fn settle(debts: &mut Debts, (update, verdict): (&Update, Verdict)) {
+    let (id, now) = (update.id(), clock::now());
+    debts.answered(id);
+    match verdict {
+        Verdict::Done => debts.paid(id),
+        Verdict::LacksContent => debts.put_off(id, now, true),
+        Verdict::LacksNotices => {
+            update.notices().iter().for_each(|notice| debts.owe_content(*notice, now));
+            debts.put_off(id, now + NOTICE_PAUSE, false);
+        }
+        Verdict::Clash | Verdict::NoRoom | Verdict::Refused => {
+            tracing::warn!(%id, ?verdict, "fleet: a keeper refuses a message");
+            debts.put_off(id, now + REFUSAL_PAUSE, false);
+        }
+    }
+}

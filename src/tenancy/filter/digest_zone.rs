@@ -1,0 +1,44 @@
+//! Pure. Has a new domain's digests go in its administrator's morning.
+
+use holdfast_core::queue::feature_level;
+
+use super::place::holder_of;
+use super::settings::DomainFilter;
+use crate::domain::Domain;
+use crate::person::Person;
+use crate::{Realm, Role, ServiceResult, Transaction};
+
+/// Sets the zone of a domain that has no settings for people yet.
+fn begin(tx: &mut Transaction<'_>, claim: &Domain, zone: &str) -> ServiceResult<()> {
+    let (key, mut settings) = (DomainFilter::key(&holder_of(claim)), DomainFilter::default());
+    if zone == settings.digest_zone || tx.has(&key) || tx.queue().level() < feature_level::FILTER {
+        return Ok(());
+    }
+    settings.digest_zone = zone.into();
+    tx.put(&key, &settings)
+}
+
+/// Gives a domain that was just proven the zone of whoever did that. A reseller's comes after an administrator's.
+pub fn follow_proof(
+    tx: &mut Transaction<'_>,
+    claim: &Domain,
+    own: Option<&str>,
+    is_reseller: bool,
+) -> ServiceResult<()> {
+    let mut people = tx.all(&Person::prefix(&Realm::Customer(claim.customer.clone())))?;
+    people.sort_by_key(|it| it.created_at);
+    let of_administrator =
+        people.iter().filter(|it| it.role == Role::CustomerAdmin).find_map(|it| it.zone.as_deref());
+    let zone = if is_reseller { of_administrator.or(own) } else { own.or(of_administrator) };
+    zone.map_or(Ok(()), |zone| begin(tx, claim, zone))
+}
+
+/// Gives the zone of a customer's only account to the domains that were proven before it first logged in.
+pub fn follow_first_login(tx: &mut Transaction<'_>, person: &Person) -> ServiceResult<()> {
+    let (Some(customer), Some(zone)) = (person.realm.customer(), &person.zone) else { return Ok(()) };
+    if tx.names(&Person::prefix(&person.realm)).len() > 1 || person.key_epoch > 0 {
+        return Ok(());
+    }
+    let claims = tx.all(&Domain::prefix(customer))?;
+    claims.iter().filter(|it| it.proven_at.is_some()).try_for_each(|claim| begin(tx, claim, zone))
+}

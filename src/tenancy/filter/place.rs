@@ -1,0 +1,241 @@
+//! Pure. The keys of a domain's records for the filter, their quotas, and their removal.
+//!
+//! Each key is `KIND/CUSTOMER/DOMAIN/…`, so a domain's next owner finds none of them.
+
+use holdfast_core::queue::Queue;
+use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::options::Days;
+use holdfast_core::queue::tables::record_partitions::Partition;
+use holdfast_core::text::thousands;
+use serde::{Deserialize, Serialize};
+
+use super::packed_senders;
+use crate::domain::{Domain, Owner};
+use crate::error::{ServiceError, ServiceResult};
+use crate::ids::CustomerId;
+use crate::kind::Kind;
+use crate::life_events::{Fate, LifeEvent};
+use crate::record::{Key, Prefix, encode_new};
+use crate::secret;
+use crate::timestamp::Timestamp;
+use crate::transaction::Transaction;
+use crate::view::View;
+
+/// Most records that one change deletes, so that it fits into a log entry.
+const DELETIONS_MAX: usize = 500;
+/// Most records of one kind that a customer may reach while their partition is crowded.
+const CROWDED_MAX: usize = 500;
+
+/// Returns the holder that a claim is once it is proven.
+pub fn holder_of(claim: &Domain) -> Holder {
+    Holder { customer: claim.customer.to_string(), domain: claim.name.clone() }
+}
+
+/// Returns the holder whose settings count: for an alias, that of its main domain.
+pub fn followed(view: &View<'_>, holder: &Holder) -> Holder {
+    let main = view.queue().alias_of(&holder.domain).filter(|_| is_owned(view, holder) == Ok(true));
+    Holder { customer: holder.customer.clone(), domain: main.unwrap_or(&holder.domain).into() }
+}
+
+/// Lists the holder of a main domain, and those of its aliases.
+pub fn family(view: &View<'_>, main: &Holder) -> Vec<Holder> {
+    let aliases =
+        view.queue().aliases_of(&main.domain).into_iter().map(|domain| Holder { domain, ..main.clone() });
+    std::iter::once(main.clone()).chain(aliases.filter(|it| is_owned(view, it) == Ok(true))).collect()
+}
+
+/// True if the holder's customer owns its domain now.
+pub fn is_owned(view: &View<'_>, holder: &Holder) -> ServiceResult<bool> {
+    Ok(view.get(&Owner::key(&holder.domain))?.is_some_and(|owner| owner.customer.as_str() == holder.customer))
+}
+
+pub(crate) fn prefix<T>(kind: Kind, holder: &Holder) -> Prefix<T> {
+    Prefix::new(kind, &format!("{}/{}/", holder.customer, holder.domain))
+}
+
+/// Returns the segment of a key for a mailbox, whose name may have a slash, or for the whole domain.
+pub(super) fn segment(mailbox: Option<&str>) -> String {
+    mailbox.map_or("-".into(), |name| secret::hash(name)[..24].into())
+}
+
+/// Checks that the holder's customer has room for `more` records of `kind`, of which it may have `max`.
+pub(super) fn check_quota(
+    view: &View<'_>,
+    kind: Kind,
+    holder: &Holder,
+    (more, max): (usize, usize),
+    items: &str,
+) -> ServiceResult<()> {
+    let prefix = kind.key(&format!("{}/", holder.customer));
+    let fits = more == 0 || packed_senders::scan(view, &prefix).count() + more <= max;
+    let refusal =
+        || format!("An organization can have {} {items}. Remove some first.", thousands(max as u64));
+    fits.then_some(()).ok_or_else(|| ServiceError::Refused(refusal()))
+}
+
+/// Checks the same for records that a person adds. In a crowded partition the quota is lower.
+///
+/// Life events keep the full quota, because they would lose what does not fit.
+pub(super) fn check_addition(
+    view: &View<'_>,
+    kind: Kind,
+    holder: &Holder,
+    (more, max): (usize, usize),
+    items: &str,
+) -> ServiceResult<()> {
+    if !view.is_crowded(Partition::of(&kind.key(""))) {
+        return check_quota(view, kind, holder, (more, max), items);
+    }
+    check_quota(view, kind, holder, (more, CROWDED_MAX), items)
+        .map_err(|why| ServiceError::Refused(format!("The service is short of room for now. {why}")))
+}
+
+/// The mark of a quarantine whose customer was removed. A missing owner alone never erases mail.
+#[derive(Serialize, Deserialize)]
+struct Removal {}
+
+/// The mark of a domain that its customer has lost. The customer keeps the quarantine.
+#[derive(Serialize, Deserialize)]
+struct FormerDomain {
+    /// The domain's setting at that time. The next owner's does not count.
+    quarantine_days: u16,
+    /// The time at which the customer had proven it.
+    proven_at: Option<Timestamp>,
+    /// True while records are left to delete. Later ones are those of a move back.
+    #[serde(default)]
+    has_records: bool,
+}
+
+fn mark_key<T>(kind: Kind, holder: &Holder) -> Key<T> {
+    Key::new(kind, &format!("{}/{}", holder.customer, holder.domain))
+}
+
+/// True if the holder's quarantine is to be erased.
+pub fn is_removed(view: &View<'_>, holder: &Holder) -> bool {
+    let mark = view.get(&mark_key::<Removal>(Kind::FilterRemoval, holder));
+    matches!(mark, Ok(Some(_))) && is_owned(view, holder) == Ok(false)
+}
+
+/// True if the holder's customer has lost the domain, so that none of its quarantine can be delivered.
+pub fn is_lost(view: &View<'_>, holder: &Holder) -> ServiceResult<bool> {
+    Ok(!holder.customer.is_empty() && !is_owned(view, holder)?)
+}
+
+/// Returns how long a holder's quarantined mail stays.
+pub fn quarantine_days(queue: &Queue, holder: &Holder) -> Days {
+    let (view, present) = (View::new(queue, Default::default()), queue.quarantine_days(holder));
+    match view.peek(&mark_key::<FormerDomain>(Kind::FormerDomain, holder)) {
+        // A new route's days must not erase the mail from before the loss.
+        Ok(Some(mark)) if is_owned(&view, holder) == Ok(true) => Days(mark.quarantine_days.max(present.0)),
+        Ok(Some(mark)) => Days(mark.quarantine_days),
+        _ => present,
+    }
+}
+
+/// Lists the domains that a customer has lost lately, each after the time at which it had proven it.
+pub fn former_domains(view: &View<'_>, customer: &CustomerId) -> ServiceResult<Vec<(Timestamp, String)>> {
+    let prefix = Prefix::<FormerDomain>::new(Kind::FormerDomain, &format!("{customer}/"));
+    let all = view.all(&prefix)?.into_iter().zip(view.names(&prefix));
+    Ok(all.filter_map(|(mark, name)| Some((mark.proven_at?, name))).collect())
+}
+
+/// Lists the holders that have lost their domain, and may still have records of it.
+pub fn lost(view: &View<'_>) -> Vec<Holder> {
+    let holder =
+        |(customer, domain): (&str, &str)| Holder { customer: customer.into(), domain: domain.into() };
+    let former = Prefix::<FormerDomain>::new(Kind::FormerDomain, "");
+    let mut names = view.names(&former);
+    names.retain(|name| matches!(view.peek(&former.key(name)), Ok(Some(mark)) if mark.has_records));
+    names.extend(view.names(&Prefix::<Removal>::new(Kind::FilterRemoval, "")));
+    names.iter().filter_map(|name| name.split_once('/')).map(holder).collect()
+}
+
+/// Deletes some records of a holder that [`lost`] has listed.
+pub fn clean_up(tx: &mut Transaction<'_>, holder: &Holder) -> ServiceResult<()> {
+    let key = mark_key::<FormerDomain>(Kind::FormerDomain, holder);
+    if is_lost(tx, holder)?
+        && !delete_some(tx, holder)
+        && let Some(mark) = tx.get(&key)?.filter(|it| it.has_records)
+    {
+        tx.write(
+            key.as_str(),
+            Some(encode_new(&FormerDomain { has_records: false, ..mark })),
+            Some(former_ttl_ms()),
+        );
+    }
+    Ok(())
+}
+
+fn former_ttl_ms() -> u64 {
+    Days::MAX.ms() + Days(1).ms()
+}
+
+/// Deletes some of the records that end with a holder's domain. Returns true if more may be left.
+fn delete_some(tx: &mut Transaction<'_>, holder: &Holder) -> bool {
+    let (records, kinds) = (tx.queue().records(), LifeEvent::DomainRemoved.kinds(Fate::deletes));
+    let all = kinds.into_iter().flat_map(|kind| records.range(prefix::<()>(kind, holder).as_str(), None));
+    let keys = Vec::from_iter(all.take(DELETIONS_MAX).map(|(key, _)| key));
+    for key in &keys {
+        // A sender that is packed meanwhile would stay, so its record is read.
+        if Kind::of(key) == Some(Kind::Sender) {
+            tx.bytes(key);
+        }
+        tx.write(key, None, None);
+    }
+    keys.len() == DELETIONS_MAX
+}
+
+/// Begins to delete the records of a claim whose ownership ends.
+pub(crate) fn forget(tx: &mut Transaction<'_>, claim: &Domain) {
+    let (holder, queue) = (holder_of(claim), tx.queue());
+    let is_filtered =
+        queue.routes().get(&claim.name).and_then(|it| it.route.as_ref()).is_some_and(|it| it.filter);
+    let has_records = delete_some(tx, &holder);
+    if has_records || is_filtered || queue.may_have_quarantined(&holder) {
+        let mark = FormerDomain {
+            quarantine_days: quarantine_days(queue, &holder).0,
+            proven_at: claim.proven_at,
+            has_records,
+        };
+        tx.write(
+            mark_key::<()>(Kind::FormerDomain, &holder).as_str(),
+            Some(encode_new(&mark)),
+            Some(former_ttl_ms()),
+        );
+    }
+}
+
+/// Lets the mark of a domain that its former owner gets back end with the earlier mail. Returns true if it had one.
+pub(crate) fn regain(tx: &mut Transaction<'_>, holder: &Holder) -> ServiceResult<bool> {
+    let (removal, former) = (
+        mark_key::<Removal>(Kind::FilterRemoval, holder),
+        mark_key::<FormerDomain>(Kind::FormerDomain, holder),
+    );
+    let (was_removed, mark) = (tx.get(&removal)?.is_some(), tx.get(&former)?);
+    tx.delete(&removal);
+    if let Some(mark) = &mark {
+        tx.write(former.as_str(), Some(encode_new(mark)), Some(Days(mark.quarantine_days).ms()));
+    }
+    Ok(was_removed || mark.is_some())
+}
+
+/// Lists every holder under which a customer may have quarantined mail.
+pub fn possible_holders(view: &View<'_>, customer: &CustomerId) -> Vec<Holder> {
+    let mut holders = view.queue().holders_of(customer.as_str());
+    if view.queue().has_other_cells() {
+        let former = view.names(&Prefix::<FormerDomain>::new(Kind::FormerDomain, &format!("{customer}/")));
+        let domains = view.names(&Domain::prefix(customer)).into_iter().chain(former);
+        holders.extend(domains.map(|domain| Holder { customer: customer.to_string(), domain }));
+        holders.sort();
+        holders.dedup();
+    }
+    holders
+}
+
+/// Has the quarantine of a customer that is being removed erased.
+pub fn erase(tx: &mut Transaction<'_>, customer: &CustomerId) {
+    for holder in possible_holders(tx, customer) {
+        let key = mark_key::<Removal>(Kind::FilterRemoval, &holder);
+        tx.write(key.as_str(), Some(encode_new(&Removal {})), Some(Days::MAX.ms()));
+    }
+}

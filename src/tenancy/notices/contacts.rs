@@ -1,0 +1,133 @@
+//! Pure. The addresses and the webhook at which a customer is told.
+
+use holdfast_core::smtp::address::Mailbox;
+use serde::{Deserialize, Serialize};
+
+use super::webhook;
+use crate::customer::Customer;
+use crate::domain::Domain;
+use crate::kind::Kind;
+use crate::outbox::is_open_to_all_staff;
+use crate::{CustomerId, Key, Prefix, ServiceError, ServiceResult, Transaction, View, input};
+
+/// Most addresses.
+pub const ADDRESSES_MAX: usize = 5;
+/// The wait after which a customer is told, unless it chooses another.
+pub const MINUTES_DEFAULT: u32 = 15;
+/// The longest such wait.
+pub const MINUTES_MAX: u32 = 1440;
+
+/// A customer's webhook. It has no `Debug`, because it holds a secret.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Webhook {
+    /// The URL.
+    pub url: String,
+    /// The key of its signatures, as `whsec_` and base64.
+    pub secret: String,
+}
+
+/// A customer's contacts.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Contacts {
+    /// The addresses.
+    pub addresses: Vec<String>,
+    /// The webhook.
+    pub webhook: Option<Webhook>,
+    /// The minutes that mail waits before they are told.
+    pub after_minutes: u32,
+    /// True if staff without the mark have added to them. They then end with a restriction.
+    pub is_by_unmarked_staff: bool,
+}
+
+impl Default for Contacts {
+    fn default() -> Contacts {
+        Contacts {
+            addresses: Vec::new(),
+            webhook: None,
+            after_minutes: MINUTES_DEFAULT,
+            is_by_unmarked_staff: false,
+        }
+    }
+}
+
+impl Contacts {
+    /// Returns the list of all contacts, by customer.
+    pub fn prefix() -> Prefix<Contacts> {
+        Prefix::new(Kind::Contacts, "")
+    }
+
+    /// Returns the key.
+    pub fn key(customer: &CustomerId) -> Key<Contacts> {
+        Self::prefix().key(customer.as_str())
+    }
+
+    /// Returns the time that mail waits before they are told.
+    pub fn wait_s(&self) -> u64 {
+        u64::from(self.after_minutes) * 60
+    }
+
+    /// True if nobody is told.
+    pub fn is_empty(&self) -> bool {
+        self.addresses.is_empty() && self.webhook.is_none()
+    }
+
+    /// Lists the addresses that may be written to now. A customer can be restricted after it named them.
+    pub(super) fn mailboxes(&self, view: &View<'_>, customer: &Customer) -> ServiceResult<Vec<Mailbox>> {
+        let mut all = Vec::new();
+        for to in self.addresses.iter().filter_map(|address| Mailbox::parse(address).ok()) {
+            if !(customer.restricted && is_open_to_all_staff(view, &to)?) {
+                all.push(to);
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// Checks the typed addresses of `customer`, and drops repeats.
+pub fn check_addresses(view: &View<'_>, customer: &Customer, typed: &[String]) -> ServiceResult<Vec<String>> {
+    let invalid = |fault: String| Err(ServiceError::invalid("addresses", fault));
+    let mut addresses = Vec::new();
+    for typed in typed {
+        let Ok(address) = input::address("addresses", typed) else {
+            return invalid(format!("\"{typed:.80}\" is not an address such as oncall@example.net."));
+        };
+        let Ok(to) = Mailbox::parse(&address) else {
+            return invalid(format!("We cannot write to {address}."));
+        };
+        if view.get(&Domain::key(&customer.id, to.domain()))?.is_some() {
+            return invalid(format!(
+                "{address} would wait with your other mail. Name an address outside your domains."
+            ));
+        }
+        if customer.restricted && is_open_to_all_staff(view, &to)? {
+            return invalid(format!(
+                "Staff who are no US persons could read mail to {address}. Name another address."
+            ));
+        }
+        if !addresses.contains(&address) {
+            addresses.push(address);
+        }
+        if addresses.len() > ADDRESSES_MAX {
+            return invalid(format!("Name at most {ADDRESSES_MAX} addresses."));
+        }
+    }
+    Ok(addresses)
+}
+
+/// Deletes a customer's contacts, and all that waits for them.
+pub fn erase(tx: &mut Transaction<'_>, customer: &CustomerId) {
+    tx.delete(&Contacts::key(customer));
+    forget_outages(tx, customer);
+    forget_contacts_news(tx, customer);
+}
+
+/// Deletes a customer's outages, once nobody is told of them.
+pub fn forget_outages(tx: &mut Transaction<'_>, customer: &CustomerId) {
+    tx.delete_under(&Kind::Outage.key(&format!("{customer}/")));
+}
+
+/// Deletes what only the contacts get: the plans that they were told, and the calls that wait.
+pub fn forget_contacts_news(tx: &mut Transaction<'_>, customer: &CustomerId) {
+    tx.delete(&Key::<()>::new(Kind::PlansTold, customer.as_str()));
+    webhook::forget(tx, customer);
+}

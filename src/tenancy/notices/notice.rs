@@ -1,0 +1,244 @@
+//! Pure. A notice, its words, and its way to each contact.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::net::IpAddr;
+
+use holdfast_core::text::{counted, thousands};
+use serde::Serialize;
+use serde_json::json;
+
+use super::contacts::Contacts;
+use super::webhook;
+use crate::activity::{self, ActivityKind, Topic};
+use crate::customer::Customer;
+use crate::domain_status::{MailState, SUSPENDED};
+use crate::egress::PlannedAddress;
+use crate::kind::Kind;
+use crate::site::Site;
+use crate::unicode::readable;
+use crate::{Actor, Event, Key, Realm, ServiceResult, Timestamp, Transaction, outbox};
+
+/// Most domains that a notice describes.
+const DOMAINS_MAX: usize = 20;
+
+/// The news about an outage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum News {
+    /// It has begun.
+    Began,
+    /// It has lasted another day.
+    Continues,
+    /// Its oldest mail is about to be returned.
+    Expiring,
+    /// It is over.
+    Ended,
+}
+
+/// One domain in a notice of an outage. The field names are those of the webhook.
+#[derive(Clone, Debug, Serialize)]
+pub struct Report {
+    /// The domain.
+    pub domain: String,
+    /// Its state.
+    pub state: MailState,
+    /// The finding.
+    pub detail: String,
+    /// What to do about it.
+    pub remedy: Option<String>,
+    /// The server's last reply, without local parts.
+    pub reply: Option<String>,
+    /// The recipients that wait.
+    pub waiting: u64,
+    /// The time at which the oldest mail is returned to its sender.
+    pub expires_at: Option<Timestamp>,
+}
+
+/// Something that a customer's contacts are told.
+pub enum Notice {
+    /// News of an outage that began at this time.
+    Outage(News, Timestamp, Vec<Report>),
+    /// We will deliver from further addresses.
+    Planned(Vec<PlannedAddress>),
+    /// The customer is suspended, or no longer.
+    Suspension(bool),
+    /// The directory of this name needs a person. The path leads to its page.
+    Directory(String, String),
+    /// Somebody has asked for a test.
+    Test,
+}
+
+impl Notice {
+    fn kind(&self) -> &'static str {
+        match self {
+            Notice::Outage(News::Began, ..) => "outage.began",
+            Notice::Outage(News::Continues, ..) => "outage.continues",
+            Notice::Outage(News::Expiring, ..) => "outage.expiring",
+            Notice::Outage(News::Ended, ..) => "outage.ended",
+            Notice::Planned(_) => "addresses.planned",
+            Notice::Suspension(true) => "account.suspended",
+            Notice::Suspension(false) => "account.resumed",
+            Notice::Directory(..) => "directory.stopped",
+            Notice::Test => "test",
+        }
+    }
+
+    fn subject(&self) -> String {
+        let (news, reports) = match self {
+            Notice::Outage(news, _, reports) => (news, reports),
+            Notice::Planned(_) => return "We will deliver from new addresses".into(),
+            Notice::Suspension(true) => return "Your account is suspended".into(),
+            Notice::Suspension(false) => return "Your account is no longer suspended".into(),
+            Notice::Directory(name, _) => return format!("The sync of \"{name}\" needs attention"),
+            Notice::Test => return "Test notice".into(),
+        };
+        let mut names = reports.first().map(|first| readable(&first.domain)).unwrap_or_default().to_string();
+        names.extend(
+            (reports.len() > 1).then(|| format!(" and {}", counted(reports.len() - 1, "other domain"))),
+        );
+        let is_rejected = reports.iter().any(|it| it.state == MailState::Rejecting);
+        match (news, is_rejected) {
+            (News::Began | News::Continues, _) if is_uncertain(reports) => {
+                format!("Mail for {names} may be delayed")
+            }
+            (News::Began, false) => format!("Mail for {names} is waiting"),
+            (News::Began, true) => format!("Mail for {names} is being rejected"),
+            (News::Continues, false) => format!("Mail for {names} is still waiting"),
+            (News::Continues, true) => format!("Mail for {names} is still being rejected"),
+            (News::Expiring, _) => format!("Mail for {names} will soon be returned to its senders"),
+            (News::Ended, _) => format!("Mail for {names} is flowing again"),
+        }
+    }
+
+    fn text(&self, base: &str, site: &Site) -> String {
+        match self {
+            Notice::Outage(news, since, reports) => outage_text(*news, *since, reports, base),
+            Notice::Planned(planned) => {
+                let lines = planned
+                    .iter()
+                    .map(|it| format!("  {} from {}\n", it.address, it.from.date_time().format("%F")));
+                format!(
+                    "We will also deliver your mail from these addresses:\n\n{}\nIf your server or firewall takes mail \
+                     only from our addresses, add them before that day.\n\nAll our addresses:\n{}/addresses\n",
+                    String::from_iter(lines),
+                    site.url
+                )
+            }
+            Notice::Directory(_, path) => format!(
+                "Your list of mailboxes no longer follows this directory in full. Mail to listed addresses still \
+                 arrives. The reason is here:\n\n{}{path}\n",
+                site.url
+            ),
+            Notice::Suspension(true) => format!("{SUSPENDED}\n"),
+            Notice::Suspension(false) => "We accept your incoming and outgoing mail again.\n".into(),
+            Notice::Test => {
+                "This is a test. We write to this address when your mail does not arrive.\n".into()
+            }
+        }
+    }
+
+    /// Writes to each address and calls the webhook, as part of the change.
+    pub fn send(
+        &self,
+        tx: &mut Transaction<'_>,
+        customer: &Customer,
+        contacts: &Contacts,
+        site: &Site,
+    ) -> ServiceResult<()> {
+        let (Customer { id, name, .. }, subject) = (customer, self.subject());
+        let base = format!("{}/customers/{id}", site.url);
+        let (text, own) = (self.text(&base, site), contacts.mailboxes(tx, customer)?);
+        let reason = format!("You get this as a contact of {name}.\n{base}/notices");
+        outbox::tell(tx, &Realm::Customer(id.clone()), &own, &subject, &format!("{text}\n{reason}\n"))?;
+        if let (Notice::Outage(..), Some(reseller)) = (self, customer.reseller_id()) {
+            let mut people = outbox::resellers_people(tx, customer)?;
+            people.retain(|it| !own.contains(it));
+            let text = format!(
+                "This notice is for your customer {name}.\n\n{text}\n\
+                 Your administrator can turn these notices off for you, under People.\n"
+            );
+            outbox::tell(
+                tx,
+                &Realm::Reseller(reseller.clone()),
+                &people,
+                &format!("{name}: {subject}"),
+                &text,
+            )?;
+        }
+        let mut data = json!({ "customer": customer.id, "summary": subject });
+        match self {
+            Notice::Outage(_, since, reports) => {
+                (data["since"], data["domain_count"]) = (json!(since), json!(reports.len()));
+                data["domains"] = json!(reports[..reports.len().min(DOMAINS_MAX)]);
+            }
+            Notice::Planned(planned) => data["addresses"] = json!(planned),
+            Notice::Directory(_, path) => data["url"] = json!(format!("{}{path}", site.url)),
+            Notice::Suspension(_) | Notice::Test => {}
+        }
+        if contacts.webhook.is_some() {
+            let body = json!({ "type": self.kind(), "timestamp": tx.now(), "data": data });
+            webhook::add(tx, &customer.id, body.to_string())?;
+        }
+        let event = Event::customer(
+            &customer.id,
+            format!("Told the {}: {subject}", if contacts.is_empty() { "reseller" } else { "contacts" }),
+        )
+        .under(Topic::Domains);
+        activity::record(tx, ActivityKind::Change, &Actor::service(), None, event);
+        Ok(())
+    }
+}
+
+/// True if no mail is known to be affected, as when a cell has fallen silent.
+fn is_uncertain(reports: &[Report]) -> bool {
+    let is_certain = |it: &Report| matches!(it.state, MailState::Interrupted | MailState::Rejecting);
+    reports.iter().all(|it| it.waiting == 0 && !is_certain(it))
+}
+
+fn outage_text(news: News, since: Timestamp, reports: &[Report], base: &str) -> String {
+    let mut text = match news {
+        News::Ended => format!(
+            "Your mail server takes your mail again, and none is overdue.\nThe outage began on {since}.\n"
+        ),
+        _ if is_uncertain(reports) => {
+            format!("Some of your mail may have been waiting with us since {since}.\n")
+        }
+        _ => format!("Your mail has not been reaching you since {since}.\n"),
+    };
+    for report in reports.iter().take(DOMAINS_MAX) {
+        let mut lines = vec![readable(&report.domain).to_string()];
+        if news != News::Ended {
+            lines.push(report.detail.clone());
+            lines.extend(report.reply.iter().map(|reply| format!("\nThe last attempt: {reply}")));
+            lines.extend(report.remedy.clone());
+            lines.extend(
+                (report.waiting > 0).then(|| format!("\nRecipients waiting: {}", thousands(report.waiting))),
+            );
+            lines.extend(
+                report.expires_at.map(|at| format!("The oldest mail is returned to its sender on {at}.")),
+            );
+        }
+        writeln!(text, "\n{}\n{base}/domains/{}/overview", lines.join("\n"), report.domain)
+            .expect("a String takes text");
+    }
+    text.extend((reports.len() > DOMAINS_MAX).then(|| format!("\nAll your domains:\n{base}/domains\n")));
+    text
+}
+
+/// Tells a customer of the planned addresses that it has not heard of.
+pub fn tell_of_plans(
+    tx: &mut Transaction<'_>,
+    customer: &Customer,
+    contacts: &Contacts,
+    site: &Site,
+) -> ServiceResult<()> {
+    let key = Key::<BTreeSet<(IpAddr, Timestamp)>>::new(Kind::PlansTold, customer.id.as_str());
+    let (mut planned, told) = (tx.all(&PlannedAddress::prefix())?, tx.get(&key)?.unwrap_or_default());
+    let all = BTreeSet::from_iter(planned.iter().map(|it| (it.address, it.from)));
+    planned.retain(|it| !told.contains(&(it.address, it.from)));
+    if planned.is_empty() || contacts.is_empty() {
+        return Ok(());
+    }
+    tx.put(&key, &all)?;
+    Notice::Planned(planned).send(tx, customer, contacts, site)
+}
