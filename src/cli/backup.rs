@@ -15,14 +15,14 @@ use holdfast_control::admin::backup::short_id;
 use holdfast_control::operations::audit::time_text;
 use holdfast_control::operations::backup::{BackupOrigin, NotedMember, RestoreTarget};
 use holdfast_core::text::{counted, short_duration, thousands};
+use holdfast_node::at_rest_keys::named_keyring;
 use holdfast_storage::encryption::{KeyId, Keyring};
+use holdfast_tools::backup::contents::Contents;
+use holdfast_tools::backup::{restore, take};
 use serde_json::json;
 
 use super::access::{Access, block_on, client};
 use super::print;
-use crate::backup::contents::Contents;
-use crate::backup::{restore, take};
-use crate::node::at_rest_keys::named_keyring;
 
 #[derive(Subcommand)]
 pub(super) enum BackupCommand {

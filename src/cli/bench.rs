@@ -7,12 +7,12 @@ use std::time::Duration;
 use anyhow::ensure;
 use clap::{Args, Subcommand, value_parser};
 use holdfast_core::smtp::address::Mailbox;
+use holdfast_tools::bench::latency::Latency;
+use holdfast_tools::bench::load::{self, Acceptance, Load, PATIENCE, Run};
+use holdfast_tools::bench::sink::{Delivery, MESSAGE_BYTES_MAX, Sink};
 use serde::Serialize;
 
 use super::parse;
-use crate::bench::latency::Latency;
-use crate::bench::load::{self, Acceptance, Load, PATIENCE, Run};
-use crate::bench::sink::{Delivery, MESSAGE_BYTES_MAX, Sink};
 
 /// Characters of the histogram's longest bar.
 const BAR_WIDTH: u64 = 40;

@@ -11,8 +11,10 @@ use clap::Args;
 use holdfast_base::config::Config;
 
 use super::access::OPERATOR_DIR;
-pub(super) use crate::pki::bundle::write;
-use crate::pki::bundle::{NODE_FILE, OPERATOR_FILE, is_secret, is_service_file, read, service_files};
+pub(super) use holdfast_tools::pki::bundle::write;
+use holdfast_tools::pki::bundle::{
+    NODE_FILE, OPERATOR_FILE, is_secret, is_service_file, read, service_files,
+};
 
 /// The directory of a node's files, as the Debian package's unit expects it.
 const NODE_DIR: &str = "/etc/holdfast";

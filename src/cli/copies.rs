@@ -6,12 +6,12 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use holdfast_core::queue::Message;
 use holdfast_core::text::counted;
+use holdfast_node::at_rest_keys;
+use holdfast_tools::rescue::inventory::{self, Finding, Mail};
+use holdfast_tools::rescue::survivor::Survivor;
 use serde_json::json;
 
 use super::rescue_text::loss;
-use crate::node::at_rest_keys;
-use crate::rescue::inventory::{self, Finding, Mail};
-use crate::rescue::survivor::Survivor;
 
 #[derive(Args)]
 pub(super) struct CopiesOptions {

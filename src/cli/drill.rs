@@ -15,21 +15,21 @@ use holdfast_control::admin::client::{AdminClient, Target};
 use holdfast_control::admin::drill::DrillAction;
 use holdfast_control::operations::drill::search::MESSAGE_BYTES_MAX;
 use holdfast_core::text::Table;
+use holdfast_node::drill::helpers;
+use holdfast_tools::drill::catalog::{self, Cause, Drill, Scenario};
+use holdfast_tools::drill::journal::Printer;
+use holdfast_tools::drill::run::Plan;
+use holdfast_tools::drill::session::Addresses;
+use holdfast_tools::drill::summary::Summary;
+use holdfast_tools::drill::traffic::Load;
+use holdfast_tools::drill::verdict::Verdict;
+use holdfast_tools::drill::{fleet, own, page, timer};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::access::{Access, client};
 use super::fleet_directory::{self, FleetDirectory, VARIABLE};
 use super::parse::{socket_text, span_ms};
-use crate::drill::catalog::{self, Cause, Drill, Scenario};
-use crate::drill::journal::Printer;
-use crate::drill::run::Plan;
-use crate::drill::session::Addresses;
-use crate::drill::summary::Summary;
-use crate::drill::traffic::Load;
-use crate::drill::verdict::Verdict;
-use crate::drill::{fleet, own, page, timer};
-use crate::node::drill::helpers;
 
 /// Time for the cluster to record a verdict.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(15);
@@ -318,7 +318,7 @@ async fn act(action: Action) -> anyhow::Result<ExitCode> {
                 return Box::pin(lose_datacenter(client, &plan, &report)).await;
             }
             let summary =
-                Box::pin(crate::drill::run::run(client, &plan, printer(report.access.json))).await?;
+                Box::pin(holdfast_tools::drill::run::run(client, &plan, printer(report.access.json))).await?;
             return conclude(&summary, &report, &[&report.access]).await;
         }
         Action::Judge { dir, report } => {

@@ -7,20 +7,20 @@ use clap::{ArgGroup, Args, ValueEnum};
 use holdfast_core::smtp::address::is_domain;
 use holdfast_core::text::counted;
 use holdfast_events::maillog::sanitize;
+use holdfast_node::at_rest_keys;
 use holdfast_relay::deliver::tls::client::CertificateCheck;
 use holdfast_relay::deliver::tls::requirement::TlsRequirement;
+use holdfast_tools::rescue::folder::{Folder, QUARANTINE_FOLDER};
+use holdfast_tools::rescue::inventory::{self, Finding, Mail};
+use holdfast_tools::rescue::journal::Journal;
+use holdfast_tools::rescue::relay::{Relay, RelayCounts, RelaySettings};
+use holdfast_tools::rescue::survivor::Survivor;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::parse::route_host;
 use super::print;
 use super::rescue_text::{loss, may_be_missing, print_extent, print_uncommitted};
-use crate::node::at_rest_keys;
-use crate::rescue::folder::{Folder, QUARANTINE_FOLDER};
-use crate::rescue::inventory::{self, Finding, Mail};
-use crate::rescue::journal::Journal;
-use crate::rescue::relay::{Relay, RelayCounts, RelaySettings};
-use crate::rescue::survivor::Survivor;
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("target").args(["to", "send_to"]).required(true).multiple(true))]

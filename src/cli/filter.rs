@@ -9,13 +9,13 @@ use holdfast_core::queue::quarantine::options::QuarantineAt;
 use holdfast_core::text::{Table, counted};
 use holdfast_filter::model::weights::Model;
 use holdfast_filter::rspamd::Scored;
+use holdfast_filter::rules::corpus::Corpus;
+use holdfast_filter::rules::fit::{self, Change, Changes, Rates, reaches};
+use holdfast_filter::rules::seed;
 use serde_json::json;
 
 use super::access::Access;
 use super::learn;
-use crate::rules::corpus::Corpus;
-use crate::rules::fit::{self, Change, Changes, Rates, reaches};
-use crate::rules::seed;
 
 /// Most messages that are named in the text.
 const NAMED_MAX: usize = 10;

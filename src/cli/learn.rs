@@ -16,13 +16,13 @@ use holdfast_control::operations::model::ModelReport;
 use holdfast_core::text::{Table, hex, short_duration, thousands};
 use holdfast_filter::model::choice::{self, Learned, Rates, SCORES};
 use holdfast_filter::model::weights::Model;
+use holdfast_filter::rules::corpus::Corpus;
+use holdfast_filter::rules::learn::{self, Lesson};
+use holdfast_filter::rules::seed;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::access::{Access, block_on};
-use crate::rules::corpus::Corpus;
-use crate::rules::learn::{self, Lesson};
-use crate::rules::seed;
 
 /// Fewest messages of each label, and most of both.
 const MESSAGES: (usize, usize) = (100, 500_000);

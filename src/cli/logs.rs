@@ -13,13 +13,13 @@ use holdfast_control::operations::log_stores::roster::{StoreStatus, Stores};
 use holdfast_core::text::counted;
 use holdfast_events::trace::wording::listed;
 use holdfast_tenancy::retention::in_words;
+use holdfast_tools::logstore;
 use serde_json::json;
 
 use super::access::Access;
 use super::fleet_directory::FleetAccess;
 use super::logs_export;
 use super::logs_stores::{Gateway, NO_STORE};
-use crate::logstore;
 
 #[derive(Subcommand)]
 pub(super) enum LogsCommand {

@@ -15,10 +15,10 @@ use holdfast_control::customers::logs::stores::RetentionStep;
 use holdfast_control::operations::log_stores::protocol::{ArchiveFile, Inventory, Order, Task};
 use holdfast_core::text::{counted, hex};
 use holdfast_tenancy::CustomerId;
+use holdfast_tools::logstore::programs::{self, command, wrap};
 
 use super::fleet_directory::FleetAccess;
 use super::logs_stores::Gateway;
-use crate::logstore::programs::{self, command, wrap};
 
 const README: &str =
     "Your mail logs: an archive or more for each day and store, with one JSON object on each line.

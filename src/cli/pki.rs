@@ -6,14 +6,14 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use holdfast_base::config::{Config, Span};
 use holdfast_base::tls::cluster_ca::{Authority, VALID_DAYS};
+use holdfast_tools::pki::directory::Directory;
+use holdfast_tools::pki::event::Event;
+use holdfast_tools::pki::renewal::{self, Terms};
+use holdfast_tools::pki::rotation;
 
 use super::access::Access;
 use super::operators::{self, OperatorCommand};
 use super::pki_status;
-use crate::pki::directory::Directory;
-use crate::pki::event::Event;
-use crate::pki::renewal::{self, Terms};
-use crate::pki::rotation;
 
 /// Shortest lifetime of a node's certificate.
 const LIFETIME_S_MIN: i64 = 10;

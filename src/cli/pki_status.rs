@@ -10,12 +10,11 @@ use holdfast_base::tls::x509::{Validity, X509};
 use holdfast_control::admin::answers::status::Status;
 use holdfast_control::operations::pki::NodePki;
 use holdfast_core::text::{Table, or_dash};
+use holdfast_tools::pki::directory::Directory;
+use holdfast_tools::pki::rotation::NEXT_FILE;
+use holdfast_tools::pki::survey::Members;
 use serde::Serialize;
 use serde_json::json;
-
-use crate::pki::directory::Directory;
-use crate::pki::rotation::NEXT_FILE;
-use crate::pki::survey::Members;
 
 /// One certificate. Scripts depend on the serialized names.
 #[derive(Serialize)]

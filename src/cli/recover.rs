@@ -6,11 +6,11 @@ use anyhow::bail;
 use clap::Args;
 use holdfast_base::config::Config;
 use holdfast_core::text::counted;
+use holdfast_tools::rescue::recover::{Plan, Recovery};
 use serde_json::json;
 
 use super::print;
 use super::rescue_text::{loss, may_be_missing, print_extent, print_uncommitted};
-use crate::rescue::recover::{Plan, Recovery};
 
 /// The limit of what a probe can prove.
 const CLOSED_PORT_WARNING: &str =

@@ -1,9 +1,8 @@
 //! The wording that `store export` and `cluster recover` share.
 
+use holdfast_tools::rescue::inventory::Finding;
+use holdfast_tools::rescue::survivor::Extent;
 use serde_json::{Value, json};
-
-use crate::rescue::inventory::Finding;
-use crate::rescue::survivor::Extent;
 
 /// Prints what a survivor knows, and what it cannot know.
 pub(super) fn print_extent(extent: &Extent) {

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use holdfast_cluster::recovery::affected_messages;
 use holdfast_core::queue::Queue;
+use holdfast_node::at_rest_keys;
 use holdfast_storage::OpenError;
 
 use super::{copies, export, print};
-use crate::node::at_rest_keys;
 
 #[derive(Subcommand)]
 pub(super) enum StoreCommand {

@@ -13,11 +13,11 @@ use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus
 use holdfast_control::operations::problems::is_catching_up;
 use holdfast_core::queue::feature_level::NEWEST;
 use holdfast_core::text::Table;
+use holdfast_node::version::version;
 use holdfast_relay::receive::not_accepting::NotAccepting;
 use serde_json::json;
 
 use super::access::{Access, block_on, client};
-use crate::version::VERSION;
 
 #[derive(Subcommand)]
 pub(super) enum UpgradeCommand {
@@ -134,15 +134,16 @@ pub(super) fn run(UpgradeCommand::Plan { access }: UpgradeCommand) -> anyhow::Re
     // A closed datacenter takes no mail on purpose, and is the best place for an upgrade.
     let is_closed = |why: &mut String| NotAccepting::from(why.clone()) == NotAccepting::NotOpen;
     status.nodes.iter_mut().for_each(|node| drop(node.why_not.take_if(is_closed)));
-    let mut plan = Plan::of(&status, VERSION, NEWEST);
+    let version = version();
+    let mut plan = Plan::of(&status, &version, NEWEST);
     if let Some(fleet) = fleet {
-        plan = plan.within(&fleet, VERSION);
+        plan = plan.within(&fleet, &version);
     }
     if access.json {
         let Plan { remaining, wait_for, raises_level, other_clusters } = &plan;
         let next = remaining.first().filter(|_| wait_for.is_none());
         let item = json!({
-            "version": VERSION, "next": next, "remaining": remaining, "wait_for": wait_for,
+            "version": version, "next": next, "remaining": remaining, "wait_for": wait_for,
             "raises_level": raises_level, "remaining_clusters": other_clusters,
         });
         println!("{item}");
@@ -154,7 +155,7 @@ pub(super) fn run(UpgradeCommand::Plan { access }: UpgradeCommand) -> anyhow::Re
 
 fn print(status: &Status, plan: &Plan) {
     let level = status.feature_level;
-    println!("to {VERSION}, feature level {NEWEST}; the cluster is at level {level}\n");
+    println!("to {}, feature level {NEWEST}; the cluster is at level {level}\n", version());
     let table = Table::new(2).right("node", 4).left("role", 12).gap(1).left("version", 0);
     println!("{}", table.heading());
     for node in &status.nodes {

@@ -9,6 +9,7 @@
 //! | `scanners`, `slots` | this node's scanners, their health and time limits; the bound on scans at once |
 //! | `rspamd`, `clamd`, `source` | the two protocols; the bytes that they send |
 //! | `own_checks`, `model` | the checks of content that run in this process; the learned model |
+//! | `rules` | trials and new scores for the rules; teaching the model, and the one that is shipped |
 //! | `attachments`, `impersonation` | files that a domain bans; senders that pose as somebody known |
 //! | `encrypted` | recognises S/MIME and PGP, and RAR archives |
 //! | `reading`, `excerpt` | a stranger's message as plain text; the parts of a large one that are read |
@@ -28,6 +29,7 @@ mod own_checks;
 pub mod policy;
 pub mod reading;
 pub mod rspamd;
+pub mod rules;
 pub mod scanners;
 mod slots;
 pub mod source;

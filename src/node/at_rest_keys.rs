@@ -15,7 +15,7 @@ pub fn keyring(file: &Path) -> anyhow::Result<Keyring> {
 }
 
 /// As [`keyring`]; errors name `setting` as the origin of `file`.
-pub(crate) fn named_keyring(setting: &str, file: &Path) -> anyhow::Result<Keyring> {
+pub fn named_keyring(setting: &str, file: &Path) -> anyhow::Result<Keyring> {
     if file.as_os_str().is_empty() {
         return Ok(Keyring::default());
     }

@@ -22,7 +22,7 @@ const COPY_ON_WRITE: [(u32, &str); 8] = [
 ];
 
 /// Refuses a file system that keeps overwritten data, or warns if the node file accepts it.
-pub(crate) fn check(config: &Config) -> anyhow::Result<()> {
+pub fn check(config: &Config) -> anyhow::Result<()> {
     let dir = std::path::absolute(&config.node.data_dir)?;
     let Some(name) = dir.ancestors().find(|dir| dir.exists()).and_then(keeps_old_data) else { return Ok(()) };
     let finding = format!("{} is on {name}, which keeps erased mail in old blocks", dir.display());

@@ -180,7 +180,7 @@ impl ListenerFactory {
 }
 
 /// Lists the public listeners, then the named ones.
-pub(crate) fn all_listeners(config: &Config) -> impl Iterator<Item = ListenerSection> {
+pub fn all_listeners(config: &Config) -> impl Iterator<Item = ListenerSection> {
     let smtp = &config.smtp;
     let public = smtp.listen.iter().map(|address| ListenerSection::public(*address, &smtp.relay_networks));
     public.chain(smtp.listener.iter().cloned())

@@ -37,7 +37,7 @@ use super::listeners::ListenerFactory;
 use super::settings::delivery_config;
 use super::status::{learn_own_hosts, publish_status};
 use super::{capacity, cluster_readiness, feature_level, leadership, probes};
-use crate::version::COMMIT;
+use crate::version;
 
 /// Time for a node to exit after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(28);
@@ -98,7 +98,7 @@ impl MailService {
         let new_id = Box::new(move || ids.new_id());
         let shared_settings = intake.shared_settings().clone();
         shared_settings.start(new_id.clone());
-        intake.model().set_seed(crate::rules::seed::MODEL);
+        intake.model().set_seed(holdfast_filter::rules::seed::MODEL);
         intake.scanners().configure(&config.filter);
         intake.scanners().watch(&queue, background);
         let settings = shared_settings.clone();
@@ -210,7 +210,7 @@ impl MailService {
             journal,
             signer: Reloadable::new(Signer::of(&config.with_installed_certificates()?)),
             cluster_id: config.cluster.id.clone(),
-            commit: COMMIT,
+            commit: version::commit(),
             facts,
             stores: Default::default(),
             tunnels: Default::default(),

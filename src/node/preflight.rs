@@ -15,7 +15,7 @@ use super::{acme, at_rest_keys, tls};
 ///
 /// # Errors
 /// If a file is missing, malformed or exposed, or a key does not fit its certificate.
-pub(crate) fn read_files(config: &Config) -> anyhow::Result<Vec<Certificate>> {
+pub fn read_files(config: &Config) -> anyhow::Result<Vec<Certificate>> {
     let (_, certificates) = tls::peer_tls(config, &[])?;
     tls::admin_tls(config)?;
     at_rest_keys::keyring(&config.storage.key_file)?;

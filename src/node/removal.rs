@@ -6,7 +6,7 @@ use holdfast_cluster::Removal;
 /// The last message of a node that is no longer a member.
 #[derive(Debug, thiserror::Error)]
 #[error("{removal}. {advice} `{export}`. Then wipe the directory; the machine can join again under a new id")]
-pub(crate) struct RemovedNode {
+pub struct RemovedNode {
     removal: Removal,
     advice: &'static str,
     export: String,
@@ -14,7 +14,7 @@ pub(crate) struct RemovedNode {
 
 impl RemovedNode {
     /// The exit status, on which a service manager must not restart the node.
-    pub(crate) const EXIT_STATUS: u8 = 5;
+    pub const EXIT_STATUS: u8 = 5;
 
     pub(super) fn new(config: &Config, removal: Removal) -> RemovedNode {
         let mut export = format!("holdfast store export {} --to FOLDER", config.node.data_dir.display());

@@ -81,7 +81,7 @@ pub fn cluster_settings(
 }
 
 /// Returns the suffix of this cluster's greetings, by which delivery detects a loop under any name.
-pub(crate) fn cluster_marker(config: &Config) -> String {
+pub fn cluster_marker(config: &Config) -> String {
     holdfast_base::own_hosts::cluster_marker(&config.cluster.id)
 }
 

@@ -22,7 +22,7 @@ use holdfast_relay::receive::intake::Intake;
 use holdfast_relay::receive::not_accepting::Readiness;
 use holdfast_storage::ScrubReport;
 
-use crate::version::VERSION;
+use crate::version::version;
 
 /// First and longest pause between two rounds of asking the members for their names.
 const OWN_HOSTS_PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
@@ -129,7 +129,7 @@ pub(super) fn publish_status(
             acme: Option::clone(&facts.acme.get()),
             config_hash,
             hostname,
-            version: VERSION.into(),
+            version: version(),
             settings: facts.settings.clone(),
             why_unsigned: delivery.signing_key().and_then(Result::err),
             signing_failure: intake

@@ -280,7 +280,7 @@ fn an_empty_cluster_defers_strangers_and_refuses_a_bad_backup_whole() {
         (&whole[..whole.len() - 40], "cut short"),
         (&damaged, "damaged"),
         (b"[routes]\n", "not a Holdfast backup"),
-        (include_bytes!("../../../src/backup/testdata/format-1.backup"), "another cluster"),
+        (include_bytes!("../../../src/tools/backup/testdata/format-1.backup"), "another cluster"),
     ] {
         fs::write(nodes.dir().join("bad.backup"), bytes).unwrap();
         assert_refused(&nodes, "holdfast restore bad.backup --yes", reason);

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::Context;
+use holdfast_tools::logstore::settings::read_toml;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
@@ -12,7 +13,6 @@ use super::machine::Machine;
 use super::options::Options;
 use super::plan::Planned;
 use super::settings::{merge, table};
-use crate::logstore::settings::read_toml;
 
 pub(super) const DIR: &str = "inventory";
 /// The file of the variables that all machines share.

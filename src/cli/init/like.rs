@@ -12,7 +12,7 @@ use holdfast_control::admin::calls;
 use holdfast_control::admin::client::Target;
 use toml::Table;
 
-use crate::cli::access::Access;
+use crate::access::Access;
 
 /// The settings in effect on a running member.
 pub(super) struct Model(NodeSettings);

@@ -17,6 +17,9 @@ use holdfast_tenancy::dkim_keys::DkimKey;
 use toml::{Table, Value};
 
 const DATACENTERS_MAX: usize = 3;
+use holdfast_tools::pki::bundle::{ACME_CA_FILE, FIRST_DKIM_KEY_FILE, WRAPPING_KEY_FILE, at_rest_key_file};
+use holdfast_tools::pki::service_keys as keys;
+
 use super::inventory::{self, Common};
 use super::machine::Machine;
 use super::options::Options;
@@ -24,8 +27,6 @@ use super::panel_url::PanelUrl;
 use super::plan::{Planned, public_address, service_hostname};
 use super::settings::{self, PublicPorts, merge, table};
 use super::{firewall, zone};
-use crate::pki::bundle::{ACME_CA_FILE, FIRST_DKIM_KEY_FILE, WRAPPING_KEY_FILE, at_rest_key_file};
-use crate::pki::service_keys as keys;
 
 const ZONE_FILE: &str = "dns.zone";
 const FIREWALL_FILE: &str = "firewall.nft";

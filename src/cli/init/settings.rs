@@ -4,11 +4,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use holdfast_base::config::acme::CHALLENGE_PORT;
 use holdfast_base::config::filter::Scanner;
+use holdfast_tools::pki::bundle::{ACME_CA_FILE, FIRST_DKIM_KEY_FILE, WRAPPING_KEY_FILE, at_rest_key_file};
 use toml::{Table, Value};
 
 use super::options::Options;
 use super::plan::{Planned, shared_port};
-use crate::pki::bundle::{ACME_CA_FILE, FIRST_DKIM_KEY_FILE, WRAPPING_KEY_FILE, at_rest_key_file};
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 

@@ -14,7 +14,7 @@ use rustls::pki_types::PrivateKeyDer;
 
 use super::account::AccountKey;
 
-pub(in crate::node) struct Settings {
+pub(crate) struct Settings {
     pub(super) directory: String,
     pub(super) contact: Option<String>,
     pub(super) account: AccountKey,
@@ -41,7 +41,7 @@ impl Settings {
     ///
     /// # Errors
     /// If a file cannot be read.
-    pub(in crate::node) fn load(named: &Config) -> anyhow::Result<Option<Settings>> {
+    pub(crate) fn load(named: &Config) -> anyhow::Result<Option<Settings>> {
         if !named.acme.is_on() {
             return Ok(None);
         }
@@ -77,7 +77,7 @@ impl Settings {
     }
 
     /// Returns a line for the comparison of the nodes' settings, because all must have one account.
-    pub(in crate::node) fn common_line(&self) -> String {
+    pub(crate) fn common_line(&self) -> String {
         format!("acme.account = {}\n", &self.account.thumbprint[..8])
     }
 }

@@ -4,7 +4,7 @@
 use holdfast_base::tls::cluster_ca::Authority;
 
 use super::*;
-use crate::node::tls::{admin_tls, peer_tls};
+use crate::tls::{admin_tls, peer_tls};
 
 const DAY_S: i64 = 86_400;
 

@@ -16,8 +16,8 @@ use holdfast_control::operations::drill::state::{Fault, FaultAction, FaultOrder}
 
 use super::helpers::{exec_node, stop_signal};
 use super::lifeline::Lifeline;
-use crate::node::signals::Signals;
-use crate::node::{reload, supervisor};
+use crate::signals::Signals;
+use crate::{reload, supervisor};
 
 /// Time that each sync takes on a slow disk.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ impl Restart {
 }
 
 /// The parts of a node that faults and their checks need.
-pub(in crate::node) struct Faults {
+pub(crate) struct Faults {
     pub(crate) operations: Arc<Operations>,
     /// The node file, which is read again for each fault.
     pub(crate) file: PathBuf,

@@ -11,7 +11,7 @@ use anyhow::Context;
 use rustix::process::{Signal, getppid, kill_process};
 
 use super::lifeline::Lifeline;
-use crate::node::signals::{SignalAction, Signals};
+use crate::signals::{SignalAction, Signals};
 
 /// Replaces this process by a node. Returns only on failure.
 pub(super) fn exec_node(program: &Path, arguments: Vec<OsString>) -> io::Error {

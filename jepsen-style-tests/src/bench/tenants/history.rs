@@ -121,7 +121,7 @@ fn put_number(out: &mut Vec<u8>, number: u64) {
     }
 }
 
-/// The end of a backup without encryption; `src/backup/file.rs` has the format.
+/// The end of a backup without encryption; `src/tools/backup/file.rs` has the format.
 struct Backup {
     out: BufWriter<File>,
     digest: Vec<u8>,

@@ -1,4 +1,4 @@
-//! A node's part in failover drills. The operator's side is `src/drill`.
+//! A node's part in failover drills. The operator's side is `src/tools/drill`.
 //!
 //! | file | content |
 //! | --- | --- |

@@ -529,11 +529,11 @@ pub(super) fn relay_hosts(input: &[u8]) -> u64 {
 
 /// A backup is read whatever its bytes, also behind digests that fit. What is read loads into a queue.
 pub(super) fn backups(input: &[u8]) -> u64 {
-    use holdfast::backup_samples::{check, framed, header};
     use holdfast_cluster::{LogPosition, StateMachine, Term};
     use holdfast_core::queue::restore_step::RestoreStep;
     use holdfast_core::queue::service_state::StatePart;
     use holdfast_core::queue::{Command, Queue, feature_level, known_tags};
+    use holdfast_tools::backup::samples::{check, framed, header};
 
     let files = [[&framed(&[]), input].concat(), framed(&[input, b""]), framed(&[header(), input, b""])];
     let results = files.map(|file| check(&file));

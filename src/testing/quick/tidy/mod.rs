@@ -161,7 +161,9 @@ fn forbidden_words_are_caught() {
 
 #[test]
 fn dead_references_are_caught() {
-    let missing =
-        missing_names("`is_here` `is_gone` `src/lib.rs` `src/gone.rs`", &forged(&[("a.rs", "fn is_here()")]));
+    let missing = missing_names(
+        "`is_here` `is_gone` `src/main.rs` `src/gone.rs`",
+        &forged(&[("a.rs", "fn is_here()")]),
+    );
     assert_eq!(missing, ["there is no is_gone", "there is no src/gone.rs"]);
 }

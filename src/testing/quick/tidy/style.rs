@@ -13,7 +13,7 @@ const HEAD_COLUMNS_MAX: usize = 100;
 /// Openings of a module head that leave its subject unnamed.
 const VAGUE_OPENINGS: [&str; 4] = ["Who", "What", "Whoever", "One that"];
 /// The clients of the admin port.
-const CLIENTS: [&str; 4] = ["src/cli/", "src/doctor/", "src/drill/", "src/pki/"];
+const CLIENTS: [&str; 4] = ["src/cli/", "src/tools/doctor/", "src/tools/drill/", "src/tools/pki/"];
 
 /// Finds lookups such as `status["leader"]`, in which a mistyped key reads as null.
 fn lookups_by_key(file: &str, text: &str) -> Vec<String> {

@@ -28,7 +28,7 @@ const PLAIN_SPAWNS: &[(&str, usize)] = &[
     ("fleet/link/server.rs", 2),
     ("node/expired.rs", 1),
     ("node/mail_service.rs", 1),
-    ("node/mod.rs", 3),
+    ("node/lib.rs", 3),
     ("node/watchdog.rs", 1),
     ("panel/server.rs", 3),
     ("relay/deliver/callout/callouts.rs", 1),

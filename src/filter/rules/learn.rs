@@ -1,0 +1,85 @@
+//! Pure. Teaches a model labelled mail: a logistic regression with a rate for each slot (AdaGrad).
+
+use super::fit::reaches;
+use crate::model::choice::{Rates, SCORES};
+use crate::model::features::{Features, SLOTS};
+use crate::model::weights::Model;
+
+const PASSES: usize = 2;
+/// The size of a slot's first step.
+const RATE: f32 = 0.7;
+/// The sum of squared gradients with which a slot begins.
+const FIRST_SUM: f32 = 0.001;
+
+/// A message, and whether it is spam.
+pub type Lesson = (Features, bool);
+
+/// Returns `start` after `lessons`. The same lessons in the same order give the same model.
+///
+/// A word that only one message has teaches nothing, so most names never enter a model.
+pub fn teach(start: &Model, mut lessons: Vec<&Lesson>) -> Model {
+    let (mut weights, mut sums, mut counts) = (start.weights(), vec![FIRST_SUM; SLOTS], vec![0_u8; SLOTS]);
+    for slot in lessons.iter().flat_map(|it| it.0.slots()) {
+        counts[*slot as usize] = counts[*slot as usize].saturating_add(1);
+    }
+    let mut random = 1_u64;
+    for _ in 0..PASSES {
+        for last in (1..lessons.len()).rev() {
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            lessons.swap(last, (random >> 33) as usize % (last + 1));
+        }
+        for (features, is_spam) in &lessons {
+            let slots = || features.slots().iter().map(|it| *it as usize);
+            let scale = (features.slots().len().max(1) as f32).sqrt();
+            let odds = slots().map(|slot| weights[slot]).sum::<f32>() / scale;
+            let gradient = (f32::from(*is_spam) - 1.0 / (1.0 + (-odds).exp())) / scale;
+            for slot in slots().filter(|it| counts[*it] > 1) {
+                sums[slot] += gradient * gradient;
+                weights[slot] += RATE * gradient / sums[slot].sqrt();
+            }
+        }
+    }
+    Model::of(&weights)
+}
+
+/// Counts how the points of `model` alone divide `mail`.
+pub fn rates(model: &Model, mail: &[&Lesson]) -> Rates {
+    let mut rates = Rates::default();
+    for (features, is_spam) in mail {
+        let (all, reached) = match is_spam {
+            true => (&mut rates.spam, &mut rates.spam_caught),
+            false => (&mut rates.ham, &mut rates.ham_quarantined),
+        };
+        let points = model.points(features);
+        *all += 1;
+        for (count, score) in reached.iter_mut().zip(SCORES) {
+            *count += usize::from(reaches(points, score.into()));
+        }
+    }
+    rates
+}
+
+/// True if `seed` takes the ham for clearly worse than the spam.
+pub fn seems_swapped(seed: &Model, mail: &[Lesson]) -> bool {
+    let mean = |is_spam| {
+        let points = Vec::from_iter(mail.iter().filter(|it| it.1 == is_spam).map(|it| seed.points(&it.0)));
+        points.iter().sum::<f64>() / points.len().max(1) as f64
+    };
+    mean(false) > mean(true) + 1.0
+}
+
+/// True if `new` quarantines over 1 % of the ham at the usual score, and at least two messages more than `old`.
+pub fn harms(old: &Rates, new: &Rates) -> bool {
+    let [before, now] = [old, new].map(|it| it.ham_quarantined[SCORES.len() - 1]);
+    now * 100 > new.ham && now >= before + 2
+}
+
+#[test]
+fn a_model_harms_only_beyond_both_bounds() {
+    let rates = |ham, count| Rates { ham, ham_quarantined: [count; 3], ..Rates::default() };
+    let cases = [(100, 0, 2), (100, 1, 2), (200, 0, 2), (100, 9, 5)];
+    assert_eq!(
+        cases.map(|(ham, old, new)| harms(&rates(ham, old), &rates(ham, new))),
+        [true, false, false, false]
+    );
+}

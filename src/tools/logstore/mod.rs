@@ -1,0 +1,37 @@
+//! The log store: it fetches a cluster's journals, keeps 30 days clear, and archives each day.
+//!
+//! Each step writes under a name that its repetition would choose again, and counts by one rename.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `settings`, `programs`, `disk` | its file; `age`, `zstd` and `rclone`; durable files |
+//! | `layout` | the names in its directory and in the archive |
+//! | `spool` | fetched rounds, their rows, and the split into clear files |
+//! | `compressing`, `joining` | writing many of those at once; fewer files for an archived day |
+//! | `archive`, `clickhouse` | the two optional servers |
+//! | `store` | the state that its threads share |
+//! | `sealing`, `expiry`, `verify` | making, deleting and checking archives |
+//! | `search`, `answers` | the nodes' questions |
+//! | `upkeep`, `run` | the thread for slow work; the start, and the calls to the nodes |
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the store is a process of its own, with its own files and sockets"
+)]
+
+mod answers;
+mod archive;
+mod clickhouse;
+mod compressing;
+mod disk;
+mod expiry;
+mod joining;
+mod layout;
+pub mod programs;
+pub mod run;
+mod sealing;
+mod search;
+pub mod settings;
+mod spool;
+mod store;
+mod upkeep;
+mod verify;
