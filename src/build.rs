@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-/// Folders of `src` that are no part of the program.
-const NOT_COMPILED: [&str; 2] = ["testing", "tests"];
+/// Entries of `src` that are no part of the program.
+const NOT_COMPILED: [&str; 2] = ["simulation", "tests.rs"];
 
 /// Returns the paths whose changes make a build differ from its commit.
 fn sources() -> Vec<String> {

@@ -31,7 +31,7 @@ const FILE_LINES_MAX: usize = 760;
 /// Reads every Rust file except this one, which has to spell the forbidden words.
 fn other_sources() -> Sources {
     let mut sources = read_all("rs");
-    sources.remove("src/testing/quick/tidy/mod.rs");
+    sources.remove("src/simulation/quick/tidy/mod.rs");
     sources
 }
 

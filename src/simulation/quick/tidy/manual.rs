@@ -15,7 +15,7 @@ type Commands<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
 fn code() -> Sources {
     let mut all = Sources::from_iter(CODE.into_iter().flat_map(read_all));
-    all.remove("src/testing/quick/tidy/manual.rs");
+    all.remove("src/simulation/quick/tidy/manual.rs");
     all
 }
 
