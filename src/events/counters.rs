@@ -1,4 +1,4 @@
-//! This node's counters and histograms since its start. `admin/metrics.rs` adds the gauges.
+//! This node's counters and histograms since its start. `admin/metrics/mod.rs` adds the gauges.
 //!
 //! Each event counts on one node only, so sums over the nodes are the cluster's totals.
 

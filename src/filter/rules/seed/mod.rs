@@ -7,18 +7,18 @@ use crate::model::features::Features;
 use crate::model::weights::Model;
 
 /// The bytes of the model.
-pub const MODEL: &[u8] = include_bytes!("seed/model.bin");
+pub const MODEL: &[u8] = include_bytes!("model.bin");
 const WANTED: [&str; 4] = [
-    include_str!("seed/ham/accounts.mbox"),
-    include_str!("seed/ham/business.mbox"),
-    include_str!("seed/ham/health-care.mbox"),
-    include_str!("seed/ham/languages.mbox"),
+    include_str!("ham/accounts.mbox"),
+    include_str!("ham/business.mbox"),
+    include_str!("ham/health-care.mbox"),
+    include_str!("ham/languages.mbox"),
 ];
 const UNWANTED: [&str; 4] = [
-    include_str!("seed/spam/abroad.mbox"),
-    include_str!("seed/spam/english.mbox"),
-    include_str!("seed/spam/languages.mbox"),
-    include_str!("seed/spam/letters.mbox"),
+    include_str!("spam/abroad.mbox"),
+    include_str!("spam/english.mbox"),
+    include_str!("spam/languages.mbox"),
+    include_str!("spam/letters.mbox"),
 ];
 /// The line before each of those messages.
 const SEPARATOR: &str = "From seed Thu Jan  1 00:00:00 1970\n";

@@ -15,9 +15,9 @@ use serde_json::{Value, json};
 
 use super::{NOWHERE, TIMEOUT, run, said, send};
 
-const CONFIG: &str = include_str!("../../../../config/monitoring/prometheus.yml");
-const ALERTS: &str = include_str!("../../../../config/monitoring/alerts.yml");
-const DASHBOARD: &str = include_str!("../../../../config/monitoring/dashboard.json");
+const CONFIG: &str = include_str!("../../../../../config/monitoring/prometheus.yml");
+const ALERTS: &str = include_str!("../../../../../config/monitoring/alerts.yml");
+const DASHBOARD: &str = include_str!("../../../../../config/monitoring/dashboard.json");
 /// The gauges that a node serves only while a domain is filtered.
 pub(crate) const FILTER_GAUGES: [&str; 6] = [
     "holdfast_filter_lists_old",
@@ -27,7 +27,7 @@ pub(crate) const FILTER_GAUGES: [&str; 6] = [
     "holdfast_scanner_up",
     "holdfast_virus_signatures_timestamp_seconds",
 ];
-const RUNBOOKS: &str = include_str!("../../../../docs/alerts.md");
+const RUNBOOKS: &str = include_str!("../../../../../docs/alerts.md");
 
 /// A process that ends with the test.
 pub(crate) struct Background(pub(crate) Child);
