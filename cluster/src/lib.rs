@@ -4,7 +4,7 @@
 //! bytes here: the crate knows no SMTP, addresses or routes.
 //!
 //! * A command that [`Cluster::propose`] reports as applied is committed.
-//! * A [`Receipt`] proves that it is durable under two power and two network labels.
+//! * A [`PlacementProof`] proves that it is durable under two power and two network labels.
 //! * A command has the same effect on every node.
 //! * A proposal may be repeated after a leader change; the state machine detects the duplicate.
 //!
@@ -13,7 +13,7 @@
 //! | `machine`, `cluster`, `status`, `report` | the interface to the layers above |
 //! | `settings`, `boot`, `formation` | start-up |
 //! | `supervision` | exit when consensus fails |
-//! | `proposal`, `backpressure`, `placement` | from a command to its receipt |
+//! | `proposal`, `backpressure`, `placement` | from a command to its proof |
 //! | `lease`, `leadership`, `hand_over` | the right to deliver, and its transfer |
 //! | `early_election` | a quick campaign after the leader's process has ended |
 //! | `election_backoff` | longer pauses between elections that fail |
@@ -81,7 +81,7 @@ pub use machine::{
 pub use membership::{ChangeError, SettingsCheck};
 pub use peer::pending_handshakes::{HandshakeSlot, PendingHandshakes};
 pub use peer::tls::{PeerTls, TlsFault, node_name};
-pub use placement::receipt::Receipt;
+pub use placement::proof::PlacementProof;
 pub use placement::{Member, Placement};
 pub use proposal::{Fence, ProposeError, Proposed};
 pub use question::NoAnswer;

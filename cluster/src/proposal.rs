@@ -18,7 +18,7 @@ use crate::cluster::Cluster;
 use crate::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX, DISK_FULL_PAUSE, RETRY_PAUSE};
 use crate::peer::client::PeerError;
 use crate::peer::frame::{PeerRequest, PeerResponse};
-use crate::placement::receipt::Receipt;
+use crate::placement::proof::PlacementProof;
 use crate::placement::wait::LeadershipLost;
 use crate::raft::types::{Proposal, position};
 use crate::sync::lock;
@@ -40,7 +40,7 @@ pub struct Proposed {
     /// The machine's answer.
     pub outcome: Vec<u8>,
     /// Present if placement was asked for.
-    pub receipt: Option<Receipt>,
+    pub proof: Option<PlacementProof>,
 }
 
 /// Why a proposal has no outcome.
@@ -155,8 +155,8 @@ impl Cluster {
         match peer.ask(request, vec![proposal.command.clone(), proposal.body.clone()], left).await {
             Ok((PeerResponse::Proposed { at, nodes }, outcome)) => {
                 let members = || self.raft().server_metrics().borrow_watched().membership_config.clone();
-                let receipt = placed.then(|| Receipt::new(at.index, nodes, members()));
-                ProposalAttempt::Done(Proposed { at, outcome: outcome.to_vec(), receipt })
+                let proof = placed.then(|| PlacementProof::new(at.index, nodes, members()));
+                ProposalAttempt::Done(Proposed { at, outcome: outcome.to_vec(), proof })
             }
             Ok((PeerResponse::Refused, outcome)) => ProposalAttempt::Refused(outcome.to_vec()),
             Ok((PeerResponse::NotLeader(_), _)) | Err(PeerError::NotSent(_)) => ProposalAttempt::NotTaken,
@@ -234,14 +234,14 @@ impl Cluster {
             Ok(Err(_)) | Err(_) => return LocalProposal::Unknown,
         };
         let at = position(&written.log_id);
-        let mut receipt = None;
+        let mut proof = None;
         if placed {
             match tokio::time::timeout(left, self.placement_waiter().placed(at)).await {
-                Ok(Ok(placed)) => receipt = Some(placed),
+                Ok(Ok(placed)) => proof = Some(placed),
                 Ok(Err(LeadershipLost)) | Err(_) => return LocalProposal::Unknown,
             }
         }
-        LocalProposal::Done(Proposed { at, outcome: written.data.0, receipt })
+        LocalProposal::Done(Proposed { at, outcome: written.data.0, proof })
     }
 
     /// Whether a command brings nothing into the queue: whatever ends what is here is always taken.

@@ -10,9 +10,9 @@ use holdfast_events::maillog::sanitize;
 use holdfast_node::at_rest_keys;
 use holdfast_relay::deliver::tls::client::CertificateCheck;
 use holdfast_relay::deliver::tls::requirement::TlsRequirement;
+use holdfast_tools::rescue::export_progress::ExportProgress;
 use holdfast_tools::rescue::folder::{Folder, QUARANTINE_FOLDER};
 use holdfast_tools::rescue::inventory::{self, Finding, Mail};
-use holdfast_tools::rescue::journal::Journal;
 use holdfast_tools::rescue::relay::{Relay, RelayCounts, RelaySettings};
 use holdfast_tools::rescue::survivor::Survivor;
 use serde::Serialize;
@@ -118,7 +118,7 @@ pub(super) fn run(options: &ExportOptions) -> anyhow::Result<()> {
     }
     let sent = match settings {
         Some(settings) => {
-            let journal = Journal::open(&survivor, mail, options.journal.clone())?;
+            let journal = ExportProgress::open(&survivor, mail, options.journal.clone())?;
             Some((
                 journal.path().display().to_string(),
                 options.send(&survivor, mail, settings, journal).map_err(stopped)?,
@@ -246,7 +246,7 @@ impl ExportOptions {
         survivor: &Survivor,
         mail: Mail,
         settings: RelaySettings,
-        journal: Journal,
+        journal: ExportProgress,
     ) -> anyhow::Result<RelayCounts> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let mut relay = Relay::new(survivor, settings, journal)?;

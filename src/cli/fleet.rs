@@ -12,7 +12,7 @@ use holdfast_control::operations::datacenters::states::Timer;
 use holdfast_control::operations::datacenters::status::{FleetStatus, KeeperLine};
 use holdfast_core::queue::fleet::Cell;
 use holdfast_core::text::thousands;
-use holdfast_fleet::settings::word::SettingsReport;
+use holdfast_fleet::settings::settings_lease::SettingsReport;
 use serde_json::json;
 
 use super::access::Access;

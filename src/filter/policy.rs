@@ -1,6 +1,6 @@
 //! Pure. Reads what a domain and its mailboxes want of the filter, and the room in its quarantine.
 
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::quarantine::options::Profile;
 use holdfast_core::queue::quarantine::protection::Treatment;
 use holdfast_core::queue::settings::DmarcAction;
@@ -25,7 +25,7 @@ pub fn filtered<'a>(queue: &'a Queue, domain: &str) -> Option<(&'a str, &'a Doma
 }
 
 /// Returns the bytes that a holder's quarantine may have by its mailboxes.
-pub fn share_bytes(queue: &Queue, holder: &Holder) -> u64 {
+pub fn share_bytes(queue: &Queue, holder: &QuarantineOwner) -> u64 {
     let mailboxes = queue.mailbox_lists().get(&holder.domain).map_or(0, |list| list.len());
     SHARE_BYTES.0 + SHARE_BYTES.1 * mailboxes as u64
 }
@@ -46,7 +46,7 @@ impl Room {
     }
 
     /// True if the holder may have `bytes` more: within its share, and half of what the others leave.
-    pub fn takes(self, queue: &Queue, holder: &Holder, bytes: u64) -> bool {
+    pub fn takes(self, queue: &Queue, holder: &QuarantineOwner, bytes: u64) -> bool {
         let [own, all] = [Some(holder), None].map(|holder| queue.quarantine_usage(holder).bytes);
         own + bytes <= share_bytes(queue, holder).min(self.bound_bytes(all).saturating_sub(all - own) / 2)
     }
@@ -54,7 +54,7 @@ impl Room {
 
 /// A filtered domain.
 pub struct DomainPolicy {
-    pub holder: Holder,
+    pub holder: QuarantineOwner,
     pub settings: DomainSettings,
 }
 
@@ -68,8 +68,8 @@ impl DomainPolicy {
         }
         // Strangers can invent subdomains, so those of one route have one share.
         let holder = match owner {
-            Some(owner) => Holder { customer: owner.id.to_string(), domain: domain.into() },
-            None => Holder { customer: String::new(), domain: name.into() },
+            Some(owner) => QuarantineOwner { customer: owner.id.to_string(), domain: domain.into() },
+            None => QuarantineOwner { customer: String::new(), domain: name.into() },
         };
         Ok(Some(DomainPolicy { holder, settings }))
     }
@@ -136,8 +136,9 @@ mod tests {
         for (max_bytes, spare_bytes, most) in
             [(u64::MAX, u64::MAX, 1 << 30), (1000, u64::MAX, 500), (u64::MAX, 1000, 250)]
         {
-            let takes =
-                |bytes| Room { max_bytes, spare_bytes }.takes(&Queue::default(), &Holder::default(), bytes);
+            let takes = |bytes| {
+                Room { max_bytes, spare_bytes }.takes(&Queue::default(), &QuarantineOwner::default(), bytes)
+            };
             assert_eq!([most, most + 1].map(takes), [true, false]);
         }
     }

@@ -19,7 +19,7 @@ use holdfast_base::clock;
 use holdfast_base::sync::lock;
 use holdfast_cluster::{Cluster, Fence, LogIndex, Term};
 use holdfast_core::queue::answer::CommandResult;
-use holdfast_core::queue::quarantine::{Holder, ITEMS_MAX, ItemId, Position, QuarantineAct};
+use holdfast_core::queue::quarantine::{ITEMS_MAX, ItemId, Position, QuarantineAct, QuarantineOwner};
 use holdfast_core::queue::tables::recent_keys::SeenChanges;
 use holdfast_core::queue::{Command, Message, Queue};
 use holdfast_events::mail_event::MailEvent;
@@ -68,7 +68,7 @@ impl Upkeep {
         job.leading().filter(|_| lock(&self.queue).quarantine_usage(None).items > 0)
     }
 
-    fn next_holder(&self, after: &Holder) -> Option<Holder> {
+    fn next_holder(&self, after: &QuarantineOwner) -> Option<QuarantineOwner> {
         lock(&self.queue).next_holder(after)
     }
 
@@ -90,8 +90,9 @@ impl Upkeep {
             let rung = bells.iter().filter(|(customer, at)| last(customer) != **at);
             let mut due = BTreeMap::from_iter(rung.map(|(customer, _)| (customer.clone(), last(customer))));
             if clock::now() >= all_due {
-                let holders =
-                    std::iter::successors(self.next_holder(&Holder::default()), |it| self.next_holder(it));
+                let holders = std::iter::successors(self.next_holder(&QuarantineOwner::default()), |it| {
+                    self.next_holder(it)
+                });
                 due.extend(holders.map(|holder| (holder.customer, LogIndex(0))));
                 pause = ALL_DECISIONS_PAUSE.max(PAUSE_PER_HOLDER * due.len() as u32);
                 all_due = clock::after(pause);
@@ -135,7 +136,7 @@ impl Upkeep {
 
     async fn expire(self: Arc<Self>, job: BackgroundJob) {
         loop {
-            let (mut holder, mut is_busy, mut count) = (Holder::default(), false, 0);
+            let (mut holder, mut is_busy, mut count) = (QuarantineOwner::default(), false, 0);
             while let Some((term, next)) = self.term(&job).zip(self.next_holder(&holder)) {
                 (holder, count) = (next, count + 1);
                 if let Some((items, by)) = self.due(&holder) {
@@ -152,7 +153,7 @@ impl Upkeep {
     }
 
     /// Returns some of a holder's items that are to be discarded, and the rule that says so.
-    fn due(&self, holder: &Holder) -> Option<(Vec<ItemId>, &'static str)> {
+    fn due(&self, holder: &QuarantineOwner) -> Option<(Vec<ItemId>, &'static str)> {
         let may_expire = self.settings.is_current();
         if !self.settings.is_complete() || self.cluster.erase_backlog() > ERASE_BACKLOG_MAX {
             return None;

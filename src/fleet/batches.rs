@@ -11,12 +11,12 @@ use holdfast_storage::codec;
 
 use super::bulk::NOTICE_PAUSE;
 use super::context::{CALL_TIMEOUT, FleetContext};
-use super::debts::Debts;
 use super::dispatch::note_unconfirmed;
 use super::findings;
+use super::leader_state::LeaderState;
 use super::link::Service;
+use super::pending_updates::PendingUpdates;
 use super::stored::ANSWER_MAX;
-use super::tenure::Tenure;
 use super::wire::{Answer, FeedPosition, Request};
 
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -31,7 +31,7 @@ const BYTES_MAX: usize = 512 << 10;
 const UPDATES_MIN: usize = 16;
 
 /// Sends batches for as long as the task runs.
-pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper: ClusterNumber) {
+pub(super) async fn run(context: Arc<FleetContext>, leader_state: Arc<LeaderState>, keeper: ClusterNumber) {
     let (mut seen, mut has_failed, mut limit) = (None, false, UPDATES_MAX);
     let mut leftovers = Vec::new();
     loop {
@@ -43,10 +43,10 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper:
         }
         // An empty batch finds out cheaply whether a silent keeper is back.
         let (mut updates, is_full) =
-            if has_failed { (Vec::new(), true) } else { gather(&context, &tenure, keeper, limit) };
+            if has_failed { (Vec::new(), true) } else { gather(&context, &leader_state, keeper, limit) };
         updates.extend(leftovers.drain(..).map(|id| Update::DropPieces { id }));
-        let exchanged = exchange(&context, &tenure, keeper, updates, (&mut seen, &mut leftovers)).await;
-        note_unconfirmed(&context, &tenure);
+        let exchanged = exchange(&context, &leader_state, keeper, updates, (&mut seen, &mut leftovers)).await;
+        note_unconfirmed(&context, &leader_state);
         // A keeper that is short of time must still finish some batch.
         limit = match (exchanged.is_err(), has_failed) {
             (_, true) => limit,
@@ -65,28 +65,30 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper:
 /// Takes the next updates. The flag is true if more may be due.
 fn gather(
     context: &FleetContext,
-    tenure: &Tenure,
+    leader_state: &LeaderState,
     keeper: ClusterNumber,
     limit: usize,
 ) -> (Vec<Update>, bool) {
-    let (now, placed) = (clock::now(), context.placed(tenure.term));
+    let (now, placed) = (clock::now(), context.placed(leader_state.term));
     let next_round = context.background.deadline(INTERVAL);
-    let due = tenure.debts(keeper, |debts| debts.take(false, limit, now));
+    let due = leader_state.pending_updates(keeper, |pending_updates| pending_updates.take(false, limit, now));
     let (mut updates, mut bytes, is_full) = (Vec::new(), 0, due.len() == limit);
-    for (id, debt) in due {
+    for (id, update) in due {
         if bytes > BYTES_MAX {
-            tenure.debts(keeper, |debts| debts.put_off(id, now, false));
+            leader_state.pending_updates(keeper, |pending_updates| pending_updates.put_off(id, now, false));
             continue;
         }
-        let owed = lock(&context.queue).owed_to(keeper, id, debt.settled, placed);
+        let owed = lock(&context.queue).owed_to(keeper, id, update.settled, placed);
         match owed {
-            Owed::Nothing => tenure.debts(keeper, |debts| debts.paid(id)),
-            Owed::Later => tenure.debts(keeper, |debts| debts.put_off(id, next_round, false)),
+            Owed::Nothing => leader_state.pending_updates(keeper, |pending_updates| pending_updates.paid(id)),
+            Owed::Later => leader_state
+                .pending_updates(keeper, |pending_updates| pending_updates.put_off(id, next_round, false)),
             Owed::Update(update) => {
                 bytes += codec::encode(&update).len();
                 match bytes <= BYTES_MAX || updates.is_empty() {
                     true => updates.push(update),
-                    false => tenure.debts(keeper, |debts| debts.put_off(id, now, false)),
+                    false => leader_state
+                        .pending_updates(keeper, |pending_updates| pending_updates.put_off(id, now, false)),
                 }
             }
         }
@@ -99,14 +101,14 @@ fn gather(
 /// `leftovers` gets the messages that have left this cluster, and of which the keeper still has pieces.
 async fn exchange(
     context: &FleetContext,
-    tenure: &Tenure,
+    leader_state: &LeaderState,
     keeper: ClusterNumber,
     updates: Vec<Update>,
     (seen, leftovers): (&mut Option<FeedPosition>, &mut Vec<MessageId>),
 ) -> Result<bool, String> {
     let request = Request::Sync { updates: updates.clone(), seen: *seen }.encode(&[]);
     let (count, mut updates) = (updates.len(), updates);
-    // Leftovers come last, and pay no debt.
+    // Leftovers come last, and pay no pending update.
     updates.retain(|update| !matches!(update, Update::DropPieces { .. }));
     let (stored, position) = match context.ask((keeper, 0), Service::Sync, request, CALL_TIMEOUT).await {
         Ok(Answer::Synced { verdicts, stored, seen, unfinished }) if verdicts.len() == count => {
@@ -115,34 +117,38 @@ async fn exchange(
                 leftovers
                     .extend(unfinished.into_iter().filter(|id| queue.has_left(*id) && !queue.has_row(*id)));
             }
-            tenure.debts(keeper, |debts| updates.iter().zip(verdicts).for_each(|it| settle(debts, it)));
+            leader_state.pending_updates(keeper, |pending_updates| {
+                updates.iter().zip(verdicts).for_each(|it| settle(pending_updates, it))
+            });
             (stored, seen)
         }
         failure => {
             let now = clock::now();
-            tenure.debts(keeper, |debts| updates.iter().for_each(|it| debts.put_off(it.id(), now, false)));
+            leader_state.pending_updates(keeper, |pending_updates| {
+                updates.iter().for_each(|it| pending_updates.put_off(it.id(), now, false))
+            });
             return Err(failure.err().unwrap_or_default());
         }
     };
-    tenure.debts(keeper, |debts| debts.follow_feed(position.feed));
-    findings::check(context, tenure, keeper, &stored).await?;
+    leader_state.pending_updates(keeper, |pending_updates| pending_updates.follow_feed(position.feed));
+    findings::check(context, leader_state, keeper, &stored).await?;
     *seen = Some(position);
     Ok(stored.len() == ANSWER_MAX)
 }
 
-fn settle(debts: &mut Debts, (update, verdict): (&Update, Verdict)) {
+fn settle(pending_updates: &mut PendingUpdates, (update, verdict): (&Update, Verdict)) {
     let (id, now) = (update.id(), clock::now());
-    debts.answered(id);
+    pending_updates.answered(id);
     match verdict {
-        Verdict::Done => debts.paid(id),
-        Verdict::LacksContent => debts.put_off(id, now, true),
+        Verdict::Done => pending_updates.paid(id),
+        Verdict::LacksContent => pending_updates.put_off(id, now, true),
         Verdict::LacksNotices => {
-            update.notices().iter().for_each(|notice| debts.owe_content(*notice, now));
-            debts.put_off(id, now + NOTICE_PAUSE, false);
+            update.notices().iter().for_each(|notice| pending_updates.owe_content(*notice, now));
+            pending_updates.put_off(id, now + NOTICE_PAUSE, false);
         }
         Verdict::Clash | Verdict::NoRoom | Verdict::Refused => {
             tracing::warn!(%id, ?verdict, "fleet: a keeper refuses a message");
-            debts.put_off(id, now + REFUSAL_PAUSE, false);
+            pending_updates.put_off(id, now + REFUSAL_PAUSE, false);
         }
     }
 }

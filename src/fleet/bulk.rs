@@ -20,8 +20,8 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::context::{CALL_TIMEOUT, FleetContext};
+use super::leader_state::LeaderState;
 use super::link::Service;
-use super::tenure::Tenure;
 use super::wire::{Answer, Request};
 
 /// Messages on their way to one keeper, and their KiB.
@@ -50,14 +50,14 @@ impl Window {
     }
 }
 
-/// Pays the debts that need content, for as long as the task runs.
-pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper: ClusterNumber) {
+/// Pays the pending updates that need content, for as long as the task runs.
+pub(super) async fn run(context: Arc<FleetContext>, leader_state: Arc<LeaderState>, keeper: ClusterNumber) {
     let (mut sends, memory) = (JoinSet::new(), Arc::new(Semaphore::new(KIB_MAX)));
     let window = Arc::new(Mutex::new(Window(MESSAGES_MIN)));
     let background = &context.background;
-    let mut watch = background.watch(&[Topic::Debts], POLL_INTERVAL);
+    let mut watch = background.watch(&[Topic::PendingUpdates], POLL_INTERVAL);
     loop {
-        while tenure.debts(keeper, |debts| debts.len()) == 0 {
+        while leader_state.pending_updates(keeper, |pending_updates| pending_updates.len()) == 0 {
             watch.rest(IDLE_PAUSE).await;
         }
         while sends.try_join_next().is_some() {}
@@ -65,14 +65,15 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper:
         let limit = lock(&window).0;
         let takes_copies = context.peer(keeper, |peer| peer.takes_copies(now));
         let room = if takes_copies { limit.saturating_sub(sends.len()) } else { 0 };
-        let due = tenure.debts(keeper, |debts| debts.take(true, room, now));
+        let due =
+            leader_state.pending_updates(keeper, |pending_updates| pending_updates.take(true, room, now));
         if due.is_empty() && sends.is_empty() {
             *lock(&window) = Window(MESSAGES_MIN);
         }
         for (id, _) in due {
-            let (context, tenure, memory) = (context.clone(), tenure.clone(), memory.clone());
+            let (context, leader_state, memory) = (context.clone(), leader_state.clone(), memory.clone());
             let window = window.clone();
-            let send = async move { pay(&context, &tenure, keeper, id, &memory, &window).await };
+            let send = async move { pay(&context, &leader_state, keeper, id, &memory, &window).await };
             sends.spawn(background.guard("fleet_bulk", Box::pin(send)));
         }
         let half_done = async {
@@ -90,20 +91,22 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper:
 
 async fn pay(
     context: &FleetContext,
-    tenure: &Tenure,
+    leader_state: &LeaderState,
     keeper: ClusterNumber,
     id: MessageId,
     memory: &Semaphore,
     window: &Mutex<Window>,
 ) {
-    let placed = context.placed(tenure.term);
+    let placed = context.placed(leader_state.term);
     let found = {
         let mut queue = lock(&context.queue);
         let message = queue.release_row(id, placed);
         message.map(|message| (SharedRow::of(&message, queue.now()), queue.waiting_notices(id), message))
     };
     let Some((row, notices, message)) = found else {
-        return tenure.debts(keeper, |debts| debts.put_off(id, clock::after(NOTICE_PAUSE), false));
+        return leader_state.pending_updates(keeper, |pending_updates| {
+            pending_updates.put_off(id, clock::after(NOTICE_PAUSE), false)
+        });
     };
     let kib = (message.size as usize).min(PIECES_IN_FLIGHT * holdfast_cluster::BODY_BYTES_MAX).div_ceil(1024);
     let _memory = memory.acquire_many(kib as u32).await;
@@ -113,14 +116,14 @@ async fn pay(
     if verdict == Some(Verdict::Done) {
         context.log.write(0, &MailEvent::Copied { id, to: &context.name_of(keeper) });
     }
-    tenure.debts(keeper, |debts| match verdict {
-        Some(Verdict::Done) => debts.paid(id),
+    leader_state.pending_updates(keeper, |pending_updates| match verdict {
+        Some(Verdict::Done) => pending_updates.paid(id),
         Some(Verdict::LacksNotices) => {
-            notices.iter().for_each(|notice| debts.owe_content(*notice, clock::now()));
-            debts.put_off(id, clock::after(NOTICE_PAUSE), false);
+            notices.iter().for_each(|notice| pending_updates.owe_content(*notice, clock::now()));
+            pending_updates.put_off(id, clock::after(NOTICE_PAUSE), false);
         }
-        None | Some(Verdict::LacksContent) => debts.put_off(id, clock::after(RETRY_PAUSE), true),
-        Some(_) => debts.put_off(id, clock::after(5 * RETRY_PAUSE), true),
+        None | Some(Verdict::LacksContent) => pending_updates.put_off(id, clock::after(RETRY_PAUSE), true),
+        Some(_) => pending_updates.put_off(id, clock::after(5 * RETRY_PAUSE), true),
     });
 }
 

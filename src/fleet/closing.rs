@@ -14,13 +14,17 @@ use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetCommand, Fle
 
 use super::context::FleetContext;
 use super::grants::QUIET;
-use super::tenure::Tenure;
+use super::leader_state::LeaderState;
 use super::timers::merge_roster;
 
 pub(super) const NO_FLEET: &str = "this cluster is in no fleet";
 
 /// Commits what `heard` knows more. A keeper's closing waits until this cluster's leases have ended.
-pub(super) async fn merge(context: &FleetContext, tenure: &Tenure, heard: &Roster) -> Result<(), String> {
+pub(super) async fn merge(
+    context: &FleetContext,
+    leader_state: &LeaderState,
+    heard: &Roster,
+) -> Result<(), String> {
     let (own, known) = context.view(|fleet| (fleet.own, fleet.roster.clone())).ok_or(NO_FLEET)?;
     let mut merged = known.clone();
     merge_roster(&mut merged, heard);
@@ -28,11 +32,11 @@ pub(super) async fn merge(context: &FleetContext, tenure: &Tenure, heard: &Roste
     for (home, member) in merged.members.iter_mut().filter(|(home, it)| **home != own && it.cell == cell) {
         let (before, standing) = (known.standing(*home), member.standing);
         let is_closing = standing.epoch > before.epoch && standing.state == ClusterState::Lost;
-        if is_closing && !lock(&tenure.grants).stop_below(*home, standing.epoch, clock::now()) {
+        if is_closing && !lock(&leader_state.grants).stop_below(*home, standing.epoch, clock::now()) {
             member.standing = before;
         }
         if is_closing {
-            lock(&tenure.closings).get_or_insert_with(|| heard.clone()).merge(heard);
+            lock(&leader_state.closings).get_or_insert_with(|| heard.clone()).merge(heard);
         }
     }
     if merged == known {
@@ -42,7 +46,7 @@ pub(super) async fn merge(context: &FleetContext, tenure: &Tenure, heard: &Roste
         let heard = context.peer(cluster, |peer| peer.heard.clone());
         heard.is_some_and(|heard| clock::now() < heard.at + QUIET)
     });
-    context.commit(FleetCommand::Merge(merged.clone()), Fence::Term(tenure.term)).await?;
+    context.commit(FleetCommand::Merge(merged.clone()), Fence::Term(leader_state.term)).await?;
     for (home, member) in
         merged.members.iter().filter(|(n, it)| it.standing.epoch > known.standing(**n).epoch)
     {
@@ -73,14 +77,14 @@ fn keep_copies_if_removed_unheard(
 /// Closes `epoch` of `home` if no lease of this cluster can still run. Returns true if it is closed.
 pub(super) async fn close_if_quiet(
     context: &FleetContext,
-    tenure: &Tenure,
+    leader_state: &LeaderState,
     home: ClusterNumber,
     epoch: u32,
 ) -> Result<bool, String> {
     let mut roster = context.roster().ok_or(NO_FLEET)?;
-    if roster.standing(home).epoch <= epoch && lock(&tenure.grants).is_quiet(home, clock::now()) {
+    if roster.standing(home).epoch <= epoch && lock(&leader_state.grants).is_quiet(home, clock::now()) {
         roster.close(home, epoch, None);
-        merge(context, tenure, &roster).await?;
+        merge(context, leader_state, &roster).await?;
     }
     Ok(context.roster().is_some_and(|roster| roster.standing(home).epoch > epoch))
 }
@@ -88,7 +92,7 @@ pub(super) async fn close_if_quiet(
 /// Closes this cluster's own epochs up to `epoch`, and goes on in `state`. `heir` overrides the ring.
 pub(super) async fn close_own(
     context: &FleetContext,
-    tenure: &Tenure,
+    leader_state: &LeaderState,
     epoch: u32,
     state: ClusterState,
     heir: Option<ClusterNumber>,
@@ -99,7 +103,7 @@ pub(super) async fn close_own(
     }
     roster.close(own, epoch, heir);
     roster.set_state(own, state);
-    merge(context, tenure, &roster).await
+    merge(context, leader_state, &roster).await
 }
 
 /// Returns the closings that every other keeper has reported too, and that are not fenced here yet.

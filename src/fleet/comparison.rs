@@ -14,11 +14,11 @@ use holdfast_core::queue::fleet::{ClusterNumber, FleetTable, Listed};
 use holdfast_core::queue::{Message, MessageId, Page};
 
 use super::context::{CALL_TIMEOUT, FleetContext};
-use super::debts::Debts;
 use super::findings;
 use super::keeper::LIST_PAGE;
+use super::leader_state::LeaderState;
 use super::link::Service;
-use super::tenure::Tenure;
+use super::pending_updates::PendingUpdates;
 use super::wire::{Answer, Request};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -40,7 +40,7 @@ fn succession(fleet: &FleetTable) -> Vec<(u32, Option<ClusterNumber>)> {
 /// Compares whenever that is due, for as long as the task runs.
 pub(super) async fn run(
     context: Arc<FleetContext>,
-    tenure: Arc<Tenure>,
+    leader_state: Arc<LeaderState>,
     keeper: ClusterNumber,
     job: BackgroundJob,
 ) {
@@ -50,30 +50,30 @@ pub(super) async fn run(
         // The succession may have changed meanwhile.
         repeat_at = clock::now();
     }
-    let mut watch = context.background.watch(&[Topic::Fleet, Topic::Debts], POLL_INTERVAL);
+    let mut watch = context.background.watch(&[Topic::Fleet, Topic::PendingUpdates], POLL_INTERVAL);
     loop {
-        let is_done = tenure.debts(keeper, |debts| debts.round()) == done;
+        let is_done = leader_state.pending_updates(keeper, |pending_updates| pending_updates.round()) == done;
         watch.rest(if is_done { IDLE_PAUSE } else { POLL_INTERVAL }).await;
         let current = context.view(succession);
-        if tenure.debts(keeper, |debts| debts.round()) == 0 {
+        if leader_state.pending_updates(keeper, |pending_updates| pending_updates.round()) == 0 {
             known = current;
             continue;
         }
         if current != known || clock::now() >= repeat_at {
             (known, repeat_at) = (current, clock::after(REPEAT_AFTER));
-            tenure.debts(keeper, Debts::compare_again);
+            leader_state.pending_updates(keeper, PendingUpdates::compare_again);
         }
-        let round = tenure.debts(keeper, |debts| debts.round());
+        let round = leader_state.pending_updates(keeper, |pending_updates| pending_updates.round());
         if round == done {
             continue;
         }
         let mut comparison =
-            Comparison { context: &context, tenure: &tenure, keeper, round, is_partial: false };
+            Comparison { context: &context, leader_state: &leader_state, keeper, round, is_partial: false };
         match comparison.run().await {
             Some(_) if comparison.is_partial => tokio::time::sleep(NO_ROOM_PAUSE).await,
             Some(copies) => {
                 done = round;
-                tenure.debts(keeper, |debts| debts.compared(round));
+                leader_state.pending_updates(keeper, |pending_updates| pending_updates.compared(round));
                 tracing::info!(keeper = %context.name_of(keeper), copies, "fleet: compared");
             }
             None => tokio::time::sleep(RETRY_PAUSE).await,
@@ -83,7 +83,7 @@ pub(super) async fn run(
 
 struct Comparison<'a> {
     context: &'a FleetContext,
-    tenure: &'a Tenure,
+    leader_state: &'a LeaderState,
     keeper: ClusterNumber,
     round: u64,
     /// True if missing rows were passed over, because the keeper takes none.
@@ -107,7 +107,7 @@ impl Comparison<'_> {
     }
 
     async fn compare_page(&mut self, after: Option<MessageId>) -> Option<(Option<MessageId>, usize)> {
-        let Comparison { context, tenure, keeper, .. } = *self;
+        let Comparison { context, leader_state, keeper, .. } = *self;
         let mut ids = lock(&context.queue).own_ids(after, LIST_PAGE);
         let until = ids.last().copied().filter(|_| ids.len() == LIST_PAGE);
         let request = Request::List { after, until }.encode(&[]);
@@ -126,7 +126,7 @@ impl Comparison<'_> {
             let is_same = unlisted.get(&theirs.id).is_some_and(|ours| key(ours) == key(theirs));
             !is_same || unlisted.remove(&theirs.id).is_none()
         });
-        findings::check(context, tenure, keeper, &differing).await.ok()?;
+        findings::check(context, leader_state, keeper, &differing).await.ok()?;
         self.owe(unlisted.into_keys().collect()).await?;
         Some((through, copies.len()))
     }
@@ -152,10 +152,12 @@ impl Comparison<'_> {
         }
     }
 
-    /// Notes debts once there is room for them. Returns `None` if a new round has begun.
+    /// Notes pending updates once there is room for them. Returns `None` if a new round has begun.
     async fn owe(&mut self, ids: Vec<MessageId>) -> Option<()> {
-        let Comparison { context, tenure, keeper, round, .. } = *self;
-        while tenure.debts(keeper, |debts| (debts.round() == round).then(|| debts.len()))? >= DEBTS_AHEAD_MAX
+        let Comparison { context, leader_state, keeper, round, .. } = *self;
+        while leader_state.pending_updates(keeper, |pending_updates| {
+            (pending_updates.round() == round).then(|| pending_updates.len())
+        })? >= DEBTS_AHEAD_MAX
         {
             // A full keeper must still get its drops, which later pages may find.
             if !context.peer(keeper, |peer| peer.takes_copies(clock::now())) {
@@ -165,7 +167,9 @@ impl Comparison<'_> {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let now = clock::now();
-        tenure.debts(keeper, |debts| ids.into_iter().for_each(|id| debts.owe(id, None, now)));
+        leader_state.pending_updates(keeper, |pending_updates| {
+            ids.into_iter().for_each(|id| pending_updates.owe(id, None, now))
+        });
         Some(())
     }
 }

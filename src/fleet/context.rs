@@ -20,9 +20,9 @@ use holdfast_storage::codec;
 use tokio::sync::Semaphore;
 
 use super::copy_backlog::CopyBacklog;
+use super::leader_state::LeaderState;
 use super::link::{Link, LinkError, Service};
 use super::peers::Peer;
-use super::tenure::Tenure;
 use super::wire::Answer;
 
 /// Time for a command of custody to be committed.
@@ -68,7 +68,7 @@ pub(super) struct FleetContext {
     pub(super) peers: Mutex<BTreeMap<ClusterNumber, Peer>>,
     pub(super) notes: Mutex<BTreeMap<&'static str, Arc<NoteSource>>>,
     /// Set while this node leads.
-    pub(super) tenure: Mutex<Option<Arc<Tenure>>>,
+    pub(super) leader_state: Mutex<Option<Arc<LeaderState>>>,
     pub(super) straggler_kib: Semaphore,
     pub(super) copy_backlog: Mutex<CopyBacklog>,
     /// The time of the first slow copy since the link last passed a trial.
@@ -88,7 +88,7 @@ impl FleetContext {
         background: Background,
     ) -> Self {
         let link = Link::new(queue.clone(), cluster.id(), background.clone());
-        let ((peers, notes, tenure, timed_takeovers), straggler_kib) =
+        let ((peers, notes, leader_state, timed_takeovers), straggler_kib) =
             (Default::default(), Semaphore::new(STRAGGLER_KIB_MAX));
         FleetContext {
             background,
@@ -99,7 +99,7 @@ impl FleetContext {
             settings,
             peers,
             notes,
-            tenure,
+            leader_state,
             straggler_kib,
             copy_backlog: Mutex::default(),
             link_doubted_since: Mutex::default(),
@@ -136,20 +136,20 @@ impl FleetContext {
     }
 
     /// Returns the state of this term, if this node holds its cluster's permit now.
-    pub(super) fn leading(&self) -> Option<Arc<Tenure>> {
+    pub(super) fn leading(&self) -> Option<Arc<LeaderState>> {
         let term = self.cluster.permit()?.term();
-        lock(&self.tenure).clone().filter(|tenure| tenure.term == term)
+        lock(&self.leader_state).clone().filter(|leader_state| leader_state.term == term)
     }
 
     /// Like [`FleetContext::leading`], but waits out a lapse of the permit while this node still leads.
-    pub(super) async fn wait_leading(&self) -> Option<Arc<Tenure>> {
+    pub(super) async fn wait_leading(&self) -> Option<Arc<LeaderState>> {
         let deadline = clock::after(CALL_TIMEOUT);
         loop {
             match self.leading() {
                 None if self.cluster.leading().is_some() && clock::now() < deadline => {
                     tokio::time::sleep(PERMIT_POLL_INTERVAL).await;
                 }
-                tenure => return tenure,
+                leader_state => return leader_state,
             }
         }
     }

@@ -12,9 +12,9 @@ use holdfast_core::queue::fleet::{ClusterNumber, Listed, Update, Verdict};
 use holdfast_storage::codec;
 
 use super::context::{CALL_TIMEOUT, FleetContext};
+use super::leader_state::LeaderState;
 use super::link::Service;
 use super::peers::AWAY_AFTER;
-use super::tenure::Tenure;
 use super::updates;
 use super::wire::{Answer, Request};
 
@@ -56,7 +56,7 @@ impl Witnesses {
     pub(super) async fn correct(
         &mut self,
         context: &FleetContext,
-        tenure: &Tenure,
+        leader_state: &LeaderState,
         rows: &mut Vec<Arc<Message>>,
     ) -> Result<(), String> {
         for witness in self.0.clone() {
@@ -69,7 +69,7 @@ impl Witnesses {
             };
             rows.truncate(checked as usize);
             let ids = Vec::from_iter(corrections.iter().map(Update::id));
-            let verdicts = updates::apply(context, tenure, witness, corrections).await?;
+            let verdicts = updates::apply(context, leader_state, witness, corrections).await?;
             // The witness offers those DSNs, and the next walk finds them here.
             let waiting = ids.iter().zip(verdicts).filter(|(_, verdict)| *verdict == Verdict::LacksNotices);
             waiting.for_each(|(id, _)| rows.retain(|row| row.id != *id));

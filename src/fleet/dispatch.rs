@@ -1,4 +1,4 @@
-//! Turns the queue's changes of custody into debts, entries of the feeds for homes, and log lines.
+//! Turns the queue's changes of custody into pending updates, entries of the feeds for homes, and log lines.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use holdfast_core::queue::fleet::{ClusterNumber, FleetChange};
 use holdfast_events::mail_event::MailEvent;
 
 use super::context::FleetContext;
-use super::tenure::Tenure;
+use super::leader_state::LeaderState;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Takes in all changes so far. Returns false if the queue's feed has a gap.
-pub(super) fn dispatch(context: &FleetContext, tenure: &Tenure) -> bool {
-    let _one_at_a_time = lock(&tenure.dispatching);
+pub(super) fn dispatch(context: &FleetContext, leader_state: &LeaderState) -> bool {
+    let _one_at_a_time = lock(&leader_state.dispatching);
     let (changes, keepers, roster) = {
         let mut queue = lock(&context.queue);
         match (queue.take_fleet_changes(), queue.fleet()) {
@@ -25,18 +25,20 @@ pub(super) fn dispatch(context: &FleetContext, tenure: &Tenure) -> bool {
     };
     let (now, mut batch) = (clock::now(), context.log.batch(0));
     for keeper in keepers {
-        tenure.debts(keeper, |debts| {
+        leader_state.pending_updates(keeper, |pending_updates| {
             for change in &changes {
                 match change {
-                    FleetChange::Accepted(id) => debts.expect_copy(*id, now),
-                    FleetChange::Changed(id) => debts.owe(*id, None, now),
-                    FleetChange::Adopted(message, _) => debts.owe(message.id, None, now),
-                    FleetChange::PartlySettled(id) => debts.owe_result(*id, None, now),
-                    FleetChange::Settled(id, fingerprint) => debts.owe_result(*id, Some(*fingerprint), now),
+                    FleetChange::Accepted(id) => pending_updates.expect_copy(*id, now),
+                    FleetChange::Changed(id) => pending_updates.owe(*id, None, now),
+                    FleetChange::Adopted(message, _) => pending_updates.owe(message.id, None, now),
+                    FleetChange::PartlySettled(id) => pending_updates.owe_result(*id, None, now),
+                    FleetChange::Settled(id, fingerprint) => {
+                        pending_updates.owe_result(*id, Some(*fingerprint), now)
+                    }
                     FleetChange::Stored(copy)
                         if copy.custody.epoch < roster.standing(copy.custody.home).epoch =>
                     {
-                        debts.owe(copy.id, None, now);
+                        pending_updates.owe(copy.id, None, now);
                     }
                     FleetChange::Stored(_) | FleetChange::Ceded(..) => {}
                 }
@@ -45,7 +47,7 @@ pub(super) fn dispatch(context: &FleetContext, tenure: &Tenure) -> bool {
     }
     for change in changes {
         match change {
-            FleetChange::Stored(copy) => tenure.stored(copy.custody.home, |feed| feed.push(copy)),
+            FleetChange::Stored(copy) => leader_state.stored(copy.custody.home, |feed| feed.push(copy)),
             FleetChange::Ceded(id, heir) => batch.add(&MailEvent::Ceded { id, to: roster.name_of(heir) }),
             FleetChange::Adopted(message, from) => {
                 batch.sent_by(message.envelope.outgoing());
@@ -64,9 +66,12 @@ pub(super) fn dispatch(context: &FleetContext, tenure: &Tenure) -> bool {
 }
 
 /// Tells the queue since when the most current keeper has not confirmed a result.
-pub(super) fn note_unconfirmed(context: &FleetContext, tenure: &Tenure) {
-    let _one_at_a_time = lock(&tenure.dispatching);
-    let each = context.keepers().into_iter().map(|keeper| tenure.debts(keeper, |it| it.unconfirmed_since()));
+pub(super) fn note_unconfirmed(context: &FleetContext, leader_state: &LeaderState) {
+    let _one_at_a_time = lock(&leader_state.dispatching);
+    let each = context
+        .keepers()
+        .into_iter()
+        .map(|keeper| leader_state.pending_updates(keeper, |it| it.unconfirmed_since()));
     let since = each.collect::<Option<Vec<_>>>().and_then(|all| all.into_iter().max());
     lock(&context.queue).note_unconfirmed(since);
 }
@@ -74,14 +79,18 @@ pub(super) fn note_unconfirmed(context: &FleetContext, tenure: &Tenure) {
 /// Waits until `keepers` have every change from before the call. Returns the names of those that lack one.
 pub(super) async fn wait_for_keepers(
     context: &FleetContext,
-    tenure: &Tenure,
+    leader_state: &LeaderState,
     mut keepers: Vec<ClusterNumber>,
     timeout: Duration,
 ) -> Vec<String> {
-    let is_whole = dispatch(context, tenure);
+    let is_whole = dispatch(context, leader_state);
     let (now, deadline) = (clock::now(), clock::after(timeout));
     loop {
-        keepers.retain(|keeper| !is_whole || !tenure.debts(*keeper, |debts| debts.are_paid_until(now)));
+        keepers.retain(|keeper| {
+            !is_whole
+                || !leader_state
+                    .pending_updates(*keeper, |pending_updates| pending_updates.are_paid_until(now))
+        });
         if keepers.is_empty() || clock::now() >= deadline {
             return keepers.into_iter().map(|keeper| context.name_of(keeper)).collect();
         }

@@ -58,7 +58,7 @@ impl Fleet {
         background.start("fleet_roster", RunsOn::Node, &context, tasks::listen);
         background
             .start("fleet_link_trials", RunsOn::Node, &context, |context, _| link_trials::try_width(context));
-        // A panic would leave the term's grants and debts in use, with nothing to feed them.
+        // A panic would leave the term's grants and pending updates in use, with nothing to feed them.
         tokio::spawn(background.vital("fleet_custody", Box::pin(tasks::lead(context.clone()))));
         Fleet(context)
     }
@@ -203,8 +203,8 @@ impl Fleet {
                 return Vec::new();
             }
             match (self.0.wait_leading().await, keepers) {
-                (Some(tenure), keepers) => {
-                    dispatch::wait_for_keepers(&self.0, &tenure, keepers, timeout).await
+                (Some(leader_state), keepers) => {
+                    dispatch::wait_for_keepers(&self.0, &leader_state, keepers, timeout).await
                 }
                 (None, keepers) => keepers.into_iter().map(|keeper| self.0.name_of(keeper)).collect(),
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_base::clock;
 use holdfast_base::sync::lock;
-use holdfast_cluster::{Fence, ProposeError, Receipt};
+use holdfast_cluster::{Fence, PlacementProof, ProposeError};
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::fleet::{ClusterNumber, FleetCommand, Listed, SharedRow, Update, Verdict};
@@ -16,9 +16,9 @@ use holdfast_storage::codec;
 
 use super::closing::{NO_FLEET, close_if_quiet};
 use super::context::FleetContext;
+use super::leader_state::LeaderState;
 use super::link::{Caller, Service};
 use super::reports::{report_for, why_no_room};
-use super::tenure::Tenure;
 use super::wire::{Answer, FeedPosition, Request};
 use super::{corrections, greylist, loans, updates};
 
@@ -62,15 +62,15 @@ async fn answer(context: &FleetContext, caller: ClusterNumber, request: &Bytes) 
             Answer::Lent(loans::lend(context, account, limits, loans).await?)
         }
         Request::Lease { epoch } => {
-            let tenure = leading()?;
+            let leader_state = leading()?;
             let committed = context.view(|fleet| fleet.roster.standing(caller).epoch).unwrap_or(u32::MAX);
-            let is_granted = lock(&tenure.grants).grant(caller, epoch, committed, clock::now());
+            let is_granted = lock(&leader_state.grants).grant(caller, epoch, committed, clock::now());
             // The permit may have ended before the grant, and a new leader may be counting already.
-            if is_granted && leading()?.term == tenure.term { Answer::Granted } else { Answer::Denied }
+            if is_granted && leading()?.term == leader_state.term { Answer::Granted } else { Answer::Denied }
         }
         Request::Close { home, epoch } => {
-            let (tenure, is_third) = (leading()?, home != caller && context.keepers().contains(&home));
-            let is_closed = is_third && close_if_quiet(context, &tenure, home, epoch).await?;
+            let (leader_state, is_third) = (leading()?, home != caller && context.keepers().contains(&home));
+            let is_closed = is_third && close_if_quiet(context, &leader_state, home, epoch).await?;
             context.roster().filter(|_| is_closed).map_or(Answer::Denied, |it| Answer::Closed(it.into()))
         }
         Request::Piece { id, seq } => {
@@ -86,11 +86,11 @@ async fn answer(context: &FleetContext, caller: ClusterNumber, request: &Bytes) 
             list(context, caller, after, until).await?
         }
         Request::Watermarks { feed, watermarks } => {
-            let tenure = leading()?;
-            if tenure.stored(caller, |it| it.name()) != feed {
+            let leader_state = leading()?;
+            if leader_state.stored(caller, |it| it.name()) != feed {
                 return Ok(Answer::Denied);
             }
-            context.commit(FleetCommand::Watermarks(watermarks), Fence::Term(tenure.term)).await?;
+            context.commit(FleetCommand::Watermarks(watermarks), Fence::Term(leader_state.term)).await?;
             Answer::Verdict(Verdict::Done)
         }
         Request::Corrections(rows) => corrections::answer(context, &rows).await,
@@ -106,14 +106,14 @@ async fn store(
     context: &FleetContext,
     command: FleetCommand,
     content: Bytes,
-) -> Result<(Verdict, Option<Receipt>), String> {
+) -> Result<(Verdict, Option<PlacementProof>), String> {
     let is_known = command.body_owner().is_some_and(|id| lock(&context.queue).has_row(id));
     if !is_known && why_no_room(context).is_some() {
         return Ok((Verdict::NoRoom, None));
     }
     match context.propose(command, content, Fence::Any).await {
         Ok(proposed) => match CommandResult::decode(&proposed.outcome) {
-            Some(CommandResult::Kept(verdicts)) if verdicts.len() == 1 => Ok((verdicts[0], proposed.receipt)),
+            Some(CommandResult::Kept(verdicts)) if verdicts.len() == 1 => Ok((verdicts[0], proposed.proof)),
             _ => Ok((Verdict::Refused, None)),
         },
         Err(ProposeError::Refused { outcome, .. }) if outcome == CommandResult::NoRoom.encode() => {
@@ -137,9 +137,9 @@ async fn store_copy(
     };
     let (id, is_new) = (row.id, !lock(&context.queue).has_row(row.id));
     let command = FleetCommand::Copy { row: row.clone(), notices, pieces };
-    let (verdict, receipt) = store(context, command, content).await?;
-    if let Some(receipt) = receipt.filter(|_| is_new && verdict == Verdict::Done) {
-        let (from, nodes) = (context.name_of(custody.home), receipt.nodes().map(|(node, _)| node).collect());
+    let (verdict, proof) = store(context, command, content).await?;
+    if let Some(proof) = proof.filter(|_| is_new && verdict == Verdict::Done) {
+        let (from, nodes) = (context.name_of(custody.home), proof.nodes().map(|(node, _)| node).collect());
         let mut batch = context.log.batch(0);
         batch.sent_by(row.envelope.outgoing());
         batch.add(&MailEvent::CopyKept { id, from: &from, nodes });
@@ -151,13 +151,13 @@ async fn store_copy(
 
 async fn sync(
     context: &FleetContext,
-    tenure: &Tenure,
+    leader_state: &LeaderState,
     caller: ClusterNumber,
     updates: Vec<Update>,
     seen: Option<FeedPosition>,
 ) -> Result<Answer, String> {
-    let verdicts = updates::apply(context, tenure, caller, updates).await?;
-    let (stored, seen) = tenure.stored(caller, |feed| feed.after(seen));
+    let verdicts = updates::apply(context, leader_state, caller, updates).await?;
+    let (stored, seen) = leader_state.stored(caller, |feed| feed.after(seen));
     let unfinished = lock(&context.queue).unfinished().take(UNFINISHED_MAX).collect();
     Ok(Answer::Synced { verdicts, stored, seen, unfinished })
 }

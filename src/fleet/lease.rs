@@ -12,9 +12,9 @@ use holdfast_core::queue::fleet::{ClusterNumber, FleetTable};
 
 use super::context::FleetContext;
 use super::grants::LEASE;
+use super::leader_state::LeaderState;
 use super::link::Service;
 use super::peers::AWAY_AFTER;
-use super::tenure::Tenure;
 use super::wire::{Answer, Request};
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,14 +27,14 @@ const HOLD_AFTER: Duration = Duration::from_secs(3);
 const COMPARISON_WAIT: Duration = Duration::from_secs(60);
 
 /// Asks `keeper` for leases, for as long as the task runs.
-pub(super) async fn renew(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper: ClusterNumber) {
+pub(super) async fn renew(context: Arc<FleetContext>, leader_state: Arc<LeaderState>, keeper: ClusterNumber) {
     let epoch = || context.view(|fleet| fleet.standing().epoch).unwrap_or(0);
     let mut granted: Option<(u32, Instant)> = None;
     loop {
         let (wanted, asked_at) = (epoch(), clock::now());
         let is_fresh = granted.is_some_and(|(epoch, at)| epoch == wanted && asked_at < at + RENEW_INTERVAL);
         // A deposed leader's requests would keep its cluster from being taken over.
-        let is_leading = || context.leading().is_some_and(|leading| leading.term == tenure.term);
+        let is_leading = || context.leading().is_some_and(|leading| leading.term == leader_state.term);
         if !is_fresh
             && can_record_deliveries(&context)
             && is_leading()
@@ -94,10 +94,10 @@ pub(super) struct LeaseWatch {
 
 impl LeaseWatch {
     /// Returns true if only a change of the fleet's table can alter the result within [`IDLE_PAUSE`].
-    pub(super) fn check(&mut self, context: &FleetContext, tenure: &Tenure) -> bool {
+    pub(super) fn check(&mut self, context: &FleetContext, leader_state: &LeaderState) -> bool {
         let now = clock::now();
         let led_at = context.keepers().into_iter().map(|keeper| context.peer(keeper, |peer| peer.led_at));
-        let isolated_from = led_at.fold(tenure.began, Instant::max) + AWAY_AFTER;
+        let isolated_from = led_at.fold(leader_state.began, Instant::max) + AWAY_AFTER;
         let is_isolated = now >= isolated_from;
         let mut queue = lock(&context.queue);
         queue.note_isolation(is_isolated);

@@ -10,7 +10,7 @@
 //! | `link_trials` | whether a link is too narrow, or a node cannot be called |
 //! | `first_copy`, `copy_backlog` | the copy for which a client's 250 waits; whether the link carries more |
 //! | `keeper`, `updates`, `stored` | a keeper's answers; committing rows and drops; its feed of new copies |
-//! | `tenure`, `dispatch`, `debts` | the leader's state; the queue's changes; what each keeper lacks |
+//! | `leader_state`, `dispatch`, `pending_updates` | the leader's state; the queue's changes; what each keeper lacks |
 //! | `batches`, `bulk` | sending rows and drops; sending whole messages |
 //! | `comparison`, `findings` | comparing all rows with a keeper; what a listed copy calls for |
 //! | `lease`, `grants` | the right to deliver shared mail, at the home and at a keeper |
@@ -28,7 +28,6 @@ mod comparison;
 mod context;
 mod copy_backlog;
 mod corrections;
-mod debts;
 mod dispatch;
 mod findings;
 mod first_copy;
@@ -36,19 +35,20 @@ mod grants;
 mod greylist;
 mod handle;
 mod keeper;
+mod leader_state;
 mod lease;
 pub mod link;
 mod link_trials;
 mod loans;
 mod news;
 mod peers;
+mod pending_updates;
 mod reports;
 pub mod settings;
 mod stored;
 mod sweep;
 mod takeover;
 mod tasks;
-mod tenure;
 pub mod timers;
 mod updates;
 mod upkeep;

@@ -32,13 +32,13 @@ pub(super) fn own_report(context: &FleetContext) -> Option<Report> {
 
 /// Returns that report for another cluster, or with `None` for this one.
 pub(super) fn report_for(context: &FleetContext, caller: Option<ClusterNumber>) -> Option<Report> {
-    let (tenure, now) = (context.leading(), clock::now());
+    let (leader_state, now) = (context.leading(), clock::now());
     let is_in_cell = context.view(|fleet| caller.is_none_or(|it| fleet.is_in_cell(it)))?;
     let reader = if is_in_cell { Reader::OwnCell } else { Reader::OtherCell };
     let sources = lock(&context.notes).clone();
     let mut notes = BTreeMap::from_iter(sources.into_iter().map(|(name, it)| (name.to_owned(), it(reader))));
     let unreached = caller.and_then(|it| Some(lock(&context.peers).get(&it)?.unreached.clone()));
-    if let Some(nodes) = unreached.filter(|it| tenure.is_some() && !it.is_empty()) {
+    if let Some(nodes) = unreached.filter(|it| leader_state.is_some() && !it.is_empty()) {
         notes.insert(UNREACHED_NOTE.into(), codec::encode(&nodes));
     }
     let (why_no_copies, leader) = (why_no_copies(context), context.cluster.leader());
@@ -48,9 +48,9 @@ pub(super) fn report_for(context: &FleetContext, caller: Option<ClusterNumber>) 
         roster: fleet.roster.clone(),
         node: context.cluster.id(),
         leader,
-        is_leader: tenure.is_some(),
+        is_leader: leader_state.is_some(),
         is_alone: fleet.is_alone,
-        has_lease: tenure.is_some() && queue.has_lease(now) && !queue.holds_shared_mail(),
+        has_lease: leader_state.is_some() && queue.has_lease(now) && !queue.holds_shared_mail(),
         why_no_copies,
         waiting: queue.totals().messages as u64,
         uncopied: holdings.unshared as u64,
@@ -63,10 +63,14 @@ pub(super) fn report_for(context: &FleetContext, caller: Option<ClusterNumber>) 
     };
     let (keepers, own) = (fleet.keepers(), queue.own_count() as u64);
     drop(queue);
-    if let Some(tenure) = tenure {
-        let progress = |keeper: &ClusterNumber| (*keeper, tenure.debts(*keeper, |it| it.progress(now)));
+    if let Some(leader_state) = leader_state {
+        let progress =
+            |keeper: &ClusterNumber| (*keeper, leader_state.pending_updates(*keeper, |it| it.progress(now)));
         report.keepers = keepers.iter().map(progress).collect();
-        let lacking = keepers.iter().filter_map(|keeper| tenure.debts(*keeper, |it| it.lacking(now))).min();
+        let lacking = keepers
+            .iter()
+            .filter_map(|keeper| leader_state.pending_updates(*keeper, |it| it.lacking(now)))
+            .min();
         report.uncopied = lacking.map_or(own, |it| own.min(report.uncopied + it as u64));
     }
     Some(report)

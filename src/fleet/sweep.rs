@@ -13,7 +13,7 @@ use holdfast_core::queue::{Message, MessageId, Page, Queue};
 
 use super::context::FleetContext;
 use super::corrections::Witnesses;
-use super::tenure::{Tenure, nonce};
+use super::leader_state::{LeaderState, nonce};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Rows of one page, and so of one command at most.
@@ -68,7 +68,7 @@ impl Work {
 }
 
 /// Does the work that is due, for as long as the task runs.
-pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
+pub(super) async fn run(context: Arc<FleetContext>, leader_state: Arc<LeaderState>) {
     // Waiting mail is not adopted behind a long quarantine.
     let walks: [(Work, Pages); 6] = [
         (Work::Adopt, Queue::waiting_copy_page),
@@ -82,7 +82,7 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
     loop {
         for (work, pages) in walks {
             if work != Work::Erase || context.has_proposed_removal.load(Ordering::Relaxed) {
-                walk(&context, &tenure, work, pages).await;
+                walk(&context, &leader_state, work, pages).await;
             }
         }
         let is_due = walks.iter().any(|(work, _)| work.is_due(&lock(&context.queue)));
@@ -99,7 +99,7 @@ fn awaits_heir(context: &FleetContext) -> bool {
 }
 
 /// Walks until the rows end, the work is done, or a commit fails.
-async fn walk(context: &FleetContext, tenure: &Tenure, work: Work, pages: Pages) -> Option<()> {
+async fn walk(context: &FleetContext, leader_state: &LeaderState, work: Work, pages: Pages) -> Option<()> {
     let mut after = None;
     let mut witnesses = Witnesses::new(context);
     loop {
@@ -114,10 +114,10 @@ async fn walk(context: &FleetContext, tenure: &Tenure, work: Work, pages: Pages)
             if awaits_heir(context) {
                 return None;
             }
-            witnesses.correct(context, tenure, &mut rows).await.ok()?;
+            witnesses.correct(context, leader_state, &mut rows).await.ok()?;
         }
         if !rows.is_empty() {
-            context.commit(work.command(&rows), Fence::Term(tenure.term)).await.ok()?;
+            context.commit(work.command(&rows), Fence::Term(leader_state.term)).await.ok()?;
         }
     }
 }

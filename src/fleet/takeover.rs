@@ -11,10 +11,10 @@ use super::closing::{close_if_quiet, close_own, merge};
 use super::context::{CALL_TIMEOUT, FleetContext};
 use super::dispatch::wait_for_keepers;
 use super::grants::QUIET;
+use super::leader_state::LeaderState;
 use super::link::Service;
 use super::peers::AWAY_AFTER;
 use super::reports::{ask_leader, own_report};
-use super::tenure::Tenure;
 use super::watermarks;
 use super::wire::{Answer, Report, Request};
 
@@ -47,21 +47,21 @@ pub struct TakeOver {
 /// One step towards closing `epoch` of `home`, without force. Returns true once a keeper has closed it.
 pub(super) async fn ask_to_close(
     context: &FleetContext,
-    tenure: &Tenure,
+    leader_state: &LeaderState,
     home: ClusterNumber,
     epoch: u32,
 ) -> Result<bool, String> {
     let Some(witness) = context.keepers().into_iter().find(|keeper| *keeper != home) else {
-        return close_if_quiet(context, tenure, home, epoch).await;
+        return close_if_quiet(context, leader_state, home, epoch).await;
     };
-    if !lock(&tenure.grants).is_quiet(home, clock::now()) {
+    if !lock(&leader_state.grants).is_quiet(home, clock::now()) {
         return Ok(false);
     }
     match context
         .ask((witness, 0), Service::Sync, Request::Close { home, epoch }.encode(&[]), CALL_TIMEOUT)
         .await
     {
-        Ok(Answer::Closed(roster)) => merge(context, tenure, &roster).await.map(|()| true),
+        Ok(Answer::Closed(roster)) => merge(context, leader_state, &roster).await.map(|()| true),
         Ok(_) => Ok(false),
         Err(why) => Err(format!("the witness {} does not answer ({why})", context.name_of(witness))),
     }
@@ -102,13 +102,13 @@ pub(super) async fn take_over(
 async fn close_with_witness(context: &FleetContext, home: ClusterNumber, epoch: u32) -> Result<(), String> {
     let (name, began) = (context.name_of(home), clock::now());
     loop {
-        let tenure = context.wait_leading().await.ok_or(NOT_LEADER)?;
-        if lock(&tenure.grants).last(home).is_some_and(|at| at > began + LIVES_AFTER) {
+        let leader_state = context.wait_leading().await.ok_or(NOT_LEADER)?;
+        if lock(&leader_state.grants).last(home).is_some_and(|at| at > began + LIVES_AFTER) {
             return Err(format!(
                 "{name} is alive and delivers; to move its mail, run `holdfast fleet drain {name}`"
             ));
         }
-        match (ask_to_close(context, &tenure, home, epoch).await, clock::now() - began) {
+        match (ask_to_close(context, &leader_state, home, epoch).await, clock::now() - began) {
             (Ok(true), _) => return Ok(()),
             (Err(why), waited) if waited > AWAY_AFTER && is_witness_gone(context, home) => {
                 return Err(format!("{why}; if both are gone, add --force, which may deliver mail twice"));
@@ -132,15 +132,20 @@ fn is_witness_gone(context: &FleetContext, home: ClusterNumber) -> bool {
 
 async fn close_by_force(context: &FleetContext, home: ClusterNumber, epoch: u32) -> Result<(), String> {
     loop {
-        let tenure = context.wait_leading().await.ok_or(NOT_LEADER)?;
+        let leader_state = context.wait_leading().await.ok_or(NOT_LEADER)?;
         let (own, mut roster) = context.view(|fleet| (fleet.own, fleet.roster.clone())).ok_or(NOT_LEADER)?;
         if roster.standing(home).epoch > epoch {
-            context.commit(FleetCommand::Fence { home, below: epoch + 1 }, Fence::Term(tenure.term)).await?;
-            return context.commit(FleetCommand::Forced(true), Fence::Term(tenure.term)).await.map(drop);
+            context
+                .commit(FleetCommand::Fence { home, below: epoch + 1 }, Fence::Term(leader_state.term))
+                .await?;
+            return context
+                .commit(FleetCommand::Forced(true), Fence::Term(leader_state.term))
+                .await
+                .map(drop);
         }
         // The merge stops the grants, so it takes effect within 15 s.
         roster.close(home, epoch, Some(own));
-        merge(context, &tenure, &roster).await?;
+        merge(context, &leader_state, &roster).await?;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -162,23 +167,24 @@ pub(super) async fn hand_over(
     }
     let (mut least, mut deadline) = (u64::MAX, clock::after(STALL_TIMEOUT));
     loop {
-        let (tenure, report) = context.wait_leading().await.zip(own_report(context)).ok_or(NOT_LEADER)?;
+        let (leader_state, report) =
+            context.wait_leading().await.zip(own_report(context)).ok_or(NOT_LEADER)?;
         let unshared = lock(&context.queue).holdings().unshared as u64;
         let is_lost = |keeper: &ClusterNumber| report.roster.standing(*keeper).state == ClusterState::Lost;
         let living: Vec<ClusterNumber> = context.keepers().into_iter().filter(|it| !is_lost(it)).collect();
         if living.is_empty() {
             return Err("no other cluster lives that could take the mail".into());
         }
-        let behind = wait_for_keepers(context, &tenure, living.clone(), 5 * POLL_INTERVAL).await;
+        let behind = wait_for_keepers(context, &leader_state, living.clone(), 5 * POLL_INTERVAL).await;
         if behind.is_empty() && unshared == 0 {
             // A lost keeper may return with old copies after this cluster has stopped.
             for keeper in living.into_iter().filter(|_| context.keepers().iter().any(is_lost)) {
-                watermarks::raise(context, &tenure, keeper, &[]).await;
+                watermarks::raise(context, &leader_state, keeper, &[]).await;
             }
             if context.view(FleetTable::standing).is_some_and(|it| it.epoch == epoch && it.state != state) {
                 return Err("another command has changed its state, so nothing was handed over".into());
             }
-            close_own(context, &tenure, epoch, next_state, heir).await?;
+            close_own(context, &leader_state, epoch, next_state, heir).await?;
             return wait_for_adoption(context, own, epoch, before).await;
         }
         let left = unshared + report.keepers.values().map(|it| it.owed).sum::<u64>();

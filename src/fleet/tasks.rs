@@ -12,8 +12,8 @@ use tokio::task::JoinSet;
 
 use super::context::FleetContext;
 use super::dispatch::{dispatch, note_unconfirmed};
+use super::leader_state::LeaderState;
 use super::lease::{self, LeaseWatch};
-use super::tenure::Tenure;
 use super::{batches, bulk, comparison, link_trials, reports, sweep, upkeep, watermarks};
 
 /// Time between two rounds of a busy leader, or of one that waits for a permit or a lease.
@@ -63,65 +63,87 @@ pub(super) async fn lead(context: Arc<FleetContext>) {
 
 /// Runs until the term ends, or the queue's feed has a gap.
 async fn lead_term(context: &Arc<FleetContext>, term: Term) {
-    let tenure = Arc::new(Tenure::new(term, context.background.clone()));
+    let leader_state = Arc::new(LeaderState::new(term, context.background.clone()));
     lock(&context.queue).begin_fleet_feed();
-    *lock(&context.tenure) = Some(tenure.clone());
+    *lock(&context.leader_state) = Some(leader_state.clone());
     let mut tasks = JoinSet::new();
-    let (background, state) = (&context.background, (context.clone(), tenure.clone()));
-    tasks.spawn(background.restarting("fleet_upkeep", RunsOn::Leader, &state, |(context, tenure), _| {
-        upkeep::run(context, tenure)
-    }));
-    tasks.spawn(background.restarting("fleet_takeover", RunsOn::Leader, &state, |(context, tenure), _| {
-        upkeep::watch_for_silence(context, tenure)
-    }));
-    tasks.spawn(background.restarting("fleet_sweep", RunsOn::Leader, &state, |(context, tenure), _| {
-        sweep::run(context, tenure)
-    }));
+    let (background, state) = (&context.background, (context.clone(), leader_state.clone()));
+    tasks.spawn(background.restarting(
+        "fleet_upkeep",
+        RunsOn::Leader,
+        &state,
+        |(context, leader_state), _| upkeep::run(context, leader_state),
+    ));
+    tasks.spawn(background.restarting(
+        "fleet_takeover",
+        RunsOn::Leader,
+        &state,
+        |(context, leader_state), _| upkeep::watch_for_silence(context, leader_state),
+    ));
+    tasks.spawn(background.restarting(
+        "fleet_sweep",
+        RunsOn::Leader,
+        &state,
+        |(context, leader_state), _| sweep::run(context, leader_state),
+    ));
     let (mut by_keeper, mut lease) = (BTreeMap::new(), LeaseWatch::default());
     let mut watch = background.watch(&[Topic::Role, Topic::Fleet, Topic::Custody], LEADER_INTERVAL);
-    while context.cluster.leading() == Some(term) && dispatch(context, &tenure) {
+    while context.cluster.leading() == Some(term) && dispatch(context, &leader_state) {
         let keepers = context.keepers();
-        by_keeper.keys().filter(|keeper| !keepers.contains(keeper)).for_each(|keeper| tenure.forget(*keeper));
+        by_keeper
+            .keys()
+            .filter(|keeper| !keepers.contains(keeper))
+            .for_each(|keeper| leader_state.forget(*keeper));
         by_keeper.retain(|keeper, _| keepers.contains(keeper));
         for keeper in keepers {
-            by_keeper.entry(keeper).or_insert_with(|| serve_keeper(context, &tenure, keeper));
+            by_keeper.entry(keeper).or_insert_with(|| serve_keeper(context, &leader_state, keeper));
         }
-        note_unconfirmed(context, &tenure);
-        let is_steady = lease.check(context, &tenure);
+        note_unconfirmed(context, &leader_state);
+        let is_steady = lease.check(context, &leader_state);
         watch.rest(if is_steady { IDLE_PAUSE } else { LEADER_INTERVAL }).await;
     }
-    *lock(&context.tenure) = None;
+    *lock(&context.leader_state) = None;
     lock(&context.queue).end_fleet_feed();
 }
 
-fn serve_keeper(context: &Arc<FleetContext>, tenure: &Arc<Tenure>, keeper: ClusterNumber) -> JoinSet<()> {
+fn serve_keeper(
+    context: &Arc<FleetContext>,
+    leader_state: &Arc<LeaderState>,
+    keeper: ClusterNumber,
+) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    let (background, state) = (&context.background, (context.clone(), tenure.clone()));
-    tasks.spawn(background.restarting("fleet_lease", RunsOn::Leader, &state, move |(context, tenure), _| {
-        lease::renew(context, tenure, keeper)
-    }));
+    let (background, state) = (&context.background, (context.clone(), leader_state.clone()));
+    tasks.spawn(background.restarting(
+        "fleet_lease",
+        RunsOn::Leader,
+        &state,
+        move |(context, leader_state), _| lease::renew(context, leader_state, keeper),
+    ));
     tasks.spawn(background.restarting(
         "fleet_node_trials",
         RunsOn::Leader,
         &state,
         move |(context, _), _| link_trials::try_nodes(context, keeper),
     ));
-    // A restart would forget the debts that these two have taken.
+    // A restart would forget the pending updates that these two have taken.
     tasks.spawn(
-        background.vital("fleet_batches", Box::pin(batches::run(context.clone(), tenure.clone(), keeper))),
+        background
+            .vital("fleet_batches", Box::pin(batches::run(context.clone(), leader_state.clone(), keeper))),
     );
-    tasks.spawn(background.vital("fleet_bulk", Box::pin(bulk::run(context.clone(), tenure.clone(), keeper))));
+    tasks.spawn(
+        background.vital("fleet_bulk", Box::pin(bulk::run(context.clone(), leader_state.clone(), keeper))),
+    );
     tasks.spawn(background.restarting(
         "fleet_comparison",
         RunsOn::Leader,
         &state,
-        move |(context, tenure), job| comparison::run(context, tenure, keeper, job),
+        move |(context, leader_state), job| comparison::run(context, leader_state, keeper, job),
     ));
     tasks.spawn(background.restarting(
         "fleet_watermarks",
         RunsOn::Leader,
         &state,
-        move |(context, tenure), _| watermarks::run(context, tenure, keeper),
+        move |(context, leader_state), _| watermarks::run(context, leader_state, keeper),
     ));
     tasks
 }

@@ -8,12 +8,12 @@ use holdfast_core::queue::fleet::{ClusterNumber, FleetCommand, Update, Verdict};
 use holdfast_events::mail_event::MailEvent;
 
 use super::context::FleetContext;
-use super::tenure::Tenure;
+use super::leader_state::LeaderState;
 
 /// Applies the `updates` of cluster `from`, and returns a verdict for each.
 pub(super) async fn apply(
     context: &FleetContext,
-    tenure: &Tenure,
+    leader_state: &LeaderState,
     from: ClusterNumber,
     updates: Vec<Update>,
 ) -> Result<Vec<Verdict>, String> {
@@ -25,7 +25,7 @@ pub(super) async fn apply(
         let is_drop = |it: &Update| matches!(it, Update::Drop { id, .. } if queue.has_row(*id));
         updates.iter().map(|update| is_drop(update).then(|| update.id())).collect()
     };
-    let result = context.commit(FleetCommand::Update(updates), Fence::Term(tenure.term)).await?;
+    let result = context.commit(FleetCommand::Update(updates), Fence::Term(leader_state.term)).await?;
     let CommandResult::Kept(verdicts) = result else { return Err("the updates have no verdicts".into()) };
     let by = context.name_of(from);
     let mut batch = context.log.batch(0);

@@ -12,9 +12,9 @@ use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetCommand, Fle
 
 use super::closing::{fences_due, merge};
 use super::context::FleetContext;
+use super::leader_state::LeaderState;
 use super::peers::{AWAY_AFTER, Peer};
 use super::takeover::ask_to_close;
-use super::tenure::Tenure;
 use super::timers::merge_roster;
 
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -27,7 +27,7 @@ const RETURN_AFTER: Duration = Duration::from_secs(2);
 const TAKE_OVER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Decides for as long as the task runs. A step that fails is due again at the next turn.
-pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
+pub(super) async fn run(context: Arc<FleetContext>, leader_state: Arc<LeaderState>) {
     let (mut awake_since, mut last_turn) = (clock::now(), clock::now());
     let mut keepers = KeepersReturn::default();
     loop {
@@ -39,11 +39,11 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
         let peers: Vec<Peer> =
             present.iter().filter_map(|it| lock(&context.peers).get(it).cloned()).collect();
         peers.iter().flat_map(|peer| &peer.heard).for_each(|it| merge_roster(&mut roster, &it.report.roster));
-        lock(&tenure.closings).iter().for_each(|closings| merge_roster(&mut roster, closings));
+        lock(&leader_state.closings).iter().for_each(|closings| merge_roster(&mut roster, closings));
         if let Some(member) = roster.members.get_mut(&own) {
             member.is_removed |= peers.iter().any(|peer| peer.has_removed_us);
         }
-        drop(merge(&context, &tenure, &roster).await);
+        drop(merge(&context, &leader_state, &roster).await);
         let now = clock::now();
         if now > std::mem::replace(&mut last_turn, now) + TURN_MAX {
             awake_since = now;
@@ -51,7 +51,7 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
         let commands = commands_due(&context, &mut keepers, awake_since, now);
         for command in fences_due(&context).into_iter().chain(commands) {
             let alone = if let FleetCommand::Alone(is_alone) = command { Some(is_alone) } else { None };
-            match (context.commit(command, Fence::Term(tenure.term)).await, alone) {
+            match (context.commit(command, Fence::Term(leader_state.term)).await, alone) {
                 (Ok(_), Some(true)) => {
                     tracing::warn!("fleet: standing alone; new mail has no copy elsewhere")
                 }
@@ -111,7 +111,7 @@ fn commands_due(
 }
 
 /// Takes over each cluster that is silent or without a lease for `take_over_after`, if this is its heir and a witness agrees.
-pub(super) async fn watch_for_silence(context: Arc<FleetContext>, tenure: Arc<Tenure>) {
+pub(super) async fn watch_for_silence(context: Arc<FleetContext>, leader_state: Arc<LeaderState>) {
     let candidates = |fleet: &FleetTable| {
         let after = Duration::from_millis(fleet.roster.policy.take_over_after_ms?);
         let keepers = Some(fleet.keepers()).filter(|keepers| keepers.len() > 1)?;
@@ -132,10 +132,10 @@ pub(super) async fn watch_for_silence(context: Arc<FleetContext>, tenure: Arc<Te
         let (after, homes) = found.flatten().unwrap_or_default();
         for (home, standing) in homes {
             // A leader that answers, but asks for no lease, delivers nothing.
-            let leased_at = lock(&tenure.grants).last(home).unwrap_or(tenure.began);
+            let leased_at = lock(&leader_state.grants).last(home).unwrap_or(leader_state.began);
             let led_at = context.peer(home, |it| it.led_at).min(leased_at);
             let is_silent = clock::now() >= changes.alive_at(home, led_at) + after;
-            if is_silent && ask_to_close(&context, &tenure, home, standing.epoch).await == Ok(true) {
+            if is_silent && ask_to_close(&context, &leader_state, home, standing.epoch).await == Ok(true) {
                 let cluster = context.name_of(home);
                 tracing::warn!(cluster, "fleet: taking over a silent cluster");
                 lock(&context.timed_takeovers).insert(cluster);

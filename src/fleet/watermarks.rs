@@ -11,10 +11,10 @@ use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::{ClusterNumber, Verdict, Watermark};
 
 use super::context::{CALL_TIMEOUT, FleetContext};
-use super::debts::Debts;
 use super::dispatch::wait_for_keepers;
+use super::leader_state::LeaderState;
 use super::link::Service;
-use super::tenure::Tenure;
+use super::pending_updates::PendingUpdates;
 use super::wire::{Answer, Request};
 
 /// Age of an unconfirmed result from which a keeper's copies count as outdated.
@@ -23,18 +23,21 @@ const OUTDATED_AFTER: Duration = Duration::from_secs(1);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Raises the watermarks of `keeper` whenever that is due, for as long as the task runs.
-pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper: ClusterNumber) {
-    let is_outdated = |debts: &mut Debts| {
+pub(super) async fn run(context: Arc<FleetContext>, leader_state: Arc<LeaderState>, keeper: ClusterNumber) {
+    let is_outdated = |pending_updates: &mut PendingUpdates| {
         let is_overdue =
-            debts.unconfirmed_since().is_some_and(|since| clock::now() >= since + OUTDATED_AFTER);
-        is_overdue || debts.compared_feed().is_none()
+            pending_updates.unconfirmed_since().is_some_and(|since| clock::now() >= since + OUTDATED_AFTER);
+        is_overdue || pending_updates.compared_feed().is_none()
     };
     let mut sent = Vec::new();
     loop {
         context.background.rest(IDLE_PAUSE).await;
-        let is_due = context.keepers().into_iter().any(|it| it != keeper && tenure.debts(it, is_outdated));
+        let is_due = context
+            .keepers()
+            .into_iter()
+            .any(|it| it != keeper && leader_state.pending_updates(it, is_outdated));
         if is_due && context.peer(keeper, |peer| peer.takes_copies(clock::now())) {
-            sent = raise(&context, &tenure, keeper, &sent).await.unwrap_or(sent);
+            sent = raise(&context, &leader_state, keeper, &sent).await.unwrap_or(sent);
         }
     }
 }
@@ -43,11 +46,11 @@ pub(super) async fn run(context: Arc<FleetContext>, tenure: Arc<Tenure>, keeper:
 /// the keeper has them.
 pub(super) async fn raise(
     context: &FleetContext,
-    tenure: &Tenure,
+    leader_state: &LeaderState,
     keeper: ClusterNumber,
     sent: &[Watermark],
 ) -> Option<Vec<Watermark>> {
-    let feed = tenure.debts(keeper, |debts| debts.compared_feed())?;
+    let feed = leader_state.pending_updates(keeper, |pending_updates| pending_updates.compared_feed())?;
     let (epoch, watermarks) = {
         let queue = lock(&context.queue);
         (queue.vouched_epoch()?, queue.watermarks_to_offer())
@@ -57,7 +60,7 @@ pub(super) async fn raise(
     }
     // A message may be settled before the keeper gets it. The second wait covers its DSNs.
     for _ in 0..2 {
-        if !wait_for_keepers(context, tenure, vec![keeper], CATCH_UP_TIMEOUT).await.is_empty() {
+        if !wait_for_keepers(context, leader_state, vec![keeper], CATCH_UP_TIMEOUT).await.is_empty() {
             return None;
         }
     }

@@ -15,7 +15,6 @@ use holdfast_events::counters::Counters;
 use holdfast_events::maillog::MailLog;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::receive::context::ListenerContext;
-use holdfast_relay::receive::inspection::{CHECKS_MAX, Inspector};
 use holdfast_relay::receive::intake::Intake;
 use holdfast_relay::receive::limits::admission::AdmissionState;
 use holdfast_relay::receive::limits::client_rates::{ClientRates, PerMinute};
@@ -25,6 +24,7 @@ use holdfast_relay::receive::policy::callout::MailboxServers;
 use holdfast_relay::receive::policy::dnsbl::Dnsbl;
 use holdfast_relay::receive::policy::greylist::GreylistPolicy;
 use holdfast_relay::receive::policy::users::Users;
+use holdfast_relay::receive::sender_checks::{CHECKS_MAX, SenderChecker};
 use holdfast_relay::receive::session::SessionSettings;
 use holdfast_relay::receive::smarthost::gate::Smarthost;
 use holdfast_relay::receive::smarthost::refusals::Refusals;
@@ -91,7 +91,7 @@ impl ListenerFactory {
         let block_lists = Dnsbl::new(&smtp.block_lists, &config.dns).context("[dns]")?.map(Arc::new);
         let reverse_dns = smtp.reverse_dns.then(|| ReverseDns::new(&config.dns).map(Arc::new));
         let reverse_dns = reverse_dns.transpose().context("[dns]")?;
-        let inspector = Inspector::new(config, self.checks.clone()).context("[dns]")?.map(Arc::new);
+        let sender_checker = SenderChecker::new(config, self.checks.clone()).context("[dns]")?.map(Arc::new);
         let smarthost = signing(config)?.filter(|_| smtp.is_smarthost()).map(|signing| {
             Smarthost::new(config, signing, self.intake.clone(), self.counters.clone(), self.refusals.clone())
         });
@@ -105,7 +105,7 @@ impl ListenerFactory {
                         &listener,
                         &block_lists,
                         &reverse_dns,
-                        &inspector,
+                        &sender_checker,
                         &smarthost,
                     )
                     .with_context(|| format!("listener {}", listener.name))?,
@@ -120,7 +120,7 @@ impl ListenerFactory {
         listener: &ListenerSection,
         block_lists: &Option<Arc<Dnsbl>>,
         reverse_dns: &Option<Arc<ReverseDns>>,
-        inspector: &Option<Arc<Inspector>>,
+        sender_checker: &Option<Arc<SenderChecker>>,
         smarthost: &Option<Arc<Smarthost>>,
     ) -> anyhow::Result<ListenerContext> {
         let smtp = &config.smtp;
@@ -168,7 +168,7 @@ impl ListenerFactory {
             untrusted_messages_max: config.queue.messages_max - config.queue.messages_max / 8,
             quarantine_bytes_max: config.quarantine.max_bytes.0,
             block_lists: block_lists.clone(),
-            inspector: inspector.clone(),
+            sender_checker: sender_checker.clone(),
             smarthost: smarthost.clone().filter(|_| listener.customers),
             expects_members: smarthost.is_some() && !listener.customers,
             greylist: (self.greylist.clone(), smtp.greylist_delay.0),

@@ -365,8 +365,9 @@ impl Reload {
                     let old = listener.get();
                     let block_lists = old.block_lists.clone();
                     let reverse_dns = context.reverse_dns.and(old.reverse_dns.clone());
-                    let inspector = context.inspector.map(|new| old.inspector.clone().unwrap_or(new));
-                    listener.set(ListenerContext { block_lists, reverse_dns, inspector, ..context });
+                    let sender_checker =
+                        context.sender_checker.map(|new| old.sender_checker.clone().unwrap_or(new));
+                    listener.set(ListenerContext { block_lists, reverse_dns, sender_checker, ..context });
                 }
                 Some(context) => listener.set(context),
                 None => waiting.push(format!("listener {address}, gone from the file")),

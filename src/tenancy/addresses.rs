@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_core::queue::Queue;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::tables::mailboxes::address;
 use holdfast_core::smtp::address::Mailbox;
 use serde::{Deserialize, Serialize};
@@ -52,11 +52,11 @@ pub struct Links {
     pub by_name: BTreeMap<String, Link>,
 }
 
-fn pages(holder: &Holder) -> Prefix<Links> {
+fn pages(holder: &QuarantineOwner) -> Prefix<Links> {
     place::prefix(Kind::Addresses, holder)
 }
 
-fn link_of(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<Option<Link>> {
+fn link_of(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResult<Option<Link>> {
     let prefix = pages(&place::followed(view, holder));
     let Some((_, bytes)) = view.scan(prefix.as_str(), Some(name)).next() else { return Ok(None) };
     // Most addresses have no link, and each filtered recipient asks.
@@ -67,7 +67,7 @@ fn link_of(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<Option
 }
 
 /// True if the holder's list has `name` itself. A catch-all does not count.
-pub fn is_listed(view: &View<'_>, holder: &Holder, name: &str) -> bool {
+pub fn is_listed(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> bool {
     !name.is_empty() && view.queue().list_for(&holder.domain).is_some_and(|list| list.has(name))
 }
 
@@ -82,7 +82,7 @@ pub fn untagged(queue: &Queue, mailbox: &Mailbox) -> String {
 }
 
 /// Returns the name of the mailbox to which the address `name` belongs.
-pub fn mailbox_of(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<String> {
+pub fn mailbox_of(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResult<String> {
     Ok(match link_of(view, holder, name)? {
         Some(Link::AliasOf(main)) if is_listed(view, holder, &main) => main,
         _ => name.into(),
@@ -90,19 +90,23 @@ pub fn mailbox_of(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult
 }
 
 /// Returns the mailbox that the address `name` is linked to, even if that has left the list.
-pub fn linked_mailbox(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<String> {
+pub fn linked_mailbox(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResult<String> {
     Ok(if let Some(Link::AliasOf(main)) = link_of(view, holder, name)? { main } else { name.into() })
 }
 
 /// Returns the listed managers of `mailbox`, if it is a group.
-pub fn managers_of(view: &View<'_>, holder: &Holder, mailbox: &str) -> ServiceResult<Option<Vec<String>>> {
+pub fn managers_of(
+    view: &View<'_>,
+    holder: &QuarantineOwner,
+    mailbox: &str,
+) -> ServiceResult<Option<Vec<String>>> {
     let Some(Link::Group(mut managers)) = link_of(view, holder, mailbox)? else { return Ok(None) };
     managers.retain(|name| is_listed(view, holder, name));
     Ok(Some(managers))
 }
 
 /// Lists the names of a mailbox's addresses, its own first.
-pub fn names_of(view: &View<'_>, holder: &Holder, mailbox: &str) -> ServiceResult<Vec<String>> {
+pub fn names_of(view: &View<'_>, holder: &QuarantineOwner, mailbox: &str) -> ServiceResult<Vec<String>> {
     let (prefix, link) = (pages(&place::followed(view, holder)), Link::AliasOf(mailbox.into()));
     let (text, mut names) = (format!(":{}", to_json(&link)), vec![mailbox.to_owned()]);
     for (_, bytes) in view.scan(prefix.as_str(), None).filter(|_| is_listed(view, holder, mailbox)) {
@@ -115,7 +119,7 @@ pub fn names_of(view: &View<'_>, holder: &Holder, mailbox: &str) -> ServiceResul
 }
 
 /// Counts the mailboxes of a domain's own list that are neither a further address nor a group.
-pub fn count_people(view: &View<'_>, holder: &Holder) -> ServiceResult<usize> {
+pub fn count_people(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<usize> {
     let Some(list) = view.queue().mailbox_lists().get(&holder.domain) else { return Ok(0) };
     let links = Stored::read(view, holder).links()?;
     let is_person =
@@ -125,7 +129,7 @@ pub fn count_people(view: &View<'_>, holder: &Holder) -> ServiceResult<usize> {
 }
 
 /// Counts the further addresses in the list that a domain follows.
-pub fn count_further(view: &View<'_>, holder: &Holder) -> ServiceResult<usize> {
+pub fn count_further(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<usize> {
     let links = Stored::read(view, &place::followed(view, holder)).links()?;
     Ok(links.further_addresses().values().flatten().filter(|name| is_listed(view, holder, name)).count())
 }
@@ -133,7 +137,7 @@ pub fn count_further(view: &View<'_>, holder: &Holder) -> ServiceResult<usize> {
 /// Sorts the names of `main` into those that are the same person's in a domain's own list, and the others.
 pub fn compare_lists<'a>(
     view: &View<'a>,
-    holder: &Holder,
+    holder: &QuarantineOwner,
     main: &str,
 ) -> ServiceResult<(Vec<&'a str>, Vec<&'a str>)> {
     let lists = view.queue().mailbox_lists();
@@ -141,7 +145,7 @@ pub fn compare_lists<'a>(
         return Ok(Default::default());
     };
     let old = Stored::read(view, holder).links()?;
-    let new = Stored::read(view, &Holder { domain: main.into(), ..holder.clone() }).links()?;
+    let new = Stored::read(view, &QuarantineOwner { domain: main.into(), ..holder.clone() }).links()?;
     let is_common = |name: &&str| {
         let before = old.mailbox_of(name, &|it| own.has(it));
         let [now, of_before] = [*name, before].map(|name| new.mailbox_of(name, &|it| theirs.has(it)));
@@ -156,7 +160,7 @@ pub struct Stored(BTreeMap<String, Vec<u8>>);
 
 impl Stored {
     /// Copies them.
-    pub fn read(view: &View<'_>, holder: &Holder) -> Stored {
+    pub fn read(view: &View<'_>, holder: &QuarantineOwner) -> Stored {
         let prefix = pages(holder);
         Stored(view.scan(prefix.as_str(), None).map(|(name, bytes)| (name.into(), bytes.into())).collect())
     }
@@ -194,7 +198,7 @@ impl Stored {
     pub fn approach(
         &self,
         tx: &mut Transaction<'_>,
-        holder: &Holder,
+        holder: &QuarantineOwner,
         wanted: &Stored,
     ) -> ServiceResult<Stored> {
         if Stored::read(tx, holder) != *self {

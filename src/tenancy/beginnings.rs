@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_core::queue::DomainSettings;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::settings::Delimiter;
 use serde::{Deserialize, Serialize};
 
@@ -60,12 +60,12 @@ impl Page {
         ours.clone()
     }
 
-    fn save(&self, tx: &mut Transaction<'_>, holder: &Holder, name: &str) -> ServiceResult<()> {
+    fn save(&self, tx: &mut Transaction<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResult<()> {
         tx.put_until(&pages(holder).key(name), self, tx.now().plus(RETENTION_DAYS * 86_400))
     }
 }
 
-fn pages(holder: &Holder) -> Prefix<Page> {
+fn pages(holder: &QuarantineOwner) -> Prefix<Page> {
     place::prefix(Kind::Beginning, holder)
 }
 
@@ -74,7 +74,7 @@ fn hash(name: &str) -> String {
 }
 
 /// Returns the moment from which the user of the address `name` sees its mail.
-pub fn of(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<Beginning> {
+pub fn of(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResult<Beginning> {
     Ok(before(view, holder, name, None)?.max(redirection::of(view, holder)?.unwrap_or_default()))
 }
 
@@ -83,7 +83,7 @@ pub fn of(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<Beginni
 /// In an alias, the marks of its main domain count too.
 pub fn before(
     view: &View<'_>,
-    holder: &Holder,
+    holder: &QuarantineOwner,
     name: &str,
     limit: Option<Beginning>,
 ) -> ServiceResult<Beginning> {
@@ -108,7 +108,7 @@ pub fn departure(name: &str) -> Option<String> {
 }
 
 /// Returns the latest time at which an address may have left the list without a mark.
-fn unknown_departure(view: &View<'_>, holder: &Holder) -> ServiceResult<Beginning> {
+fn unknown_departure(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<Beginning> {
     let holder = place::followed(view, holder);
     if view.scan(pages(&holder).as_str(), None).next().is_some() {
         return of(view, &holder, UNKNOWN_DEPARTURES);
@@ -120,7 +120,12 @@ fn unknown_departure(view: &View<'_>, holder: &Holder) -> ServiceResult<Beginnin
 /// Returns the time from which mail to `typed` is that of the address `name`, of which it is a subaddress.
 ///
 /// `ann-marie` may have been somebody else before it became a subaddress of `ann`.
-pub fn of_subaddress(view: &View<'_>, holder: &Holder, name: &str, typed: &str) -> ServiceResult<Beginning> {
+pub fn of_subaddress(
+    view: &View<'_>,
+    holder: &QuarantineOwner,
+    name: &str,
+    typed: &str,
+) -> ServiceResult<Beginning> {
     let typed = &typed[typed.find(name).unwrap_or(typed.len())..];
     let ends = typed.match_indices(|it: char| !it.is_alphanumeric()).map(|it| it.0).chain([typed.len()]);
     let mut longer = ends.filter(|end| *end > name.len()).filter_map(|end| departure(&typed[..end]));
@@ -135,7 +140,7 @@ pub fn of_subaddress(view: &View<'_>, holder: &Holder, name: &str, typed: &str) 
 /// Hides the earlier mail that a change of a domain's settings would give to somebody else.
 pub fn follow_route(
     tx: &mut Transaction<'_>,
-    holder: &Holder,
+    holder: &QuarantineOwner,
     [was, now]: [&DomainSettings; 2],
     beginning: Beginning,
 ) -> ServiceResult<()> {
@@ -155,14 +160,14 @@ pub fn follow_route(
 }
 
 /// Gives a domain its first mark, so that later changes of its list hide nothing but their own names.
-pub fn start(tx: &mut Transaction<'_>, holder: &Holder, now: Beginning) -> ServiceResult<()> {
+pub fn start(tx: &mut Transaction<'_>, holder: &QuarantineOwner, now: Beginning) -> ServiceResult<()> {
     if tx.names(&pages(holder)).is_empty() { mark(tx, holder, Some(&[]), now) } else { Ok(()) }
 }
 
 /// Marks up to [`NAMES_MAX`] `names`, or for `None` all mailboxes of the domain.
 pub fn mark(
     tx: &mut Transaction<'_>,
-    holder: &Holder,
+    holder: &QuarantineOwner,
     names: Option<&[String]>,
     beginning: Beginning,
 ) -> ServiceResult<()> {
@@ -170,7 +175,7 @@ pub fn mark(
     add(tx, holder, Mark { beginning, is_for_all: names.is_none(), names: hashes.collect() })
 }
 
-fn add(tx: &mut Transaction<'_>, holder: &Holder, new: Mark) -> ServiceResult<()> {
+fn add(tx: &mut Transaction<'_>, holder: &QuarantineOwner, new: Mark) -> ServiceResult<()> {
     let (prefix, beginning) = (pages(holder), new.beginning);
     tx.guard(&prefix);
     let all = tx.names(&prefix);
@@ -197,14 +202,14 @@ fn add(tx: &mut Transaction<'_>, holder: &Holder, new: Mark) -> ServiceResult<()
 }
 
 /// Returns the key of a mailbox's beginning after its last undo. A repeated request finds it.
-pub fn undo_key(holder: &Holder, name: &str) -> Key<Beginning> {
+pub fn undo_key(holder: &QuarantineOwner, name: &str) -> Key<Beginning> {
     place::prefix(Kind::FormerHolder, holder).key(&format!("undone/{}", hash(name)))
 }
 
 /// Takes back the marks that `names` got at `beginning`.
 pub fn take_back(
     tx: &mut Transaction<'_>,
-    holder: &Holder,
+    holder: &QuarantineOwner,
     names: &[String],
     beginning: Beginning,
 ) -> ServiceResult<()> {

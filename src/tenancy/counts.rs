@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use chrono::{Datelike, NaiveDate};
 use holdfast_core::queue::feature_level;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::tables::record_partitions::Partition;
 use serde::{Deserialize, Serialize};
 
@@ -294,7 +294,7 @@ pub fn add(
 /// Notes that a domain is the customer's in this month, and how many mailboxes it has.
 pub fn note_mailboxes(tx: &mut Transaction<'_>, customer: &CustomerId, domain: &str) -> ServiceResult<()> {
     let (count, now) = (mailboxes(tx, domain), tx.now());
-    let holder = Holder { customer: customer.to_string(), domain: domain.into() };
+    let holder = QuarantineOwner { customer: customer.to_string(), domain: domain.into() };
     let people = Some(addresses::count_people(tx, &holder)?);
     match tx.peek(&Month::prefix(customer, &Month::name(now)).key(domain))? {
         Some(month) if month.mailboxes >= count && month.people == people => Ok(()),

@@ -2,7 +2,7 @@
 //!
 //! The first row that applies counts.
 //!
-//! | evidence | state |
+//! | last result | state |
 //! | --- | --- |
 //! | no proof, or no relay | `setup` |
 //! | a pause, a hold, or a suspension while no mail is in trouble | `paused` |
@@ -20,7 +20,7 @@ use serde::Serialize;
 
 use super::domain::Domain;
 use super::error::ServiceResult;
-use super::evidence::{self, Evidence, Outcome, Watch};
+use super::last_results::{self, LastResults, Outcome, Watch};
 use super::relay::{RelayCheck, own_route, route_version};
 use super::relay_advice::{UNKNOWN_POSTMASTER, explain};
 use super::timestamp::Timestamp;
@@ -76,7 +76,7 @@ pub struct Faults {
     pub lifetime_s: u64,
 }
 
-/// Whether a domain's mail arrives, by the newest evidence.
+/// Whether a domain's mail arrives, by the newest result.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct DomainStatus {
     /// The state.
@@ -176,7 +176,7 @@ impl DomainStatus {
 
 /// Lists the domains and routes whose server refuses us or rejects their mail.
 pub fn alarms(view: &View<'_>) -> Vec<(String, MailState)> {
-    let judged = evidence::alarmed(view.queue())
+    let judged = last_results::alarmed(view.queue())
         .filter(|name| Watch::of(view.queue(), name).is_some())
         .take(ALARMS_MAX)
         .filter_map(|name| Some((name.into(), judge(&Facts::read(view, name).ok()?).state)));
@@ -207,7 +207,7 @@ struct Facts {
     is_tried: bool,
     /// The last reply to one of them, if mail is overdue.
     overdue_reply: Option<String>,
-    evidence: Evidence,
+    last_results: LastResults,
     /// The last check of the present relay.
     check: Option<RelayCheck>,
     is_check_newer: bool,
@@ -234,14 +234,15 @@ impl Facts {
         facts.overdue_reply = sample.and_then(|message| {
             let mut waiting = message.pending().map(|n| &message.envelope.recipients[usize::from(n)]);
             let tried = waiting.find(|to| to.address.domain() == name && !to.last_reply.is_empty())?;
-            Some(evidence::without_addresses(&tried.last_reply))
+            Some(last_results::without_addresses(&tried.last_reply))
         });
         let Some(watch) = Watch::of(queue, name) else { return Ok(facts) };
-        facts.evidence = watch.evidence(view)?;
+        facts.last_results = watch.last_results(view)?;
         if let Some(key) = watch.check_key(view)? {
             let present = route_version(view, own_route(view, name))?;
             facts.check = view.peek(&key)?.filter(|check| check.route == present);
-            facts.is_check_newer = facts.evidence.outcome.is_none() || watch.is_checked_since(queue, &key);
+            facts.is_check_newer =
+                facts.last_results.outcome.is_none() || watch.is_checked_since(queue, &key);
         }
         Ok(facts)
     }
@@ -314,10 +315,10 @@ fn on_our_side(facts: &Facts) -> Option<DomainStatus> {
 
 /// Judges the server by the newer of the last attempt and the last check.
 fn of_server(facts: &Facts) -> DomainStatus {
-    let evidence = &facts.evidence;
+    let last_results = &facts.last_results;
     // A good check adds nothing to a delivery, and cannot see a rejection of content.
-    let is_beyond_checks = evidence.outcome == Some(Outcome::Delivered)
-        || evidence.is_rejecting() && evidence.outcome == Some(Outcome::RejectedContent);
+    let is_beyond_checks = last_results.outcome == Some(Outcome::Delivered)
+        || last_results.is_rejecting() && last_results.outcome == Some(Outcome::RejectedContent);
     match &facts.check {
         Some(check) if facts.is_check_newer && !(check.good && is_beyond_checks) => {
             DomainStatus { agrees_with_check: true, ..of_check(facts, check).at(check.checked_at) }
@@ -353,7 +354,7 @@ fn of_check(facts: &Facts, check: &RelayCheck) -> DomainStatus {
 }
 
 fn of_attempts(facts: &Facts) -> DomainStatus {
-    let Evidence { outcome, reply, at, since, rejections, delivered_at, .. } = &facts.evidence;
+    let LastResults { outcome, reply, at, since, rejections, delivered_at, .. } = &facts.last_results;
     let unchecked = |detail: &str| DomainStatus::new(MailState::Setup, "Not checked", detail);
     let Some(outcome) = outcome else {
         return unchecked("Your mail server is named, but has not been checked yet.");
@@ -366,7 +367,7 @@ fn of_attempts(facts: &Facts) -> DomainStatus {
         Outcome::Delivered => {
             return DomainStatus::new(MailState::Ok, "Delivering", "Your server takes your mail.").at(*at);
         }
-        // The mail expired or was removed, or the leader died between its delivery and the evidence.
+        // The mail expired or was removed, or the leader died between its delivery and the last results.
         Outcome::Deferred | Outcome::Unreachable | Outcome::Refused if facts.is_drained => unchecked(
             "The last attempt that we know of failed, but no mail waits any more. Check your server.",
         ),
@@ -380,7 +381,7 @@ fn of_attempts(facts: &Facts) -> DomainStatus {
              and go on trying."
         )),
         Outcome::Rejected | Outcome::RejectedContent => match delivered_at {
-            Some(last) if !facts.evidence.is_rejecting() => {
+            Some(last) if !facts.last_results.is_rejecting() => {
                 let detail = format!("Your server took mail on {last}. It rejected {rejected}.");
                 DomainStatus::new(MailState::Ok, "Delivering", detail)
             }
@@ -411,7 +412,7 @@ fn refusing(detail: String) -> DomainStatus {
 
 #[cfg(test)]
 mod tests {
-    use super::super::evidence::Observation;
+    use super::super::last_results::Observation;
     use super::super::relay::ProbedHost;
     use super::super::version::Version;
     use super::*;
@@ -421,7 +422,11 @@ mod tests {
         let mut facts = Facts { now: Timestamp(10_000), ..Facts::default() };
         for event in events.split_whitespace() {
             if let Ok(outcome) = serde_json::from_value(event.into()) {
-                facts.evidence.add(Observation { outcome, reply: "reply", recipient: None }, facts.now, 1);
+                facts.last_results.add(
+                    Observation { outcome, reply: "reply", recipient: None },
+                    facts.now,
+                    1,
+                );
                 facts.is_check_newer = false;
             } else if let Some(problem) = event.strip_prefix("check") {
                 let problem = problem.strip_prefix(':').map(String::from);
@@ -450,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_evidence_decides() {
+    fn the_newest_result_decides() {
         use MailState::*;
         for (events, state, shows_check) in [
             ("", Setup, false),

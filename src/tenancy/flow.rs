@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::tables::traffic::{Day, HOURS};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -14,7 +14,7 @@ use super::domain::Owner;
 use super::domain_status::OVERDUE_S;
 use super::elsewhere::Waiting;
 pub use super::elsewhere::{RECENT_HOURS, recent_deliveries};
-use super::evidence::is_refused;
+use super::last_results::is_refused;
 use super::pause;
 use super::timestamp::Timestamp;
 use super::view::View;
@@ -165,7 +165,7 @@ impl Flow {
     pub fn add_domain(&mut self, view: &View<'_>, name: &str) {
         self.add_day(&view.queue().traffic(Some(name)));
         if let Ok(Some(Owner { customer })) = view.peek(&Owner::key(name)) {
-            let holder = Holder { customer: customer.to_string(), domain: name.into() };
+            let holder = QuarantineOwner { customer: customer.to_string(), domain: name.into() };
             self.quarantined += view.queue().quarantined_in_fleet(Some(&holder));
         }
         if let Some(waiting) = view.waiting(name) {

@@ -1,6 +1,6 @@
 //! Tests of the packed history, and of the room that each kind of record keeps.
 
-use holdfast_core::queue::quarantine::{Holder, ItemId, QuarantineAct};
+use holdfast_core::queue::quarantine::{ItemId, QuarantineAct, QuarantineOwner};
 use holdfast_core::queue::record_change::VALUE_BYTES_MAX;
 use holdfast_core::queue::tables::record_partitions::Partition;
 use holdfast_core::queue::{Command, MessageId, feature_level, known_tags};
@@ -306,7 +306,7 @@ fn a_domains_people_are_counted_again_after_each_change_and_each_day() {
 #[test]
 fn p8_full_settings_stop_no_login_release_digest_or_revocation() {
     let (mut bench, holder) =
-        (upgraded(), |customer: &str| Holder { customer: customer.into(), domain: "a".into() });
+        (upgraded(), |customer: &str| QuarantineOwner { customer: customer.into(), domain: "a".into() });
     let mut person = bench.support(false).0.person;
     let block = |bench: &mut Bench, customer: &str, mailbox: &str, count: usize| {
         bench.change(|tx| {

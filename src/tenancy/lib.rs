@@ -25,7 +25,7 @@
 //! | `directory` | directories that feed lists; what a reading changes |
 //! | `retention` | how long a customer's logs are kept; its hold and its leaving |
 //! | `sso` | single sign-on: issuers, attempts, the checks of a token |
-//! | `roster` | changes to people; the last administrator stays |
+//! | `people` | changes to people; the last administrator stays |
 //! | `password`, `totp`, `recovery_codes`, `login_link`, `password_link` | proofs of identity |
 //! | `lapsed_logins`, `sent_forms` | logins that must not come back; forms that must not count twice |
 //! | `throttle`, `allowance` | bounds on guesses and on mail |
@@ -34,7 +34,7 @@
 //! | `history`, `rewrite` | the walks that find what to pack or drop; writes that were planned without the lock |
 //! | `relay`, `relay_host`, `relay_advice` | a relay's last check; typed hosts; failures in plain words |
 //! | `test_mail` | test mails and their way |
-//! | `evidence`, `domain_status` | what last happened to a domain's mail; the one status that follows |
+//! | `last_results`, `domain_status` | what last happened to a domain's mail; the one status that follows |
 //! | `flow`, `elsewhere` | the last day's mail, and what waits; what waits in a fleet's other clusters |
 //! | `egress`, `allow_rules` | our addresses; lines that admit them at a customer's server |
 //! | `dkim_keys` | the keys that sign for a domain |
@@ -68,7 +68,6 @@ pub mod domain_status;
 pub mod egress;
 pub mod elsewhere;
 mod error;
-pub mod evidence;
 pub mod filter;
 pub mod flow;
 pub mod history;
@@ -78,6 +77,7 @@ pub mod input;
 pub mod invitation;
 pub mod kind;
 pub mod lapsed_logins;
+pub mod last_results;
 pub mod life_events;
 pub mod login_link;
 pub mod logo;
@@ -98,6 +98,7 @@ pub mod password_link;
 pub mod pasted;
 pub mod pasted_list;
 pub mod pause;
+pub mod people;
 mod permission;
 pub mod person;
 mod principal;
@@ -113,7 +114,6 @@ pub mod reseller_parting;
 pub mod reseller_terms;
 pub mod retention;
 pub mod rewrite;
-pub mod roster;
 pub mod secret;
 pub mod sending;
 pub mod sent_forms;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::record_change::ListWrite;
 use holdfast_core::queue::tables::mailboxes::ListChange;
 use serde_json::json;
@@ -19,8 +19,8 @@ use super::tests::Bench;
 use super::*;
 use crate::import::addressee::Addressee;
 
-fn holder() -> Holder {
-    Holder { customer: "c".into(), domain: "d.example".into() }
+fn holder() -> QuarantineOwner {
+    QuarantineOwner { customer: "c".into(), domain: "d.example".into() }
 }
 
 fn with_list(names: Vec<String>) -> Bench {
@@ -164,7 +164,8 @@ fn the_activity_keeps_what_no_store_has_fetched() {
 fn the_activity_names_the_authors_of_earlier_senders_and_scores() {
     let mut bench = Bench::new();
     let customer = bench.customer(false).id;
-    let (holder, realm) = (Holder { customer: customer.to_string(), ..holder() }, Realm::Customer(customer));
+    let (holder, realm) =
+        (QuarantineOwner { customer: customer.to_string(), ..holder() }, Realm::Customer(customer));
     bench.change(|tx| {
         let claim = domain::claim(tx, realm.customer().unwrap(), "domain", "d.example").unwrap();
         domain::Domain { proven_at: Some(tx.now()), mailbox_login: true, ..claim }.save(tx).unwrap();
@@ -233,7 +234,7 @@ fn an_earlier_invitation_ends_with_the_account_that_made_it() {
     let changes = Changes::of(&authors::read_if_needed(&bench.view(), &realm).unwrap().unwrap()).unwrap();
     bench.change(|tx| authors::enter_some(tx, &realm, &changes).unwrap());
     assert_eq!(open(&bench), [true, true, true, true, false]);
-    bench.change(|tx| roster::remove(tx, all[0].person.clone()).unwrap());
+    bench.change(|tx| people::remove(tx, all[0].person.clone()).unwrap());
     assert_eq!(open(&bench), [false, true, false, false, false]);
 }
 

@@ -1,7 +1,7 @@
 //! Pure. Composes a mail for its reader: under their reseller's name, with times in their zone.
 
 use holdfast_core::queue::notice::{Html, Notice};
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::smtp::address::Mailbox;
 
 use super::domain::Domain;
@@ -23,8 +23,10 @@ impl Mail {
         if let Some(customer) = self.realm.customer().filter(|_| name.is_none()) {
             let domains = view.names(&Domain::prefix(customer));
             let domain = domains.iter().find(|it| *it == self.to.domain()).or(domains.first());
-            let holder =
-                Holder { customer: customer.to_string(), domain: domain.cloned().unwrap_or_default() };
+            let holder = QuarantineOwner {
+                customer: customer.to_string(),
+                domain: domain.cloned().unwrap_or_default(),
+            };
             name = view.peek(&DomainFilter::key(&holder))?.map(|it| it.digest_zone);
         }
         Ok(name.as_deref().and_then(Zone::named).unwrap_or_default())

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
 
@@ -18,7 +18,7 @@ use super::view::View;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MailboxUser {
     /// The domain of their main address.
-    pub holder: Holder,
+    pub holder: QuarantineOwner,
     /// The names of their addresses, the main one first.
     pub names: Vec<String>,
     /// The domains in which they have those names.
@@ -28,7 +28,7 @@ pub struct MailboxUser {
 }
 
 /// Returns the rights of the mailbox `name` in a proven domain.
-pub fn rights_in(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<Option<UserRights>> {
+pub fn rights_in(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResult<Option<UserRights>> {
     let Some(customer) = CustomerId::parse(&holder.customer) else { return Ok(None) };
     let claim = view.get(&Domain::key(&customer, &holder.domain))?.filter(|it| it.proven_at.is_some());
     claim.map(|claim| UserRights::of(view, &holder_of(&claim), claim.mailbox_login, name)).transpose()
@@ -48,7 +48,7 @@ impl MailboxUser {
         is_login: bool,
     ) -> ServiceResult<Option<MailboxUser>> {
         let Ok(mailbox) = Mailbox::parse_international(address) else { return Ok(None) };
-        let here = Holder { customer: customer.to_string(), domain: mailbox.domain().into() };
+        let here = QuarantineOwner { customer: customer.to_string(), domain: mailbox.domain().into() };
         // Only the listed name counts: a catch-all or `+tag` would give strangers endless addresses.
         let typed = mailboxes::name(mailbox.local());
         let name = addresses::mailbox_of(view, &here, &typed)?;
@@ -73,7 +73,7 @@ impl MailboxUser {
     }
 
     /// True if the address `name` may log in. A group may not: any member could ask for its link.
-    pub fn may_log_in(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<bool> {
+    pub fn may_log_in(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResult<bool> {
         let mailbox = addresses::mailbox_of(view, holder, name)?;
         // A barred person stays so when their main address leaves the list.
         let linked = addresses::linked_mailbox(view, holder, name)?;

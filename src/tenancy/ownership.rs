@@ -17,7 +17,7 @@ use super::filter::place;
 use super::ids::CustomerId;
 use super::transaction::Transaction;
 use super::view::View;
-use super::{confirming_domain, evidence, mailboxes, pause, relay, sending};
+use super::{confirming_domain, last_results, mailboxes, pause, relay, sending};
 
 /// Returns the refusal of a correct proof. It does not say who holds the domain.
 pub fn needs_assignment(name: &str) -> ServiceError {
@@ -85,7 +85,7 @@ pub fn release(tx: &mut Transaction<'_>, claim: &Domain) -> ServiceResult<()> {
     tx.delete(&Owner::key(&claim.name));
     tx.delete(&mailboxes::LastChange::key(claim));
     relay::forget(tx, &claim.customer, &claim.name);
-    evidence::forget(tx, &claim.name);
+    last_results::forget(tx, &claim.name);
     sending::settings::forget(tx, claim);
     place::forget(tx, claim);
     pause::forget(tx, &claim.name);

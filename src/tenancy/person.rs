@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use serde::{Deserialize, Serialize};
 
 use super::activity::{Actor, ActorKind};
@@ -161,7 +161,11 @@ impl Person {
     }
 
     /// Lists the customer's people whose address is one of `names`, in the holder's domain or its aliases.
-    pub fn with_addresses(view: &View<'_>, holder: &Holder, names: &[String]) -> ServiceResult<Vec<Person>> {
+    pub fn with_addresses(
+        view: &View<'_>,
+        holder: &QuarantineOwner,
+        names: &[String],
+    ) -> ServiceResult<Vec<Person>> {
         let Some(customer) = CustomerId::parse(&holder.customer) else { return Ok(Vec::new()) };
         let (family, names) =
             (place::family(view, holder), BTreeSet::from_iter(names.iter().map(String::as_str)));

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 
 use super::activity::{Actor, ActorKind, Event};
 use super::api_key::ApiKey;
@@ -286,7 +286,7 @@ impl Principal {
     /// Returns the moment before which the caller sees nothing of the address `name`.
     pub fn beginning(&self, view: &View<'_>, domain: &str, name: &str) -> ServiceResult<Beginning> {
         let Some(user) = &self.mailbox else { return Ok(Beginning::default()) };
-        beginnings::of(view, &Holder { domain: domain.into(), ..user.holder.clone() }, name)
+        beginnings::of(view, &QuarantineOwner { domain: domain.into(), ..user.holder.clone() }, name)
     }
 
     /// True if the caller sees `detail` of the mail within their reach.

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_core::queue::DomainSettings;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 
 use super::domain::Domain;
 use super::error::{ServiceError, ServiceResult};
@@ -21,12 +21,12 @@ use super::view::View;
 /// Time in which a recovered message has surely begun to wait.
 const RECOVERY_S: u64 = 60;
 
-fn claim(view: &View<'_>, holder: &Holder) -> ServiceResult<Option<Domain>> {
+fn claim(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<Option<Domain>> {
     CustomerId::parse(&holder.customer).map_or(Ok(None), |id| view.get(&Domain::key(&id, &holder.domain)))
 }
 
 /// Returns the last such change of a domain, or of its main domain.
-pub fn of(view: &View<'_>, holder: &Holder) -> ServiceResult<Option<Beginning>> {
+pub fn of(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<Option<Beginning>> {
     let [own, main] = [claim(view, holder)?, claim(view, &place::followed(view, holder))?];
     Ok(own.into_iter().chain(main).filter_map(|it| it.redirected).max())
 }
@@ -49,19 +49,23 @@ pub fn has_earlier_mail(view: &View<'_>, claim: &Domain) -> ServiceResult<bool> 
 }
 
 /// Stores such a change for one domain, or with `None` ends it.
-pub fn set(tx: &mut Transaction<'_>, holder: &Holder, redirected: Option<Beginning>) -> ServiceResult<()> {
+pub fn set(
+    tx: &mut Transaction<'_>,
+    holder: &QuarantineOwner,
+    redirected: Option<Beginning>,
+) -> ServiceResult<()> {
     let changed = claim(tx, holder)?.filter(|it| it.redirected != redirected);
     changed.map_or(Ok(()), |it| Domain { redirected, ..it }.save(tx))
 }
 
 /// Notes that somebody recovers mail of a domain without the right to read it.
-pub fn note_unread_recovery(tx: &mut Transaction<'_>, holder: &Holder) -> ServiceResult<()> {
+pub fn note_unread_recovery(tx: &mut Transaction<'_>, holder: &QuarantineOwner) -> ServiceResult<()> {
     let unread_recovery_at = Some(tx.now());
     claim(tx, holder)?.map_or(Ok(()), |it| Domain { unread_recovery_at, ..it }.save(tx))
 }
 
 /// Refuses a redirection while such mail of the domain or its aliases may still wait.
-pub fn require_delivered(view: &View<'_>, holder: &Holder) -> ServiceResult<()> {
+pub fn require_delivered(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<()> {
     for holder in place::family(view, holder) {
         let Some(at) = claim(view, &holder)?.and_then(|it| it.unread_recovery_at) else { continue };
         let oldest_s = view.waiting(&holder.domain).and_then(|it| it.oldest_unix_s);

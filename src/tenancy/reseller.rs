@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use serde::{Deserialize, Serialize};
 
 use super::customer::Customer;
@@ -86,12 +86,12 @@ impl Reseller {
     }
 
     /// Returns the name under which its list of senders is kept, like that of a domain.
-    pub fn senders(id: &ResellerId) -> Holder {
-        Holder { customer: Realm::Reseller(id.clone()).to_string(), domain: "-".into() }
+    pub fn senders(id: &ResellerId) -> QuarantineOwner {
+        QuarantineOwner { customer: Realm::Reseller(id.clone()).to_string(), domain: "-".into() }
     }
 
     /// Returns that name for the reseller of a domain's customer.
-    pub fn senders_of(view: &View<'_>, holder: &Holder) -> ServiceResult<Option<Holder>> {
+    pub fn senders_of(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<Option<QuarantineOwner>> {
         // Each recipient of filtered mail passes here.
         let has_lists = view.scan(&Kind::Sender.key("reseller-"), None).next().is_some();
         let Some(id) = has_lists.then(|| CustomerId::parse(&holder.customer)).flatten() else {

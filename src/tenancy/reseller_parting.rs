@@ -7,11 +7,11 @@ use super::filter::senders;
 use super::ids::{CustomerId, Realm, ResellerId};
 use super::life_events::LifeEvent;
 use super::notices::contacts::{self, Contacts};
+use super::people;
 use super::permission::Detail;
 use super::person::Person;
 use super::reseller::Reseller;
 use super::reseller_accounts::DnsRule;
-use super::roster;
 use super::sso::settings::Sso;
 use super::transaction::Transaction;
 use super::view::View;
@@ -28,7 +28,7 @@ impl Reseller {
         }
         tx.guard(&Person::prefix(&self.realm()));
         for person in tx.all(&Person::prefix(&self.realm()))? {
-            roster::remove_anyway(tx, person)?;
+            people::remove_anyway(tx, person)?;
         }
         let list = senders::list(&Self::senders(&self.id), None);
         tx.guard(&list);
@@ -75,10 +75,10 @@ pub fn leave(tx: &mut Transaction<'_>, customer: &CustomerId, former: &ResellerI
     let realm = Realm::Customer(customer.clone());
     tx.guard(&Person::prefix(&realm));
     for person in ending_accounts(tx, customer, former)? {
-        roster::remove_anyway(tx, person)?;
+        people::remove_anyway(tx, person)?;
     }
     if ending_issuer(tx, customer)?.is_some() {
-        roster::end_sso(tx, customer)?;
+        people::end_sso(tx, customer)?;
     }
     hide_mail(tx, customer)?;
     tx.guard(&ApiKey::prefix(&realm));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::tables::record_partitions::Partition;
 use serde_json::json;
 
@@ -18,8 +18,8 @@ use super::*;
 
 const MAILBOXES: [Option<&str>; 4] = [None, Some("ann"), Some("bob"), Some("cy")];
 
-fn holder(domain: &str) -> Holder {
-    Holder { customer: "c".into(), domain: domain.into() }
+fn holder(domain: &str) -> QuarantineOwner {
+    QuarantineOwner { customer: "c".into(), domain: domain.into() }
 }
 
 fn block(sender: &str) -> SenderEntry {

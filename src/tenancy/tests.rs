@@ -113,7 +113,7 @@ fn removing_a_person_ends_just_the_kinds_that_the_table_says() {
         key.save(tx).unwrap();
         tx.put(&key.use_key(), &api_key::KeyUse { at: tx.now(), client: [192, 0, 2, 1].into() }).unwrap();
     });
-    let (_, Effects { writes, .. }) = bench.prepare(|tx| roster::remove(tx, person).unwrap());
+    let (_, Effects { writes, .. }) = bench.prepare(|tx| people::remove(tx, person).unwrap());
     let deleted = Vec::from_iter(writes.iter().filter(|it| it.value.is_none()).map(|it| Kind::of(&it.key)));
     for kind in Kind::ALL {
         let ends = life_events::LifeEvent::PersonRemoved.fate(*kind).deletes();

@@ -1,7 +1,7 @@
 //! Pure. Warnings of what a life event erases or weakens, for pages, dry runs and answers.
 
 use holdfast_core::queue::DomainSettings;
-use holdfast_core::queue::quarantine::{Holder, Position};
+use holdfast_core::queue::quarantine::{Position, QuarantineOwner};
 use holdfast_core::queue::tables::mailboxes::MailboxList;
 use holdfast_core::queue::tables::routes::TlsPolicy;
 use holdfast_core::text::thousands;
@@ -77,7 +77,7 @@ fn deletions(view: &View<'_>, event: LifeEvent, path: &str) -> Option<String> {
     (!counts.is_empty()).then(|| format!("This deletes {}.", counts.join(", ")))
 }
 
-fn quarantined(view: &View<'_>, holder: &Holder) -> usize {
+fn quarantined(view: &View<'_>, holder: &QuarantineOwner) -> usize {
     view.queue().quarantined_in_fleet(Some(holder)) as usize
 }
 
@@ -92,7 +92,7 @@ fn route<'a>(view: &View<'a>, domain: &str) -> Option<&'a DomainSettings> {
 }
 
 /// Warns of the removal of the mailboxes `names`, or for `None` of the whole list.
-pub fn of_mailboxes(view: &View<'_>, holder: &Holder, names: Option<&[String]>) -> Vec<String> {
+pub fn of_mailboxes(view: &View<'_>, holder: &QuarantineOwner, names: Option<&[String]>) -> Vec<String> {
     let family = place::family(view, holder);
     let of = |name: &String| {
         view.queue().newest_quarantined(&family, Some(name), Position::NEWEST, COUNTED_MAX).len()
@@ -103,7 +103,7 @@ pub fn of_mailboxes(view: &View<'_>, holder: &Holder, names: Option<&[String]>) 
     );
     // Of other cells, only each domain's number is known here.
     let is_elsewhere =
-        |it: &Holder| quarantined(view, it) as u64 > view.queue().quarantine_usage(Some(it)).items;
+        |it: &QuarantineOwner| quarantined(view, it) as u64 > view.queue().quarantine_usage(Some(it)).items;
     let has_uncounted = names.is_some_and(|all| !all.is_empty()) && family.iter().any(is_elsewhere);
     let text = || {
         let is_partial =
@@ -121,7 +121,7 @@ pub fn of_mailboxes(view: &View<'_>, holder: &Holder, names: Option<&[String]>) 
 }
 
 /// Warns of the settings and senders that a mailbox loses with its holder.
-pub fn of_new_holder(view: &View<'_>, holder: &Holder, name: &str) -> ServiceResult<Vec<String>> {
+pub fn of_new_holder(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResult<Vec<String>> {
     let count = packed_senders::names(view, &senders::list(holder, Some(name))).len();
     let senders = format!("This sets aside {}.", number(count, nouns(Kind::Sender).unwrap_or_default()));
     let has_settings = Exceptions::load(view, holder, name)? != Exceptions::default();
@@ -130,7 +130,7 @@ pub fn of_new_holder(view: &View<'_>, holder: &Holder, name: &str) -> ServiceRes
 }
 
 /// Warns of the end of a list, with which its further addresses part from their mailboxes.
-fn of_parting(view: &View<'_>, holder: &Holder) -> Option<String> {
+fn of_parting(view: &View<'_>, holder: &QuarantineOwner) -> Option<String> {
     let count = addresses::count_further(view, holder).ok().filter(|count| *count > 0)?;
     Some(format!(
         "This separates {} from the mailboxes. Each keeps the settings and, within your quota, the blocks. Groups lose their managers.",
@@ -139,7 +139,7 @@ fn of_parting(view: &View<'_>, holder: &Holder) -> Option<String> {
 }
 
 /// Warns of the accounts that have one of the addresses `names`, which may change hands.
-pub fn of_accounts(view: &View<'_>, holder: &Holder, names: &[String]) -> Option<String> {
+pub fn of_accounts(view: &View<'_>, holder: &QuarantineOwner, names: &[String]) -> Option<String> {
     let found =
         Vec::from_iter(Person::with_addresses(view, holder, names).ok()?.into_iter().map(|it| it.address));
     (!found.is_empty()).then(|| {
@@ -152,7 +152,7 @@ pub fn of_accounts(view: &View<'_>, holder: &Holder, names: &[String]) -> Option
 }
 
 /// Warns of the addresses that pass from one person to another, and of those that join a mailbox.
-pub fn of_regrouping(holder: &Holder, plan: &Regrouping) -> Vec<String> {
+pub fn of_regrouping(holder: &QuarantineOwner, plan: &Regrouping) -> Vec<String> {
     let warn = |names: Vec<&String>, nouns, effect| {
         let shown = Vec::from_iter(names.iter().take(SHOWN_MAX).map(|name| plan.line(name, &holder.domain)));
         let (shown, more) = (shown.join(", "), if names.len() > SHOWN_MAX { ", …" } else { "" });
@@ -174,7 +174,7 @@ pub fn of_regrouping(holder: &Holder, plan: &Regrouping) -> Vec<String> {
 }
 
 /// Warns of a domain's removal, or of its move to another customer.
-pub fn of_lost_domain(view: &View<'_>, event: LifeEvent, holder: &Holder) -> Vec<String> {
+pub fn of_lost_domain(view: &View<'_>, event: LifeEvent, holder: &QuarantineOwner) -> Vec<String> {
     let count = quarantined(view, holder);
     let quarantine = (count > 0).then(|| {
         let (whose, unless) = match event {
@@ -201,8 +201,8 @@ fn weakens_protection(old: &DomainSettings, new: &DomainSettings) -> bool {
 }
 
 /// Warns of each protection that the domain has, and its new `main` domain lacks.
-pub fn of_new_alias(view: &View<'_>, holder: &Holder, main: &str) -> ServiceResult<Vec<String>> {
-    let main = Holder { domain: main.into(), ..holder.clone() };
+pub fn of_new_alias(view: &View<'_>, holder: &QuarantineOwner, main: &str) -> ServiceResult<Vec<String>> {
+    let main = QuarantineOwner { domain: main.into(), ..holder.clone() };
     let (Some(own), Some(new)) = (route(view, &holder.domain), route(view, &main.domain)) else {
         return Ok(Vec::new());
     };
@@ -266,7 +266,7 @@ pub fn of_new_alias(view: &View<'_>, holder: &Holder, main: &str) -> ServiceResu
 }
 
 /// Warns of the end of an alias.
-pub fn of_ended_alias(view: &View<'_>, holder: &Holder) -> Vec<String> {
+pub fn of_ended_alias(view: &View<'_>, holder: &QuarantineOwner) -> Vec<String> {
     let text = |count| {
         format!(
             "The domain loses the list of {}. Until it has its own, mail to any address is accepted, and its users \

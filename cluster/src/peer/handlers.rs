@@ -147,7 +147,7 @@ fn parse_proposal(raw: Bytes, command_bytes: usize) -> Option<Proposal> {
 fn proposal_response(result: LocalProposal) -> Response {
     match result {
         LocalProposal::Done(proposed) => {
-            let nodes = proposed.receipt.iter().flat_map(|r| r.nodes()).map(|(id, _)| id).collect();
+            let nodes = proposed.proof.iter().flat_map(|r| r.nodes()).map(|(id, _)| id).collect();
             (PeerResponse::Proposed { at: proposed.at, nodes }, proposed.outcome.into())
         }
         LocalProposal::Refused(outcome) => (PeerResponse::Refused, outcome.into()),

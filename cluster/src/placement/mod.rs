@@ -4,9 +4,9 @@
 //! | file | content |
 //! | --- | --- |
 //! | `wait` | waiting until an entry is placed |
-//! | `receipt` | the proof of placement |
+//! | `proof` | the proof of placement |
 
-pub(crate) mod receipt;
+pub(crate) mod proof;
 pub(crate) mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -8,7 +8,7 @@ use holdfast_storage::{LogIndex, LogPosition, Term};
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::placement::receipt::Receipt;
+use crate::placement::proof::PlacementProof;
 use crate::placement::{Member, placed_index};
 use crate::raft::state_machine_adapter::Raft;
 use crate::raft::types::position;
@@ -18,14 +18,14 @@ use crate::sync::lock;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LeadershipLost;
 
-type Waiters = BTreeMap<LogIndex, Vec<oneshot::Sender<Result<Receipt, LeadershipLost>>>>;
+type Waiters = BTreeMap<LogIndex, Vec<oneshot::Sender<Result<PlacementProof, LeadershipLost>>>>;
 
-/// The term that this node leads, and the receipt for its placed index.
-type NewestReceipt = Arc<Mutex<Option<(Term, Receipt)>>>;
+/// The term that this node leads, and the proof for its placed index.
+type NewestReceipt = Arc<Mutex<Option<(Term, PlacementProof)>>>;
 
 struct PlacementRequest {
     at: LogPosition,
-    tell: oneshot::Sender<Result<Receipt, LeadershipLost>>,
+    tell: oneshot::Sender<Result<PlacementProof, LeadershipLost>>,
 }
 
 /// The placed index of this node's log while it leads.
@@ -60,13 +60,13 @@ impl PlacementWaiter {
     }
 
     /// Waits until the entry that this node proposed at `at` is placed.
-    pub(crate) async fn placed(&self, at: LogPosition) -> Result<Receipt, LeadershipLost> {
+    pub(crate) async fn placed(&self, at: LogPosition) -> Result<PlacementProof, LeadershipLost> {
         // Most entries are placed by the time that they are applied.
-        if let Some((term, receipt)) = &*lock(&self.newest)
+        if let Some((term, proof)) = &*lock(&self.newest)
             && *term == at.term
-            && at.index <= receipt.index()
+            && at.index <= proof.index()
         {
-            return Ok(receipt.clone());
+            return Ok(proof.clone());
         }
         let (tell, told) = oneshot::channel();
         self.waits.send(PlacementRequest { at, tell }).await.map_err(|_| LeadershipLost)?;
@@ -95,7 +95,7 @@ async fn run(
     let mut data = raft.data_metrics();
     let mut server = raft.server_metrics();
     let mut waiting = Waiters::new();
-    let mut known: Option<Receipt> = None;
+    let mut known: Option<PlacementProof> = None;
     let mut leading: Option<Term> = None;
     let (mut members, mut term) = voters_and_term(&raft);
     let mut prune_at = PRUNE_MIN;
@@ -139,9 +139,9 @@ async fn run(
                     if let Some(committed) = data.cluster_committed.as_ref().map(|id| position(id).index) {
                         let now = placed_index(&durable, &members, committed);
                         // The frontier never goes back within a term: what was durable stays durable.
-                        if now.as_ref().map(|(i, _)| *i) > known.as_ref().map(Receipt::index) {
+                        if now.as_ref().map(|(i, _)| *i) > known.as_ref().map(PlacementProof::index) {
                             let members = server.borrow_watched().membership_config.clone();
-                            known = now.map(|(index, nodes)| Receipt::new(index, nodes, members));
+                            known = now.map(|(index, nodes)| PlacementProof::new(index, nodes, members));
                         }
                     }
                 }
@@ -154,14 +154,14 @@ async fn run(
             }
             *lock(&newest) = leading.zip(known.clone());
             tell.send_if_modified(|old| {
-                let new = PlacedIndex { term: leading, index: known.as_ref().map(Receipt::index) };
+                let new = PlacedIndex { term: leading, index: known.as_ref().map(PlacementProof::index) };
                 std::mem::replace(old, new) != new
             });
         }
-        while let Some(receipt) = &known
-            && let Some(waiters) = waiting.first_entry().filter(|first| *first.key() <= receipt.index())
+        while let Some(proof) = &known
+            && let Some(waiters) = waiting.first_entry().filter(|first| *first.key() <= proof.index())
         {
-            waiters.remove().into_iter().for_each(|waiter| drop(waiter.send(Ok(receipt.clone()))));
+            waiters.remove().into_iter().for_each(|waiter| drop(waiter.send(Ok(proof.clone()))));
         }
     }
 }

@@ -79,7 +79,7 @@ impl Errors {
 
 /// The recent past of one running job.
 #[derive(Default)]
-pub(super) struct Health {
+pub(super) struct JobHealth {
     /// The last time that its task ran; `None` if it has no task.
     pub(super) woken_s: Option<u64>,
     /// True while it waits for work, which may take forever.
@@ -97,7 +97,7 @@ pub(super) struct Health {
     leads: bool,
 }
 
-impl Health {
+impl JobHealth {
     pub(super) fn begin_round(&mut self, now_s: u64, limit_s: u64) {
         self.round_s = Some((now_s, now_s + limit_s));
     }
@@ -133,7 +133,7 @@ impl Health {
     }
 
     pub(super) fn is_failing(&self, now_s: u64) -> bool {
-        let Health { errors, panics, .. } = self;
+        let JobHealth { errors, panics, .. } = self;
         self.is_broken
             || errors.have_lasted(ERRORS_SPAN_S)
             || (panics.count >= STREAK_MIN && now_s < panics.last_s + PANIC_MEMORY_S)

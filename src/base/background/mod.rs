@@ -33,7 +33,7 @@ use tokio::time::{sleep, sleep_until};
 
 use crate::clock;
 use crate::sync::lock;
-use health::{Health, TRANSIENT_SPAN_S};
+use health::{JobHealth, TRANSIENT_SPAN_S};
 use watch::{Rounds, Watches};
 
 pub use health::JobState;
@@ -43,7 +43,7 @@ pub use watch::{IDLE_PAUSE, Topic, Watch};
 pub const ROUND_MAX: Duration = Duration::from_secs(3600);
 
 /// A job's future. It is boxed, so that the code around it is compiled once.
-pub type Work = BoxFuture<'static, ()>;
+pub type JobFuture = BoxFuture<'static, ()>;
 /// Ends the process for the given reason.
 pub type EndProcess = Arc<dyn Fn(&str) + Send + Sync>;
 type LeaderTest = Box<dyn Fn(RunsOn) -> Option<Term> + Send + Sync>;
@@ -95,7 +95,7 @@ struct Shared {
 struct Named {
     errors: u64,
     panics: u64,
-    running: Vec<Weak<Mutex<Health>>>,
+    running: Vec<Weak<Mutex<JobHealth>>>,
 }
 
 impl Background {
@@ -172,13 +172,13 @@ impl Background {
         runs_on: RunsOn,
         state: &S,
         run: impl Fn(S, BackgroundJob) -> F + Send + 'static,
-    ) -> Work {
+    ) -> JobFuture {
         let state = state.clone();
         self.register(name, runs_on).repeat(Box::new(move |job| Box::pin(run(state.clone(), job))))
     }
 
     /// Wraps an endless loop whose restart would be unsafe for mail.
-    pub fn vital(&self, name: &'static str, work: Work) -> Work {
+    pub fn vital(&self, name: &'static str, work: JobFuture) -> JobFuture {
         let job = self.register(name, RunsOn::Node);
         Box::pin(async move {
             let how = job.attempt(work).await;
@@ -187,7 +187,7 @@ impl Background {
     }
 
     /// Wraps vital work that may wait forever, or end, as a listener does.
-    pub fn guard(&self, name: &'static str, work: Work) -> Work {
+    pub fn guard(&self, name: &'static str, work: JobFuture) -> JobFuture {
         let background = self.clone();
         Box::pin(async move {
             if panics(work).await {
@@ -198,7 +198,7 @@ impl Background {
 
     /// Wraps work that reads what strangers send, whose panic must not end one node after the other.
     /// After a panic `name` is failing until `mended`, when other work has taken over.
-    pub fn contain(&self, name: &'static str, work: Work, mended: Work) -> Work {
+    pub fn contain(&self, name: &'static str, work: JobFuture, mended: JobFuture) -> JobFuture {
         let background = self.clone();
         Box::pin(async move {
             if panics(work).await {
@@ -255,7 +255,7 @@ pub struct BackgroundJob {
     background: Background,
     name: &'static str,
     runs_on: RunsOn,
-    health: Arc<Mutex<Health>>,
+    health: Arc<Mutex<JobHealth>>,
 }
 
 impl Rounds for BackgroundJob {
@@ -364,7 +364,7 @@ impl BackgroundJob {
     }
 
     /// Starts a task whose panic counts as the job's. It then ends only after the job's pause.
-    pub fn start_child(&self, work: Work) -> ChildTask {
+    pub fn start_child(&self, work: JobFuture) -> ChildTask {
         let job = self.clone();
         ChildTask(spawn_work(Box::pin(async move {
             if panics(work).await {
@@ -373,11 +373,11 @@ impl BackgroundJob {
         })))
     }
 
-    fn health(&self) -> MutexGuard<'_, Health> {
+    fn health(&self) -> MutexGuard<'_, JobHealth> {
         lock(&self.health)
     }
 
-    fn repeat(self, run: Box<dyn Fn(BackgroundJob) -> Work + Send>) -> Work {
+    fn repeat(self, run: Box<dyn Fn(BackgroundJob) -> JobFuture + Send>) -> JobFuture {
         Box::pin(async move {
             loop {
                 let work = run(self.clone());
@@ -391,7 +391,7 @@ impl BackgroundJob {
     }
 
     /// Runs `work`, and words how it ended.
-    async fn attempt(&self, mut work: Work) -> &'static str {
+    async fn attempt(&self, mut work: JobFuture) -> &'static str {
         let watched = poll_fn(move |context| {
             self.health().woken_s = Some(self.background.now_s());
             work.as_mut().poll(context)
@@ -423,7 +423,7 @@ impl Drop for ChildTask {
     }
 }
 
-fn spawn_work(work: Work) -> JoinHandle<()> {
+fn spawn_work(work: JobFuture) -> JoinHandle<()> {
     tokio::spawn(work)
 }
 

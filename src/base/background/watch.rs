@@ -35,7 +35,7 @@ pub enum Topic {
     /// The last report of another cluster.
     Reports,
     /// A keeper is owed something after it was owed nothing, or must be compared again.
-    Debts,
+    PendingUpdates,
     /// The members' status, as the panel has it.
     MemberPoll,
 }

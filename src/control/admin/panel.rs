@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_core::queue::named_setting::text_of;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::tables::mailboxes::ListChange;
 use holdfast_tenancy::activity::Topic;
 use holdfast_tenancy::import::address;
@@ -51,7 +51,7 @@ pub(super) async fn invite(
 /// What a request may end.
 pub(super) struct Endings {
     /// Aliases, with their main domains.
-    aliases: Vec<(Holder, Holder)>,
+    aliases: Vec<(QuarantineOwner, QuarantineOwner)>,
     /// Domains whose list may change, with the names that leave it.
     mailboxes: Vec<(String, Vec<String>)>,
 }

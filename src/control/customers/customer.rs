@@ -19,7 +19,7 @@ use holdfast_tenancy::sso::settings::Sso;
 use holdfast_tenancy::suspension::Suspended;
 use holdfast_tenancy::{
     CustomerId, Event, Permission, Realm, ResellerId, Role, ServiceError, ServiceResult, Timestamp,
-    Transaction, Version, Versioned, View, activity, counts, input, roster, warnings,
+    Transaction, Version, Versioned, View, activity, counts, input, people, warnings,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -436,7 +436,7 @@ fn shut_out_unmarked_staff(tx: &mut Transaction<'_>, customer: &CustomerId) -> S
         contacts::erase(tx, customer);
     }
     if tx.get(&Sso::key(customer))?.is_some_and(|it| it.is_by_unmarked_staff) {
-        roster::end_sso(tx, customer)?;
+        people::end_sso(tx, customer)?;
     }
     SendingCredential::delete_all(tx, customer, |it| it.is_by_unmarked_staff && it.secret_hash.is_some())
 }

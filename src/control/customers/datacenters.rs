@@ -9,7 +9,7 @@ use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::{Cell, ClusterNumber, ClusterState};
 use holdfast_fleet::Report;
 use holdfast_fleet::settings::roles;
-use holdfast_fleet::settings::word::SettingsReport;
+use holdfast_fleet::settings::settings_lease::SettingsReport;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -2,7 +2,7 @@
 
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::DomainSettings;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::record_change::{ListWrite, RouteWrite};
 use holdfast_core::queue::tables::mailboxes::{ListChange, address};
 use holdfast_core::queue::tables::routes::RouteChange;
@@ -61,7 +61,7 @@ impl Caller {
                     .is_some_and(|it| it.hosts.iter().any(|it| !wanted.hosts.contains(it)));
                 // Its users become those of the main domain, and staff may have got their login links.
                 if redirected.is_some() || has_own_server && !self.speaks_for_customer() {
-                    let main = Holder { domain: main.clone(), ..holder };
+                    let main = QuarantineOwner { domain: main.clone(), ..holder };
                     redirection::set(tx, &main, Some(self.service.beginning_now()))?;
                 }
                 format!("Made the domain an alias of {main}")

@@ -2,7 +2,7 @@
 
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::DomainSettings;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::record_change::{ListWrite, RouteWrite};
 use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList};
 use holdfast_core::queue::tables::routes::RouteChange;
@@ -253,7 +253,7 @@ impl Caller {
         if let Some(former) = &former {
             self.service.end_lapsed_logins(&before.domain.name).await?;
             let holder = holder_of(&before.domain);
-            let from = Holder { customer: former.to_string(), ..holder.clone() };
+            let from = QuarantineOwner { customer: former.to_string(), ..holder.clone() };
             self.service.copy_settings(LifeEvent::DomainMoved, &from, &holder).await?;
         }
         let assigned = self.commit(|tx| {

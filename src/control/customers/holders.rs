@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_core::queue::feature_level;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::tables::mailboxes::address;
 use holdfast_tenancy::activity::{ActivityKind, Topic};
 use holdfast_tenancy::addresses::{self, Description};
@@ -70,7 +70,7 @@ pub struct HolderUpdate {
 struct Found {
     scope: Scope,
     /// The holder of its list.
-    holder: Holder,
+    holder: QuarantineOwner,
     /// The names of its addresses, the main one first.
     names: Vec<String>,
     /// The latest beginning of any of them.
@@ -81,7 +81,7 @@ struct Found {
 
 fn listed_names(
     view: &View<'_>,
-    holder: &Holder,
+    holder: &QuarantineOwner,
     field: &str,
     typed: &[String],
     max: usize,

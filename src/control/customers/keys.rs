@@ -11,7 +11,7 @@ use holdfast_tenancy::api_key::{ApiKey, KEYS_MAX, KeyUse};
 use holdfast_tenancy::domain::Domain;
 use holdfast_tenancy::{
     Credential, Event, KeyId, Page, PageRequest, Permission, Permissions, Principal, Realm, RealmName, Role,
-    ServiceError, ServiceResult, Timestamp, View, input, roster, secret,
+    ServiceError, ServiceResult, Timestamp, View, input, people, secret,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -174,7 +174,7 @@ impl Caller {
             self.require_may_make_keys(place)?;
             let name = input::name("name", &new.name);
             let permissions = self.check_key_permissions(tx, &realm, new);
-            let domains = roster::check_domains(tx, &realm, &new.domains);
+            let domains = people::check_domains(tx, &realm, &new.domains);
             let networks = check_networks(&new.networks, self.principal.key.as_ref());
             let end = check_end(new.expires_at, tx.now(), self.principal.key.as_ref());
             ServiceError::check_all(&[

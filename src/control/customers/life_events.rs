@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use holdfast_base::clock;
 use holdfast_core::queue::feature_level;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_tenancy::addresses::{Description, Links, Regrouping, Stored};
 use holdfast_tenancy::beginnings::{self, Beginning};
 use holdfast_tenancy::domain::Owner;
@@ -37,9 +37,9 @@ impl Service {
         Ok(())
     }
 
-    pub(super) fn holder_of(&self, domain: &str) -> ServiceResult<Option<Holder>> {
+    pub(super) fn holder_of(&self, domain: &str) -> ServiceResult<Option<QuarantineOwner>> {
         let owner = self.read(|view| view.get(&Owner::key(domain)))?;
-        Ok(owner.map(|it| Holder { customer: it.customer.to_string(), domain: domain.into() }))
+        Ok(owner.map(|it| QuarantineOwner { customer: it.customer.to_string(), domain: domain.into() }))
     }
 
     /// Ends the logins of `domain` that have lapsed. Precedes each change that could revive them.
@@ -50,16 +50,16 @@ impl Service {
     }
 
     /// Ends the logins of `names`, and those that have lapsed.
-    pub(super) async fn end_logins(&self, holder: &Holder, names: &[String]) -> ServiceResult<()> {
+    pub(super) async fn end_logins(&self, holder: &QuarantineOwner, names: &[String]) -> ServiceResult<()> {
         let names = BTreeSet::from_iter(names.iter().map(String::as_str));
-        for Holder { domain, .. } in self.read(|view| Ok(place::family(view, holder)))? {
+        for QuarantineOwner { domain, .. } in self.read(|view| Ok(place::family(view, holder)))? {
             self.repeat(|tx| lapsed_logins::end_some(tx, &domain, &names)).await?;
         }
         Ok(())
     }
 
     /// Logs out all mailbox users of a domain and its aliases.
-    pub(super) async fn end_all_logins(&self, holder: &Holder) -> ServiceResult<()> {
+    pub(super) async fn end_all_logins(&self, holder: &QuarantineOwner) -> ServiceResult<()> {
         let list = self.read(|view| Ok(view.queue().list_for(&holder.domain).cloned()))?;
         let names = Vec::from_iter(list.iter().flat_map(|it| it.names()).map(String::from));
         self.end_logins(holder, &names).await
@@ -85,7 +85,11 @@ impl Service {
     }
 
     /// Marks that `names` begin now, or for `None` all mailboxes.
-    pub(super) async fn mark(&self, holder: &Holder, names: Option<&[String]>) -> ServiceResult<Beginning> {
+    pub(super) async fn mark(
+        &self,
+        holder: &QuarantineOwner,
+        names: Option<&[String]>,
+    ) -> ServiceResult<Beginning> {
         let now = self.beginning_now();
         let parts = names.map_or(vec![None], |all| all.chunks(beginnings::NAMES_MAX).map(Some).collect());
         for part in parts {
@@ -95,7 +99,7 @@ impl Service {
     }
 
     /// Gives the addresses `names` a new holder.
-    pub(super) async fn begin_anew(&self, holder: &Holder, names: &[String]) -> ServiceResult<()> {
+    pub(super) async fn begin_anew(&self, holder: &QuarantineOwner, names: &[String]) -> ServiceResult<()> {
         if names.is_empty() {
             return Ok(());
         }
@@ -104,7 +108,12 @@ impl Service {
         self.set_aside(holder, names.to_vec(), now).await
     }
 
-    async fn set_aside(&self, holder: &Holder, all: Vec<String>, now: Beginning) -> ServiceResult<()> {
+    async fn set_aside(
+        &self,
+        holder: &QuarantineOwner,
+        all: Vec<String>,
+        now: Beginning,
+    ) -> ServiceResult<()> {
         if all.is_empty() {
             return Ok(());
         }
@@ -119,7 +128,7 @@ impl Service {
     /// Notes whether somebody else may get the mail for the accounts with the addresses `names`.
     pub(super) async fn note_accounts(
         &self,
-        holder: &Holder,
+        holder: &QuarantineOwner,
         names: &[String],
         has_lost_address: bool,
     ) -> ServiceResult<()> {
@@ -132,7 +141,11 @@ impl Service {
     }
 
     /// Ends the work of `names` as managers of groups, and the links in the digests that they got for it.
-    pub(super) async fn dismiss_managers(&self, holder: &Holder, names: &[String]) -> ServiceResult<()> {
+    pub(super) async fn dismiss_managers(
+        &self,
+        holder: &QuarantineOwner,
+        names: &[String],
+    ) -> ServiceResult<()> {
         let (stored, names) =
             (self.read(|view| Ok(Stored::read(view, holder)))?, Arc::<[String]>::from(names));
         let leaving = names.clone();
@@ -149,14 +162,14 @@ impl Service {
     }
 
     /// Lets all mailboxes of a domain begin now, each by itself.
-    async fn begin_list(&self, holder: &Holder) -> ServiceResult<()> {
+    async fn begin_list(&self, holder: &QuarantineOwner) -> ServiceResult<()> {
         self.mark(holder, None).await?;
         self.part_addresses(holder, holder).await?;
         self.end_logins(holder, &[]).await
     }
 
     /// Parts the addresses that the list of `from` joins. In `holder` each keeps the settings and blocks.
-    async fn part_addresses(&self, holder: &Holder, from: &Holder) -> ServiceResult<()> {
+    async fn part_addresses(&self, holder: &QuarantineOwner, from: &QuarantineOwner) -> ServiceResult<()> {
         let stored = self.read(|view| Ok(Stored::read(view, from)))?;
         let plan = |links: Links| (Mailboxes::with_addresses(&links.further_addresses()), links.parted());
         let (further, parted) = in_background(move || stored.links().map(plan)).await??;
@@ -174,7 +187,7 @@ impl Service {
     }
 
     /// Gives an `alias` that ends the settings which it had through its `main` domain.
-    pub(super) async fn inherit(&self, main: &Holder, alias: &Holder) -> ServiceResult<()> {
+    pub(super) async fn inherit(&self, main: &QuarantineOwner, alias: &QuarantineOwner) -> ServiceResult<()> {
         self.copy_settings(LifeEvent::AliasEnds, main, alias).await?;
         self.part_addresses(alias, main).await
     }
@@ -241,7 +254,7 @@ impl Service {
 
     pub(super) async fn change_links(
         &self,
-        holder: &Holder,
+        holder: &QuarantineOwner,
         change: impl Fn(Links) -> Links + Clone + Send + 'static,
     ) -> ServiceResult<()> {
         for _ in 0..ATTEMPTS_MAX {
@@ -256,7 +269,12 @@ impl Service {
         Err(ServiceError::TooMany(1))
     }
 
-    async fn store_links(&self, holder: &Holder, mut stored: Stored, wanted: &Stored) -> ServiceResult<()> {
+    async fn store_links(
+        &self,
+        holder: &QuarantineOwner,
+        mut stored: Stored,
+        wanted: &Stored,
+    ) -> ServiceResult<()> {
         while stored != *wanted {
             stored = self.commit(|tx| stored.approach(tx, holder, wanted)).await?.0;
         }
@@ -266,7 +284,7 @@ impl Service {
     /// Works out what `description` does to the list, before or after names are `added` and `removed`.
     pub(super) async fn plan_regrouping(
         &self,
-        holder: &Holder,
+        holder: &QuarantineOwner,
         description: Description,
         [added, removed]: [Vec<String>; 2],
     ) -> ServiceResult<(Regrouping, Stored)> {
@@ -299,7 +317,7 @@ impl Service {
     /// Carries such a plan out.
     pub(super) async fn regroup(
         &self,
-        holder: &Holder,
+        holder: &QuarantineOwner,
         (plan, stored): (Regrouping, Stored),
     ) -> ServiceResult<()> {
         if !self.can_regroup()? {
@@ -336,14 +354,17 @@ impl Service {
     pub(super) async fn copy_settings(
         &self,
         event: LifeEvent,
-        from: &Holder,
-        to: &Holder,
+        from: &QuarantineOwner,
+        to: &QuarantineOwner,
     ) -> ServiceResult<()> {
         self.repeat(|tx| moving::copy_some(tx, event, from, to)).await
     }
 
     /// Returns each of `domains` that is a customer's alias, with its main domain.
-    pub fn aliases_among<'a>(&self, domains: impl Iterator<Item = &'a String>) -> Vec<(Holder, Holder)> {
+    pub fn aliases_among<'a>(
+        &self,
+        domains: impl Iterator<Item = &'a String>,
+    ) -> Vec<(QuarantineOwner, QuarantineOwner)> {
         let with_main = |domain: &String| {
             let holder = self.holder_of(domain).ok()??;
             let main = self.read(|view| Ok(place::followed(view, &holder))).ok()?;
@@ -353,7 +374,7 @@ impl Service {
     }
 
     /// Gives those of the former `aliases` that have ended the settings of their main domains.
-    pub async fn after_ending(&self, aliases: &[(Holder, Holder)]) -> ServiceResult<()> {
+    pub async fn after_ending(&self, aliases: &[(QuarantineOwner, QuarantineOwner)]) -> ServiceResult<()> {
         for (alias, main) in aliases {
             let has_ended = |view: &holdfast_tenancy::View<'_>| Ok(place::followed(view, alias) == *alias);
             if self.read(has_ended)? {

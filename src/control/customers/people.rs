@@ -20,7 +20,7 @@ use holdfast_tenancy::reseller_accounts::{
 use holdfast_tenancy::throttle::Pair;
 use holdfast_tenancy::{
     ActorKind, CustomerId, Event, Page, PageRequest, Permission, PersonId, Principal, Realm, RealmName, Role,
-    ServiceError, ServiceResult, Timestamp, Transaction, Version, Versioned, View, input, roster, warnings,
+    ServiceError, ServiceResult, Timestamp, Transaction, Version, Versioned, View, input, people, warnings,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -258,8 +258,8 @@ impl Caller {
             let (verb, invited) = match &existing {
                 Some(reference) => {
                     let mut person = tx.get(&reference.key())?.ok_or(ServiceError::NotFound)?;
-                    roster::assign(tx, &mut person, role, domains)?;
-                    ("Reset and invited", roster::reset(tx, Person { us_person, ..person }, true)?)
+                    people::assign(tx, &mut person, role, domains)?;
+                    ("Reset and invited", people::reset(tx, Person { us_person, ..person }, true)?)
                 }
                 None => {
                     let invitee =
@@ -300,10 +300,10 @@ impl Caller {
             let mut person = Person { us_person, ..old.clone() };
             let changes_mark = us_person != old.us_person;
             if changes_mark {
-                roster::end_keys(tx, &mut person)?;
+                people::end_keys(tx, &mut person)?;
             }
             person.customers.take_if(|_| update.all_customers || role != Role::Technician);
-            roster::assign(tx, &mut person, role, domains)?;
+            people::assign(tx, &mut person, role, domains)?;
             self.set_reach(tx, &mut person, update.customers.as_deref(), update.notices)?;
             if changes_mark {
                 self.spend_own_code(tx, &update.code)?;
@@ -344,7 +344,7 @@ impl Caller {
             }
             let verb = if person.is_active() { "Reset the account of" } else { "Sent a new invitation to" };
             let reset_by = person.is_active().then(|| self.principal.actor.name.clone());
-            let (event, invited) = (event(&person, verb, ""), roster::reset(tx, person, by_outsider)?);
+            let (event, invited) = (event(&person, verb, ""), people::reset(tx, person, by_outsider)?);
             Ok((self.mail_invitation(tx, Invited { reset_by, ..invited })?, event))
         })
         .await
@@ -365,7 +365,7 @@ impl Caller {
             version(tx, &person)?.check(seen)?;
             let event = event(&person, "Removed", &format!(", who was {}", rights(&person)));
             let realm = person.realm.clone();
-            roster::remove(tx, person)?;
+            people::remove(tx, person)?;
             appoint_owner(tx, &realm).map(|()| (warnings, event))
         })
         .await
@@ -549,7 +549,7 @@ fn check_role(
         _ if !role.is_per_domain() && !domains.is_empty() => {
             ("domains", "This role covers all domains. Clear the domains, or choose another role.")
         }
-        _ => return roster::check_domains(view, realm, domains),
+        _ => return people::check_domains(view, realm, domains),
     };
     Err(ServiceError::invalid(field, fault))
 }

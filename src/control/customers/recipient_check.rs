@@ -3,7 +3,7 @@
 use holdfast_core::queue::settings::RecipientCheck;
 use holdfast_relay::deliver::callout::Trouble;
 use holdfast_relay::receive::policy::callout::Answer;
-use holdfast_tenancy::evidence::without_addresses;
+use holdfast_tenancy::last_results::without_addresses;
 use holdfast_tenancy::{Permission, ServiceResult};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::DomainSettings;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::record_change::RouteWrite;
 use holdfast_core::queue::tables::routes::{Protocol, RouteChange, TlsPolicy};
 use holdfast_core::text::thousands;
@@ -285,7 +285,7 @@ impl Caller {
     async fn confirm_relay(&self, access: &DomainAccess) -> ServiceResult<()> {
         let holder = holder_of(&access.domain);
         let state = |view: &View<'_>| {
-            let of = |it: Holder| Ok((redirection::of(view, &it)?, it));
+            let of = |it: QuarantineOwner| Ok((redirection::of(view, &it)?, it));
             place::family(view, &holder).into_iter().map(of).collect::<ServiceResult<Vec<_>>>()
         };
         let seen = self.read(state)?;

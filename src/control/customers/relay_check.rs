@@ -19,7 +19,7 @@ use holdfast_relay::deliver::host::selection::HostAttempts;
 use holdfast_relay::deliver::tls::requirement::trust_word;
 use holdfast_tenancy::Role;
 use holdfast_tenancy::activity::ActivityKind;
-use holdfast_tenancy::evidence::{self, Outcome, Watch, without_addresses};
+use holdfast_tenancy::last_results::{self, Outcome, Watch, without_addresses};
 use holdfast_tenancy::relay::{CHECKS, ProbedHost, RelayCheck, own_route, route_version};
 use holdfast_tenancy::relay_advice::{UNKNOWN_POSTMASTER, explain};
 use holdfast_tenancy::{
@@ -188,11 +188,11 @@ pub(super) fn no_relay() -> ServiceError {
 fn known_recipients(view: &View<'_>, domain: &str) -> ServiceResult<Vec<Mailbox>> {
     let queue = view.queue();
     let taken =
-        Watch::of(queue, domain).map(|watch| watch.taken(view, &watch.evidence(view)?)).transpose()?;
-    let waiting = evidence::waiting_recipient(queue, domain);
+        Watch::of(queue, domain).map(|watch| watch.taken(view, &watch.last_results(view)?)).transpose()?;
+    let waiting = last_results::waiting_recipient(queue, domain);
     let mut known = Vec::new();
     for address in
-        taken.into_iter().flatten().chain(waiting).chain(evidence::listed(queue, domain, RECIPIENTS_MAX))
+        taken.into_iter().flatten().chain(waiting).chain(last_results::listed(queue, domain, RECIPIENTS_MAX))
     {
         if known.len() < RECIPIENTS_MAX && !known.contains(&address) {
             known.push(address);
@@ -219,7 +219,7 @@ impl FinishedCheck {
             tx.put(&key, &check)?;
             let is_partly_good = self.hosts.iter().any(|host| host.from.is_some());
             if (self.good || is_partly_good) && !tx.is_drained(&access.domain.name) {
-                evidence::request_retry(tx, &access.domain.name);
+                last_results::request_retry(tx, &access.domain.name);
             }
         }
         Ok(check)

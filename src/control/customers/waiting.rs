@@ -12,7 +12,7 @@ use holdfast_tenancy::allowance::{Allowance, Renewal};
 use holdfast_tenancy::counts::HOUR_S;
 use holdfast_tenancy::pause::{self, BY_CUSTOMER, HOURS_MAX};
 use holdfast_tenancy::{
-    DomainAccess, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, Transaction, evidence,
+    DomainAccess, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, Transaction, last_results,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -104,7 +104,7 @@ impl Caller {
             if pause::is_running(tx.queue(), &access.domain.name) {
                 return Err(ServiceError::Refused("Delivery is paused. Resume it instead.".into()));
             }
-            evidence::request_retry(tx, &access.domain.name);
+            last_results::request_retry(tx, &access.domain.name);
             Ok(((), access.event("Had the waiting mail tried at once").under(Topic::Domains)))
         })
         .await

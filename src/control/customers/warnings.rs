@@ -1,6 +1,6 @@
 //! Tells what a life event would erase or weaken, without carrying it out.
 
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_tenancy::filter::place::{self, holder_of};
 use holdfast_tenancy::life_events::LifeEvent;
 use holdfast_tenancy::{
@@ -52,7 +52,7 @@ pub(super) fn of_alias(
     if access.is_owner() { of_main(view, &holder_of(&access.domain), main) } else { Ok(Vec::new()) }
 }
 
-fn of_main(view: &View<'_>, holder: &Holder, main: Option<&str>) -> ServiceResult<Vec<String>> {
+fn of_main(view: &View<'_>, holder: &QuarantineOwner, main: Option<&str>) -> ServiceResult<Vec<String>> {
     match main {
         _ if view.queue().alias_of(&holder.domain) == main => Ok(Vec::new()),
         Some(main) => warnings::of_new_alias(view, holder, main),
@@ -63,7 +63,7 @@ fn of_main(view: &View<'_>, holder: &Holder, main: Option<&str>) -> ServiceResul
 /// Returns the warnings of assigning a claimed domain. Only marked superusers may read them.
 pub(super) fn of_assignment(view: &View<'_>, access: &DomainAccess) -> ServiceResult<Vec<String>> {
     let owner = ownership::owner(view, &access.domain.name)?.filter(|_| !access.is_owner());
-    let former = owner.map(|it| Holder { customer: it.id.to_string(), ..holder_of(&access.domain) });
+    let former = owner.map(|it| QuarantineOwner { customer: it.id.to_string(), ..holder_of(&access.domain) });
     Ok(former.map(|it| warnings::of_lost_domain(view, LifeEvent::DomainMoved, &it)).unwrap_or_default())
 }
 

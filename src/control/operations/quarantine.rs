@@ -9,7 +9,7 @@ use holdfast_base::clock;
 use holdfast_base::sync::lock;
 use holdfast_core::queue::quarantine::protection::BannedExtensions;
 use holdfast_core::queue::quarantine::{Cause, Class};
-use holdfast_core::queue::quarantine::{Holder, ItemId, Judged, Judgement, Position};
+use holdfast_core::queue::quarantine::{ItemId, Judged, Judgement, Position, QuarantineOwner};
 use holdfast_core::queue::{DomainSettings, Message, MessageId, Queue};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_filter::excerpt::Excerpt;
@@ -109,7 +109,7 @@ impl Item {
         &self.judgement().recipients[usize::from(self.id.recipient)]
     }
 
-    pub(crate) fn holder(&self) -> &Holder {
+    pub(crate) fn holder(&self) -> &QuarantineOwner {
         self.row.envelope.holder(self.id.recipient).expect("an item is made only of a judged recipient")
     }
 
@@ -126,7 +126,7 @@ pub(super) fn interrupted(why: std::io::Error) -> OperationError {
     OperationError::Unreadable(format!("the quarantine cannot be read: {why}"))
 }
 
-fn can_hold(holder: &Holder, domain: Option<&str>) -> bool {
+fn can_hold(holder: &QuarantineOwner, domain: Option<&str>) -> bool {
     domain.is_none_or(|it| {
         holder.domain == it || holder.domain.starts_with('.') && it.ends_with(&holder.domain)
     })
@@ -246,13 +246,18 @@ impl Operations {
     }
 
     /// Lists all holders that this node knows of, or those that can have mail for `domain`.
-    pub(crate) fn holders(&self, domain: Option<&str>) -> Vec<Holder> {
-        let next = |after: &Holder| lock(&self.queue).next_holder_in_fleet(after);
-        std::iter::successors(next(&Holder::default()), next).filter(|it| can_hold(it, domain)).collect()
+    pub(crate) fn holders(&self, domain: Option<&str>) -> Vec<QuarantineOwner> {
+        let next = |after: &QuarantineOwner| lock(&self.queue).next_holder_in_fleet(after);
+        std::iter::successors(next(&QuarantineOwner::default()), next)
+            .filter(|it| can_hold(it, domain))
+            .collect()
     }
 
     /// As [`Operations::holders`], but asks the other cells now.
-    pub(crate) async fn current_holders(&self, domain: Option<&str>) -> Result<Vec<Holder>, OperationError> {
+    pub(crate) async fn current_holders(
+        &self,
+        domain: Option<&str>,
+    ) -> Result<Vec<QuarantineOwner>, OperationError> {
         let elsewhere = self.holders_elsewhere().await?.into_iter().filter(|it| can_hold(it, domain));
         Ok(BTreeSet::from_iter(elsewhere.chain(self.holders(domain))).into_iter().collect())
     }

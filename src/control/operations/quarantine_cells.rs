@@ -14,7 +14,7 @@ use holdfast_base::clock;
 use holdfast_base::sync::lock;
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::fleet::{Cell, ClusterNumber, ClusterState, FleetTable};
-use holdfast_core::queue::quarantine::{Class, Entry, Holder, ItemId, Position, Usage};
+use holdfast_core::queue::quarantine::{Class, Entry, ItemId, Position, QuarantineOwner, Usage};
 use holdfast_core::queue::{Message, MessageId, Queue};
 use holdfast_filter::reading::Heading;
 use holdfast_storage::codec;
@@ -44,7 +44,7 @@ pub(crate) struct Source {
 /// The part of an index that is asked for.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(super) struct Scope {
-    pub(super) holders: Vec<Holder>,
+    pub(super) holders: Vec<QuarantineOwner>,
     /// The names of the only addresses; empty for all.
     pub(super) names: Vec<String>,
     pub(super) age_ms_min: u64,
@@ -78,7 +78,7 @@ enum Question {
     Body(MessageId, u32),
 }
 
-type Sizes = Vec<(Holder, u64, u64)>;
+type Sizes = Vec<(QuarantineOwner, u64, u64)>;
 /// The cluster's time, and each entry's time of birth, item, class and log index.
 type Listed = (u64, Vec<(u64, ItemId, Class, u64)>);
 
@@ -247,7 +247,7 @@ impl Operations {
     }
 
     /// Lists the holders that have anything in other cells now.
-    pub(crate) async fn holders_elsewhere(&self) -> Result<Vec<Holder>, OperationError> {
+    pub(crate) async fn holders_elsewhere(&self) -> Result<Vec<QuarantineOwner>, OperationError> {
         let asked = self.sources(&[]).0.into_iter().map(|it| self.ask_cell::<Sizes>(it, Question::Sizes));
         Ok(try_join_all(Vec::from_iter(asked)).await?.into_iter().flatten().map(|it| it.0).collect())
     }
@@ -270,7 +270,7 @@ impl Operations {
             by_cell.extend(
                 sources.iter().zip(answers).filter_map(|(source, sizes)| Some((source.cell, sizes.ok()?))),
             );
-            let mut sums = BTreeMap::<Holder, Usage>::new();
+            let mut sums = BTreeMap::<QuarantineOwner, Usage>::new();
             for (holder, items, bytes) in by_cell.values().flatten() {
                 let sum = sums.entry(holder.clone()).or_default();
                 *sum = *sum + Usage { items: *items, bytes: *bytes };
@@ -295,13 +295,13 @@ impl Operations {
             };
             match question {
                 Question::Sizes => {
-                    let next = |after: &Holder| lock(&queue).next_holder(after);
-                    let size = |holder: Holder| {
+                    let next = |after: &QuarantineOwner| lock(&queue).next_holder(after);
+                    let size = |holder: QuarantineOwner| {
                         let Usage { items, bytes } = lock(&queue).quarantine_usage(Some(&holder));
                         (holder, items, bytes)
                     };
                     codec::encode(&Sizes::from_iter(
-                        std::iter::successors(next(&Holder::default()), next).map(size),
+                        std::iter::successors(next(&QuarantineOwner::default()), next).map(size),
                     ))
                 }
                 Question::Applied => codec::encode(&*cluster.applied().borrow()),

@@ -8,7 +8,7 @@ use std::fmt;
 use futures_util::future::join_all;
 use holdfast_base::sync::lock;
 use holdfast_core::queue::fleet::{Cell, ClusterNumber};
-use holdfast_core::queue::quarantine::{Entry, Holder, ItemId, Position};
+use holdfast_core::queue::quarantine::{Entry, ItemId, Position, QuarantineOwner};
 
 use super::context::Operations;
 use super::error::OperationError;
@@ -146,7 +146,7 @@ impl Operations {
     /// Begins a walk below `place`, over the items of `holders` that have the given age, and one of `names` if there are any.
     pub(crate) fn walk(
         &self,
-        holders: Vec<Holder>,
+        holders: Vec<QuarantineOwner>,
         names: Vec<String>,
         age_ms_min: u64,
         place: Place,

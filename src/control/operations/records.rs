@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_base::clock;
-use holdfast_cluster::{Cluster, Fence, LogIndex, ProposeError, Receipt};
+use holdfast_cluster::{Cluster, Fence, LogIndex, PlacementProof, ProposeError};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 
@@ -113,7 +113,7 @@ pub async fn commit(
     if is_shared {
         intake.shared_settings().wait_as_primary(LEASE_TIMEOUT).await?;
     }
-    let (result, receipt) = match propose(cluster, command, body).await {
+    let (result, proof) = match propose(cluster, command, body).await {
         // The answer or the placement may be missing although this node has applied the change.
         Err(unknown @ OperationError::OutcomeUnknown(_)) => {
             (Some(intake.queue().change_result(id).ok_or(unknown)?), None)
@@ -122,12 +122,12 @@ pub async fn commit(
     };
     let index = committed_index(result)?;
     if let Some(notice) = &notice {
-        log_notice(delivery.log(), created, id, hostname, notice, receipt.as_ref());
+        log_notice(delivery.log(), created, id, hostname, notice, proof.as_ref());
     }
     if is_shared {
         confirm(cluster, intake.shared_settings(), index).await?;
     }
-    let stored_on = receipt.iter().flat_map(Receipt::nodes).map(|(node, _)| node).collect();
+    let stored_on = proof.iter().flat_map(PlacementProof::nodes).map(|(node, _)| node).collect();
     Ok(Committed { index, message_id: notice.map(|_| id), stored_on })
 }
 
@@ -136,14 +136,14 @@ async fn propose(
     cluster: &Cluster,
     command: Command,
     body: Vec<u8>,
-) -> Result<(Option<CommandResult>, Option<Receipt>), OperationError> {
+) -> Result<(Option<CommandResult>, Option<PlacementProof>), OperationError> {
     let (placed, deadline) = (!body.is_empty(), clock::after(COMMIT_TIMEOUT));
     match cluster.propose(command.encode().into(), body.into(), Fence::Any, placed, deadline).await {
         Ok(proposed) => {
             // The result stands even if this node is cut off now; its next read barrier then fails.
             let applied = cluster.wait_until_applied(proposed.at.index.0 + 1);
             tokio::time::timeout(CATCH_UP_TIMEOUT, applied).await.ok();
-            Ok((CommandResult::decode(&proposed.outcome), proposed.receipt))
+            Ok((CommandResult::decode(&proposed.outcome), proposed.proof))
         }
         Err(ProposeError::Refused { outcome, may_be_committed: false }) => {
             Ok((CommandResult::decode(&outcome), None))

@@ -19,7 +19,7 @@ use holdfast_relay::deliver::host::selection::HostAttempts;
 use holdfast_relay::deliver::tls::requirement::trust_word;
 use holdfast_relay::schedule::DestinationId;
 use holdfast_tenancy::View;
-use holdfast_tenancy::evidence::{Watch, listed, waiting_recipient};
+use holdfast_tenancy::last_results::{Watch, listed, waiting_recipient};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -316,7 +316,7 @@ impl Operations {
         let waiting = waiting_recipient(&queue, domain)
             .filter(|_| queue.fleet().is_some() && has_chosen_server(&queue, domain));
         if let Some(watch) = Watch::of(&queue, domain) {
-            let taken = watch.evidence(&view).and_then(|evidence| watch.taken(&view, &evidence));
+            let taken = watch.last_results(&view).and_then(|last_results| watch.taken(&view, &last_results));
             let taken = taken.unwrap_or_default();
             let is_proof = |it: &Mailbox| waiting.is_none() || Some(it) != postmaster.as_ref();
             if taken.iter().any(is_proof) || queue.fleet().is_none() {

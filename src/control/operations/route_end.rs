@@ -11,7 +11,7 @@
 
 use holdfast_base::sync::lock;
 use holdfast_cluster::{Fence, LogIndex};
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::record_change::RouteWrite;
 use holdfast_core::queue::tables::routes::RouteChange;
 
@@ -68,7 +68,7 @@ impl Operations {
 
     pub(super) async fn has_earlier_mail_here(&self, name: &str) -> bool {
         // Nobody can recover a former customer's quarantine. The operators' stays.
-        let of_operators = Holder { customer: String::new(), domain: name.into() };
+        let of_operators = QuarantineOwner { customer: String::new(), domain: name.into() };
         if lock(&self.queue).quarantine_usage(Some(&of_operators)).items > 0 {
             return true;
         }

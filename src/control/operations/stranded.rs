@@ -21,7 +21,7 @@ use holdfast_relay::deliver::host::next_hop::{has_chosen_server, without_custome
 use holdfast_relay::deliver::reach::{Reach, Stranded, Trade, best_trade};
 use holdfast_relay::deliver::shape::{DomainShape, DomainState};
 use holdfast_tenancy::View;
-use holdfast_tenancy::evidence::is_refused;
+use holdfast_tenancy::last_results::is_refused;
 
 use super::context::Operations;
 use super::detours::Detours;
@@ -63,7 +63,7 @@ struct Watch {
     since: Instant,
     attempts: BTreeMap<String, Attempt>,
     down_since: BTreeMap<String, Instant>,
-    /// Also the domains whose mail is deferred. Other datacenters overwrite the evidence of a refusal.
+    /// Also the domains whose mail is deferred. Other datacenters overwrite the record of a refusal.
     stuck_since: BTreeMap<String, Instant>,
     silent_ways: SilentWays,
     detours: Detours,

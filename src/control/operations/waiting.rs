@@ -7,7 +7,7 @@ use holdfast_base::sync::lock;
 use holdfast_core::queue::{Message, MessageId, Queue};
 use holdfast_events::maillog::{address_for_log, sanitize};
 use holdfast_relay::deliver::host::next_hop::{is_held_by_operator, lifetime_ms};
-use holdfast_tenancy::evidence::{Outcome, Watch};
+use holdfast_tenancy::last_results::{Outcome, Watch};
 use holdfast_tenancy::{Timestamp, View, suspension};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -53,8 +53,9 @@ pub(super) fn last_reply(queue: &Queue, message: &Message, number: u16) -> Optio
     let recipient = &message.envelope.recipients[usize::from(number)];
     let watch =
         Watch::of(queue, recipient.address.domain()).filter(|_| message.envelope.outgoing().is_none());
-    let evidence = watch.and_then(|watch| watch.evidence(&View::new(queue, clock::wall())).ok());
-    let outage = evidence.filter(|it| matches!(it.outcome, Some(Outcome::Unreachable | Outcome::Refused)));
+    let last_results = watch.and_then(|watch| watch.last_results(&View::new(queue, clock::wall())).ok());
+    let outage =
+        last_results.filter(|it| matches!(it.outcome, Some(Outcome::Unreachable | Outcome::Refused)));
     let own = Some(recipient.last_reply.clone()).filter(|reply| !reply.is_empty());
     own.or(outage.map(|it| it.reply)).as_deref().map(sanitize)
 }

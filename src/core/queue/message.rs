@@ -29,7 +29,7 @@ use holdfast_cluster::LogIndex;
 use super::feature_level;
 use super::fleet::Custody;
 use super::outgoing::Outgoing;
-use super::quarantine::judgement::{Class, Holder, Judged, Judgement};
+use super::quarantine::judgement::{Class, Judged, Judgement, QuarantineOwner};
 use super::tables::row_codec::{decode_row, encode_row, row_level};
 use super::tagged::{Tag, tagged};
 use crate::smtp::address::{Mailbox, ReversePath};
@@ -246,7 +246,7 @@ tagged! {
         /// The customer who owned each recipient's domain at acceptance, by domain.
         1006 owners: BTreeMap<String, String>,
         /// The holder of each recipient's domain, where that is not the judgement's.
-        1007 holders: BTreeMap<String, Holder>,
+        1007 holders: BTreeMap<String, QuarantineOwner>,
     }
 }
 
@@ -386,7 +386,7 @@ impl Envelope {
     }
 
     /// Returns the party whose settings have judged a recipient, and whose quarantine has it.
-    pub fn holder(&self, recipient: u16) -> Option<&Holder> {
+    pub fn holder(&self, recipient: u16) -> Option<&QuarantineOwner> {
         let domain = self.recipients.get(usize::from(recipient))?.address.domain();
         Some(self.extensions.tagged.holders.get(domain).unwrap_or(&self.judgement()?.holder))
     }

@@ -17,7 +17,7 @@ use super::message::{ClusterTime, Message, MessageId};
 use super::message_store::MessageStore;
 use super::message_table::{Page, Totals};
 use super::observer::{Observer, StatePart};
-use super::quarantine::{Holder, Usage};
+use super::quarantine::{QuarantineOwner, Usage};
 use super::tables::RowTables;
 use super::tables::audit::AuditLog;
 use super::tables::greylist::{GreylistDecision, GreylistKeys};
@@ -63,7 +63,7 @@ pub struct Queue {
     /// Leader only, not replicated: changes of custody, and the fleet's lease.
     pub(super) fleet_notes: LeaderNotes,
     /// This node only: the size of each holder's quarantine in the other cells, as they last told it.
-    pub(super) quarantine_elsewhere: BTreeMap<Holder, Usage>,
+    pub(super) quarantine_elsewhere: BTreeMap<QuarantineOwner, Usage>,
     /// This node only: finished messages not yet overwritten, by last body. Feeds the mail log.
     pub(super) erasing: BTreeMap<LogIndex, MessageId>,
     /// This node only.

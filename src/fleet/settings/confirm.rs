@@ -15,7 +15,7 @@ use holdfast_storage::codec;
 
 use super::messages::{Answer, Ask};
 use super::state::SharedSettings;
-use super::{roles, word};
+use super::{roles, settings_lease};
 use crate::link::Service;
 
 /// Time for which a node holds a call that waits for a change.
@@ -112,13 +112,13 @@ impl SharedSettings {
     /// # Errors
     /// See [`NotPrimary`].
     pub fn check_primary(&self) -> Result<(), NotPrimary> {
-        let (word, queue) = (self.word(), lock(&self.queue));
+        let (lease, queue) = (self.lease(), lock(&self.queue));
         let Some(fleet) = queue.fleet() else { return Ok(()) };
         let name = |number| fleet.roster.name_of(number).to_string();
         match roles::ruling(fleet) {
             None => Err(NotPrimary::Moving),
             Some(primacy) if primacy.cluster != fleet.own => Err(NotPrimary::Replica(name(primacy.cluster))),
-            Some(_) if word::has_word(&queue, word) || roles::confirms_alone(fleet) => Ok(()),
+            Some(_) if settings_lease::has_lease(&queue, lease) || roles::confirms_alone(fleet) => Ok(()),
             Some(_) => Err(NotPrimary::NoLease(
                 Vec::from_iter(roles::partners(fleet).into_iter().map(name)).join(" or "),
             )),
@@ -212,8 +212,8 @@ impl SharedSettings {
     pub async fn forward_writes(&self, writes: ForwardedWrites, deadline: Instant) -> Option<bool> {
         let primacy = lock(&self.queue).fleet().and_then(roles::ruling)?;
         // No delivery waits for a primary that is away.
-        let word = self.word();
-        if !word::has_word(&lock(&self.queue), word) {
+        let lease = self.lease();
+        if !settings_lease::has_lease(&lock(&self.queue), lease) {
             return None;
         }
         let (call, left) = (self.ask(primacy.cluster, None, &writes.0), deadline - clock::now());

@@ -48,7 +48,7 @@ pub(super) struct OfferedCopy {
 }
 
 /// Words what `changes` touched, up to [`DISCARDED_MAX`] lines. Records appear by kind, because a key
-/// may name a customer. Counts and evidence of deliveries are left out.
+/// may name a customer. Counts and last results of deliveries are left out.
 fn describe(changes: &[Arc<SettingsChange>]) -> Vec<String> {
     let mut lines = BTreeSet::new();
     for SettingsChange { records, lists, routes, pauses } in changes.iter().map(|change| &**change) {

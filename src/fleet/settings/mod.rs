@@ -9,7 +9,7 @@
 //! | `state` | [`SharedSettings`], the handle |
 //! | `messages` | the calls and their answers |
 //! | `roles` | the primary and its partners, according to a roster |
-//! | `word` | whether a node knows every confirmed change |
+//! | `settings_lease` | whether a node knows every confirmed change |
 //! | `source` | answers the calls of other clusters |
 //! | `follower` | follows a journal, or takes a full copy |
 //! | `succession` | makes the heir the primary; notices a restored primary |
@@ -27,11 +27,11 @@ mod merge;
 mod messages;
 mod reunion;
 pub mod roles;
+pub mod settings_lease;
 mod source;
 mod state;
 mod succession;
 mod task;
-pub mod word;
 mod wording;
 
 pub use state::SharedSettings;

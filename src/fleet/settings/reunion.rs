@@ -16,8 +16,8 @@ use holdfast_storage::codec;
 
 use super::merge::{Branch, merge};
 use super::messages::LAST_CHANGES_PER_STEP;
+use super::settings_lease::{Notes, has_diverged, is_recent};
 use super::state::SharedSettings;
-use super::word::{Notes, has_diverged, is_recent};
 use super::{awaited, roles};
 
 /// Most conflicts in one log entry. Each may be as large as a record.

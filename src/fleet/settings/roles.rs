@@ -20,7 +20,7 @@ pub fn living(fleet: &FleetTable) -> Vec<ClusterNumber> {
     fleet.roster.members.keys().copied().filter(|it| *it != fleet.own && is_living(fleet, *it)).collect()
 }
 
-/// Returns those of them in the first cell. Only their word and confirmation count, because a
+/// Returns those of them in the first cell. Only their reports and confirmation count, because a
 /// successor asks no others for their last changes.
 pub fn partners(fleet: &FleetTable) -> Vec<ClusterNumber> {
     living(fleet).into_iter().filter(|it| fleet.roster.cell_of(*it).is_first()).collect()

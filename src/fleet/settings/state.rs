@@ -29,7 +29,7 @@ pub struct SharedSettings {
     pub(super) queue: Arc<Mutex<Queue>>,
     pub(super) fleet: Fleet,
     /// The latest time at which this node knew every confirmed change.
-    pub(super) word: Mutex<Option<Instant>>,
+    pub(super) lease: Mutex<Option<Instant>>,
     /// For each other cluster, the last time at which it had a quorum and no change that this node lacks.
     /// No other lock is taken while this one is held.
     pub(super) compared: Mutex<BTreeMap<ClusterNumber, Instant>>,
@@ -47,7 +47,7 @@ impl SharedSettings {
 
     /// Creates the handle. Nothing runs until [`SharedSettings::start`].
     pub fn new(cluster: Cluster, queue: Arc<Mutex<Queue>>, fleet: Fleet) -> Arc<SharedSettings> {
-        let (word, compared, trouble, copies) = Default::default();
-        Arc::new(SharedSettings { cluster, queue, fleet, word, compared, trouble, copies })
+        let (lease, compared, trouble, copies) = Default::default();
+        Arc::new(SharedSettings { cluster, queue, fleet, lease, compared, trouble, copies })
     }
 }

@@ -12,12 +12,12 @@ use holdfast_core::queue::fleet::{ClusterNumber, FleetTable, Primacy};
 
 use super::follower::Progress;
 use super::messages::{Answer, Ask};
+use super::settings_lease::{LEASE_MAX, SILENCE_MAX, knows_more};
 use super::state::SharedSettings;
-use super::word::{SILENCE_MAX, WORD_MAX, knows_more};
 use super::{awaited, roles};
 
-/// Time after which a primary that knows of no closing has lost its word, with a margin.
-const WORD_OUTLASTED: Duration = WORD_MAX.saturating_add(Duration::from_millis(500));
+/// Time after which a primary that knows of no closing has lost its lease, with a margin.
+const LEASE_OUTLASTED: Duration = LEASE_MAX.saturating_add(Duration::from_millis(500));
 /// Time for a living former primary to give its unconfirmed changes.
 const FORMER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for a leader to confirm that it has all commits.
@@ -51,12 +51,12 @@ impl SharedSettings {
         if former.cluster != fleet.own
             && !(partners.contains(&former.cluster) && last_changes.await == Ok(Ok(())))
         {
-            tokio::time::sleep(WORD_OUTLASTED).await;
+            tokio::time::sleep(LEASE_OUTLASTED).await;
         }
         // A third cluster refuses unknown recipients until it has missed this one for long enough.
         let last_heard = self.notes().into_iter().filter(|it| unaware.contains(&it.0)).map(|it| it.1.0).max();
         if let Some(at) = last_heard.filter(|_| fleet.is_forced) {
-            tokio::time::sleep((at + SILENCE_MAX + WORD_MAX).saturating_duration_since(clock::now())).await;
+            tokio::time::sleep((at + SILENCE_MAX + LEASE_MAX).saturating_duration_since(clock::now())).await;
         }
         let (own, next) = (fleet.own, awaited::term_of_successor(&lock(&self.queue), former));
         self.fleet

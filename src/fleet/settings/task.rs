@@ -45,7 +45,7 @@ impl SharedSettings {
         self.fleet.link().serve(Service::Settings, Arc::new(handler));
         let (background, weak) = (self.background(), Arc::downgrade(self));
         background.set_leader_test(Box::new(move |runs_on| weak.upgrade()?.leading_for(runs_on)));
-        background.start("settings_word", RunsOn::Node, self, Self::keep_word);
+        background.start("settings_word", RunsOn::Node, self, Self::keep_lease);
         background.start("settings_sync", RunsOn::Leader, self, Self::lead);
     }
 
@@ -59,12 +59,12 @@ impl SharedSettings {
         self.cluster.leading().filter(|_| runs_on != RunsOn::Primary || self.check_primary().is_ok())
     }
 
-    async fn keep_word(self: Arc<Self>, job: BackgroundJob) {
+    async fn keep_lease(self: Arc<Self>, job: BackgroundJob) {
         let started = clock::now();
         let mut watch = job.watch(&[Topic::Reports, Topic::Fleet, Topic::Settings], TICK);
         loop {
             if lock(&self.queue).fleet().is_some() {
-                self.renew_word(clock::now() < started + ALL_PARTNERS_FOR);
+                self.renew_lease(clock::now() < started + ALL_PARTNERS_FOR);
                 self.drop_idle_copies();
             }
             watch.rest(IDLE_PAUSE).await;

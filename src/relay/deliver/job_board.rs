@@ -23,7 +23,7 @@ use holdfast_core::queue::tables::routes::Protocol;
 use holdfast_core::queue::{Change, Message, MessageId, Queue};
 use holdfast_events::mail_event::MailEvent;
 use holdfast_storage::packed::PackedMap;
-use holdfast_tenancy::evidence::{alarmed, retry_requests};
+use holdfast_tenancy::last_results::{alarmed, retry_requests};
 use holdfast_tenancy::test_mail::is_test_mail;
 
 use super::attempt::NO_SESSION;

@@ -1,7 +1,7 @@
 //! Logs a message's arrival and what follows its placement: where it is durable, and its 250.
 
 use chrono::{DateTime, Utc};
-use holdfast_cluster::{Member, Receipt};
+use holdfast_cluster::{Member, PlacementProof};
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::message::Envelope;
 use holdfast_core::smtp::reply::Reply;
@@ -38,10 +38,10 @@ pub(super) fn add_acknowledgement(
     client: &Client,
     transaction: &Transaction,
     (id, author): (MessageId, Option<&str>),
-    (receipt, copies): (&Receipt, Option<&str>),
+    (proof, copies): (&PlacementProof, Option<&str>),
     reply: &Reply,
 ) {
-    add_durable(batch, id, receipt, copies);
+    add_durable(batch, id, proof, copies);
     batch.add(&MailEvent::Acknowledged { id, code: reply.code(), text: reply.text() });
     let owners =
         Vec::from_iter(transaction.recipients.iter().map(|it| it.owner.as_deref().unwrap_or_default()));
@@ -62,7 +62,7 @@ pub fn log_notice(
     id: MessageId,
     hostname: &str,
     (envelope, size_bytes): &(Envelope, u64),
-    receipt: Option<&Receipt>,
+    proof: Option<&PlacementProof>,
 ) {
     let recipients: Vec<_> = envelope.recipients.iter().map(|to| (&to.address).into()).collect();
     let (sender, recipient_count) = ((&envelope.sender).into(), recipients.len());
@@ -72,25 +72,25 @@ pub fn log_notice(
     batch.add(&MailEvent::Active { id, sender, size_bytes: *size_bytes, recipient_count });
     batch.add(&MailEvent::Envelope { id, greeting: None, recipients });
     batch.happened_at(created);
-    if let Some(receipt) = receipt {
-        add_durable(&mut batch, id, receipt, None);
+    if let Some(proof) = proof {
+        add_durable(&mut batch, id, proof, None);
     }
     batch.write();
 }
 
 /// Adds the nodes on which a message is stored, and in a fleet its first keeper.
-fn add_durable(batch: &mut Batch<'_>, id: MessageId, receipt: &Receipt, copies: Option<&str>) {
+fn add_durable(batch: &mut Batch<'_>, id: MessageId, proof: &PlacementProof, copies: Option<&str>) {
     let join = |label: fn(&Member) -> &str| {
-        let mut labels: Vec<&str> = receipt.nodes().map(|(_, member)| label(member)).collect();
+        let mut labels: Vec<&str> = proof.nodes().map(|(_, member)| label(member)).collect();
         labels.dedup();
         labels.join("+")
     };
     batch.add(&MailEvent::Durable {
         id,
-        nodes: receipt.nodes().map(|(node, _)| node).collect(),
+        nodes: proof.nodes().map(|(node, _)| node).collect(),
         power: &join(|member| &member.placement.power),
         network: &join(|member| &member.placement.network),
-        index: receipt.index().0,
+        index: proof.index().0,
         copies,
     });
 }

@@ -17,7 +17,6 @@ use holdfast_events::maillog::MailLog;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
-use super::inspection::Inspector;
 use super::intake::Intake;
 use super::limits::admission::AdmissionState;
 use super::limits::client_rates::ClientRates;
@@ -27,6 +26,7 @@ use super::policy::callout::MailboxServers;
 use super::policy::dnsbl::Dnsbl;
 use super::policy::greylist::GreylistPolicy;
 use super::policy::users::Users;
+use super::sender_checks::SenderChecker;
 use super::session::SessionSettings;
 use super::smarthost::gate::Smarthost;
 
@@ -80,7 +80,7 @@ pub struct ListenerContext {
     /// DNS block lists for untrusted clients, if any are set.
     pub block_lists: Option<Arc<Dnsbl>>,
     /// The checks of SPF, DKIM and DMARC, if `[authentication] domain` is set.
-    pub inspector: Option<Arc<Inspector>>,
+    pub sender_checker: Option<Arc<SenderChecker>>,
     /// Set if this listener takes customers' outgoing mail, and no other.
     pub smarthost: Option<Arc<Smarthost>>,
     /// True if our own nodes come as clients, with one customer's mail to another.

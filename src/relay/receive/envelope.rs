@@ -7,7 +7,7 @@ use holdfast_core::queue::message::{Envelope, Extensions, Recipient, Submitter, 
 use super::client::Client;
 use super::context::ListenerContext;
 use super::policy::recipient_policy::RelayRight;
-use super::trace::MessageHeader;
+use super::received_header::MessageHeader;
 use super::transaction::{AcceptedRecipient, Transaction};
 
 /// Builds the envelope that is stored with a message.

@@ -12,7 +12,7 @@ use holdfast_base::clock;
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::message::{Envelope, HOLDERS_TAG, RecipientState};
 use holdfast_core::queue::quarantine::protection::Treatment;
-use holdfast_core::queue::quarantine::{Cause, Class, Holder, Judged, Judgement, Unchecked, charge};
+use holdfast_core::queue::quarantine::{Cause, Class, Judged, Judgement, QuarantineOwner, Unchecked, charge};
 use holdfast_core::queue::settings::DmarcAction;
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
 use holdfast_core::smtp::reply::Reply;
@@ -30,12 +30,12 @@ use holdfast_tenancy::sending::grant::domain_of;
 use holdfast_tenancy::{ServiceResult, View};
 
 use super::client::Client;
+use super::content_checks::CheckedContent;
 use super::context::ListenerContext;
-use super::examination::Examined;
 use super::findings::Findings;
-use super::inspection::action_of;
 use super::policy::recipient_policy::RejectReason;
 use super::reject_replies::filter_away;
+use super::sender_checks::action_of;
 use super::transaction::Transaction;
 
 fn read<T>(context: &ListenerContext, read: impl FnOnce(&View<'_>) -> ServiceResult<T>) -> Option<T> {
@@ -60,8 +60,8 @@ pub(super) fn check_recipient(
     }
     let (scanners, profile) = (context.intake.scanners(), settings.filter_profile);
     let waits = scanners.is_waited_for(profile, settings.if_away) && scanners.is_away(profile);
-    // Without an inspector a forged field of ours would pass.
-    if waits || context.inspector.is_none() { Err(RejectReason::FilterAway) } else { Ok(()) }
+    // Without checks of senders a forged field of ours would pass.
+    if waits || context.sender_checker.is_none() { Err(RejectReason::FilterAway) } else { Ok(()) }
 }
 
 /// True if the reply to a message cannot depend on which of the two `domains` it is for.
@@ -96,7 +96,7 @@ pub(super) fn answer_alike(context: &ListenerContext, domains: [&str; 2]) -> boo
 pub(super) struct Filtering<'a> {
     context: &'a ListenerContext,
     transaction: &'a Transaction,
-    examined: Option<&'a Examined>,
+    content: Option<&'a CheckedContent>,
     /// That of the first recipient, or of the sender of outgoing mail.
     policy: DomainPolicy,
     /// Those of the other recipients' domains, which are like it.
@@ -107,7 +107,7 @@ pub(super) struct Filtering<'a> {
 /// How a message's sender poses as somebody whom its recipients' domains know.
 #[derive(Default)]
 struct Poses<'a> {
-    causes: BTreeMap<&'a Holder, Cause>,
+    causes: BTreeMap<&'a QuarantineOwner, Cause>,
     /// True if From claims one of their own domains without proof.
     claims_own: bool,
     /// Set if it may be kept back only because DNS has failed.
@@ -116,7 +116,7 @@ struct Poses<'a> {
 
 /// A judged message.
 pub(super) struct Filtered {
-    holders: BTreeMap<String, Holder>,
+    holders: BTreeMap<String, QuarantineOwner>,
     pub(super) remedy: Remedy,
     judgement: Judgement,
     actions: Vec<Action>,
@@ -135,12 +135,12 @@ impl<'a> Filtering<'a> {
         context: &'a ListenerContext,
         client: &Client,
         transaction: &'a Transaction,
-        examined: Option<&'a Examined>,
+        content: Option<&'a CheckedContent>,
     ) -> Result<Option<Box<Filtering<'a>>>, Reply> {
         let domains = || transaction.recipients.iter().map(|to| to.mailbox.domain());
         let policy_of = |domain| read(context, |view| DomainPolicy::of(view, domain)).ok_or_else(filter_away);
-        let (first, further) = match examined {
-            Some(Examined::Outgoing(submitted)) => {
+        let (first, further) = match content {
+            Some(CheckedContent::Outgoing(submitted)) => {
                 (domain_of(&submitted.outgoing.account.sender), BTreeSet::new())
             }
             _ if client.may_relay(context) || transaction.user.is_some() => return Ok(None),
@@ -149,7 +149,7 @@ impl<'a> Filtering<'a> {
                 let Some(first) = domains().find(|it| policy::filtered(&queue, it).is_some()) else {
                     return Ok(None);
                 };
-                context.inspector.as_ref().ok_or_else(filter_away)?;
+                context.sender_checker.as_ref().ok_or_else(filter_away)?;
                 (first, domains().filter(|other| *other != first).collect())
             }
         };
@@ -172,12 +172,11 @@ impl<'a> Filtering<'a> {
             return Err(Reply::new(451, "4.3.0", "Error: the domain has just moved, try again later"));
         }
         let client = transaction.forwarded_for.or(client.applicant(None).address).map(|it| it.to_canonical());
-        Ok(policy
-            .map(|policy| Box::new(Filtering { context, transaction, examined, policy, others, client })))
+        Ok(policy.map(|policy| Box::new(Filtering { context, transaction, content, policy, others, client })))
     }
 
     fn findings(&self) -> Option<&'a Findings> {
-        if let Some(Examined::Incoming(inspected)) = self.examined { Some(&inspected.findings) } else { None }
+        if let Some(CheckedContent::Incoming(sender)) = self.content { Some(&sender.findings) } else { None }
     }
 
     fn facts(&self, id: MessageId, host: Option<&str>) -> rspamd::Facts {
@@ -189,9 +188,9 @@ impl<'a> Filtering<'a> {
         facts.retain(|(_, it)| it.is_ascii() && (!it.starts_with('<') || it.contains('@') || it == "<>"));
         facts.extend(self.client.map(|client| ("IP", client.to_string())));
         facts.extend(host.filter(|_| forwarded_for.is_none()).map(|host| ("Hostname", host.into())));
-        facts.extend(self.examined.map(|examined| match examined {
-            Examined::Incoming(inspected) => ("Holdfast-Auth", inspected.findings.for_scanner()),
-            Examined::Outgoing(submitted) => ("User", submitted.outgoing.account.credential.clone()),
+        facts.extend(self.content.map(|content| match content {
+            CheckedContent::Incoming(sender) => ("Holdfast-Auth", sender.findings.for_scanner()),
+            CheckedContent::Outgoing(submitted) => ("User", submitted.outgoing.account.credential.clone()),
         }));
         facts
     }
@@ -207,7 +206,7 @@ impl<'a> Filtering<'a> {
         source: &Source,
     ) -> Result<Filtered, Reply> {
         let (&Filtering { context, client, .. }, DomainPolicy { holder, settings }) = (self, &self.policy);
-        let is_outgoing = matches!(self.examined, Some(Examined::Outgoing(_)));
+        let is_outgoing = matches!(self.content, Some(CheckedContent::Outgoing(_)));
         let order = Order {
             model: if settings.learned && !is_outgoing { context.intake.current_model().await } else { None },
             banned: settings.banned_extensions.clone().filter(|_| !is_outgoing),
@@ -303,13 +302,14 @@ impl<'a> Filtering<'a> {
     /// Finds, for each domain, how the sender of incoming mail poses as somebody whom it knows.
     fn poses(&self, start: &[u8], names: &reading::Names) -> Option<Poses<'_>> {
         let mut poses = Poses::default();
-        let Some((findings, inspector)) = self.findings().zip(self.context.inspector.as_ref()) else {
+        let Some((findings, sender_checker)) = self.findings().zip(self.context.sender_checker.as_ref())
+        else {
             return Some(poses);
         };
         for policy in self.others.values().chain([&self.policy]).filter(|it| it.checks_poses()) {
             let (known, stored) = read(self.context, |view| Ok(policy.known(view)))?;
             let protected = stored.decode().ok()?;
-            let known = Known { service: inspector.domain().into(), protected, ..known };
+            let known = Known { service: sender_checker.domain().into(), protected, ..known };
             let cause = known.check(start, names, findings.is_authenticated());
             // A mere mark is not worth a delay.
             let keeps = |it: Cause| it.is_forgery() || policy.settings.impersonation == Treatment::Quarantine;

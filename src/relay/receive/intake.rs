@@ -3,7 +3,7 @@
 //!
 //! | known about the message | outcome | reply |
 //! | --- | --- | --- |
-//! | committed and placed, proven by a [`Receipt`]; if shared, at a keeper too | `Accepted` | 250 |
+//! | committed and placed, proven by a [`PlacementProof`]; if shared, at a keeper too | `Accepted` | 250 |
 //! | no leader took it, the queue refused it, or it was withdrawn | `NotAccepted` | 451 |
 //! | certainly refused for lack of room | `NoRoom` | 452 |
 //! | it would pass a limit of its customer's sending | `OverLimit` | 450 |
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_base::clock;
 use holdfast_base::sync::lock;
-use holdfast_cluster::{Cluster, Fence, ProposeError, Receipt};
+use holdfast_cluster::{Cluster, Fence, PlacementProof, ProposeError};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::command::Command;
 use holdfast_core::queue::fleet::{Custody, FleetTable, SharedRow};
@@ -57,8 +57,8 @@ const SIGNING_FAILURE_SHOWN: Duration = Duration::from_secs(300);
 /// The outcome of a message, which determines the reply to its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AcceptOutcome {
-    /// 250: placed as the receipt says. In a fleet, the text is the value of `copies=`.
-    Accepted(Receipt, Option<String>),
+    /// 250: placed as the proof says. In a fleet, the text is the value of `copies=`.
+    Accepted(PlacementProof, Option<String>),
     /// 451 4.3.0: certainly not kept.
     NotAccepted,
     /// 452 4.3.1: no room, certainly not kept.
@@ -292,7 +292,7 @@ impl Intake {
         let proposed =
             self.cluster.propose(command.encode().into(), body, Fence::Any, placed, deadline).await;
         match proposed {
-            Ok(p) => ProposalReply::Answer(CommandResult::decode(&p.outcome), p.receipt),
+            Ok(p) => ProposalReply::Answer(CommandResult::decode(&p.outcome), p.proof),
             Err(ProposeError::Refused { outcome, may_be_committed }) => {
                 match CommandResult::decode(&outcome) {
                     // This leader refuses, but an earlier leader may have committed the proposal.
@@ -395,16 +395,16 @@ impl Intake {
         match reply {
             ProposalReply::NotTaken => AcceptOutcome::NotAccepted,
             ProposalReply::Unknown => AcceptOutcome::Unknown,
-            ProposalReply::Answer(Some(CommandResult::Shared(custody)), Some(receipt)) => {
+            ProposalReply::Answer(Some(CommandResult::Shared(custody)), Some(proof)) => {
                 let copy = copy.unwrap_or_else(|| self.fleet.first_copy());
                 let keeper = Box::pin(self.copy_to_keepers(&copy, accept, custody, &body)).await;
-                keeper.map_or(AcceptOutcome::Unknown, |keeper| AcceptOutcome::Accepted(receipt, Some(keeper)))
+                keeper.map_or(AcceptOutcome::Unknown, |keeper| AcceptOutcome::Accepted(proof, Some(keeper)))
             }
-            ProposalReply::Answer(result, receipt) => {
+            ProposalReply::Answer(result, proof) => {
                 let expects_copies = self.queue().fleet().is_some_and(FleetTable::has_had_keepers);
-                let outcome = accept_outcome(result, receipt, expects_copies);
-                if let AcceptOutcome::Accepted(receipt, Some(_)) = &outcome
-                    && !Box::pin(self.may_go_without_copies(receipt)).await
+                let outcome = accept_outcome(result, proof, expects_copies);
+                if let AcceptOutcome::Accepted(proof, Some(_)) = &outcome
+                    && !Box::pin(self.may_go_without_copies(proof)).await
                 {
                     return AcceptOutcome::Unknown;
                 }
@@ -417,11 +417,11 @@ impl Intake {
     ///
     /// A removed cluster shares nothing either, but its disks are about to be wiped. It can learn
     /// of its removal between MAIL and the commit.
-    async fn may_go_without_copies(&self, receipt: &Receipt) -> bool {
+    async fn may_go_without_copies(&self, proof: &PlacementProof) -> bool {
         // While this node still shares, it has not applied the leader's reason for not doing so.
         if self.queue().fleet().is_some_and(FleetTable::shares) {
             let mut applied = self.cluster.applied();
-            let caught_up = applied.wait_for(|entries| *entries > receipt.index().0);
+            let caught_up = applied.wait_for(|entries| *entries > proof.index().0);
             if !matches!(tokio::time::timeout(self.accept_timeout, caught_up).await, Ok(Ok(_))) {
                 return false;
             }
@@ -450,7 +450,7 @@ impl Intake {
             ProposalReply::Answer(Some(CommandResult::NotWithdrawn), _) => {}
             _ => return ProposalReply::Unknown,
         }
-        // The message stays. The queue recognizes the repeated proposal, which yields the receipt.
+        // The message stays. The queue recognizes the repeated proposal, which yields the proof.
         match self.propose(accept, body, true, deadline).await {
             // A leader that has not applied the message yet may refuse it, although it stays.
             ProposalReply::Answer(Some(CommandResult::NoRoom), _) | ProposalReply::NotTaken => {
@@ -463,23 +463,23 @@ impl Intake {
 
 /// The cluster's reply to a proposal.
 enum ProposalReply {
-    /// The queue's result, if it can be decoded, and the receipt if placement was awaited.
-    Answer(Option<CommandResult>, Option<Receipt>),
+    /// The queue's result, if it can be decoded, and the proof if placement was awaited.
+    Answer(Option<CommandResult>, Option<PlacementProof>),
     /// The proposal is certainly in no log.
     NotTaken,
     /// The proposal may have been committed, or may still be.
     Unknown,
 }
 
-/// Maps the queue's result for an accept to its outcome: 250 needs a receipt, 4xx needs certainty.
+/// Maps the queue's result for an accept to its outcome: 250 needs a proof, 4xx needs certainty.
 fn accept_outcome(
     result: Option<CommandResult>,
-    receipt: Option<Receipt>,
+    proof: Option<PlacementProof>,
     expects_copies: bool,
 ) -> AcceptOutcome {
-    match (result, receipt) {
-        (Some(CommandResult::Accepted), Some(receipt)) => {
-            AcceptOutcome::Accepted(receipt, expects_copies.then(|| NO_COPIES.into()))
+    match (result, proof) {
+        (Some(CommandResult::Accepted), Some(proof)) => {
+            AcceptOutcome::Accepted(proof, expects_copies.then(|| NO_COPIES.into()))
         }
         (Some(CommandResult::Withdrawn | CommandResult::PiecesMissing | CommandResult::LevelTooLow), _) => {
             AcceptOutcome::NotAccepted
@@ -509,7 +509,7 @@ pub fn reply(outcome: &AcceptOutcome, id: MessageId) -> Option<Reply> {
 mod tests {
     use super::*;
 
-    /// P6: whatever the queue answers, 250 needs a receipt, and 451 needs certainty.
+    /// P6: whatever the queue answers, 250 needs a proof, and 451 needs certainty.
     #[test]
     fn p6_no_reply_is_a_guess() {
         for result in [

@@ -28,19 +28,19 @@ use tracing::Instrument;
 
 use super::accept_log::{add_acknowledgement, add_arrival};
 use super::client::{Client, SessionResult};
+use super::content_checks::{CheckedContent, ContentChecks};
 use super::context::ListenerContext;
 use super::envelope::envelope;
-use super::examination::{Examination, Examined};
 use super::filtering::{Filtered, Filtering};
 use super::intake::{AcceptOutcome, Intake, reply};
 use super::limits::pace::{IdleLimit, ReceiveProgress};
 use super::limits::partial_quota::PartialShare;
 use super::limits::receive_memory::STEP_BYTES;
+use super::received_header::{self, MessageHeader, Trace};
 use super::refused_mail::RefusedMail;
 use super::reject_replies::filter_away;
 use super::smarthost::provenance::poses_as;
 use super::smarthost::repair::{Defaults, repair};
-use super::trace::{self, MessageHeader, Trace};
 use super::transaction::Transaction;
 
 /// Most message bytes in one log entry. A longer message is cut into pieces.
@@ -176,7 +176,7 @@ pub(crate) struct IncomingMessage {
     /// The client's header, once parsed.
     header: Option<MessageHeader>,
     /// Set with the id, if the message is to be checked or signed.
-    examination: Option<Examination>,
+    content_checks: Option<ContentChecks>,
 }
 
 impl IncomingMessage {
@@ -214,7 +214,7 @@ impl IncomingMessage {
         let (helo, utf8, authenticated) =
             (transaction.helo.clone(), transaction.parameters.utf8, transaction.user.is_some());
         let trace_header = move |id, client_host: Option<&str>| {
-            trace::received(&Trace {
+            received_header::received(&Trace {
                 helo: &helo.0,
                 client: address,
                 client_host,
@@ -254,7 +254,7 @@ impl IncomingMessage {
             is_untrusted: counted.is_some(),
             quota: context.intake.partial_quota().begin(counted),
             header: None,
-            examination: None,
+            content_checks: None,
         }
     }
 
@@ -265,7 +265,7 @@ impl IncomingMessage {
         }
         let id = context.intake.new_id();
         let mut header = (self.trace_header)(id, self.client_host.as_deref());
-        if context.smarthost.is_none() && trace::begins_with_body(&self.buffer) {
+        if context.smarthost.is_none() && received_header::begins_with_body(&self.buffer) {
             header.push_str("\r\n"); // An indented first line would otherwise continue our field.
         }
         self.add_fields(&header);
@@ -295,33 +295,39 @@ impl IncomingMessage {
         self.buffer.splice(start..start + length, fields);
     }
 
-    /// Screens and completes the header before any of it leaves memory, and begins the examination.
-    fn begin_examination(&mut self, context: &ListenerContext, client: &Client, id: MessageId) {
-        let Some(inspector) = context.inspector.as_ref().filter(|_| self.refused.is_none()) else { return };
+    /// Screens and completes the header before any of it leaves memory, and begins the checks of the content.
+    fn begin_content_checks(&mut self, context: &ListenerContext, client: &Client, id: MessageId) {
+        let Some(sender_checker) = context.sender_checker.as_ref().filter(|_| self.refused.is_none()) else {
+            return;
+        };
         if context.smarthost.is_some() {
             self.repair_header(&format!("<{id}@{}>", context.settings.hostname));
         }
         let start = self.trace_bytes as usize;
-        let end = match inspector.screen(&mut self.buffer[start..]) {
+        let end = match sender_checker.screen(&mut self.buffer[start..]) {
             Ok(end) => end,
             Err(refusal) => return self.refused = Some(refusal),
         };
         let fields = &self.buffer[start..][..end.fields_bytes];
         if self.transaction.is_return()
             && context.smarthost.is_none()
-            && poses_as(&Header::parse(fields), &[inspector.domain()])
+            && poses_as(&Header::parse(fields), &[sender_checker.domain()])
         {
             return self.refuse(550, "5.7.1", "Error: the address in From is ours");
         }
-        self.examination =
-            Examination::begin(context, client, &self.transaction, fields, start + end.body_offset);
+        self.content_checks =
+            ContentChecks::begin(context, client, &self.transaction, fields, start + end.body_offset);
     }
 
-    /// Ends the examination, if there is one. It may refuse the message.
-    async fn end_examination(&mut self, context: &ListenerContext, client: &mut Client) -> Option<Examined> {
-        let mut examination = self.examination.take().filter(|_| self.refused.is_none())?;
-        examination.absorb(&self.buffer);
-        let result = Box::pin(examination.finish(context, client, &self.transaction)).await;
+    /// Ends the checks of the content, if there are any. They may refuse the message.
+    async fn end_content_checks(
+        &mut self,
+        context: &ListenerContext,
+        client: &mut Client,
+    ) -> Option<CheckedContent> {
+        let mut content_checks = self.content_checks.take().filter(|_| self.refused.is_none())?;
+        content_checks.absorb(&self.buffer);
+        let result = Box::pin(content_checks.finish(context, client, &self.transaction)).await;
         result.map_err(|refusal| self.refused = Some(refusal)).ok()
     }
 
@@ -333,12 +339,12 @@ impl IncomingMessage {
         &mut self,
         context: &ListenerContext,
         client: &mut Client,
-        examined: Option<&Examined>,
+        content: Option<&CheckedContent>,
         body: &Bytes,
     ) -> Result<Option<Box<Filtered>>, Reply> {
         let id = self.ensure_id(context);
-        let Some(filtering) = Filtering::begin(context, client, &self.transaction, examined)? else {
-            return examined.and_then(Examined::refusal).map_or(Ok(None), Err);
+        let Some(filtering) = Filtering::begin(context, client, &self.transaction, content)? else {
+            return content.and_then(CheckedContent::refusal).map_or(Ok(None), Err);
         };
         let source = match self.pieces.len() {
             0 => Source::Whole(body.clone()),
@@ -350,7 +356,7 @@ impl IncomingMessage {
         let Some(refusal) = filtered.refusal.clone() else { return Ok(Some(filtered.into())) };
         self.remedy = Some(filtered.remedy);
         if let Some((smarthost, Outgoing { account, .. })) =
-            context.smarthost.as_ref().zip(examined.and_then(Examined::outgoing))
+            context.smarthost.as_ref().zip(content.and_then(CheckedContent::outgoing))
         {
             let reply = "550 5.7.1 Refused by the content filter; the log has the reason".into();
             smarthost.show(
@@ -361,7 +367,7 @@ impl IncomingMessage {
             );
         }
         let (message_id, mut batch) = (self.parse_header().message_id, context.log.batch(client.number));
-        batch.sent_by(examined.and_then(Examined::outgoing));
+        batch.sent_by(content.and_then(CheckedContent::outgoing));
         filtered.log(context, &mut batch, &self.transaction, (id, &message_id, self.size));
         batch.write();
         Err(refusal)
@@ -445,7 +451,7 @@ impl IncomingMessage {
                 self.progress.exclude_wait(since);
                 if self.id.is_none() {
                     let id = self.ensure_id(context); // The trace header must precede the cutting.
-                    self.begin_examination(context, client, id);
+                    self.begin_content_checks(context, client, id);
                 }
             }
             self.replicate_full_pieces(context, &mut in_flight).await;
@@ -482,13 +488,13 @@ impl IncomingMessage {
 
     /// Ends the transaction: submits the message unless it was refused, and logs the result.
     async fn finish(&mut self, context: &ListenerContext, client: &mut Client) -> Option<Reply> {
-        let examined = self.end_examination(context, client).await;
+        let content = self.end_content_checks(context, client).await;
         // The body outlives this session, and SIZE may have reserved far more than arrived.
         self.buffer.shrink_to_fit();
         let (header, body) = (self.parse_header(), Bytes::from(std::mem::take(&mut self.buffer)));
         let filtered = match self.refused.take() {
             Some(refusal) => Err(refusal),
-            None => self.filter(context, client, examined.as_ref(), &body).await,
+            None => self.filter(context, client, content.as_ref(), &body).await,
         };
         let filtered = match filtered {
             Ok(filtered) => filtered,
@@ -500,7 +506,7 @@ impl IncomingMessage {
         let id = self.ensure_id(context);
         let pieces = (std::mem::take(&mut self.pieces), self.copy.take());
         let mut envelope = envelope(context, client, &self.transaction, &header, self.eight_bit);
-        examined.iter().for_each(|examined| examined.mark(&mut envelope));
+        content.iter().for_each(|content| content.mark(&mut envelope));
         filtered.iter().for_each(|filtered| filtered.mark(&mut envelope));
         let (arrived_at, began) = (clock::wall(), clock::now());
         let span = tracing::debug_span!("accept", %id);
@@ -510,7 +516,7 @@ impl IncomingMessage {
             self.seq = 0;
         }
         let reply = reply(&outcome, id);
-        if let (AcceptOutcome::Accepted(receipt, copies), Some(reply)) = (&outcome, &reply) {
+        if let (AcceptOutcome::Accepted(proof, copies), Some(reply)) = (&outcome, &reply) {
             let counters = &context.counters;
             counters.accept_seconds.observe(clock::now().duration_since(began).as_secs_f64());
             counters.accepted_messages.inc();
@@ -521,9 +527,9 @@ impl IncomingMessage {
             counters.accepted_bytes.inc_by(self.size);
             // The leader may have delivered it by now, and log summaries need the arrival first.
             let mut batch = context.log.batch(client.number);
-            batch.sent_by(examined.as_ref().and_then(Examined::outgoing));
+            batch.sent_by(content.as_ref().and_then(CheckedContent::outgoing));
             add_arrival(&mut batch, client, &self.transaction, id, &header.message_id, self.size);
-            examined.iter().for_each(|examined| batch.add(&examined.event(id)));
+            content.iter().for_each(|content| batch.add(&content.event(id)));
             if let Some(filtered) = filtered {
                 filtered.log(context, &mut batch, &self.transaction, (id, &header.message_id, self.size));
             }
@@ -533,7 +539,7 @@ impl IncomingMessage {
                 client,
                 &self.transaction,
                 (id, header.author.as_deref()),
-                (receipt, copies.as_deref()),
+                (proof, copies.as_deref()),
                 reply,
             );
             batch.write_shared().await;
@@ -572,7 +578,7 @@ impl IncomingMessage {
     fn replicate(&mut self, context: &ListenerContext, bytes: Vec<u8>) -> PieceInFlight {
         let (id, seq, held) = (self.ensure_id(context), self.seq, self.held.split_off(bytes.len()));
         self.seq += 1;
-        self.examination.iter_mut().for_each(|examination| examination.absorb(&bytes));
+        self.content_checks.iter_mut().for_each(|content_checks| content_checks.absorb(&bytes));
         if seq == 0 {
             self.copy = self.intake.first_copy();
         }

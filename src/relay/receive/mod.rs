@@ -16,9 +16,9 @@
 //! | `listener`, `proxy`, `tls` | sockets, the PROXY header, server certificates |
 //! | `connection` | the loop of one connection |
 //! | `session`, `session_policy`, `transaction`, `reject_replies` | the protocol state machine and its output (pure) |
-//! | `message_reader`, `trace`, `envelope` | message data and its pieces; the `Received` header; the envelope |
-//! | `examination` | the choice between checking a message and signing it |
-//! | `inspection`, `findings` | SPF, DKIM and DMARC; their field and their refusals |
+//! | `message_reader`, `received_header`, `envelope` | message data and its pieces; the `Received` header; the envelope |
+//! | `content_checks` | the choice between checking a message and signing it |
+//! | `sender_checks`, `findings` | SPF, DKIM and DMARC; their field and their refusals |
 //! | `filtering` | the content filter's part at RCPT and before the 250 |
 //! | `smarthost/` | customers' outgoing mail: logins, rights, signatures, refusals |
 //! | `intake`, `accept_log` | proposals to the cluster; the log lines of a 250 |
@@ -34,13 +34,12 @@ pub mod accept_log;
 mod client;
 mod client_name;
 pub mod connection;
+mod content_checks;
 pub mod context;
 mod envelope;
-mod examination;
 mod filtering;
 mod findings;
 pub mod health;
-pub mod inspection;
 pub mod intake;
 pub mod limits;
 pub mod listener;
@@ -49,12 +48,13 @@ pub mod not_accepting;
 pub mod plain_http;
 pub mod policy;
 pub mod proxy;
+pub mod received_header;
 pub mod refused_command;
 mod refused_mail;
 mod reject_replies;
+pub mod sender_checks;
 pub mod session;
 mod session_policy;
 pub mod smarthost;
 pub mod tls;
-pub mod trace;
 pub mod transaction;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-/// Longest time of which an heir repeats the hand-offs: a second, the commit of the first result, and its way to the debts.
+/// Longest time of which an heir repeats the hand-offs: a second, the commit of the first result, and its way to the pending updates.
 const UNCONFIRMED_MAX: Duration = Duration::from_millis(1200);
 
 /// A time in which a cluster's hand-offs may be repeated.

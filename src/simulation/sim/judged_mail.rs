@@ -10,7 +10,7 @@ use holdfast_cluster::{Bytes, Cluster, LogIndex};
 use holdfast_control::operations::records::{RecordChange, RecordWrite, commit};
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::message::{Envelope, Extensions, Recipient, RecipientState};
-use holdfast_core::queue::quarantine::{Class, Holder, Judged, Judgement, Position, QuarantineAct};
+use holdfast_core::queue::quarantine::{Class, Judged, Judgement, Position, QuarantineAct, QuarantineOwner};
 use holdfast_core::smtp::address::{Mailbox, ReversePath};
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::receive::intake::{AcceptOutcome, Intake};
@@ -33,8 +33,11 @@ const MIXES: [&[&str]; 6] = [
 ];
 
 /// `junk` is of another domain, so that a message has two holders.
-fn holder(name: &str) -> Holder {
-    Holder { customer: String::new(), domain: if name == "junk" { "alias.test" } else { DOMAINS[1] }.into() }
+fn holder(name: &str) -> QuarantineOwner {
+    QuarantineOwner {
+        customer: String::new(),
+        domain: if name == "junk" { "alias.test" } else { DOMAINS[1] }.into(),
+    }
 }
 
 fn address(name: &str) -> String {

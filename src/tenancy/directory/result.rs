@@ -1,6 +1,6 @@
 //! Pure. The result of a run for one domain.
 
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +61,7 @@ pub struct ListResult {
 
 impl ListResult {
     /// Notes what `plan` does to the list's addresses.
-    pub fn note_regrouping(&mut self, holder: &Holder, plan: &Regrouping) {
+    pub fn note_regrouping(&mut self, holder: &QuarantineOwner, plan: &Regrouping) {
         let line = |name: &String| plan.line(name, &holder.domain);
         self.regrouped = plan.joined.keys().chain(&plan.reassigned).take(NAMED_MAX).map(line).collect();
         self.regrouped_count = plan.joined.len() + plan.reassigned.len();

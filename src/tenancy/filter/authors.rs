@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 
 use super::place::{self, segment};
 use super::senders::SenderEntry;
@@ -112,7 +112,7 @@ fn invited_by_unknown(view: &View<'_>, realm: &Realm) -> ServiceResult<Vec<(Pers
 /// Returns the rights of the user of a record's mailbox.
 fn rights(view: &View<'_>, key: &str) -> ServiceResult<Option<UserRights>> {
     let [customer, domain, mailbox] = [1, 2, 3].map(|at| key.split('/').nth(at).unwrap_or_default());
-    let holder = Holder { customer: customer.into(), domain: domain.into() };
+    let holder = QuarantineOwner { customer: customer.into(), domain: domain.into() };
     let main = place::followed(view, &holder);
     let own = view.get(&Exceptions::prefix(&main).key(mailbox))?;
     // All mailboxes without exceptions have the same rights, and no name has a line break.

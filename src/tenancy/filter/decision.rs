@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::quarantine::options::Days;
-use holdfast_core::queue::quarantine::{Holder, ITEMS_MAX, ItemId, QuarantineAct};
+use holdfast_core::queue::quarantine::{ITEMS_MAX, ItemId, QuarantineAct, QuarantineOwner};
 use holdfast_core::queue::tables::record_partitions::Partition;
 use serde::{Deserialize, Serialize};
 
@@ -106,7 +106,7 @@ impl Decision {
         }
         done.into_iter().for_each(|item| tx.write(Self::key(customer, item).as_str(), None, None));
         for (item, decision) in all {
-            let holder = Holder { customer: customer.into(), domain: decision.domain.clone() };
+            let holder = QuarantineOwner { customer: customer.into(), domain: decision.domain.clone() };
             let end = decision
                 .at
                 .plus(place::quarantine_days(queue, &holder).ms().max(Days::default().ms()) / 1000);
@@ -148,19 +148,19 @@ pub struct Request {
 
 impl Request {
     /// Returns the list of a domain's requests, by item.
-    pub fn prefix(holder: &Holder) -> Prefix<Request> {
+    pub fn prefix(holder: &QuarantineOwner) -> Prefix<Request> {
         place::prefix(Kind::Request, holder)
     }
 
     /// Returns the key of the request for an item.
-    pub fn key(holder: &Holder, item: ItemId) -> Key<Request> {
+    pub fn key(holder: &QuarantineOwner, item: ItemId) -> Key<Request> {
         Self::prefix(holder).key(&item.to_string())
     }
 
     /// Writes a request for an item that is erased at `end`.
     pub fn save(
         tx: &mut Transaction<'_>,
-        holder: &Holder,
+        holder: &QuarantineOwner,
         item: ItemId,
         end: Timestamp,
     ) -> ServiceResult<()> {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use holdfast_core::queue::Message;
 use holdfast_core::queue::fleet::Cell;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use serde::{Deserialize, Serialize};
 
 use super::place::{self, segment};
@@ -91,22 +91,22 @@ pub struct Cursor {
 
 impl Cursor {
     /// Returns the list of a domain's cursors.
-    pub fn prefix(holder: &Holder) -> Prefix<Cursor> {
+    pub fn prefix(holder: &QuarantineOwner) -> Prefix<Cursor> {
         place::prefix(Kind::Digest, holder)
     }
 
     /// Returns the key of a mailbox's cursor, or of the domain's.
-    pub fn key(holder: &Holder, mailbox: Option<&str>) -> Key<Cursor> {
+    pub fn key(holder: &QuarantineOwner, mailbox: Option<&str>) -> Key<Cursor> {
         Self::prefix(holder).key(&segment(mailbox))
     }
 
     /// Reads the domain's cursor.
-    pub fn of_domain(view: &View<'_>, holder: &Holder) -> ServiceResult<Cursor> {
+    pub fn of_domain(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<Cursor> {
         Ok(view.get(&Self::key(holder, None))?.unwrap_or_default())
     }
 
     /// Writes it.
-    pub fn save(&self, tx: &mut Transaction<'_>, holder: &Holder) -> ServiceResult<()> {
+    pub fn save(&self, tx: &mut Transaction<'_>, holder: &QuarantineOwner) -> ServiceResult<()> {
         tx.put(&Self::key(holder, self.mailbox.as_deref()), self)
     }
 
@@ -122,7 +122,7 @@ impl Cursor {
     }
 
     /// Gives a mailbox its own cursor, where the domain's stands for it, unless it has one.
-    pub fn split_off(tx: &mut Transaction<'_>, holder: &Holder, mailbox: &str) -> ServiceResult<()> {
+    pub fn split_off(tx: &mut Transaction<'_>, holder: &QuarantineOwner, mailbox: &str) -> ServiceResult<()> {
         if tx.get(&Self::key(holder, Some(mailbox)))?.is_some() {
             return Ok(());
         }

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 
 use super::digest::Cursor;
 use super::packed_senders::{self, Stored};
@@ -38,7 +38,7 @@ impl<T> Mailboxes<T> {
 /// A record of a domain's filter.
 struct Found {
     kind: Kind,
-    holder: Holder,
+    holder: QuarantineOwner,
     /// The key after the domain: a mailbox's segment, and for a sender its name.
     rest: String,
     value: Vec<u8>,
@@ -66,7 +66,7 @@ impl Mailboxes<Mailboxes<String>> {
 fn find(
     view: &View<'_>,
     kinds: &[Kind],
-    holders: &[Holder],
+    holders: &[QuarantineOwner],
     keep: &dyn Fn(Kind, &str, Stored<'_>) -> bool,
 ) -> Vec<Found> {
     let (mut found, mut bytes) = (Vec::new(), 0);
@@ -85,19 +85,19 @@ fn find(
     found
 }
 
-fn of_mailboxes<T>(view: &View<'_>, holder: &Holder, names: &Mailboxes<T>) -> Vec<Found> {
+fn of_mailboxes<T>(view: &View<'_>, holder: &QuarantineOwner, names: &Mailboxes<T>) -> Vec<Found> {
     let kinds = LifeEvent::NewHolder.kinds(|fate| fate == Fate::SetAside);
     let keep =
         |_, rest: &str, _: Stored<'_>| names.0.contains_key(rest.split('/').next().unwrap_or_default());
     find(view, &kinds, &place::family(view, holder), &keep)
 }
 
-fn former_prefix(holder: &Holder, segment: &str, at_ms: u64) -> String {
+fn former_prefix(holder: &QuarantineOwner, segment: &str, at_ms: u64) -> String {
     format!("{}{segment}/{at_ms}/", place::prefix::<()>(Kind::FormerHolder, holder).as_str())
 }
 
 /// Sets aside the records of mailboxes that begin anew at `at_ms`.
-pub fn set_aside_some(tx: &mut Transaction<'_>, holder: &Holder, names: &Mailboxes<()>, at_ms: u64) {
+pub fn set_aside_some(tx: &mut Transaction<'_>, holder: &QuarantineOwner, names: &Mailboxes<()>, at_ms: u64) {
     let has_room = place::check_quota(tx, Kind::FormerHolder, holder, (STEP.0, RECORDS_MAX), "").is_ok();
     for found in of_mailboxes(tx, holder, names) {
         packed_senders::remove(tx, &found.key());
@@ -109,7 +109,7 @@ pub fn set_aside_some(tx: &mut Transaction<'_>, holder: &Holder, names: &Mailbox
 }
 
 /// Brings back what was set aside for the mailbox `name` at `at_ms`. Later records stay.
-pub fn bring_back_some(tx: &mut Transaction<'_>, holder: &Holder, name: &str, at_ms: u64) {
+pub fn bring_back_some(tx: &mut Transaction<'_>, holder: &QuarantineOwner, name: &str, at_ms: u64) {
     let prefix = former_prefix(holder, &segment(Some(name)), at_ms);
     let some = tx.scan(&prefix, None).take(STEP.0).map(|(key, value)| (key.to_owned(), value.to_vec()));
     for (key, value) in Vec::from_iter(some) {
@@ -138,7 +138,11 @@ fn joined(kind: Kind, present: Option<&[u8]>, coming: &[u8]) -> ServiceResult<Ve
 }
 
 /// Gives the records of each mailbox in `names` to the mailbox that it becomes an address of.
-pub fn join_some(tx: &mut Transaction<'_>, holder: &Holder, names: &Mailboxes<String>) -> ServiceResult<()> {
+pub fn join_some(
+    tx: &mut Transaction<'_>,
+    holder: &QuarantineOwner,
+    names: &Mailboxes<String>,
+) -> ServiceResult<()> {
     for found in of_mailboxes(tx, holder, names) {
         let main = &names.0[found.segment()];
         packed_senders::remove(tx, &found.key());
@@ -159,7 +163,11 @@ pub fn join_some(tx: &mut Transaction<'_>, holder: &Holder, names: &Mailboxes<St
 }
 
 /// Moves the digests of the mailboxes `mains` back to the domain's, which has served their new addresses.
-pub fn rewind_some(tx: &mut Transaction<'_>, holder: &Holder, mains: &BTreeSet<String>) -> ServiceResult<()> {
+pub fn rewind_some(
+    tx: &mut Transaction<'_>,
+    holder: &QuarantineOwner,
+    mains: &BTreeSet<String>,
+) -> ServiceResult<()> {
     let (since, prefix) = (Cursor::of_domain(tx, holder)?.since, Cursor::prefix(holder));
     let all = tx.scan(prefix.as_str(), None).filter_map(|(_, value)| decode::<Cursor>(value).ok());
     let ahead =
@@ -170,7 +178,7 @@ pub fn rewind_some(tx: &mut Transaction<'_>, holder: &Holder, mains: &BTreeSet<S
 /// Copies the settings, blocks and digest of each mailbox in `names` to its further addresses, which part from it.
 pub fn hand_down_some(
     tx: &mut Transaction<'_>,
-    holder: &Holder,
+    holder: &QuarantineOwner,
     names: &Mailboxes<Mailboxes<String>>,
 ) -> ServiceResult<()> {
     let (family, mut writes) = (place::family(tx, holder), Vec::new());
@@ -213,8 +221,8 @@ pub fn hand_down_some(
 pub fn copy_some(
     tx: &mut Transaction<'_>,
     event: LifeEvent,
-    from: &Holder,
-    to: &Holder,
+    from: &QuarantineOwner,
+    to: &QuarantineOwner,
 ) -> ServiceResult<()> {
     let change = |view: &View<'_>, kind: Kind, rest: &str, value: &[u8]| {
         let key = format!("{}{rest}", place::prefix::<()>(kind, to).as_str());

@@ -3,7 +3,7 @@
 //! Each key is `KIND/CUSTOMER/DOMAIN/…`, so a domain's next owner finds none of them.
 
 use holdfast_core::queue::Queue;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::quarantine::options::Days;
 use holdfast_core::queue::tables::record_partitions::Partition;
 use holdfast_core::text::thousands;
@@ -27,29 +27,32 @@ const DELETIONS_MAX: usize = 500;
 const CROWDED_MAX: usize = 500;
 
 /// Returns the holder that a claim is once it is proven.
-pub fn holder_of(claim: &Domain) -> Holder {
-    Holder { customer: claim.customer.to_string(), domain: claim.name.clone() }
+pub fn holder_of(claim: &Domain) -> QuarantineOwner {
+    QuarantineOwner { customer: claim.customer.to_string(), domain: claim.name.clone() }
 }
 
 /// Returns the holder whose settings count: for an alias, that of its main domain.
-pub fn followed(view: &View<'_>, holder: &Holder) -> Holder {
+pub fn followed(view: &View<'_>, holder: &QuarantineOwner) -> QuarantineOwner {
     let main = view.queue().alias_of(&holder.domain).filter(|_| is_owned(view, holder) == Ok(true));
-    Holder { customer: holder.customer.clone(), domain: main.unwrap_or(&holder.domain).into() }
+    QuarantineOwner { customer: holder.customer.clone(), domain: main.unwrap_or(&holder.domain).into() }
 }
 
 /// Lists the holder of a main domain, and those of its aliases.
-pub fn family(view: &View<'_>, main: &Holder) -> Vec<Holder> {
-    let aliases =
-        view.queue().aliases_of(&main.domain).into_iter().map(|domain| Holder { domain, ..main.clone() });
+pub fn family(view: &View<'_>, main: &QuarantineOwner) -> Vec<QuarantineOwner> {
+    let aliases = view
+        .queue()
+        .aliases_of(&main.domain)
+        .into_iter()
+        .map(|domain| QuarantineOwner { domain, ..main.clone() });
     std::iter::once(main.clone()).chain(aliases.filter(|it| is_owned(view, it) == Ok(true))).collect()
 }
 
 /// True if the holder's customer owns its domain now.
-pub fn is_owned(view: &View<'_>, holder: &Holder) -> ServiceResult<bool> {
+pub fn is_owned(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<bool> {
     Ok(view.get(&Owner::key(&holder.domain))?.is_some_and(|owner| owner.customer.as_str() == holder.customer))
 }
 
-pub(crate) fn prefix<T>(kind: Kind, holder: &Holder) -> Prefix<T> {
+pub(crate) fn prefix<T>(kind: Kind, holder: &QuarantineOwner) -> Prefix<T> {
     Prefix::new(kind, &format!("{}/{}/", holder.customer, holder.domain))
 }
 
@@ -62,7 +65,7 @@ pub(super) fn segment(mailbox: Option<&str>) -> String {
 pub(super) fn check_quota(
     view: &View<'_>,
     kind: Kind,
-    holder: &Holder,
+    holder: &QuarantineOwner,
     (more, max): (usize, usize),
     items: &str,
 ) -> ServiceResult<()> {
@@ -79,7 +82,7 @@ pub(super) fn check_quota(
 pub(super) fn check_addition(
     view: &View<'_>,
     kind: Kind,
-    holder: &Holder,
+    holder: &QuarantineOwner,
     (more, max): (usize, usize),
     items: &str,
 ) -> ServiceResult<()> {
@@ -106,23 +109,23 @@ struct FormerDomain {
     has_records: bool,
 }
 
-fn mark_key<T>(kind: Kind, holder: &Holder) -> Key<T> {
+fn mark_key<T>(kind: Kind, holder: &QuarantineOwner) -> Key<T> {
     Key::new(kind, &format!("{}/{}", holder.customer, holder.domain))
 }
 
 /// True if the holder's quarantine is to be erased.
-pub fn is_removed(view: &View<'_>, holder: &Holder) -> bool {
+pub fn is_removed(view: &View<'_>, holder: &QuarantineOwner) -> bool {
     let mark = view.get(&mark_key::<Removal>(Kind::FilterRemoval, holder));
     matches!(mark, Ok(Some(_))) && is_owned(view, holder) == Ok(false)
 }
 
 /// True if the holder's customer has lost the domain, so that none of its quarantine can be delivered.
-pub fn is_lost(view: &View<'_>, holder: &Holder) -> ServiceResult<bool> {
+pub fn is_lost(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<bool> {
     Ok(!holder.customer.is_empty() && !is_owned(view, holder)?)
 }
 
 /// Returns how long a holder's quarantined mail stays.
-pub fn quarantine_days(queue: &Queue, holder: &Holder) -> Days {
+pub fn quarantine_days(queue: &Queue, holder: &QuarantineOwner) -> Days {
     let (view, present) = (View::new(queue, Default::default()), queue.quarantine_days(holder));
     match view.peek(&mark_key::<FormerDomain>(Kind::FormerDomain, holder)) {
         // A new route's days must not erase the mail from before the loss.
@@ -140,9 +143,11 @@ pub fn former_domains(view: &View<'_>, customer: &CustomerId) -> ServiceResult<V
 }
 
 /// Lists the holders that have lost their domain, and may still have records of it.
-pub fn lost(view: &View<'_>) -> Vec<Holder> {
-    let holder =
-        |(customer, domain): (&str, &str)| Holder { customer: customer.into(), domain: domain.into() };
+pub fn lost(view: &View<'_>) -> Vec<QuarantineOwner> {
+    let holder = |(customer, domain): (&str, &str)| QuarantineOwner {
+        customer: customer.into(),
+        domain: domain.into(),
+    };
     let former = Prefix::<FormerDomain>::new(Kind::FormerDomain, "");
     let mut names = view.names(&former);
     names.retain(|name| matches!(view.peek(&former.key(name)), Ok(Some(mark)) if mark.has_records));
@@ -151,7 +156,7 @@ pub fn lost(view: &View<'_>) -> Vec<Holder> {
 }
 
 /// Deletes some records of a holder that [`lost`] has listed.
-pub fn clean_up(tx: &mut Transaction<'_>, holder: &Holder) -> ServiceResult<()> {
+pub fn clean_up(tx: &mut Transaction<'_>, holder: &QuarantineOwner) -> ServiceResult<()> {
     let key = mark_key::<FormerDomain>(Kind::FormerDomain, holder);
     if is_lost(tx, holder)?
         && !delete_some(tx, holder)
@@ -171,7 +176,7 @@ fn former_ttl_ms() -> u64 {
 }
 
 /// Deletes some of the records that end with a holder's domain. Returns true if more may be left.
-fn delete_some(tx: &mut Transaction<'_>, holder: &Holder) -> bool {
+fn delete_some(tx: &mut Transaction<'_>, holder: &QuarantineOwner) -> bool {
     let (records, kinds) = (tx.queue().records(), LifeEvent::DomainRemoved.kinds(Fate::deletes));
     let all = kinds.into_iter().flat_map(|kind| records.range(prefix::<()>(kind, holder).as_str(), None));
     let keys = Vec::from_iter(all.take(DELETIONS_MAX).map(|(key, _)| key));
@@ -206,7 +211,7 @@ pub(crate) fn forget(tx: &mut Transaction<'_>, claim: &Domain) {
 }
 
 /// Lets the mark of a domain that its former owner gets back end with the earlier mail. Returns true if it had one.
-pub(crate) fn regain(tx: &mut Transaction<'_>, holder: &Holder) -> ServiceResult<bool> {
+pub(crate) fn regain(tx: &mut Transaction<'_>, holder: &QuarantineOwner) -> ServiceResult<bool> {
     let (removal, former) = (
         mark_key::<Removal>(Kind::FilterRemoval, holder),
         mark_key::<FormerDomain>(Kind::FormerDomain, holder),
@@ -220,12 +225,12 @@ pub(crate) fn regain(tx: &mut Transaction<'_>, holder: &Holder) -> ServiceResult
 }
 
 /// Lists every holder under which a customer may have quarantined mail.
-pub fn possible_holders(view: &View<'_>, customer: &CustomerId) -> Vec<Holder> {
+pub fn possible_holders(view: &View<'_>, customer: &CustomerId) -> Vec<QuarantineOwner> {
     let mut holders = view.queue().holders_of(customer.as_str());
     if view.queue().has_other_cells() {
         let former = view.names(&Prefix::<FormerDomain>::new(Kind::FormerDomain, &format!("{customer}/")));
         let domains = view.names(&Domain::prefix(customer)).into_iter().chain(former);
-        holders.extend(domains.map(|domain| Holder { customer: customer.to_string(), domain }));
+        holders.extend(domains.map(|domain| QuarantineOwner { customer: customer.to_string(), domain }));
         holders.sort();
         holders.dedup();
     }

@@ -1,6 +1,6 @@
 //! Pure. The people and partners whom strangers must not pose as toward one domain.
 
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::record_change::VALUE_BYTES_MAX;
 use holdfast_core::smtp::address::Mailbox;
 use schemars::JsonSchema;
@@ -46,7 +46,7 @@ pub struct Stored(Option<Vec<u8>>, Vec<String>);
 
 impl Stored {
     /// Copies them. An alias has those of its main domain.
-    pub fn read(view: &View<'_>, holder: &Holder) -> Stored {
+    pub fn read(view: &View<'_>, holder: &QuarantineOwner) -> Stored {
         let main = place::followed(view, holder);
         let list = senders::list(&main, None);
         let all = packed_senders::scan(view, list.as_str()).map(|([_, name], entry)| (name, entry));
@@ -65,12 +65,12 @@ impl Stored {
 
 impl Protected {
     /// Returns the key.
-    pub fn key(holder: &Holder) -> Key<Protected> {
+    pub fn key(holder: &QuarantineOwner) -> Key<Protected> {
         place::prefix(Kind::Protected, holder).key(&segment(None))
     }
 
     /// Reads it. An alias has that of its main domain.
-    pub fn load(view: &View<'_>, holder: &Holder) -> ServiceResult<Protected> {
+    pub fn load(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<Protected> {
         Ok(view.get(&Self::key(&place::followed(view, holder)))?.unwrap_or_default())
     }
 

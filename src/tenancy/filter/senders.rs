@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use holdfast_authentication::author::is_within;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::{Mailbox, is_host_name};
 
@@ -42,7 +42,7 @@ const CUSTOMER_MAX: usize = 20_000;
 const LABELS_MAX: usize = 8;
 
 /// Returns the list of a mailbox, or of the whole domain.
-pub fn list(holder: &Holder, mailbox: Option<&str>) -> Prefix<SenderEntry> {
+pub fn list(holder: &QuarantineOwner, mailbox: Option<&str>) -> Prefix<SenderEntry> {
     Prefix::new(Kind::Sender, &format!("{}/{}/{}/", holder.customer, holder.domain, segment(mailbox)))
 }
 
@@ -51,7 +51,7 @@ pub fn list(holder: &Holder, mailbox: Option<&str>) -> Prefix<SenderEntry> {
 /// Each comes with the part of its key that stands for its mailbox.
 pub fn of_mailboxes(
     view: &View<'_>,
-    holder: &Holder,
+    holder: &QuarantineOwner,
     is_meant: &dyn Fn(&str) -> bool,
     max: usize,
 ) -> ServiceResult<Vec<(String, SenderEntry)>> {
@@ -127,7 +127,7 @@ pub fn parse(typed: &str) -> Option<String> {
 /// Adds `entries` to a list, or replaces those of the same senders.
 pub fn put(
     tx: &mut Transaction<'_>,
-    holder: &Holder,
+    holder: &QuarantineOwner,
     mailbox: Option<&str>,
     entries: &[SenderEntry],
 ) -> ServiceResult<()> {
@@ -194,7 +194,7 @@ fn covers(name: &str, address: &str) -> bool {
 /// The reseller's list counts unless a domain's list names the sender.
 pub fn matches(
     view: &View<'_>,
-    holder: &Holder,
+    holder: &QuarantineOwner,
     mailbox: &str,
     origin: &Origin<'_>,
 ) -> ServiceResult<Vec<Match>> {

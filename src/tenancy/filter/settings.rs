@@ -2,7 +2,7 @@
 //!
 //! Those that decide about all of a domain's mail are part of its `DomainSettings`.
 
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::quarantine::options::{QuarantineAt, RefuseAt};
 use holdfast_core::queue::quarantine::protection::Treatment;
 use schemars::JsonSchema;
@@ -108,7 +108,12 @@ impl UserRights {
     }
 
     /// Reads the rights of a mailbox. `log_in` is its domain's `mailbox_login`.
-    pub fn of(view: &View<'_>, holder: &Holder, log_in: bool, mailbox: &str) -> ServiceResult<UserRights> {
+    pub fn of(
+        view: &View<'_>,
+        holder: &QuarantineOwner,
+        log_in: bool,
+        mailbox: &str,
+    ) -> ServiceResult<UserRights> {
         let usual = DomainFilter::load(view, holder)?.rights(log_in);
         let own = Exceptions::load(view, holder, mailbox)?.rights;
         // An alias keeps what was withdrawn from a mailbox before it was one.
@@ -165,12 +170,12 @@ impl Default for DomainFilter {
 
 impl DomainFilter {
     /// Returns the key.
-    pub fn key(holder: &Holder) -> Key<DomainFilter> {
+    pub fn key(holder: &QuarantineOwner) -> Key<DomainFilter> {
         place::prefix(Kind::Filter, holder).key(&segment(None))
     }
 
     /// Reads it.
-    pub fn load(view: &View<'_>, holder: &Holder) -> ServiceResult<DomainFilter> {
+    pub fn load(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<DomainFilter> {
         Ok(view.get(&Self::key(&place::followed(view, holder)))?.unwrap_or_default())
     }
 
@@ -201,7 +206,7 @@ impl DomainFilter {
     }
 
     /// True if the holder's reported mail may lie in a corpus now.
-    pub fn consents(view: &View<'_>, holder: &Holder) -> ServiceResult<bool> {
+    pub fn consents(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<bool> {
         let Some(customer) = CustomerId::parse(&holder.customer) else { return Ok(false) };
         let is_open = Customer::find(view, &customer, false)?.is_some();
         Ok(is_open && place::is_owned(view, holder)? && Self::load(view, holder)?.share_reports)
@@ -241,17 +246,17 @@ pub struct MailboxWithExceptions {
 
 impl Exceptions {
     /// Returns the list of a domain's mailboxes that have any.
-    pub fn prefix(holder: &Holder) -> Prefix<MailboxWithExceptions> {
+    pub fn prefix(holder: &QuarantineOwner) -> Prefix<MailboxWithExceptions> {
         place::prefix(Kind::Mailbox, holder)
     }
 
     /// Returns the key of a mailbox's record in just this domain.
-    pub fn key(holder: &Holder, mailbox: &str) -> Key<MailboxWithExceptions> {
+    pub fn key(holder: &QuarantineOwner, mailbox: &str) -> Key<MailboxWithExceptions> {
         Self::prefix(holder).key(&segment(Some(mailbox)))
     }
 
     /// Reads those of a mailbox.
-    pub fn load(view: &View<'_>, holder: &Holder, mailbox: &str) -> ServiceResult<Exceptions> {
+    pub fn load(view: &View<'_>, holder: &QuarantineOwner, mailbox: &str) -> ServiceResult<Exceptions> {
         Ok(view
             .get(&Self::key(&place::followed(view, holder), mailbox))?
             .map(|it| it.filter)
@@ -259,7 +264,7 @@ impl Exceptions {
     }
 
     /// Reads them without the scores of a user who may not set any now.
-    pub fn in_effect(view: &View<'_>, holder: &Holder, mailbox: &str) -> ServiceResult<Exceptions> {
+    pub fn in_effect(view: &View<'_>, holder: &QuarantineOwner, mailbox: &str) -> ServiceResult<Exceptions> {
         let Some(own) = view.get(&Self::key(&place::followed(view, holder), mailbox))? else {
             return Ok(Exceptions::default());
         };
@@ -278,7 +283,7 @@ impl Exceptions {
     pub fn save(
         &self,
         tx: &mut Transaction<'_>,
-        holder: &Holder,
+        holder: &QuarantineOwner,
         mailbox: &str,
         by_user: bool,
     ) -> ServiceResult<()> {

@@ -25,7 +25,7 @@ use crate::domain_status::{DomainStatus, Faults, MailState};
 use crate::kind::Kind;
 use crate::record::to_json;
 use crate::site::Site;
-use crate::{CustomerId, Prefix, ServiceResult, Timestamp, Transaction, View, evidence, pause, secret};
+use crate::{CustomerId, Prefix, ServiceResult, Timestamp, Transaction, View, last_results, pause, secret};
 
 /// Time for which all must be well before the all-clear, unless the customer's own wait is shorter.
 const WELL_S: u64 = 5 * 60;
@@ -168,7 +168,7 @@ fn concerns_all(view: &View<'_>, faults: Faults) -> bool {
 /// Lists the customers that may have [`suspects`]; `None` if all may. Its work follows the troubled domains.
 pub fn suspected_customers(view: &View<'_>, faults: Faults) -> Option<BTreeSet<String>> {
     let (queue, prefix) = (view.queue(), Kind::Outage.key(""));
-    let domains = view.elsewhere().domains(queue).into_iter().chain(evidence::alarmed(queue));
+    let domains = view.elsewhere().domains(queue).into_iter().chain(last_results::alarmed(queue));
     let owners = domains.filter_map(|name| Some(view.peek(&Owner::key(name)).ok()??.customer.to_string()));
     let known = view.scan(&prefix, None).filter_map(|(name, _)| Some(name.split_once('/')?.0.to_owned()));
     (!concerns_all(view, faults)).then(|| owners.chain(known).collect())
@@ -178,7 +178,9 @@ pub fn suspected_customers(view: &View<'_>, faults: Faults) -> Option<BTreeSet<S
 pub fn suspects(view: &View<'_>, customer: &CustomerId, faults: Faults) -> ServiceResult<BTreeSet<String>> {
     let has_fault = concerns_all(view, faults);
     let mut names = view.names(&Domain::prefix(customer));
-    names.retain(|name| has_fault || view.waiting(name).is_some() || evidence::has_alarm(view.queue(), name));
+    names.retain(|name| {
+        has_fault || view.waiting(name).is_some() || last_results::has_alarm(view.queue(), name)
+    });
     Ok(view.all(&Outage::prefix(customer))?.into_iter().flat_map(|it| it.domains).chain(names).collect())
 }
 

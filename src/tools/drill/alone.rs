@@ -46,15 +46,15 @@ pub(super) async fn hold(step: &Step<'_>) {
     // An earlier 250 does not end the outage: a message that is delivered at once needs no copy.
     let alone = wait_until_alone(&session.link);
     let is_alone = tokio::time::timeout(outage + EFFECT_TIMEOUT, alone).await.is_ok();
-    let since = session.journal.now_ms();
+    let since = session.timeline.now_ms();
     let takes_mail = |node| {
-        let history = session.journal.history();
+        let history = session.timeline.history();
         history.sent.iter().rev().any(|it| it.node == node && it.begun_ms >= since && it.is_accepted())
     };
     let all_take_mail = || session.link.members.iter().all(|it| takes_mail(session.number(it.id)));
     if is_alone && wait_until(EFFECT_TIMEOUT, &all_take_mail).await {
         step.note(&|fault, now| fault.alone_ms = Some(now));
-        session.journal.event("each node of the last datacenter has taken mail again");
+        session.timeline.event("each node of the last datacenter has taken mail again");
     }
     step.hold(clock::after(step.duration)).await;
 }

@@ -12,9 +12,9 @@ use holdfast_control::operations::drill::search::SearchResult;
 use tokio::time::sleep;
 
 use super::history::{Balance, Evidence, Setup};
-use super::journal::Journal;
 use super::link::{Link, POLL_INTERVAL};
 use super::routes;
+use super::timeline::Timeline;
 
 /// First pause between two searches. It doubles, because a search reads whole files.
 const SEARCH_PAUSE: Duration = Duration::from_secs(1);
@@ -35,54 +35,54 @@ pub(super) async fn drain(link: &Link, limit: Duration) -> Option<usize> {
 }
 
 /// Waits for delivery and erasure, and reads all nodes.
-pub(super) async fn gather(link: &Link, journal: &Journal, setup: &Setup, limit: Duration) -> Evidence {
-    gather_all(&[(link, setup)], journal, limit).await.pop().unwrap_or_default()
+pub(super) async fn gather(link: &Link, timeline: &Timeline, setup: &Setup, limit: Duration) -> Evidence {
+    gather_all(&[(link, setup)], timeline, limit).await.pop().unwrap_or_default()
 }
 
 /// As [`gather`], for each cluster. A fleet erases its copies only once all clusters have delivered.
 pub(super) async fn gather_all(
     clusters: &[(&Link, &Setup)],
-    journal: &Journal,
+    timeline: &Timeline,
     limit: Duration,
 ) -> Vec<Evidence> {
-    journal.event("sending has ended; waiting for the last deliveries");
+    timeline.event("sending has ended; waiting for the last deliveries");
     let mut all = Vec::new();
     for (link, _) in clusters {
         all.push(Evidence { waiting: drain(link, limit).await, ..Evidence::default() });
     }
     if all.iter().all(|evidence| evidence.waiting.unwrap_or(0) == 0) {
-        journal.event("searching each node's files for the test messages");
+        timeline.event("searching each node's files for the test messages");
         let searches = clusters.iter().zip(&mut all);
-        join_all(searches.map(|((link, _), evidence)| Box::pin(search_all(link, journal, evidence, limit))))
+        join_all(searches.map(|((link, _), evidence)| Box::pin(search_all(link, timeline, evidence, limit))))
             .await;
     }
-    journal.event("trying the real routes again");
+    timeline.event("trying the real routes again");
     for ((link, setup), evidence) in clusters.iter().zip(&mut all) {
         Box::pin(read_routes_and_ledger(link, setup, evidence)).await;
     }
     // Last, so that the count includes as many repeats as possible.
-    journal.event("counting customers' mail in each node's trace journal");
+    timeline.event("counting customers' mail in each node's trace journal");
     for ((link, _), evidence) in clusters.iter().zip(&mut all) {
         for member in &link.members {
-            let mail = Box::pin(read_customer_mail(link, journal, member.id)).await;
+            let mail = Box::pin(read_customer_mail(link, timeline, member.id)).await;
             evidence.mail.insert(member.id, mail);
         }
     }
     all
 }
 
-async fn read_customer_mail(link: &Link, journal: &Journal, id: u64) -> Result<NodeMail, String> {
+async fn read_customer_mail(link: &Link, timeline: &Timeline, id: u64) -> Result<NodeMail, String> {
     link.poll(id).await.ok_or("it does not answer")?;
-    link.customer_mail(id, journal.now_ms()).await.map_err(|error| format!("{error:#}"))
+    link.customer_mail(id, timeline.now_ms()).await.map_err(|error| format!("{error:#}"))
 }
 
-async fn search_all(link: &Link, journal: &Journal, evidence: &mut Evidence, limit: Duration) {
+async fn search_all(link: &Link, timeline: &Timeline, evidence: &mut Evidence, limit: Duration) {
     let applied = link.poll_all().await.values().map(|view| view.applied).max().unwrap_or(0);
-    let searches = link.members.iter().map(|member| search(link, journal, member.id, applied, limit));
+    let searches = link.members.iter().map(|member| search(link, timeline, member.id, applied, limit));
     for (member, found) in link.members.iter().zip(join_all(searches).await) {
         match found {
             Ok(found) => drop(evidence.searches.insert(member.id, found)),
-            Err(error) => journal.event(&format!("node {} was not searched: {error:#}", member.id)),
+            Err(error) => timeline.event(&format!("node {} was not searched: {error:#}", member.id)),
         }
     }
 }
@@ -102,7 +102,7 @@ async fn read_routes_and_ledger(link: &Link, setup: &Setup, evidence: &mut Evide
 /// Searches a node until it is clean, or `erase_within` has passed since it reached `applied`.
 async fn search(
     link: &Link,
-    journal: &Journal,
+    timeline: &Timeline,
     id: u64,
     applied: u64,
     limit: Duration,
@@ -120,7 +120,7 @@ async fn search(
     loop {
         sleep(pause.min(erase_by.saturating_duration_since(clock::now()))).await;
         let is_final = clock::now() >= erase_by;
-        let found = link.search(id, journal.now_ms()).await?;
+        let found = link.search(id, timeline.now_ms()).await?;
         if found.readable == 0 || is_final {
             return Ok(found);
         }

@@ -40,17 +40,20 @@ pub(super) struct Step<'a> {
 impl Step<'_> {
     /// Opens the fault's record.
     pub(super) fn open(&self, text: &str) {
-        let journal = &self.session.journal;
-        let fault =
-            FaultRecord { nodes: self.nodes.clone(), ordered_ms: journal.now_ms(), ..FaultRecord::default() };
-        journal.history().faults.push(fault);
-        journal.event(text);
+        let timeline = &self.session.timeline;
+        let fault = FaultRecord {
+            nodes: self.nodes.clone(),
+            ordered_ms: timeline.now_ms(),
+            ..FaultRecord::default()
+        };
+        timeline.history().faults.push(fault);
+        timeline.event(text);
     }
 
     /// Changes the fault's record. `change` also gets the current time.
     pub(super) fn note(&self, change: &dyn Fn(&mut FaultRecord, u64)) {
-        if let Some(fault) = self.session.journal.history().faults.last_mut() {
-            change(fault, self.session.journal.now_ms());
+        if let Some(fault) = self.session.timeline.history().faults.last_mut() {
+            change(fault, self.session.timeline.now_ms());
         }
     }
 
@@ -61,7 +64,7 @@ impl Step<'_> {
 
     pub(super) fn heal(&self, text: &str) {
         self.note(&|fault, now| fault.ended_ms = Some(now));
-        self.session.journal.event(&format!("HEAL: {text}"));
+        self.session.timeline.event(&format!("HEAL: {text}"));
     }
 
     pub(super) async fn hand_over(&self) -> anyhow::Result<()> {
@@ -155,10 +158,10 @@ impl Step<'_> {
     /// Waits for `until` while the other nodes relay mail. Returns early if they stop, because the
     /// fault may then be causing a real outage.
     pub(super) async fn hold(&self, until: Instant) {
-        let journal = &self.session.journal;
+        let timeline = &self.session.timeline;
         let mut relays = self.relays_within(EFFECT_TIMEOUT).await;
         if relays {
-            journal.event("the other nodes accept and deliver mail");
+            timeline.event("the other nodes accept and deliver mail");
         }
         while relays && clock::now() < until {
             relays = self.relays_within(STALL_TIMEOUT).await;
@@ -167,26 +170,26 @@ impl Step<'_> {
             // If no node answers, this machine may be the one that is cut off.
             let is_seen = !self.session.views.borrow().is_empty();
             self.note(&|fault, _| (fault.stalled, fault.confirmed) = (is_seen, is_seen));
-            journal.event("the other nodes relay NO mail, so the fault must end now");
+            timeline.event("the other nodes relay NO mail, so the fault must end now");
         }
     }
 
     /// Returns true once a message that is sent after the call has arrived.
     async fn relays_within(&self, limit: Duration) -> bool {
-        let journal = &self.session.journal;
-        let since = journal.now_ms();
-        wait_until(limit, &|| journal.history().has_relayed(since, None)).await
+        let timeline = &self.session.timeline;
+        let since = timeline.now_ms();
+        wait_until(limit, &|| timeline.history().has_relayed(since, None)).await
     }
 
     /// Waits until every node of `sessions` has caught up and accepted a new message. Returns true if so.
     pub(super) async fn recover(&self, sessions: &[&Session]) -> bool {
-        let journal = &self.session.journal;
-        let since = journal.now_ms();
+        let timeline = &self.session.timeline;
+        let since = timeline.now_ms();
         let applied = |session: &&Session| session.views.borrow().values().map(|view| view.applied).max();
         let applied = Vec::from_iter(sessions.iter().map(applied));
         let is_back = |(session, applied): (&&Session, &Option<u64>)| {
             session.link.members.iter().all(|member| {
-                let history = journal.history();
+                let history = timeline.history();
                 let last = history.sent.iter().rev().find(|sent| sent.node == session.number(member.id));
                 last.is_some_and(|sent| sent.is_accepted() && sent.begun_ms >= since)
                     && session.is_serving(member.id)
@@ -195,7 +198,7 @@ impl Step<'_> {
         };
         let is_whole = wait_until(self.timeout, &|| sessions.iter().zip(&applied).all(is_back)).await;
         self.note(&|fault, now| fault.recovered_ms = is_whole.then_some(now));
-        journal.event(if is_whole { "all nodes take mail" } else { "NOT all nodes take mail again" });
+        timeline.event(if is_whole { "all nodes take mail" } else { "NOT all nodes take mail again" });
         is_whole
     }
 }

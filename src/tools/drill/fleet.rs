@@ -24,12 +24,12 @@ use tokio::time::{sleep, sleep_until};
 
 use super::faults::{EFFECT_TIMEOUT, Step, beat};
 use super::history::{Evidence, Place, SECOND_COPY_MS, Setup, TakeOver};
-use super::journal::{Journal, Printer};
 use super::link::{Link, POLL_INTERVAL};
 use super::run::{BASELINE, Plan, SILENCE_MAX, check_flow, show_progress};
 use super::session::{Candidate, Session, stop_signal, wait_until};
 use super::sink::{Sink, SinkMode};
 use super::summary::Summary;
+use super::timeline::{Printer, Timeline};
 use super::traffic::Traffic;
 use super::{alone, evidence};
 
@@ -48,13 +48,14 @@ pub async fn run(
     plan: &Plan,
     print: Printer,
 ) -> anyhow::Result<Summary> {
-    let journal = Arc::new(Journal::new(None, None, print));
+    let timeline = Arc::new(Timeline::new(None, None, print));
     let mut sessions = Vec::new();
     let drilled = async {
-        let setup =
-            Box::pin(begin(client, clients, plan, &journal, &mut sessions)).await.context("drill refused")?;
+        let setup = Box::pin(begin(client, clients, plan, &timeline, &mut sessions))
+            .await
+            .context("drill refused")?;
         let evidence = Box::pin(exercise_until_stopped(&sessions, &setup, plan)).await?;
-        Ok(Summary::new(Some(&plan.scenario), &setup, &journal.history(), &evidence))
+        Ok(Summary::new(Some(&plan.scenario), &setup, &timeline.history(), &evidence))
     };
     let summary = drilled.await;
     join_all(sessions.iter().map(|session| session.end())).await;
@@ -66,7 +67,7 @@ async fn begin(
     client: AdminClient,
     clients: Clients<'_>,
     plan: &Plan,
-    journal: &Arc<Journal>,
+    timeline: &Arc<Timeline>,
     sessions: &mut Vec<Rc<Session>>,
 ) -> anyhow::Result<Setup> {
     let (given, _) = Link::open(client).await?;
@@ -113,14 +114,14 @@ async fn begin(
     }
     plan.addresses.check(&candidates)?;
     check_fleet(&Vec::from_iter(candidates.iter().map(|candidate| &candidate.link))).await?;
-    let sink =
-        Sink::start(plan.addresses.sink, &candidates[0].leader.admin, &given.secret, journal.clone()).await?;
+    let sink = Sink::start(plan.addresses.sink, &candidates[0].leader.admin, &given.secret, timeline.clone())
+        .await?;
     let mut setup =
-        Setup { secret: given.secret.clone(), started_unix_ms: journal.started_unix_ms, ..Setup::default() };
+        Setup { secret: given.secret.clone(), started_unix_ms: timeline.started_unix_ms, ..Setup::default() };
     (setup.cluster, setup.sites) = (names.join(", "), sites);
     for (candidate, name) in candidates.into_iter().zip(names) {
         let fault = plan.scenario.drill.cause.fault().filter(|_| plan.scenario.crashes(&setup.sites[name].1));
-        let start = Session::start(candidate, plan.scenario.name(), fault, journal.clone(), sink.clone());
+        let start = Session::start(candidate, plan.scenario.name(), fault, timeline.clone(), sink.clone());
         let (session, own) = Box::pin(start).await.with_context(|| name.to_string())?;
         setup
             .members
@@ -163,7 +164,7 @@ async fn exercise_until_stopped(
     setup: &Setup,
     plan: &Plan,
 ) -> anyhow::Result<Evidence> {
-    let (journal, stop) = (&sessions[0].journal, stop_signal()?);
+    let (timeline, stop) = (&sessions[0].timeline, stop_signal()?);
     let is_lost = |session: &Session| {
         session.place.as_ref().is_some_and(|it| plan.scenario.crashes(&setup.sites[&it.name].1))
     };
@@ -173,7 +174,7 @@ async fn exercise_until_stopped(
         Box::pin(session.interruption(if is_lost(session) { Duration::MAX } else { SILENCE_MAX }))
     });
     let exercise = async {
-        let traffic = Traffic::new(setup, journal, plan.load, 1);
+        let traffic = Traffic::new(setup, timeline, plan.load, 1);
         let send = async {
             traffic.run().await;
             Ok(())
@@ -186,11 +187,11 @@ async fn exercise_until_stopped(
         evidence = Box::pin(exercise) => evidence.map_err(|error| format!("{error:#}")),
         (why, index, _) = select_all(interruptions) => Err(format!("in {}, {why}", setup.datacenters[index].0.name)),
         () = stop => Err("the operator stopped the drill".into()),
-        never = show_progress(journal) => match never {},
+        never = show_progress(timeline) => match never {},
     };
     sessions[0].sink.set_mode(SinkMode::Up);
     Ok(evidence.unwrap_or_else(|why| {
-        journal.event(&format!("STOP: {why}; any fault heals now"));
+        timeline.event(&format!("STOP: {why}; any fault heals now"));
         Evidence { interrupted: Some(why), ..Evidence::default() }
     }))
 }
@@ -198,22 +199,22 @@ async fn exercise_until_stopped(
 /// Crashes the nodes of `lost` until a `living` datacenter has delivered their mail. Dropping the
 /// future closes the lifelines, which heals.
 async fn lose(lost: &[&Session], living: &[&Session], setup: &Setup, plan: &Plan) -> anyhow::Result<()> {
-    let (journal, sink, name) = (&lost[0].journal, &lost[0].sink, &names_of(lost).join(" and "));
+    let (timeline, sink, name) = (&lost[0].timeline, &lost[0].sink, &names_of(lost).join(" and "));
     let members =
         Vec::from_iter(lost.iter().flat_map(|at| at.link.members.iter().map(move |it| (at, it.id))));
     let (all, leaves_one) = ([living, lost].concat(), plan.scenario.leaves_one());
     let links = Vec::from_iter(all.iter().map(|session| &session.link));
-    check_flow(journal, setup, plan).await?;
+    check_flow(timeline, setup, plan).await?;
     wait_for_fleet(&links, EFFECT_TIMEOUT).await?;
     let nodes = BTreeSet::from_iter(members.iter().map(|(at, id)| at.number(*id)));
     let step = Step { session: living[0], nodes, duration: plan.duration, timeout: plan.timeout };
 
-    journal.event("the destination delays its replies, so that test mail waits");
+    timeline.event("the destination delays its replies, so that test mail waits");
     sink.set_mode(SinkMode::Stalled);
-    let since = journal.now_ms();
+    let since = timeline.now_ms();
     sleep(PILE_UP).await;
     let has_waiting = || {
-        let history = journal.history();
+        let history = timeline.history();
         history
             .sent
             .iter()
@@ -237,10 +238,10 @@ async fn lose(lost: &[&Session], living: &[&Session], setup: &Setup, plan: &Plan
     step.heal(&format!("the nodes of {name} start again"));
 
     if let Err(why) = wait_for_fleet(&links, plan.timeout).await {
-        journal.event(&format!("the fleet is NOT whole again: {why:#}"));
+        timeline.event(&format!("the fleet is NOT whole again: {why:#}"));
         return Ok(());
     }
-    journal.event(&format!("the fleet has {name} back, and all copies are current"));
+    timeline.event(&format!("the fleet has {name} back, and all copies are current"));
     if step.recover(&all).await {
         sleep(BASELINE.min(plan.duration)).await;
     }
@@ -282,34 +283,34 @@ async fn confirm_and_take_over(
     leaves_one: bool,
 ) -> anyhow::Result<()> {
     let name = &names_of(lost).join(" and ");
-    let (journal, until) = (&step.session.journal, clock::after(step.duration));
+    let (timeline, until) = (&step.session.timeline, clock::after(step.duration));
     let is_gone = wait_until(EFFECT_TIMEOUT, &|| lost.iter().all(|it| it.views.borrow().is_empty())).await;
     ensure!(is_gone, "the fault had no visible effect on {name}: see its nodes' standard error");
     step.note(&|fault, now| (fault.confirmed, fault.sink_resumed_ms) = (true, Some(now)));
     step.session.sink.set_mode(SinkMode::Up);
     let take_over = async {
-        journal.event(&format!("TAKEOVER: ordered; it waits until the lease of {name} has run out"));
+        timeline.event(&format!("TAKEOVER: ordered; it waits until the lease of {name} has run out"));
         let answer = Box::pin(take_over_cells(lost, living, setup, leaves_one)).await;
         let done = match answer {
             Ok(done) => done,
             Err(error) => {
-                journal.event(&format!("the takeover FAILED: {error:#}"));
+                timeline.event(&format!("the takeover FAILED: {error:#}"));
                 return step.note(&|fault, _| fault.take_over = Some(TakeOver::Failed(format!("{error:#}"))));
             }
         };
         let verb = if done.heir.contains(" and ") { "have" } else { "has" };
-        journal.event(&format!(
+        timeline.event(&format!(
             "{} {verb} adopted {} of {name}",
             done.heir,
             counted(done.adopted, "message")
         ));
         step.note(&|fault, _| fault.take_over = Some(TakeOver::Done(done.clone())));
         let has_all = || {
-            let history = journal.history();
+            let history = timeline.history();
             history.faults.iter().all(|fault| history.left_behind(fault).values().all(Option::is_some))
         };
         if wait_until(EFFECT_TIMEOUT, &has_all).await {
-            journal.event(&format!("all test mail that waited in {name} has arrived"));
+            timeline.event(&format!("all test mail that waited in {name} has arrived"));
             sleep_until(until.into()).await;
         }
     };
@@ -327,7 +328,7 @@ async fn confirm_and_take_over(
 /// Reads all clusters, and sums up what the judge needs of the whole fleet.
 async fn gather(sessions: &[Rc<Session>], setup: &Setup, limit: Duration) -> Evidence {
     let clusters = sessions.iter().zip(&setup.datacenters).map(|(session, (_, own))| (&session.link, own));
-    let mut datacenters = evidence::gather_all(&Vec::from_iter(clusters), &sessions[0].journal, limit).await;
+    let mut datacenters = evidence::gather_all(&Vec::from_iter(clusters), &sessions[0].timeline, limit).await;
     let mail = sessions.iter().zip(&mut datacenters).flat_map(|(session, own)| {
         std::mem::take(&mut own.mail).into_iter().map(|(id, mail)| (session.number(id), mail))
     });

@@ -19,7 +19,7 @@ const REMINDER_DELAY: Duration = Duration::from_secs(4);
 
 /// Asks the operator to cut a feed and to restore it.
 pub(super) async fn cut_feed(step: &Step<'_>, feed: Feed, label: &str) -> anyhow::Result<()> {
-    let (session, journal) = (step.session, &step.session.journal);
+    let (session, timeline) = (step.session, &step.session.timeline);
     let (name, nodes) = (format!("{} {label}", feed.noun()), name_nodes(&step.nodes));
     let before = session.views.borrow().clone();
     let mut enter = enter_key();
@@ -28,11 +28,11 @@ pub(super) async fn cut_feed(step: &Step<'_>, feed: Feed, label: &str) -> anyhow
     let gone = remind_until(step, &mut enter, &reminder, Box::pin(session.until_gone(&step.nodes)));
     timeout(step.timeout, gone).await.ok().with_context(|| format!("{name} was not seen to fail"))?;
     let began_ms =
-        step.nodes.iter().filter_map(|id| journal.history().states(*id).last().map(|span| span.1)).min();
+        step.nodes.iter().filter_map(|id| timeline.history().states(*id).last().map(|span| span.1)).min();
     step.note(&|fault, _| (fault.began_ms, fault.confirmed) = (began_ms, true));
-    journal.event(&format!("FAULT: the cluster has lost {nodes}"));
+    timeline.event(&format!("FAULT: the cluster has lost {nodes}"));
     step.hold(clock::after(step.duration)).await;
-    journal.event(&format!("ACTION: now restore {name}; Enter when done"));
+    timeline.event(&format!("ACTION: now restore {name}; Enter when done"));
     let is_back = || step.nodes.iter().all(|id| session.is_serving(*id));
     let back = async {
         wait_until(step.timeout, &is_back).await;
@@ -40,7 +40,7 @@ pub(super) async fn cut_feed(step: &Step<'_>, feed: Feed, label: &str) -> anyhow
     remind_until(step, &mut enter, &format!("no sign of {nodes} yet; waiting"), Box::pin(back)).await;
     ensure!(is_back(), "{nodes} did not come back within --timeout");
     step.note(&|fault, now| fault.ended_ms = Some(now));
-    journal.event(&format!("HEAL: the cluster has {nodes} again"));
+    timeline.event(&format!("HEAL: the cluster has {nodes} again"));
     for id in step.nodes.iter().filter(|_| feed == Feed::Power) {
         let (Some(old), Some(new)) = (before.get(id), session.view(*id)) else { continue };
         let remark = if new.starts == old.starts {
@@ -51,7 +51,7 @@ pub(super) async fn cut_feed(step: &Step<'_>, feed: Feed, label: &str) -> anyhow
         } else {
             "started anew after its machine had rebooted"
         };
-        journal.event(&format!("node {id} {remark}"));
+        timeline.event(&format!("node {id} {remark}"));
         step.note(&|fault, _| fault.remarks.push(format!("Node {id} {remark}.")));
     }
     Ok(())
@@ -69,7 +69,7 @@ async fn remind_until(
     let remind = async {
         while enter.recv().await.is_some() {
             sleep(REMINDER_DELAY).await;
-            step.session.journal.progress(reminder);
+            step.session.timeline.progress(reminder);
         }
         std::future::pending().await
     };

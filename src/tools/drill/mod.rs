@@ -12,7 +12,7 @@
 //! | `step_aside`, `step_aside_verdict` | watching a leader that half works; its judgement |
 //! | `fleet`, `alone`, `fleet_verdict` | the loss of a datacenter, with a session in each cluster; its judgement |
 //! | `traffic`, `sink` | the drill's clients and its destination |
-//! | `history`, `journal`, `evidence` | the record; its writer; the nodes' final state |
+//! | `history`, `timeline`, `evidence` | the record; its writer; the nodes' final state |
 //! | `verdict`, `routes`, `summary` | the judgement; that of the real routes; the result as JSON and text |
 //! | `customers`, `failovers` | the count of customers' mail; the failures that excuse a duplicate |
 //! | `page`, `plot` | the HTML report |
@@ -27,7 +27,6 @@ mod faults;
 pub mod fleet;
 mod fleet_verdict;
 mod history;
-pub mod journal;
 mod link;
 mod manual;
 pub mod own;
@@ -40,6 +39,7 @@ mod sink;
 mod step_aside;
 mod step_aside_verdict;
 pub mod summary;
+pub mod timeline;
 pub mod timer;
 pub mod traffic;
 pub mod verdict;

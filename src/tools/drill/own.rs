@@ -14,10 +14,10 @@ use holdfast_control::admin::client::AdminClient;
 
 use super::evidence;
 use super::history::{History, Setup};
-use super::journal::{Journal, Printer};
 use super::link::Link;
 use super::session::{Addresses, Session, stop_signal, wait_until};
 use super::summary::Summary;
+use super::timeline::{Printer, Timeline};
 use super::traffic::{Load, Traffic};
 
 /// Holds the [`Setup`] with the drill's secret. `send` and `judge` lock it.
@@ -55,7 +55,7 @@ pub async fn sink(
         "{name} holds another drill: choose a new directory"
     );
     file.set_len(0)?;
-    let begin = Session::begin(client, None, addresses, Journal::new(None, Some(file), print));
+    let begin = Session::begin(client, None, addresses, Timeline::new(None, Some(file), print));
     let (session, setup) = Box::pin(begin).await.context("drill refused")?;
     let stop = stop_signal()?;
     let draft = dir.join(format!("{SETUP_FILE}.{}", setup.started_unix_ms));
@@ -63,18 +63,18 @@ pub async fn sink(
         .write_all(&serde_json::to_vec(&setup)?)
         .with_context(|| format!("writing to {name}"))?;
     fs::rename(draft, dir.join(SETUP_FILE))?;
-    session.journal.progress(&format!(
+    session.timeline.progress(&format!(
         "ready for `holdfast drill send {name}`; keep this running until `drill judge` is done"
     ));
     tokio::select! {
-        why = session.interruption(Duration::MAX) => session.journal.event(&why),
-        () = stop => session.journal.event("the sink was stopped"),
+        why = session.interruption(Duration::MAX) => session.timeline.event(&why),
+        () = stop => session.timeline.event("the sink was stopped"),
     }
     session.end().await;
-    if let Some(failure) = session.journal.failure.get() {
+    if let Some(failure) = session.timeline.failure.get() {
         bail!("{failure}");
     }
-    Ok(session.journal.history().received.len())
+    Ok(session.timeline.history().received.len())
 }
 
 /// Sends mail for `duration` or until stopped. Returns the numbers of attempts and of 250s.
@@ -95,19 +95,19 @@ pub async fn send(
     let earlier = read_history(dir)?;
     let numbers =
         earlier.sent.iter().map(|sent| sent.number).chain(earlier.received.iter().map(|copy| copy.number));
-    let journal = Journal::new(Some(setup.started_unix_ms), Some(file), print);
-    let traffic = Traffic::new(&setup, &journal, load, numbers.max().map_or(1, |last| last + NUMBER_GAP));
+    let timeline = Timeline::new(Some(setup.started_unix_ms), Some(file), print);
+    let traffic = Traffic::new(&setup, &timeline, load, numbers.max().map_or(1, |last| last + NUMBER_GAP));
     let signal = stop_signal()?;
     let stop = async {
-        let has_failed = || journal.failure.get().is_some();
+        let has_failed = || timeline.failure.get().is_some();
         tokio::select! { _ = wait_until(duration, &has_failed) => {}, () = signal => {} }
         traffic.stop();
     };
     tokio::join!(traffic.run(), stop);
-    if let Some(failure) = journal.failure.get() {
+    if let Some(failure) = timeline.failure.get() {
         bail!("{failure}");
     }
-    let sent = &journal.history().sent;
+    let sent = &timeline.history().sent;
     Ok((sent.len(), sent.iter().filter(|sent| sent.is_accepted()).count()))
 }
 
@@ -133,10 +133,10 @@ pub async fn judge(
     members.dedup_by_key(|member| member.id);
     let setup = Setup { members: members.clone(), ..setup };
     let link = Link { client: link.client, secret: setup.secret.clone(), members };
-    let journal = Journal::new(Some(setup.started_unix_ms), None, print);
-    let evidence = Box::pin(evidence::gather(&link, &journal, &setup, timeout)).await;
+    let timeline = Timeline::new(Some(setup.started_unix_ms), None, print);
+    let evidence = Box::pin(evidence::gather(&link, &timeline, &setup, timeout)).await;
     let mut history = read_history(dir)?;
-    history.events.append(&mut journal.history().events);
+    history.events.append(&mut timeline.history().events);
     history.events.sort_by_key(|event| event.at_ms);
     Ok(Summary::new(None, &setup, &history, &evidence))
 }

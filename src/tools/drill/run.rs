@@ -14,9 +14,9 @@ use tokio::time::sleep;
 use super::catalog::{Cause, Scenario, problem_words};
 use super::faults::Step;
 use super::history::{Evidence, Setup};
-use super::journal::{Journal, Printer};
 use super::session::{Addresses, Session, stop_signal, wait_until};
 use super::summary::Summary;
+use super::timeline::{Printer, Timeline};
 use super::traffic::{Load, Traffic};
 use super::{evidence, manual, step_aside};
 
@@ -42,7 +42,7 @@ pub struct Plan {
 /// Runs a drill. An error means that it was refused before any fault.
 pub async fn run(client: AdminClient, plan: &Plan, print: Printer) -> anyhow::Result<Summary> {
     let begin =
-        Session::begin(client, Some(&plan.scenario), &plan.addresses, Journal::new(None, None, print));
+        Session::begin(client, Some(&plan.scenario), &plan.addresses, Timeline::new(None, None, print));
     let (session, setup) = Box::pin(begin).await.context("drill refused")?;
     let is_manual = matches!(plan.scenario.drill.cause, Cause::Operator(_));
     let stop = stop_signal()?;
@@ -50,34 +50,34 @@ pub async fn run(client: AdminClient, plan: &Plan, print: Printer) -> anyhow::Re
         evidence = Box::pin(exercise(&session, &setup, plan)) => evidence.map_err(|error| format!("{error:#}")),
         why = session.interruption(if is_manual { plan.timeout } else { SILENCE_MAX }) => Err(why),
         () = stop => Err("the operator stopped the drill".into()),
-        never = show_progress(&session.journal) => match never {},
+        never = show_progress(&session.timeline) => match never {},
     };
     let evidence = evidence.unwrap_or_else(|why| {
         let next = if is_manual { "restore whatever you have cut" } else { "any fault heals now" };
-        session.journal.event(&format!("STOP: {why}; {next}"));
+        session.timeline.event(&format!("STOP: {why}; {next}"));
         Evidence { interrupted: Some(why), ..Evidence::default() }
     });
-    let history = session.journal.history().clone();
+    let history = session.timeline.history().clone();
     session.end().await;
     Ok(Summary::new(Some(&plan.scenario), &setup, &history, &evidence))
 }
 
 async fn exercise(session: &Session, setup: &Setup, plan: &Plan) -> anyhow::Result<Evidence> {
-    let traffic = Traffic::new(setup, &session.journal, plan.load, 1);
+    let traffic = Traffic::new(setup, &session.timeline, plan.load, 1);
     let send = async {
         traffic.run().await;
         Ok(())
     };
     let faults = async { Box::pin(cause_faults(session, setup, plan)).await.map(|()| traffic.stop()) };
     try_join(send, faults).await?;
-    Ok(Box::pin(evidence::gather(&session.link, &session.journal, setup, plan.timeout)).await)
+    Ok(Box::pin(evidence::gather(&session.link, &session.timeline, setup, plan.timeout)).await)
 }
 
 /// Lets undisturbed mail flow for a moment, and fails unless all of it is accepted.
-pub(super) async fn check_flow(journal: &Journal, setup: &Setup, plan: &Plan) -> anyhow::Result<()> {
-    let flows = wait_until(plan.timeout, &|| !journal.history().received.is_empty()).await;
+pub(super) async fn check_flow(timeline: &Timeline, setup: &Setup, plan: &Plan) -> anyhow::Result<()> {
+    let flows = wait_until(plan.timeout, &|| !timeline.history().received.is_empty()).await;
     sleep(BASELINE.min(plan.duration)).await;
-    let failed = journal.history().sent.iter().find_map(|sent| sent.failure(setup));
+    let failed = timeline.history().sent.iter().find_map(|sent| sent.failure(setup));
     ensure!(
         flows && failed.is_none(),
         "mail fails even without a fault ({})",
@@ -88,7 +88,7 @@ pub(super) async fn check_flow(journal: &Journal, setup: &Setup, plan: &Plan) ->
 
 async fn cause_faults(session: &Session, setup: &Setup, plan: &Plan) -> anyhow::Result<()> {
     let (cause, baseline) = (plan.scenario.drill.cause, BASELINE.min(plan.duration));
-    check_flow(&session.journal, setup, plan).await?;
+    check_flow(&session.timeline, setup, plan).await?;
     let was_green = Box::pin(session.status()).await.is_some_and(|status| status.is_good());
     // A red status could show neither such a fault nor its end.
     let needs_green = cause.fault().and_then(problem_words).is_some();
@@ -120,14 +120,14 @@ async fn cause_faults(session: &Session, setup: &Setup, plan: &Plan) -> anyhow::
     Ok(())
 }
 
-pub(super) async fn show_progress(journal: &Journal) -> Infallible {
+pub(super) async fn show_progress(timeline: &Timeline) -> Infallible {
     loop {
         sleep(PROGRESS_INTERVAL).await;
-        let history = journal.history();
+        let history = timeline.history();
         // A prompt stays the last line.
         if history.events.last().is_none_or(|event| !event.text.starts_with("ACTION")) {
             let accepted = history.sent.iter().filter(|sent| sent.is_accepted()).count();
-            journal.progress(&format!("so far {accepted} accepted, {} arrivals", history.received.len()));
+            timeline.progress(&format!("so far {accepted} accepted, {} arrivals", history.received.len()));
         }
     }
 }

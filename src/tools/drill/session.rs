@@ -23,9 +23,9 @@ use tokio::time::{sleep, timeout};
 use super::catalog::Scenario;
 use super::evidence;
 use super::history::{Balance, NodeState, Place, Record, Sample, Setup};
-use super::journal::Journal;
 use super::link::{Link, POLL_INTERVAL, leader_among};
 use super::sink::{Sink, SinkMode};
+use super::timeline::Timeline;
 use super::traffic;
 use crate::testmail::smtp_client::Connection;
 
@@ -97,7 +97,7 @@ impl Candidate {
 
 pub(super) struct Session {
     pub(super) link: Link,
-    pub(super) journal: Arc<Journal>,
+    pub(super) timeline: Arc<Timeline>,
     pub(super) sink: Arc<Sink>,
     /// The cluster's place, in a fleet's drill.
     pub(super) place: Option<Place>,
@@ -111,18 +111,18 @@ impl Session {
         client: AdminClient,
         scenario: Option<&Scenario>,
         addresses: &Addresses,
-        journal: Journal,
+        timeline: Timeline,
     ) -> anyhow::Result<(Rc<Session>, Setup)> {
         let (link, survey) = Link::open(client).await?;
         let losses = scenario.map(|scenario| scenario.steps(&survey)).transpose()?.unwrap_or_default();
         let candidate = Candidate::check((link, survey), None, losses, addresses).await?;
         addresses.check(std::slice::from_ref(&candidate))?;
         let (leader, secret) = (&candidate.leader.admin, &candidate.link.secret);
-        let journal = Arc::new(journal);
-        let sink = Sink::start(addresses.sink, leader, secret, journal.clone()).await?;
+        let timeline = Arc::new(timeline);
+        let sink = Sink::start(addresses.sink, leader, secret, timeline.clone()).await?;
         let name = scenario.map_or("sink".into(), Scenario::name);
         let fault = scenario.and_then(|scenario| scenario.drill.cause.fault());
-        Session::start(candidate, name, fault, journal, sink).await
+        Session::start(candidate, name, fault, timeline, sink).await
     }
 
     /// Begins the drill `name` in a checked cluster, whose nodes must allow `fault`.
@@ -130,11 +130,11 @@ impl Session {
         Candidate { link, leader, survey, place, views, smtp }: Candidate,
         name: String,
         fault: Option<Fault>,
-        journal: Arc<Journal>,
+        timeline: Arc<Timeline>,
         sink: Arc<Sink>,
     ) -> anyhow::Result<(Rc<Session>, Setup)> {
         link.ask(leader.id, DrillAction::Begin(name, sink.address)).await?;
-        let session = Rc::new(Session { link, journal, sink, place, views: RefCell::new(views) });
+        let session = Rc::new(Session { link, timeline, sink, place, views: RefCell::new(views) });
         for member in &survey.members {
             tokio::task::spawn_local(session.clone().watch(member.id));
         }
@@ -154,16 +154,16 @@ impl Session {
         smtp: BTreeMap<u64, String>,
         fault: Option<Fault>,
     ) -> anyhow::Result<Setup> {
-        let (link, journal) = (&self.link, &self.journal);
+        let (link, timeline) = (&self.link, &self.timeline);
         for id in smtp.keys() {
             link.ask(*id, DrillAction::CheckNode(fault)).await?;
         }
         let of = self.place.as_ref().map_or(String::new(), |place| format!(" of {}", place.name));
         let leader = survey.leader.unwrap_or(0);
-        journal.event(&format!("all {} nodes{of} are healthy; node {leader} leads", smtp.len()));
+        timeline.event(&format!("all {} nodes{of} are healthy; node {leader} leads", smtp.len()));
         if self.place.as_ref().is_none_or(|place| place.first == 1) {
             let (domain, sink) = (drill_domain::domain(&link.secret), self.sink.address);
-            journal.progress(&format!("{domain} is routed to this command at {sink}"));
+            timeline.progress(&format!("{domain} is routed to this command at {sink}"));
         }
         self.sink.set_mode(SinkMode::Paused);
         let proven = try_join_all(smtp.iter().map(|(id, address)| self.send_control(*id, address))).await;
@@ -175,11 +175,11 @@ impl Session {
             "the leader delivers nothing to {}: see its mail log, and --sink",
             self.sink.address
         );
-        journal.progress(&format!("trying the real routes from every node{of}"));
+        timeline.progress(&format!("trying the real routes from every node{of}"));
         Ok(Setup {
             secret: link.secret.clone(),
             cluster: survey.cluster,
-            started_unix_ms: journal.started_unix_ms,
+            started_unix_ms: timeline.started_unix_ms,
             members: survey.members,
             smtp,
             before: Balance::of_all(&link.poll_all().await),
@@ -214,11 +214,11 @@ impl Session {
     async fn watch(self: Rc<Self>, node: u64) {
         let mut known = describe(self.view(node).as_ref());
         loop {
-            let asked_ms = self.journal.now_ms();
+            let asked_ms = self.timeline.now_ms();
             let view = self.link.poll(node).await;
-            self.journal.record(Record::Sample(Sample {
+            self.timeline.record(Record::Sample(Sample {
                 node: self.number(node),
-                at_ms: if view.is_some() { self.journal.now_ms() } else { asked_ms },
+                at_ms: if view.is_some() { self.timeline.now_ms() } else { asked_ms },
                 state: NodeState::of(view.as_ref()),
                 lacks_quorum: view.as_ref().is_some_and(|view| !view.has_quorum),
                 leads: view.as_ref().filter(|view| view.leads).map(|view| view.term),
@@ -227,7 +227,7 @@ impl Session {
             }));
             let state = describe(view.as_ref());
             if state != known {
-                self.journal.event(&format!("{} {state}", self.node_name(node)));
+                self.timeline.event(&format!("{} {state}", self.node_name(node)));
                 known = state;
             }
             match view {
@@ -306,7 +306,7 @@ impl Session {
         loop {
             sleep(CHECK_INTERVAL).await;
             let views = self.views.borrow();
-            if let Some(failure) = self.journal.failure.get() {
+            if let Some(failure) = self.timeline.failure.get() {
                 return failure.clone();
             } else if views.values().any(|view| view.has_ended) {
                 return "the drill was ended by `drill clean`, or the leader did not hear from it".into();
@@ -322,7 +322,7 @@ impl Session {
     pub(super) async fn end(&self) {
         let end = calls::drill_step(&self.link.secret, DrillAction::End);
         if !matches!(timeout(END_TIMEOUT, self.link.call_leader(&end)).await, Ok(Ok(_))) {
-            self.journal.progress("the leader will remove the drill's route and mail by itself");
+            self.timeline.progress("the leader will remove the drill's route and mail by itself");
         }
     }
 }

@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, UdpSocket, lookup_host};
 use tokio::sync::{Mutex, mpsc, watch};
 
 use super::history::{Received, Record};
-use super::journal::Journal;
+use super::timeline::Timeline;
 use crate::testmail::mail;
 use crate::testmail::smtp_client::Connection;
 use crate::testmail::smtp_server::{self, Inbox};
@@ -44,7 +44,7 @@ pub(super) struct Sink {
     mailbox: String,
     mode: watch::Sender<SinkMode>,
     lifelines: Mutex<mpsc::Receiver<Connection>>,
-    journal: Arc<Journal>,
+    timeline: Arc<Timeline>,
 }
 
 impl Sink {
@@ -53,7 +53,7 @@ impl Sink {
         mut address: SocketAddr,
         node: &str,
         secret: &str,
-        journal: Arc<Journal>,
+        timeline: Arc<Timeline>,
     ) -> anyhow::Result<Arc<Sink>> {
         if address.ip().is_unspecified() {
             address.set_ip(
@@ -69,7 +69,7 @@ impl Sink {
             mailbox: drill_domain::mailbox(secret),
             mode: watch::Sender::new(SinkMode::Up),
             lifelines: Mutex::new(lifelines),
-            journal,
+            timeline,
         });
         let server = sink.clone();
         let session = move |client| server.clone().serve(client, found.clone());
@@ -102,7 +102,7 @@ impl Inbox for Sink {
 
     fn is_down(&self) -> bool {
         // A message that cannot be recorded must stay queued, or it would look lost.
-        let is_down = *self.mode.borrow() == SinkMode::Down || self.journal.failure.get().is_some();
+        let is_down = *self.mode.borrow() == SinkMode::Down || self.timeline.failure.get().is_some();
         self.refusals.fetch_add(u64::from(is_down), Ordering::Relaxed);
         is_down
     }
@@ -120,9 +120,9 @@ impl Inbox for Sink {
         if let Some((name, is_intact)) = mail::check(&self.id, message)
             && let Ok(number) = name.parse()
         {
-            self.journal.record(Record::Received(Received {
+            self.timeline.record(Record::Received(Received {
                 number,
-                at_ms: self.journal.now_ms(),
+                at_ms: self.timeline.now_ms(),
                 is_intact,
             }));
         }

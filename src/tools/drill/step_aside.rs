@@ -5,30 +5,30 @@ use holdfast_base::clock;
 use holdfast_control::admin::answers::status::Status;
 
 use super::history::StepAside;
-use super::journal::Journal;
 use super::session::{Session, wait_until};
 use super::step_aside_verdict::WITHIN;
+use super::timeline::Timeline;
 
 /// Watches the fault of node `id`, for which `status` must have a problem with `words`. Returns
 /// true if the other nodes have taken over the mail.
 pub(super) async fn watch(session: &Session, id: u64, words: &'static str) -> bool {
-    let journal = &session.journal;
+    let timeline = &session.timeline;
     let deadline = clock::after(WITHIN);
-    note(journal, &|seen, _| seen.words = words);
+    note(timeline, &|seen, _| seen.words = words);
     let mail = async {
         if !wait_until(WITHIN, &|| session.leader().is_some_and(|leader| leader != id)).await {
-            journal.event(&format!("node {id} has NOT stepped aside"));
+            timeline.event(&format!("node {id} has NOT stepped aside"));
             return false;
         }
-        note(journal, &|seen, now| seen.led_ms = Some(now));
-        let since = journal.now_ms();
+        note(timeline, &|seen, now| seen.led_ms = Some(now));
+        let since = timeline.now_ms();
         let mut others = Vec::from_iter(session.link.members.iter().map(|member| member.id));
         others.retain(|other| *other != id);
-        let flows = || others.iter().all(|other| journal.history().has_relayed(since, Some(*other)));
+        let flows = || others.iter().all(|other| timeline.history().has_relayed(since, Some(*other)));
         let flows = wait_until(deadline.saturating_duration_since(clock::now()), &flows).await;
-        note(journal, &|seen, now| seen.flowed_ms = flows.then_some(now));
+        note(timeline, &|seen, now| seen.flowed_ms = flows.then_some(now));
         if !flows {
-            journal.event("NOT all other nodes relay mail, so the fault must end now");
+            timeline.event("NOT all other nodes relay mail, so the fault must end now");
         }
         flows
     };
@@ -36,28 +36,28 @@ pub(super) async fn watch(session: &Session, id: u64, words: &'static str) -> bo
         let line = |status: &Status| status.problems.iter().find(|line| line.contains(words)).cloned();
         let status = session.wait_for_status(WITHIN, &|status| line(status).is_some()).await;
         let Some(problem) = status.as_ref().and_then(line) else {
-            return journal.event("status does NOT name the fault");
+            return timeline.event("status does NOT name the fault");
         };
-        journal.event(&format!("status is red: {problem}"));
-        note(journal, &|seen, now| (seen.red_ms, seen.problem) = (Some(now), Some(problem.clone())));
+        timeline.event(&format!("status is red: {problem}"));
+        note(timeline, &|seen, now| (seen.red_ms, seen.problem) = (Some(now), Some(problem.clone())));
     };
     join(mail, Box::pin(status)).await.0
 }
 
 /// Waits for `status` to turn green after a fault that [`watch`] has seen it name.
 pub(super) async fn watch_end(session: &Session) {
-    let journal = &session.journal;
-    let red_ms = journal.history().faults.last().and_then(|fault| fault.step_aside.as_ref()?.red_ms);
+    let timeline = &session.timeline;
+    let red_ms = timeline.history().faults.last().and_then(|fault| fault.step_aside.as_ref()?.red_ms);
     if red_ms.is_some() {
         let is_green = session.wait_for_status(WITHIN, &Status::is_good).await.is_some();
-        note(journal, &|seen, now| seen.green_ms = is_green.then_some(now));
-        journal.event(if is_green { "status is green" } else { "status is NOT green again" });
+        note(timeline, &|seen, now| seen.green_ms = is_green.then_some(now));
+        timeline.event(if is_green { "status is green" } else { "status is NOT green again" });
     }
 }
 
 /// Changes the record of the running fault. `change` also gets the current time.
-fn note(journal: &Journal, change: &dyn Fn(&mut StepAside, u64)) {
-    if let Some(fault) = journal.history().faults.last_mut() {
-        change(fault.step_aside.get_or_insert_default(), journal.now_ms());
+fn note(timeline: &Timeline, change: &dyn Fn(&mut StepAside, u64)) {
+    if let Some(fault) = timeline.history().faults.last_mut() {
+        change(fault.step_aside.get_or_insert_default(), timeline.now_ms());
     }
 }

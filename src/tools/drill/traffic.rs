@@ -12,7 +12,7 @@ use holdfast_core::queue::drill_domain;
 use tokio::sync::watch;
 
 use super::history::{Answer, Record, Sent, Setup};
-use super::journal::Journal;
+use super::timeline::Timeline;
 use crate::testmail::mail;
 use crate::testmail::smtp_client::{Connection, Reply};
 
@@ -33,7 +33,7 @@ pub struct Load {
 
 pub(super) struct Traffic<'a> {
     setup: &'a Setup,
-    journal: &'a Journal,
+    timeline: &'a Timeline,
     load: Load,
     next_number: Cell<u64>,
     is_stopped: watch::Sender<bool>,
@@ -51,10 +51,15 @@ pub(super) async fn send(
 }
 
 impl<'a> Traffic<'a> {
-    pub(super) fn new(setup: &'a Setup, journal: &'a Journal, load: Load, first_number: u64) -> Traffic<'a> {
+    pub(super) fn new(
+        setup: &'a Setup,
+        timeline: &'a Timeline,
+        load: Load,
+        first_number: u64,
+    ) -> Traffic<'a> {
         Traffic {
             setup,
-            journal,
+            timeline,
             load,
             next_number: Cell::new(first_number),
             is_stopped: watch::Sender::new(false),
@@ -64,7 +69,7 @@ impl<'a> Traffic<'a> {
     /// Sends until [`Traffic::stop`], and finishes the open transactions.
     pub(super) async fn run(&self) {
         let (nodes, rate) = (self.setup.smtp.len().max(1) as u32, self.load.rate);
-        self.journal.event(&format!("sending {rate} messages a second, spread over {nodes} nodes"));
+        self.timeline.event(&format!("sending {rate} messages a second, spread over {nodes} nodes"));
         let count = nodes * rate.div_ceil(nodes * RATE_PER_CLIENT);
         let step = Duration::from_secs(1) / rate;
         let clients = (0..count).zip(self.setup.smtp.iter().cycle());
@@ -91,14 +96,14 @@ impl<'a> Traffic<'a> {
                 () = self.stopped_for(Duration::ZERO) => return,
             }
             let number = self.next_number.replace(self.next_number.get() + 1);
-            let mut begun_ms = self.journal.now_ms();
+            let mut begun_ms = self.timeline.now_ms();
             let attempt = async {
                 let mut open = match connection.take() {
                     Some(open) => open,
                     None => {
                         let open = Connection::open(address, true).await?;
                         // A listener's greet pause is no wait that the fault caused.
-                        begun_ms = self.journal.now_ms();
+                        begun_ms = self.timeline.now_ms();
                         open
                     }
                 };
@@ -117,11 +122,11 @@ impl<'a> Traffic<'a> {
             };
             let earliest =
                 if answer == Answer::Accepted { clock::now() } else { clock::after(FAILURE_PAUSE) };
-            self.journal.record(Record::Sent(Sent {
+            self.timeline.record(Record::Sent(Sent {
                 number,
                 node,
                 begun_ms,
-                ended_ms: self.journal.now_ms(),
+                ended_ms: self.timeline.now_ms(),
                 answer,
             }));
             // Missed turns are skipped, so a recovering cluster gets no burst.

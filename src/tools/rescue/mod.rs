@@ -5,12 +5,12 @@
 //! | `survivor` | the queue that a directory's checkpoint and entries yield |
 //! | `inventory` | its messages, verified; also those that damage has cut off from the queue |
 //! | `folder` | `store export --to`: message and envelope files |
-//! | `relay`, `journal` | `store export --send-to`: the SMTP client, and its record of hand-offs |
+//! | `relay`, `export_progress` | `store export --send-to`: the SMTP client, and its record of hand-offs |
 //! | `recover` | `cluster recover`: the checks, and the state that the survivor continues with |
 
+pub mod export_progress;
 pub mod folder;
 pub mod inventory;
-pub mod journal;
 pub mod recover;
 pub mod relay;
 pub mod survivor;

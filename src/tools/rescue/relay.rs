@@ -25,7 +25,7 @@ use holdfast_relay::deliver::tls::client::{CertificateCheck, ClientTls};
 use holdfast_relay::deliver::tls::requirement::TlsRequirement;
 use serde::Serialize;
 
-use super::journal::Journal;
+use super::export_progress::ExportProgress;
 use super::survivor::Survivor;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -69,7 +69,7 @@ pub type Refusals = Vec<(u16, String)>;
 /// A client of the relay.
 pub struct Relay<'a> {
     survivor: &'a Survivor,
-    journal: Journal,
+    journal: ExportProgress,
     dialer: Dialer,
     hosts: Vec<Host>,
     connection: Option<Connection>,
@@ -107,7 +107,7 @@ impl<'a> Relay<'a> {
     pub fn new(
         survivor: &'a Survivor,
         settings: RelaySettings,
-        journal: Journal,
+        journal: ExportProgress,
     ) -> anyhow::Result<Relay<'a>> {
         let RelaySettings { host: name, port, tls, ca, credentials, helo } = settings;
         let authorities = ca.map(|path| certificate::chain("--ca", &path)).transpose()?;

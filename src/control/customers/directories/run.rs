@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use holdfast_base::clock;
 use holdfast_cluster::LogIndex;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::record_change::ListWrite;
 use holdfast_core::queue::tables::mailboxes::ListChange;
 use holdfast_tenancy::activity::{self, ActivityKind, Topic};
@@ -153,7 +153,7 @@ impl Service {
         let Decision { mut result, mut entries, lacked, previewed: mut changed } =
             in_background(move || decide_changes(facts)).await?;
         let (outcome, holder) =
-            (result.shown.outcome, Holder { customer: customer.to_string(), domain: domain.into() });
+            (result.shown.outcome, QuarantineOwner { customer: customer.to_string(), domain: domain.into() });
         if outcome == ListOutcome::Empty {
             return Ok((result, lacked));
         }

@@ -1,7 +1,7 @@
 //! The exceptions of single mailboxes: rights, thresholds, and the hours of digests.
 
 use holdfast_core::queue::feature_level;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_tenancy::activity::{ActivityKind, Topic};
@@ -31,7 +31,7 @@ pub struct Place<'a> {
 /// Such a place, which the caller may act on.
 pub(in crate::customers) struct Scope {
     pub(in crate::customers) access: DomainAccess,
-    pub(in crate::customers) holder: Holder,
+    pub(in crate::customers) holder: QuarantineOwner,
     /// The name of the mailbox, whichever of its addresses the request has.
     pub(in crate::customers) mailbox: Option<String>,
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_base::background::BackgroundJob;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_filter::reading;
 use holdfast_tenancy::filter::settings::DomainFilter;
 use holdfast_tenancy::{Permission, ServiceError, ServiceResult, View, secret};
@@ -67,11 +67,11 @@ fn write(folder: &Path, message: &[u8]) -> io::Result<()> {
 }
 
 /// Lists the folders of reports, each with its holder. Folders that name no customer are the operator's own.
-fn folders(corpus: &Path) -> Vec<(Holder, PathBuf)> {
+fn folders(corpus: &Path) -> Vec<(QuarantineOwner, PathBuf)> {
     let name = |path: &Path| Some(path.file_name()?.to_str()?.to_owned());
     let holder = |folder: &Path| {
         let customer = name(folder.parent()?)?.strip_prefix("customer-")?.into();
-        Some(Holder { customer, domain: name(folder)? })
+        Some(QuarantineOwner { customer, domain: name(folder)? })
     };
     let customers =
         [Label::Spam, Label::Ham].into_iter().flat_map(|label| entries(&corpus.join(label.folder())));
@@ -92,7 +92,7 @@ impl Service {
     pub(in crate::customers) fn takes_reports(
         &self,
         view: &View<'_>,
-        holder: &Holder,
+        holder: &QuarantineOwner,
     ) -> ServiceResult<bool> {
         Ok(self.filter_section().corpus().is_some() && DomainFilter::consents(view, holder)?)
     }
@@ -100,7 +100,7 @@ impl Service {
     /// Adds a message to the corpus. Returns false without consent, or if it cannot be written.
     pub(in crate::customers) async fn keep_report(
         &self,
-        holder: &Holder,
+        holder: &QuarantineOwner,
         label: Label,
         message: Vec<u8>,
     ) -> bool {

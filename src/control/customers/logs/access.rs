@@ -1,7 +1,7 @@
 //! A caller's scope in the journals, and the nodes' statements within it.
 
 use holdfast_base::clock;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::quarantine::options::Days;
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
@@ -58,7 +58,7 @@ impl Caller {
                 else {
                     return Ok(true);
                 };
-                let holder = Holder { domain: address.domain().into(), ..user.holder.clone() };
+                let holder = QuarantineOwner { domain: address.domain().into(), ..user.holder.clone() };
                 Ok(beginnings::of_subaddress(view, &holder, &name, &mailboxes::name(address.local()))?.at_ms
                     <= arrival)
             })

@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use holdfast_base::background::BackgroundJob;
 use holdfast_base::clock;
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::tables::recent_keys::SeenChanges;
 use holdfast_tenancy::View;
 use holdfast_tenancy::filter::digest::Cursor;
@@ -42,19 +42,19 @@ struct Schedule {
     seen: SeenChanges,
     /// The quarter of an hour in which all were last listed.
     quarter: Option<u64>,
-    scheduled: BTreeSet<Holder>,
+    scheduled: BTreeSet<QuarantineOwner>,
     /// Those that have asked for digests, and have quarantined mail.
-    ordered: BTreeSet<Holder>,
+    ordered: BTreeSet<QuarantineOwner>,
     /// Those that have asked, and have none yet. In a fleet it may be on its way.
-    ordered_early: BTreeSet<Holder>,
+    ordered_early: BTreeSet<QuarantineOwner>,
     /// Those that have failed, with the time of their next try.
-    failed: BTreeMap<Holder, std::time::Instant>,
+    failed: BTreeMap<QuarantineOwner, std::time::Instant>,
 }
 
 impl Schedule {
     /// Takes the next domain that may start beside the `running` ones.
-    fn next(&mut self, running: &BTreeSet<Holder>) -> Option<Holder> {
-        let first = |waiting: &BTreeSet<Holder>, max| {
+    fn next(&mut self, running: &BTreeSet<QuarantineOwner>) -> Option<QuarantineOwner> {
+        let first = |waiting: &BTreeSet<QuarantineOwner>, max| {
             waiting.iter().find(|it| !running.contains(it)).filter(|_| running.len() < max).cloned()
         };
         let next = first(&self.ordered, RUNNING_MAX).or_else(|| first(&self.scheduled, SCHEDULED_MAX))?;
@@ -64,7 +64,7 @@ impl Schedule {
     }
 }
 
-fn has_mail(view: &View<'_>, main: &Holder) -> bool {
+fn has_mail(view: &View<'_>, main: &QuarantineOwner) -> bool {
     place::family(view, main).iter().any(|it| view.queue().may_have_quarantined(it))
 }
 
@@ -136,7 +136,7 @@ impl Service {
         );
         let mut candidates = BTreeSet::from_iter(changed.iter().flatten().filter_map(|name| {
             let mut parts = name.split('/').map(String::from);
-            Some(Holder { customer: parts.next()?, domain: parts.next()? })
+            Some(QuarantineOwner { customer: parts.next()?, domain: parts.next()? })
         }));
         if std::mem::replace(&mut schedule.quarter, quarter) != quarter || changed.is_none() {
             let main = |holder| self.view(|view| place::followed(view, &holder));
@@ -164,7 +164,7 @@ impl Service {
 #[cfg(test)]
 #[test]
 fn an_order_starts_while_scheduled_domains_take_all_their_places() {
-    let holder = |n: usize| Holder { customer: "c".into(), domain: format!("{n:04}") };
+    let holder = |n: usize| QuarantineOwner { customer: "c".into(), domain: format!("{n:04}") };
     let mut schedule = Schedule { scheduled: (0..1000).map(holder).collect(), ..Schedule::default() };
     let mut running = BTreeSet::new();
     while let Some(next) = schedule.next(&running) {

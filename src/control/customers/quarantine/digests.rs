@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_core::queue::fleet::Cell;
-use holdfast_core::queue::quarantine::{Class, Entry, Holder, ItemId};
+use holdfast_core::queue::quarantine::{Class, Entry, ItemId, QuarantineOwner};
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_filter::reading::Heading;
@@ -51,9 +51,9 @@ struct News {
 /// The digests of one domain.
 struct Digests<'a> {
     service: &'a Service,
-    holder: &'a Holder,
+    holder: &'a QuarantineOwner,
     /// That holder, and those of its aliases.
-    family: Vec<Holder>,
+    family: Vec<QuarantineOwner>,
     customer: CustomerId,
     settings: DomainFilter,
     zone: Zone,
@@ -63,7 +63,7 @@ struct Digests<'a> {
 
 impl Service {
     /// Sends the digests of a main domain that are due.
-    pub(super) async fn send_digests(&self, holder: &Holder) -> ServiceResult<()> {
+    pub(super) async fn send_digests(&self, holder: &QuarantineOwner) -> ServiceResult<()> {
         let Some(customer) = CustomerId::parse(&holder.customer) else { return Ok(()) };
         self.operations.read_barrier().await?;
         if !self.read(|view| place::is_owned(view, holder))? {
@@ -351,7 +351,7 @@ impl Digests<'_> {
         };
         let Ok(to) = Mailbox::parse_international(&address) else { return Ok(None) };
         // Senders and subjects never leave the customer's own domains.
-        let home = Holder { customer: customer.to_string(), domain: to.domain().into() };
+        let home = QuarantineOwner { customer: customer.to_string(), domain: to.domain().into() };
         let is_inside =
             place::is_owned(view, &home)? && !(is_for_manager && self.has_lost_address(view, &to)?);
         let (record, mut lines) =

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use holdfast_cluster::BODY_BYTES_MAX;
 use holdfast_core::queue::fleet::Cell;
-use holdfast_core::queue::quarantine::{Class, Entry, Holder, ITEMS_MAX, ItemId};
+use holdfast_core::queue::quarantine::{Class, Entry, ITEMS_MAX, ItemId, QuarantineOwner};
 use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_filter::policy::filtered;
@@ -113,7 +113,7 @@ pub(super) fn start_of(after: Option<String>) -> ServiceResult<Place> {
     Place::parse(&text).ok_or_else(|| ServiceError::invalid("after", "Use the `next` of the previous page."))
 }
 
-fn requested(view: &View<'_>, holders: &[Holder]) -> BTreeSet<ItemId> {
+fn requested(view: &View<'_>, holders: &[QuarantineOwner]) -> BTreeSet<ItemId> {
     let names = holders.iter().flat_map(|holder| view.names(&Request::prefix(holder)));
     let may_be_there =
         |it: &ItemId| view.queue().has_row(it.message) || view.queue().other_cell_of(it.message).is_some();
@@ -137,7 +137,7 @@ impl QuarantineQuery {
 }
 
 impl Caller {
-    fn visible_among(&self, mut holders: Vec<Holder>) -> Vec<Holder> {
+    fn visible_among(&self, mut holders: Vec<QuarantineOwner>) -> Vec<QuarantineOwner> {
         holders.retain(|holder| self.principal.covers(&holder.domain));
         holders
     }
@@ -148,7 +148,7 @@ impl Caller {
         view: &View<'_>,
         customer: &str,
         query: &QuarantineQuery,
-    ) -> ServiceResult<(Vec<Holder>, Vec<String>, Event)> {
+    ) -> ServiceResult<(Vec<QuarantineOwner>, Vec<String>, Event)> {
         let customer = self.principal.customer(view, customer, Permission::QuarantineView)?.id;
         let domain = given(&query.domain).map(|typed| input::domain("domain", typed)).transpose()?;
         let to = given(&query.to).map(parse_to).transpose()?;
@@ -157,7 +157,7 @@ impl Caller {
         let mut names = self.principal.mailbox.as_ref().map(|user| user.names.clone()).unwrap_or_default();
         if let Some(to) = &to {
             // Only the owner's search may depend on a domain's list.
-            let here = Holder { customer: customer.to_string(), domain: to.domain().into() };
+            let here = QuarantineOwner { customer: customer.to_string(), domain: to.domain().into() };
             let is_owned = self.principal.covers(&here.domain) && place::is_owned(view, &here)?;
             let (family, name) = match is_owned {
                 true => (
@@ -289,7 +289,7 @@ impl Caller {
                 view.names(&Domain::prefix(&customer)),
             );
             domains.retain(|name| {
-                let holder = Holder { customer: customer.to_string(), domain: name.clone() };
+                let holder = QuarantineOwner { customer: customer.to_string(), domain: name.clone() };
                 let is_own = self.principal.covers(name)
                     && view
                         .peek(&Domain::key(&customer, name))

@@ -8,7 +8,9 @@ use std::time::Duration;
 use holdfast_base::clock;
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::fleet::Cell;
-use holdfast_core::queue::quarantine::{Class, Entry, Holder, ITEMS_MAX, ItemId, QuarantineAct, Score};
+use holdfast_core::queue::quarantine::{
+    Class, Entry, ITEMS_MAX, ItemId, QuarantineAct, QuarantineOwner, Score,
+};
 use holdfast_core::text::counted;
 use holdfast_events::maillog::address_for_log;
 use holdfast_tenancy::activity::{ActivityKind, Topic};
@@ -149,7 +151,7 @@ impl Caller {
         };
         let mut progress = Progress::default();
         while walk.rest().is_some() && clock::now() < deadline && progress.items.len() < LISTED_MAX {
-            let mut by_holder: BTreeMap<Holder, Vec<Item>> = BTreeMap::new();
+            let mut by_holder: BTreeMap<QuarantineOwner, Vec<Item>> = BTreeMap::new();
             for item in
                 operations.next_items(&mut walk, ITEMS_MAX, &keep).await?.into_iter().filter(is_wanted)
             {
@@ -164,7 +166,7 @@ impl Caller {
         Ok(Progress { next: walk.rest().map(next_below), missing_cells: walk.missing, ..progress })
     }
 
-    async fn work_on(&self, holder: &Holder, items: &[Item], work: Work) -> ServiceResult<usize> {
+    async fn work_on(&self, holder: &QuarantineOwner, items: &[Item], work: Work) -> ServiceResult<usize> {
         let deadline = clock::after(REQUEST_TIME);
         match (work, CustomerId::parse(&holder.customer)) {
             (Work::Act(act), _) => loop {
@@ -186,7 +188,7 @@ impl Caller {
     fn decide_all(
         &self,
         tx: &mut Transaction<'_>,
-        holder: &Holder,
+        holder: &QuarantineOwner,
         (items, carried_out): (&[Item], &BTreeSet<ItemId>),
         act: QuarantineAct,
     ) -> ServiceResult<usize> {

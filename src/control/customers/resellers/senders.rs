@@ -1,6 +1,6 @@
 //! A reseller's allowed and blocked senders, which count for all its customers.
 
-use holdfast_core::queue::quarantine::Holder;
+use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_tenancy::filter::packed_senders;
 use holdfast_tenancy::filter::senders::{self, SenderAction, SenderEntry};
 use holdfast_tenancy::reseller::Reseller;
@@ -9,7 +9,11 @@ use holdfast_tenancy::{Event, Page, PageRequest, Permission, ServiceError, Servi
 use crate::customers::caller::Caller;
 use crate::customers::filter::senders::{read_senders, verb};
 
-fn page_of(view: &View<'_>, holder: &Holder, request: &PageRequest) -> ServiceResult<Page<SenderEntry>> {
+fn page_of(
+    view: &View<'_>,
+    holder: &QuarantineOwner,
+    request: &PageRequest,
+) -> ServiceResult<Page<SenderEntry>> {
     let all = packed_senders::all(view, &senders::list(holder, None))?.into_iter();
     Page::of(
         all.filter(|it| request.matches(&it.sender)).map(|it| (it.sender.clone(), it)).collect(),

@@ -13,7 +13,7 @@ use holdfast_tenancy::paging::LIMIT_MAX;
 use holdfast_tenancy::sending::credential::{Bucket, CREDENTIALS_MAX, CredentialKind, SendingCredential};
 use holdfast_tenancy::{
     CredentialId, CustomerId, Event, Page, PageRequest, Permission, Realm, ServiceError, ServiceResult,
-    Timestamp, View, input, roster, secret,
+    Timestamp, View, input, people, secret,
 };
 use holdfast_tenancy::{Transaction, outbox};
 use schemars::JsonSchema;
@@ -305,10 +305,10 @@ impl Caller {
         typed: &[String],
     ) -> ServiceResult<BTreeSet<String>> {
         // Without a customer only the spelling is checked, so the answer reveals none of its other domains.
-        if !self.covers_all(&roster::check_domains(view, &Realm::Staff, typed)?) {
+        if !self.covers_all(&people::check_domains(view, &Realm::Staff, typed)?) {
             return Err(ServiceError::invalid("domains", "Name one or more of the domains that you manage."));
         }
-        roster::check_domains(view, &Realm::Customer(customer.clone()), typed)
+        people::check_domains(view, &Realm::Customer(customer.clone()), typed)
     }
 
     fn describe(&self, view: &View<'_>, credential: SendingCredential) -> CredentialInfo {

@@ -6,7 +6,7 @@ use holdfast_tenancy::person::Person;
 use holdfast_tenancy::sso::settings::{Sso, Statement};
 use holdfast_tenancy::{
     CustomerId, Event, Permission, Realm, Role, ServiceError, ServiceResult, Transaction, Version, Versioned,
-    View, input, roster, session,
+    View, input, people, session,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -254,6 +254,6 @@ impl Caller {
                 "No administrator could log in afterward. First invite one who chooses a password.".into(),
             ));
         }
-        roster::end_sso(tx, customer)
+        people::end_sso(tx, customer)
     }
 }

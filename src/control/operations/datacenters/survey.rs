@@ -9,7 +9,7 @@ use holdfast_base::tls::x509::X509;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable, Roster};
 use holdfast_fleet::Report;
 use holdfast_fleet::settings::conflict::Conflict;
-use holdfast_fleet::settings::word::SettingsReport;
+use holdfast_fleet::settings::settings_lease::SettingsReport;
 
 use super::facts::ClusterFacts;
 use super::status::{ClusterLine, FleetStatus, KeeperLine, Links, SILENT_MS, Timers, state_word};

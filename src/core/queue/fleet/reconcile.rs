@@ -88,7 +88,7 @@ impl Queue {
         }
     }
 
-    /// Returns the open epoch, if a keeper that has paid all debts has every row of it.
+    /// Returns the open epoch, if a keeper that has confirmed all updates has every row of it.
     pub fn vouched_epoch(&self) -> Option<u32> {
         let fleet = self.fleet().filter(|_| self.level() >= feature_level::WATERMARKS)?;
         Some(fleet.standing().epoch).filter(|epoch| Some(*epoch) > self.tables.watermarks.ceded_epoch)

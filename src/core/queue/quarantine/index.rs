@@ -10,7 +10,7 @@ use holdfast_storage::packed::PackedMap;
 use serde::{Deserialize, Serialize};
 
 use super::act::ItemId;
-use super::judgement::{Class, Holder};
+use super::judgement::{Class, QuarantineOwner};
 use crate::queue::message::{Message, MessageId};
 
 /// Least bytes that a message counts, so that a bound on bytes also bounds memory.
@@ -78,7 +78,7 @@ type Lists = PackedMap<(ListId, Position), (u16, LogIndex)>;
 #[derive(Default)]
 pub(crate) struct QuarantineIndex {
     /// The number and usage of each holder that has anything.
-    holders: BTreeMap<Holder, (u64, Usage)>,
+    holders: BTreeMap<QuarantineOwner, (u64, Usage)>,
     last_number: u64,
     by_holder: Lists,
     by_mailbox: Lists,
@@ -117,7 +117,13 @@ impl QuarantineIndex {
     }
 
     /// A message counts in full for each of its holders.
-    fn update_holder(&mut self, message: &Message, holder: &Holder, recipients: &[u16], is_added: bool) {
+    fn update_holder(
+        &mut self,
+        message: &Message,
+        holder: &QuarantineOwner,
+        recipients: &[u16],
+        is_added: bool,
+    ) {
         let (number, usage) = self.holders.entry(holder.clone()).or_insert_with(|| {
             self.last_number += 1;
             (self.last_number, Usage::default())
@@ -149,24 +155,27 @@ impl QuarantineIndex {
         }
     }
 
-    pub(crate) fn usage(&self, holder: Option<&Holder>) -> Usage {
+    pub(crate) fn usage(&self, holder: Option<&QuarantineOwner>) -> Usage {
         holder.map_or(self.total, |holder| self.holders.get(holder).map(|it| it.1).unwrap_or_default())
     }
 
     /// Lists the holders after `after`.
-    pub(crate) fn holders(&self, after: &Holder) -> impl Iterator<Item = &Holder> + use<'_> {
+    pub(crate) fn holders(
+        &self,
+        after: &QuarantineOwner,
+    ) -> impl Iterator<Item = &QuarantineOwner> + use<'_> {
         self.holders.range((Bound::Excluded(after), Bound::Unbounded)).map(|(holder, _)| holder)
     }
 
     /// Returns 0, which no holder has, for one without items.
-    fn number_of(&self, holder: &Holder) -> u64 {
+    fn number_of(&self, holder: &QuarantineOwner) -> u64 {
         self.holders.get(holder).map_or(0, |(number, _)| *number)
     }
 
     /// Lists the items below `before`, newest first. A mailbox's list has all whose names hash alike.
     pub(crate) fn newest(
         &self,
-        holder: &Holder,
+        holder: &QuarantineOwner,
         mailbox: Option<&str>,
         before: Position,
     ) -> impl Iterator<Item = Entry> + use<'_> {
@@ -176,7 +185,11 @@ impl QuarantineIndex {
     }
 
     /// Lists the items above `after`, oldest first.
-    pub(crate) fn oldest(&self, holder: &Holder, after: Position) -> impl Iterator<Item = Entry> + use<'_> {
+    pub(crate) fn oldest(
+        &self,
+        holder: &QuarantineOwner,
+        after: Position,
+    ) -> impl Iterator<Item = Entry> + use<'_> {
         let list = (self.number_of(holder), 0);
         self.by_holder.after(Some((list, after))).take_while(move |(key, _)| key.0 == list).map(entry)
     }
@@ -187,8 +200,9 @@ impl QuarantineIndex {
         let mut rebuilt = QuarantineIndex::default();
         messages.iter().for_each(|message| rebuilt.add(message, None));
         let content = |index: &QuarantineIndex| {
-            let list =
-                |it: &Holder| (index.usage(Some(it)), Vec::from_iter(index.oldest(it, Position::OLDEST)));
+            let list = |it: &QuarantineOwner| {
+                (index.usage(Some(it)), Vec::from_iter(index.oldest(it, Position::OLDEST)))
+            };
             let lists = Vec::from_iter(index.holders.keys().map(|it| (it.clone(), list(it))));
             (lists, index.total, index.by_holder.len(), index.by_mailbox.len())
         };

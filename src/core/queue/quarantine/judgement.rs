@@ -124,7 +124,7 @@ impl Unchecked {
 
 /// The party whose quarantine has a message. A domain's next owner is another holder.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Encode, Decode)]
-pub struct Holder {
+pub struct QuarantineOwner {
     /// The id of the domain's owner at acceptance; empty for a domain of the operators.
     pub customer: String,
     /// The domain; for the operators' domains, the name of their route.
@@ -146,7 +146,7 @@ pub struct Judged {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct Judgement {
     /// The holder of the first recipient. `Envelope::holder` knows that of each.
-    pub holder: Holder,
+    pub holder: QuarantineOwner,
     /// The score; `None` if rspamd gave none.
     pub score: Option<Score>,
     /// The names of the rules that added most, after that of any virus.

@@ -23,4 +23,4 @@ mod tests;
 pub use act::{ITEMS_MAX, ItemId, QuarantineAct};
 pub use cause::Cause;
 pub use index::{Entry, Position, Usage, charge};
-pub use judgement::{Class, Holder, Judged, Judgement, RULES_MAX, Score, Unchecked};
+pub use judgement::{Class, Judged, Judgement, QuarantineOwner, RULES_MAX, Score, Unchecked};

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::act::{ItemId, QuarantineAct};
 use super::index::Position;
-use super::judgement::{Class, Holder, Judged, Judgement, Score, Unchecked};
+use super::judgement::{Class, Judged, Judgement, QuarantineOwner, Score, Unchecked};
 use crate::queue::answer::CommandResult;
 use crate::queue::changes::Change;
 use crate::queue::command::Command;
@@ -19,8 +19,8 @@ use crate::queue::state::Queue;
 use crate::queue::{feature_level, known_tags};
 use crate::smtp::address::Mailbox;
 
-fn holder(n: u16) -> Holder {
-    Holder { customer: "c".into(), domain: format!("d{}.example", n % 2) }
+fn holder(n: u16) -> QuarantineOwner {
+    QuarantineOwner { customer: "c".into(), domain: format!("d{}.example", n % 2) }
 }
 
 fn world(rows: &Checkpointed) -> World {

@@ -8,7 +8,7 @@ use std::time::Instant;
 use holdfast_base::clock;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_core::smtp::reply::ReceivedReply;
-use holdfast_tenancy::evidence::without_addresses;
+use holdfast_tenancy::last_results::without_addresses;
 
 use super::connection::{Connection, ConnectionError};
 use super::reply_policy::mentions;

@@ -422,7 +422,7 @@ impl OutboundTransaction<'_> {
         match &mut self.findings.throttling {
             None | Some((Throttling::Stated, _)) => {}
             throttling if !accepted.is_empty() => *throttling = None,
-            Some((evidence, _)) if !unasked.is_empty() => *evidence = Throttling::Closing,
+            Some((last_results, _)) if !unasked.is_empty() => *last_results = Throttling::Closing,
             Some(_) => {}
         }
     }
@@ -575,10 +575,10 @@ impl OutboundTransaction<'_> {
     }
 
     fn note_throttling(&mut self, stage: Stage, reply: &ReceivedReply) {
-        if let Some(evidence) = Throttling::of(stage, reply, self.context.attempts)
-            && self.findings.throttling.as_ref().is_none_or(|(strongest, _)| evidence > *strongest)
+        if let Some(last_results) = Throttling::of(stage, reply, self.context.attempts)
+            && self.findings.throttling.as_ref().is_none_or(|(strongest, _)| last_results > *strongest)
         {
-            self.findings.throttling = Some((evidence, reply.clone().shortened()));
+            self.findings.throttling = Some((last_results, reply.clone().shortened()));
         }
     }
 

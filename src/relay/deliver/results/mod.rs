@@ -7,7 +7,7 @@
 //! | `notify.rs` | makes or suppresses a DSN |
 //! | `settle.rs` | commits results to the Raft log |
 //! | `panel_mail.rs` | replicates the attempts at customers' test mails, and bounced invitations |
-//! | `evidence.rs` | replicates what last happened to each customer's domain |
+//! | `last_results.rs` | replicates what last happened to each customer's domain |
 //! | `record_change.rs` | the log entry of those two |
 //! | `dsn_tracker.rs` | the leader's in-memory state about DSNs |
 //! | `delay_notices.rs` | messages whose senders asked for a delay DSN |
@@ -16,7 +16,7 @@
 mod backscatter;
 mod delay_notices;
 pub(crate) mod dsn_tracker;
-pub(crate) mod evidence;
+pub(crate) mod last_results;
 pub(crate) mod log;
 pub(crate) mod notify;
 mod panel_mail;

@@ -14,7 +14,7 @@ use holdfast_core::queue::{Message, MessageId};
 
 use super::backscatter::DEFERRALS_MAX;
 use super::dsn_tracker::DsnTracker;
-use super::evidence::{EvidenceKeeper, Observer};
+use super::last_results::{LastResultsWriter, Observer};
 use super::log::log_results;
 use super::notify::Notifier;
 use super::panel_mail;
@@ -31,7 +31,7 @@ pub(crate) struct Results {
     settler: Settler,
     notifier: Notifier,
     dsns: Arc<DsnTracker>,
-    evidence: EvidenceKeeper,
+    last_results: LastResultsWriter,
 }
 
 impl Results {
@@ -41,18 +41,18 @@ impl Results {
         notifier: Notifier,
         dsns: Arc<DsnTracker>,
     ) -> Results {
-        Results { context, settler, notifier, dsns, evidence: EvidenceKeeper::default() }
+        Results { context, settler, notifier, dsns, last_results: LastResultsWriter::default() }
     }
 
     pub(crate) fn dsns(&self) -> &DsnTracker {
         &self.dsns
     }
 
-    pub(crate) fn evidence(&self) -> &EvidenceKeeper {
-        &self.evidence
+    pub(crate) fn last_results(&self) -> &LastResultsWriter {
+        &self.last_results
     }
 
-    /// Adds the results of a transaction to the evidence of their domains.
+    /// Adds the results of a transaction to the last results of their domains.
     pub(crate) fn observe(
         self: &Arc<Self>,
         by: &Observer<'_>,
@@ -60,22 +60,22 @@ impl Results {
         results: &[AttemptResult],
         findings: &Findings,
     ) {
-        if self.evidence.add_transaction(&lock(&self.context.queue), by, message, results, findings) {
-            self.write_evidence();
+        if self.last_results.add_transaction(&lock(&self.context.queue), by, message, results, findings) {
+            self.write_last_results();
         }
     }
 
-    /// Adds a failed connection to the evidence of the domains that wait for it.
+    /// Adds a failed connection to the last results of the domains that wait for it.
     pub(crate) fn observe_outage(self: &Arc<Self>, by: &Observer<'_>, domain: &str, why: &Diagnostic) {
-        if self.evidence.add_outage(&lock(&self.context.queue), by, domain, why) {
-            self.write_evidence();
+        if self.last_results.add_outage(&lock(&self.context.queue), by, domain, why) {
+            self.write_last_results();
         }
     }
 
-    fn write_evidence(self: &Arc<Self>) {
+    fn write_last_results(self: &Arc<Self>) {
         let background = self.context.shared_settings.background();
         background.start("evidence", RunsOn::Leader, self, |results, job| async move {
-            results.evidence.write(&results.context, &results.notifier).await;
+            results.last_results.write(&results.context, &results.notifier).await;
             job.finish();
         });
     }

@@ -37,7 +37,7 @@ use super::in_flight::{DotSlots, FinalDot, InFlight};
 use super::job_board::{JobBoard, RECHECK_MS};
 use super::leader_actions::give_up::GiveUp;
 use super::leadership::{LEASE_POLL_INTERVAL, Leadership, may_deliver, pause_text};
-use super::results::evidence::Observer;
+use super::results::last_results::Observer;
 use super::results::record::Results;
 use super::tls::requirement::{TlsRequirement, trust_word};
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, Job, Refusal, limits_of};
@@ -466,13 +466,13 @@ impl Worker<'_> {
         job: &Job,
         throttling: Option<&(Throttling, ReceivedReply)>,
     ) {
-        let Some((evidence, reply)) = throttling else { return };
+        let Some((last_results, reply)) = throttling else { return };
         // Excess backscatter is dropped after a few deferrals, which a pause would put off.
         if self.results.is_excess_backscatter(job.id) {
             return;
         }
         let config = self.context.config.get();
-        let (backoff, habit) = match evidence {
+        let (backoff, habit) = match last_results {
             // Short pauses, because mail must go soon after an outage.
             Throttling::Closing => (config.settings.limits.per_destination.probe, "keeps closing"),
             Throttling::Likely | Throttling::Stated => (config.settings.retry, "is throttling"),
@@ -480,7 +480,7 @@ impl Worker<'_> {
         // Senders of other mail may see this reason, so it has only the reply's codes.
         let (host, status) = (&connection.host, EnhancedStatus::CONGESTION);
         let why = format!("{status} {} {habit} with {} {}", host.name, reply.code, reply.enhanced()).into();
-        let (may_be_outage, now_ms) = (*evidence == Throttling::Closing, self.context.now_ms());
+        let (may_be_outage, now_ms) = (*last_results == Throttling::Closing, self.context.now_ms());
         let refusal = Refusal { parties: job.parties, backoff, may_be_outage, why };
         let pause =
             lock(&self.leadership.scheduler).throttled(self.destination, refusal, now_ms, clock::random());

@@ -8,7 +8,7 @@ use holdfast_core::queue::Message;
 use holdfast_core::queue::fleet::FleetTable;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_tenancy::evidence::{Watch, listed};
+use holdfast_tenancy::last_results::{Watch, listed};
 
 use super::Worker;
 use crate::deliver::attempt::AttemptResult;
@@ -136,7 +136,7 @@ impl Worker<'_> {
     fn known_addresses(&self, domain: &str) -> Option<Vec<Mailbox>> {
         let queue = lock(&self.context.queue);
         let mut known =
-            self.results.evidence().taken(&queue, self.leadership.term, &Watch::of(&queue, domain)?);
+            self.results.last_results().taken(&queue, self.leadership.term, &Watch::of(&queue, domain)?);
         if !known.is_empty() {
             known.extend(listed(&queue, domain, known.len() + 1).into_iter().find(|it| !known.contains(it)));
         }

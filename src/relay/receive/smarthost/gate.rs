@@ -133,7 +133,7 @@ impl Smarthost {
         rule: impl FnOnce(&Rights<'_>) -> Result<T, Denial>,
     ) -> Result<T, Denial> {
         // Read before the records and checked after them, because the process may pause in between.
-        let (complete, word) = (self.intake.complete_as_of(), self.intake.shared_settings().word());
+        let (complete, lease) = (self.intake.complete_as_of(), self.intake.shared_settings().lease());
         let (is_current, queue) = (self.intake.is_current(), self.intake.queue());
         let view = &View::new(&queue, clock::wall());
         let credential = match is_current && queue.level() >= feature_level::SENDING && !queue.is_restoring()
@@ -148,7 +148,7 @@ impl Smarthost {
         result.map_err(|denial| {
             // A cluster that lost its disks has neither routes nor proven domains.
             let is_complete = Intake::is_recent(complete)
-                && self.intake.shared_settings().is_current_in(&queue, word)
+                && self.intake.shared_settings().is_current_in(&queue, lease)
                 && (!queue.is_blank() || credential.is_ok() || Owner::exists(&queue));
             let rests_on_absence =
                 matches!(denial, Denial::Unknown | Denial::ForeignSender | Denial::ForeignAuthor);

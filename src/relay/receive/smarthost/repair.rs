@@ -15,7 +15,7 @@ use holdfast_authentication::header::Header;
 use holdfast_core::smtp::address::Mailbox;
 use memchr::memmem;
 
-use crate::receive::trace::begins_with_body;
+use crate::receive::received_header::begins_with_body;
 
 /// Longest line without its end (RFC 5322 §2.1.1).
 const LINE_BYTES_MAX: usize = 998;

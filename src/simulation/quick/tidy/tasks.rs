@@ -86,7 +86,7 @@ const PLAIN_SLEEPS: &[(&str, usize)] = &[
     ("relay/deliver/leader_actions/operator_bounce.rs", 1),
     ("relay/deliver/leader_loop.rs", 3),
     ("relay/deliver/leadership.rs", 1),
-    ("relay/deliver/results/evidence.rs", 1),
+    ("relay/deliver/results/last_results.rs", 1),
     ("relay/deliver/worker/mod.rs", 1),
     ("relay/deliver/worker/claims.rs", 1),
     ("relay/receive/intake.rs", 1),

@@ -13,7 +13,7 @@ use holdfast_core::smtp::address::{Mailbox, ReversePath};
 
 use super::*;
 use crate::settings::messages::Note;
-use crate::settings::word::{self, Notes};
+use crate::settings::settings_lease::{self, Notes};
 use crate::settings::{awaited, reunion, roles};
 
 /// The domain that changes hands. The tens of its server's port name the owner.
@@ -135,23 +135,25 @@ impl Fleet {
             primacy: roles::ruling(self.view(other)),
             head: self.head(other),
             // Only a replica reads this, and only of the primary.
-            is_complete: !self.view(at).is_primary() && self.view(other).is_primary() && self.has_word(other),
+            is_complete: !self.view(at).is_primary()
+                && self.view(other).is_primary()
+                && self.has_lease(other),
             ..Note::default()
         };
         let heard = (0..self.clusters.len()).filter(|it| self.reaches(at, *it));
         heard.map(|it| (it as ClusterNumber, (clock::now(), note(it)))).collect()
     }
 
-    fn word(&self, at: usize) -> Option<std::time::Instant> {
-        word::word_in(self.queue(at), &self.notes(at), false)
+    fn lease(&self, at: usize) -> Option<std::time::Instant> {
+        settings_lease::lease_in(self.queue(at), &self.notes(at), false)
     }
 
-    fn has_word(&self, at: usize) -> bool {
-        word::has_word(self.queue(at), self.word(at))
+    fn has_lease(&self, at: usize) -> bool {
+        settings_lease::has_lease(self.queue(at), self.lease(at))
     }
 
     fn may_change(&self, at: usize) -> bool {
-        self.view(at).is_primary() && (self.has_word(at) || roles::confirms_alone(self.view(at)))
+        self.view(at).is_primary() && (self.has_lease(at) || roles::confirms_alone(self.view(at)))
     }
 
     fn hear(&mut self, at: usize, other: usize) {
@@ -388,7 +390,7 @@ impl Fleet {
     /// Only a cluster that has not heard of a forced takeover may refuse what was confirmed after it.
     fn check_recipients(&mut self) {
         for at in self.members().into_iter().filter(|it| self.clusters[*it].is_on) {
-            let is_complete = word::is_complete(self.queue(at), self.word(at));
+            let is_complete = settings_lease::is_complete(self.queue(at), self.lease(at));
             for n in [1, 2] {
                 let listing =
                     self.queue(at).lookup_mailbox(&Mailbox::parse(&format!("m{n}@{DOMAIN}")).unwrap());

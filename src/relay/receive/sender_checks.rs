@@ -1,6 +1,6 @@
 //! Checks SPF, DKIM and DMARC of an incoming message, and renames the fields that pose as ours.
 //!
-//! An `Inspection` hashes each piece as it leaves memory, and asks DNS after the last one. No
+//! An `SenderChecks` hashes each piece as it leaves memory, and asks DNS after the last one. No
 //! stored byte of the body changes. `findings.rs` decides what the results cause.
 
 use std::net::IpAddr;
@@ -22,7 +22,7 @@ use holdfast_tenancy::domain::Owner;
 use tokio::sync::Semaphore;
 
 use super::findings::Findings;
-use super::trace::begins_with_body;
+use super::received_header::begins_with_body;
 use super::transaction::Transaction;
 
 /// Longest header. Forged fields could hide behind a longer one, in a piece that has left memory.
@@ -33,24 +33,24 @@ pub const CHECKS_MAX: usize = 512;
 const PREFIX_TAG: Tag = Tag(1001);
 
 /// The means of the checks, which all listeners share.
-pub struct Inspector {
+pub struct SenderChecker {
     /// The value of `[authentication] domain`.
     identifier: String,
     records: SenderRecords,
     running: Arc<Semaphore>,
 }
 
-impl Inspector {
+impl SenderChecker {
     /// Returns `None` without `[authentication] domain`. `running` has [`CHECKS_MAX`] permits.
     ///
     /// # Errors
     /// If the resolver cannot be built.
-    pub fn new(config: &Config, running: Arc<Semaphore>) -> anyhow::Result<Option<Inspector>> {
+    pub fn new(config: &Config, running: Arc<Semaphore>) -> anyhow::Result<Option<SenderChecker>> {
         let identifier = config.authentication.domain.clone();
         if identifier.is_empty() {
             return Ok(None);
         }
-        Ok(Some(Inspector { identifier, records: SenderRecords::new(&config.dns)?, running }))
+        Ok(Some(SenderChecker { identifier, records: SenderRecords::new(&config.dns)?, running }))
     }
 
     /// Returns the value of `[authentication] domain`.
@@ -106,15 +106,15 @@ pub(super) fn action_for(queue: &Queue, transaction: &Transaction) -> DmarcActio
 }
 
 /// The checks of one message while it arrives.
-pub(super) struct Inspection {
-    inspector: Arc<Inspector>,
+pub(super) struct SenderChecks {
+    sender_checker: Arc<SenderChecker>,
     follows: bool,
     author: Author,
     verifier: Verifier,
 }
 
 /// A message that may be accepted.
-pub(super) struct Inspected {
+pub(super) struct CheckedSender {
     pub(super) findings: Findings,
     /// Our `Authentication-Results`.
     pub(super) field: Vec<u8>,
@@ -122,15 +122,19 @@ pub(super) struct Inspected {
     pub(super) refusal: Option<Reply>,
 }
 
-impl Inspection {
+impl SenderChecks {
     /// Begins with the client's header `fields`.
-    pub(super) fn new(inspector: Arc<Inspector>, action: DmarcAction, fields: &[u8]) -> Inspection {
+    pub(super) fn new(
+        sender_checker: Arc<SenderChecker>,
+        action: DmarcAction,
+        fields: &[u8],
+    ) -> SenderChecks {
         let header = Header::parse(fields);
         let author = author::find(header.values("From"));
         let domain = if let Author::One { domain, .. } = &author { Some(domain.as_str()) } else { None };
         let verifier = Verifier::new(&header, domain, clock::unix_s());
         let follows = action == DmarcAction::Follow;
-        Inspection { inspector, follows, author, verifier }
+        SenderChecks { sender_checker, follows, author, verifier }
     }
 
     /// Takes the next bytes of the body.
@@ -146,15 +150,15 @@ impl Inspection {
         self,
         client: Option<IpAddr>,
         transaction: &Transaction,
-    ) -> Result<Inspected, (Reply, Option<Findings>)> {
-        let Inspection { inspector, follows, author, verifier } = self;
-        let Ok(_running) = inspector.running.try_acquire() else {
+    ) -> Result<CheckedSender, (Reply, Option<Findings>)> {
+        let SenderChecks { sender_checker, follows, author, verifier } = self;
+        let Ok(_running) = sender_checker.running.try_acquire() else {
             return Err((
                 Reply::new(451, "4.4.3", "Error: too many messages wait for DNS, try again later"),
                 None,
             ));
         };
-        let dns = inspector.records.begin();
+        let dns = sender_checker.records.begin();
         let sender = transaction.sender.0.as_ref().map(ToString::to_string).unwrap_or_default();
         let spf = async {
             Some(
@@ -167,11 +171,13 @@ impl Inspection {
         let by_dkim =
             Vec::from_iter(dkim.iter().map(|it| Identifier { domain: &it.domain, verdict: it.verdict }));
         // A forger's silent zone must not use up the time for the author's policy.
-        let dmarc = dmarc::check(&inspector.records.begin(), &author, by_spf, &by_dkim).await;
+        let dmarc = dmarc::check(&sender_checker.records.begin(), &author, by_spf, &by_dkim).await;
         let findings = Findings { spf, dkim, dmarc };
         match findings.refusal().filter(|_| follows) {
             Some(deferral) if deferral.code() < 500 => Err((deferral, Some(findings))),
-            refusal => Ok(Inspected { refusal, field: findings.field(&inspector.identifier), findings }),
+            refusal => {
+                Ok(CheckedSender { refusal, field: findings.field(&sender_checker.identifier), findings })
+            }
         }
     }
 }

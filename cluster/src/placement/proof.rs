@@ -1,4 +1,4 @@
-//! Proof of placement. Only the placement check creates a receipt, and a 250 to end-of-data
+//! Proof of placement. Only the placement check creates a proof, and a 250 to end-of-data
 //! requires one.
 
 use std::sync::Arc;
@@ -8,19 +8,19 @@ use holdfast_storage::LogIndex;
 use crate::placement::Member;
 use crate::raft::types::StoredMembership;
 
-/// The entry at `index`, and all before it, was durable on these nodes when the receipt was written.
+/// The entry at `index`, and all before it, was durable on these nodes when the proof was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Receipt {
+pub struct PlacementProof {
     index: LogIndex,
     nodes: Arc<[u64]>,
     /// The membership that gives the nodes' labels.
     members: Arc<StoredMembership>,
 }
 
-impl Receipt {
-    /// Creates a receipt, in the placement waiter or from the leader's answer.
-    pub(crate) fn new(index: LogIndex, nodes: Vec<u64>, members: Arc<StoredMembership>) -> Receipt {
-        Receipt { index, nodes: nodes.into(), members }
+impl PlacementProof {
+    /// Creates a proof, in the placement waiter or from the leader's answer.
+    pub(crate) fn new(index: LogIndex, nodes: Vec<u64>, members: Arc<StoredMembership>) -> PlacementProof {
+        PlacementProof { index, nodes: nodes.into(), members }
     }
 
     /// Index of the entry that was placed.

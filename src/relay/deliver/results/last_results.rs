@@ -1,4 +1,4 @@
-//! Gathers the [`Evidence`] of watched domains on the leader, and replicates it.
+//! Gathers the [`LastResults`] of watched domains on the leader, and replicates it.
 //!
 //! No delivery waits for a write. News is written within [`WRITE_INTERVAL`], and a result that only
 //! repeats itself once a minute. A leader that dies loses that much. The leaders of a fleet share
@@ -15,7 +15,7 @@ use holdfast_core::queue::fleet::CLUSTERS_MAX;
 use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::{Message, Queue};
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_tenancy::evidence::{Evidence, Observation, Outcome, Watch, request_retry};
+use holdfast_tenancy::last_results::{LastResults, Observation, Outcome, Watch, request_retry};
 use holdfast_tenancy::relay::RelayCheck;
 use holdfast_tenancy::test_mail::is_test_mail;
 use holdfast_tenancy::{Key, ServiceResult, Timestamp, Transaction, View};
@@ -28,7 +28,7 @@ use crate::deliver::context::DeliveryContext;
 use crate::deliver::diagnostic::{Diagnostic, DiagnosticCode};
 use crate::deliver::host::next_hop::{NextHop, next_hop_under};
 
-/// Pause between two log entries with evidence, for each cell. Every cluster applies those of all cells.
+/// Pause between two log entries with last results, for each cell. Every cluster applies those of all cells.
 const WRITE_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for one of them to commit.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,9 +41,9 @@ const NOTES_MAX: usize = 50_000;
 /// Most domains with waiting mail that are searched for those that share a dead destination.
 const SHARING_MAX: usize = 2000;
 
-/// The evidence of one term. Lock order: queue, notes.
+/// The last results of one term. Lock order: queue, notes.
 #[derive(Default)]
-pub(crate) struct EvidenceKeeper(Mutex<Notes>);
+pub(crate) struct LastResultsWriter(Mutex<Notes>);
 
 #[derive(Default)]
 struct Notes {
@@ -51,13 +51,13 @@ struct Notes {
     by_name: BTreeMap<String, Note>,
     /// Names whose news awaits its write, each with the domain whose mail is then retried.
     unwritten: BTreeMap<String, Option<String>>,
-    /// True while a task runs [`EvidenceKeeper::write`].
+    /// True while a task runs [`LastResultsWriter::write`].
     is_writing: bool,
 }
 
-/// The evidence of one watch, ahead of its record.
+/// The last results of one watch, ahead of its record.
 struct Note {
-    evidence: Evidence,
+    last_results: LastResults,
     claim: LogIndex,
     routed_by: LogIndex,
     check_key: Option<Key<RelayCheck>>,
@@ -80,10 +80,10 @@ impl Notes {
                 self.by_name.retain(|name, _| self.unwritten.contains_key(name));
             }
             let view = View::new(queue, clock::wall());
-            let (evidence, check_key) = (watch.evidence(&view).ok()?, watch.check_key(&view).ok()?);
-            let (claim, routed_by, news_at) = (watch.claim, watch.routed_by, evidence.at);
+            let (last_results, check_key) = (watch.last_results(&view).ok()?, watch.check_key(&view).ok()?);
+            let (claim, routed_by, news_at) = (watch.claim, watch.routed_by, last_results.at);
             let note = Note {
-                evidence,
+                last_results,
                 claim,
                 routed_by,
                 check_key,
@@ -94,7 +94,7 @@ impl Notes {
         }
         let note = self.by_name.get_mut(watch.name)?;
         if std::mem::replace(&mut note.routed_by, watch.routed_by) != watch.routed_by {
-            note.evidence = watch.adopt(std::mem::take(&mut note.evidence));
+            note.last_results = watch.adopt(std::mem::take(&mut note.last_results));
         }
         Some(note)
     }
@@ -132,16 +132,16 @@ impl Observer<'_> {
     }
 }
 
-impl EvidenceKeeper {
+impl LastResultsWriter {
     /// Returns the addresses that the server of `watch` took before.
     pub(crate) fn taken(&self, queue: &Queue, term: Term, watch: &Watch<'_>) -> Vec<Mailbox> {
         let mut notes = lock(&self.0);
         notes.drop_if_outdated(queue, watch);
         let Some(note) = notes.of(queue, term, watch) else { return Vec::new() };
-        watch.taken(&View::new(queue, clock::wall()), &note.evidence).unwrap_or_default()
+        watch.taken(&View::new(queue, clock::wall()), &note.last_results).unwrap_or_default()
     }
 
-    /// Notes the results of a transaction. Returns true if [`EvidenceKeeper::write`] must be started.
+    /// Notes the results of a transaction. Returns true if [`LastResultsWriter::write`] must be started.
     pub(super) fn add_transaction(
         &self,
         queue: &Queue,
@@ -168,7 +168,7 @@ impl EvidenceKeeper {
     }
 
     /// Notes a failed connection for `domain`, and for the others whose mail waits for that host.
-    /// Returns true if [`EvidenceKeeper::write`] must be started.
+    /// Returns true if [`LastResultsWriter::write`] must be started.
     pub(super) fn add_outage(
         &self,
         queue: &Queue,
@@ -201,14 +201,14 @@ impl EvidenceKeeper {
         notes.drop_if_outdated(queue, watch);
         let Some(note) = notes.of(queue, by.term, watch) else { return false };
         let gist =
-            |it: &Evidence| (it.outcome, it.rejections, it.taken.len(), (!is_shared).then_some(it.node));
-        let (before, reply_before) = (gist(&note.evidence), std::mem::take(&mut note.evidence.reply));
-        note.evidence.add(seen, now, by.node);
+            |it: &LastResults| (it.outcome, it.rejections, it.taken.len(), (!is_shared).then_some(it.node));
+        let (before, reply_before) = (gist(&note.last_results), std::mem::take(&mut note.last_results.reply));
+        note.last_results.add(seen, now, by.node);
         let is_delivered = seen.outcome == Outcome::Delivered;
         let is_repaired = is_delivered && (is_test || before.0 == Some(Outcome::Refused));
         let is_news = is_repaired
-            || gist(&note.evidence) != before
-            || !is_delivered && note.evidence.reply.get(..9) != reply_before.get(..9)
+            || gist(&note.last_results) != before
+            || !is_delivered && note.last_results.reply.get(..9) != reply_before.get(..9)
             || now.0.abs_diff(note.news_at.0) >= REPEAT_S
             || note.check_key.as_ref().is_some_and(|check| watch.is_checked_since(queue, check));
         if is_news {
@@ -264,7 +264,7 @@ impl EvidenceKeeper {
             let Some(watch) = Watch::of(queue, name) else { continue };
             if let Some(note) = notes.of(queue, term, &watch) {
                 note.version = watch.evidence_version(queue);
-                note.evidence.save(tx, name)?;
+                note.last_results.save(tx, name)?;
                 retried.iter().for_each(|domain| request_retry(tx, domain));
             }
         }

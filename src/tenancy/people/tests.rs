@@ -114,10 +114,10 @@ impl Team {
         let (result, effects) = self.bench.prepare(|tx| {
             let mut person = tx.get(&key)?.ok_or(ServiceError::NotFound)?;
             match act {
-                Act::Remove => roster::remove(tx, person),
-                Act::Demote => roster::assign(tx, &mut person, low, [].into()),
-                Act::Promote => roster::assign(tx, &mut person, high, [].into()),
-                Act::Reset => roster::reset(tx, person, false).map(drop),
+                Act::Remove => people::remove(tx, person),
+                Act::Demote => people::assign(tx, &mut person, low, [].into()),
+                Act::Promote => people::assign(tx, &mut person, high, [].into()),
+                Act::Reset => people::reset(tx, person, false).map(drop),
                 Act::Accept => Person { password_hash: Some(String::new()), ..person }.save(tx),
             }
         });

@@ -1,14 +1,14 @@
 //! Decides from the other clusters' reports whether this node knows every confirmed change.
 //!
-//! | a node of | has word when |
+//! | a node of | has a lease when |
 //! | --- | --- |
 //! | the primary | a partner still takes it for the primary, and no cluster has a change that it lacks |
-//! | a replica | the primary has word, and this node has passed the primary's position |
+//! | a replica | the primary has a lease, and this node has passed the primary's position |
 //!
-//! Word lasts `WORD_MAX`. Without it a node defers unknown recipients, and a primary neither
-//! reads nor changes settings for anybody. Word is thus the primary's lease on each of its nodes.
+//! The lease lasts `LEASE_MAX`. Without it a node defers unknown recipients, and a primary neither
+//! reads nor changes settings for anybody.
 //!
-//! An operator may force a cluster that is cut off, so word covers no changes of a silent one.
+//! An operator may force a cluster that is cut off, so the lease covers no changes of a silent one.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -25,8 +25,8 @@ use super::state::SharedSettings;
 use super::{awaited, roles};
 use crate::Report;
 
-/// Age beyond which word no longer counts.
-pub(super) const WORD_MAX: Duration = Duration::from_secs(2);
+/// Age beyond which a lease no longer counts.
+pub(super) const LEASE_MAX: Duration = Duration::from_secs(2);
 
 /// The silence after which a cluster may have been forced. A forced heir waits that out.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -87,17 +87,17 @@ fn note_in(report: &Report) -> Option<Note> {
 }
 
 pub(super) fn is_recent(time: Option<Instant>) -> bool {
-    time.is_some_and(|at| clock::now().saturating_duration_since(at) < WORD_MAX)
+    time.is_some_and(|at| clock::now().saturating_duration_since(at) < LEASE_MAX)
 }
 
-/// True if the settings in `queue` are complete, given the `word` from before they were read.
-pub(super) fn is_complete(queue: &Queue, word: Option<Instant>) -> bool {
-    has_word(queue, word) && awaited::clusters(queue).is_empty()
+/// True if the settings in `queue` are complete, given the `lease` from before they were read.
+pub(super) fn is_complete(queue: &Queue, lease: Option<Instant>) -> bool {
+    has_lease(queue, lease) && awaited::clusters(queue).is_empty()
 }
 
 /// True if `queue` has every change of the clusters that were not taken over.
-pub(super) fn has_word(queue: &Queue, word: Option<Instant>) -> bool {
-    is_recent(word) || queue.fleet().is_none_or(|fleet| fleet.is_primary() && !fleet.has_keepers())
+pub(super) fn has_lease(queue: &Queue, lease: Option<Instant>) -> bool {
+    is_recent(lease) || queue.fleet().is_none_or(|fleet| fleet.is_primary() && !fleet.has_keepers())
 }
 
 /// True if `note` has a change of this primary, or a later one, that `history` lacks.
@@ -112,8 +112,8 @@ pub(super) fn has_diverged(note: &Note, primacy: Primacy, queue: &Queue) -> bool
         && note.head.is_some_and(|head| head.primacy < primacy && !history.includes(head))
 }
 
-/// Returns the time of the latest word in `notes`. With `needs_all`, each partner must have reported.
-pub(super) fn word_in(queue: &Queue, notes: &Notes, needs_all: bool) -> Option<Instant> {
+/// Returns the time of the latest lease in `notes`. With `needs_all`, each partner must have reported.
+pub(super) fn lease_in(queue: &Queue, notes: &Notes, needs_all: bool) -> Option<Instant> {
     let (fleet, history) = (queue.fleet()?, queue.settings_journal().history());
     let primacy = roles::ruling(fleet)?;
     if primacy.cluster != fleet.own {
@@ -145,22 +145,22 @@ pub(super) fn word_in(queue: &Queue, notes: &Notes, needs_all: bool) -> Option<I
 
 impl SharedSettings {
     /// Returns the latest time at which this node knew every confirmed change of the fleet's settings.
-    pub fn word(&self) -> Option<Instant> {
-        *lock(&self.word)
+    pub fn lease(&self) -> Option<Instant> {
+        *lock(&self.lease)
     }
 
     /// True if this node knows every change of settings that was confirmed a few seconds ago.
     pub fn is_current(&self) -> bool {
-        let word = self.word();
-        self.is_current_in(&lock(&self.queue), word)
+        let lease = self.lease();
+        self.is_current_in(&lock(&self.queue), lease)
     }
 
     /// As [`SharedSettings::is_current`], but takes it that no silent cluster was forced.
     ///
     /// That is enough to erase what a customer has asked to be erased.
     pub fn is_complete(&self) -> bool {
-        let word = self.word();
-        is_complete(&lock(&self.queue), word)
+        let lease = self.lease();
+        is_complete(&lock(&self.queue), lease)
     }
 
     /// True if this node is current, and its keepers and the first cell have just reported a quorum.
@@ -190,9 +190,9 @@ impl SharedSettings {
         self.awaited(&queue).into_iter().filter_map(name).collect()
     }
 
-    /// Answers [`SharedSettings::is_current`] for a locked `queue`, given the `word` from before the lock.
-    pub fn is_current_in(&self, queue: &Queue, word: Option<Instant>) -> bool {
-        is_complete(queue, word) && self.awaited(queue).is_empty()
+    /// Answers [`SharedSettings::is_current`] for a locked `queue`, given the `lease` from before the lock.
+    pub fn is_current_in(&self, queue: &Queue, lease: Option<Instant>) -> bool {
+        is_complete(queue, lease) && self.awaited(queue).is_empty()
     }
 
     pub(super) fn notes(&self) -> Notes {
@@ -200,8 +200,8 @@ impl SharedSettings {
         heard.filter_map(|(number, heard)| Some((number, (heard.at, note_in(&heard.report)?)))).collect()
     }
 
-    /// Renews this node's word from the latest reports.
-    pub(super) fn renew_word(&self, needs_all: bool) {
+    /// Renews this node's lease from the latest reports.
+    pub(super) fn renew_lease(&self, needs_all: bool) {
         let notes = self.notes();
         let found = {
             let queue = lock(&self.queue);
@@ -210,15 +210,15 @@ impl SharedSettings {
             let is_known = |it: &Note| it.primacy.is_some() && it.head.is_none_or(|it| history.includes(it));
             let known = notes.iter().filter(|(_, (_, note))| is_known(note));
             lock(&self.compared).extend(known.map(|(cluster, (at, _))| (*cluster, *at)));
-            word_in(&queue, &notes, needs_all)
+            lease_in(&queue, &notes, needs_all)
         };
-        let mut word = lock(&self.word);
-        *word = found.max(*word);
+        let mut lease = lock(&self.lease);
+        *lease = found.max(*lease);
     }
 
     /// Encodes this node's note.
     pub(super) fn note(&self) -> Vec<u8> {
-        let (is_fresh, word) = (is_recent(self.cluster.complete_as_of()), self.word());
+        let (is_fresh, lease) = (is_recent(self.cluster.complete_as_of()), self.lease());
         let trouble = if is_fresh { lock(&self.trouble).clone() } else { Some("it has no quorum".into()) };
         let queue = lock(&self.queue);
         let journal = queue.settings_journal();
@@ -228,7 +228,7 @@ impl SharedSettings {
             is_complete: is_fresh
                 && journal.head().is_some()
                 && !queue.is_restoring()
-                && has_word(&queue, word),
+                && has_lease(&queue, lease),
             trouble,
             discarded: journal.discarded().to_vec(),
         })

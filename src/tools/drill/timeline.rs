@@ -16,7 +16,7 @@ const RECORDS_MAX: usize = 4_000_000;
 /// Prints a line of the timeline.
 pub type Printer = fn(&str);
 
-pub(super) struct Journal {
+pub(super) struct Timeline {
     pub(super) started_unix_ms: i64,
     /// A moment, and the drill's time at that moment.
     origin: (Instant, u64),
@@ -27,13 +27,13 @@ pub(super) struct Journal {
     pub(super) failure: OnceLock<String>,
 }
 
-impl Journal {
+impl Timeline {
     /// Continues the drill that started at `started_unix_ms`, or begins one now.
-    pub(super) fn new(started_unix_ms: Option<i64>, file: Option<File>, print: Printer) -> Journal {
+    pub(super) fn new(started_unix_ms: Option<i64>, file: Option<File>, print: Printer) -> Timeline {
         let now_unix_ms = clock::wall().timestamp_millis();
         let started_unix_ms = started_unix_ms.unwrap_or(now_unix_ms);
         let origin = (clock::now(), now_unix_ms.saturating_sub(started_unix_ms).max(0) as u64);
-        Journal { started_unix_ms, origin, history: Mutex::default(), file, print, failure: OnceLock::new() }
+        Timeline { started_unix_ms, origin, history: Mutex::default(), file, print, failure: OnceLock::new() }
     }
 
     pub(super) fn now_ms(&self) -> u64 {

@@ -1,6 +1,6 @@
 //! Pure. The latest results of a domain's mail, replicated so that every node and leader has them.
 //!
-//! Customers' domains have evidence, and routes with `wait_if_refused`. These records describe
+//! Customers' domains have last results, and routes with `wait_if_refused`. These records describe
 //! mail, so they belong in no backup.
 //!
 //! | record | written by | read by |
@@ -27,7 +27,7 @@ use super::{relay_advice, secret};
 
 const ALARMS: &str = "delivery-alarm/";
 const RETRIES: &str = "delivery-retry/";
-/// Time for which evidence outlives a domain's last mail.
+/// Time for which last results outlives a domain's last mail.
 const KEPT_S: u64 = 400 * 86_400;
 /// Lifetime of a request for a retry. It outlasts a change of leader.
 const RETRY_TTL_MS: u64 = 60_000;
@@ -90,7 +90,7 @@ pub struct Observation<'a> {
 
 /// The latest results of a domain's mail.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Evidence {
+pub struct LastResults {
     /// The [`Watch::claim`] under which it was gathered, which hides it from the next owner.
     claim: u64,
     /// A digest of the route's options that decide how its hosts are reached.
@@ -113,7 +113,7 @@ pub struct Evidence {
     pub taken: Vec<String>,
 }
 
-impl Evidence {
+impl LastResults {
     /// Adds a result.
     pub fn add(&mut self, new: Observation<'_>, at: Timestamp, node: u64) {
         if self.outcome.replace(new.outcome) != Some(new.outcome) {
@@ -136,7 +136,7 @@ impl Evidence {
             && (self.rejections >= REJECTIONS_MIN || self.delivered_at.is_none())
     }
 
-    /// Writes the evidence of `name`.
+    /// Writes the last results of `name`.
     pub fn save(&self, tx: &mut Transaction<'_>, name: &str) -> ServiceResult<()> {
         if self.outcome == Some(Outcome::Refused) || self.is_rejecting() {
             tx.write(alarm_key(name).as_str(), Some(b"{}".to_vec()), Some(KEPT_S * 1000));
@@ -147,7 +147,7 @@ impl Evidence {
     }
 }
 
-fn key(name: &str) -> Key<Evidence> {
+fn key(name: &str) -> Key<LastResults> {
     Key::new(Kind::Delivery, name)
 }
 
@@ -155,14 +155,14 @@ fn alarm_key(name: &str) -> Key<()> {
     Key::new(Kind::DeliveryAlarm, name)
 }
 
-/// A domain or route that has evidence.
+/// A domain or route that has last results.
 #[derive(Clone, Copy)]
 pub struct Watch<'a> {
     /// The customer's domain, or else the route's name.
     pub name: &'a str,
     /// The log entry that gave the domain to its customer; 0 without a customer.
     pub claim: LogIndex,
-    /// The claim as evidence stores it. In a fleet it is a checksum, because log indexes differ.
+    /// The claim as last results stores it. In a fleet it is a checksum, because log indexes differ.
     stored_claim: u64,
     /// The log entry that set the route.
     pub routed_by: LogIndex,
@@ -184,27 +184,27 @@ impl<'a> Watch<'a> {
         Some(Watch { name, claim, stored_claim, routed_by: entry.made_by, route })
     }
 
-    /// Reads the stored evidence.
-    pub fn evidence(&self, view: &View<'_>) -> ServiceResult<Evidence> {
+    /// Reads the stored last results.
+    pub fn last_results(&self, view: &View<'_>) -> ServiceResult<LastResults> {
         Ok(self.adopt(view.peek(&key(self.name))?.unwrap_or_default()))
     }
 
-    /// Returns the log entry that wrote the stored evidence.
+    /// Returns the log entry that wrote the stored last results.
     pub fn evidence_version(&self, queue: &Queue) -> LogIndex {
         queue.records().version(key(self.name).as_str())
     }
 
-    /// Returns what still holds of `evidence` under the present owner and relay.
-    pub fn adopt(&self, evidence: Evidence) -> Evidence {
+    /// Returns what still holds of `last_results` under the present owner and relay.
+    pub fn adopt(&self, last_results: LastResults) -> LastResults {
         let DomainSettings { hosts, tls, tls_min, pins, protocol, .. } = self.route;
         let mut relay = secret::hash(&to_json(&(hosts, tls.word(), tls_min, pins, protocol)).to_string());
         relay.truncate(16);
-        let empty = Evidence { claim: self.stored_claim, relay, ..Evidence::default() };
+        let empty = LastResults { claim: self.stored_claim, relay, ..LastResults::default() };
         // Only the founder could check a claim from before the fleet. A change of owner would have deleted it.
-        let predates_fleet = empty.claim >= FLEET_CLAIM && (1..FLEET_CLAIM).contains(&evidence.claim);
-        match (predates_fleet || evidence.claim == empty.claim, evidence.relay == empty.relay) {
-            (true, true) => Evidence { claim: empty.claim, ..evidence },
-            (true, false) => Evidence { taken: evidence.taken, ..empty },
+        let predates_fleet = empty.claim >= FLEET_CLAIM && (1..FLEET_CLAIM).contains(&last_results.claim);
+        match (predates_fleet || last_results.claim == empty.claim, last_results.relay == empty.relay) {
+            (true, true) => LastResults { claim: empty.claim, ..last_results },
+            (true, false) => LastResults { taken: last_results.taken, ..empty },
             (false, _) => empty,
         }
     }
@@ -214,7 +214,7 @@ impl<'a> Watch<'a> {
         Ok(view.peek(&Owner::key(self.name))?.map(|owner| RelayCheck::key(&owner.customer, self.name)))
     }
 
-    /// True if the check under `check` was stored after the evidence. Clocks play no part.
+    /// True if the check under `check` was stored after the last results. Clocks play no part.
     pub fn is_checked_since(&self, queue: &Queue, check: &Key<RelayCheck>) -> bool {
         queue.records().version(check.as_str()) > self.evidence_version(queue)
     }
@@ -222,10 +222,10 @@ impl<'a> Watch<'a> {
     /// Returns the addresses that the server took before, in a delivery or else in a check.
     ///
     /// An address that has left the list of mailboxes proves nothing, and is left out.
-    pub fn taken(&self, view: &View<'_>, evidence: &Evidence) -> ServiceResult<Vec<Mailbox>> {
+    pub fn taken(&self, view: &View<'_>, last_results: &LastResults) -> ServiceResult<Vec<Mailbox>> {
         let check = self.check_key(view)?.map(|key| view.peek(&key)).transpose()?.flatten();
-        let checked = check.and_then(|check| check.taken).filter(|it| !evidence.taken.contains(it));
-        let all = evidence.taken.iter().chain(&checked).filter_map(|it| Mailbox::parse(it).ok());
+        let checked = check.and_then(|check| check.taken).filter(|it| !last_results.taken.contains(it));
+        let all = last_results.taken.iter().chain(&checked).filter_map(|it| Mailbox::parse(it).ok());
         Ok(all
             .filter(|it| view.queue().lookup_mailbox(it) != MailboxLookup::Missing)
             .take(TAKEN_MAX)
@@ -248,7 +248,7 @@ pub fn waiting_recipient(queue: &Queue, domain: &str) -> Option<Mailbox> {
     waiting.find(|to| to.domain() == domain && to.is_ascii()).cloned()
 }
 
-/// Deletes the evidence of a domain that loses its owner.
+/// Deletes the last results of a domain that loses its owner.
 pub fn forget(tx: &mut Transaction<'_>, domain: &str) {
     for key in [key(domain).as_str(), alarm_key(domain).as_str()] {
         tx.write(key, None, None);
@@ -268,7 +268,9 @@ pub fn has_alarm(queue: &Queue, name: &str) -> bool {
 /// True if the server of `domain` refused us altogether at the last attempt.
 pub fn is_refused(view: &View<'_>, domain: &str) -> bool {
     let watch = Watch::of(view.queue(), domain).filter(|watch| has_alarm(view.queue(), watch.name));
-    watch.and_then(|watch| watch.evidence(view).ok()).is_some_and(|it| it.outcome == Some(Outcome::Refused))
+    watch
+        .and_then(|watch| watch.last_results(view).ok())
+        .is_some_and(|it| it.outcome == Some(Outcome::Refused))
 }
 
 /// Asks the leader to try a domain's waiting mail now.
@@ -307,13 +309,13 @@ mod tests {
     #[test]
     fn the_latest_recipients_of_deliveries_are_remembered() {
         use Outcome::{Delivered, Refused, Rejected};
-        let mut evidence = Evidence::default();
+        let mut last_results = LastResults::default();
         let results = [Delivered, Delivered, Delivered, Delivered, Delivered, Rejected, Refused];
         for (outcome, local) in results.into_iter().zip(["a", "b", "a", "c", "d", "e", "f"]) {
             let to = Mailbox::parse(&format!("{local}@x.example")).unwrap();
-            evidence.add(Observation { outcome, reply: "", recipient: Some(&to) }, Timestamp(1), 1);
+            last_results.add(Observation { outcome, reply: "", recipient: Some(&to) }, Timestamp(1), 1);
         }
-        assert_eq!(evidence.taken, ["d@x.example", "c@x.example", "a@x.example"]);
-        assert_eq!(evidence.rejections, 1);
+        assert_eq!(last_results.taken, ["d@x.example", "c@x.example", "a@x.example"]);
+        assert_eq!(last_results.rejections, 1);
     }
 }

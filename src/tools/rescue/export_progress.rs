@@ -24,20 +24,20 @@ use super::survivor::Survivor;
 const LINE_BYTES_MAX: u64 = 4096;
 
 /// An open journal, locked against a second export.
-pub struct Journal {
+pub struct ExportProgress {
     path: PathBuf,
     file: File,
     /// The hand-offs of earlier runs.
     taken: BTreeSet<(MessageId, u16)>,
 }
 
-impl Journal {
+impl ExportProgress {
     /// Opens or creates the journal. The default `path` is the same for all nodes of a cluster,
     /// and for all keepers of its copies.
     ///
     /// # Errors
     /// If the file is in use, not writable, damaged, or not this cluster's journal.
-    pub fn open(survivor: &Survivor, mail: Mail, path: Option<PathBuf>) -> anyhow::Result<Journal> {
+    pub fn open(survivor: &Survivor, mail: Mail, path: Option<PathBuf>) -> anyhow::Result<ExportProgress> {
         let home = match mail {
             Mail::Copies(Some(home)) => {
                 survivor.queue.fleet().and_then(|fleet| fleet.roster.members.get(&home))
@@ -63,7 +63,7 @@ impl Journal {
             }
             file.sync_all()?;
             File::open(parent)?.sync_all()?;
-            Ok(Journal { path: path.clone(), file, taken })
+            Ok(ExportProgress { path: path.clone(), file, taken })
         };
         open().with_context(|| format!("--journal {}", path.display()))
     }

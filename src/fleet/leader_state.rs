@@ -10,8 +10,8 @@ use holdfast_base::sync::lock;
 use holdfast_cluster::Term;
 use holdfast_core::queue::fleet::{ClusterNumber, Roster};
 
-use super::debts::Debts;
 use super::grants::Grants;
+use super::pending_updates::PendingUpdates;
 use super::stored::StoredFeed;
 
 /// Returns 64 random bits, which are no secret.
@@ -20,45 +20,49 @@ pub(super) fn nonce() -> u64 {
 }
 
 /// The state. No lock in it is held while the queue is locked.
-pub(super) struct Tenure {
+pub(super) struct LeaderState {
     pub(super) term: Term,
     pub(super) began: Instant,
     pub(super) grants: Mutex<Grants>,
     /// A roster with the closings for which grants have stopped. Each must be committed in the end.
     pub(super) closings: Mutex<Option<Roster>>,
     /// By keeper.
-    debts: Mutex<BTreeMap<ClusterNumber, Debts>>,
+    pending_updates: Mutex<BTreeMap<ClusterNumber, PendingUpdates>>,
     /// By home.
     stored: Mutex<BTreeMap<ClusterNumber, StoredFeed>>,
-    /// Held while changes move from the queue's feed into `debts`.
+    /// Held while changes move from the queue's feed into `pending_updates`.
     pub(super) dispatching: Mutex<()>,
     background: Background,
 }
 
-impl Tenure {
-    pub(super) fn new(term: Term, background: Background) -> Tenure {
-        let (began, (closings, debts, stored, dispatching)) = (clock::now(), Default::default());
-        Tenure {
+impl LeaderState {
+    pub(super) fn new(term: Term, background: Background) -> LeaderState {
+        let (began, (closings, pending_updates, stored, dispatching)) = (clock::now(), Default::default());
+        LeaderState {
             term,
             began,
             grants: Mutex::new(Grants::new(began)),
             closings,
-            debts,
+            pending_updates,
             stored,
             dispatching,
             background,
         }
     }
 
-    /// Works on the debts to `keeper`.
-    pub(super) fn debts<T>(&self, keeper: ClusterNumber, work: impl FnOnce(&mut Debts) -> T) -> T {
-        let mut all = lock(&self.debts);
-        let debts = all.entry(keeper).or_default();
-        let had_none = debts.len() == 0;
-        let round = debts.round();
-        let result = work(debts);
-        if (had_none && debts.len() > 0) || debts.round() != round {
-            self.background.announce(Topic::Debts);
+    /// Works on the pending updates to `keeper`.
+    pub(super) fn pending_updates<T>(
+        &self,
+        keeper: ClusterNumber,
+        work: impl FnOnce(&mut PendingUpdates) -> T,
+    ) -> T {
+        let mut all = lock(&self.pending_updates);
+        let pending_updates = all.entry(keeper).or_default();
+        let had_none = pending_updates.len() == 0;
+        let round = pending_updates.round();
+        let result = work(pending_updates);
+        if (had_none && pending_updates.len() > 0) || pending_updates.round() != round {
+            self.background.announce(Topic::PendingUpdates);
         }
         result
     }
@@ -68,8 +72,8 @@ impl Tenure {
         work(lock(&self.stored).entry(home).or_insert_with(|| StoredFeed::new(nonce())))
     }
 
-    /// Forgets the debts to a cluster that is no keeper any more.
+    /// Forgets the pending updates to a cluster that is no keeper any more.
     pub(super) fn forget(&self, keeper: ClusterNumber) {
-        lock(&self.debts).remove(&keeper);
+        lock(&self.pending_updates).remove(&keeper);
     }
 }

@@ -1,6 +1,6 @@
 //! Pure. The messages whose latest state one keeper has not confirmed to its home.
 //!
-//! A debt names a message and no change: what is sent is decided from the queue at that time.
+//! A pending update names a message and no change: what is sent is decided from the queue at that time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -10,14 +10,14 @@ use holdfast_core::queue::fleet::Fingerprint;
 
 use super::wire::KeeperProgress;
 
-/// Most debts. More are forgotten, and a new comparison of all rows finds them.
-const DEBTS_MAX: usize = 250_000;
+/// Most pending updates. More are forgotten, and a new comparison of all rows finds them.
+const PENDING_MAX: usize = 250_000;
 /// Time for the receiving node's copy to show in the keeper's feed.
 const FIRST_COPY_WAIT: Duration = Duration::from_secs(2);
 
-/// One debt.
+/// One pending update.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Debt {
+pub(super) struct PendingUpdate {
     /// The time of the oldest unconfirmed change.
     since: Instant,
     /// When it is sent; `None` while it is under way.
@@ -34,13 +34,13 @@ pub(super) struct Debt {
     pub(super) settled: Option<Fingerprint>,
 }
 
-/// The debts to one keeper.
+/// The pending updates to one keeper.
 #[derive(Default)]
-pub(super) struct Debts {
-    all: BTreeMap<MessageId, Debt>,
-    /// The debts that have a `result_at`, by that time.
+pub(super) struct PendingUpdates {
+    all: BTreeMap<MessageId, PendingUpdate>,
+    /// The pending updates that have a `result_at`, by that time.
     results: BTreeSet<(Instant, MessageId)>,
-    /// The keeper's feed for which the debts hold. A new leader there, or a restored one, has another.
+    /// The keeper's feed for which the pending updates hold. A new leader there, or a restored one, has another.
     feed: Option<u64>,
     /// Rises whenever all rows must be compared again.
     round: u64,
@@ -48,14 +48,14 @@ pub(super) struct Debts {
     is_compared: bool,
 }
 
-impl Debts {
-    fn entry(&mut self, id: MessageId, now: Instant) -> &mut Debt {
-        if self.all.len() >= DEBTS_MAX {
+impl PendingUpdates {
+    fn entry(&mut self, id: MessageId, now: Instant) -> &mut PendingUpdate {
+        if self.all.len() >= PENDING_MAX {
             self.all.clear();
             self.results.clear();
             self.compare_again();
         }
-        self.all.entry(id).or_insert(Debt {
+        self.all.entry(id).or_insert(PendingUpdate {
             since: now,
             due: Some(now + FIRST_COPY_WAIT),
             renewed: None,
@@ -73,42 +73,43 @@ impl Debts {
 
     /// Notes that the keeper has the message as it was accepted.
     pub(super) fn copy_seen(&mut self, id: MessageId) {
-        if self.all.get(&id).is_some_and(|debt| debt.is_first_copy) {
+        if self.all.get(&id).is_some_and(|update| update.is_first_copy) {
             self.all.remove(&id);
         }
     }
 
     /// Notes a change of a message, or its settlement.
     pub(super) fn owe(&mut self, id: MessageId, settled: Option<Fingerprint>, now: Instant) {
-        let debt = self.entry(id, now);
-        (debt.is_first_copy, debt.settled) = (false, settled.or(debt.settled));
-        debt.lacks_content &= settled.is_none();
-        match &mut debt.due {
+        let update = self.entry(id, now);
+        (update.is_first_copy, update.settled) = (false, settled.or(update.settled));
+        update.lacks_content &= settled.is_none();
+        match &mut update.due {
             Some(due) => *due = now,
-            None => drop(debt.renewed.get_or_insert(now)),
+            None => drop(update.renewed.get_or_insert(now)),
         }
     }
 
     /// Notes the settlement of a message, or of some of its recipients.
     pub(super) fn owe_result(&mut self, id: MessageId, settled: Option<Fingerprint>, now: Instant) {
         // A keeper cannot repeat a message that it lacks.
-        let counts = self.all.get(&id).is_none_or(|debt| !debt.lacks_content && debt.result_at.is_none());
+        let counts =
+            self.all.get(&id).is_none_or(|update| !update.lacks_content && update.result_at.is_none());
         self.owe(id, settled, now);
         if counts {
             self.set_result_at(id, Some(now));
         }
     }
 
-    /// Notes that the keeper has answered to a taken debt, if only with a refusal.
+    /// Notes that the keeper has answered to a taken pending update, if only with a refusal.
     pub(super) fn answered(&mut self, id: MessageId) {
-        if let Some(debt) = self.all.get(&id).filter(|debt| debt.due.is_none()) {
-            self.set_result_at(id, debt.result_at.and(debt.renewed));
+        if let Some(update) = self.all.get(&id).filter(|update| update.due.is_none()) {
+            self.set_result_at(id, update.result_at.and(update.renewed));
         }
     }
 
     fn set_result_at(&mut self, id: MessageId, at: Option<Instant>) {
-        let Some(debt) = self.all.get_mut(&id) else { return };
-        if let Some(before) = std::mem::replace(&mut debt.result_at, at) {
+        let Some(update) = self.all.get_mut(&id) else { return };
+        if let Some(before) = std::mem::replace(&mut update.result_at, at) {
             self.results.remove(&(before, id));
         }
         self.results.extend(at.map(|at| (at, id)));
@@ -121,46 +122,51 @@ impl Debts {
 
     /// Notes that the keeper lacks a message.
     pub(super) fn owe_content(&mut self, id: MessageId, now: Instant) {
-        let debt = self.entry(id, now);
-        if !debt.lacks_content && debt.settled.is_none() {
-            (debt.lacks_content, debt.is_first_copy, debt.due) = (true, false, debt.due.map(|_| now));
+        let update = self.entry(id, now);
+        if !update.lacks_content && update.settled.is_none() {
+            (update.lacks_content, update.is_first_copy, update.due) = (true, false, update.due.map(|_| now));
             self.set_result_at(id, None);
         }
     }
 
-    /// Takes up to `max` due debts with or without content, results first. Each must be paid or put off.
-    pub(super) fn take(&mut self, with_content: bool, max: usize, now: Instant) -> Vec<(MessageId, Debt)> {
-        let take_if_due = |id: MessageId, debt: &mut Debt| {
-            let is_due = debt.lacks_content == with_content && debt.due.is_some_and(|due| due <= now);
+    /// Takes up to `max` due pending updates with or without content, results first. Each must be paid or put off.
+    pub(super) fn take(
+        &mut self,
+        with_content: bool,
+        max: usize,
+        now: Instant,
+    ) -> Vec<(MessageId, PendingUpdate)> {
+        let take_if_due = |id: MessageId, update: &mut PendingUpdate| {
+            let is_due = update.lacks_content == with_content && update.due.is_some_and(|due| due <= now);
             is_due.then(|| {
-                (debt.due, debt.renewed) = (None, None);
-                (id, *debt)
+                (update.due, update.renewed) = (None, None);
+                (id, *update)
             })
         };
         let results = self.results.iter().take(if with_content { 0 } else { usize::MAX });
         let mut taken =
             Vec::from_iter(results.filter_map(|(_, id)| take_if_due(*id, self.all.get_mut(id)?)).take(max));
         let room = max - taken.len();
-        taken.extend(self.all.iter_mut().filter_map(|(id, debt)| take_if_due(*id, debt)).take(room));
+        taken.extend(self.all.iter_mut().filter_map(|(id, update)| take_if_due(*id, update)).take(room));
         taken
     }
 
-    /// Ends a taken debt, unless the message has changed meanwhile.
+    /// Ends a taken pending update, unless the message has changed meanwhile.
     pub(super) fn paid(&mut self, id: MessageId) {
         self.answered(id);
-        let Some(debt) = self.all.get_mut(&id).filter(|debt| debt.due.is_none()) else { return };
-        match debt.renewed.take() {
-            Some(at) => (debt.since, debt.due, debt.lacks_content) = (at, Some(at), false),
+        let Some(update) = self.all.get_mut(&id).filter(|update| update.due.is_none()) else { return };
+        match update.renewed.take() {
+            Some(at) => (update.since, update.due, update.lacks_content) = (at, Some(at), false),
             None => drop(self.all.remove(&id)),
         }
     }
 
-    /// Returns a taken debt, to be sent at `due`.
+    /// Returns a taken pending update, to be sent at `due`.
     pub(super) fn put_off(&mut self, id: MessageId, due: Instant, lacks_content: bool) {
-        if let Some(debt) = self.all.get_mut(&id) {
-            debt.lacks_content = lacks_content && debt.settled.is_none();
-            debt.due = debt.renewed.take().filter(|_| debt.settled.is_some()).or(Some(due));
-            if debt.lacks_content {
+        if let Some(update) = self.all.get_mut(&id) {
+            update.lacks_content = lacks_content && update.settled.is_none();
+            update.due = update.renewed.take().filter(|_| update.settled.is_some()).or(Some(due));
+            if update.lacks_content {
                 self.set_result_at(id, None);
             }
         }
@@ -198,17 +204,18 @@ impl Debts {
 
     /// True if the keeper has confirmed every change up to `time`.
     pub(super) fn are_paid_until(&self, time: Instant) -> bool {
-        self.is_compared && self.all.values().all(|debt| debt.since > time)
+        self.is_compared && self.all.values().all(|update| update.since > time)
     }
 
     /// Counts the messages that the keeper may lack; `None` until all rows were compared.
     pub(super) fn lacking(&self, now: Instant) -> Option<usize> {
-        let is_overdue = |debt: &Debt| debt.is_first_copy && now >= debt.since + FIRST_COPY_WAIT;
+        let is_overdue =
+            |update: &PendingUpdate| update.is_first_copy && now >= update.since + FIRST_COPY_WAIT;
         self.is_compared.then(|| self.all.values().filter(|it| it.lacks_content || is_overdue(it)).count())
     }
 
     pub(super) fn progress(&self, now: Instant) -> KeeperProgress {
-        let oldest = self.all.values().map(|debt| debt.since).min().unwrap_or(now);
+        let oldest = self.all.values().map(|update| update.since).min().unwrap_or(now);
         let behind_ms = now.saturating_duration_since(oldest).as_millis() as u64;
         KeeperProgress { owed: self.all.len() as u64, behind_ms: self.is_compared.then_some(behind_ms) }
     }
@@ -222,50 +229,53 @@ mod tests {
 
     #[test]
     fn a_change_during_a_batch_is_still_owed() {
-        let (mut debts, now) = (Debts::default(), holdfast_base::clock::now());
+        let (mut pending_updates, now) = (PendingUpdates::default(), holdfast_base::clock::now());
         let later = now + Duration::from_secs(1);
-        debts.compared(0);
-        debts.owe(ID, None, now);
-        assert_eq!(debts.take(false, 9, now).len(), 1);
-        debts.owe(ID, None, later);
-        debts.copy_seen(ID);
-        debts.paid(ID);
-        assert!(debts.are_paid_until(now) && !debts.are_paid_until(later));
-        assert_eq!(debts.take(false, 9, later).len(), 1);
-        debts.paid(ID);
-        assert_eq!(debts.progress(later), KeeperProgress { owed: 0, behind_ms: Some(0) });
+        pending_updates.compared(0);
+        pending_updates.owe(ID, None, now);
+        assert_eq!(pending_updates.take(false, 9, now).len(), 1);
+        pending_updates.owe(ID, None, later);
+        pending_updates.copy_seen(ID);
+        pending_updates.paid(ID);
+        assert!(pending_updates.are_paid_until(now) && !pending_updates.are_paid_until(later));
+        assert_eq!(pending_updates.take(false, 9, later).len(), 1);
+        pending_updates.paid(ID);
+        assert_eq!(pending_updates.progress(later), KeeperProgress { owed: 0, behind_ms: Some(0) });
     }
 
     #[test]
     fn p4_a_result_is_unconfirmed_until_the_keeper_answers() {
         let now = holdfast_base::clock::now();
         let later = now + Duration::from_secs(1);
-        let mut debts = Debts::default();
-        debts.owe(MessageId(0), None, now);
-        assert_eq!(debts.unconfirmed_since(), None, "a change is no result");
-        debts.owe_result(ID, None, now);
-        assert_eq!(debts.take(false, 1, now)[0].0, ID, "results go first");
-        debts.put_off(ID, now, false);
-        assert_eq!(debts.unconfirmed_since(), Some(now), "the batch got no answer");
-        debts.take(false, 1, now);
-        debts.owe_result(ID, None, later);
-        debts.paid(ID);
-        assert_eq!(debts.unconfirmed_since(), Some(later));
-        debts.take(false, 1, later);
-        debts.answered(ID);
-        debts.put_off(ID, later, true);
-        debts.owe_result(ID, None, later);
-        assert_eq!(debts.unconfirmed_since(), None, "the keeper lacks the message");
+        let mut pending_updates = PendingUpdates::default();
+        pending_updates.owe(MessageId(0), None, now);
+        assert_eq!(pending_updates.unconfirmed_since(), None, "a change is no result");
+        pending_updates.owe_result(ID, None, now);
+        assert_eq!(pending_updates.take(false, 1, now)[0].0, ID, "results go first");
+        pending_updates.put_off(ID, now, false);
+        assert_eq!(pending_updates.unconfirmed_since(), Some(now), "the batch got no answer");
+        pending_updates.take(false, 1, now);
+        pending_updates.owe_result(ID, None, later);
+        pending_updates.paid(ID);
+        assert_eq!(pending_updates.unconfirmed_since(), Some(later));
+        pending_updates.take(false, 1, later);
+        pending_updates.answered(ID);
+        pending_updates.put_off(ID, later, true);
+        pending_updates.owe_result(ID, None, later);
+        assert_eq!(pending_updates.unconfirmed_since(), None, "the keeper lacks the message");
     }
 
     #[test]
     fn a_keeper_is_not_current_after_debts_were_forgotten() {
-        let (mut debts, now) = (Debts::default(), holdfast_base::clock::now());
-        debts.compared(0);
-        debts.expect_copy(ID, now);
-        assert_eq!([now, now + FIRST_COPY_WAIT].map(|at| debts.lacking(at)), [Some(0), Some(1)]);
-        (0..=DEBTS_MAX as u128).for_each(|n| debts.owe(MessageId(n), None, now));
-        debts.compared(0);
-        assert_eq!((debts.len(), debts.lacking(now), debts.progress(now).behind_ms), (1, None, None));
+        let (mut pending_updates, now) = (PendingUpdates::default(), holdfast_base::clock::now());
+        pending_updates.compared(0);
+        pending_updates.expect_copy(ID, now);
+        assert_eq!([now, now + FIRST_COPY_WAIT].map(|at| pending_updates.lacking(at)), [Some(0), Some(1)]);
+        (0..=PENDING_MAX as u128).for_each(|n| pending_updates.owe(MessageId(n), None, now));
+        pending_updates.compared(0);
+        assert_eq!(
+            (pending_updates.len(), pending_updates.lacking(now), pending_updates.progress(now).behind_ms),
+            (1, None, None)
+        );
     }
 }
