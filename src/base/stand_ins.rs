@@ -18,8 +18,10 @@ pub static SCANNER: OnceLock<fn(DuplexStream)> = OnceLock::new();
 /// The simulated name server. It reads a name on one line, and answers with its addresses.
 pub const NAME_SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 3, 1)), 53);
 
-/// Where it takes the questions that its cache cannot answer, which is all but those for the root.
-pub const RECURSION: SocketAddr = SocketAddr::new(NAME_SERVER.ip(), 54);
+/// Where it takes the questions about `com`, which its cache cannot answer.
+pub const TOP_LEVEL_ZONE: SocketAddr = SocketAddr::new(NAME_SERVER.ip(), 54);
+/// Where it takes those about the destinations' hosts.
+pub const HOSTS_ZONE: SocketAddr = SocketAddr::new(NAME_SERVER.ip(), 55);
 
 /// Time after which a lookup fails: hickory's three tries of five seconds.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -27,7 +29,11 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Asks [`NAME_SERVER`] over the simulated network.
 pub(crate) async fn look_up(name: &str) -> Result<Vec<IpAddr>, String> {
     let ask = async {
-        let server = if name == "." { NAME_SERVER } else { RECURSION };
+        let server = match name {
+            "." => NAME_SERVER,
+            _ if name.ends_with(".com.") => TOP_LEVEL_ZONE,
+            _ => HOSTS_ZONE,
+        };
         let mut stream = holdfast_cluster::net::connect_from(None, server).await?;
         stream.write_all(format!("{name}\n").as_bytes()).await?;
         let mut answer = String::new();

@@ -11,7 +11,7 @@ use holdfast_control::operations::capacity::Capacity;
 use holdfast_control::operations::fleet_health::FleetHealth;
 use holdfast_core::text::{Table, counted, or_dash, short_duration};
 
-use super::access::Access;
+use super::access::{Access, block_on, client};
 use super::{pki_status, shape};
 
 /// Runs `status`. With `check`, the exit status tells the cluster's health.
@@ -25,7 +25,7 @@ pub(super) fn run(check: bool, access: &Access) -> anyhow::Result<ExitCode> {
 /// Returns the leader's status, because another node may not have caught up yet. If the leader is
 /// silent, returns another node's, marked as second-hand.
 fn of_leader(access: &Access) -> anyhow::Result<Item<Status>> {
-    let first = access.call(Target::Any, &calls::status())?;
+    let first = block_on(Box::pin(client(access)?.status()))?;
     let Some((id, admin)) = first.leader.and_then(|id| Some((id, first.node(id)?.admin.as_deref()?))) else {
         return Ok(first);
     };

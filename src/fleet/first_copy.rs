@@ -216,6 +216,11 @@ async fn send(
                 // The leader sends a copy that stays missing, and then this request succeeds.
                 tokio::time::sleep(5 * RETRY_PAUSE).await;
             }
+            // The message is queued, so giving up would leave its sender without a reply, to send it
+            // again. Soon it is delivered, or the keeper has a leader with room.
+            Ok(Answer::Verdict(Verdict::NoRoom)) if piece.is_none() => {
+                tokio::time::sleep(5 * RETRY_PAUSE).await
+            }
             Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
             Ok(_) => return None,
         }

@@ -90,7 +90,7 @@ impl Fleet {
         if reports::lacks_room(&self.0) {
             return Some("its disk has no room for copies: free space is below twice reserve_bytes");
         }
-        link_trials::is_unreached(&self.0).then_some("no other datacenter can call it; see [fleet] listen")
+        self.is_unreached().then_some("no other datacenter can call it; see [fleet] listen")
     }
 
     fn living_keepers(&self) -> Vec<ClusterNumber> {
@@ -134,6 +134,17 @@ impl Fleet {
     /// Returns why no node of `cluster` answered the last request for a report.
     pub fn why_silent(&self, cluster: ClusterNumber) -> Option<String> {
         lock(&self.0.peers).get(&cluster)?.failure.clone()
+    }
+
+    /// True if a node of `cluster` has lately called this one.
+    pub fn is_called_by(&self, cluster: ClusterNumber) -> bool {
+        let called_at = lock(&self.0.peers).get(&cluster).and_then(|peer| peer.called_at);
+        called_at.is_some_and(|at| clock::now() < at + AWAY_AFTER)
+    }
+
+    /// True if the other datacenters say that they cannot call this node.
+    pub fn is_unreached(&self) -> bool {
+        link_trials::is_unreached(&self.0)
     }
 
     /// Adds a note to every report. `source` is called without the queue's lock.

@@ -49,6 +49,7 @@ pub(super) fn serve(context: &Arc<FleetContext>) {
 
 async fn answer(context: &FleetContext, caller: ClusterNumber, request: &Bytes) -> Result<Answer, String> {
     let (request, content) = Request::decode(request).ok_or("the request is of an unknown kind")?;
+    lock(&context.peers).entry(caller).and_modify(|peer| peer.called_at = Some(clock::now()));
     let leading = || context.leading().ok_or("this node does not lead");
     if request.is_of_custody() && context.view(|fleet| fleet.is_in_cell(caller)) == Some(false) {
         return Err("custody never leaves a cell".into());

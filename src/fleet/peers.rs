@@ -34,6 +34,8 @@ pub(super) struct Peer {
     pub(super) led_at: Instant,
     /// When its leader first answered while this cluster had a leader too.
     pub(super) first_led_at: Option<Instant>,
+    /// When one of its nodes last called this one.
+    pub(super) called_at: Option<Instant>,
     /// True once this node has checked all its copies.
     pub(super) is_compared: bool,
     /// Its nodes that did not answer this node's last trial as leader.
@@ -49,6 +51,7 @@ impl Peer {
             usable_at: now,
             led_at: now,
             first_led_at: None,
+            called_at: None,
             is_compared: false,
             unreached: BTreeSet::new(),
         }

@@ -173,9 +173,8 @@ pub(super) async fn ask_leader(context: &FleetContext, cluster: ClusterNumber) -
                 if is_leader {
                     return true;
                 }
-                // A node that knows no leader may be the one that is cut off.
-                next =
-                    leader.map_or(untried.first().copied(), |it| Some(it).filter(|it| untried.contains(it)));
+                // A node that is cut off knows no leader, and one whose disk hangs may name itself.
+                next = leader.filter(|it| untried.contains(it)).or(untried.first().copied());
                 failure = Some(None);
                 continue;
             }

@@ -6,6 +6,7 @@ use holdfast_base::clock;
 use holdfast_base::sync::lock;
 use holdfast_cluster::Fence;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetCommand, FleetTable, Standing};
+use holdfast_core::text::counted;
 
 use super::closing::{close_if_quiet, close_own, merge};
 use super::context::{CALL_TIMEOUT, FleetContext};
@@ -248,8 +249,9 @@ async fn wait_for_adoption(
                 false => "run the command again",
             };
             return Err(format!(
-                "the epoch is closed, but {heir} has not adopted all mail ({left} rows are stranded); \
-                 see `holdfast fleet status`, and {remedy}"
+                "the epoch is closed, but {heir} has not adopted all mail ({} left); \
+                 see `holdfast fleet status`, and {remedy}",
+                counted(left, "message")
             ));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use holdfast_base::background::BackgroundJob;
 use holdfast_base::clock;
-use holdfast_base::health::Work;
+use holdfast_base::health::{ClusterView, Work};
 use holdfast_cluster::placement::is_placed;
-use holdfast_cluster::{Cluster, NodeReport};
+use holdfast_cluster::{Cluster, ClusterReport, NodeReport};
 use holdfast_control::operations::node_status::NodeStatus;
 use holdfast_control::operations::problems;
 use holdfast_relay::receive::not_accepting::{NotAccepting, Readiness};
@@ -25,13 +25,8 @@ pub(super) async fn run((cluster, readiness): (Cluster, Readiness), job: Backgro
         let report = cluster.shared_report().await;
         let own = NodeStatus::of_member(&report, cluster.id());
         handicap.set(own.and_then(|own| own.handicap(&NodeStatus::of_others(&report, cluster.id()))));
-        let members = problems::statuses(&report);
         let health = intake.health();
-        let statuses = || members.iter().filter_map(|(_, status)| status.as_ref());
-        health.set_needs_names(statuses().any(|it| it.looks_up_names));
-        health.set_doubts_names(statuses().any(|it| it.has_symptom(Work::Lookup)));
-        let own_problems = problems::list(&members).into_iter().filter(|it| it.node == cluster.id());
-        health.set_blamed(own_problems.filter_map(|it| it.work()).collect());
+        health.set_cluster_view(view_of(&report, cluster.id()));
         // Only the leader knows whether there is room for one more, and whether the cluster steps aside.
         let leader = report.leader.filter(|leader| *leader != cluster.id());
         let leader = leader.and_then(|leader| NodeStatus::of_member(&report, leader));
@@ -52,5 +47,19 @@ pub(super) async fn run((cluster, readiness): (Cluster, Readiness), job: Backgro
         unplaced_since = unplaced_since.filter(|_| is_unplaced).or(is_unplaced.then_some(now));
         let is_long = unplaced_since.is_some_and(|since| now.duration_since(since) >= NO_PLACEMENT_GRACE);
         from_peers.set(no_room.or(is_long.then_some(NotAccepting::NoPlacement)));
+    }
+}
+
+fn view_of(report: &ClusterReport, own: u64) -> ClusterView {
+    let members = problems::statuses(report);
+    let all = problems::list(&members);
+    let statuses = || members.iter().filter_map(|(_, status)| status.as_ref());
+    let leader = members.iter().find(|(id, _)| Some(*id) == report.leader);
+    ClusterView {
+        has_problems: !all.is_empty(),
+        blamed: all.iter().filter(|it| it.node == own).filter_map(|it| it.work()).collect(),
+        needs_names: statuses().any(|it| it.looks_up_names),
+        doubts_names: statuses().any(|it| it.has_symptom(Work::Lookup)),
+        resolved_name: leader.and_then(|(_, status)| status.as_ref()?.resolved_name.clone()),
     }
 }

@@ -126,7 +126,7 @@ impl Probes {
         match is_overdue(Some(self.applied.1)) {
             true => Some("it applies no commits"),
             false => is_overdue(self.cluster.lease_confirmed_at())
-                .then_some("no leader confirms a lease to it in time"),
+                .then_some("its cluster's leader keeps losing its lease"),
         }
     }
 }
@@ -142,8 +142,13 @@ pub(super) async fn run(
 ) {
     let health: Arc<Health> = intake.health().clone();
     let write_lag = WriteLag { index: last_applied(&cluster), at: clock::now() };
-    let mut probes =
-        Probes { cluster, intake, write_lag, applied: (0, clock::now()), cut_off_at: clock::now() };
+    let mut probes = Probes {
+        cluster: cluster.clone(),
+        intake,
+        write_lag,
+        applied: (0, clock::now()),
+        cut_off_at: clock::now(),
+    };
     let lookups_fail = AtomicBool::new(false);
     let looks = async {
         loop {
@@ -151,11 +156,12 @@ pub(super) async fn run(
             health.note(probes.look(lookups_fail.load(Ordering::Relaxed)));
         }
     };
-    tokio::join!(looks, try_name_servers(&delivery, &health, &lookups_fail, &job));
+    tokio::join!(looks, try_name_servers(&cluster, &delivery, &health, &lookups_fail, &job));
 }
 
 /// Keeps `lookups_fail` current. A lookup that gets no answer brings the next trial forward.
 async fn try_name_servers(
+    cluster: &Cluster,
     delivery: &DeliveryEngine,
     health: &Health,
     lookups_fail: &AtomicBool,
@@ -172,8 +178,12 @@ async fn try_name_servers(
         let trials = config.resolver.trials();
         let demand = trials.demand();
         let now = clock::now();
+        let view = health.cluster_view();
+        if let Some(name) = view.resolved_name.filter(|_| cluster.leading().is_none()) {
+            trials.learn_name(name);
+        }
         // The member that needs them may die, and this node may lead next.
-        if health.needs_names() {
+        if view.needs_names {
             needed_by_peer_at = Some(now);
         }
         let is_needed = has_answered
@@ -182,7 +192,7 @@ async fn try_name_servers(
         let missed_at = demand.missed_at();
         let is_urgent = has_failed || missed_at > last_miss;
         if is_needed && (is_urgent || now >= next_trial) {
-            has_failed = !trials.passes(is_urgent || health.doubts_names()).await;
+            has_failed = !trials.passes(is_urgent || view.doubts_names).await;
             has_answered |= !has_failed;
             last_miss = last_miss.max(missed_at);
             next_trial = now + TRIAL_PAUSE;

@@ -139,6 +139,7 @@ pub(super) fn publish_status(
             unnamed_host: facts.unnamed_host.clone(),
             activity: Some(activity),
             looks_up_names: config.resolver.trials().demand().is_needed(),
+            resolved_name: config.resolver.trials().demand().last_resolved,
             symptoms: intake.health().symptoms(),
             stalled_s: delivery.pulse().stalled_s(),
             outputs: outputs.map(|(name, state)| (name.into(), state)).into(),

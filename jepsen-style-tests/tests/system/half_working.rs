@@ -154,6 +154,22 @@ fn a_leader_that_nobody_can_call_steps_aside() {
 }
 
 #[test]
+fn a_node_behind_a_wrong_mtu_does_not_speak_for_its_cluster() {
+    let Some(mut site) = Site::start() else { return };
+    // The command asks node 1 first.
+    site.drop_packets(
+        1,
+        &format!("ip saddr {}-{} meta length gt 1400", Hosts::address(2), Hosts::address(3)),
+    );
+    site.wait_red("PROBLEM: node 1");
+    site.relay_at(2);
+    site.drop_packets(1, "tcp dport 2510");
+    site.drop_packets(1, "tcp sport 2510");
+    wait_for("the view of the others", PATIENCE, || site.is_red_with("PROBLEM: node 1 does not answer"));
+    site.finish();
+}
+
+#[test]
 fn a_follower_behind_a_narrow_link_is_named() {
     let Some(mut site) = Site::start() else { return };
     let [narrow, well] = site.followers;

@@ -36,7 +36,8 @@ pub struct Demand {
     failed_at: Option<Instant>,
     /// When a name was last resolved, or mail had to wait for a lookup.
     needed_at: Option<Instant>,
-    last_resolved: Option<String>,
+    /// The name that was last resolved, here or at the leader.
+    pub last_resolved: Option<String>,
 }
 
 impl Demand {
@@ -96,6 +97,11 @@ impl Trials {
         demand.last_resolved = Some(name.into());
         demand.unanswered_since = None;
         demand.needed_at = Some(clock::now());
+    }
+
+    /// Notes that the leader has resolved `name`. A follower resolves none of its own.
+    pub fn learn_name(&self, name: String) {
+        lock(&self.demand).last_resolved = Some(name);
     }
 
     /// Notes that mail waits, because a lookup has failed.

@@ -62,6 +62,21 @@ impl Work {
     }
 }
 
+/// The facts about health that only all members' statuses together show.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterView {
+    /// True if any member has a problem.
+    pub has_problems: bool,
+    /// The work for which the list of problems blames this node.
+    pub blamed: BTreeSet<Work>,
+    /// True if some member has lately needed name servers.
+    pub needs_names: bool,
+    /// True if the name servers of some member fail. This node may use the same.
+    pub doubts_names: bool,
+    /// The name that the leader has last resolved.
+    pub resolved_name: Option<String>,
+}
+
 /// Work that has failed lately. The field names are part of the peer protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Symptom {
@@ -93,10 +108,8 @@ pub struct Health {
     lasting: AtomicU32,
     stopped: AtomicU32,
     /// The work for which the cluster's list of problems blames this node.
-    blamed: Mutex<BTreeSet<Work>>,
     is_aside: AtomicBool,
-    needs_names: AtomicBool,
-    doubts_names: AtomicBool,
+    cluster_view: Mutex<ClusterView>,
 }
 
 impl Health {
@@ -151,34 +164,14 @@ impl Health {
         self.lasting.load(Ordering::Relaxed) & work.bit() != 0
     }
 
-    /// Returns the work for which the cluster's list of problems blames this node.
-    pub fn blamed(&self) -> BTreeSet<Work> {
-        lock(&self.blamed).clone()
+    /// Returns what this node has last read in the members' statuses.
+    pub fn cluster_view(&self) -> ClusterView {
+        lock(&self.cluster_view).clone()
     }
 
     /// Sets that.
-    pub fn set_blamed(&self, blamed: BTreeSet<Work>) {
-        *lock(&self.blamed) = blamed;
-    }
-
-    /// True if some member has lately needed name servers.
-    pub fn needs_names(&self) -> bool {
-        self.needs_names.load(Ordering::Relaxed)
-    }
-
-    /// Sets that.
-    pub fn set_needs_names(&self, needs_names: bool) {
-        self.needs_names.store(needs_names, Ordering::Relaxed);
-    }
-
-    /// True if the name servers of some member fail. This node may use the same.
-    pub fn doubts_names(&self) -> bool {
-        self.doubts_names.load(Ordering::Relaxed)
-    }
-
-    /// Sets that.
-    pub fn set_doubts_names(&self, doubts_names: bool) {
-        self.doubts_names.store(doubts_names, Ordering::Relaxed);
+    pub fn set_cluster_view(&self, view: ClusterView) {
+        *lock(&self.cluster_view) = view;
     }
 
     /// True while the cluster leaves new mail to other datacenters.

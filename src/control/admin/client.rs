@@ -7,6 +7,7 @@
 )]
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -36,6 +37,9 @@ use super::calls::{Call, Item, Unreadable};
 use super::reason::Reason;
 use crate::operations::asking::Asked;
 use crate::operations::error::OperationError;
+
+/// Time for the other nodes to name a leader. They may be down, and each waits for its own peers.
+const SECOND_OPINION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A request that a node answered with a failure.
 #[derive(Debug, thiserror::Error)]
@@ -349,15 +353,37 @@ impl AdminClient {
     }
 
     /// Asks any node for the members, which may have changed since the node file was written.
-    async fn status(&self) -> anyhow::Result<Item<Status>> {
+    ///
+    /// A node that knows no leader may be the one that is cut off, so the others are asked too.
+    ///
+    /// # Errors
+    /// As [`AdminClient::ask`].
+    pub async fn status(&self) -> anyhow::Result<Item<Status>> {
         let mut last = None;
         self.ask(&Request::Status, &mut |item| last = Some(item)).await?;
-        let status: Item<Status> = read_last(last)?;
+        let mut status: Item<Status> = read_last(last)?;
+        if status.leader.is_none() {
+            status = self.status_with_leader(&status).await.unwrap_or(status);
+        }
         self.remember(&status);
         if let Some(fleet) = &status.fleet {
             self.fleet.get_or_init(|| fleet.outline.clone());
         }
         Ok(status)
+    }
+
+    /// Returns the status of a node that `first` does not hear, and that knows a leader.
+    async fn status_with_leader(&self, first: &Status) -> Option<Item<Status>> {
+        let unheard = first.nodes.iter().filter(|node| node.is_unreachable());
+        let asks = unheard.map(|node| async {
+            let mut last = None;
+            self.ask_node(node.id, node.admin.as_deref()?, &Request::Status, &mut |item| last = Some(item))
+                .await
+                .ok()?;
+            read_last::<Status>(last).ok().filter(|it| it.leader.is_some() && !it.stale)
+        });
+        let mut found = FuturesUnordered::from_iter(asks).filter_map(ready);
+        tokio::time::timeout(SECOND_OPINION_TIMEOUT, found.next()).await.ok()?
     }
 
     /// Asks the first node that answers; `each` gets the items as they come.

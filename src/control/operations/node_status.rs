@@ -84,6 +84,9 @@ pub struct NodeStatus {
     /// True if it has needed name servers within the last hour. The others then try their name servers too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub looks_up_names: bool,
+    /// The name that it has last resolved, with which the others can try an internal name server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resolved_name: Option<String>,
     /// Its work that has failed lately.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub symptoms: Vec<Symptom>,

@@ -27,6 +27,7 @@ use super::context::{Operations, Sink, postmaster_of};
 use super::error::OperationError;
 use super::node_status::NodeStatus;
 use super::routes::route_name;
+use super::tunnel::Exit;
 
 /// Time for one host. Longer than a failing handshake, after which mail may go in plaintext, and
 /// shorter than the command line waits for a line.
@@ -158,7 +159,7 @@ pub struct DatacenterCheck {
     pub datacenter: String,
     /// The addresses from which it delivers, in words.
     pub addresses: String,
-    /// True if the hosts would take its mail; `None` if it is silent, runs an older version, or may not connect there.
+    /// True if the hosts would take its mail; `None` if they could not be tried from there.
     pub good: Option<bool>,
     /// The reason why they would not.
     pub why: Option<String>,
@@ -224,24 +225,33 @@ impl Operations {
     /// On the leader, tries a domain through each other datacenter.
     async fn check_elsewhere(&self, domain: &str) -> Vec<DatacenterCheck> {
         let (exits, silent) = self.cluster.leading().map(|_| self.exits()).unwrap_or_default();
-        let tries =
-            Vec::from_iter(exits.iter().map(|it| {
-                self.try_domains(vec![domain.into()], Way::Through(&it.tunnel), Purpose::NamedDomain)
-            }));
-        let checks = exits.iter().zip(join_all(tries).await).map(|(exit, mut tried)| {
-            let result = tried.remove(domain).unwrap_or_else(|| Err("no answer in time".into()));
-            let (datacenter, addresses) = (exit.name.clone(), exit.addresses.clone());
-            DatacenterCheck {
-                datacenter,
-                addresses,
-                good: Some(result.is_ok()).filter(|good| *good || !exit.has_failed()),
-                why: result.as_ref().err().cloned(),
-                why_unconfirmed: result.ok().flatten().and_then(Doubt::into_reply),
-            }
-        });
-        checks
-            .chain(silent.into_iter().map(|datacenter| DatacenterCheck { datacenter, ..Default::default() }))
-            .collect()
+        let is_unresolved = !exits.is_empty() && self.fails_to_resolve(domain).await;
+        let checks = join_all(exits.iter().map(|exit| self.check_through(exit, domain, is_unresolved))).await;
+        let unasked =
+            silent.into_iter().map(|datacenter| DatacenterCheck { datacenter, ..Default::default() });
+        checks.into_iter().chain(unasked).collect()
+    }
+
+    /// Tries `domain` through `exit`. If it `is_unresolved` here, that needs an address which we lack.
+    async fn check_through(&self, exit: &Exit, domain: &str, is_unresolved: bool) -> DatacenterCheck {
+        let untried = DatacenterCheck {
+            datacenter: exit.name.clone(),
+            addresses: exit.addresses.clone(),
+            ..Default::default()
+        };
+        if is_unresolved && self.resolves_at(exit, domain).await == Some(true) {
+            let why = "it resolves the hosts, which this datacenter's name servers do not";
+            return DatacenterCheck { why: Some(why.into()), ..untried };
+        }
+        let mut tried =
+            self.try_domains(vec![domain.into()], Way::Through(&exit.tunnel), Purpose::NamedDomain).await;
+        let result = tried.remove(domain).unwrap_or_else(|| Err("no answer in time".into()));
+        DatacenterCheck {
+            good: Some(result.is_ok()).filter(|good| *good || !exit.has_failed()),
+            why: result.as_ref().err().cloned(),
+            why_unconfirmed: result.ok().flatten().and_then(Doubt::into_reply),
+            ..untried
+        }
     }
 
     /// Tries all hosts for a `sink`. Without one it is less patient, and stops at the first good host.

@@ -1,7 +1,7 @@
 //! Carries a TCP connection through another cluster, which connects from its own address.
 //!
-//! SMTP, TLS, the guard and the custody of the mail all stay with the caller. No call is repeated,
-//! so any failure ends the connection, and delivery treats that as any lost connection.
+//! Lookups, SMTP, TLS, the guard and the custody of the mail all stay with the caller. No call is
+//! repeated, so any failure ends the connection, and delivery treats that as any lost connection.
 
 use std::io;
 use std::net::SocketAddr;
@@ -23,6 +23,7 @@ use tokio::time::timeout;
 use super::context::Operations;
 use super::datacenters::facts::ClusterFacts;
 use super::fleet_call::{Parcel, Topic};
+use super::route_survey::next_hop;
 
 /// Most connections that a node holds for other clusters. A further one is refused.
 const CONNECTIONS_MAX: usize = 500;
@@ -35,6 +36,9 @@ const READ_BYTES_MAX: usize = 16 << 10;
 /// Time for a connection, and for which a read waits. The caller always has a read under way.
 const WAIT: Duration = Duration::from_secs(12);
 
+/// Time for name servers that work.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Time for a host to take one call's bytes (RFC 5321 §4.5.3.2.5).
 const WRITE_TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -46,6 +50,8 @@ enum Step {
     Write,
     Read,
     Close,
+    /// Resolves the hosts of the domain in the call's body. It belongs to no connection.
+    Resolve,
 }
 
 /// The head of an answer: the node that holds the connection, or the host's failure.
@@ -60,6 +66,7 @@ pub(crate) struct Exit {
     /// True if it takes mail.
     pub(crate) is_open: bool,
     pub(crate) tunnel: Tunnel,
+    cluster: ClusterNumber,
     has_failed: Arc<AtomicBool>,
 }
 
@@ -96,6 +103,7 @@ impl Operations {
                     name: name.clone(),
                     addresses: facts.egress_in_words(),
                     is_open: table.roster.standing(cluster).state == ClusterState::Open,
+                    cluster,
                     has_failed: has_failed.clone(),
                     tunnel: Tunnel {
                         through: name,
@@ -122,6 +130,23 @@ impl Operations {
         let read = self.take_step(id, step, &call.body).await;
         let outcome: Outcome = read.as_ref().map(|_| self.cluster.id()).map_err(explained);
         Ok(Parcel::new(&outcome, read.unwrap_or_default()))
+    }
+
+    /// True if the name servers give no usable answer about the hosts of `domain`.
+    pub(super) async fn fails_to_resolve(&self, domain: &str) -> bool {
+        let Some(hop) = next_hop(&lock(&self.queue), domain) else { return false };
+        match timeout(RESOLVE_TIMEOUT, self.delivery.hosts(&hop)).await {
+            Ok(Ok(found)) => found.hosts.is_empty() && found.error.is_some_and(|it| it.is_dns_failure()),
+            Ok(Err(why)) => why.is_dns_failure(),
+            Err(_) => true,
+        }
+    }
+
+    /// True if the name servers of `exit` answer about the hosts of `domain`; `None` if it does not say.
+    pub(super) async fn resolves_at(&self, exit: &Exit, domain: &str) -> Option<bool> {
+        let call = Parcel::new(&(0, Step::Resolve), Bytes::copy_from_slice(domain.as_bytes()));
+        let answer = self.call_node((exit.cluster, None), Topic::Tunnel, &call, WAIT).await.ok()?;
+        Some(answer.head::<Outcome>().ok()?.is_ok())
     }
 
     /// Allows only mail servers at addresses that mean the same host in every datacenter.
@@ -164,6 +189,10 @@ impl Operations {
                     return (count? > 0).then(|| buffer.freeze()).ok_or(io::ErrorKind::UnexpectedEof.into());
                 }
             }
+            Step::Resolve if self.fails_to_resolve(&String::from_utf8_lossy(bytes)).await => {
+                return Err(io::Error::other("its name servers fail too"));
+            }
+            Step::Resolve => {}
             Step::Close => {
                 let halves = tunnels.get(id)?;
                 lock(&tunnels.held).remove(&id);

@@ -47,9 +47,7 @@ impl Connector {
         let config = self.context.config.get();
         let dialer = config.dialer_for(next_hop);
         let found = self.context.hosts(next_hop).await;
-        if let Ok(Hosts { error: Some(ResolveError::Temporary(why)), .. }) | Err(ResolveError::Temporary(why)) =
-            &found
-            && why.code.is_dns_failure()
+        if found.as_ref().map_or_else(Some, |it| it.error.as_ref()).is_some_and(ResolveError::is_dns_failure)
         {
             config.resolver.trials().note_failed();
         }

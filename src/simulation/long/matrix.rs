@@ -5,12 +5,16 @@
 
 use std::time::Duration;
 
+use holdfast_base::stand_ins::HOSTS_ZONE;
 use holdfast_base::sync::lock;
+use holdfast_control::operations::datacenters::status::FleetStatus;
 use holdfast_core::queue::fleet::ClusterState;
 use holdfast_simulation::fleet::{episodes, operator};
+use holdfast_simulation::mail::is_long;
 use holdfast_simulation::matrix::cell::{self, Cell, Failure, Part, Place};
 use holdfast_simulation::matrix::{run, start, table};
-use holdfast_simulation::relay::nodes_of;
+use holdfast_simulation::relay::{address, nodes_of};
+use holdfast_simulation::world::World;
 use holdfast_simulation::{clients, judge, profile, seeded, single_seed, sites};
 
 const NODE: &[Place] = &[Place::Leader, Place::Follower];
@@ -93,8 +97,16 @@ fn a_datacenters_link() {
 }
 
 #[test]
+fn a_leader_in_a_fleet_of_two() {
+    for part in [Part::Disk, Part::PeerLink, Part::FleetLink] {
+        check(part, &[Place::LeaderInPair]);
+    }
+}
+
+#[test]
 fn a_nodes_name_server() {
     check(Part::Resolver, NODE);
+    check(Part::InternalResolver, NODE);
 }
 
 #[test]
@@ -138,22 +150,71 @@ fn load_and_dead_customers_alarm_nobody() {
     check(Part::CustomersServer, NODE);
 }
 
+/// Any cell of a fleet of three.
+const FLEET: Cell = Cell { part: Part::Disk, failure: Failure::Hung, place: Place::Datacenter };
+
+fn fleet_status(world: &mut World, place: u64) -> Result<FleetStatus, String> {
+    operator::operate(world, place, "status", |node| {
+        let status = node.operations.expect("this world has them").fleet_status();
+        Box::pin(async move { status.map_err(|why| why.to_string()) })
+    })
+}
+
+#[test]
+fn a_name_that_only_other_datacenters_resolve_is_a_problem() {
+    let seed = single_seed();
+    let run = move || {
+        let mut world = start(seed, FLEET)?;
+        nodes_of(0).for_each(|id| world.net.drop_calls(address(id), HOSTS_ZONE));
+        for _ in 0..10 {
+            clients::send_chosen(&world, 1, sites::anybody(), |it| !is_long(it))?;
+        }
+        world.go_on(FLEET.limit())?;
+        let problems = fleet_status(&mut world, 1)?.problems.concat();
+        assert!(problems.contains("its name servers fail for the hosts of 1 domain"), "{problems}");
+        world.net.mend();
+        world.wait_until(200 * episodes::SECOND, "an empty queue everywhere", judge::is_settled)?;
+        world.go_on(8 * episodes::SECOND)?;
+        fleet_status(&mut world, 1).map(|it| it.problems)
+    };
+    assert_eq!(seeded(seed, run), Ok(Vec::new()));
+}
+
+/// The others would not learn of its closed epoch, and its mail would wait for an heir.
+#[test]
+fn a_datacenter_that_cannot_be_called_is_neither_drained_nor_taken_for_dead() {
+    let seed = single_seed();
+    let run = move || {
+        let mut world = start(seed, FLEET)?;
+        for caller in nodes_of(1).chain(nodes_of(2)) {
+            nodes_of(0).for_each(|id| world.net.drop_calls(address(caller), (address(id), 0).into()));
+        }
+        world.go_on(15 * episodes::SECOND)?;
+        let advice = fleet_status(&mut world, 1)?.notes.concat();
+        assert!(advice.contains("cannot be called") && !advice.contains("take-over"), "{advice}");
+        operator::operate(&mut world, 0, "drain", |node| {
+            let operations = node.operations.expect("this world has them");
+            Box::pin(async move {
+                operations.drain_cluster("la", false).await.map(drop).map_err(|why| why.to_string())
+            })
+        })
+    };
+    let refusal = seeded(seed, run).unwrap_err();
+    assert!(refusal.contains("no other datacenter can call la"), "{refusal}");
+}
+
 /// The leader dies just after `fleet drain` has closed the doors, while mail waits for a dead server.
 #[test]
 fn the_next_leader_finishes_a_drain() {
     let seed = single_seed();
-    let cell = Cell { part: Part::Disk, failure: Failure::Hung, place: Place::Datacenter };
     let run = move || {
-        let mut world = start(seed, cell)?;
+        let mut world = start(seed, FLEET)?;
         world.others.get_mut(&sites::address(2)).ok_or("no server")?.kill(true);
         (1..=3).try_for_each(|node| clients::send_to(&world, node, 0).map(drop))?;
         world.go_on(Duration::from_secs(2))?;
         operator::set_state(&mut world, 0, ClusterState::Draining)?;
         world.go_on(Duration::from_secs(3))?;
-        let problems = operator::operate(&mut world, 1, "status", |node| {
-            let status = node.operations.expect("this world has them").fleet_status();
-            Box::pin(async move { status.map(|it| it.problems.concat()).map_err(|why| why.to_string()) })
-        })?;
+        let problems = fleet_status(&mut world, 1)?.problems.concat();
         assert!(problems.contains("drain is unfinished"), "{problems}");
         let leader = operator::leader(&world, 0).ok_or("nobody leads")?.0;
         world.kill(leader, false);
@@ -177,8 +238,7 @@ fn a_takeover_advises_force_only_if_the_witness_stays_away() {
     let seed = single_seed();
     let take_over = |away: Duration| {
         seeded(seed, move || {
-            let mut world =
-                start(seed, Cell { part: Part::Disk, failure: Failure::Hung, place: Place::Datacenter })?;
+            let mut world = start(seed, FLEET)?;
             nodes_of(0).for_each(|id| world.kill(id, false));
             world.go_on(14 * episodes::SECOND)?;
             let now = world.now();

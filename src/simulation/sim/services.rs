@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use holdfast_authentication::zone::Zone;
-use holdfast_base::stand_ins::{self, NAME_SERVER, RECURSION};
+use holdfast_base::stand_ins::{self, HOSTS_ZONE, NAME_SERVER, TOP_LEVEL_ZONE};
 use holdfast_cluster::net::{Listener, Stream, connect_from};
 use holdfast_storage::disk::sim::SimDisk;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
@@ -22,7 +22,7 @@ pub fn name_of(address: IpAddr) -> String {
 
 /// Adds both hosts to `world`.
 pub fn start(world: &mut World) {
-    for addresses in [&[NAME_SERVER, RECURSION][..], &[SCANNER]] {
+    for addresses in [&[NAME_SERVER, TOP_LEVEL_ZONE, HOSTS_ZONE][..], &[SCANNER]] {
         let mut host = Host::new(addresses[0].ip(), &world.net, SimDisk::new(0));
         let addresses = addresses.to_vec();
         host.start(0, |_| async move {

@@ -145,7 +145,7 @@ impl ClusterFacts {
         }
     }
 
-    /// Reads the facts in a report's notes. Only a leader's report has them.
+    /// Reads the facts in a report's notes. A leader has them, and a follower if a node has a problem.
     pub fn in_notes(notes: &BTreeMap<String, Vec<u8>>) -> Option<ClusterFacts> {
         serde_json::from_slice(notes.get(NOTE)?).ok()
     }

@@ -212,6 +212,13 @@ impl Operations {
     /// Fails unless all keepers work, and one of them can do all that the cluster `name` does.
     pub(super) fn check_drain(&self, name: &str) -> Result<(), OperationError> {
         let status = self.fleet_status()?;
+        // The others learn of a closed epoch only by asking.
+        if self.fleet().is_unreached() {
+            return Err(Refused(format!(
+                "no other datacenter can call {name}, so none could adopt its mail. Repair the way to its \
+                 [fleet] listen, or stop its nodes and run `holdfast fleet take-over {name}`"
+            )));
+        }
         if let Some(away) = status.others(name).find(|other| other.state != "lost" && !other.is_working()) {
             return Err(Refused(format!(
                 "{}. A drain needs all keepers; bring it back, or take it over",

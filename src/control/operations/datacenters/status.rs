@@ -91,6 +91,9 @@ pub struct ClusterLine {
     pub heard_ms: Option<u64>,
     /// The reason why it is not heard.
     pub why_silent: Option<String>,
+    /// True if it does not answer, but still calls the asked node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub still_calls: bool,
     /// The reason why it takes no copies.
     pub why_no_copies: Option<String>,
     /// The keepers of its mail.
@@ -383,8 +386,15 @@ impl FleetStatus {
                 format!("{name} keeps copies, and takes mail after: holdfast fleet open {name}")
             }
             "draining" => format!("{name} takes no mail; `holdfast fleet drain {name}` finishes its drain"),
+            "lost" if line.is_heard() => format!(
+                "{name} was taken over, but answers. It returns by itself once it can call the others and store mail"
+            ),
             "lost" => format!("{name} was taken over. If its disks are gone: holdfast fleet remove {name}"),
             _ if line.is_working() || *name == self.asked => return None,
+            _ if line.still_calls => format!(
+                "{name} lives and calls {}, but cannot be called: repair the way to its [fleet] listen",
+                self.asked
+            ),
             _ => match self.others(name).filter(|other| other.is_working()).count() {
                 0 => return None,
                 1 if self.others(name).count() > 1 => format!(

@@ -86,6 +86,7 @@ impl Operations {
                 line.quarantined = lock(&self.queue).ledger().map(|ledger| ledger.quarantined);
             }
             if !line.is_heard() {
+                line.still_calls = self.fleet().is_called_by(number);
                 (line.why_silent, line.settings) = (self.fleet().why_silent(number), "unknown".into());
                 match member.standing.state {
                     // Its last report predates the adoption of its mail.

@@ -26,19 +26,28 @@ impl Operations {
     pub(crate) async fn keep_contact(self: Arc<Self>, job: BackgroundJob) {
         let note = Arc::new(Reloadable::new(Vec::new()));
         let shown = note.clone();
-        self.fleet().add_note(NOTE, Box::new(move |_| shown.get().to_vec()));
+        let cluster = self.cluster.clone();
+        // A node that knows no leader may be the one that is cut off.
+        let facts = move |_| cluster.leader().map(|_| shown.get().to_vec()).unwrap_or_default();
+        self.fleet().add_note(NOTE, Box::new(facts));
         let (background, id) = (self.background.clone(), self.cluster.id());
         let own = move |_| serde_json::to_vec(&(id, background.problems())).unwrap_or_default();
         self.fleet().add_note(JOBS_NOTE, Box::new(own));
         loop {
             job.rest(POLL_INTERVAL).await;
             self.record_timed_takeovers().await;
-            if !job.leads() || lock(&self.queue).fleet().is_none() {
+            // A follower keeps the facts of a sick cluster ready, or the fleet would look well when it begins to lead.
+            let leads = job.leads();
+            let is_needed = leads || self.readiness.intake.health().cluster_view().has_problems;
+            if !is_needed || lock(&self.queue).fleet().is_none() {
                 note.set(Vec::new());
                 continue;
             }
             let facts = self.facts_of(&self.cluster.shared_report().await);
             note.set(serde_json::to_vec(&facts).unwrap_or_default());
+            if !leads {
+                continue;
+            }
             if let Err(why) = self.update_contact(&facts).await {
                 tracing::warn!(
                     "the fleet does not know this cluster's new addresses or authorities yet: {why}"
@@ -88,6 +97,9 @@ impl Operations {
         facts.datacenter =
             self.facts.get().config.iter().map(|it| it.node.placement.datacenter.clone()).collect();
         facts.quarantined = queue.ledger().map_or(0, |ledger| ledger.quarantined);
+        if self.cluster.leading().is_none() {
+            return facts;
+        }
         facts.problems.extend(fleet_health::lease_problem(&queue).map(|it| (it, vec![self.cluster.id()])));
         if self.has_abandoned_drain(&queue) {
             let text =

@@ -49,6 +49,11 @@ pub enum ResolveError {
 }
 
 impl ResolveError {
+    /// True if a lookup got no usable answer.
+    pub fn is_dns_failure(&self) -> bool {
+        matches!(self, ResolveError::Temporary(why) if why.code.is_dns_failure())
+    }
+
     /// Combines `before` with one more host's failure. A temporary failure outranks a permanent
     /// one, and a TLS failure outranks other temporary ones.
     pub(crate) fn after(before: Option<ResolveError>, why: Diagnostic) -> ResolveError {

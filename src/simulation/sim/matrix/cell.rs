@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::checker::{SERVED_WITHIN, TAKE_OVER_AFTER};
 
-/// Something that mail depends on. The last two are no faults of ours, and must alarm nobody.
+/// Something that mail depends on. The last three are no faults of ours, and must alarm nobody.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     Disk,
@@ -17,6 +17,8 @@ pub enum Part {
     Destination,
     Load,
     CustomersServer,
+    /// A name server that knows only the destinations.
+    InternalResolver,
 }
 
 /// A way to fail.
@@ -25,7 +27,7 @@ pub enum Failure {
     Slow,
     Hung,
     Full,
-    /// Too full for copies, in a fleet of two.
+    /// Too full for copies.
     Low,
     Narrow,
     /// Nobody can call it.
@@ -43,6 +45,8 @@ pub enum Failure {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     Leader,
+    /// The leader, in a fleet of two. The other datacenter has no other keeper.
+    LeaderInPair,
     Follower,
     Datacenter,
 }
@@ -61,19 +65,22 @@ pub fn all() -> Vec<Cell> {
     use Place::*;
     let everywhere = &[Leader, Follower, Datacenter][..];
     let nodes = &[Leader, Follower][..];
-    let rows: [(Part, &[Failure], &[Place]); 12] = [
+    let rows: [(Part, &[Failure], &[Place]); 15] = [
         (Part::Disk, &[Slow, Hung, Full, Flapping], everywhere),
-        (Part::Disk, &[Low], &[Leader]),
+        (Part::Disk, &[Slow, Hung, Low], &[LeaderInPair]),
         (Part::PeerLink, &[Slow, Hung, Narrow, Flapping], everywhere),
         (Part::PeerLink, &[NoCallsIn, NoCallsOut, DropsLarge], nodes),
+        (Part::PeerLink, &[Hung, NoCallsIn], &[LeaderInPair]),
         (Part::FleetLink, &[Slow, Hung, Narrow, NoCallsIn, NoCallsOut, Flapping], everywhere),
         (Part::FleetLink, &[DropsLarge], &[Datacenter]),
+        (Part::FleetLink, &[NoCallsIn], &[LeaderInPair]),
         (Part::Resolver, &[Slow, Hung, NoCallsOut, Flapping], everywhere),
         (Part::Clock, &[Slow, Hung, Flapping], everywhere),
         (Part::Scanner, &[Slow, Hung, Refused, Flapping], everywhere),
         (Part::Destination, &[Slow, Hung, Refused, Flapping], everywhere),
         (Part::Load, &[Full], &[Leader]),
         (Part::CustomersServer, &[Hung, Refused], &[Leader]),
+        (Part::InternalResolver, &[Hung], &[Follower]),
     ];
     let cells = |(part, failures, places): (Part, &'static [Failure], &'static [Place])| {
         failures
@@ -87,7 +94,7 @@ impl Cell {
     /// Returns the number of clusters in its world.
     pub fn clusters(self) -> u64 {
         match self {
-            Cell { failure: Failure::Low, .. } => 2,
+            Cell { place: Place::LeaderInPair, .. } => 2,
             Cell { part: Part::FleetLink, .. } | Cell { place: Place::Datacenter, .. } => 3,
             _ => 1,
         }
@@ -95,7 +102,7 @@ impl Cell {
 
     /// True if nothing of ours is broken.
     pub fn is_control(self) -> bool {
-        matches!(self.part, Part::Load | Part::CustomersServer)
+        matches!(self.part, Part::Load | Part::CustomersServer | Part::InternalResolver)
     }
 
     /// True if the datacenter may be taken over, after which its heir repeats its last hand-offs.

@@ -126,7 +126,7 @@ pub struct History {
 impl History {
     /// True if the parts that were left after the kill could serve the mail.
     pub fn could_outlast_kill(&self) -> bool {
-        self.cell.clusters() > 1 || !self.cell.breaks_quorum() || self.sick == [self.killed]
+        self.cell.clusters() > 2 || !self.cell.breaks_quorum() || self.sick == [self.killed]
     }
 
     /// Lists the ways in which the run falls short.
@@ -146,6 +146,10 @@ impl History {
             if let Some((at, sent)) = phase.last_suffering().filter(|(at, _)| *at > self.cell.limit()) {
                 faults.push(format!("mail suffers {at:?} after the {name}: {sent:?}"));
             }
+        }
+        if self.cell.failure == Failure::Low {
+            let is_unanswered = |it: &&Sent| it.told == Told::Nothing && it.at + PROMPT < failing.length;
+            faults.extend(failing.sent.iter().find(is_unanswered).map(|it| format!("no reply to {it:?}")));
         }
         let unready = failing.unready.iter().filter(|id| !self.sick.contains(id));
         faults.extend(unready.map(|id| format!("the healthy node {id} is not ready")));

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use holdfast_base::stand_ins::{NAME_SERVER, RECURSION};
+use holdfast_base::stand_ins::{HOSTS_ZONE, NAME_SERVER, TOP_LEVEL_ZONE};
 use holdfast_cluster::net::sim::Link;
 
 use super::SICK;
@@ -64,7 +64,14 @@ impl Fault {
                 Part::Disk => break_disk(world, id, failure, until - now),
                 Part::PeerLink => break_links(world, own, &others(true), failure, 400),
                 Part::FleetLink => break_links(world, own, &others(false), failure, 1000),
-                Part::Resolver if failure == Failure::NoCallsOut => world.net.drop_calls(own, RECURSION),
+                Part::Resolver if failure == Failure::NoCallsOut => {
+                    world.net.drop_calls(own, TOP_LEVEL_ZONE);
+                    world.net.drop_calls(own, HOSTS_ZONE);
+                }
+                Part::InternalResolver => {
+                    world.net.drop_calls(own, NAME_SERVER);
+                    world.net.drop_calls(own, TOP_LEVEL_ZONE);
+                }
                 Part::Resolver => break_links(world, own, &[NAME_SERVER.ip()], failure, 4000),
                 Part::Scanner => break_links(world, own, &[services::SCANNER.ip()], failure, 500),
                 Part::Destination => break_links(world, own, &[customer], failure, 200),

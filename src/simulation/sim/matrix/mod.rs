@@ -45,7 +45,7 @@ pub fn run(seed: u64, cell: Cell) -> Result<History, String> {
     let mut world = start(seed, cell)?;
     let leader = operator::leader(&world, SICK).ok_or("nobody leads")?.0;
     let sick = match cell.place {
-        Place::Leader => vec![leader],
+        Place::Leader | Place::LeaderInPair => vec![leader],
         Place::Follower => vec![1 + (leader + world.chance.below(NODES - 1)) % NODES],
         Place::Datacenter => nodes_of(SICK).collect(),
     };

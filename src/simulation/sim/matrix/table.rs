@@ -15,17 +15,19 @@ pub fn start_of_row(cell: Cell) -> String {
     use Failure::*;
     let fault = match (cell.part, cell.failure) {
         (Part::Disk, Slow) => "A disk syncs in 1 s".into(),
-        (Part::Disk, Low) => "A disk is too full for copies, in a fleet of two".into(),
+        (Part::Disk, Low) => "A disk is too full for copies".into(),
         (Part::Clock, Slow) => "A clock is 15 % slow".into(),
         (Part::Clock, Hung) => "A machine is frozen".into(),
         (Part::Clock, _) => "A machine freezes again and again".into(),
         (Part::Resolver, NoCallsOut) => "The name server answers only from its cache".into(),
+        (Part::InternalResolver, _) => "The name server knows only internal names".into(),
         (Part::Load, _) => "Load alone".into(),
         (part, failure) => format!("{} {}", subject(part), predicate(failure)),
     };
     let place = match cell.place {
         _ if cell.is_control() => "Cluster",
         Place::Leader => "Leader",
+        Place::LeaderInPair => "Leader, in a fleet of two",
         Place::Follower => "Follower",
         Place::Datacenter => "Datacenter",
     };
@@ -37,7 +39,7 @@ fn subject(part: Part) -> &'static str {
         Part::Disk => "A disk",
         Part::PeerLink => "The link to the other nodes",
         Part::FleetLink => "The link to the other datacenters",
-        Part::Resolver => "The name server",
+        Part::Resolver | Part::InternalResolver => "The name server",
         Part::Clock => "A clock",
         Part::Scanner => "The scanner",
         Part::Destination => "The way to a destination",
@@ -66,7 +68,8 @@ pub fn row(history: &History) -> String {
     let [failing, leaderless, _] = &history.phases;
     let place = if cell.place == Place::Datacenter { "datacenter" } else { "node" };
     let actions = [
-        (failing.leader_changes > 0 && cell.place == Place::Leader).then(|| "moves leadership".into()),
+        (failing.leader_changes > 0 && matches!(cell.place, Place::Leader | Place::LeaderInPair))
+            .then(|| "moves leadership".into()),
         (!failing.unready.is_empty()).then(|| format!("takes no mail at the {place}")),
         failing.is_mail_moved.then(|| "moves the mail to another datacenter".into()),
         failing.has_detour.then(|| "delivers through another datacenter".into()),
