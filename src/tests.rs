@@ -78,7 +78,8 @@ fn init_opens_the_panel_on_loopback_or_on_request() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().display().to_string();
         let output = holdfast(&Vec::from_iter(["init", &path].into_iter().chain(options.split_whitespace())));
-        let (printed, file) = (said(&output), format!("{path}/node-2.toml"));
+        let printed = said(&output);
+        let file = format!("{path}/node-2.toml");
         assert_eq!(output.status.success(), expected.is_ok(), "{options}: {printed}");
         let text = std::fs::read_to_string(&file).unwrap_or_default();
         match expected {
@@ -178,7 +179,8 @@ fn run_sets_its_umask_and_names_tls_keys_that_everybody_may_read() {
 /// Wraps a line of help at 100 columns, continuing below the start of its description.
 fn wrapped(line: &str) -> String {
     let indent = line.rfind("  ").map_or(0, |gap| gap + 2);
-    let (mut text, mut column) = (line[..indent].to_string(), indent);
+    let mut text = line[..indent].to_string();
+    let mut column = indent;
     for word in line[indent..].split(' ') {
         if column > indent && column + 1 + word.len() > 100 {
             text += &format!("\n{:indent$}", "");

@@ -71,7 +71,8 @@ mod tests {
     #[test]
     fn p8_who_is_let_in_counts_before_the_log_has_it() {
         let backpressure = Arc::new(ProposalBackpressure::default());
-        let (max, piece) = (UNWRITTEN_BYTES_MAX, 256 << 10);
+        let max = UNWRITTEN_BYTES_MAX;
+        let piece = 256 << 10;
         assert!(!backpressure.try_reserve(max, piece), "the disk is behind");
         let reserved =
             |unwritten| (0..1000).take_while(|_| backpressure.try_reserve(unwritten, piece)).count() as u64;

@@ -106,7 +106,8 @@ fn run_boxed(
     started: OnStarted,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (keep_entries, checkpoint_after) = (settings.keep_entries, settings.checkpoint_after);
+        let keep_entries = settings.keep_entries;
+        let checkpoint_after = settings.checkpoint_after;
         let on_fatal = std::mem::replace(&mut settings.on_fatal, Box::new(|_| {}));
         let booted = boot(settings, machine, forwarded.unwrap_or_else(Handle::current)).await;
         let keep = booted.as_ref().ok().cloned();
@@ -255,7 +256,8 @@ impl StartingNode {
 
     /// Opens the log. A damaged log is salvaged once the peers' answers show that this is safe.
     async fn open_log(&mut self) -> Result<(Log, Recovered), StartError> {
-        let (disk, options) = (self.settings.disk.clone(), self.settings.log.clone());
+        let disk = self.settings.disk.clone();
+        let options = self.settings.log.clone();
         let identity = Identity { cluster: self.local.cluster.clone(), node: self.local.id };
         let mut damage = match Log::open(disk.clone(), identity.clone(), options.clone()) {
             Err(OpenError::Lost(damage)) => damage,
@@ -356,7 +358,8 @@ async fn members_of_log(
     log: &Arc<Log>,
     state_machine: &StateMachineAdapter,
 ) -> (Option<KnownMembers>, BTreeMap<u64, Member>) {
-    let (mut store, mut machine) = (LogStore::new(log.clone()), state_machine.clone());
+    let mut store = LogStore::new(log.clone());
+    let mut machine = state_machine.clone();
     let found = openraft::storage::StorageHelper::new(&mut store, &mut machine).get_membership().await;
     let Ok(found) = found else { return (None, state_machine.members()) }; // Repaired later.
     let known = log.committed().map(|at| at.index);
@@ -452,7 +455,8 @@ async fn check_bodies(cluster: &Cluster) -> Result<usize, String> {
 
 /// Lets this node campaign once any lease that it granted before the restart has expired.
 fn schedule_elections(cluster: &Cluster) {
-    let (raft, votes_from) = (cluster.raft().clone(), cluster.inner.votes_from);
+    let raft = cluster.raft().clone();
+    let votes_from = cluster.inner.votes_from;
     tokio::spawn(async move {
         tokio::time::sleep_until(votes_from.into()).await;
         raft.runtime_config().elect(true);

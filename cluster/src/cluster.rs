@@ -255,7 +255,8 @@ impl Cluster {
 
     /// True if the voters' labels can satisfy placement.
     pub fn can_place(&self) -> bool {
-        let (members, voters) = (self.members(), self.voters());
+        let members = self.members();
+        let voters = self.voters();
         let voting = members.iter().filter(|(id, _)| voters.is_empty() || voters.contains(id));
         is_placed(voting.map(|(_, m)| &m.placement))
     }

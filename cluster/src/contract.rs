@@ -155,7 +155,8 @@ fn p1_what_a_start_applies_again_is_in_no_checkpoint() {
 #[test]
 fn p9_what_a_checkpoint_has_is_committed() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let (disk, position) = (SimDisk::new(1), LogPosition { term: Term(1), index: LogIndex(0) });
+    let disk = SimDisk::new(1);
+    let position = LogPosition { term: Term(1), index: LogIndex(0) };
     let (store, mut state_machine) = Builder::starting(&disk);
     let entry = Entry { log_id: log_id(position), payload: EntryPayload::Blank };
     store.log.append(vec![entry_to_stored(entry.clone())], Box::new(|done| done.unwrap()));

@@ -34,7 +34,8 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(80);
 pub(crate) async fn after_disconnect(cluster: Cluster, leader: u64) {
     let inner = &cluster.inner;
     let vote = || stored_vote(&cluster.raft().server_metrics().borrow_watched().vote);
-    let (voted, heard) = (vote(), inner.local.contact().leader_heard());
+    let voted = vote();
+    let heard = inner.local.contact().leader_heard();
     let rank = cluster.voters().into_iter().filter(|id| *id != leader).position(|id| id == inner.id);
     let Some(rank) = rank.filter(|_| cluster.leader() == Some(leader)) else { return };
     inner.local.contact().leader_hung_up();

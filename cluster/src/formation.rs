@@ -24,7 +24,8 @@ pub(crate) async fn negotiate(cluster: &Cluster) -> Result<bool, StartError> {
     let inner = &cluster.inner;
     let lowest = inner.configured.keys().min().copied().unwrap_or(inner.id);
     let was_prepared = || *lock(&inner.prepared);
-    let (mut logged, mut remind_at) = (None, clock::now());
+    let mut logged = None;
+    let mut remind_at = clock::now();
     loop {
         let others: Vec<(u64, Peer)> = {
             let peers = lock(&inner.peers);
@@ -33,8 +34,10 @@ pub(crate) async fn negotiate(cluster: &Cluster) -> Result<bool, StartError> {
         let asks = others.iter().map(|(id, peer)| async move {
             (*id, peer.ask(PeerRequest::Past, Vec::new(), Duration::from_secs(1)).await)
         });
-        let (mut empty, mut formed_peer) = (1, None);
-        let (mut missing, mut differing) = (BTreeMap::new(), Vec::new());
+        let mut empty = 1;
+        let mut formed_peer = None;
+        let mut missing = BTreeMap::new();
+        let mut differing = Vec::new();
         for (id, answer) in futures_util::future::join_all(asks).await {
             match answer {
                 Ok((PeerResponse::Past(FormationState::Pristine | FormationState::Prepared), settings)) => {
@@ -70,7 +73,8 @@ pub(crate) async fn negotiate(cluster: &Cluster) -> Result<bool, StartError> {
             Some((formed_peer.is_some(), missing.keys().copied().collect::<Vec<_>>(), differing.clone()));
         if logged != obstacles || clock::now() >= remind_at {
             log_obstacles(inner.id, formed_peer, &missing, &differing);
-            (logged, remind_at) = (obstacles, clock::now() + REMINDER_INTERVAL);
+            logged = obstacles;
+            remind_at = clock::now() + REMINDER_INTERVAL;
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }

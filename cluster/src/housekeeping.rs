@@ -43,7 +43,8 @@ pub(crate) async fn run(cluster: Cluster, keep_entries: u64, checkpoint_after: D
             let next = |id: &Option<LogId>| id.as_ref().map_or(0, |id| id.index() + 1);
             let followers = m.replication.as_ref();
             let followers = followers.map(|all| all.iter().map(|(id, at)| (*id, next(at))).collect());
-            let (applied, checkpoint) = (next(&m.last_applied), next(&m.snapshot));
+            let applied = next(&m.last_applied);
+            let checkpoint = next(&m.snapshot);
             (LogProgress { applied, checkpoint, followers }, next(&m.purged))
         };
         let now = clock::now();
@@ -54,7 +55,8 @@ pub(crate) async fn run(cluster: Cluster, keep_entries: u64, checkpoint_after: D
         // A purge follows each checkpoint.
         busy_from = if due { 0 } else { log.applied + 2 };
         if due {
-            (requested, last_time) = (log.applied, now);
+            requested = log.applied;
+            last_time = now;
             // After a crash, a body that the checkpoint has forgotten is erased without a line in the log.
             cluster.hurry_erasure();
             if let Err(fatal) = raft.trigger().snapshot().await {

@@ -18,7 +18,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 impl Cluster {
     /// Proof that this node may deliver now: see [`Lease`].
     pub fn permit(&self) -> Option<FinalDotPermit> {
-        let (term, own) = (self.leading()?, self.inner.id);
+        let term = self.leading()?;
+        let own = self.inner.id;
         let membership = self.newest_membership();
         let configs = membership.membership().get_joint_config();
         let own_promise = self.own_promise();
@@ -71,7 +72,8 @@ impl Cluster {
     /// Time since this node heard a leader or was followed by a majority. Start-up counts as
     /// contact.
     pub fn quorum_age(&self) -> Duration {
-        let (membership, now) = (self.newest_membership(), clock::now());
+        let membership = self.newest_membership();
+        let now = clock::now();
         let configs = membership.membership().get_joint_config();
         now.saturating_duration_since(self.inner.local.contact().quorum_known(self.inner.id, configs, now))
     }

@@ -186,7 +186,8 @@ mod tests {
 
     #[test]
     fn p4_who_started_votes_for_nobody_as_long_as_a_promise_holds() {
-        let (began, promise) = (crate::clock::now(), Duration::from_millis(400));
+        let began = crate::clock::now();
+        let promise = Duration::from_millis(400);
         let heard = leads(began).quorum_heard.unwrap();
         let last = (0..1000)
             .map(|ms| heard + Duration::from_millis(ms))

@@ -246,7 +246,8 @@ impl Cluster {
     ) -> Result<(), ChangeError> {
         let mut change = self.begin_change()?;
         let refused = |why: String| Err(ChangeError::Refused(why));
-        let (members, voters) = (self.members(), self.voters());
+        let members = self.members();
+        let voters = self.voters();
         if let Err(why) = can_join(id, &member, &members, &voters) {
             return refused(why);
         }
@@ -299,7 +300,8 @@ impl Cluster {
         }
         let deadline = clock::now() + time_limit;
         loop {
-            let (at, of) = (applied(&peer).await, self.last_index());
+            let at = applied(&peer).await;
+            let of = self.last_index();
             let is_wanted = on_progress(at, of);
             if at + CAUGHT_UP_WITHIN >= of && at > 0 {
                 break;
@@ -345,7 +347,8 @@ impl Cluster {
             if let Some((other, _)) = others.iter().find(|(_, other)| other.address == member.address) {
                 return refused(format!("node {other} has that address"));
             }
-            let (mut after, answering) = (self.voting(&self.voters()), self.answering().await);
+            let mut after = self.voting(&self.voters());
+            let answering = self.answering().await;
             // A copy of a running node's disk would give that node two votes.
             if member.address != was.address && answering.contains(&id) && !force {
                 return refused(format!(
@@ -585,7 +588,8 @@ mod tests {
 
     #[test]
     fn ids_are_never_used_again() {
-        let (known, voters) = (members(&[(1, "A"), (2, "B"), (5, "C"), (6, "D")]), BTreeSet::from([1, 2, 5]));
+        let known = members(&[(1, "A"), (2, "B"), (5, "C"), (6, "D")]);
+        let voters = BTreeSet::from([1, 2, 5]);
         let may = |id, power: &str| can_join(id, &member(power), &known, &voters).is_ok();
         assert!(may(7, "E") && may(255, "E"));
         assert!(!may(0, "E") && !may(256, "E"));

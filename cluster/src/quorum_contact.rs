@@ -50,7 +50,8 @@ impl QuorumContact {
 
     /// A leader spoke.
     pub(crate) fn heard_from_leader(&mut self, now: Instant) {
-        (self.leader, self.silence) = (now, Silence::default());
+        self.leader = now;
+        self.silence = Silence::default();
     }
 
     /// Returns when a leader last spoke.

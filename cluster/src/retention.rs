@@ -166,7 +166,8 @@ mod tests {
 
     #[test]
     fn p6_who_is_back_by_a_snapshot_keeps_nothing_for_long() {
-        let (outgoing_snapshots, now) = (sent_to_two(), clock::now());
+        let outgoing_snapshots = sent_to_two();
+        let now = clock::now();
         let kept = |has| RETENTION.kept_from(&leader(&[has, 89_000]), &roomy(), &outgoing_snapshots, now);
         assert_eq!(kept(69), 70, "it does not have it yet");
         assert_eq!(kept(70), 70, "it has, and what it needs next would go");
@@ -177,7 +178,8 @@ mod tests {
 
     #[test]
     fn p1_what_comes_after_a_snapshot_is_kept_until_its_follower_is_given_up() {
-        let (outgoing_snapshots, now) = (sent_to_two(), clock::now());
+        let outgoing_snapshots = sent_to_two();
+        let now = clock::now();
         let kept = |now| RETENTION.kept_from(&leader(&[0, 89_000]), &roomy(), &outgoing_snapshots, now);
         assert_eq!(kept(now), 70);
         assert_eq!(kept(now + SNAPSHOT_IDLE_TIMEOUT * 2), 80_000);
@@ -186,7 +188,8 @@ mod tests {
     /// P6: a leader that was deposed kept all entries for five minutes for the followers of its snapshots.
     #[test]
     fn p6_who_leads_no_more_keeps_nothing_for_its_snapshots() {
-        let (outgoing_snapshots, now) = (sent_to_two(), clock::now());
+        let outgoing_snapshots = sent_to_two();
+        let now = clock::now();
         assert_eq!(RETENTION.kept_from(&follower(), &roomy(), &outgoing_snapshots, now), 86_000);
         let again = RETENTION.kept_from(&leader(&[0, 89_000]), &roomy(), &outgoing_snapshots, now);
         assert_eq!(again, 80_000, "when it leads again it sends another one");

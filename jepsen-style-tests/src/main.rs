@@ -421,7 +421,9 @@ impl Soak {
         let own = std::env::current_exe().expect("a program knows where it stands");
         let mut random = Random::new(self.seed.unwrap_or_else(seed_of_now));
         let until = Instant::now() + Duration::from_secs(self.seconds);
-        let (mut runs, mut acknowledged, mut refused) = (0, 0, 0);
+        let mut runs = 0;
+        let mut acknowledged = 0;
+        let mut refused = 0;
         let mut worst = Answer::Valid;
         while Instant::now() < until {
             let Drawn { workload, nemeses, seconds, seed } = self.draw(&mut random);

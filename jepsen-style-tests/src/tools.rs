@@ -83,7 +83,8 @@ pub fn ready(health: &str) -> String {
 
 /// The whole response of a node's `[smtp] health` for a path.
 pub(crate) fn get(health: &str, path: &str) -> String {
-    let (mut stream, mut said) = (TcpStream::connect(health).expect("it listens"), String::new());
+    let mut stream = TcpStream::connect(health).expect("it listens");
+    let mut said = String::new();
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).expect("it takes a question");
     stream.read_to_string(&mut said).expect("it answers");
     said

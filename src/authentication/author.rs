@@ -71,7 +71,8 @@ fn behind_sloppy_name(value: &[u8]) -> Option<(Vec<u8>, Author)> {
     let unfolded = unfold(value).ok()?;
     let text = unfolded.trim_ascii();
     let start = memchr::memrchr(b'<', text).or(text.iter().rposition(u8::is_ascii_whitespace))?;
-    let (name, rest) = (&text[..start], &text[start + 1..]);
+    let name = &text[..start];
+    let rest = &text[start + 1..];
     let (inside, after) = rest.split_at(memchr::memchr(b'>', rest).unwrap_or(rest.len()));
     let Ok(Author::One { address, domain, is_alone: true }) = author_of(inside) else { return None };
     // Behind an `@`, one of these would end a first address for some programs.
@@ -83,13 +84,15 @@ fn behind_sloppy_name(value: &[u8]) -> Option<(Vec<u8>, Author)> {
 
 /// Lists all that a reader could take for an address, however malformed `value` is.
 pub fn addresses(value: &[u8]) -> impl Iterator<Item = String> {
-    let (hidden, mut seen) = (Vec::from_iter(plain_addresses(&tightened(value))), BTreeSet::new());
+    let hidden = Vec::from_iter(plain_addresses(&tightened(value)));
+    let mut seen = BTreeSet::new();
     plain_addresses(value).chain(hidden).filter(move |it| seen.insert(it.clone()))
 }
 
 /// Removes comments, and the white space that may stand within an address (RFC 5322 §4.4).
 fn tightened(value: &[u8]) -> Vec<u8> {
-    let (mut tight, mut depth) = (Vec::new(), 0_usize);
+    let mut tight = Vec::new();
+    let mut depth = 0_usize;
     for &byte in value.iter().take(FIELD_BYTES_MAX) {
         match byte {
             b'(' => depth += 1,
@@ -124,7 +127,8 @@ pub fn organizational_domain(domain: &str) -> &str {
         return "[";
     }
     let mut labels = domain.rsplit('.');
-    let (top, second) = (labels.next().unwrap_or_default(), labels.next().unwrap_or_default());
+    let top = labels.next().unwrap_or_default();
+    let second = labels.next().unwrap_or_default();
     // Many country registries assign domains below these labels.
     let is_registry =
         top.len() == 2 && ["ac", "co", "com", "edu", "go", "gov", "ne", "net", "or", "org"].contains(&second);
@@ -221,7 +225,9 @@ fn unfold(value: &[u8]) -> Result<Vec<u8>, Ambiguous> {
 
 /// Splits at `,`, `:` and `;` outside angle brackets. A group's name becomes an entry of its own.
 fn entries(mut rest: &[u8]) -> Result<Vec<Entry<'_>>, Ambiguous> {
-    let (mut entries, mut entry, mut is_in_angle) = (Vec::new(), Entry::default(), false);
+    let mut entries = Vec::new();
+    let mut entry = Entry::default();
+    let mut is_in_angle = false;
     while let Some(&first) = rest.first() {
         let length = match first {
             b'"' | b'(' => enclosed_length(rest)?,

@@ -87,8 +87,8 @@ fn verify_clusters(reach: &Reach, access: &Access, noted: Option<&Head>) -> anyh
         let faults = reports
             .clone()
             .flat_map(|(site, it)| it.faults.iter().map(|fault| format!("{}: {fault}", site.name())));
-        let (faults, mut clusters) =
-            (Vec::from_iter(faults.chain(silent)), Vec::from_iter(reports.map(item)));
+        let faults = Vec::from_iter(faults.chain(silent));
+        let mut clusters = Vec::from_iter(reports.map(item));
         match reach.is_fleet() {
             true => {
                 println!("{}", json!({ "verified": is_verified, "faults": faults, "clusters": clusters }))
@@ -146,8 +146,10 @@ fn read_log<T: DeserializeOwned>(
 }
 
 fn list(reach: &Reach, access: &Access, since_unix_ms: u64, records: bool) -> anyhow::Result<()> {
-    let (archive, call) = (calls::audit_archive(since_unix_ms), calls::audit_acts(since_unix_ms));
-    let (mut acts, mut ends) = (Vec::new(), Vec::new());
+    let archive = calls::audit_archive(since_unix_ms);
+    let call = calls::audit_acts(since_unix_ms);
+    let mut acts = Vec::new();
+    let mut ends = Vec::new();
     for site in &reach.sites {
         ends.push(match records {
             true => read_log(site, Target::Leader, &archive, &mut |record| println!("{}", record.json))?,
@@ -214,7 +216,9 @@ fn print_acts(reach: &Reach, acts: &[(Option<&str>, Item<AuditedAct>)]) {
 /// Recomputes the hashes here, so that no node vouches for itself.
 fn verify_nodes(site: &Site, noted: Option<&Head>) -> anyhow::Result<Verification> {
     let status = site.call(Target::Any, &calls::status())?;
-    let (mut verifier, mut nodes, mut faults) = (ChainVerifier::default(), Vec::new(), Vec::new());
+    let mut verifier = ChainVerifier::default();
+    let mut nodes = Vec::new();
+    let mut faults = Vec::new();
     for id in status.nodes.iter().map(|node| node.id) {
         let mut records = Vec::new();
         let end = read_log(site, Target::Member(id), &calls::audit_chain(), &mut |it| records.push(it.typed));
@@ -236,7 +240,8 @@ fn verify_nodes(site: &Site, noted: Option<&Head>) -> anyhow::Result<Verificatio
         ));
     }
     faults.extend(noted.and_then(|noted| verifier.check_noted(noted).err()));
-    let (head, noted) = (verifier.head().map(|head| head.to_string()), noted.map(Head::to_string));
+    let head = verifier.head().map(|head| head.to_string());
+    let noted = noted.map(Head::to_string);
     Ok(Verification { verified: faults.is_empty(), faults, checked, nodes, head, noted })
 }
 

@@ -110,8 +110,8 @@ impl BackupFile {
             count(counts.routes, "route"),
             count(counts.pauses, "pause")
         );
-        let (people, keys) =
-            (irregular(counts.people, "person", "people"), count(counts.api_keys, "API key"));
+        let people = irregular(counts.people, "person", "people");
+        let keys = count(counts.api_keys, "API key");
         println!("panel      {}, {people}, {keys}", count(counts.customers, "customer"));
         let records = count(counts.audit_records, "audit record");
         println!("operators  {}, {records}", count(counts.revocations, "revocation"));
@@ -126,7 +126,8 @@ pub(super) fn run(command: &BackupCommand) -> anyhow::Result<()> {
 }
 
 fn back_up(source: &BackupFile, allows_stale: bool) -> anyhow::Result<()> {
-    let (keys, client) = (source.keys()?, client(&source.access)?);
+    let keys = source.keys()?;
+    let client = client(&source.access)?;
     let contents = block_on(Box::pin(take::take(&client, &source.file, &keys, allows_stale)))?;
     if !contents.header.origin.is_stale
         && let Err(error) = block_on(Box::pin(take::confirm(&client, &contents)))
@@ -138,14 +139,16 @@ fn back_up(source: &BackupFile, allows_stale: bool) -> anyhow::Result<()> {
         None => "not encrypted; it holds secrets".into(),
     };
     source.describe(&contents);
-    let (name, bytes) = (source.file.display(), thousands(contents.bytes));
+    let name = source.file.display();
+    let bytes = thousands(contents.bytes);
     source.conclude(&contents, "written", &format!("wrote {name}: {bytes} bytes, {protection}"));
     Ok(())
 }
 
 fn run_restore(options: &RestoreOptions) -> anyhow::Result<()> {
     let source = &options.source;
-    let (keys, name) = (source.keys()?, source.file.display());
+    let keys = source.keys()?;
+    let name = source.file.display();
     let mut file = File::open(&source.file).with_context(|| format!("reading {name}"))?;
     ensure!(
         file.metadata()?.is_file(),
@@ -211,9 +214,10 @@ fn print_changed_peers(access: &Access, origin: &BackupOrigin) {
 
 /// Refuses the backup of another cluster, and warns of what else the operator may not expect.
 fn compare(options: &RestoreOptions, contents: &Contents, target: &RestoreTarget) -> anyhow::Result<()> {
-    let (origin, name) = (&contents.header.origin, options.source.file.display());
-    let (theirs, expected) =
-        (origin.cluster.escape_debug(), options.from_cluster.as_ref().unwrap_or(&target.cluster));
+    let origin = &contents.header.origin;
+    let name = options.source.file.display();
+    let theirs = origin.cluster.escape_debug();
+    let expected = options.from_cluster.as_ref().unwrap_or(&target.cluster);
     ensure!(
         origin.cluster == *expected,
         "{name} is refused, and nothing was changed: it is the backup of another cluster, {theirs}, not of \

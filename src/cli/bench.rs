@@ -102,7 +102,8 @@ pub(super) fn run(command: BenchCommand) -> anyhow::Result<ExitCode> {
             runtime.block_on(Box::pin(measure(to, from, domain, sink, shape)))
         }
         BenchCommand::Ceiling(shape) => {
-            let (from, sink) = ("sender@bench.test".into(), Some((Ipv4Addr::LOCALHOST, 0).into()));
+            let from = "sender@bench.test".into();
+            let sink = Some((Ipv4Addr::LOCALHOST, 0).into());
             runtime.block_on(Box::pin(measure(Vec::new(), from, "bench.test".into(), sink, shape)))
         }
     }
@@ -111,7 +112,8 @@ pub(super) fn run(command: BenchCommand) -> anyhow::Result<ExitCode> {
 async fn watch_sink(listen: SocketAddr, starttls: bool) -> anyhow::Result<ExitCode> {
     let sink = Sink::start(listen, starttls, Duration::ZERO, Run::begin(0)).await?;
     println!("discarding all mail at {}; Ctrl-C ends", sink.address);
-    let (mut seconds, mut before) = (tokio::time::interval(Duration::from_secs(1)), 0);
+    let mut seconds = tokio::time::interval(Duration::from_secs(1));
+    let mut before = 0;
     loop {
         seconds.tick().await;
         let messages = sink.messages();
@@ -165,7 +167,9 @@ async fn measure(
     if servers.is_empty() {
         servers.extend(sink.as_ref().map(|sink| sink.address.to_string()));
     }
-    let (connections, message_bytes, recipients) = (connections.into(), size as usize, recipients.into());
+    let connections = connections.into();
+    let message_bytes = size as usize;
+    let recipients = recipients.into();
     let load = Load {
         servers,
         connections,

@@ -104,8 +104,8 @@ pub(super) fn install(options: &Options) -> anyhow::Result<()> {
         put(&dir, name, text, if is_secret(name) { secret_mode } else { 0o644 })
             .with_context(|| format!("writing {} (does this need root?)", dir.join(name).display()))?;
     }
-    let (file, cluster) =
-        (std::path::absolute(dir.join(NODE_FILE))?.display().to_string(), config.cluster.id);
+    let file = std::path::absolute(dir.join(NODE_FILE))?.display().to_string();
+    let cluster = config.cluster.id;
     match is_operator {
         _ if keeps_node_file => println!("replaced the certificates in {}", dir.join("pki").display()),
         true => println!(
@@ -137,7 +137,8 @@ fn check_same_owner(dir: &Path, bundled: &Config, is_operator: bool) -> anyhow::
 
 /// Writes a file atomically. It gets the group of `dir`, through which the node's user reads its key.
 fn put(dir: &Path, name: &str, text: &str, mode: u32) -> std::io::Result<()> {
-    let (pki, path) = (dir.join("pki"), dir.join(name));
+    let pki = dir.join("pki");
+    let path = dir.join(name);
     if !pki.exists() {
         DirBuilder::new().recursive(true).mode(0o750).create(&pki)?;
         // The umask may have taken the group's rights.

@@ -33,7 +33,8 @@ pub(super) fn run(options: &CopiesOptions) -> anyhow::Result<()> {
         at_rest_keys::named_keyring("--key-file", options.key_file.as_deref().unwrap_or(Path::new("")))?;
     let survivor = Survivor::open(&options.dir, &keys)?;
     let home = options.of.as_deref().map(|name| survivor.cluster_number(name)).transpose().context("--of")?;
-    let (mut whole, mut damaged) = (0, survivor.extent().damaged_places);
+    let mut whole = 0;
+    let mut damaged = survivor.extent().damaged_places;
     inventory::each(&survivor, Mail::Copies(home), &mut |finding| {
         if let Finding::Whole(copy) = finding {
             whole += 1;
@@ -52,7 +53,9 @@ pub(super) fn run(options: &CopiesOptions) -> anyhow::Result<()> {
 }
 
 fn print_copy(copy: &Message, home: &str, as_json: bool) {
-    let (id, size, sender) = (copy.id.to_string(), copy.size, copy.envelope.sender.to_string());
+    let id = copy.id.to_string();
+    let size = copy.size;
+    let sender = copy.envelope.sender.to_string();
     let address = |number: u16| copy.envelope.recipients[usize::from(number)].address.to_string();
     let recipients = Vec::from_iter(copy.unsettled().map(address));
     match as_json {

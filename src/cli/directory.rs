@@ -107,7 +107,9 @@ fn print(ListedDirectory { customer, customer_name, directory }: &ListedDirector
         println!("  Removals wait, or a domain has nobody. See `holdfast directory list {customer}`.");
     }
     for list in &directory.lists {
-        let (domain, added, removed) = (&list.domain, list.added_count, list.removed_count);
+        let domain = &list.domain;
+        let added = list.added_count;
+        let removed = list.removed_count;
         match list.outcome {
             ListOutcome::Applied => println!("  {domain}: {added} added, {removed} removed"),
             ListOutcome::Preview => println!("  {domain}: {added} would be added, {removed} removed"),

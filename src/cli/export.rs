@@ -194,7 +194,9 @@ impl ExportOptions {
             RelayTls::Require => TlsRequirement::Always(CertificateCheck::Any),
             RelayTls::Verify => TlsRequirement::Always(CertificateCheck::WebPki(host.clone())),
         };
-        let (ca, credentials, helo) = (self.ca.clone(), self.credentials.clone(), self.helo.clone());
+        let ca = self.ca.clone();
+        let credentials = self.credentials.clone();
+        let helo = self.helo.clone();
         Ok(RelaySettings { host, port: port.unwrap_or(25), tls, ca, credentials, helo })
     }
 
@@ -253,7 +255,8 @@ impl ExportOptions {
         inventory::each(survivor, mail, &mut |finding| {
             let Finding::Whole(message) = finding else { return Ok(()) };
             for (number, why) in runtime.block_on(relay.send(message))? {
-                let (id, why) = (message.id.to_string(), sanitize(&why));
+                let id = message.id.to_string();
+                let why = sanitize(&why);
                 let to = message.envelope.recipients[usize::from(number)].address.to_string();
                 let object = json!({"type": "not_taken", "id": id, "recipient": to, "why": why});
                 self.print(&format!("not taken: {id} to <{to}>: {why}"), &object);

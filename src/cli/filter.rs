@@ -149,8 +149,10 @@ fn rise(old: &Scored, new: Option<&Scored>) -> String {
 }
 
 fn try_rules([old, new]: [&Path; 2], model: Option<&Model>, options: &CorpusOptions) -> anyhow::Result<()> {
-    let (corpus, threshold) = (options.read()?, options.quarantine_at);
-    let (mut scores, mut harmed) = ([Vec::new(), Vec::new()], Vec::new());
+    let corpus = options.read()?;
+    let threshold = options.quarantine_at;
+    let mut scores = [Vec::new(), Vec::new()];
+    let mut harmed = Vec::new();
     for ((sample, old), mut new) in corpus.samples.iter().zip(corpus.scan(old)?).zip(corpus.scan(new)?) {
         let Some(mut old) = old else { continue };
         if let Some(model) = model {
@@ -214,7 +216,8 @@ fn rescore(socket: &Path, out: &Path, present: &str, options: &CorpusOptions) ->
         "--out {}: exists; name a new file, and review it before any scanner reads it",
         out.display()
     );
-    let (corpus, threshold) = (options.read()?, options.quarantine_at);
+    let corpus = options.read()?;
+    let threshold = options.quarantine_at;
     let results = corpus.scan(socket)?;
     let mail = Vec::from_iter(
         results.iter().zip(&corpus.samples).filter_map(|(it, sample)| Some((it.as_ref()?, sample.is_spam))),

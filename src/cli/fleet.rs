@@ -252,7 +252,8 @@ pub(super) fn run(command: FleetCommand) -> anyhow::Result<ExitCode> {
 }
 
 fn init(name: String, access: &Access) -> anyhow::Result<()> {
-    let (listed, own) = (cluster_id(&cluster_named(access, &name)?)?, cluster_id(access)?);
+    let listed = cluster_id(&cluster_named(access, &name)?)?;
+    let own = cluster_id(access)?;
     ensure!(listed == own, "--config names cluster {own}, but {name} in {VARIABLE} is cluster {listed}");
     let place = ask(access, &calls::fleet_init(name))?;
     access.show(&place, |place| println!("{}", text::founded(place)));
@@ -289,8 +290,10 @@ fn add((name, cell): (&str, Cell), dry_run: bool, force: bool, given: &Access) -
 
 /// Waits until `name` has the settings and the others' mail. Returns the number of their messages.
 fn wait_for_copies(primary: &Access, name: &str) -> anyhow::Result<(FleetStatus, u64)> {
-    let (mut most, mut deadline) = (0, clock::after(STALL_TIMEOUT));
-    let (mut lagged_at, mut next_report) = (clock::now(), clock::after(PROGRESS_INTERVAL));
+    let mut most = 0;
+    let mut deadline = clock::after(STALL_TIMEOUT);
+    let mut lagged_at = clock::now();
+    let mut next_report = clock::after(PROGRESS_INTERVAL);
     let settings_deadline = clock::after(SETTINGS_TIMEOUT);
     loop {
         // A change of leader fails one look.
@@ -315,7 +318,8 @@ fn wait_for_copies(primary: &Access, name: &str) -> anyhow::Result<(FleetStatus,
             deadline = clock::after(STALL_TIMEOUT);
         }
         if copies > most {
-            (most, deadline) = (copies, clock::after(STALL_TIMEOUT));
+            most = copies;
+            deadline = clock::after(STALL_TIMEOUT);
         } else if clock::now() >= deadline {
             let problems = String::from_iter(status.problems.iter().map(|problem| format!("\n  {problem}")));
             bail!("{name} has joined, but does not catch up; fix the cause, then run this again{problems}");

@@ -80,7 +80,8 @@ pub(super) fn any_cluster(
     if clusters.len() > 1 {
         clusters.retain(|(name, _)| Some(&**name) != except);
     }
-    let (mut first, mut passed_over) = (None, Vec::new());
+    let mut first = None;
+    let mut passed_over = Vec::new();
     for (name, access) in clusters {
         let answer = ask(&access, &calls::fleet_status());
         let why = match &answer {
@@ -116,7 +117,8 @@ pub(super) fn answering(
     names: &[String],
 ) -> anyhow::Result<Vec<String>> {
     let listed = FleetDirectory::from_env(given)?.map(|directory| directory.clusters).unwrap_or_default();
-    let ((tell, told), deadline) = (mpsc::channel(), clock::after(SECOND_OPINION_TIMEOUT));
+    let (tell, told) = mpsc::channel();
+    let deadline = clock::after(SECOND_OPINION_TIMEOUT);
     for (_, access) in listed.into_iter().filter(|(name, _)| names.contains(name)) {
         let tell = tell.clone();
         // Nobody waits for the thread of a cluster that stays silent.

@@ -67,7 +67,8 @@ pub(super) fn agree_to_removal(
     name: &str,
     is_agreed: bool,
 ) -> anyhow::Result<()> {
-    let (plan, own) = (ask(at, &calls::fleet_remove(name.into(), false, true))?, &status.asked);
+    let plan = ask(at, &calls::fleet_remove(name.into(), false, true))?;
+    let own = &status.asked;
     if plan.unchanged {
         return Ok(());
     }
@@ -150,15 +151,18 @@ pub(super) fn run_alone(name: &str, yes: bool, dry_run: bool, given: &Access) ->
         }
         takeovers.extend(status.others(own).map(|it| (at.clone(), it.name.clone())));
     }
-    let (name, mut count) = (&left[0].name, 0);
-    let (at, others) =
-        (&cluster_named(given, name)?, Vec::from_iter(takeovers.iter().map(|it| it.1.clone())));
+    let name = &left[0].name;
+    let mut count = 0;
+    let at = &cluster_named(given, name)?;
+    let others = Vec::from_iter(takeovers.iter().map(|it| it.1.clone()));
     let status = ask(at, &calls::fleet_status())?;
     ensure!(!others.is_empty(), "{name} is the only cluster of its fleet");
     for (at, other) in &takeovers {
         count += ask(at, &calls::fleet_take_over(other.clone(), true, true))?.adopted.unwrap_or(0);
     }
-    let (all, any, held) = (others.join(" and "), others.join(" or "), counted(count, "message"));
+    let all = others.join(" and ");
+    let any = others.join(" or ");
+    let held = counted(count, "message");
     eprintln!(
         "{name} would take over the panel, the quarantine and {held} of {all}. The risks:\n\
          * If {any} still runs, that mail may be delivered twice.\n\

@@ -154,7 +154,8 @@ pub(super) fn take_over(
         anyhow::Ok(at)
     };
     // A cell that is gone as a whole must not hold up the others.
-    let (mut keepers, mut results) = (Vec::new(), Vec::new());
+    let mut keepers = Vec::new();
+    let mut results = Vec::new();
     for name in &names {
         match agree(name) {
             Ok(at) => keepers.push((name, at)),

@@ -146,8 +146,8 @@ impl Reach {
         let mut reach = Reach { sites: Vec::new(), silent: Vec::new(), has_stranded };
         let mut found = Vec::from_iter(clients.into_iter().zip(statuses));
         for cluster in outline.present() {
-            let (name, at) =
-                (cluster.name.clone(), found.iter().position(|(it, _)| it.cluster_id() == cluster.cluster));
+            let name = cluster.name.clone();
+            let at = found.iter().position(|(it, _)| it.cluster_id() == cluster.cluster);
             let why = match at.map(|at| found.swap_remove(at)) {
                 Some((client, Ok(status))) if status.fleet.is_some() => {
                     reach.sites.push(Site { name: Some(name), client, is_given: cluster.cluster == given });

@@ -47,7 +47,8 @@ pub(super) fn print_status(status: &FleetStatus) {
             Some(ms) => short_duration(ms / 1000),
         };
         let settings = if settings == "behind" { "BEHIND" } else { settings };
-        let (uncopied, copies) = (current(line.uncopied), current(line.copies));
+        let uncopied = current(line.uncopied);
+        let copies = current(line.copies);
         let listed = line.steering.listed.as_ref().map_or(0, BTreeSet::len);
         let load = line.steering.load_percent.map_or("?".into(), |load| format!("{load}%"));
         let mut cells: Vec<&dyn Display> =
@@ -122,7 +123,8 @@ pub(super) fn founded(Place { name, region, unchanged, .. }: &Place) -> String {
 
 pub(super) fn added(line: &ClusterLine, needed: u64, status: &FleetStatus) -> String {
     let ClusterLine { name, number, .. } = line;
-    let (copies, needed) = (thousands(line.copies.unwrap_or(0).min(needed)), thousands(needed));
+    let copies = thousands(line.copies.unwrap_or(0).min(needed));
+    let needed = thousands(needed);
     let cell = if status.has_cells() { format!(", in cell {}", line.cell) } else { String::new() };
     let done =
         format!("{name} is cluster {number}{cell}; it has the settings and {copies} of {needed} copies");
@@ -137,15 +139,14 @@ pub(super) fn added(line: &ClusterLine, needed: u64, status: &FleetStatus) -> St
     let is_new_cell = !line.cell.is_first() && status.others(name).all(|it| it.state == "joined");
     let chosen = if is_new_cell { format!("--cell {}", line.cell) } else { name.clone() };
     let new = || status.in_cell(line.cell).filter(|it| is_new_cell || it.name == *name);
-    let (egress, public) = (
-        &new().flat_map(|it| it.egress.clone()).collect(),
-        &new().flat_map(|it| it.public.clone()).collect(),
-    );
+    let egress = &new().flat_map(|it| it.egress.clone()).collect();
+    let public = &new().flat_map(|it| it.public.clone()).collect();
     let list = |addresses: &BTreeSet<IpAddr>, otherwise: &str| match addresses.is_empty() {
         true => otherwise.into(),
         false => Vec::from_iter(addresses.iter().map(IpAddr::to_string)).join(", "),
     };
-    let (egress, public) = (list(egress, "its source addresses"), list(public, "its nodes"));
+    let egress = list(egress, "its source addresses");
+    let public = list(public, "its nodes");
     let listing = match line.steering.listed {
         Some(_) => format!("The fleet then lists {public} by itself."),
         None => format!("After that, add {public} to the MX name."),
@@ -167,7 +168,8 @@ fn inheritance(changed: &Changed) -> (&str, String) {
 }
 
 pub(super) fn risk_of_force(plan: &Changed, status: &FleetStatus) -> String {
-    let (name, (heir, messages)) = (&plan.name, inheritance(plan));
+    let name = &plan.name;
+    let (heir, messages) = inheritance(plan);
     let away = status.others(name).filter(|other| !other.is_working() && other.state != "lost");
     let away = String::from_iter(away.map(|other| format!(" or {}", other.name)));
     let mut text = format!(
@@ -182,7 +184,8 @@ pub(super) fn risk_of_force(plan: &Changed, status: &FleetStatus) -> String {
 }
 
 pub(super) fn taken_over(changed: &Changed) -> String {
-    let (name, (heir, messages)) = (&changed.name, inheritance(changed));
+    let name = &changed.name;
+    let (heir, messages) = inheritance(changed);
     match changed.epoch {
         None => format!("{heir} would adopt about {messages} of {name}; nothing was changed"),
         Some(epoch) => format!("Epoch {epoch} of {name} is closed. {heir} adopted {messages}."),
@@ -190,7 +193,8 @@ pub(super) fn taken_over(changed: &Changed) -> String {
 }
 
 pub(super) fn drained(changed: &Changed) -> String {
-    let (name, (heir, messages)) = (&changed.name, inheritance(changed));
+    let name = &changed.name;
+    let (heir, messages) = inheritance(changed);
     match changed {
         Changed { dry_run: true, state, .. } if state == "closed" => {
             format!("{name} can be closed; nothing was changed")

@@ -60,8 +60,11 @@ pub(super) fn print(options: &KnotOptions) -> anyhow::Result<()> {
         Some(_) => format!("  rundir: \"{storage}\"\n\nlog:\n  - target: stderr"),
         None => "  rundir: /run/knot\n  user: knot:knot\n\nlog:\n  - target: syslog".into(),
     };
-    let (listen, ttl_s) = (knot_address(&dns.address()), dns.ttl.0.as_secs());
-    let (id, algorithm, secret) = (&key.name, &key.algorithm, &key.secret);
+    let listen = knot_address(&dns.address());
+    let ttl_s = dns.ttl.0.as_secs();
+    let id = &key.name;
+    let algorithm = &key.algorithm;
+    let secret = &key.secret;
     print!(
         "\
 # Knot's configuration for one datacenter. It holds the TSIG secret: close it to other users.
@@ -90,7 +93,8 @@ key:
     );
     let secondaries =
         Vec::from_iter((1..=options.secondary.len()).map(|number| format!("secondary-{number}")));
-    let (mut transfer_acl, mut zone_acls) = (String::new(), "acl: [ holdfast ]".to_string());
+    let mut transfer_acl = String::new();
+    let mut zone_acls = "acl: [ holdfast ]".to_string();
     if !secondaries.is_empty() {
         println!("\nremote:");
         for (name, address) in secondaries.iter().zip(&options.secondary) {

@@ -97,7 +97,9 @@ impl Lessons {
             "that is more than {} messages; take fewer with --limit",
             number(MESSAGES.1)
         );
-        let (mut lessons, mut seen, all) = (Vec::new(), BTreeSet::new(), corpus.samples.len());
+        let mut lessons = Vec::new();
+        let mut seen = BTreeSet::new();
+        let all = corpus.samples.len();
         for (sample, done) in corpus.samples.iter().zip(1_usize..) {
             let lesson = (sample.features().with_context(|| sample.name())?, sample.is_spam);
             // A copy among the mail that is held back would flatter the rates.
@@ -172,7 +174,8 @@ fn insist<A: DeserializeOwned>(access: &Access, call: &Call<A>) -> anyhow::Resul
 /// Fetches the model that counts. Nodes that lack it may use the seed, so that stands in.
 fn present_model(access: &Access, report: &ModelReport) -> Model {
     let fetch = || {
-        let (id, parts) = (report.choice.id()?, report.choice.learned.as_ref()?.parts);
+        let id = report.choice.id()?;
+        let parts = report.choice.learned.as_ref()?.parts;
         let part = |number| {
             BASE64.decode(access.call(Target::Any, &calls::model_read(id, number)).ok()?.as_bytes()).ok()
         };
@@ -200,7 +203,8 @@ fn print_rates(columns: &[(&str, &Rates)]) {
 
 pub(super) fn learn(Learn { lessons: options, dry_run, force, access }: &Learn) -> anyhow::Result<()> {
     let before = access.call(Target::Any, &calls::model_prepare())?;
-    let (lessons, (start, shipped)) = (options.read()?, options.start());
+    let lessons = options.read()?;
+    let (start, shipped) = options.start();
     ensure!(
         *force || !learn::seems_swapped(&seed::model(), &lessons),
         "the ham looks more like spam than the spam does, so nothing was changed; check that --ham and --spam are not \
@@ -214,8 +218,8 @@ pub(super) fn learn(Learn { lessons: options, dry_run, force, access }: &Learn) 
             .map(|it| it.1)
     };
     eprintln!("Learning from four fifths...");
-    let (trial, held) =
-        (learn::teach(&start, part(false).chain(&shipped).collect()), Vec::from_iter(part(true)));
+    let trial = learn::teach(&start, part(false).chain(&shipped).collect());
+    let held = Vec::from_iter(part(true));
     let [old, new] = [&present_model(access, &before), &trial].map(|it| learn::rates(it, &held));
     if !access.json {
         println!(
@@ -233,7 +237,8 @@ pub(super) fn learn(Learn { lessons: options, dry_run, force, access }: &Learn) 
             }
         );
     }
-    let (is_harmful, mut result) = (learn::harms(&old, &new) && !force, json!({ "old": old, "new": new }));
+    let is_harmful = learn::harms(&old, &new) && !force;
+    let mut result = json!({ "old": old, "new": new });
     if *dry_run || is_harmful {
         println!("{}", if access.json { result.to_string() } else { "Nothing was changed.".into() });
         ensure!(
@@ -245,7 +250,8 @@ pub(super) fn learn(Learn { lessons: options, dry_run, force, access }: &Learn) 
     eprintln!("Learning from all...");
     let model = learn::teach(&start, lessons.iter().chain(&shipped).collect());
     let bytes = model.encode();
-    let (id, parts) = (choice::id_of(&bytes), bytes.chunks(BODY_BYTES_MAX));
+    let id = choice::id_of(&bytes);
+    let parts = bytes.chunks(BODY_BYTES_MAX);
     let spam = lessons.iter().filter(|it| it.1).count();
     let learned = Learned {
         sha256: hex(&id),
@@ -279,7 +285,8 @@ fn print_unused(ModelReport { filtered_domains, learned_domains, .. }: &ModelRep
 /// Chooses a model, and waits until each node that answers uses it.
 fn choose(access: &Access, learned: Option<Learned>) -> anyhow::Result<Item<ModelReport>> {
     let wanted = choice::version(learned.as_ref().and_then(Learned::id).as_ref());
-    let (mut report, deadline) = (insist(access, &calls::model_choose(learned))?, clock::after(SPREAD_TIME));
+    let mut report = insist(access, &calls::model_choose(learned))?;
+    let deadline = clock::after(SPREAD_TIME);
     let is_used =
         |report: &ModelReport| report.nodes.iter().flat_map(|it| &it.model).all(|it| it.version == wanted);
     while !is_used(&report) {
@@ -314,10 +321,8 @@ pub(super) fn show(access: &Access) -> anyhow::Result<()> {
                 "The model is the shipped seed. Teach it your own mail with `holdfast filter learn`."
             ),
             Some((it, at)) => {
-                let (age, start) = (
-                    short_duration(clock::unix_s().saturating_sub(at.0)),
-                    if it.from_seed { "the seed, " } else { "" },
-                );
+                let age = short_duration(clock::unix_s().saturating_sub(at.0));
+                let start = if it.from_seed { "the seed, " } else { "" };
                 println!("Model {}, {age} old, with {} weights.", report.version, number(it.weights));
                 println!(
                     "It was taught {start}{} ham and {} spam. On the fifth that was held back:\n",

@@ -168,8 +168,8 @@ fn verify(access: &Access) -> anyhow::Result<()> {
 
 fn destroy(customer: &str, without_export: bool, access: &Access) -> anyhow::Result<()> {
     let gateway = Gateway::open(access)?;
-    let (mut left, id) =
-        (gateway.stores()?, gateway.step(customer, RetentionStep::Destroy(without_export))?.typed.customer);
+    let mut left = gateway.stores()?;
+    let id = gateway.step(customer, RetentionStep::Destroy(without_export))?.typed.customer;
     left.retain(|store| {
         let result = gateway.run::<bool>(store, Task::Destroy(id.clone()));
         match &result {
@@ -236,7 +236,8 @@ fn statements(file: &Path, access: &Access) -> anyhow::Result<()> {
     let all: Statements = topics
         .try_into()
         .with_context(|| format!("{}: each [topic] has text, author and date", file.display()))?;
-    let (count, done) = (all.len(), Gateway::open(access)?.ask(LogsRequest::Statements(all))?);
+    let count = all.len();
+    let done = Gateway::open(access)?.ask(LogsRequest::Statements(all))?;
     access.show(&done, |()| {
         println!("the evidence now quotes {}, and no earlier one", counted(count, "statement"))
     });

@@ -91,14 +91,13 @@ pub(super) fn run(options: &Options) -> anyhow::Result<()> {
     let out = options.out.clone().unwrap_or(format!("logs-{id}.tar").into());
     ensure!(!out.exists(), "{} exists; move it away, or name another file with --out", out.display());
     gateway.step(id.as_str(), RetentionStep::Export(options.to.trim().into()))?;
-    let (mut export, scratch) = (
-        Export { options, gateway, id, archives: 0, left_out: Vec::new() },
-        ["partial", "piece"].map(|it| out.with_added_extension(it)),
-    );
+    let mut export = Export { options, gateway, id, archives: 0, left_out: Vec::new() };
+    let scratch = ["partial", "piece"].map(|it| out.with_added_extension(it));
     let written =
         export.write(&scratch).and_then(|sha256| Ok(fs::rename(&scratch[0], &out).map(|()| sha256)?));
     scratch.iter().for_each(|file| drop(fs::remove_file(file)));
-    let (sha256, Export { gateway, id, archives, left_out, .. }) = (written?, export);
+    let sha256 = written?;
+    let Export { gateway, id, archives, left_out, .. } = export;
     match options.access.json {
         true => println!(
             "{}",
@@ -133,8 +132,10 @@ impl Export<'_> {
 
     /// Writes the tar file, and returns its digest.
     fn write(&mut self, [path, piece]: &[PathBuf; 2]) -> anyhow::Result<String> {
-        let (mut tar, mut keys, mut files, mut sums) =
-            (tar::Builder::new(Hashed::create(path)?), Vec::new(), Vec::new(), String::new());
+        let mut tar = tar::Builder::new(Hashed::create(path)?);
+        let mut keys = Vec::new();
+        let mut files = Vec::new();
+        let mut sums = String::new();
         for store in self.gateway.stores()? {
             let Some(Inventory { archives, key: Some(key) }) =
                 self.excuse(&store, self.gateway.run(&store, Task::Seal(self.id.clone())))?
@@ -181,7 +182,8 @@ impl Export<'_> {
 
     /// Copies an archive to `piece`, and checks its digest.
     fn fetch(&self, store: &str, it: &ArchiveFile, piece: &Path) -> anyhow::Result<()> {
-        let (mut file, mut offset) = (Hashed::create(piece)?, 0);
+        let mut file = Hashed::create(piece)?;
+        let mut offset = 0;
         while offset < it.bytes {
             let text = self.gateway.ask::<String>(LogsRequest::Order(
                 store.into(),

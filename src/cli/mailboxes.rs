@@ -173,7 +173,8 @@ fn apply(
     }
     let mut there = 0;
     access.call_each(Target::Leader, &calls::mailbox_lists(), &mut |list| there += list.mailboxes)?;
-    let (coming, mut all_max) = (difference.added.len(), MAILBOXES_MAX);
+    let coming = difference.added.len();
+    let mut all_max = MAILBOXES_MAX;
     if there + coming > all_max {
         let bounds = access.call(Target::Leader, &calls::status())?.typed.capacity;
         all_max = bounds.iter().find(|it| it.name == "addresses").map_or(all_max, |it| it.max as usize);
@@ -207,7 +208,8 @@ fn read_names(file: &Path, domain: &str, options: &ImportOptions) -> anyhow::Res
 
 /// The list as the leader has it.
 fn present(access: &Access, domain: &str) -> anyhow::Result<CurrentList> {
-    let (mut summary, mut names) = (None, BTreeSet::new());
+    let mut summary = None;
+    let mut names = BTreeSet::new();
     access.call_each(Target::Leader, &calls::mailbox_list(typed::domain(domain)?), &mut |item| match item
         .typed
     {
@@ -228,7 +230,8 @@ fn of_one_domain(
     addresses: &[String],
     parse: &dyn Fn(&str) -> anyhow::Result<ListEntry>,
 ) -> anyhow::Result<(String, BTreeSet<String>)> {
-    let (mut domain, mut names) = (None, BTreeSet::new());
+    let mut domain = None;
+    let mut names = BTreeSet::new();
     for text in addresses {
         let ListEntry { domain: of, name } = parse(text)?;
         if *domain.get_or_insert_with(|| of.clone()) != of {

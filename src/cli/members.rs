@@ -116,7 +116,8 @@ pub(super) enum NodeCommand {
 pub(super) fn run_cluster(command: ClusterCommand) -> anyhow::Result<()> {
     match command {
         ClusterCommand::Add { id, address, admin, power, network, datacenter, force, access } => {
-            let (address, admin) = (socket_text(&address)?, socket_text(&admin)?);
+            let address = socket_text(&address)?;
+            let admin = socket_text(&admin)?;
             let new = NewMember { id, address, admin, datacenter, power, network, force };
             access.call_each(Target::Leader, &calls::cluster_add(new), &mut |item| {
                 access.show(&item, print_joining)

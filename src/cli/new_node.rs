@@ -101,7 +101,8 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
     ensure!(!is_taken, "a member is at {} already: name another --host", own.address);
     peers.push(own.clone());
 
-    let (name, text) = (format!("node-{id}.toml"), template.node_file(&peers)?);
+    let name = format!("node-{id}.toml");
+    let text = template.node_file(&peers)?;
     let config = Config::parse(&name, &text, Path::new(""))?;
     let panel_host = PanelUrl::parse(&config.panel.url).ok().map(|url| url.host);
     let (certificate, key) = Authority::open(&pki)?.issue_node(*id, &host, panel_host.as_deref())?;
@@ -127,7 +128,8 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
         }
     }
     // `pki rotate-ca` makes the node's next bundle from this copy, which holds no secret.
-    let (copy, (name, text, mode)) = (access.config.with_file_name(&files[0].0), &files[0]);
+    let copy = access.config.with_file_name(&files[0].0);
+    let (name, text, mode) = &files[0];
     if !copy.exists() {
         write_new(&copy, text, *mode).with_context(|| format!("keeping {name} for later bundles"))?;
     }
@@ -136,8 +138,8 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
     needed.retain(|needed| !files.iter().any(|(name, ..)| *name == needed.file));
     let commands = join_commands(&own, replaced.map(|peer| peer.id), status.leader);
     if access.json {
-        let (file, names) =
-            (archive.to_string_lossy(), BTreeSet::from_iter(needed.iter().map(|it| &it.file)));
+        let file = archive.to_string_lossy();
+        let names = BTreeSet::from_iter(needed.iter().map(|it| &it.file));
         let from = running.map(|settings| settings.node);
         println!(
             "{}",
@@ -190,7 +192,8 @@ fn needed_files(mut config: Config, model: &NodeSettings) -> anyhow::Result<Vec<
     let shared = [config.delivery.credentials.clone(), config.authentication.key_file.clone()];
     let sockets = [&config.filter.local, &config.filter.full, &config.filter.clamd].map(Clone::clone);
     let passwords = Vec::from_iter(users.chain(tsig).chain(shared));
-    let (key, mut seen) = (config.storage.key_file.clone(), BTreeSet::from([config.node.data_dir.clone()]));
+    let key = config.storage.key_file.clone();
+    let mut seen = BTreeSet::from([config.node.data_dir.clone()]);
     let paths = config.paths().zip(member.paths()).filter(|(path, _)| seen.insert(path.to_path_buf()));
     let needed = paths.map(|(path, source)| Needed {
         file: path.display().to_string(),

@@ -88,7 +88,8 @@ fn directories(given: Option<PathBuf>) -> anyhow::Result<Vec<PathBuf>> {
 
 /// Writes a certificate into each of `directories`, or into none if one of them is not ready.
 fn issue(operator: &Operator, directories: &[PathBuf], json: bool) -> anyhow::Result<()> {
-    let (name, role) = (&operator.name, operator.role.to_string());
+    let name = &operator.name;
+    let role = operator.role.to_string();
     let open = |dir: &Path| {
         let path = dir.join(operator.file_name());
         if path.exists() {
@@ -121,8 +122,10 @@ fn issue(operator: &Operator, directories: &[PathBuf], json: bool) -> anyhow::Re
 
 /// Revokes in each cluster. A lost one may return, so it counts as left out too.
 fn revoke(name: &str, access: &Access) -> anyhow::Result<()> {
-    let (reach, call) = (Reach::open(access)?, calls::revoke(name.into(), unix_ms()));
-    let (mut left_out, mut done) = (reach.silent_names(), Vec::new());
+    let reach = Reach::open(access)?;
+    let call = calls::revoke(name.into(), unix_ms());
+    let mut left_out = reach.silent_names();
+    let mut done = Vec::new();
     for (site, result) in reach.sites.iter().zip(reach.each(&|_, site| site.call(Target::Leader, &call))) {
         match result {
             Ok(new) => done.push((site, with_datacenter(site, new))),

@@ -99,7 +99,8 @@ impl Location {
     fn directory(&self) -> anyhow::Result<Directory> {
         let Location { dir, access } = self;
         let path = dir.clone().unwrap_or_else(|| access.config.with_file_name("pki"));
-        let (config, config_file) = (Config::load(&access.config)?, access.config.clone());
+        let config = Config::load(&access.config)?;
+        let config_file = access.config.clone();
         Ok(Directory { path, config, config_file, identity: access.identity_file() })
     }
 

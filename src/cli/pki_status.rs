@@ -34,8 +34,13 @@ struct Row {
 
 impl Row {
     fn new(kind: &'static str, name: String, validity: Validity, note: String) -> Row {
-        let (expires_unix_s, state, trusted_by) = (validity.until, Expiry::of(validity, None), Vec::new());
-        let (node, id, authority, renews_unix_s) = (None, None, None, None);
+        let expires_unix_s = validity.until;
+        let state = Expiry::of(validity, None);
+        let trusted_by = Vec::new();
+        let node = None;
+        let id = None;
+        let authority = None;
+        let renews_unix_s = None;
         Row { kind, name, node, id, authority, expires_unix_s, state, renews_unix_s, trusted_by, note }
     }
 

@@ -28,7 +28,8 @@ pub(super) fn add_keys(object: &mut Value, more: Value) {
 pub(super) fn record(out: &mut impl Write, line: &DumpLine, as_json: bool) -> std::io::Result<()> {
     match line {
         DumpLine::Record { segment: (segment, file), offset, kind, at, bytes: (head, body_bytes), body } => {
-            let (kind, body) = (format!("{kind:?}"), format!("{body:?}").to_lowercase());
+            let kind = format!("{kind:?}");
+            let body = format!("{body:?}").to_lowercase();
             match as_json {
                 true => writeln!(
                     out,

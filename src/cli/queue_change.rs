@@ -196,7 +196,8 @@ impl Change<'_> {
 
     /// Counts the selected messages that no answering cluster may change, and names their homes.
     fn out_of_reach(&self) -> anyhow::Result<(usize, Vec<String>)> {
-        let (mut count, mut homes) = (0, BTreeSet::new());
+        let mut count = 0;
+        let mut homes = BTreeSet::new();
         let may_have_any = self.reach.has_stranded || !self.reach.silent.is_empty();
         for selector in self.selectors.iter().filter(|_| may_have_any) {
             queue_list::each(&self.reach, selector, &mut |row| {
@@ -245,7 +246,8 @@ impl Change<'_> {
 
     /// Describes what a change has not reached: keepers, stranded mail and silent clusters.
     fn gaps(&self, counts: &[Counts], (unreached, homes): (usize, &[String]), missing: usize) -> Vec<String> {
-        let (mut gaps, participle) = (Vec::new(), self.action.words().1);
+        let mut gaps = Vec::new();
+        let participle = self.action.words().1;
         for (site, counts) in self.reach.sites.iter().zip(counts) {
             for keeper in &counts.lagging_keepers {
                 let home = site.name();
@@ -275,7 +277,8 @@ impl Change<'_> {
             let mut object = json!({ participle: messages, "in_transit": in_transit, "missing": missing, "dry_run": is_count });
             if !self.reach.sites[0].name().is_empty() {
                 let cluster = |(site, it): (&Site, &Counts)| json!({ "name": site.name(), participle: it.messages, "lagging_keepers": it.lagging_keepers });
-                let (clusters, silent) = (Vec::from_iter(sites.map(cluster)), self.reach.silent_names());
+                let clusters = Vec::from_iter(sites.map(cluster));
+                let silent = self.reach.silent_names();
                 print::add_keys(&mut object, json!({"clusters": clusters, "silent": silent}));
             }
             return println!("{object}");

@@ -25,8 +25,11 @@ const BUFFER_MESSAGES: usize = 256;
 type Listed = Item<QueuedMessage>;
 
 pub(super) fn list(selection: &MessageSelection, to: Option<String>, access: &Access) -> anyhow::Result<()> {
-    let (selectors, reach, mut count) = (selection.selectors()?, Reach::open(access)?, 0);
-    let (mut named, to) = (None, Selector { to, ..Selector::default() }.normalized()?.to);
+    let selectors = selection.selectors()?;
+    let reach = Reach::open(access)?;
+    let mut count = 0;
+    let mut named = None;
+    let to = Selector { to, ..Selector::default() }.normalized()?.to;
     for selector in selectors {
         let limit = selector.limit.map(|limit| limit - count);
         named.clone_from(&selector.id);
@@ -43,7 +46,8 @@ pub(super) fn list(selection: &MessageSelection, to: Option<String>, access: &Ac
 }
 
 pub(super) fn show(id: String, access: &Access) -> anyhow::Result<()> {
-    let (reach, mut found) = (Reach::open(access)?, None);
+    let reach = Reach::open(access)?;
+    let mut found = None;
     each(&reach, &Selector { id: Some(id.clone()), ..Selector::default() }, &mut |item| found = Some(item))?;
     if found.is_none() {
         reach.note_unasked();
@@ -73,7 +77,8 @@ pub(super) fn each(reach: &Reach, selector: &Selector, take: &mut dyn FnMut(List
     let selectors = [selector.clone()].into_iter().chain(needs_copies.then_some(copies));
     let calls = Vec::from_iter(selectors.map(calls::queue_list));
     std::thread::scope(|scope| {
-        let (mut lists, mut threads) = (Vec::new(), Vec::new());
+        let mut lists = Vec::new();
+        let mut threads = Vec::new();
         for (call, site) in calls.iter().flat_map(|call| reach.sites.iter().map(move |site| (call, site))) {
             let (sender, receiver) = sync_channel(BUFFER_MESSAGES);
             threads

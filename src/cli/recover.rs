@@ -38,8 +38,10 @@ pub(super) struct RecoverOptions {
 pub(super) fn run(options: &RecoverOptions) -> anyhow::Result<()> {
     let config = Config::load(&options.config)?;
     let recovery = Recovery::open(&config)?;
-    let (id, extent, dropped, is_needed) =
-        (config.node.id, recovery.extent(), recovery.dropped(), recovery.is_needed());
+    let id = config.node.id;
+    let extent = recovery.extent();
+    let dropped = recovery.dropped();
+    let is_needed = recovery.is_needed();
     if is_needed {
         recovery.check_others_are_down(&options.gone)?;
     }

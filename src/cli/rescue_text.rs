@@ -47,7 +47,8 @@ pub(super) fn loss(finding: &Finding<'_>) -> Option<(String, Value)> {
     Some(match finding {
         Finding::Whole(_) | Finding::Settled(_) => return None,
         Finding::Damaged(message, why) => {
-            let (id, sender) = (message.id.to_string(), message.envelope.sender.to_string());
+            let id = message.id.to_string();
+            let sender = message.envelope.sender.to_string();
             let address = |number: u16| message.envelope.recipients[usize::from(number)].address.to_string();
             let recipients: Vec<String> = message.unsettled().map(address).collect();
             (

@@ -72,7 +72,8 @@ fn describe(route: &ListedSettings) -> String {
     let guarded = if route.guarded { "  guarded" } else { "" };
     let named = DomainSettings::NAMED.iter().filter_map(|it| Some((it.option(), route.named.get(it.name)?)));
     let named: String = named.map(|(option, value)| format!("  {option} {}", text_of(value))).collect();
-    let (tls, limits) = (&route.tls, limits(route.limits.unwrap_or_default()));
+    let tls = &route.tls;
+    let limits = limits(route.limits.unwrap_or_default());
     format!("to {to}{protocol}  tls {tls}{floor}{pins}{lifetime}{greylist}{limits}{named}{guarded}")
 }
 

@@ -17,7 +17,8 @@ use super::access::{Access, block_on, client};
 /// Tries the domain's hosts from the leader, then from the other nodes. Fails unless its mail would
 /// go now, whichever of them leads.
 pub(super) fn check(domain: &str, access: &Access) -> anyhow::Result<ExitCode> {
-    let (call, client) = (calls::route_check(route_name(domain)?), client(access)?);
+    let call = calls::route_check(route_name(domain)?);
+    let client = client(access)?;
     let status = access.call(Target::Any, &calls::status())?;
     let leader =
         status.leader.context("the cluster has no leader, so no mail would go: see `holdfast status`")?;
@@ -94,7 +95,8 @@ impl OtherNode {
 
 /// Pauses a domain, or resumes it if `because` is `None`.
 pub(super) fn set_pause(domain: &str, because: Option<String>, access: &Access) -> anyhow::Result<()> {
-    let (domain, pauses) = (route_name(domain)?, because.is_some());
+    let domain = route_name(domain)?;
+    let pauses = because.is_some();
     let set = access.call(Target::Leader, &calls::route_pause(domain.clone(), because))?;
     access.show(&set, |set| match (pauses, &set.paused_as) {
         (true, _) => println!("{domain} is paused: its mail is accepted and held until `route resume`"),
@@ -160,6 +162,7 @@ fn host_line(checked: &CheckedHost) -> String {
     };
     let host = &checked.host;
     let Some(address) = &checked.address else { return format!("{host}  {state}") };
-    let (wants, grounds) = (or_dash(checked.wants.as_ref()), or_dash(checked.grounds.as_ref()));
+    let wants = or_dash(checked.wants.as_ref());
+    let grounds = or_dash(checked.grounds.as_ref());
     format!("{host} {address}  wants {wants} ({grounds})  {state}  {} ms", or_dash(checked.took_ms))
 }

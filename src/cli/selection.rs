@@ -143,7 +143,8 @@ mod tests {
 
     #[test]
     fn ids_are_read_as_programs_print_them() {
-        let (a, b) = ("000001YG81002000", "000001YG81002001");
+        let a = "000001YG81002000";
+        let b = "000001YG81002001";
         for text in [
             format!("{a}\n{b}"),
             format!("\n# spam\n {}, {b};\n", a.to_lowercase()),

@@ -44,7 +44,8 @@ pub(super) fn reason(domain: &WaitingDomain) -> String {
 
 /// Describes a domain in one line.
 pub(super) fn summary(domain: &WaitingDomain) -> String {
-    let (name, state) = (&domain.domain, &domain.state);
+    let name = &domain.domain;
+    let state = &domain.state;
     let waiting = counted(domain.recipients, "recipient");
     let next = Some(next_try(domain)).filter(|next| next != "-").map(|next| format!(", next try {next}"));
     let state = match (reason(domain), next.unwrap_or_default()) {
@@ -97,7 +98,8 @@ pub(super) fn sum(shapes: &[(&str, Shape)], limit: usize) -> Shape {
         sum.resize(sum.len().max(counts.len()), 0);
         sum.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
     };
-    let (mut all, mut by_domain) = (Shape::default(), BTreeMap::<&str, Vec<(&str, &WaitingDomain)>>::new());
+    let mut all = Shape::default();
+    let mut by_domain = BTreeMap::<&str, Vec<(&str, &WaitingDomain)>>::new();
     for (name, shape) in shapes {
         all.age_bounds_s.clone_from(&shape.age_bounds_s);
         all.recipients += shape.recipients;

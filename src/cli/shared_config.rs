@@ -77,7 +77,8 @@ pub(super) fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::from(u8::from(!plan.lines.is_empty())));
         }
         ConfigCommand::Apply { file, dry_run, force, yes, access } => {
-            let (wanted, reads_stdin) = (read(&file)?, file.as_os_str() == "-");
+            let wanted = read(&file)?;
+            let reads_stdin = file.as_os_str() == "-";
             let plan = Plan::of(&fetch(&access)?, &wanted)?;
             let at_terminal =
                 std::io::stdin().is_terminal() || reads_stdin && std::io::stderr().is_terminal();

@@ -159,7 +159,8 @@ fn print_notes(node: &Node) {
         );
     }
     if let Some(scrub) = node.scrub.as_ref().filter(|scrub| scrub.damaged > 0) {
-        let (damaged, to_mend) = (scrub.damaged, scrub.to_mend);
+        let damaged = scrub.damaged;
+        let to_mend = scrub.to_mend;
         println!("     damage was found in {damaged} places; {to_mend} bodies are still to be fetched");
     }
     if let Some(at_rest) = &node.at_rest

@@ -37,11 +37,13 @@ pub(super) struct Options {
 
 /// Draws screens until the count is reached. An unreachable cluster is shown, and polled again.
 pub(super) fn run(options: &Options) -> anyhow::Result<()> {
-    let (access, interval_ms) = (&options.access, span_ms(&options.interval)?);
+    let access = &options.access;
+    let interval_ms = span_ms(&options.interval)?;
     ensure!(interval_ms >= INTERVAL_MIN_MS, "--interval: use at least {INTERVAL_MIN_MS}ms");
     client(access)?;
     let is_terminal = std::io::stdout().is_terminal();
-    let (began, mut history) = (clock::now(), History::default());
+    let began = clock::now();
+    let mut history = History::default();
     for number in 0..options.count.unwrap_or(u64::MAX) {
         if number > 0 {
             std::thread::sleep(Duration::from_millis(interval_ms));

@@ -88,7 +88,8 @@ impl History {
 
     /// Returns the change of a value per second between the last two polls.
     fn change(&self, value: &dyn Fn(&Poll) -> Option<u64>) -> Option<f64> {
-        let (previous, last) = (self.previous.as_ref()?, self.last.as_ref()?);
+        let previous = self.previous.as_ref()?;
+        let last = self.last.as_ref()?;
         Some((value(last)? as f64 - value(previous)? as f64) / (last.at - previous.at).as_secs_f64())
     }
 
@@ -148,12 +149,14 @@ impl Screen {
             let graph: String = points.iter().map(|point| bar(point.rates[at], highest)).collect();
             self.add(Tone::Plain, format!("{name:10}{rate:>10}/s  {graph}"));
         }
-        let (queue, most) = (&status.queue, points.iter().map(|point| point.waiting).fold(0.0, f64::max));
+        let queue = &status.queue;
+        let most = points.iter().map(|point| point.waiting).fold(0.0, f64::max);
         let graph: String = points.iter().map(|point| bar(point.waiting, most)).collect();
         self.add(Tone::Plain, format!("{:10}{:>10}    {graph}", "waiting", queue.messages));
         let megabytes = queue.bytes as f64 / f64::from(1 << 20);
-        let (deferred, held, oldest) =
-            (queue.deferred, or_dash(queue.held), short_duration(queue.oldest_age_s));
+        let deferred = queue.deferred;
+        let held = or_dash(queue.held);
+        let oldest = short_duration(queue.oldest_age_s);
         self.add(
             Tone::Plain,
             format!(

@@ -145,7 +145,8 @@ fn trace(options: TraceOptions) -> anyhow::Result<()> {
 
 /// Prints a trace and writes its receipts.
 fn present(receipt: &Receipt, refusals: &[Refusal], files: &[PathBuf], json: bool) -> anyhow::Result<()> {
-    let (inquiry, stories) = (&receipt.inquiry, stories::of(receipt));
+    let inquiry = &receipt.inquiry;
+    let stories = stories::of(receipt);
     if json {
         let mut trace = to_json(receipt, &stories);
         print::add_keys(&mut trace, json!({ "refusals": refusals }));
@@ -187,7 +188,8 @@ fn write_new(path: &Path, text: &str) -> std::io::Result<()> {
 
 fn verify_file(options: &VerifyOptions) -> anyhow::Result<()> {
     let (trust, source) = trust(options)?;
-    let (name, mut bytes) = (options.file.display(), Vec::new());
+    let name = options.file.display();
+    let mut bytes = Vec::new();
     std::fs::File::open(&options.file)
         .and_then(|file| file.take(RECEIPT_BYTES_MAX + 1).read_to_end(&mut bytes))
         .with_context(|| format!("reading {name}"))?;
@@ -200,10 +202,12 @@ fn verify_file(options: &VerifyOptions) -> anyhow::Result<()> {
         println!("{}", json!({"valid": false, "error": format!("{e:#}"), "trusted_from": source}));
     }
     let Verified { receipt, authorities } = verified.with_context(|| format!("{name} is NOT valid"))?;
-    let (stories, first) = (stories::of(&receipt), &receipt.answers[0].statement);
+    let stories = stories::of(&receipt);
+    let first = &receipt.answers[0].statement;
     if options.json {
         let trace = to_json(&receipt, &stories);
-        let (cluster, time) = (&first.cluster, first.made_at);
+        let cluster = &first.cluster;
+        let time = first.made_at;
         println!(
             "{}",
             json!({"valid": true, "cluster": cluster, "signed_at": time, "authorities": authorities,
@@ -291,7 +295,8 @@ fn to_json(receipt: &Receipt, stories: &[Story]) -> Value {
                 .iter()
                 .map(|it| json!({"datacenter": asked.name, "node": it.node, "cause": it.cause}))
         });
-        let (absent, limits) = (Vec::from_iter(absent), stories::search_limits(receipt));
+        let absent = Vec::from_iter(absent);
+        let limits = stories::search_limits(receipt);
         print::add_keys(&mut trace, json!({"absent": absent, "limits": limits}));
     }
     trace

@@ -196,7 +196,8 @@ mod tests {
     #[test]
     fn the_level_waits_for_the_other_clusters_and_the_plan_for_a_silent_one() {
         let plan = |version: &str, heard_ms| {
-            let (name, versions) = ("lv".into(), [version.into()].into());
+            let name = "lv".into();
+            let versions = [version.into()].into();
             let lv = ClusterLine { name, versions, heard_ms, leader: Some(1), ..ClusterLine::default() };
             let fleet = FleetStatus { asked: "la".into(), clusters: vec![lv], ..FleetStatus::default() };
             let plan = Plan::of(&Status::default(), "new", 16).within(&fleet, "new");

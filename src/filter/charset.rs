@@ -35,7 +35,8 @@ fn encoded_word(text: &str) -> Option<(&str, Vec<u8>, &str)> {
 
 /// Returns a field's value in UTF-8. Encoded words are joined, because senders split characters between them.
 pub(super) fn field(value: &[u8]) -> String {
-    let (text, mut out) = (utf8_or_windows_1252(value), String::new());
+    let text = utf8_or_windows_1252(value);
+    let mut out = String::new();
     let mut rest = &*text;
     while let Some(c) = rest.chars().next() {
         // In ISO-2022-JP each word has its own shifts, and two in a row are an error.

@@ -80,7 +80,8 @@ pub fn parse(answer: &str) -> Result<Finding, ScanError> {
 }
 
 async fn read_answer(stream: impl Connection) -> Result<String, ScanError> {
-    let (mut reader, mut answer) = (BufReader::new(stream.take(ANSWER_BYTES_MAX)), Vec::new());
+    let mut reader = BufReader::new(stream.take(ANSWER_BYTES_MAX));
+    let mut answer = Vec::new();
     let read = reader.read_until(0, &mut answer).await;
     match (answer.pop(), read) {
         (Some(0), _) => Ok(String::from_utf8_lossy(&answer).into()),
@@ -95,7 +96,9 @@ async fn read_answer(stream: impl Connection) -> Result<String, ScanError> {
 /// # Errors
 /// If there is no result.
 pub async fn scan(socket: &Path, source: &Source) -> Result<Finding, ScanError> {
-    let (mut stream, mut unsent, mut sent) = (connect(socket).await?, b"zINSTREAM\0".to_vec(), Ok(()));
+    let mut stream = connect(socket).await?;
+    let mut unsent = b"zINSTREAM\0".to_vec();
+    let mut sent = Ok(());
     let mut parts = source.parts().peekable();
     while let Some(part) = parts.next().filter(|_| sent.is_ok()).transpose()? {
         // An empty chunk ends the stream.

@@ -81,7 +81,9 @@ pub(super) struct Words {
 
 impl Words {
     pub(super) fn of(html: &str) -> Words {
-        let (mut words, mut tokenizer, mut is_hidden) = (Words::default(), Tokenizer::new(html), false);
+        let mut words = Words::default();
+        let mut tokenizer = Tokenizer::new(html);
+        let mut is_hidden = false;
         while let Some(Ok(token)) = tokenizer.next() {
             match token {
                 Token::StartTag(tag) => {
@@ -156,7 +158,10 @@ impl Words {
             (b"tr" | b"table", _) => {
                 let passed = if name == b"table" { usize::MAX } else { opens.into() };
                 self.rows_spanned = self.rows_spanned.map(|rows| rows.saturating_sub(passed));
-                (self.columns, self.column, self.span, self.row_has_words) = (0, 0, 0, false);
+                self.columns = 0;
+                self.column = 0;
+                self.span = 0;
+                self.row_has_words = false;
             }
             // Without marks, 10³ would read 103, and a struck dose would join its correction.
             (b"sup", _) => self.add_text(if opens { "^" } else { " " }),
@@ -180,7 +185,8 @@ impl Words {
                 self.gap = self.gap.max(Gap::Space);
                 continue;
             }
-            let (columns, gap) = (std::mem::take(&mut self.columns), std::mem::take(&mut self.gap));
+            let columns = std::mem::take(&mut self.columns);
+            let gap = std::mem::take(&mut self.gap);
             // A row stays on one line, although Outlook puts a paragraph into each cell.
             let gap =
                 if std::mem::replace(&mut self.row_has_words, true) && columns > 0 { Gap::Cell } else { gap };

@@ -89,7 +89,8 @@ fn shows(shown: &Shown, name: &str) -> bool {
 /// True if one character is added, dropped or changed, or two neighbors are swapped.
 fn is_one_edit(a: &[char], b: &[char]) -> bool {
     let start = a.iter().zip(b).take_while(|(a, b)| a == b).count();
-    let (a, b) = (&a[start..], &b[start..]);
+    let a = &a[start..];
+    let b = &b[start..];
     let end = a.iter().rev().zip(b.iter().rev()).take_while(|(a, b)| a == b).count();
     match (&a[..a.len() - end], &b[..b.len() - end]) {
         ([] | [_], [] | [_]) => true,

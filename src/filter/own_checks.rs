@@ -78,13 +78,15 @@ impl OwnChecks {
             return Some(Found::default());
         }
         if source.size() <= SMALL_BYTES_MAX {
-            let (source, wanted) = (source.clone(), wanted.clone());
+            let source = source.clone();
+            let wanted = wanted.clone();
             let found = holdfast_cluster::blocking(move || wanted.check(&source, find_banned_quickly));
             if let Some(found) = found.await.ok()? {
                 return Some(found);
             }
         }
-        let (permit, source) = (self.0.clone().acquire_owned().await.ok()?, source.clone());
+        let permit = self.0.clone().acquire_owned().await.ok()?;
+        let source = source.clone();
         let check = move || {
             // The work goes on if its caller gives up.
             let _permit = permit;

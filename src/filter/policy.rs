@@ -62,7 +62,8 @@ impl DomainPolicy {
     /// Reads it; `None` if the domain is not filtered. A restricted customer always gets `local`.
     pub fn of(view: &View<'_>, domain: &str) -> ServiceResult<Option<DomainPolicy>> {
         let Some((name, settings)) = filtered(view.queue(), domain) else { return Ok(None) };
-        let (owner, mut settings) = (ownership::owner(view, domain)?, settings.clone());
+        let owner = ownership::owner(view, domain)?;
+        let mut settings = settings.clone();
         if owner.as_ref().is_some_and(|owner| owner.restricted) {
             settings.filter_profile = Profile::Local;
         }
@@ -103,8 +104,8 @@ impl DomainPolicy {
             Some(customer) => view.names(&Domain::prefix(&customer)),
             None => vec![self.holder.domain.trim_start_matches('.').into()],
         };
-        let (is_on, protects_own) =
-            (self.settings.impersonation != Treatment::Off, self.settings.protect_own_domains);
+        let is_on = self.settings.impersonation != Treatment::Off;
+        let protects_own = self.settings.protect_own_domains;
         (Known { is_on, protects_own, own, ..Known::default() }, protected::Stored::read(view, &self.holder))
     }
 

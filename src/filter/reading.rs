@@ -93,13 +93,14 @@ pub struct Names {
 impl Names {
     /// Reads them from a message's first piece.
     pub fn of(start: &[u8]) -> Names {
-        let (header, parse) =
-            (Header::parse(split(start).0), |it: String| Mailbox::parse_international(&it).ok());
+        let header = Header::parse(split(start).0);
+        let parse = |it: String| Mailbox::parse_international(&it).ok();
         let author = match author::find(header.values("From")) {
             Author::One { address, .. } => parse(address),
             Author::None | Author::Several => None,
         };
-        let (all, mut seen) = (header.values("From").flat_map(author::addresses), BTreeSet::new());
+        let all = header.values("From").flat_map(author::addresses);
+        let mut seen = BTreeSet::new();
         let named =
             all.filter(|it| seen.insert(it.to_lowercase())).filter_map(parse).take(NAMED_MAX).collect();
         let list = ["List-Id", "List-Post"].into_iter().filter_map(|name| header.values(name).next());
@@ -235,7 +236,8 @@ impl Reading {
         let all = reading.walk(&message, 0);
         let chars = visible(all.trim()).filter(|c| *c != '\r');
         let mut chars = chars.map(|c| if c != '\n' && c.is_whitespace() { ' ' } else { c });
-        let (mut shown, mut line) = (chars.by_ref().take(TEXT_CHARS_MAX).peekable(), String::new());
+        let mut shown = chars.by_ref().take(TEXT_CHARS_MAX).peekable();
+        let mut line = String::new();
         while chars_wanted > 0 && shown.peek().is_some() {
             line.clear();
             line.extend(shown.by_ref().take_while(|c| *c != '\n'));
@@ -262,7 +264,8 @@ impl Reading {
             &["Content-Type", "Content-Disposition", "Content-Transfer-Encoding"],
         );
         let Some(parsed) = MessageParser::new().parse_headers(&fields) else { return String::new() };
-        let (kind, name) = (parsed.content_type(), parsed.attachment_name());
+        let kind = parsed.content_type();
+        let name = parsed.attachment_name();
         let (main, sub) = kind.map_or(("text", "plain"), |it| (it.ctype(), it.subtype().unwrap_or_default()));
         match (main, kind.and_then(|it| it.attribute("boundary")), name) {
             ("multipart", Some(boundary), _) => {
@@ -315,7 +318,9 @@ impl Reading {
 ///
 /// Beyond `parts_max`, the last part has all the rest.
 pub(super) fn parts_up_to<'a>(body: &'a [u8], boundary: &str, parts_max: usize) -> Vec<&'a [u8]> {
-    let (delimiter, mut parts, mut start) = (format!("--{boundary}"), Vec::new(), None);
+    let delimiter = format!("--{boundary}");
+    let mut parts = Vec::new();
+    let mut start = None;
     for at in memmem::find_iter(body, &delimiter).filter(|at| *at == 0 || body[at - 1] == b'\n') {
         let rest = &body[at + delimiter.len()..];
         let line = &rest[..memchr::memchr(b'\n', rest).map_or(rest.len(), |end| end + 1)];
@@ -349,8 +354,8 @@ mod tests {
             <script>x()</script><p>Pay <A HREF=3D'https://x.example/?a&amp;b'>now</a>\n--ab--\n\
             --a\nContent-Type: application/pdf; name=\"bill\u{202e}fdp.exe\"\n\nMZ\n--a--\n";
         let message = message.replace('\n', "\r\n").into_bytes();
-        let (Reading { text, links, attachments, .. }, heading) =
-            (Reading::of(&message), Heading::of(&message));
+        let Reading { text, links, attachments, .. } = Reading::of(&message);
+        let heading = Heading::of(&message);
         assert_eq!(
             [text, links.concat(), attachments.concat()],
             ["Pay now\n", "https://x.example/?a&b", "billfdp.exe"]

@@ -196,7 +196,8 @@ impl Scanners {
 
     /// Scans a message. Returns `None` if the node is too busy, or cannot read the message.
     pub async fn scan(&self, order: Order<'_>) -> Option<Scans> {
-        let (began, network) = (clock::now(), order.client.map(|client| Network::around(client).cidr()));
+        let began = clock::now();
+        let network = order.client.map(|client| Network::around(client).cidr());
         let _slot = timeout(SCAN_TIMEOUT, self.slots.take(order.domain, network.as_deref())).await.ok()?;
         let limit = (began + SCAN_TIMEOUT, clock::now() > began + SHORT_WAIT);
         let mut detector = encrypted::Detector::default();
@@ -204,17 +205,23 @@ impl Scanners {
             detector.update(&part.ok()?);
             tokio::task::yield_now().await;
         }
-        let ([scorer, antivirus], sockets) = (self.needed(order.profile), self.section());
-        let (Order { facts, source, .. }, sockets) = (&order, &*sockets);
-        let (has_rar, is_encrypted) = (detector.has_rar(), detector.finish());
+        let [scorer, antivirus] = self.needed(order.profile);
+        let sockets = self.section();
+        let Order { facts, source, .. } = &order;
+        let sockets = &*sockets;
+        let has_rar = detector.has_rar();
+        let is_encrypted = detector.finish();
         let wanted = Wanted { model: order.model.clone(), banned: order.banned.clone(), is_encrypted };
         let (spam, virus, own) = tokio::join!(
             self.ask(scorer, sockets, limit, |socket| Box::pin(rspamd::scan(socket, facts, source))),
             self.ask(antivirus, sockets, limit, |socket| Box::pin(clamd::scan(socket, source))),
             timeout_at(limit.0.into(), self.own_checks.run(source, wanted)),
         );
-        let (mut spam, virus, own) = (spam?, virus?, own.ok()??);
-        let (mut learned, mut has_banned_file) = (0.0, !own.banned_files.is_empty());
+        let mut spam = spam?;
+        let virus = virus?;
+        let own = own.ok()??;
+        let mut learned = 0.0;
+        let mut has_banned_file = !own.banned_files.is_empty();
         if let Answer::Result(scored) = &mut spam {
             if let Some(banned) = &order.banned {
                 // rspamd may read a malformed message in another way, as a mail program might.
@@ -322,14 +329,16 @@ impl Scanners {
     fn note_probe(&self, scanner: Scanner, result: Result<Signatures, ScanError>) {
         let mut all = lock(&self.health);
         lock(&self.answered).extend(result.is_ok().then_some(scanner));
-        let (health, scanner) = (all.entry(scanner).or_default(), scanner.word());
+        let health = all.entry(scanner).or_default();
+        let scanner = scanner.word();
         match (result, health.why_down.is_some()) {
             (Ok(Signatures { published_unix_s: signatures_unix_s, opens_rar, .. }), true) => {
                 tracing::info!(scanner, "filter: a scanner works again");
                 *health = Health { signatures_unix_s, opens_rar, ..Health::default() };
             }
             (Ok(Signatures { published_unix_s: signatures_unix_s, opens_rar, .. }), false) => {
-                (health.signatures_unix_s, health.opens_rar) = (signatures_unix_s, opens_rar);
+                health.signatures_unix_s = signatures_unix_s;
+                health.opens_rar = opens_rar;
                 health.probes_since += u32::from(health.why_avoided().is_some());
             }
             (Err(why), was_down) => {
@@ -379,7 +388,8 @@ async fn no_mail_passes_a_scanner_that_is_still_starting() {
         scanners.note_probe(Scanner::Clamd, Err(ScanError::Silent));
         scanners
     };
-    let (slow, broken) = (start(), start());
+    let slow = start();
+    let broken = start();
     let waits = |scanners: &Scanners| scanners.is_waited_for(Profile::Local, IfAway::Pass);
     assert!(waits(&slow));
     slow.note_probe(Scanner::Clamd, Ok(Signatures::default()));

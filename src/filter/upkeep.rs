@@ -73,8 +73,10 @@ impl Upkeep {
     }
 
     async fn follow_decisions(self: Arc<Self>, job: BackgroundJob) {
-        let (mut heard, mut all_due) = (BTreeMap::<String, LogIndex>::new(), clock::now());
-        let (mut seen, mut pause) = (SeenChanges::default(), ALL_DECISIONS_PAUSE);
+        let mut heard = BTreeMap::<String, LogIndex>::new();
+        let mut all_due = clock::now();
+        let mut seen = SeenChanges::default();
+        let mut pause = ALL_DECISIONS_PAUSE;
         let mut watch = job.watch(&[Topic::Role, Topic::Settings], POLL_INTERVAL);
         loop {
             let is_soon = all_due < clock::after(IDLE_PAUSE) && self.term(&job).is_some();
@@ -136,9 +138,12 @@ impl Upkeep {
 
     async fn expire(self: Arc<Self>, job: BackgroundJob) {
         loop {
-            let (mut holder, mut is_busy, mut count) = (QuarantineOwner::default(), false, 0);
+            let mut holder = QuarantineOwner::default();
+            let mut is_busy = false;
+            let mut count = 0;
             while let Some((term, next)) = self.term(&job).zip(self.next_holder(&holder)) {
-                (holder, count) = (next, count + 1);
+                holder = next;
+                count = count + 1;
                 if let Some((items, by)) = self.due(&holder) {
                     is_busy |= self.take_out(&job, term, &items, QuarantineAct::Discard, by).await;
                 }
@@ -194,7 +199,8 @@ impl Upkeep {
             return is_all;
         }
         let command = Command::Quarantine { items: rows.iter().map(|(item, _)| *item).collect(), act };
-        let (began, deadline) = (clock::wall(), clock::after(COMMIT_TIMEOUT));
+        let began = clock::wall();
+        let deadline = clock::after(COMMIT_TIMEOUT);
         let proposed = self
             .cluster
             .propose(command.encode().into(), Bytes::new(), Fence::Term(term), false, deadline)

@@ -32,7 +32,9 @@ const UPDATES_MIN: usize = 16;
 
 /// Sends batches for as long as the task runs.
 pub(super) async fn run(context: Arc<FleetContext>, leader_state: Arc<LeaderState>, keeper: ClusterNumber) {
-    let (mut seen, mut has_failed, mut limit) = (None, false, UPDATES_MAX);
+    let mut seen = None;
+    let mut has_failed = false;
+    let mut limit = UPDATES_MAX;
     let mut leftovers = Vec::new();
     loop {
         let next = context.background.deadline(INTERVAL);
@@ -69,10 +71,13 @@ fn gather(
     keeper: ClusterNumber,
     limit: usize,
 ) -> (Vec<Update>, bool) {
-    let (now, placed) = (clock::now(), context.placed(leader_state.term));
+    let now = clock::now();
+    let placed = context.placed(leader_state.term);
     let next_round = context.background.deadline(INTERVAL);
     let due = leader_state.pending_updates(keeper, |pending_updates| pending_updates.take(false, limit, now));
-    let (mut updates, mut bytes, is_full) = (Vec::new(), 0, due.len() == limit);
+    let mut updates = Vec::new();
+    let mut bytes = 0;
+    let is_full = due.len() == limit;
     for (id, update) in due {
         if bytes > BYTES_MAX {
             leader_state.pending_updates(keeper, |pending_updates| pending_updates.put_off(id, now, false));
@@ -107,7 +112,8 @@ async fn exchange(
     (seen, leftovers): (&mut Option<FeedPosition>, &mut Vec<MessageId>),
 ) -> Result<bool, String> {
     let request = Request::Sync { updates: updates.clone(), seen: *seen }.encode(&[]);
-    let (count, mut updates) = (updates.len(), updates);
+    let count = updates.len();
+    let mut updates = updates;
     // Leftovers come last, and pay no pending update.
     updates.retain(|update| !matches!(update, Update::DropPieces { .. }));
     let (stored, position) = match context.ask((keeper, 0), Service::Sync, request, CALL_TIMEOUT).await {
@@ -137,7 +143,8 @@ async fn exchange(
 }
 
 fn settle(pending_updates: &mut PendingUpdates, (update, verdict): (&Update, Verdict)) {
-    let (id, now) = (update.id(), clock::now());
+    let id = update.id();
+    let now = clock::now();
     pending_updates.answered(id);
     match verdict {
         Verdict::Done => pending_updates.paid(id),

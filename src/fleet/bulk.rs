@@ -52,7 +52,8 @@ impl Window {
 
 /// Pays the pending updates that need content, for as long as the task runs.
 pub(super) async fn run(context: Arc<FleetContext>, leader_state: Arc<LeaderState>, keeper: ClusterNumber) {
-    let (mut sends, memory) = (JoinSet::new(), Arc::new(Semaphore::new(KIB_MAX)));
+    let mut sends = JoinSet::new();
+    let memory = Arc::new(Semaphore::new(KIB_MAX));
     let window = Arc::new(Mutex::new(Window(MESSAGES_MIN)));
     let background = &context.background;
     let mut watch = background.watch(&[Topic::PendingUpdates], POLL_INTERVAL);
@@ -71,7 +72,9 @@ pub(super) async fn run(context: Arc<FleetContext>, leader_state: Arc<LeaderStat
             *lock(&window) = Window(MESSAGES_MIN);
         }
         for (id, _) in due {
-            let (context, leader_state, memory) = (context.clone(), leader_state.clone(), memory.clone());
+            let context = context.clone();
+            let leader_state = leader_state.clone();
+            let memory = memory.clone();
             let window = window.clone();
             let send = async move { pay(&context, &leader_state, keeper, id, &memory, &window).await };
             sends.spawn(background.guard("fleet_bulk", Box::pin(send)));
@@ -135,7 +138,8 @@ async fn send(
     row: SharedRow,
     notices: Vec<MessageId>,
 ) -> Option<Verdict> {
-    let (mut pieces, mut body) = (Vec::new(), Bytes::new());
+    let mut pieces = Vec::new();
+    let mut body = Bytes::new();
     if let [only] = message.bodies[..] {
         body = read(context, only).await?;
     } else {

@@ -30,7 +30,8 @@ pub(super) async fn merge(
     merge_roster(&mut merged, heard);
     let cell = known.cell_of(own);
     for (home, member) in merged.members.iter_mut().filter(|(home, it)| **home != own && it.cell == cell) {
-        let (before, standing) = (known.standing(*home), member.standing);
+        let before = known.standing(*home);
+        let standing = member.standing;
         let is_closing = standing.epoch > before.epoch && standing.state == ClusterState::Lost;
         if is_closing && !lock(&leader_state.grants).stop_below(*home, standing.epoch, clock::now()) {
             member.standing = before;
@@ -51,7 +52,8 @@ pub(super) async fn merge(
         merged.members.iter().filter(|(n, it)| it.standing.epoch > known.standing(**n).epoch)
     {
         let heir = merged.heir_of(*home).map_or("none", |heir| merged.name_of(heir));
-        let (cluster, epoch) = (&member.name, member.standing.epoch - 1);
+        let cluster = &member.name;
+        let epoch = member.standing.epoch - 1;
         tracing::info!(cluster, epoch, heir, "fleet: closed epoch");
     }
     Ok(())

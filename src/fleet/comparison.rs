@@ -45,7 +45,9 @@ pub(super) async fn run(
     job: BackgroundJob,
 ) {
     // Round 0 lasts until the keeper's feed is known. No copy that comes later is missed then.
-    let (mut done, mut known, mut repeat_at) = (0, context.view(succession), clock::after(REPEAT_AFTER));
+    let mut done = 0;
+    let mut known = context.view(succession);
+    let mut repeat_at = clock::after(REPEAT_AFTER);
     if job.is_restarted() {
         // The succession may have changed meanwhile.
         repeat_at = clock::now();
@@ -60,7 +62,8 @@ pub(super) async fn run(
             continue;
         }
         if current != known || clock::now() >= repeat_at {
-            (known, repeat_at) = (current, clock::after(REPEAT_AFTER));
+            known = current;
+            repeat_at = clock::after(REPEAT_AFTER);
             leader_state.pending_updates(keeper, PendingUpdates::compare_again);
         }
         let round = leader_state.pending_updates(keeper, |pending_updates| pending_updates.round());
@@ -93,10 +96,12 @@ struct Comparison<'a> {
 impl Comparison<'_> {
     /// Returns the number of listed copies; `None` if the comparison must begin again.
     async fn run(&mut self) -> Option<usize> {
-        let (mut after, mut count) = (None, 0);
+        let mut after = None;
+        let mut count = 0;
         loop {
             let (through, copies) = self.compare_page(after).await?;
-            (after, count) = (through, count + copies);
+            after = through;
+            count = count + copies;
             if after.is_none() {
                 break;
             }
@@ -132,7 +137,8 @@ impl Comparison<'_> {
     }
 
     async fn offer_stranded_copies(&mut self) -> Option<()> {
-        let (context, mut after) = (self.context, None);
+        let context = self.context;
+        let mut after = None;
         loop {
             let (page, fleet) = {
                 let queue = lock(&context.queue);

@@ -88,8 +88,8 @@ impl FleetContext {
         background: Background,
     ) -> Self {
         let link = Link::new(queue.clone(), cluster.id(), background.clone());
-        let ((peers, notes, leader_state, timed_takeovers), straggler_kib) =
-            (Default::default(), Semaphore::new(STRAGGLER_KIB_MAX));
+        let (peers, notes, leader_state, timed_takeovers) = Default::default();
+        let straggler_kib = Semaphore::new(STRAGGLER_KIB_MAX);
         FleetContext {
             background,
             cluster,

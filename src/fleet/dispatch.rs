@@ -23,7 +23,8 @@ pub(super) fn dispatch(context: &FleetContext, leader_state: &LeaderState) -> bo
             _ => return false,
         }
     };
-    let (now, mut batch) = (clock::now(), context.log.batch(0));
+    let now = clock::now();
+    let mut batch = context.log.batch(0);
     for keeper in keepers {
         leader_state.pending_updates(keeper, |pending_updates| {
             for change in &changes {
@@ -84,7 +85,8 @@ pub(super) async fn wait_for_keepers(
     timeout: Duration,
 ) -> Vec<String> {
     let is_whole = dispatch(context, leader_state);
-    let (now, deadline) = (clock::now(), clock::after(timeout));
+    let now = clock::now();
+    let deadline = clock::after(timeout);
     loop {
         keepers.retain(|keeper| {
             !is_whole

@@ -82,7 +82,8 @@ pub struct FirstCopy {
 impl FirstCopy {
     /// Chooses the keepers that take copies, or else all.
     pub(super) fn new(context: Arc<FleetContext>) -> FirstCopy {
-        let (all, now) = (context.keepers(), clock::now());
+        let all = context.keepers();
+        let now = clock::now();
         let takes = |keeper: &ClusterNumber| context.peer(*keeper, |peer| peer.takes_copies(now));
         let takes_any = all.iter().any(takes);
         let keepers = all.into_iter().filter(|keeper| !takes_any || takes(keeper));
@@ -138,7 +139,8 @@ impl FirstCopy {
         accepted: Option<MessageId>,
         deadline: Instant,
     ) -> Option<Covered> {
-        let ((tell, told), context) = (oneshot::channel(), self.context.clone());
+        let (tell, told) = oneshot::channel();
+        let context = self.context.clone();
         tokio::spawn(async move {
             let is_answered = AtomicBool::new(false);
             let send = |(lane, piece)| send(&context, lane, piece, request.clone(), &is_answered);

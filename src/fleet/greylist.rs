@@ -43,7 +43,8 @@ impl GreylistForwarder {
             if calls.len() >= BATCHES_MAX {
                 continue;
             }
-            let (context, request) = (self.context.clone(), request.clone());
+            let context = self.context.clone();
+            let request = request.clone();
             calls.spawn(async move {
                 if let Err(why) = context.ask((other, 0), Service::Bulk, request, CALL_TIMEOUT).await {
                     let cluster = context.name_of(other);

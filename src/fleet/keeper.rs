@@ -70,7 +70,8 @@ async fn answer(context: &FleetContext, caller: ClusterNumber, request: &Bytes) 
             if is_granted && leading()?.term == leader_state.term { Answer::Granted } else { Answer::Denied }
         }
         Request::Close { home, epoch } => {
-            let (leader_state, is_third) = (leading()?, home != caller && context.keepers().contains(&home));
+            let leader_state = leading()?;
+            let is_third = home != caller && context.keepers().contains(&home);
             let is_closed = is_third && close_if_quiet(context, &leader_state, home, epoch).await?;
             context.roster().filter(|_| is_closed).map_or(Answer::Denied, |it| Answer::Closed(it.into()))
         }
@@ -136,11 +137,13 @@ async fn store_copy(
     else {
         return Ok(Verdict::Refused);
     };
-    let (id, is_new) = (row.id, !lock(&context.queue).has_row(row.id));
+    let id = row.id;
+    let is_new = !lock(&context.queue).has_row(row.id);
     let command = FleetCommand::Copy { row: row.clone(), notices, pieces };
     let (verdict, proof) = store(context, command, content).await?;
     if let Some(proof) = proof.filter(|_| is_new && verdict == Verdict::Done) {
-        let (from, nodes) = (context.name_of(custody.home), proof.nodes().map(|(node, _)| node).collect());
+        let from = context.name_of(custody.home);
+        let nodes = proof.nodes().map(|(node, _)| node).collect();
         let mut batch = context.log.batch(0);
         batch.sent_by(row.envelope.outgoing());
         batch.add(&MailEvent::CopyKept { id, from: &from, nodes });

@@ -37,7 +37,8 @@ pub(super) struct LeaderState {
 
 impl LeaderState {
     pub(super) fn new(term: Term, background: Background) -> LeaderState {
-        let (began, (closings, pending_updates, stored, dispatching)) = (clock::now(), Default::default());
+        let began = clock::now();
+        let (closings, pending_updates, stored, dispatching) = Default::default();
         LeaderState {
             term,
             began,

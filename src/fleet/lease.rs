@@ -31,7 +31,8 @@ pub(super) async fn renew(context: Arc<FleetContext>, leader_state: Arc<LeaderSt
     let epoch = || context.view(|fleet| fleet.standing().epoch).unwrap_or(0);
     let mut granted: Option<(u32, Instant)> = None;
     loop {
-        let (wanted, asked_at) = (epoch(), clock::now());
+        let wanted = epoch();
+        let asked_at = clock::now();
         let is_fresh = granted.is_some_and(|(epoch, at)| epoch == wanted && asked_at < at + RENEW_INTERVAL);
         // A deposed leader's requests would keep its cluster from being taken over.
         let is_leading = || context.leading().is_some_and(|leading| leading.term == leader_state.term);

@@ -74,7 +74,9 @@ pub(super) async fn lend(
     limits: Quota,
     loans: Vec<Loan>,
 ) -> Result<Vec<Lent>, String> {
-    let (mut answers, mut steps, mut has_any) = (Vec::new(), Vec::new(), false);
+    let mut answers = Vec::new();
+    let mut steps = Vec::new();
+    let mut has_any = false;
     {
         let queue = lock(&context.queue);
         if !queue.fleet().is_some_and(|it| it.own_member().delivers())
@@ -82,13 +84,16 @@ pub(super) async fn lend(
         {
             return Err("this cluster has no share to lend".into());
         }
-        let (sending, now, shares) = (queue.sending(), queue.now(), LimitShare::of(&queue));
+        let sending = queue.sending();
+        let now = queue.now();
+        let shares = LimitShare::of(&queue);
         for loan in loans {
-            let (limit, share) = (loan.limit, shares.exact_part(limits[loan.limit as usize]));
+            let limit = loan.limit;
+            let share = shares.exact_part(limits[loan.limit as usize]);
             has_any |= sending.left(now, &account, limit, share) > 0;
             steps.push(LoanStep::Lend { loan, share });
-            let (count, period_left_ms) =
-                (sending.count(&account, limit), sending.period_left_ms(now, &account, limit));
+            let count = sending.count(&account, limit);
+            let period_left_ms = sending.period_left_ms(now, &account, limit);
             answers.push(Lent { recipients: 0, count, period_left_ms });
         }
     }

@@ -67,7 +67,8 @@ impl Peer {
         if report.is_leader {
             self.led_at = now;
         }
-        (self.heard, self.failure) = (Some(Heard { at: now, report: Arc::new(report) }), None);
+        self.heard = Some(Heard { at: now, report: Arc::new(report) });
+        self.failure = None;
     }
 
     /// True if it is worth sending a copy.
@@ -97,7 +98,8 @@ mod tests {
     #[test]
     fn p4_adoption_waits_for_a_living_home_to_name_its_heir() {
         let now = holdfast_base::clock::now();
-        let (peer, from_copy) = (Peer::new(now), Standing { epoch: 1, turn: 1, ..Standing::default() });
+        let peer = Peer::new(now);
+        let from_copy = Standing { epoch: 1, turn: 1, ..Standing::default() };
         assert!(peer.may_name_heir(1, from_copy, now));
         assert!(!peer.may_name_heir(1, from_copy, now + AWAY_AFTER));
         assert!(!peer.may_name_heir(1, Standing { heir: Some(0), ..from_copy }, now));

@@ -81,7 +81,8 @@ impl PendingUpdates {
     /// Notes a change of a message, or its settlement.
     pub(super) fn owe(&mut self, id: MessageId, settled: Option<Fingerprint>, now: Instant) {
         let update = self.entry(id, now);
-        (update.is_first_copy, update.settled) = (false, settled.or(update.settled));
+        update.is_first_copy = false;
+        update.settled = settled.or(update.settled);
         update.lacks_content &= settled.is_none();
         match &mut update.due {
             Some(due) => *due = now,
@@ -124,7 +125,9 @@ impl PendingUpdates {
     pub(super) fn owe_content(&mut self, id: MessageId, now: Instant) {
         let update = self.entry(id, now);
         if !update.lacks_content && update.settled.is_none() {
-            (update.lacks_content, update.is_first_copy, update.due) = (true, false, update.due.map(|_| now));
+            update.lacks_content = true;
+            update.is_first_copy = false;
+            update.due = update.due.map(|_| now);
             self.set_result_at(id, None);
         }
     }
@@ -139,7 +142,8 @@ impl PendingUpdates {
         let take_if_due = |id: MessageId, update: &mut PendingUpdate| {
             let is_due = update.lacks_content == with_content && update.due.is_some_and(|due| due <= now);
             is_due.then(|| {
-                (update.due, update.renewed) = (None, None);
+                update.due = None;
+                update.renewed = None;
                 (id, *update)
             })
         };
@@ -178,7 +182,8 @@ impl PendingUpdates {
 
     /// Asks for a new comparison of all rows.
     pub(super) fn compare_again(&mut self) {
-        (self.round, self.is_compared) = (self.round + 1, false);
+        self.round = self.round + 1;
+        self.is_compared = false;
     }
 
     /// Notes the name of the keeper's feed. A new one calls for a comparison.
@@ -229,7 +234,8 @@ mod tests {
 
     #[test]
     fn a_change_during_a_batch_is_still_owed() {
-        let (mut pending_updates, now) = (PendingUpdates::default(), holdfast_base::clock::now());
+        let mut pending_updates = PendingUpdates::default();
+        let now = holdfast_base::clock::now();
         let later = now + Duration::from_secs(1);
         pending_updates.compared(0);
         pending_updates.owe(ID, None, now);
@@ -267,7 +273,8 @@ mod tests {
 
     #[test]
     fn a_keeper_is_not_current_after_debts_were_forgotten() {
-        let (mut pending_updates, now) = (PendingUpdates::default(), holdfast_base::clock::now());
+        let mut pending_updates = PendingUpdates::default();
+        let now = holdfast_base::clock::now();
         pending_updates.compared(0);
         pending_updates.expect_copy(ID, now);
         assert_eq!([now, now + FIRST_COPY_WAIT].map(|at| pending_updates.lacking(at)), [Some(0), Some(1)]);

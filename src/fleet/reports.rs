@@ -32,7 +32,8 @@ pub(super) fn own_report(context: &FleetContext) -> Option<Report> {
 
 /// Returns that report for another cluster, or with `None` for this one.
 pub(super) fn report_for(context: &FleetContext, caller: Option<ClusterNumber>) -> Option<Report> {
-    let (leader_state, now) = (context.leading(), clock::now());
+    let leader_state = context.leading();
+    let now = clock::now();
     let is_in_cell = context.view(|fleet| caller.is_none_or(|it| fleet.is_in_cell(it)))?;
     let reader = if is_in_cell { Reader::OwnCell } else { Reader::OtherCell };
     let sources = lock(&context.notes).clone();
@@ -41,9 +42,11 @@ pub(super) fn report_for(context: &FleetContext, caller: Option<ClusterNumber>) 
     if let Some(nodes) = unreached.filter(|it| leader_state.is_some() && !it.is_empty()) {
         notes.insert(UNREACHED_NOTE.into(), codec::encode(&nodes));
     }
-    let (why_no_copies, leader) = (why_no_copies(context), context.cluster.leader());
+    let why_no_copies = why_no_copies(context);
+    let leader = context.cluster.leader();
     let queue = lock(&context.queue);
-    let (fleet, holdings) = (queue.fleet()?, queue.holdings());
+    let fleet = queue.fleet()?;
+    let holdings = queue.holdings();
     let mut report = Report {
         roster: fleet.roster.clone(),
         node: context.cluster.id(),
@@ -61,7 +64,8 @@ pub(super) fn report_for(context: &FleetContext, caller: Option<ClusterNumber>) 
         keepers: BTreeMap::new(),
         notes,
     };
-    let (keepers, own) = (fleet.keepers(), queue.own_count() as u64);
+    let keepers = fleet.keepers();
+    let own = queue.own_count() as u64;
     drop(queue);
     if let Some(leader_state) = leader_state {
         let progress =
@@ -142,15 +146,14 @@ pub(super) async fn listen_to(context: Arc<FleetContext>, cluster: ClusterNumber
 
 /// Asks one node after another, and a named leader next. Returns true once a leader has answered.
 pub(super) async fn ask_leader(context: &FleetContext, cluster: ClusterNumber) -> bool {
-    let (mut untried, mut failure) = (context.nodes_of(cluster), None);
+    let mut untried = context.nodes_of(cluster);
+    let mut failure = None;
     let mut next = untried.first().copied();
     while let Some(node) = next {
         untried.retain(|other| *other != node);
         let asked_at = clock::now();
-        let (roster, last) = (
-            context.view(|fleet| fleet.roster.has_cells().then(|| fleet.roster.clone())).flatten(),
-            context.peer(cluster, |peer| peer.heard.clone()),
-        );
+        let roster = context.view(|fleet| fleet.roster.has_cells().then(|| fleet.roster.clone())).flatten();
+        let last = context.peer(cluster, |peer| peer.heard.clone());
         let no_notes = BTreeMap::new();
         let notes = last.as_ref().map_or(&no_notes, |it| &it.report.notes);
         let request = roster.as_ref().map_or(Request::Report, |it| Request::News(Known::of(it, notes)));
@@ -167,7 +170,8 @@ pub(super) async fn ask_leader(context: &FleetContext, cluster: ClusterNumber) -
         });
         match answer {
             Ok(Answer::Report(report)) => {
-                let (is_leader, leader) = (report.is_leader, report.leader);
+                let is_leader = report.is_leader;
+                let leader = report.leader;
                 context.peer(cluster, |peer| peer.note(*report, asked_at));
                 context.background.announce(Topic::Reports);
                 if is_leader {

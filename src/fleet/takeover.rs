@@ -83,7 +83,8 @@ pub(super) async fn take_over(
     let before = reports(context);
     let standing = || context.view(|fleet| fleet.roster.standing(home)).unwrap_or_default();
     for _ in 0..EPOCHS_MAX {
-        let (is_closed, open) = (standing().state == ClusterState::Lost, standing().epoch);
+        let is_closed = standing().state == ClusterState::Lost;
+        let open = standing().epoch;
         let epoch = if is_closed && !force { open - 1 } else { open };
         if force {
             close_by_force(context, home, epoch).await?;
@@ -101,7 +102,8 @@ pub(super) async fn take_over(
 }
 
 async fn close_with_witness(context: &FleetContext, home: ClusterNumber, epoch: u32) -> Result<(), String> {
-    let (name, began) = (context.name_of(home), clock::now());
+    let name = context.name_of(home);
+    let began = clock::now();
     loop {
         let leader_state = context.wait_leading().await.ok_or(NOT_LEADER)?;
         if lock(&leader_state.grants).last(home).is_some_and(|at| at > began + LIVES_AFTER) {
@@ -166,7 +168,8 @@ pub(super) async fn hand_over(
     if state == ClusterState::Drained && !holds_open_epoch {
         return wait_for_adoption(context, own, epoch.saturating_sub(1), before).await;
     }
-    let (mut least, mut deadline) = (u64::MAX, clock::after(STALL_TIMEOUT));
+    let mut least = u64::MAX;
+    let mut deadline = clock::after(STALL_TIMEOUT);
     loop {
         let (leader_state, report) =
             context.wait_leading().await.zip(own_report(context)).ok_or(NOT_LEADER)?;
@@ -190,7 +193,8 @@ pub(super) async fn hand_over(
         }
         let left = unshared + report.keepers.values().map(|it| it.owed).sum::<u64>();
         if left < least {
-            (least, deadline) = (left, clock::after(STALL_TIMEOUT));
+            least = left;
+            deadline = clock::after(STALL_TIMEOUT);
         } else if clock::now() > deadline {
             let who = if behind.is_empty() { "the keepers".into() } else { behind.join(" and ") };
             return Err(format!(
@@ -218,12 +222,14 @@ async fn wait_for_adoption(
     epoch: u32,
     before: Vec<(ClusterNumber, Report)>,
 ) -> Result<TakeOver, String> {
-    let (mut least, mut deadline) = (u64::MAX, clock::after(STALL_TIMEOUT));
+    let mut least = u64::MAX;
+    let mut deadline = clock::after(STALL_TIMEOUT);
     // A home whose disks hang still answers, but can commit no closing.
     let home_awaited_until = clock::after(AWAY_AFTER);
     let is_awaited = |cluster| cluster != home || clock::now() < home_awaited_until;
     loop {
-        let (now, roster) = (reports(context), context.roster().ok_or(NOT_LEADER)?);
+        let now = reports(context);
+        let roster = context.roster().ok_or(NOT_LEADER)?;
         let heir = roster.heir_of(home).ok_or("no cluster is left that could adopt the mail")?;
         let adopted = |reports: &[(ClusterNumber, Report)]| {
             reports.iter().find(|(cluster, _)| *cluster == heir).map(|(_, report)| report.adopted)
@@ -241,7 +247,8 @@ async fn wait_for_adoption(
             });
         }
         if is_closed && left < least {
-            (least, deadline) = (left, clock::after(STALL_TIMEOUT));
+            least = left;
+            deadline = clock::after(STALL_TIMEOUT);
         } else if clock::now() > deadline {
             let is_own = context.view(|fleet| fleet.own) == Some(home);
             let remedy = match !is_own && is_witness_gone(context, home) {

@@ -67,7 +67,8 @@ async fn lead_term(context: &Arc<FleetContext>, term: Term) {
     lock(&context.queue).begin_fleet_feed();
     *lock(&context.leader_state) = Some(leader_state.clone());
     let mut tasks = JoinSet::new();
-    let (background, state) = (&context.background, (context.clone(), leader_state.clone()));
+    let background = &context.background;
+    let state = (context.clone(), leader_state.clone());
     tasks.spawn(background.restarting(
         "fleet_upkeep",
         RunsOn::Leader,
@@ -86,7 +87,8 @@ async fn lead_term(context: &Arc<FleetContext>, term: Term) {
         &state,
         |(context, leader_state), _| sweep::run(context, leader_state),
     ));
-    let (mut by_keeper, mut lease) = (BTreeMap::new(), LeaseWatch::default());
+    let mut by_keeper = BTreeMap::new();
+    let mut lease = LeaseWatch::default();
     let mut watch = background.watch(&[Topic::Role, Topic::Fleet, Topic::Custody], LEADER_INTERVAL);
     while context.cluster.leading() == Some(term) && dispatch(context, &leader_state) {
         let keepers = context.keepers();
@@ -112,7 +114,8 @@ fn serve_keeper(
     keeper: ClusterNumber,
 ) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    let (background, state) = (&context.background, (context.clone(), leader_state.clone()));
+    let background = &context.background;
+    let state = (context.clone(), leader_state.clone());
     tasks.spawn(background.restarting(
         "fleet_lease",
         RunsOn::Leader,

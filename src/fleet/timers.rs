@@ -21,7 +21,8 @@ pub fn changed(
     take_over_after_ms: Option<Option<u64>>,
     unix_s: u64,
 ) -> Policy {
-    let ([alone, take_over], now) = (times_of(old), u32::try_from(unix_s).unwrap_or(0));
+    let [alone, take_over] = times_of(old);
+    let now = u32::try_from(unix_s).unwrap_or(0);
     let time = |last: u32, new: Option<Option<u64>>| new.map_or(last, |_| now.max(last.saturating_add(1)));
     Policy {
         version: version_of([time(alone, alone_after_ms), time(take_over, take_over_after_ms)]),
@@ -32,10 +33,12 @@ pub fn changed(
 
 /// As [`Roster::merge`], but takes each timer from the roster that has changed it last.
 pub(super) fn merge_roster(ours: &mut Roster, theirs: &Roster) {
-    let (lower, higher) = (ours.policy.min(theirs.policy), ours.policy.max(theirs.policy));
+    let lower = ours.policy.min(theirs.policy);
+    let higher = ours.policy.max(theirs.policy);
     ours.merge(theirs);
     // The higher version has the later `alone_after_ms`, but may lack the later `take_over_after_ms`.
-    let ([alone, own_take_over], [_, take_over]) = (times_of(higher), times_of(lower));
+    let [alone, own_take_over] = times_of(higher);
+    let [_, take_over] = times_of(lower);
     if ours.id == theirs.id && take_over > own_take_over {
         let version = version_of([alone, take_over]);
         ours.policy = Policy { version, take_over_after_ms: lower.take_over_after_ms, ..higher };
@@ -47,9 +50,11 @@ fn each_timer_has_the_value_of_its_latest_change_on_either_side() {
     let start = Roster::example(&["la", "lv"]);
     // Each bit pair of `plan` is one command: its side, and its timer.
     for plan in 0..1 << 8 {
-        let (mut sides, mut expected) = ([start.clone(), start.clone()], [None; 2]);
+        let mut sides = [start.clone(), start.clone()];
+        let mut expected = [None; 2];
         for step in 0..4_u64 {
-            let (side, timer) = (plan >> (2 * step) & 1, plan >> (2 * step + 1) & 1);
+            let side = plan >> (2 * step) & 1;
+            let timer = plan >> (2 * step + 1) & 1;
             let mut given = [None; 2];
             given[timer] = Some(Some(9 - step).filter(|it| *it != 7));
             expected[timer] = given[timer];

@@ -28,7 +28,8 @@ const TAKE_OVER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Decides for as long as the task runs. A step that fails is due again at the next turn.
 pub(super) async fn run(context: Arc<FleetContext>, leader_state: Arc<LeaderState>) {
-    let (mut awake_since, mut last_turn) = (clock::now(), clock::now());
+    let mut awake_since = clock::now();
+    let mut last_turn = clock::now();
     let mut keepers = KeepersReturn::default();
     loop {
         context.background.rest(INTERVAL).await;
@@ -169,8 +170,9 @@ impl StandingChanges {
 
 #[test]
 fn a_return_that_only_the_witness_has_heard_ends_the_silence() {
-    let (mut roster, mut changes, led_at) =
-        (Roster::example(&["la", "lv"]), StandingChanges::default(), clock::now());
+    let mut roster = Roster::example(&["la", "lv"]);
+    let mut changes = StandingChanges::default();
+    let led_at = clock::now();
     let at = |s| led_at + Duration::from_secs(s);
     roster.close(1, 0, None);
     changes.note(&roster, at(30));
@@ -182,7 +184,8 @@ fn a_return_that_only_the_witness_has_heard_ends_the_silence() {
 
 #[test]
 fn standing_alone_ends_only_after_an_unbroken_return() {
-    let (mut keepers, start) = (KeepersReturn::default(), clock::now());
+    let mut keepers = KeepersReturn::default();
+    let start = clock::now();
     // One report stays recent for several turns.
     let turns = [Some(0), Some(0), Some(0), None, Some(9), Some(10), Some(11), None];
     let ended = turns.map(|s| keepers.has_lasted(s.map(|s| start + Duration::from_secs(s))));

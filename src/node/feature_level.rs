@@ -66,7 +66,8 @@ pub(super) async fn run(cluster: Cluster, queue: Arc<Mutex<Queue>>, fleet: Fleet
             .iter()
             .map(|cluster| knowledge_of(heard.get(cluster).map(|it| (it.at, &it.report.notes))));
         let Some(command) = raise(level, &tags, members.chain(others).collect()) else { continue };
-        let (known, deadline) = (command.required_level(), clock::after(Duration::from_secs(5)));
+        let known = command.required_level();
+        let deadline = clock::after(Duration::from_secs(5));
         if cluster
             .propose(command.encode().into(), Bytes::new(), Fence::Term(term), false, deadline)
             .await
@@ -98,7 +99,8 @@ fn raise(level: u8, tags: &Tags, members: Vec<NodeStatus>) -> Option<Command> {
 #[test]
 fn only_what_all_members_know_is_allowed() {
     let member = |level, tags: &Tags| NodeStatus { level, tags: tags.clone(), ..NodeStatus::default() };
-    let (all, none) = (known_tags::all(), Tags::new());
+    let all = known_tags::all();
+    let none = Tags::new();
     let fewer: Tags = all.iter().copied().skip(1).collect();
     let beside = |other| vec![member(NEWEST, &all), other];
     let allow = |tags: &Tags| Some(Command::Allow { level: NEWEST, tags: tags.clone() });

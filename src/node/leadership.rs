@@ -109,7 +109,8 @@ impl StepDown {
         // A duplicate is the lesser harm once one slow host keeps all mail refused or stalled.
         let must_go = (refuses_mail || is_outdone) && self.failures == DOUBLINGS_MAX;
         if (is_prepared || must_go) && cluster.hand_over(Some(to), HAND_OVER_TIMEOUT).await {
-            (self.failures, self.quick_retries) = (0, 0);
+            self.failures = 0;
+            self.quick_retries = 0;
             // A drained node is elected again only if no other could lead: it needs no pause.
             self.last_attempt = self.last_attempt.filter(|_| !is_drained);
         } else {
@@ -140,7 +141,8 @@ mod tests {
     fn p6_an_unfit_leader_that_is_reelected_tries_again_at_once_but_not_forever() {
         let now = clock::now();
         for (was_reelected, expected) in [(false, 1), (true, 1 + QUICK_RETRIES_MAX)] {
-            let (mut step_down, mut attempts) = (StepDown::default(), 0);
+            let mut step_down = StepDown::default();
+            let mut attempts = 0;
             while attempts < 100 && step_down.due(Some(2), now).is_some() {
                 attempts += 1;
                 step_down.failed(was_reelected, now);

@@ -124,7 +124,8 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
         let stopping = runtime.spawn(early.exit_on_stop(config.node.name.clone()));
         (Signals::new()?, stopping)
     };
-    let (queue, counters) = (Arc::new(Mutex::new(Queue::default())), Arc::new(Counters::default()));
+    let queue = Arc::new(Mutex::new(Queue::default()));
+    let counters = Arc::new(Counters::default());
     let background = {
         let _within = runtime.enter();
         Background::new(end_process(&config))
@@ -147,7 +148,8 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
     // Raised first, because the log keeps each segment open.
     raise_file_limit(&config);
     let storage = open_storage(&config, counters.clone())?;
-    let (data_dir, reserve_bytes) = (&config.node.data_dir, config.storage.reserve_bytes.0);
+    let data_dir = &config.node.data_dir;
+    let reserve_bytes = config.storage.reserve_bytes.0;
     let journal =
         Journal::open(data_dir, storage.keys.clone(), config.trace.clone(), reserve_bytes).start()?;
     let log = Arc::new(log.with_journal(journal.feed()));

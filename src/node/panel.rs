@@ -81,7 +81,9 @@ fn certificates(config: &Config) -> Vec<(&Path, &Path)> {
 fn serve_clusters(operations: &Arc<Operations>, service: Arc<Service>, handlers: Arc<Handlers>) {
     let own = operations.clone();
     operations.serve_clusters(Box::new(move |topic, call| {
-        let (operations, service, handlers) = (own.clone(), service.clone(), handlers.clone());
+        let operations = own.clone();
+        let service = service.clone();
+        let handlers = handlers.clone();
         Box::pin(async move {
             match topic {
                 Topic::Admin => forwarded::answer(&operations, &service, call).await,
@@ -108,8 +110,8 @@ impl Panel {
     /// Creates the service, and opens the listener if the node file names one.
     pub(super) async fn start(config: &Config, operations: Arc<Operations>) -> anyhow::Result<Panel> {
         let PanelSettings { service, listener } = PanelSettings::load(config)?;
-        let (service, listener) =
-            (Service::new(operations.clone(), service), Arc::new(Reloadable::new(listener)));
+        let service = Service::new(operations.clone(), service);
+        let listener = Arc::new(Reloadable::new(listener));
         let handlers = Handlers::new(service.clone());
         if let Some(address) = config.panel.listen {
             let limits =

@@ -254,7 +254,8 @@ impl Reload {
             tracing::warn!("the members cannot be recorded yet: {error:#}");
         }
         let facts = NodeFileFacts::clone(&self.operations.facts.get());
-        let (unnamed_host, members) = (unnamed_host(config, members), config.unconfirmed_members());
+        let unnamed_host = unnamed_host(config, members);
+        let members = config.unconfirmed_members();
         self.operations.facts.set(NodeFileFacts { members, unnamed_host, ..facts });
     }
 
@@ -275,7 +276,8 @@ impl Reload {
         if let Some(why) = reload_error.as_ref().filter(|_| has_written) {
             return Err(OperationError::Incomplete(format!("stored, but not in use yet: {why}")));
         }
-        let (cluster, facts) = (&self.operations.cluster, self.operations.facts.get());
+        let cluster = &self.operations.cluster;
+        let facts = self.operations.facts.get();
         let (mut smtp, ports): (Vec<_>, Vec<_>) = facts
             .certificates
             .iter()
@@ -296,7 +298,8 @@ impl Reload {
 
     /// Returns the time until the next poll, which comes early if a self-renewal is due.
     fn pause(&self) -> Duration {
-        let (facts, now) = (self.operations.facts.get(), clock::unix_s() as i64);
+        let facts = self.operations.facts.get();
+        let now = clock::unix_s() as i64;
         let due = facts.certificates.iter().filter_map(|own| own.renews_unix_s).filter(|due| *due >= now);
         due.map(|due| Duration::from_secs((due - now).max(1) as u64)).fold(POLL_INTERVAL, Duration::min)
     }
@@ -322,7 +325,8 @@ impl Reload {
         let link = self.operations.fleet().link().prepare(new)?;
         let acme = self.acme.prepare(new)?;
         let signer = Signer::of(&new.with_installed_certificates()?);
-        let (mut contexts, keys) = (self.factory.contexts(new)?, tls::smtp_keys(new)?);
+        let mut contexts = self.factory.contexts(new)?;
+        let keys = tls::smtp_keys(new)?;
         let old = self.operations.delivery.config();
         let setup = delivery_config(new, old.resolver.policies(), old.dialer.reports.clone())?;
         let mut facts = facts(&self.file, &self.config, new, certificates)?;
@@ -341,7 +345,8 @@ impl Reload {
         self.operations.journal.set_retention(new.trace.clone());
         // Only a reload of the node file shows that the file is usable again.
         let before = self.operations.facts.get();
-        (facts.acme, facts.start_check) = (before.acme.clone(), before.start_check.clone());
+        facts.acme = before.acme.clone();
+        facts.start_check = before.start_check.clone();
         facts
             .failures
             .extend(before.failures.get(&Reread::NodeFile).map(|it| (Reread::NodeFile, it.clone())));
@@ -387,8 +392,10 @@ pub(super) async fn until_stop(
     mut pki_jobs: mpsc::Receiver<PkiJob>,
     mut reload: Reload,
 ) {
-    let (mut store, mut members) = (CertificateStore::default(), BTreeMap::new());
-    let (cluster, acme) = (reload.operations.cluster.clone(), reload.acme.clone());
+    let mut store = CertificateStore::default();
+    let mut members = BTreeMap::new();
+    let cluster = reload.operations.cluster.clone();
+    let acme = reload.acme.clone();
     loop {
         tokio::select! {
             action = signals.next() => match action {
@@ -425,7 +432,8 @@ async fn other_members(cluster: &Cluster, known: &BTreeMap<u64, Member>) -> BTre
 /// Returns this node's host if it has moved there, and its certificate names only the former one.
 fn unnamed_host(config: &Config, members: &BTreeMap<u64, Member>) -> Option<String> {
     let former = config.cluster.peers.iter().find(|peer| peer.id == config.node.id)?;
-    let (former, host) = (host_of(&former.address), host_of(&members.get(&config.node.id)?.address));
+    let former = host_of(&former.address);
+    let host = host_of(&members.get(&config.node.id)?.address);
     if former == host {
         return None;
     }
@@ -448,7 +456,8 @@ pub(super) fn facts(
     effective.admin.us_persons_only = new.admin.us_persons_only;
     effective.trace = new.trace.clone();
     effective.authentication = new.authentication.clone();
-    (effective.filter, effective.quarantine) = (new.filter.clone(), new.quarantine.clone());
+    effective.filter = new.filter.clone();
+    effective.quarantine = new.quarantine.clone();
     effective.queue = new.queue.clone();
     effective.queue.erase_within = old.queue.erase_within;
     effective.queue.accept_timeout = old.queue.accept_timeout;
@@ -490,7 +499,8 @@ fn text_in_effect(old: &Config, new: &Config) -> anyhow::Result<String> {
 
 /// Settings that differ and are not reloadable.
 pub(super) fn waiting(old: &Config, new: &Config) -> Vec<String> {
-    let (old, new) = (old.settings(), new.settings());
+    let old = old.settings();
+    let new = new.settings();
     let names: std::collections::BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let differs = names.into_iter().filter(|name| old.get(*name) != new.get(*name));
     differs.filter(|name| !is_reloadable(name) && !MEMBERSHIP.contains(&name.as_str())).cloned().collect()

@@ -91,7 +91,8 @@ pub fn cluster_marker(config: &Config) -> String {
 /// If a file cannot be read, or the key does not fit.
 pub(crate) fn delivery_tls(config: &Config) -> anyhow::Result<(ClientTls, Option<ClientTls>)> {
     let tls = ClientTls::new(delivery_authorities(config)?).context("[delivery] ca")?;
-    let (cert, key) = (&config.delivery.client_cert, &config.delivery.client_key);
+    let cert = &config.delivery.client_cert;
+    let key = &config.delivery.client_key;
     if cert.as_os_str().is_empty() {
         return Ok((tls, None));
     }

@@ -70,7 +70,8 @@ impl StartCheck {
             node.id,
             cluster.id
         );
-        let (now, wanted) = (&node.data_dir, &config.node.data_dir);
+        let now = &node.data_dir;
+        let wanted = &config.node.data_dir;
         let is_same =
             wanted.canonicalize().is_ok_and(|wanted| now.canonicalize().is_ok_and(|now| now == wanted));
         ensure!(is_same, "[node] data_dir = {}: the node's log is in {}", wanted.display(), now.display());
@@ -79,7 +80,8 @@ impl StartCheck {
 
     /// Requires the active key, and the earlier ones while the log is not wholly re-encrypted.
     fn check_keys(&self, config: &Config) -> anyhow::Result<()> {
-        let (present, (_, other_key_bytes)) = (key_ids(config)?, self.cluster.at_rest());
+        let present = key_ids(config)?;
+        let (_, other_key_bytes) = self.cluster.at_rest();
         let mut needed = self.key_ids.iter().take(if other_key_bytes > 0 { usize::MAX } else { 1 });
         match needed.find(|id| !present.contains(id)) {
             Some(id) => bail!(

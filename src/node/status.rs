@@ -69,13 +69,15 @@ pub(super) fn publish_status(
 ) {
     let Readiness { admission, intake, sessions, .. } = readiness.clone();
     // Weak references avoid a cycle, because both hold the cluster.
-    let (delivery, intake) = (Arc::downgrade(delivery), Arc::downgrade(&intake));
+    let delivery = Arc::downgrade(delivery);
+    let intake = Arc::downgrade(&intake);
     cluster.set_status_extension(move |cluster| {
         let (Some(delivery), Some(intake)) = (delivery.upgrade(), intake.upgrade()) else {
             return Vec::new();
         };
         let config = delivery.config();
-        let (public, hostname) = (&config.settings.public_addresses, config.settings.hostname.clone());
+        let public = &config.settings.public_addresses;
+        let hostname = config.settings.hostname.clone();
         let egress = if public.is_empty() { config.dialer.egress() } else { public.clone() };
         let why_not = intake.why_not();
         let scrub = Some(scrub(&cluster.scrubbed()));
@@ -84,7 +86,8 @@ pub(super) fn publish_status(
         let held = delivery.held();
         let drained = !admission.state().is_in_service();
         let facts = facts.get();
-        let (certificates, config_hash) = (facts.certificates.clone(), facts.config_hash(&cluster.members()));
+        let certificates = facts.certificates.clone();
+        let config_hash = facts.config_hash(&cluster.members());
         let level = holdfast_core::queue::feature_level::NEWEST;
         let counters = delivery.counters();
         let activity = NodeActivity {
@@ -100,7 +103,8 @@ pub(super) fn publish_status(
         ];
         let mut fleet_problems =
             cluster.leading().map(|_| fleet_health::problems(&intake.queue())).unwrap_or_default();
-        let (awaited, mut jobs) = (intake.shared_settings().awaited_names(), BTreeMap::new());
+        let awaited = intake.shared_settings().awaited_names();
+        let mut jobs = BTreeMap::new();
         for (name, state) in background.states().into_iter().filter(|(_, it)| *it != JobState::default()) {
             fleet_problems.extend(state.problem(name));
             jobs.insert(name.into(), state);
@@ -155,7 +159,8 @@ pub(super) fn publish_status(
 }
 
 fn filter(intake: &Intake, counters: &Counters, config: &Config) -> Option<FilterStatus> {
-    let (scanners, usage) = (intake.scanners().health(), intake.queue().quarantine_usage(None));
+    let scanners = intake.scanners().health();
+    let usage = intake.queue().quarantine_usage(None);
     let defers_mail = intake.scanners().defers_mail(&intake.queue());
     (!scanners.is_empty() || usage.items > 0).then(|| FilterStatus {
         scanners,

@@ -93,7 +93,8 @@ pub(super) fn expiry_error(config: &Config) -> Option<String> {
 fn add_issuers_and_renewals(named: &Config, effective: &Config, certificates: &mut Vec<Certificate>) {
     // Loading the files reports an unreadable one, with the name of its setting.
     for own in certificate_store::ports(named).iter().flatten().filter(|own| !own.is_shared) {
-        let (files, section) = (effective.port_files(own.port), own.port.section());
+        let files = effective.port_files(own.port);
+        let section = own.port.section();
         for used in certificates.iter_mut().filter(|used| used.path == files.cert) {
             used.renews_unix_s = own.lasting_renewal();
         }
@@ -121,7 +122,8 @@ fn warn_of_exposed_keys(config: &Config) {
 
 /// Verifies a chain as the peers will: it must name this node and lead to `[cluster] ca`.
 fn verify_peer_chain(config: &Config, own: &[CertificateDer<'_>], at_unix_s: u64) -> anyhow::Result<()> {
-    let (c, id) = (&config.cluster, config.node.id);
+    let c = &config.cluster;
+    let id = config.node.id;
     let context = || format!("[cluster] cert = {}", c.cert.display());
     let leaf = own.first().with_context(context)?;
     let leaf = webpki::EndEntityCert::try_from(leaf).with_context(context)?;
@@ -193,7 +195,8 @@ mod tests {
         std::fs::create_dir_all(&pki)?;
         let authority = Authority::create(&pki, "test")?;
         let (certificate, key) = authority.issue(vec![node_name(node)], "node", days)?;
-        let (fresh, until) = (X509::try_from(certificate)?, clock::unix_s() as i64 + days * 86_400);
+        let fresh = X509::try_from(certificate)?;
+        let until = clock::unix_s() as i64 + days * 86_400;
         let validity = Validity { from: until - 825 * 86_400, until };
         let certificate = authority.reissue(&fresh, &fresh.public_key(), validity)?.pem();
         if other_authority {

@@ -33,7 +33,8 @@ pub(super) fn start(
 /// Watches for as long as the node runs.
 pub(super) async fn watch(cluster: &Cluster, delivery: &DeliveryEngine) {
     let mut next_resignation = clock::now();
-    let (pulse, mut was_stalled) = (delivery.pulse(), false);
+    let pulse = delivery.pulse();
+    let mut was_stalled = false;
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
         pulse.count_second(cluster.quorum_age() < QUORUM_AGE_MAX);

@@ -64,7 +64,9 @@ impl BodyReader {
         if body.size_hint().lower() > bytes_max as u64 {
             return Err(too_large(bytes_max));
         }
-        let (began, mut bytes, mut slot) = (clock::now(), Vec::new(), None);
+        let began = clock::now();
+        let mut bytes = Vec::new();
+        let mut slot = None;
         loop {
             let deadline = deadline(began, bytes.len());
             let data = match tokio::time::timeout_at(deadline.into(), body.frame()).await {
@@ -104,7 +106,9 @@ fn deadline(began: Instant, received_bytes: usize) -> Instant {
 /// Discards input for as long as it comes at a body's pace. Many clients read no answer before
 /// they have sent everything.
 pub(super) async fn discard(stream: &mut (impl AsyncRead + Unpin)) {
-    let (began, mut buffer, mut total) = (clock::now(), vec![0; 16 << 10], 0);
+    let began = clock::now();
+    let mut buffer = vec![0; 16 << 10];
+    let mut total = 0;
     let mut until = began + LINGER;
     while let Ok(Ok(length @ 1..)) = tokio::time::timeout_at(until.into(), stream.read(&mut buffer)).await {
         total += length;
@@ -150,7 +154,8 @@ async fn parse_multipart(content_type: &str, bytes: Bytes) -> Option<PostedForm>
     let (mut fields, mut files) = PostedForm::default();
     for _ in 0..FIELDS_MAX {
         let Some(part) = parts.next_field().await.ok()? else { return Some((fields, files)) };
-        let (field, file_name) = (part.name()?.to_string(), part.file_name().map(str::to_string));
+        let field = part.name()?.to_string();
+        let file_name = part.file_name().map(str::to_string);
         let bytes = part.bytes().await.ok()?;
         match file_name {
             // Browsers send an empty part if no file was chosen.

@@ -90,8 +90,8 @@ impl Dispatcher {
         let mut parts = self.parts(&mut head, client);
         let secret =
             [cookies::SESSION, cookies::VISITOR].iter().find_map(|name| cookies::get(&parts.headers, name));
-        let (is_new_visitor, secret) =
-            (secret.is_none(), secret.map_or_else(cookies::new_visitor, str::to_string));
+        let is_new_visitor = secret.is_none();
+        let secret = secret.map_or_else(cookies::new_visitor, str::to_string);
         let posted_to = (head.method == "POST").then(|| parts.path.clone());
         let mut forms = FormState { token: cookies::form_token(&secret), posted_to, ..FormState::default() };
         let admitted = match (unanswered, route) {
@@ -249,7 +249,8 @@ impl Dispatcher {
 
     /// Logs a refusal of access or for a limit. Mistakes in the input are not logged.
     async fn report(&self, cx: &Context, route: &Route, failure: &Failure) {
-        let (request, kind) = (format!("{} {}", route.method, route.path), failure.kind);
+        let request = format!("{} {}", route.method, route.path);
+        let kind = failure.kind;
         match kind {
             Kind::Invalid | Kind::Changed | Kind::VersionRequired | Kind::Refused => return,
             Kind::Unauthenticated if !is_api(cx.path()) => return,

@@ -47,7 +47,8 @@ pub(super) struct RenderedFields {
 impl FormState {
     /// Renders the reason for a rejection. Call it after the forms were rendered.
     pub(super) fn summary(&self) -> Option<Markup> {
-        let (failure, rendered) = (self.rejection.get()?, lock(&self.rendered));
+        let failure = self.rejection.get()?;
+        let rendered = lock(&self.rendered);
         if self.has_conflict() {
             return Some(comparison(&rendered.differences));
         }
@@ -222,7 +223,8 @@ impl Form {
     }
 
     fn field(&self, name: &str, label: &str, control: Control, choices: Vec<(String, String)>) -> Field<'_> {
-        let (name, label) = (name.into(), label.into());
+        let name = name.into();
+        let label = label.into();
         Field { form: self, name, label, control, choices, options: FieldOptions::default() }
     }
 
@@ -372,10 +374,12 @@ impl Field<'_> {
 impl Render for Field<'_> {
     fn render(&self) -> Markup {
         let Field { name, options, choices, .. } = self;
-        let (values, errors) = (self.values(), self.errors());
+        let values = self.values();
+        let errors = self.errors();
         let id = self.register(&values);
         let invalid = (!errors.is_empty()).then_some("true");
-        let (hint_id, error_id) = (format!("{id}-hint"), format!("{id}-error"));
+        let hint_id = format!("{id}-hint");
+        let error_id = format!("{id}-error");
         let note_ids =
             options.hint.iter().map(|_| hint_id.as_str()).chain(invalid.map(|_| error_id.as_str()));
         let note_ids = Some(note_ids.collect::<Vec<_>>().join(" ")).filter(|ids| !ids.is_empty());

@@ -98,7 +98,9 @@ impl ToPrimary<'_> {
     }
 
     async fn call(&self, head: &Parts, body: Bytes, withholds_body: bool) -> Option<Response> {
-        let (method, uri, headers) = (head.method.to_string(), head.uri.to_string(), listed(&head.headers));
+        let method = head.method.to_string();
+        let uri = head.uri.to_string();
+        let headers = listed(&head.headers);
         let call =
             Parcel::new(&RequestHead { client: self.client, method, uri, headers, withholds_body }, body);
         let answer = self.service.pass_on(self.primary, &call).await;
@@ -106,8 +108,8 @@ impl ToPrimary<'_> {
             answer.inspect_err(|why| tracing::debug!("panel: the primary gave no answer: {why}")).ok()?;
         let (status, headers): (u16, Headers) = answer.head().ok()?;
         let mut response = Response::new(Body::from(answer.body));
-        (*response.status_mut(), *response.headers_mut()) =
-            (StatusCode::from_u16(status).ok()?, mapped(headers));
+        *response.status_mut() = StatusCode::from_u16(status).ok()?;
+        *response.headers_mut() = mapped(headers);
         Some(response)
     }
 }

@@ -77,7 +77,8 @@ fn redirect(path: &str) -> Response {
 }
 
 fn show(cx: &Context, mut screen: Screen, own_notice: Option<(Tone, String)>) -> Response {
-    let (forms, left_notice) = (&cx.0.forms, cookies::notice(&cx.0.headers));
+    let forms = &cx.0.forms;
+    let left_notice = cookies::notice(&cx.0.headers);
 
     // A refresh would discard the answer to a form.
     screen.refresh_s = screen.refresh_s.filter(|_| forms.posted_to.is_none());

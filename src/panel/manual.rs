@@ -60,7 +60,9 @@ impl Page {
     /// Renders all below the title, for the service `name`.
     pub(super) fn render(&self, name: &str) -> Markup {
         let body = self.text.split_once('\n').unwrap_or_default().1;
-        let (mut events, mut is_code, mut is_linked) = (Vec::new(), false, false);
+        let mut events = Vec::new();
+        let mut is_code = false;
+        let mut is_linked = false;
         for (event, range) in Parser::new_ext(body, Options::ENABLE_TABLES).into_offset_iter() {
             match event {
                 Event::Start(Tag::Heading { level, .. }) => {

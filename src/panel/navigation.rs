@@ -187,18 +187,21 @@ impl Navigation {
 
     /// Sets the crumbs of a page about a domain, or about another organization than the caller's. Returns the menu there.
     fn place(&mut self, cx: &Context, caller: &Caller) -> Option<Menu> {
-        let (me, domain) = (caller.principal(), cx.param("domain"));
+        let me = caller.principal();
+        let domain = cx.param("domain");
         if let Some(reseller) = caller.reseller(cx.param("reseller")).ok().filter(|_| me.is_staff()) {
-            let (id, base) = (reseller.value.id.as_str(), format!("/resellers/{}", reseller.value.id));
+            let id = reseller.value.id.as_str();
+            let base = format!("/resellers/{}", reseller.value.id);
             self.crumbs.push(link(&reseller.value.name, format!("{base}/customers")));
             let may = |it: &Entry| is_offered(caller, it) && caller.may_at_reseller(id, it.2);
             return Some(Menu::default().add(&base, &RESOLD, &may).add(&base, &RESELLER, &may));
         }
         // The crumbs lead to pages that need this permission.
         let customer = caller.visible_customer(cx.param("customer")).ok().filter(|_| me.has(DomainView))?;
-        let (base, may) =
-            (format!("/customers/{}", customer.id), |it: &Entry| may_open(caller, customer.id.as_str(), it));
-        (self.is_restricted, self.can_switch) = (customer.restricted, me.reseller.is_some());
+        let base = format!("/customers/{}", customer.id);
+        let may = |it: &Entry| may_open(caller, customer.id.as_str(), it);
+        self.is_restricted = customer.restricted;
+        self.can_switch = me.reseller.is_some();
         self.crumbs.push(link(&customer.name, format!("{base}/domains")));
         if domain.is_empty() {
             return me.realm.customer().is_none().then(|| Menu::default().add(&base, &CUSTOMER, &may));
@@ -218,7 +221,8 @@ fn may_open(caller: &Caller, customer: &str, entry: &Entry) -> bool {
 }
 
 fn main_menu(caller: &Caller) -> Menu {
-    let (me, menu) = (caller.principal(), Menu::default());
+    let me = caller.principal();
+    let menu = Menu::default();
     let has = |permission| is_offered(caller, &("", "", permission)) && me.has(permission);
     match &me.realm {
         Realm::Staff => menu.add("", &SERVICE, &|it| me.has(it.2)),

@@ -25,7 +25,8 @@ pub(super) fn describe(routes: &Routes) -> Value {
     let mut outputs = settings.clone().for_serialize().into_generator();
     // Inputs are inlined, because a type can require different fields in the two directions.
     let mut inputs = settings.with(|s| s.inline_subschemas = true).into_generator();
-    let (mut paths, mut tags) = (json!({}), Vec::new());
+    let mut paths = json!({});
+    let mut tags = Vec::new();
     for route in &routes.all {
         let Handler::Api(_, signature) = &route.handler else { continue };
         paths[&route.path][route.method.to_lowercase()] =
@@ -73,7 +74,8 @@ fn simplify(value: &mut Value) {
 /// Turns a `oneOf` of words into an `enum`. The meaning of each word moves into the description.
 fn join_constants(schema: &mut Map<String, Value>) {
     let Some(Value::Array(choices)) = schema.get("oneOf") else { return };
-    let (mut words, mut meanings) = (Vec::new(), String::new());
+    let mut words = Vec::new();
+    let mut meanings = String::new();
     for choice in choices {
         match (&choice["const"], &choice["enum"]) {
             (Value::String(word), _) => {

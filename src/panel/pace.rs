@@ -45,7 +45,8 @@ mod tests {
     fn a_flood_slows_only_its_own_network() {
         let pace = Pace::new();
         for (flooder, other) in [("192.0.2.1", "192.0.2.2"), ("2001:db8::1", "2001:db8:0:1::1")] {
-            let (flooder, other) = (flooder.parse().unwrap(), other.parse().unwrap());
+            let flooder = flooder.parse().unwrap();
+            let other = other.parse().unwrap();
             assert_eq!((0..7000).filter(|_| pace.is_free(flooder, pace.began)).count(), 6000);
             assert!(pace.is_free(other, pace.began) && pace.is_free(flooder, pace.began + DELAY));
         }

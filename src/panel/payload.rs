@@ -121,7 +121,8 @@ impl Success for Warnings {
     const STATUS: u16 = 204;
 
     fn write(self) -> Response {
-        let (mut response, mut text) = (().write(), String::new());
+        let mut response = ().write();
+        let mut text = String::new();
         for unit in json!(self.warnings).to_string().encode_utf16() {
             match u8::try_from(unit).ok().filter(u8::is_ascii) {
                 Some(byte) => text.push(byte.into()),

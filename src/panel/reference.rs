@@ -80,7 +80,8 @@ impl<'a> Reference<'a> {
     }
 
     fn body(self, title: &str, body: &'a Value, is_input: bool) -> Markup {
-        let (mut rows, mut types) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut types = Vec::new();
         for (media_type, content) in entries(&body["content"]) {
             self.add_fields(&content["schema"], "", is_input, &mut rows);
             types.push(media_type.as_str());

@@ -96,7 +96,8 @@ impl Handlers {
     /// # Errors
     /// If the call is of another version.
     pub async fn answer(&self, call: Parcel) -> Result<Parcel, String> {
-        let (router, request) = (self.router(), forward::unpack(call)?);
+        let router = self.router();
+        let request = forward::unpack(call)?;
         let runtime = self.runtime.get().cloned().unwrap_or_else(Handle::current);
         let answered = runtime.spawn(async move {
             let Ok(response) = router.call(request).await;
@@ -123,7 +124,9 @@ pub async fn start(
             Ok(listener) => listener,
             Err(error) => return drop(tell.send(Err(error))),
         };
-        let (service, log, router) = (handlers.service.clone(), handlers.log.clone(), handlers.router());
+        let service = handlers.service.clone();
+        let log = handlers.log.clone();
+        let router = handlers.router();
         handlers.runtime.get_or_init(Handle::current);
         drop(tell.send(Ok(())));
         Arc::new(Server { service, settings, limits: Arc::new(limits), router, log }).accept(listener).await;

@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn routes_are_unique_and_strangers_cannot_upload() {
-        let (mut targets, mut summaries) = (BTreeSet::new(), BTreeSet::new());
+        let mut targets = BTreeSet::new();
+        let mut summaries = BTreeSet::new();
         for route in routes().all {
             let target = format!("{} {}", route.method, route.path);
             assert!(targets.insert(target.clone()), "{target} is there twice");

@@ -12,7 +12,8 @@ pub(super) fn readable_page(html: String) -> String {
     if !html.contains(A_LABEL_PREFIX) {
         return html;
     }
-    let (mut page, mut is_verbatim) = (String::with_capacity(html.len()), false);
+    let mut page = String::with_capacity(html.len());
+    let mut is_verbatim = false;
     for piece in html.split_inclusive('>') {
         let (text, tag) = piece.split_at(piece.find('<').unwrap_or(piece.len()));
         page += &if is_verbatim { text.into() } else { readable(text) };
@@ -37,7 +38,8 @@ mod tests {
 
     #[test]
     fn what_people_read_changes_and_what_they_copy_stays() {
-        let (ascii, forged) = ("xn--bcher-kva.example", "<code> aria-label=\"");
+        let ascii = "xn--bcher-kva.example";
+        let forged = "<code> aria-label=\"";
         let page = |shown: &str| {
             html! { (forged) a href=(ascii) aria-label=(shown) { (shown) } code #x { (ascii) } (shown) }.0
         };

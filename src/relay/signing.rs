@@ -56,7 +56,8 @@ impl Signing {
     /// # Errors
     /// If the cryptographic library fails.
     pub fn generate(&self, owner: &Key<DkimKeys>) -> Result<DkimKey, String> {
-        let (key, now) = (SigningKey::generate().map_err(|why| why.to_string())?, clock::wall());
+        let key = SigningKey::generate().map_err(|why| why.to_string())?;
+        let now = clock::wall();
         let selector = format!("hf{}{}", now.format("%Y%m"), hex(&clock::random().to_be_bytes()[..2]));
         let secret = key.to_pkcs8().map_err(|why| why.to_string())?;
         let (id, encrypted) =
@@ -84,7 +85,8 @@ impl Signing {
                 None => "there is no DKIM key; run `holdfast dkim new`".into(),
             });
         };
-        let (domain, selector) = (self.domain.clone(), active.selector.clone());
+        let domain = self.domain.clone();
+        let selector = active.selector.clone();
         Ok(ActiveKey { key: self.open(&DkimKeys::of_service(&domain), active)?, domain, selector })
     }
 
@@ -100,7 +102,8 @@ impl Signing {
         if let Some((_, parsed)) = lock(&self.parsed).get(&name).filter(|(known, _)| known == wrapped) {
             return Ok(parsed.clone());
         }
-        let (id, encrypted) = (KeyId(wrapped.key_id), BASE64.decode(wrapped.encrypted.as_bytes()));
+        let id = KeyId(wrapped.key_id);
+        let encrypted = BASE64.decode(wrapped.encrypted.as_bytes());
         let secret = self.keyring.unwrap_secret(id, &name, &encrypted.unwrap_or_default());
         let secret = secret.ok_or_else(|| {
             format!(

@@ -175,9 +175,11 @@ impl RingId {
     fn complete_since(&self, view: &View<'_>) -> ServiceResult<Option<Timestamp>> {
         let [single, packed] = [Kind::Activity, Kind::ActivityBlock].map(|kind| self.prefix(kind));
         let time = |us: i64| Some(Timestamp(us as u64 / 1_000_000));
-        let (mut count, mut since) = (0, None);
+        let mut count = 0;
+        let mut since = None;
         for (name, _) in view.scan(&single, None).take(self.entries_max()) {
-            (count, since) = (count + 1, time_of(name).and_then(time));
+            count = count + 1;
+            since = time_of(name).and_then(time);
         }
         let mut heads =
             view.scan(&packed, None).map(|it| Head::of(it.1)).collect::<ServiceResult<Vec<_>>>()?;
@@ -197,7 +199,8 @@ impl RingId {
 
     /// Copies its entries within `times_us`.
     pub fn copy(&self, view: &View<'_>, times_us: RangeInclusive<i64>) -> RingCopy {
-        let (prefix, blocks) = (self.prefix(Kind::Activity), self.blocks(view, &times_us));
+        let prefix = self.prefix(Kind::Activity);
+        let blocks = self.blocks(view, &times_us);
         let later = view.scan(&prefix, None).take_while(|(name, _)| time_of(name) >= Some(*times_us.start()));
         let single = later.map(|(name, json)| (name.into(), json.into())).collect();
         RingCopy { single, blocks, times_us }
@@ -475,7 +478,9 @@ pub fn record(
     let changes_person = kind == ActivityKind::Change && subject.is_some();
     let is_marked = realm.customer().is_none() && actor.us_person && !changes_person;
     let log = if is_marked { format!("{MARKED}{realm}") } else { realm.to_string() };
-    let (ring, text, now_us) = (Ring::of(kind, actor, topic), one_line(&text), tx.wall.timestamp_micros());
+    let ring = Ring::of(kind, actor, topic);
+    let text = one_line(&text);
+    let now_us = tx.wall.timestamp_micros();
     let prefix = ring.in_log(&log).prefix(Kind::Activity);
     let tag = if matches!(kind, ActivityKind::Look | ActivityKind::Refusal) {
         let tag = secret::hash(&to_json(&(actor, &domain, &subject, &text)).to_string());
@@ -571,7 +576,8 @@ impl Excerpt {
         limit: usize,
         show: &dyn Fn(i64, Activity) -> Option<Activity>,
     ) -> ServiceResult<Page<Activity>> {
-        let (mut items, mut last) = (Vec::new(), None);
+        let mut items = Vec::new();
+        let mut last = None;
         let all = Merged::new(self.single.clone(), self.blocks.iter().map(Vec::as_slice))?;
         let later = all.filter(|it| !it.as_ref().is_ok_and(|(name, _)| Some(name) <= self.after.as_ref()));
         for (at, stored) in later.enumerate() {

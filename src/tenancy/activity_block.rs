@@ -68,7 +68,8 @@ pub(super) fn pack(entries: &Entries, is_cut: bool) -> Vec<u8> {
     let times = [entries.keys().next(), entries.keys().next_back()];
     let [newest, oldest] = times.map(|name| name.and_then(|it| time_of(it)).unwrap_or(0).to_be_bytes());
     let lines = Vec::from_iter(entries.iter().flat_map(|(name, json)| [name.as_bytes(), b"\t", json, b"\n"]));
-    let (kind, count) = ([if is_cut { CUT } else { WHOLE }], (entries.len() as u32).to_be_bytes());
+    let kind = [if is_cut { CUT } else { WHOLE }];
+    let count = (entries.len() as u32).to_be_bytes();
     [&kind[..], &count, &newest, &oldest, &deflate(&lines.concat())].concat()
 }
 
@@ -82,7 +83,8 @@ pub(super) fn unpack(block: &[u8]) -> ServiceResult<Entries> {
 
 /// Divides `entries` among blocks, oldest first. Only the last has room for more.
 pub(super) fn divide(entries: Entries) -> Vec<Entries> {
-    let (mut all, mut room) = (Vec::<Entries>::new(), 0);
+    let mut all = Vec::<Entries>::new();
+    let mut room = 0;
     for (name, json) in entries.into_iter().rev() {
         let bytes = name.len() + json.len() + 2;
         if bytes > room {

@@ -73,7 +73,8 @@ pub fn is_listed(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> bool 
 
 /// Returns the name of the listed address within any tags of `mailbox`, or else its own name.
 pub fn untagged(queue: &Queue, mailbox: &Mailbox) -> String {
-    let (name, domain) = (queue.mailbox_name(mailbox), mailbox.domain());
+    let name = queue.mailbox_name(mailbox);
+    let domain = mailbox.domain();
     let Some(list) = queue.list_for(domain).filter(|list| !list.has(&name)) else { return name };
     let inner =
         tags::layers(&name).skip(1).filter_map(|it| Mailbox::parse_international(&address(it, domain)).ok());
@@ -107,8 +108,10 @@ pub fn managers_of(
 
 /// Lists the names of a mailbox's addresses, its own first.
 pub fn names_of(view: &View<'_>, holder: &QuarantineOwner, mailbox: &str) -> ServiceResult<Vec<String>> {
-    let (prefix, link) = (pages(&place::followed(view, holder)), Link::AliasOf(mailbox.into()));
-    let (text, mut names) = (format!(":{}", to_json(&link)), vec![mailbox.to_owned()]);
+    let prefix = pages(&place::followed(view, holder));
+    let link = Link::AliasOf(mailbox.into());
+    let text = format!(":{}", to_json(&link));
+    let mut names = vec![mailbox.to_owned()];
     for (_, bytes) in view.scan(prefix.as_str(), None).filter(|_| is_listed(view, holder, mailbox)) {
         if memchr::memmem::find(bytes, text.as_bytes()).is_some() {
             let own = decode::<Links>(bytes)?.by_name.into_iter().filter(|(_, it)| *it == link);
@@ -176,7 +179,9 @@ impl Stored {
 
     /// Sorts `links` into records. The names decide where one ends, so a small change rewrites few.
     pub fn of(links: &Links) -> Stored {
-        let (mut all, mut page, mut bytes) = (BTreeMap::new(), Links::default(), 0);
+        let mut all = BTreeMap::new();
+        let mut page = Links::default();
+        let mut bytes = 0;
         for (name, link) in &links.by_name {
             if bytes > PAGE.1 || bytes > 0 && crc32fast::hash(name.as_bytes()).is_multiple_of(PAGE.0) {
                 all.insert(name.clone(), encode_new(&std::mem::take(&mut page)));
@@ -204,7 +209,9 @@ impl Stored {
         if Stored::read(tx, holder) != *self {
             return Err(ServiceError::Changed);
         }
-        let (prefix, mut next, mut bytes) = (pages(holder), self.clone(), 0);
+        let prefix = pages(holder);
+        let mut next = self.clone();
+        let mut bytes = 0;
         tx.guard(&prefix);
         for name in BTreeSet::from_iter(self.0.keys().chain(wanted.0.keys())) {
             let value = wanted.0.get(name);
@@ -340,7 +347,8 @@ impl Links {
 
     /// Takes `names` out of all groups' managers. Returns the addresses of the groups that lose one.
     pub fn dismiss(&mut self, names: &[String]) -> Vec<String> {
-        let (names, mut groups) = (BTreeSet::from_iter(names), BTreeSet::new());
+        let names = BTreeSet::from_iter(names);
+        let mut groups = BTreeSet::new();
         for (name, link) in &mut self.by_name {
             if let Link::Group(managers) = link
                 && managers.iter().any(|it| names.contains(it))
@@ -414,7 +422,9 @@ impl Links {
                 && stays_apart(name, main)
         };
         let mut links = self.described(description, &stays_apart);
-        let (mut reassigned, mut redirected, mut joined) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let mut reassigned = Vec::new();
+        let mut redirected = Vec::new();
+        let mut joined = BTreeMap::new();
         let mut older = BTreeMap::<&str, BTreeSet<&str>>::new();
         let linked = BTreeSet::from_iter(self.by_name.keys().chain(links.by_name.keys()));
         let kept =
@@ -423,7 +433,8 @@ impl Links {
             older.entry(links.mailbox_of(name, is_listed)).or_default().insert(self.former_mailbox(name));
         }
         for name in kept {
-            let (before, now) = (self.former_mailbox(name), links.mailbox_of(name, is_listed));
+            let before = self.former_mailbox(name);
+            let now = links.mailbox_of(name, is_listed);
             let is_same_person = match now == name {
                 true => before == name || is_listed(before) && links.mailbox_of(before, is_listed) == now,
                 // A new name that takes over one mailbox with all its addresses is that person's.

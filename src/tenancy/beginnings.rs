@@ -87,7 +87,8 @@ pub fn before(
     name: &str,
     limit: Option<Beginning>,
 ) -> ServiceResult<Beginning> {
-    let (hash, mut latest) = (hash(name), Beginning::default());
+    let hash = hash(name);
+    let mut latest = Beginning::default();
     for holder in BTreeSet::from([holder.clone(), place::followed(view, holder)]) {
         let prefix = pages(&holder);
         for (_, bytes) in view.scan(prefix.as_str(), None) {
@@ -176,11 +177,13 @@ pub fn mark(
 }
 
 fn add(tx: &mut Transaction<'_>, holder: &QuarantineOwner, new: Mark) -> ServiceResult<()> {
-    let (prefix, beginning) = (pages(holder), new.beginning);
+    let prefix = pages(holder);
+    let beginning = new.beginning;
     tx.guard(&prefix);
     let all = tx.names(&prefix);
     let last = all.last().cloned().unwrap_or_else(|| format!("{:08}", 0));
-    let (mut name, mut page) = (last.clone(), tx.get(&prefix.key(&last))?.unwrap_or_default());
+    let mut name = last.clone();
+    let mut page = tx.get(&prefix.key(&last))?.unwrap_or_default();
     if all.is_empty() && !new.is_for_all {
         let beginning = unknown_departure(tx, holder)?.min(beginning);
         page.marks.insert(Mark { beginning, is_for_all: false, names: [hash(UNKNOWN_DEPARTURES)].into() });
@@ -188,7 +191,8 @@ fn add(tx: &mut Transaction<'_>, holder: &QuarantineOwner, new: Mark) -> Service
     let horizon_ms = beginning.at_ms.saturating_sub(RETENTION_DAYS * 86_400_000);
     page.marks.retain(|mark| mark.beginning.at_ms >= horizon_ms);
     if !page.marks.is_empty() && page.size() + new.names.len() > NAMES_MAX {
-        (name, page) = (format!("{:08}", last.parse::<u32>().unwrap_or(0) + 1), Page::default());
+        name = format!("{:08}", last.parse::<u32>().unwrap_or(0) + 1);
+        page = Page::default();
     }
     let is_full =
         tx.scan(&Kind::Beginning.key(&format!("{}/", holder.customer)), None).nth(PAGES_MAX).is_some();
@@ -213,7 +217,8 @@ pub fn take_back(
     names: &[String],
     beginning: Beginning,
 ) -> ServiceResult<()> {
-    let (prefix, hashes) = (pages(holder), BTreeSet::from_iter(names.iter().map(|name| hash(name))));
+    let prefix = pages(holder);
+    let hashes = BTreeSet::from_iter(names.iter().map(|name| hash(name)));
     let time = beginning.at_ms.to_string();
     let has_time = |bytes: &[u8]| memchr::memmem::find(bytes, time.as_bytes()).is_some();
     let found = tx.scan(prefix.as_str(), None).filter(|(_, bytes)| has_time(bytes));

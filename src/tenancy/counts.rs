@@ -258,7 +258,8 @@ pub fn days(
     first: u64,
     last: u64,
 ) -> ServiceResult<Vec<Counts>> {
-    let (mut all, mut month) = (Vec::new(), (String::new(), Month::default()));
+    let mut all = Vec::new();
+    let mut month = (String::new(), Month::default());
     for time in (first..=last).map(|day| Timestamp(day * DAY_S)) {
         let name = Month::name(time);
         if name != month.0 {
@@ -277,7 +278,8 @@ pub fn add(
     domain: &str,
     tally: &DomainTally,
 ) -> ServiceResult<()> {
-    let (key, now) = (Recent::key(customer, domain), tx.now());
+    let key = Recent::key(customer, domain);
+    let now = tx.now();
     if let Some(mut recent) = tx.get(&key)?.or(has_room(tx).then(Recent::default)) {
         recent.add(tally, now);
         tx.put_until(&key, &recent, now.plus(UNKNOWN_DAYS * DAY_S))?;
@@ -293,13 +295,15 @@ pub fn add(
 
 /// Notes that a domain is the customer's in this month, and how many mailboxes it has.
 pub fn note_mailboxes(tx: &mut Transaction<'_>, customer: &CustomerId, domain: &str) -> ServiceResult<()> {
-    let (count, now) = (mailboxes(tx, domain), tx.now());
+    let count = mailboxes(tx, domain);
+    let now = tx.now();
     let holder = QuarantineOwner { customer: customer.to_string(), domain: domain.into() };
     let people = Some(addresses::count_people(tx, &holder)?);
     match tx.peek(&Month::prefix(customer, &Month::name(now)).key(domain))? {
         Some(month) if month.mailboxes >= count && month.people == people => Ok(()),
         _ => Month::change(tx, (customer, domain), now, |month| {
-            (month.mailboxes, month.people) = (month.mailboxes.max(count), people);
+            month.mailboxes = month.mailboxes.max(count);
+            month.people = people;
         }),
     }
 }

@@ -42,15 +42,17 @@ struct Words {
 
 impl Words {
     fn of(view: &View<'_>, customer: &Customer) -> Words {
-        let (id, realm) = (customer.id.clone(), Realm::Customer(customer.id.clone()));
-        let (domains, people) = (view.names(&Domain::prefix(&id)), view.names(&Person::prefix(&realm)));
+        let id = customer.id.clone();
+        let realm = Realm::Customer(customer.id.clone());
+        let domains = view.names(&Domain::prefix(&id));
+        let people = view.names(&Person::prefix(&realm));
         let addresses = people.iter().filter_map(|it| view.peek(&Person::prefix(&realm).key(it)).ok()?);
         let mut whole = Vec::from_iter(addresses.map(|person| person.address));
         whole.extend(domains.iter().map(|name| format!("@{name}")));
         whole.extend(people.into_iter().chain(view.names(&ApiKey::prefix(&realm))).chain([id.to_string()]));
         let names = Vec::from_iter([customer.name.to_lowercase()].into_iter().chain(domains));
-        let (readable, names) =
-            (Vec::from_iter(names.iter().map(|it| readable(it))).join("\n"), names.join("\n"));
+        let readable = Vec::from_iter(names.iter().map(|it| readable(it))).join("\n");
+        let names = names.join("\n");
         Words { id, readable: (readable != names).then_some(readable), names, whole: whole.join("\n") }
     }
 }
@@ -85,7 +87,8 @@ impl CustomerSearch {
                 self.lists.iter_mut().for_each(|list| drop(list.remove(&position)));
             }
             if let Ok(Some(customer)) = Customer::load(view, &id) {
-                let (position, words) = (customer.position(), Words::of(view, &customer));
+                let position = customer.position();
+                let words = Words::of(view, &customer);
                 self.lists[usize::from(customer.restricted)].insert(position.clone(), words);
                 self.positions.insert(id, position);
             }
@@ -95,7 +98,8 @@ impl CustomerSearch {
 
     /// Returns a page of the customers that `request` means, by name.
     pub fn find(&self, request: &PageRequest, with_restricted: bool) -> ServiceResult<Page<CustomerId>> {
-        let ((typed, meant), limit) = (request.spellings(), request.limit()?);
+        let (typed, meant) = request.spellings();
+        let limit = request.limit()?;
         let address = input::address("q", &typed).ok();
         let domain = address.as_ref().and_then(|it| Some(it[it.find('@')?..].to_owned()));
         let id = typed.split(|c: char| !c.is_ascii_alphanumeric()).find_map(CustomerId::parse);

@@ -88,7 +88,10 @@ impl DkimKey {
     }
 
     fn end(&mut self, state: KeyState, now: Timestamp) {
-        (self.state, self.since, self.private_key, self.found_since) = (state, now, None, None);
+        self.state = state;
+        self.since = now;
+        self.private_key = None;
+        self.found_since = None;
     }
 }
 
@@ -151,7 +154,9 @@ impl DkimKeys {
             let active = self.keys.iter_mut().filter(|key| key.state == KeyState::Active);
             active.for_each(|key| key.end(KeyState::Retired, now));
             let key = &mut self.keys[at];
-            (key.state, key.since, key.found_since) = (KeyState::Active, now, None);
+            key.state = KeyState::Active;
+            key.since = now;
+            key.found_since = None;
         }
     }
 

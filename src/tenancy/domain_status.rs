@@ -131,7 +131,8 @@ impl DomainStatus {
         };
         let unscanned =
             entry.route.as_ref().filter(|it| it.filter && faults.lacks_scanner[it.filter_profile as usize]);
-        let (is_interrupted, scanner_away) = (faults.accepts_no_mail, unscanned.map(|it| it.if_away));
+        let is_interrupted = faults.accepts_no_mail;
+        let scanner_away = unscanned.map(|it| it.if_away);
         let facts = Facts { is_interrupted, scanner_away, ..Facts::read(view, &claim.name)? };
         let status = judge(&facts);
         let lifetime_s =
@@ -146,7 +147,9 @@ impl DomainStatus {
     }
 
     fn new(state: MailState, label: &'static str, detail: impl Into<String>) -> DomainStatus {
-        let (detail, remedy, reply) = (detail.into(), None, None);
+        let detail = detail.into();
+        let remedy = None;
+        let reply = None;
         DomainStatus {
             state,
             label,
@@ -215,7 +218,8 @@ struct Facts {
 
 impl Facts {
     fn read(view: &View<'_>, name: &str) -> ServiceResult<Facts> {
-        let (queue, backlog) = (view.queue(), view.queue().backlog().of(name));
+        let queue = view.queue();
+        let backlog = view.queue().backlog().of(name);
         let waiting = view.waiting(name).unwrap_or_default();
         let mut facts = Facts {
             now: view.now(),
@@ -430,9 +434,10 @@ mod tests {
                 facts.is_check_newer = false;
             } else if let Some(problem) = event.strip_prefix("check") {
                 let problem = problem.strip_prefix(':').map(String::from);
-                let (good, hosts) =
-                    (problem.is_none(), vec![ProbedHost { problem, ..ProbedHost::default() }]);
-                let (route, checked_at) = (Version(String::new()), facts.now);
+                let good = problem.is_none();
+                let hosts = vec![ProbedHost { problem, ..ProbedHost::default() }];
+                let route = Version(String::new());
+                let checked_at = facts.now;
                 facts.check = Some(RelayCheck { route, checked_at, node: 1, good, hosts, taken: None });
                 facts.is_check_newer = true;
             } else {

@@ -47,7 +47,8 @@ impl EgressRecord {
 
     /// Returns the record after a poll of all members.
     pub fn after(&self, reported: &MemberPoll, now: Timestamp) -> EgressRecord {
-        let (mut members, mut hostnames) = (BTreeMap::new(), BTreeMap::new());
+        let mut members = BTreeMap::new();
+        let mut hostnames = BTreeMap::new();
         for (id, (addresses, hostname)) in reported {
             let known = self.members.get(id).filter(|_| addresses.is_empty());
             members.insert(*id, known.unwrap_or(addresses).clone());
@@ -110,9 +111,11 @@ impl PlannedAddress {
 
     /// Checks and writes an announcement.
     pub fn announce(tx: &mut Transaction<'_>, new: &Announcement) -> ServiceResult<PlannedAddress> {
-        let (address, from) = (parse_address(&new.address), parse_day(&new.from, tx.now()));
+        let address = parse_address(&new.address);
+        let from = parse_day(&new.from, tx.now());
         ServiceError::check_all(&[address.as_ref().err(), from.as_ref().err()])?;
-        let (address, from) = (address?, from?);
+        let address = address?;
+        let from = from?;
         if tx.get(&EgressRecord::key())?.is_some_and(|record| record.since.contains_key(&address)) {
             return Err(ServiceError::invalid("address", format!("{address} is in use already.")));
         }

@@ -135,7 +135,8 @@ pub struct Flow {
 
 impl Default for Flow {
     fn default() -> Flow {
-        let (last_day, hours) = (MailCounts::default(), vec![MailCounts::default(); HOURS]);
+        let last_day = MailCounts::default();
+        let hours = vec![MailCounts::default(); HOURS];
         Flow {
             last_day,
             hours,
@@ -189,7 +190,9 @@ impl Flow {
             {
                 self.domains_needing_attention += u64::from(!untried.needs_attention);
                 self.delivered_before_failure += recent_deliveries(view.queue(), Some(&untried.domain));
-                (untried.reason, untried.code, untried.needs_attention) = (*reason, code.clone(), true);
+                untried.reason = *reason;
+                untried.code = code.clone();
+                untried.needs_attention = true;
             }
         }
         self.domains.sort_by_key(|it| Reverse((it.needs_attention, it.recipients)));

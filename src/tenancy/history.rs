@@ -74,7 +74,8 @@ impl Walk {
 
     /// Takes a step over the counts. Returns past months that are not compressed yet.
     pub fn find_months(&mut self, view: &View<'_>) -> Months {
-        let (present, mut months) = (Month::name(view.now()), Vec::new());
+        let present = Month::name(view.now());
+        let mut months = Vec::new();
         self.step(view, |key, record| {
             let name =
                 key.split('/').nth(2).filter(|name| **name < *present && !is_compressed(&record.value));
@@ -163,8 +164,8 @@ impl Blocks {
     ///
     /// `excess_bytes` are taken from the largest log first, and there from the largest ring. Each ring keeps a block.
     pub fn due(self, mut excess_bytes: usize) -> BTreeMap<RingId, usize> {
-        let (mut due, mut logs) =
-            (BTreeMap::from_iter(self.untidy.into_iter().map(|it| (it, 0))), BTreeMap::new());
+        let mut due = BTreeMap::from_iter(self.untidy.into_iter().map(|it| (it, 0)));
+        let mut logs = BTreeMap::new();
         for (ring, sizes) in self.sizes {
             logs.entry(ring.log.clone()).or_insert_with(Vec::new).push((ring, sizes));
         }

@@ -52,7 +52,8 @@ fn walk(bench: &Bench, kind: Kind, mut step: impl FnMut(&mut Walk, &View<'_>)) {
 
 /// Does what the leader does in a round with a sweep.
 fn tidy(bench: &mut Bench, excess_bytes: usize) {
-    let (mut single, mut blocks) = (SingleEntries::default(), Blocks::default());
+    let mut single = SingleEntries::default();
+    let mut blocks = Blocks::default();
     walk(bench, Kind::Activity, |walk, view| single.add(walk, view));
     walk(bench, Kind::ActivityBlock, |walk, view| blocks.add(walk, view));
     let (rings, age_us) = single.due(bench.view().wall.timestamp_micros());
@@ -75,7 +76,8 @@ fn tidy_later(bench: &mut Bench) {
 
 /// Reads a log page by page.
 fn read(bench: &Bench, realm: &Realm, limit: usize) -> Vec<Activity> {
-    let (mut all, mut request) = (Vec::new(), PageRequest::default());
+    let mut all = Vec::new();
+    let mut request = PageRequest::default();
     loop {
         let excerpt = Excerpt::read(&bench.view(), realm, false, (None, None), &request).unwrap();
         let page = excerpt.page(limit, &|_| true).unwrap();
@@ -97,7 +99,9 @@ fn history_bytes(bench: &Bench) -> usize {
 
 #[test]
 fn a_packed_log_reads_as_one_that_was_never_packed_in_a_tenth_of_the_room() {
-    let (mut plain, mut packed, realm) = (upgraded(), upgraded(), realm(1));
+    let mut plain = upgraded();
+    let mut packed = upgraded();
+    let realm = realm(1);
     for round in 0..24_usize {
         for bench in [&mut plain, &mut packed] {
             record(bench, &realm, ActivityKind::Change, round * round % 13 * 25);
@@ -125,7 +129,8 @@ fn a_packed_log_reads_as_one_that_was_never_packed_in_a_tenth_of_the_room() {
 
 #[test]
 fn packed_entries_expire_one_by_one() {
-    let (mut bench, realm) = (upgraded(), realm(1));
+    let mut bench = upgraded();
+    let realm = realm(1);
     for _ in 0..3 {
         record(&mut bench, &realm, ActivityKind::Change, 2);
         bench.now_s += 100 * DAY_S;
@@ -159,7 +164,8 @@ fn a_nearly_full_history_takes_room_from_the_largest_log_and_says_so() {
 
 #[test]
 fn blocks_keep_what_no_store_has_fetched_and_end_with_their_customer() {
-    let (mut bench, realm) = (upgraded(), realm(1));
+    let mut bench = upgraded();
+    let realm = realm(1);
     let customer = realm.customer().unwrap();
     bench.change(|tx| tx.put(&Key::new(Kind::LogStore, "vault"), &0).unwrap());
     for _ in 0..3 {
@@ -204,7 +210,8 @@ fn an_entry_that_both_sides_of_a_merge_have_packed_is_read_once() {
 /// Each side has packed its own entries of the same days, and one comes back with single ones.
 #[test]
 fn after_a_merge_the_ring_keeps_the_newest_entries_of_both_sides() {
-    let (mut sides, realm) = ([upgraded(), upgraded(), upgraded()], realm(1));
+    let mut sides = [upgraded(), upgraded(), upgraded()];
+    let realm = realm(1);
     for (number, bench) in sides.iter_mut().enumerate() {
         bench.now_s += number as u64 * 10;
         for _ in 0..30 {
@@ -231,16 +238,18 @@ fn after_a_merge_the_ring_keeps_the_newest_entries_of_both_sides() {
 
 #[test]
 fn a_past_month_is_compressed_and_still_takes_late_counts() {
-    let (mut bench, customer) = (upgraded(), CustomerId::from([1; _]));
-    let (mut counts, first_day) = (Counts::default(), bench.now_s / DAY_S);
+    let mut bench = upgraded();
+    let customer = CustomerId::from([1; _]);
+    let mut counts = Counts::default();
+    let first_day = bench.now_s / DAY_S;
     counts.add(Measure::Spam, 7);
     let hours = (first_day..first_day + 40).map(|day| (day * 24, counts.clone())).collect();
     let tally = DomainTally { hours, ..DomainTally::default() };
     bench.now_s += 40 * DAY_S;
     for expected in [7, 14] {
         bench.change(|tx| counts::add(tx, &customer, "a.example", &tally)).unwrap();
-        let (before, plan) =
-            (history_bytes(&bench), |it: &Bench| Walk::over(Kind::Counts).find_months(&it.view()).plan());
+        let before = history_bytes(&bench);
+        let plan = |it: &Bench| Walk::over(Kind::Counts).find_months(&it.view()).plan();
         let rewrite: Rewrite = plan(&bench);
         bench.change(|tx| rewrite.apply(tx)).unwrap();
         assert!(history_bytes(&bench) < before && plan(&bench).is_empty());
@@ -305,8 +314,8 @@ fn a_domains_people_are_counted_again_after_each_change_and_each_day() {
 
 #[test]
 fn p8_full_settings_stop_no_login_release_digest_or_revocation() {
-    let (mut bench, holder) =
-        (upgraded(), |customer: &str| QuarantineOwner { customer: customer.into(), domain: "a".into() });
+    let mut bench = upgraded();
+    let holder = |customer: &str| QuarantineOwner { customer: customer.into(), domain: "a".into() };
     let mut person = bench.support(false).0.person;
     let block = |bench: &mut Bench, customer: &str, mailbox: &str, count: usize| {
         bench.change(|tx| {
@@ -339,7 +348,9 @@ fn p8_full_settings_stop_no_login_release_digest_or_revocation() {
         );
     });
     bench.change(|tx| {
-        let (act, at, [by, domain, mailbox]) = (QuarantineAct::Discard, tx.now(), ["a"; 3].map(String::from));
+        let act = QuarantineAct::Discard;
+        let at = tx.now();
+        let [by, domain, mailbox] = ["a"; 3].map(String::from);
         let item = ItemId { message: MessageId(1), recipient: 0 };
         Decision::save_all(
             tx,
@@ -351,7 +362,8 @@ fn p8_full_settings_stop_no_login_release_digest_or_revocation() {
         Cursor::default().save(tx, &holder("small")).unwrap();
     });
     let list = senders::list(&holder("small"), Some("ann"));
-    let (mut stored, key) = (StoredLists::default(), list.key("0.example"));
+    let mut stored = StoredLists::default();
+    let key = list.key("0.example");
     stored.add(&bench.view(), list.as_str().into());
     let rewrite = stored.plan();
     bench.change(|tx| rewrite.apply(tx)).unwrap();

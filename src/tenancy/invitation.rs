@@ -169,10 +169,12 @@ pub fn invite(tx: &mut Transaction<'_>, field: &str, invitee: Invitee) -> Servic
 /// Saves `person` with a new invitation, and ends the earlier one.
 pub fn renew(tx: &mut Transaction<'_>, mut person: Person) -> ServiceResult<Invited> {
     end(tx, &mut person);
-    let (token, expires_at) = (tx.new_token(), tx.now().plus(INVITATION_S));
+    let token = tx.new_token();
+    let expires_at = tx.now().plus(INVITATION_S);
     let token_hash = secret::hash(&token);
     tx.put_until(&key(&token_hash), &person.reference(), expires_at)?;
-    (person.invitation, person.inviter) = (Some(OpenInvitation { token_hash, expires_at }), None);
+    person.invitation = Some(OpenInvitation { token_hash, expires_at });
+    person.inviter = None;
     person.save(tx)?;
     Ok(Invited { person, token, expires_at, reset_by: None })
 }

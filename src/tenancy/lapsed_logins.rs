@@ -30,7 +30,8 @@ struct Login {
 ///
 /// The caller repeats it until it writes nothing.
 pub fn end_some(tx: &mut Transaction<'_>, domain: &str, ended: &BTreeSet<&str>) -> ServiceResult<()> {
-    let (ending, mut lapsed) = (format!("@{domain}\""), Vec::new());
+    let ending = format!("@{domain}\"");
+    let mut lapsed = Vec::new();
     let finder = Finder::new(&ending);
     for kind in [Kind::Session, Kind::LoginLink] {
         let logins = Prefix::<Login>::new(kind, "");

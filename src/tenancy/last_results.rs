@@ -119,11 +119,14 @@ impl LastResults {
         if self.outcome.replace(new.outcome) != Some(new.outcome) {
             self.since = at;
         }
-        (self.reply, self.at, self.node) = (without_addresses(new.reply), at, node);
+        self.reply = without_addresses(new.reply);
+        self.at = at;
+        self.node = node;
         if new.outcome == Outcome::Delivered {
             let recipient = new.recipient.filter(|it| it.is_ascii()).map(Mailbox::to_string);
             self.taken.retain(|taken| Some(taken) != recipient.as_ref());
-            (self.rejections, self.delivered_at) = (0, Some(at));
+            self.rejections = 0;
+            self.delivered_at = Some(at);
             self.taken.splice(..0, recipient);
             self.taken.truncate(TAKEN_MAX);
         }
@@ -174,7 +177,8 @@ impl<'a> Watch<'a> {
     /// Returns the watch that covers `domain`, if any. Decodes no record.
     pub fn of(queue: &'a Queue, domain: &'a str) -> Option<Watch<'a>> {
         let (route_name, entry) = queue.route(domain)?;
-        let (route, claim) = (entry.route.as_ref()?, queue.records().version(Owner::key(domain).as_str()));
+        let route = entry.route.as_ref()?;
+        let claim = queue.records().version(Owner::key(domain).as_str());
         // The domains under a wide route have one server only if the route names its hosts.
         let is_asked = route.wait_if_refused && (route_name == domain || !route.hosts.is_empty());
         let name = if claim == LogIndex(0) { is_asked.then_some(route_name)? } else { domain };

@@ -52,7 +52,8 @@ fn an_address_begins_anew_only_if_it_passes_to_another_person() {
         ("ann lee, bob", "new lee, bob", "lee"),
         ("ann lee, bob", "new ann bob lee", "ann bob lee"),
     ] {
-        let ((first, old), (second, names)) = (source(before), source(after));
+        let (first, old) = source(before);
+        let (second, names) = source(after);
         let regroup = |links: &Links, description, names: &BTreeSet<String>| {
             links.regroup(description, (&|it| names.contains(it), &(names - &old)), &|_, _| false)
         };
@@ -84,7 +85,8 @@ fn a_merge_keeps_groups_and_only_the_links_of_both_sides() {
 
 #[test]
 fn a_subaddress_that_was_a_mailbox_begins_when_that_left() {
-    let (mut bench, left) = (with_list(vec!["ann".into()]), Beginning { at_ms: 1_800_000_000_000, index: 1 });
+    let mut bench = with_list(vec!["ann".into()]);
+    let left = Beginning { at_ms: 1_800_000_000_000, index: 1 };
     bench.change(|tx| beginnings::mark(tx, &holder(), None, Beginning { index: 0, ..left }).unwrap());
     let names = Vec::from_iter(beginnings::departure("ann-marie"));
     bench.change(|tx| beginnings::mark(tx, &holder(), Some(&names), left).unwrap());
@@ -137,7 +139,8 @@ fn many_links_and_marks_lie_in_few_records_and_each_is_found() {
 
 #[test]
 fn the_activity_keeps_what_no_store_has_fetched() {
-    let (mut bench, customer) = (Bench::new(), CustomerId::from([1; _]));
+    let mut bench = Bench::new();
+    let customer = CustomerId::from([1; _]);
     let realm = Realm::Customer(customer.clone());
     bench.change(|tx| tx.put(&Key::new(Kind::LogStore, "vault"), &0).unwrap());
     let refuse = |bench: &mut Bench, n: usize| {
@@ -164,13 +167,14 @@ fn the_activity_keeps_what_no_store_has_fetched() {
 fn the_activity_names_the_authors_of_earlier_senders_and_scores() {
     let mut bench = Bench::new();
     let customer = bench.customer(false).id;
-    let (holder, realm) =
-        (QuarantineOwner { customer: customer.to_string(), ..holder() }, Realm::Customer(customer));
+    let holder = QuarantineOwner { customer: customer.to_string(), ..holder() };
+    let realm = Realm::Customer(customer);
     bench.change(|tx| {
         let claim = domain::claim(tx, realm.customer().unwrap(), "domain", "d.example").unwrap();
         domain::Domain { proven_at: Some(tx.now()), mailbox_login: true, ..claim }.save(tx).unwrap();
     });
-    let (user, administrator) = (Some(ActorKind::Mailbox), Some(ActorKind::Person));
+    let user = Some(ActorKind::Mailbox);
+    let administrator = Some(ActorKind::Person);
     let cases = [
         ("ann", user, "block", [true, true]),
         ("bob", administrator, "allow", [false, false]),
@@ -215,7 +219,9 @@ fn an_earlier_invitation_ends_with_the_account_that_made_it() {
     let realm = Realm::Customer(bench.customer(false).id);
     let mut invite = |name: &str, kind, by: &str| {
         bench.change(|tx| {
-            let (realm, address, role) = (realm.clone(), format!("{name}@d.example"), Role::CustomerAdmin);
+            let realm = realm.clone();
+            let address = format!("{name}@d.example");
+            let role = Role::CustomerAdmin;
             let event = Event::new(&realm, format!("Invited {address}")).about(&address);
             let actor = Actor { kind, name: by.into(), ..Actor::service() };
             activity::record(tx, ActivityKind::Change, &actor, None, event);
@@ -257,7 +263,10 @@ fn an_entry_without_envelopes_names_no_sender() {
         ("Allowed mailbox users to log in", "Allowed mailbox users to log in"),
         ("Removed the mailbox ann@d.example", "Removed the mailbox ann@d.example"),
     ] {
-        let (at, kind, actor, text) = (Timestamp(0), ActivityKind::Change, Actor::service(), text.into());
+        let at = Timestamp(0);
+        let kind = ActivityKind::Change;
+        let actor = Actor::service();
+        let text = text.into();
         let entry = Activity { at, kind, actor, client: None, domain: None, subject: None, text };
         assert_eq!(entry.without_envelopes().text, expected);
     }

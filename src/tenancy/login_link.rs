@@ -47,9 +47,11 @@ pub fn send(tx: &mut Transaction<'_>, mailbox: &Mailbox, site: &Site) -> Service
     Principal::of_subject(tx, &subject)?;
     PER_MAILBOX.spend(tx, &address)?;
     PER_CUSTOMER.spend(tx, customer.as_str())?;
-    let (token, expires_at) = (tx.new_token(), tx.now().plus(LINK_MINUTES * 60));
+    let token = tx.new_token();
+    let expires_at = tx.now().plus(LINK_MINUTES * 60);
     tx.put_until(&key(&token), &LoginLink { subject, expires_at }, expires_at)?;
-    let (shown, realm) = (readable(&address), Realm::Customer(customer));
+    let shown = readable(&address);
+    let realm = Realm::Customer(customer);
     let Site { url, name, .. } = site.of(tx, &realm)?;
     let text = format!(
         "Open this link to log in to {name} as {shown}:\n\n{url}/link/{token}\n\n\

@@ -40,7 +40,8 @@ impl Mail {
         site: &Site,
         logo: Option<&Logo>,
     ) -> ServiceResult<Notice> {
-        let (site, zone) = (site.of(view, &self.realm)?, self.zone(view)?);
+        let site = site.of(view, &self.realm)?;
+        let zone = self.zone(view)?;
         let logo = match &site.reseller {
             Some((id, _)) => Logo::of_reseller(view, id)?,
             None => logo.filter(|it| it.fits_mail()).cloned(),

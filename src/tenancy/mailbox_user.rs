@@ -60,7 +60,8 @@ impl MailboxUser {
         if is_login && !Self::may_log_in(view, &here, &typed)? {
             return Ok(None);
         }
-        let (main, mut domains) = (place::followed(view, &here), BTreeSet::from([here.domain.clone()]));
+        let main = place::followed(view, &here);
+        let mut domains = BTreeSet::from([here.domain.clone()]);
         let opens_all = !is_login || rights_in(view, &main, &name)?.is_some_and(|it| it.log_in);
         for other in place::family(view, &main).into_iter().filter(|_| opens_all) {
             // An alias may have kept a narrower right from the time before it was one.

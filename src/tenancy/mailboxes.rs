@@ -163,7 +163,8 @@ impl LastChange {
     }
 
     pub(super) fn of(view: &View<'_>, customer: &str, domain: &str) -> ServiceResult<Option<LastChange>> {
-        let (key, queue) = (Self::key_in(customer, domain), view.queue());
+        let key = Self::key_in(customer, domain);
+        let queue = view.queue();
         let written_by = queue.records().get(key.as_str()).map(|record| record.changed_by);
         let is_last =
             queue.mailbox_lists().get(domain).is_some_and(|list| Some(list.changed_by) == written_by);
@@ -215,8 +216,8 @@ impl Edit {
         given
             .notes
             .extend(has_catch_all.then(|| format!("the catch-all @{domain} accepts mail for every address")));
-        let (starts_refusing, cut_short) =
-            (enforces && !has_catch_all, given.cut_short.or(self.cut_short.clone()));
+        let starts_refusing = enforces && !has_catch_all;
+        let cut_short = given.cut_short.or(self.cut_short.clone());
         let plan = MailboxPlan {
             applied: false,
             before: difference.before,
@@ -290,7 +291,8 @@ impl Edit {
         starts_refusing: bool,
         cut_short: Option<&str>,
     ) -> Option<String> {
-        let (removed, before) = (difference.removed.len(), mailboxes(difference.before));
+        let removed = difference.removed.len();
+        let before = mailboxes(difference.before);
         let is_one_by_name = self.mode == Mode::Remove && removed == 1;
         Some(if let Some(place) = cut_short {
             format!("The file seems to be cut short: {place}.")
@@ -328,7 +330,8 @@ impl MailboxPlan {
             1 => format!("the mailbox {}", addresses.concat()),
             _ => format!("{} ({})", mailboxes(count), named(addresses, count)),
         };
-        let (added, removed) = (part(&self.added, self.added_count), part(&self.removed, self.removed_count));
+        let added = part(&self.added, self.added_count);
+        let removed = part(&self.removed, self.removed_count);
         match (self.added_count, self.removed_count) {
             (0, 0) => format!("Confirmed the list of {}", mailboxes(self.after)),
             (_, 0) => format!("Added {added}"),
@@ -361,7 +364,8 @@ impl MailboxPlan {
                 total += view.queue().mailbox_lists().get(&other.name).map_or(0, MailboxList::len);
             }
         }
-        let ((used, max), queue) = (view.queue().address_usage(), view.queue());
+        let (used, max) = view.queue().address_usage();
+        let queue = view.queue();
         let all = used - queue.mailbox_lists().get(&claim.name).map_or(0, MailboxList::len) + self.after;
         // Mail to a new colleague is refused until the list has the address.
         let is_small =

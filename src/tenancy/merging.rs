@@ -133,7 +133,8 @@ fn join_as<T: Serialize + DeserializeOwned + PartialEq>(
     theirs: &[u8],
     join: fn(&mut T, &mut T) -> T,
 ) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
-    let (mut a, mut b) = (decode(ours).ok()?, decode(theirs).ok()?);
+    let mut a = decode(ours).ok()?;
+    let mut b = decode(theirs).ok()?;
     let kept = join(&mut a, &mut b);
     let other = [(b, theirs), (a, ours)].into_iter().find(|(value, _)| *value != kept);
     Some((encode(&kept, Some(ours)).ok()?, other.map(|(_, bytes)| bytes.into())))
@@ -176,7 +177,8 @@ fn shorter_consents(a: &mut Customer, b: &mut Customer) -> Customer {
 fn fewer_rights(a: &mut Person, b: &mut Person) -> Person {
     // A login on each side is no conflict.
     let step = a.totp_step.max(b.totp_step);
-    (a.totp_step, b.totp_step) = (step, step);
+    a.totp_step = step;
+    b.totp_step = step;
     let rank = |it: &Person| Role::ALL.iter().position(|role| *role == it.role);
     let (lower, higher) = if rank(b) < rank(a) { (&*b, &*a) } else { (&*a, &*b) };
     let mut kept = if (b.key_epoch, b.password_set_at) > (a.key_epoch, a.password_set_at) {
@@ -184,7 +186,8 @@ fn fewer_rights(a: &mut Person, b: &mut Person) -> Person {
     } else {
         a.clone()
     };
-    (kept.role, kept.us_person) = (lower.role, a.us_person && b.us_person);
+    kept.role = lower.role;
+    kept.us_person = a.us_person && b.us_person;
     kept.has_lost_address = a.has_lost_address || b.has_lost_address;
     kept.had_resellers_address = a.had_resellers_address || b.had_resellers_address;
     kept.withheld = a.withheld.into_iter().chain(b.withheld).min();

@@ -165,7 +165,8 @@ pub fn tell(
     let end = tx.now().plus(KEPT_S);
     for to in recipients {
         let key = prefix().key(&format!("{:012}-{}", end.0, tx.new_token()));
-        let (to, realm) = (to.to_string(), Some(realm.clone()));
+        let to = to.to_string();
+        let realm = Some(realm.clone());
         tx.put_until(&key, &Letter { to, subject: subject.into(), text: text.into(), realm }, end)?;
     }
     Ok(())

@@ -46,7 +46,8 @@ impl Block {
 
     fn set(&mut self, entries: &Entries, is_cut: bool) -> ServiceResult<()> {
         let value = activity_block::pack(entries, is_cut);
-        (self.head, self.value) = (Head::of(&value)?, (!entries.is_empty()).then(|| value.into()));
+        self.head = Head::of(&value)?;
+        self.value = (!entries.is_empty()).then(|| value.into());
         Ok(())
     }
 }
@@ -68,9 +69,11 @@ pub struct StoredRing {
 impl StoredRing {
     /// Copies a ring. Single entries are due from the age `age_us`.
     pub fn read(view: &View<'_>, ring: &RingId, age_us: i64) -> ServiceResult<StoredRing> {
-        let (records, now_us) = (view.queue().records(), view.wall.timestamp_micros());
+        let records = view.queue().records();
+        let now_us = view.wall.timestamp_micros();
         let single = Vec::from_iter(records.range(&ring.prefix(Kind::Activity), None));
-        let (mut due, mut bytes) = (Vec::new(), 0);
+        let mut due = Vec::new();
+        let mut bytes = 0;
         for (key, record) in single.iter().rev().take(PACKED_MAX.0) {
             bytes += record.value.len();
             if bytes > PACKED_MAX.1 || time_in(key).is_none_or(|us| us > now_us.saturating_sub(age_us)) {
@@ -80,7 +83,8 @@ impl StoredRing {
         }
         let mut blocks = Vec::new();
         for (key, record) in records.range(&ring.prefix(Kind::ActivityBlock), None) {
-            let (head, value) = (Head::of(&record.value)?, Some(record.value.clone()));
+            let head = Head::of(&record.value)?;
+            let value = Some(record.value.clone());
             blocks.push(Block { key: key.into(), stored: Some(record.clone()), value, head });
         }
         blocks.sort_by_key(|it| Reverse((it.head.newest_us, it.head.oldest_us)));
@@ -157,7 +161,8 @@ impl StoredRing {
             entries.extend(block.entries()?);
             block.set(&Entries::new(), false)?;
         }
-        let (parts, mut free) = (activity_block::divide(entries), places.rev());
+        let parts = activity_block::divide(entries);
+        let mut free = places.rev();
         // The mark goes to the first block that begins no earlier, so that it never promises more.
         let oldest_us = |part: &Entries| part.keys().next_back().and_then(|name| time_of(name));
         let last = parts.len().saturating_sub(1);
@@ -171,7 +176,8 @@ impl StoredRing {
             }
             // The hash keeps the key apart from that of a block which another cluster began with the same entry.
             let value = activity_block::pack(&part, is_cut);
-            let (head, prefix) = (Head::of(&value)?, self.ring.prefix(Kind::ActivityBlock));
+            let head = Head::of(&value)?;
+            let prefix = self.ring.prefix(Kind::ActivityBlock);
             let mut key = format!("{prefix}{}{:08x}", inverted(head.oldest_us), crc32fast::hash(&value));
             while self.blocks.iter().any(|it| it.key == key) {
                 key.push('+');
@@ -183,8 +189,11 @@ impl StoredRing {
 
     /// Takes out the entries that have expired or exceed the ring's bound. Returns true if a log store has missed one.
     fn trim(&mut self) -> ServiceResult<bool> {
-        let (entries_max, expired_us) = (self.ring.entries_max(), self.now_us - RETENTION_US);
-        let (mut count, mut trimmed, mut has_dropped) = (self.staying, 0, false);
+        let entries_max = self.ring.entries_max();
+        let expired_us = self.now_us - RETENTION_US;
+        let mut count = self.staying;
+        let mut trimmed = 0;
+        let mut has_dropped = false;
         for block in self.blocks.iter_mut().filter(|it| it.value.is_some()) {
             let Head { count: before, oldest_us, is_cut, .. } = block.head;
             if count + before <= entries_max && oldest_us >= expired_us || trimmed == TRIMMED_MAX {

@@ -105,7 +105,8 @@ impl<T> Page<T> {
 
     /// Pages a short list that is in memory. Each item comes with its unique position.
     pub fn of(mut items: Vec<(String, T)>, request: &PageRequest) -> ServiceResult<Page<T>> {
-        let (after, limit) = (request.position()?, request.limit()?);
+        let after = request.position()?;
+        let limit = request.limit()?;
         items.retain(|(position, _)| Some(position) > after.as_ref());
         items.sort_by(|a, b| a.0.cmp(&b.0));
         let next = (items.len() > limit).then(|| cursor(&items[limit - 1].0));

@@ -64,10 +64,11 @@ pub fn accounts(view: &View<'_>, address: &str) -> ServiceResult<Vec<Person>> {
 /// Mails a link if `address` has an account. The result must not reach the one who asked.
 pub fn send(tx: &mut Transaction<'_>, address: &str, site: &Site) -> ServiceResult<()> {
     let person = accounts(tx, address)?.into_iter().next().ok_or(NotFound)?;
-    let (to, Site { url, name, .. }) =
-        (mailbox_of(tx, &person)?.ok_or(NotFound)?, site.of(tx, &person.realm)?);
+    let to = mailbox_of(tx, &person)?.ok_or(NotFound)?;
+    let Site { url, name, .. } = site.of(tx, &person.realm)?;
     LINKS.spend(tx, address)?;
-    let (token, expires_at) = (tx.new_token(), tx.now().plus(LINK_MINUTES * 60));
+    let token = tx.new_token();
+    let expires_at = tx.now().plus(LINK_MINUTES * 60);
     tx.put_until(&key(&token), &PasswordLink { address: address.into(), expires_at }, expires_at)?;
     let text = format!(
         "Open this link to choose a new password for {name}:\n\n{url}/password/{token}\n\n\

@@ -24,7 +24,9 @@ pub struct Pasted {
 
 /// Splits at `separators`, except within quotes or parentheses that are closed again.
 fn split<'t>(text: &'t str, separators: &[char]) -> Vec<&'t str> {
-    let (mut parts, mut start, mut closer) = (Vec::new(), 0, None);
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut closer = None;
     let last_parenthesis = text.rfind(')');
     // A quote right before a word opens the next name, and closes nothing.
     let is_closed =
@@ -101,7 +103,8 @@ impl Pasted {
                 || line.ends_with(':') && !line.ends_with("::");
             let comment = [" # ", "\t#", " //"].iter().filter_map(|it| line.find(it)).min();
             let (list, remark) = line.split_at(if is_remark { 0 } else { comment.unwrap_or(line.len()) });
-            let ((heading, list), earlier) = (split_heading(list), pasted.entries.len());
+            let (heading, list) = split_heading(list);
+            let earlier = pasted.entries.len();
             pasted.leave_out(heading);
             pasted.add_all(list);
             pasted.leave_out(remark);
@@ -153,7 +156,9 @@ impl Pasted {
             Some((name, address)) => (name, Some(trim(address))),
             None => (item, None),
         };
-        let (mut others, mut follows_word, earlier) = (Vec::new(), false, self.entries.len());
+        let mut others = Vec::new();
+        let mut follows_word = false;
+        let earlier = self.entries.len();
         let is_sentence = text
             .split_whitespace()
             .any(|it| it.contains(char::is_alphabetic) && !it.contains('@') && !is_host(it));

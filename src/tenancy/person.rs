@@ -167,8 +167,8 @@ impl Person {
         names: &[String],
     ) -> ServiceResult<Vec<Person>> {
         let Some(customer) = CustomerId::parse(&holder.customer) else { return Ok(Vec::new()) };
-        let (family, names) =
-            (place::family(view, holder), BTreeSet::from_iter(names.iter().map(String::as_str)));
+        let family = place::family(view, holder);
+        let names = BTreeSet::from_iter(names.iter().map(String::as_str));
         let mut all = view.all(&Person::prefix(&Realm::Customer(customer)))?;
         all.retain(|it| {
             it.address.rsplit_once('@').is_some_and(|(name, domain)| {

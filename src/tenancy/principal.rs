@@ -166,7 +166,8 @@ impl Principal {
     fn of_person(view: &View<'_>, reference: &PersonRef) -> ServiceResult<Principal> {
         let person = view.get(&reference.key())?.ok_or(Unauthenticated)?;
         let mut principal = Self::with_role(view, person.actor(), person.realm, person.role)?;
-        (principal.withheld, principal.customers) = (person.withheld, person.customers);
+        principal.withheld = person.withheld;
+        principal.customers = person.customers;
         principal.permissions.retain(|it| person.withheld.is_none_or(|least| it.detail() < Some(least)));
         let domains = person.role.is_per_domain().then_some(person.domains);
         Ok(Principal { domains, person: Some(reference.clone()), zone: person.zone, ..principal })
@@ -303,7 +304,8 @@ impl Principal {
     /// Decides whether the caller may use `permission` at a customer. Every way to a customer's mail asks this.
     fn require_at(&self, view: &View<'_>, customer: &Customer, permission: Permission) -> ServiceResult<()> {
         self.require(permission)?;
-        let (detail, is_staff) = (permission.detail(), self.actor.is_staff);
+        let detail = permission.detail();
+        let is_staff = self.actor.is_staff;
         let refusal = if detail.is_some() && is_staff && !self.actor.us_person {
             "Staff must be marked as US persons to see who writes to a customer."
         } else if detail == Some(Detail::Content) && is_staff && !customer.admits_reading(view.now()) {

@@ -104,7 +104,8 @@ impl Retention {
     /// Changes the days. Fewer count only after a week.
     pub fn choose(&mut self, days: u64, now: Timestamp) {
         let former = FormerRetention { days: self.days_at(now), until: now.plus(NOTICE_DAYS * DAY_S) };
-        (self.days, self.former) = (days, (days < former.days).then_some(former));
+        self.days = days;
+        self.former = (days < former.days).then_some(former);
     }
 
     /// True if the archive of `day`, counted from 1970, may be deleted.
@@ -146,7 +147,8 @@ mod tests {
 
     #[test]
     fn a_day_goes_to_the_second_and_no_shortening_counts_within_a_week() {
-        let (mut it, at) = (Retention::default(), |day: u64| Timestamp(day * DAY_S));
+        let mut it = Retention::default();
+        let at = |day: u64| Timestamp(day * DAY_S);
         let goes_at =
             |it: &Retention, day| it.lets_go(0, at(day)) && !it.lets_go(0, Timestamp(at(day).0 - 1));
         assert!(goes_at(&it, 1 + DEFAULT_DAYS));

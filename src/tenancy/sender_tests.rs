@@ -27,8 +27,9 @@ fn block(sender: &str) -> SenderEntry {
 }
 
 fn plan(bench: &Bench) -> Rewrite {
-    let (mut walk, mut lists, mut stored) =
-        (Walk::over(Kind::Sender), BTreeSet::new(), StoredLists::default());
+    let mut walk = Walk::over(Kind::Sender);
+    let mut lists = BTreeSet::new();
+    let mut stored = StoredLists::default();
     while !walk.is_over() {
         walk.find_single_senders(&bench.view(), &mut lists);
     }
@@ -59,9 +60,12 @@ fn act(tx: &mut Transaction<'_>, random: usize) {
         "é@far.example",
     ];
     let [act, mailbox, sender, domain, kind] = [0, 4, 8, 16, 20].map(|shift| random >> shift);
-    let (mailbox, sender) = (MAILBOXES[mailbox % 4], SENDERS[sender % 6]);
+    let mailbox = MAILBOXES[mailbox % 4];
+    let sender = SENDERS[sender % 6];
     let [here, there] = [domain, domain + 1].map(|it| holder(["a.example", "b.example"][it % 2]));
-    let (key, name, bob) = (senders::list(&here, mailbox).key(sender), "ann".to_owned(), "bob".to_owned());
+    let key = senders::list(&here, mailbox).key(sender);
+    let name = "ann".to_owned();
+    let bob = "bob".to_owned();
     match act % 16 {
         0..7 => {
             let (action, network) = match kind % 3 {
@@ -107,7 +111,8 @@ fn observe(view: &View<'_>) -> Vec<String> {
 #[test]
 fn every_change_and_life_event_has_the_same_effect_on_packed_lists() {
     for seed in 0..6 {
-        let (mut plain, mut packed) = (Bench::new(), Bench::new());
+        let mut plain = Bench::new();
+        let mut packed = Bench::new();
         for step in 0..150 {
             let random = crc32fast::hash(secret::hash(&format!("{seed}/{step}")).as_bytes()) as usize;
             let [expected, found] = [&mut plain, &mut packed].map(|bench| {
@@ -128,7 +133,8 @@ fn every_change_and_life_event_has_the_same_effect_on_packed_lists() {
 
 #[test]
 fn a_packed_sender_takes_an_eighth_and_what_does_not_fit_stays_whole() {
-    let (mut bench, here) = (Bench::new(), holder("a.example"));
+    let mut bench = Bench::new();
+    let here = holder("a.example");
     let used = |bench: &Bench| bench.view().queue().record_usage(Partition::Settings).0;
     let short = Vec::from_iter((0..LIST_MAX).map(|n| block(&format!("offers{n:03}.example"))));
     bench.change(|tx| senders::put(tx, &here, None, &short)).unwrap();
@@ -156,9 +162,11 @@ fn a_packed_sender_takes_an_eighth_and_what_does_not_fit_stays_whole() {
 #[test]
 fn a_removal_that_races_with_the_packing_is_not_lost() {
     for packs_first in [true, false] {
-        let (mut bench, here) = (Bench::new(), holder("a.example"));
+        let mut bench = Bench::new();
+        let here = holder("a.example");
         bench.change(|tx| senders::put(tx, &here, None, &[block("far.example")])).unwrap();
-        let (key, rewrite) = (senders::list(&here, None).key("far.example"), plan(&bench));
+        let key = senders::list(&here, None).key("far.example");
+        let rewrite = plan(&bench);
         let removal = bench.prepare(|tx| packed_senders::remove(tx, key.as_str())).1;
         let packing = bench.prepare(|tx| rewrite.apply(tx)).1;
         let order = if packs_first { [packing, removal] } else { [removal, packing] };

@@ -15,7 +15,8 @@ const HASH_CHARS: usize = 16;
 /// Notes that `session` sends the form `id`. Fails with [`ServiceError::Changed`] if it has before.
 pub fn add(tx: &mut Transaction<'_>, session: &Session, id: &str) -> ServiceResult<()> {
     let key = Key::<Vec<String>>::new(Kind::SentForms, &session.id);
-    let (mut sent, hash) = (tx.get(&key)?.unwrap_or_default(), secret::hash(id)[..HASH_CHARS].to_string());
+    let mut sent = tx.get(&key)?.unwrap_or_default();
+    let hash = secret::hash(id)[..HASH_CHARS].to_string();
     if sent.contains(&hash) {
         return Err(ServiceError::Changed);
     }

@@ -99,7 +99,8 @@ impl SentMail {
 
     /// Writes a new test mail. The caller adds its message to the same transaction.
     pub fn add(tx: &mut Transaction<'_>, domain: &Domain, to: String) -> ServiceResult<SentMail> {
-        let (prefix, claim) = (Self::prefix(&domain.name), domain.proof_token.clone());
+        let prefix = Self::prefix(&domain.name);
+        let claim = domain.proof_token.clone();
         tx.guard(&prefix);
         let number = Self::all(tx, domain)?.iter().map(|mail| mail.number + 1).max().unwrap_or(0);
         for old in tx.all(&prefix)? {

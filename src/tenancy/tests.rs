@@ -61,7 +61,8 @@ impl Bench {
 
     pub(super) fn customer(&mut self, restricted: bool) -> Customer {
         self.change(|tx| {
-            let (created_at, support_access_until) = (tx.now(), Some(tx.now().plus(60)));
+            let created_at = tx.now();
+            let support_access_until = Some(tx.now().plus(60));
             let customer = Customer {
                 id: tx.new_id(),
                 name: "Clinic".into(),
@@ -155,7 +156,8 @@ fn a_quota_holds_when_two_changes_race() {
 #[test]
 fn a_change_does_not_commit_after_its_author_was_removed() {
     let mut bench = Bench::new();
-    let (id, (invited, credential)) = (bench.customer(false).id, bench.support(false));
+    let id = bench.customer(false).id;
+    let (invited, credential) = bench.support(false);
     let (_, effects) = bench.prepare(|tx| {
         Principal::resolve(tx, &credential).unwrap();
         domain::claim(tx, &id, "name", "late.example").unwrap()
@@ -167,8 +169,9 @@ fn a_change_does_not_commit_after_its_author_was_removed() {
 #[test]
 fn consent_session_and_invitation_end_on_time() {
     let mut bench = Bench::new();
-    let (customer, (invited, credential), start_s) =
-        (bench.customer(false), bench.support(true), bench.now_s);
+    let customer = bench.customer(false);
+    let (invited, credential) = bench.support(true);
+    let start_s = bench.now_s;
     let support = Principal::resolve(&bench.view(), &credential).unwrap();
     let ends_s = [60, session::SESSION_S, invitation::INVITATION_S];
     for age_s in ends_s.into_iter().flat_map(|end_s| [end_s - 1, end_s]) {
@@ -216,7 +219,8 @@ fn mailbox_edits_displace_only_each_other_and_the_reach_says_so() {
         bench.change(|tx| activity::record(tx, ActivityKind::Change, &actor, None, event));
         bench.now_s += 1;
     }
-    let (view, request) = (bench.view(), PageRequest::default());
+    let view = bench.view();
+    let request = PageRequest::default();
     let reach = activity::reach(&view, &Realm::Staff, false).unwrap();
     for (topic, count, since) in [(Access, 1, None), (Mailboxes, 2000, Some(Timestamp(start_s + 11)))] {
         let excerpt = Excerpt::read(&view, &Realm::Staff, false, (None, Some(topic)), &request).unwrap();
@@ -230,7 +234,8 @@ fn mailbox_edits_displace_only_each_other_and_the_reach_says_so() {
 
 #[test]
 fn a_long_search_continues_on_the_next_page() {
-    let (mut bench, prefix) = (Bench::new(), Prefix::<usize>::new(Kind::Drill, ""));
+    let mut bench = Bench::new();
+    let prefix = Prefix::<usize>::new(Kind::Drill, "");
     let last = paging::SCAN_MAX;
     bench.change(|tx| (0..=last).try_for_each(|n| tx.put(&prefix.key(&format!("{n:05}")), &n))).unwrap();
     let page =
@@ -247,7 +252,8 @@ fn restricted_customers_cost_unmarked_staff_no_work() {
         let credential = bench.support(us_person).1;
         bench.customer(false);
         let hidden = (0..restricted_count).fold(CustomerId::from([0; 10]), |_, _| bench.customer(true).id);
-        let (mut search, view) = (CustomerSearch::default(), bench.view());
+        let mut search = CustomerSearch::default();
+        let view = bench.view();
         while !search.update(&bench.view()) {}
         let support = Principal::resolve(&view, &credential).unwrap();
         let find = |q: &str| search.find(&PageRequest { q: Some(q.into()), ..Default::default() }, us_person);
@@ -261,14 +267,17 @@ fn restricted_customers_cost_unmarked_staff_no_work() {
 
 #[test]
 fn the_search_follows_each_change_of_a_customer_even_after_it_has_missed_many() {
-    let (mut bench, mut search) = (Bench::new(), CustomerSearch::default());
+    let mut bench = Bench::new();
+    let mut search = CustomerSearch::default();
     let all = Vec::from_iter((0..3).map(|_| bench.customer(false)));
     let mut find = |bench: &Bench, q: &str, us_person| {
         while !search.update(&bench.view()) {}
-        let (mut request, mut found) = (PageRequest { q: Some(q.into()), limit: Some(2), after: None }, 0);
+        let mut request = PageRequest { q: Some(q.into()), limit: Some(2), after: None };
+        let mut found = 0;
         loop {
             let page = search.find(&request, us_person).unwrap();
-            (found, request.after) = (found + page.items.len(), page.next);
+            found = found + page.items.len();
+            request.after = page.next;
             if request.after.is_none() {
                 return found;
             }

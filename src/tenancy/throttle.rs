@@ -99,7 +99,9 @@ mod tests {
 
     #[test]
     fn thirty_guesses_get_slower_despite_logins_between_them() {
-        let (mut throttle, guesser, mut now_s) = (Throttle::new(5), pair("a", "192.0.2.1"), 0);
+        let mut throttle = Throttle::new(5);
+        let guesser = pair("a", "192.0.2.1");
+        let mut now_s = 0;
         let mut waits = Vec::new();
         for _ in 0..30 {
             throttle.attempt(guesser, now_s).unwrap();

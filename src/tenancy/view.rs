@@ -183,8 +183,10 @@ impl<'a> View<'a> {
         request: &PageRequest,
         keep: &dyn Fn(&T) -> bool,
     ) -> ServiceResult<Page<T>> {
-        let (after, limit) = (request.position()?, request.limit()?);
-        let (mut items, mut last_kept) = (Vec::new(), "");
+        let after = request.position()?;
+        let limit = request.limit()?;
+        let mut items = Vec::new();
+        let mut last_kept = "";
         let touched_max = self.touched() + TOUCHED_MAX;
         for (scanned, (name, bytes)) in (1..).zip(self.scan(prefix.as_str(), after.as_deref())) {
             let item = decode(bytes)?;

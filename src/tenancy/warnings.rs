@@ -155,7 +155,8 @@ pub fn of_accounts(view: &View<'_>, holder: &QuarantineOwner, names: &[String]) 
 pub fn of_regrouping(holder: &QuarantineOwner, plan: &Regrouping) -> Vec<String> {
     let warn = |names: Vec<&String>, nouns, effect| {
         let shown = Vec::from_iter(names.iter().take(SHOWN_MAX).map(|name| plan.line(name, &holder.domain)));
-        let (shown, more) = (shown.join(", "), if names.len() > SHOWN_MAX { ", …" } else { "" });
+        let shown = shown.join(", ");
+        let more = if names.len() > SHOWN_MAX { ", …" } else { "" };
         (!names.is_empty())
             .then(|| format!("{} another mailbox: {shown}{more}. {effect}", number(names.len(), nouns)))
     };
@@ -221,7 +222,8 @@ pub fn of_new_alias(view: &View<'_>, holder: &QuarantineOwner, main: &str) -> Se
         own.quarantine_days.0,
         messages(quarantined(view, holder))
     );
-    let (has_list, earlier) = (view.queue().list_for(&holder.domain).is_some(), quarantined(view, holder));
+    let has_list = view.queue().list_for(&holder.domain).is_some();
+    let earlier = quarantined(view, holder);
     let shared = match view.queue().mailbox_lists().contains_key(&holder.domain) {
         true => format!(
             "Each user of {} will see the log and the quarantine ({}) of the same name in this domain's list. First \

@@ -50,7 +50,9 @@ fn floor(dir: &Path, delay: Duration, bytes: usize) -> (f64, Duration, Duration)
     file.write_zeros(0, BURST_SEGMENT).unwrap();
     file.sync_data().unwrap();
     let octets = vec![0x5a; bytes];
-    let (began, mut each, mut at) = (Instant::now(), Vec::new(), 0);
+    let began = Instant::now();
+    let mut each = Vec::new();
+    let mut at = 0;
     while began.elapsed() < seconds() {
         let one = Instant::now();
         file.write_at(&octets, at).unwrap();
@@ -103,7 +105,8 @@ fn burst(dir: &Path, delay: Duration, octets: usize, bytes: usize) -> Duration {
         };
         log.append(vec![entry], Box::new(done));
     };
-    let (began, count) = (Instant::now(), octets / bytes);
+    let began = Instant::now();
+    let count = octets / bytes;
     (0..count.min(256)).for_each(append);
     for done in 0..count {
         told.recv().unwrap();
@@ -121,7 +124,9 @@ fn appends(dir: &Path, delay: Duration, waiters: usize, bytes: usize) -> (f64, D
     let durable = Arc::new(AtomicU64::new(0));
     let (tell, told) = channel();
     let append = |index: u64| {
-        let (tell, durable, began) = (tell.clone(), durable.clone(), Instant::now());
+        let tell = tell.clone();
+        let durable = durable.clone();
+        let began = Instant::now();
         let at = LogPosition { term: Term(1), index: LogIndex(index) };
         let entry = Entry { at, head: Bytes::from_static(&[7; 120]), body: body.clone() };
         let done = move |result: Result<(), _>| {
@@ -131,7 +136,9 @@ fn appends(dir: &Path, delay: Duration, waiters: usize, bytes: usize) -> (f64, D
         };
         log.append(vec![entry], Box::new(done));
     };
-    let (began, mut next, mut each) = (Instant::now(), 0, Vec::new());
+    let began = Instant::now();
+    let mut next = 0;
+    let mut each = Vec::new();
     (0..waiters).for_each(|_| {
         append(next);
         next += 1;

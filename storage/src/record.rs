@@ -257,7 +257,8 @@ pub fn read_header(bytes: &[u8], segment: SegmentId, offset: u32) -> Result<Head
         return Err(Invalid::Bad("the header belongs to another place"));
     }
     let kind = Kind::parse(header[5]).ok_or(Invalid::Bad("unknown kind"))?;
-    let (head_bytes, body_bytes) = (u32_at(header, 8), u32_at(header, 12));
+    let head_bytes = u32_at(header, 8);
+    let body_bytes = u32_at(header, 12);
     let head_bytes_max = HEAD_BYTES_MAX + key.map_or(0, |_| ENCRYPTION_OVERHEAD);
     if head_bytes as usize > head_bytes_max || body_bytes as usize > BODY_BYTES_MAX {
         return Err(Invalid::Bad("a length is out of bounds"));
@@ -310,7 +311,8 @@ impl Header {
             return Err(Invalid::Bad("the head's CRC is wrong"));
         }
         let Some(key) = self.key else {
-            let (head_crc, body_crc) = (self.stored_head_crc, self.stored_body_crc);
+            let head_crc = self.stored_head_crc;
+            let body_crc = self.stored_body_crc;
             return Ok(Head { text: Cow::Borrowed(stored), head_crc, body_crc });
         };
         if !keys.can_decrypt(key) {
@@ -464,7 +466,8 @@ mod tests {
             let mut bad = out.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
             let crc = |part: &[u8]| crc32fast::hash(part).to_le_bytes();
-            let (head, body) = (crc(&bad[HEADER_BYTES..body_at]), crc(&bad[body_at..body_at + 5]));
+            let head = crc(&bad[HEADER_BYTES..body_at]);
+            let body = crc(&bad[body_at..body_at + 5]);
             bad[44..48].copy_from_slice(&head);
             bad[48..52].copy_from_slice(&body);
             let header = crc(&bad[..60]);

@@ -100,7 +100,8 @@ mod tests {
     #[test]
     fn membership_decides_each_kind_of_request() {
         let peers = [Member, Unconfirmed, Outsider, Fenced];
-        let (members, leaders) = ([true, false, false, false], [true, true, false, false]);
+        let members = [true, false, false, false];
+        let leaders = [true, true, false, false];
         let unfenced = [true, true, true, false];
         let vote = Vote::default();
         let candidacy = VoteRequest { vote, last: None, transfer: false };

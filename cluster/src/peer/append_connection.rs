@@ -60,7 +60,8 @@ impl AppendConnection {
 
     /// Sends a request. Cancelling this call leaves the connection unusable.
     pub(super) async fn send(&mut self, mut request: AppendEntriesRequest<TypeConfig>) -> Result<(), String> {
-        let (vote, now) = (stored_vote(&request.vote), clock::now());
+        let vote = stored_vote(&request.vote);
+        let now = clock::now();
         if self.in_flight() == 0 {
             self.waiting_since = now;
         }
@@ -94,7 +95,8 @@ impl AppendConnection {
             AppendAnswer::Conflict(at) => Err(AppendError::Conflict { log_id: log_id(at), hint: None }),
             AppendAnswer::HigherVote(vote) => Err(AppendError::HigherVote(raft_vote(&vote))),
         };
-        let (sent, now) = (self.unanswered.answer().ok_or("an answer without a request")?, clock::now());
+        let sent = self.unanswered.answer().ok_or("an answer without a request")?;
+        let now = clock::now();
         self.waiting_since = now;
         // A conflict counts too, because the follower renews its promise before it compares logs.
         if !matches!(answer, Err(AppendError::HigherVote(_))) {

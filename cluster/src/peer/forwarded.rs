@@ -172,8 +172,11 @@ mod tests {
 
     #[test]
     fn only_the_forwarder_gets_an_entry_without_its_body_and_only_once() {
-        let (leader, follower) = (Forwarders::default(), KeptBodies::default());
-        let (own, other, answered) = (proposal("own", 1), proposal("other", 2), proposal("answered", 3));
+        let leader = Forwarders::default();
+        let follower = KeptBodies::default();
+        let own = proposal("own", 1);
+        let other = proposal("other", 2);
+        let answered = proposal("answered", 3);
         let _guards = (follower.keep(&own), leader.note(2, &own), leader.note(3, &other));
         drop((follower.keep(&answered), leader.note(2, &answered)));
         let whole = entries(&[&other, &own, &answered]);
@@ -189,7 +192,8 @@ mod tests {
 
     #[test]
     fn p1_no_entry_gets_a_body_other_than_the_leaders() {
-        let (leaders, longer) = (proposal("a", 1), Bytes::from(vec![1; BODY_BYTES_MIN + 1]));
+        let leaders = proposal("a", 1);
+        let longer = Bytes::from(vec![1; BODY_BYTES_MIN + 1]);
         let without = Proposal { body: Bytes::new(), ..leaders.clone() };
         let restores = |kept: &Proposal, place| {
             let follower = KeptBodies::default();
@@ -206,7 +210,8 @@ mod tests {
 
     #[test]
     fn answered_bodies_are_bounded_in_number_bytes_and_time() {
-        let (mut kept, now) = (Kept::default(), clock::now());
+        let mut kept = Kept::default();
+        let now = clock::now();
         for (bytes, most) in [(BODY_BYTES_MIN, ANSWERED_MAX), (ANSWERED_BYTES_MAX / 4, 4)] {
             let body = Bytes::from(vec![0; bytes]);
             for command in (0..=most).map(|n| Bytes::from(n.to_string())) {

@@ -337,7 +337,8 @@ pub(crate) fn entries(head: &AppendHead, mut raw: Bytes) -> Result<Vec<Entry>, B
         if at.index.0 != next {
             return Err(BadFrame(format!("entry {} is sent where entry {next} is due", at.index.0)));
         }
-        let (head_bytes, body_bytes) = (*head_bytes as usize, *body_bytes as usize);
+        let head_bytes = *head_bytes as usize;
+        let body_bytes = *body_bytes as usize;
         if head_bytes + body_bytes > raw.len() {
             return Err(BadFrame("an entry is longer than its frame".into()));
         }
@@ -354,7 +355,8 @@ mod tests {
 
     fn framed(previous: Option<LogPosition>, entries: Vec<Entry>) -> BytesMut {
         let (head, raw) = append(Vote::default(), previous, previous, entries);
-        let (mut out, raw) = (BytesMut::new(), raw.concat());
+        let mut out = BytesMut::new();
+        let raw = raw.concat();
         put_head(&mut out, 0, &head, raw.len());
         out.extend(raw);
         out

@@ -82,7 +82,8 @@ impl HeartbeatTask {
     /// Pipelines heartbeats until the connection ends, so that a slow follower keeps hearing them.
     async fn exchange(&mut self, mut connection: AppendConnection, first: Heartbeat) -> Result<(), String> {
         let time_limit = first.time_limit;
-        let (mut next, mut waiting) = (Some(first), VecDeque::new());
+        let mut next = Some(first);
+        let mut waiting = VecDeque::new();
         loop {
             if let Some(heartbeat) = next.take().filter(|heartbeat| !heartbeat.answer.is_closed()) {
                 if waiting.len() == HEARTBEATS_IN_FLIGHT_MAX {
@@ -163,7 +164,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_unanswered_heartbeat_does_not_hold_back_the_next() {
         let (sender, _unread) = mpsc::channel(1);
-        let (sender, interval) = (HeartbeatSender(sender), Duration::from_millis(100));
+        let sender = HeartbeatSender(sender);
+        let interval = Duration::from_millis(100);
         // The first waits for its answer, and the second for room.
         for _ in 0..2 {
             let vote = Vote::new_committed(1, 1);
@@ -176,7 +178,9 @@ mod tests {
 
     #[test]
     fn the_first_late_heartbeat_is_logged_at_once_and_the_next_are_summed() {
-        let (mut late, began, ms) = (LateAnswers::default(), clock::now(), Duration::from_millis);
+        let mut late = LateAnswers::default();
+        let began = clock::now();
+        let ms = Duration::from_millis;
         for (second, took, warning) in [
             (0, 100, None),
             (1, 150, Some((1, ms(150)))),

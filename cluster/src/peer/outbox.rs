@@ -83,7 +83,8 @@ mod tests {
         let parts = Vec::from_iter((1..).zip(lengths).map(|(fill, bytes)| Bytes::from(vec![fill; bytes])));
         for room in [1, 7, SHARED_BYTES_MIN, 1 << 20] {
             let (mut writer, reader) = tokio::io::duplex(room);
-            let (mut outbox, mut reader) = (Outbox::default(), FrameReader::new(reader));
+            let mut outbox = Outbox::default();
+            let mut reader = FrameReader::new(reader);
             for _round in 0..2 {
                 (0..=parts.len()).for_each(|n| outbox.put(n as u64, &"head", parts[..n].to_vec()));
                 let receive = async {
@@ -101,7 +102,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_peer_that_reads_nothing_ends_the_send() {
-        let ((mut writer, _reader), mut outbox) = (tokio::io::duplex(1), Outbox::default());
+        let (mut writer, _reader) = tokio::io::duplex(1);
+        let mut outbox = Outbox::default();
         outbox.put(0, &"head", Vec::new());
         let sent = outbox.send(&mut writer, Duration::from_millis(1)).await;
         assert_eq!(sent, Err("sending made no progress".into()));

@@ -38,7 +38,8 @@ mod tests {
 
     #[test]
     fn p6_only_a_body_that_blocks_commits_may_use_the_reserve() {
-        let (mut refused, start) = (RefusedBody::default(), clock::now());
+        let mut refused = RefusedBody::default();
+        let start = clock::now();
         let at = |index| LogPosition { term: Term(1), index: LogIndex(index) };
         for (second, body, commit, blocks) in [
             (0, 5, 4, false),

@@ -24,7 +24,9 @@ pub(super) fn has_room(inner: &ClusterShared, request: &AppendEntriesRequest<Typ
     if inner.has_room_for(bodies.sum(), 0) {
         return true;
     }
-    let (mut more, mut draining, mut first_mail) = (0, 0, None);
+    let mut more = 0;
+    let mut draining = 0;
+    let mut first_mail = None;
     for entry in &request.entries {
         let at = position(&entry.log_id);
         let EntryPayload::Normal(proposal) = &entry.payload else { continue };

@@ -42,12 +42,14 @@ const HANDSHAKES_MAX: usize = 256;
 /// Accepts peer connections until the node stops. Requests are read, and proposals answered, on the
 /// runtime `forwarded`.
 pub(crate) async fn serve(listener: Listener, cluster: Cluster, forwarded: Handle) {
-    let (slots, handshakes) =
-        (Arc::new(Semaphore::new(CONNECTIONS_MAX)), PendingHandshakes::new(HANDSHAKES_MAX));
+    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let handshakes = PendingHandshakes::new(HANDSHAKES_MAX);
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
-                let (cluster, slots, forwarded) = (cluster.clone(), slots.clone(), forwarded.clone());
+                let cluster = cluster.clone();
+                let slots = slots.clone();
+                let forwarded = forwarded.clone();
                 let handshake = handshakes.enter();
                 tokio::spawn(async move {
                     if let Err(why) = serve_connection(stream, handshake, slots, cluster, forwarded).await {
@@ -96,7 +98,8 @@ async fn serve_connection(
         let why = format!("node {from} of cluster {cluster} looks for node {to}");
         // The peer tries again several times a second.
         WARNED.call_once(|| {
-            let (id, own) = (local.id, &local.cluster);
+            let id = local.id;
+            let own = &local.cluster;
             tracing::warn!("{why}, but this is node {id} of cluster {own}; compare [cluster] id and peers");
         });
         return Err(why);
@@ -208,7 +211,8 @@ async fn serve_requests(
         loop {
             let frame = reader.next().await?;
             let permit = slots.clone().acquire_owned().await.map_err(|e| e.to_string())?;
-            let (cluster, responses) = (cluster.clone(), responses.clone());
+            let cluster = cluster.clone();
+            let responses = responses.clone();
             let request: PeerRequest = match frame.head("request") {
                 Ok(request) => request,
                 // A newer version may send requests unknown to this one.

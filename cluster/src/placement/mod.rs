@@ -41,7 +41,8 @@ pub const LABELS_MIN: usize = 2;
 
 /// Whether these nodes stand on at least two power labels and two network labels (P2).
 pub fn is_placed<'a>(nodes: impl IntoIterator<Item = &'a Placement>) -> bool {
-    let (mut powers, mut networks) = (BTreeSet::new(), BTreeSet::new());
+    let mut powers = BTreeSet::new();
+    let mut networks = BTreeSet::new();
     for placement in nodes {
         powers.insert(&placement.power);
         networks.insert(&placement.network);
@@ -77,8 +78,10 @@ mod tests {
     #[test]
     fn p2_placement_table() {
         for case in include_str!("../../testdata/placement.txt").split("\n\n") {
-            let (mut durable, mut members, mut committed, mut expected) =
-                (BTreeMap::new(), BTreeMap::new(), 0, None);
+            let mut durable = BTreeMap::new();
+            let mut members = BTreeMap::new();
+            let mut committed = 0;
+            let mut expected = None;
             for line in case.lines().filter(|l| !l.starts_with('#') && !l.is_empty()) {
                 let words: Vec<&str> = line.split_whitespace().collect();
                 match words[..] {

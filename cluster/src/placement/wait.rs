@@ -146,7 +146,8 @@ async fn run(
                     }
                 }
                 None => {
-                    (leading, known) = (None, None);
+                    leading = None;
+                    known = None;
                     for (_, waiters) in std::mem::take(&mut waiting) {
                         waiters.into_iter().for_each(|w| drop(w.send(Err(LeadershipLost))));
                     }

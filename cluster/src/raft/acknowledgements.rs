@@ -162,7 +162,8 @@ async fn confirm_snapshot(mut follower: Follower) -> Option<Vote> {
 #[tokio::test]
 async fn p2_a_snapshot_counts_only_once_the_follower_has_synced_its_entries() {
     let ((), store, state_machine) = Builder.build().await.unwrap();
-    let (log, network) = (store.log.clone(), scripted(Script::default()).0);
+    let log = store.log.clone();
+    let network = scripted(Script::default()).0;
     let raft = Raft::new(FOLLOWER, Arc::default(), network, store, state_machine).await.unwrap();
     assert!(raft.append_entries(append(0)).await.unwrap().is_ok());
 

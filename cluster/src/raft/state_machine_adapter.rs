@@ -166,7 +166,9 @@ impl StateMachineAdapter {
     /// The state of another store of this very process, as a snapshot that came in.
     async fn copy(&self, other: &StateMachineAdapter) -> Result<ReceivedSnapshot, io::Error> {
         let (at, mut outgoing) = other.snapshot().await;
-        let (mut assembler, mut rows, mut count) = (SnapshotAssembler::default(), Vec::new(), 0);
+        let mut assembler = SnapshotAssembler::default();
+        let mut rows = Vec::new();
+        let mut count = 0;
         while let Some(part) = outgoing.next().await? {
             rows.extend(assembler.add((0, at), count, part).map_err(io::Error::other)?);
             count += 1;

@@ -42,7 +42,8 @@ impl RecoveryFence {
             if !exists(disk, RECOVERED)? {
                 return Ok(RecoveryFence::default());
             }
-            let (file, mut prefix) = (disk.open(RECOVERED)?, [0; 6]);
+            let file = disk.open(RECOVERED)?;
+            let mut prefix = [0; 6];
             file.read_at(&mut prefix, 0)?;
             let mut payload = vec![0; u16::from_le_bytes([prefix[0], prefix[1]]).into()];
             file.read_at(&mut payload, prefix.len() as u64)?;
@@ -56,7 +57,8 @@ impl RecoveryFence {
 
     pub(crate) fn store(&self, disk: &dyn Disk) -> io::Result<()> {
         let payload = encode(self);
-        let (length, crc) = ((payload.len() as u16).to_le_bytes(), crc32fast::hash(&payload).to_le_bytes());
+        let length = (payload.len() as u16).to_le_bytes();
+        let crc = crc32fast::hash(&payload).to_le_bytes();
         replace(disk, RECOVERED, &[&length[..], &crc, &payload].concat())
     }
 }
@@ -106,7 +108,8 @@ mod tests {
             assert_eq!(RecoveryFence::load(&disk).unwrap(), RecoveryFence::default());
             fence.store(&disk).unwrap();
             assert_eq!(RecoveryFence::load(&disk).unwrap(), fence);
-            let (file, mut byte) = (disk.open(RECOVERED).unwrap(), [0]);
+            let file = disk.open(RECOVERED).unwrap();
+            let mut byte = [0];
             file.read_at(&mut byte, offset).unwrap();
             file.write_at(&[byte[0] ^ 1], offset).unwrap();
             assert!(RecoveryFence::load(&disk).is_err(), "offset {offset}");

@@ -109,7 +109,8 @@ pub fn force_sole_member(
     dropped: BTreeSet<u64>,
     delta: Delta,
 ) -> io::Result<()> {
-    let (at, id) = (recovery_position(found), found.identity.node);
+    let at = recovery_position(found);
+    let id = found.identity.node;
     let options = Options {
         segment_bytes: 0, // The directory exists and has its own.
         move_below_percent: 0,
@@ -131,7 +132,8 @@ pub fn force_sole_member(
     }
     let mut fence = RecoveryFence::load(&*disk).map_err(io::Error::other)?;
     fence.dropped.extend(dropped);
-    (fence.term, fence.is_unfinished) = (at.term, true);
+    fence.term = at.term;
+    fence.is_unfinished = true;
     fence.store(&*disk)?;
 
     let members = Members { configs: vec![[id].into()], nodes: [(id, member)].into() };

@@ -497,7 +497,8 @@ mod tests {
     #[test]
     fn p9_what_is_left_is_given_up_only_for_somebody_who_has_as_much() {
         let has = |has, last| PeerView { has: Some(has), last: Some(last), ..PeerView::default() };
-        let (short, long) = (has(at(2, 95), at(2, 95)), has(at(2, 100), at(2, 100)));
+        let short = has(at(2, 95), at(2, 95));
+        let long = has(at(2, 100), at(2, 100));
         let forgetful = has(at(2, 95), at(2, 100));
         let mine = Some(at(2, 100));
         let answers =

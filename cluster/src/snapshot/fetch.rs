@@ -75,7 +75,8 @@ pub(crate) async fn receive<'c>(
     let last_entry = cluster.inner.log.last().map(|at| at.index);
     let fetches = futures_util::stream::iter(0..wanted.len()).map(|n| {
         let index = wanted[n];
-        let (cluster, peer) = (cluster.clone(), peer.clone());
+        let cluster = cluster.clone();
+        let peer = peer.clone();
         async move {
             fetch_body(&cluster, &peer, LogPosition { term, index }, is_beyond_log(index, last_entry)).await
         }

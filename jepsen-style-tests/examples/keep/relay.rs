@@ -51,7 +51,8 @@ fn start_with_records(name_server: &str) -> Nodes {
     let first_name_server = panel.dns.address().to_string();
     let acme = panel.customer("Acme", "acme.example");
     let restricted = panel.restricted_customer("Orbital", "orbital.example");
-    let (admin, support) = (panel.administrator(&acme), panel.staff("support", &["--support"]));
+    let admin = panel.administrator(&acme);
+    let support = panel.staff("support", &["--support"]);
     let key = panel.key(&admin, &[]);
     let route =
         json!({ "hosts": [format!("relay.example:{}", panel.server_port())], "tls": "opportunistic" });

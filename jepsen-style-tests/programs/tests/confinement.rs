@@ -35,7 +35,8 @@ fn a_program_runs_only_for_a_test_that_asked_for_it() {
         fs::write(host.path().join(name), format!("#!/bin/sh\n{line}\n")).unwrap();
         fs::set_permissions(host.path().join(name), PermissionsExt::from_mode(0o755)).unwrap();
     }
-    let (installed, bare) = (host.path().as_os_str(), "".as_ref());
+    let installed = host.path().as_os_str();
+    let bare = "".as_ref();
     for (how, host_path, is_ci, passes, words) in [
         ("asks", installed, true, true, "the peer ran"),
         ("forgets", installed, false, false, "not found"),

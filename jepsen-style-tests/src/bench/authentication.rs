@@ -50,7 +50,9 @@ fn signing_postfix(dir: &Path, sink_port: u16) -> Option<(Postfix, Milter)> {
 /// If a program is missing, or the first message is refused.
 pub fn run(options: &Options) -> Result<(), String> {
     let panel = Panel::start_smarthost_with(&with_default_storage);
-    let (acme, sink, most) = (panel.customer("Acme", "acme.example"), &panel.server, 100_000_000);
+    let acme = panel.customer("Acme", "acme.example");
+    let sink = &panel.server;
+    let most = 100_000_000;
     panel.dns.set_ttl(3600);
     panel.dns.set("acme.example", "TXT", &["v=spf1 ip4:127.0.0.1 -all"]);
     panel.dns.set("_dmarc.acme.example", "TXT", &["v=DMARC1; p=reject"]);
@@ -62,8 +64,8 @@ pub fn run(options: &Options) -> Result<(), String> {
     login.connect(&panel.nodes, 1).send(SENDER, "bob@test.example", message)?;
     let signed = panel.wait_mail("bob", 0);
     sink.drain();
-    let (plain, earlier) =
-        (plain_cluster(binary(), sink), options.before.clone().map(|it| plain_cluster(it, sink)));
+    let plain = plain_cluster(binary(), sink);
+    let earlier = options.before.clone().map(|it| plain_cluster(it, sink));
     let (postfix, _milter) =
         signing_postfix(panel.nodes.dir(), panel.server_port()).ok_or("no Postfix or OpenDKIM")?;
 

@@ -90,7 +90,8 @@ impl Bench<'_> {
         let routes = String::from_iter((1..=900).map(|n| route(n, "bench.test", &self.sink)).chain(dead));
         std::fs::write(dir.join("routes.toml"), routes).map_err(|e| e.to_string())?;
         cluster.ask(&format!("apply {}/routes.toml --yes", dir.display()))?;
-        let (servers, messages) = (cluster.smtp(&[1, 2, 3]), self.options.messages);
+        let servers = cluster.smtp(&[1, 2, 3]);
+        let messages = self.options.messages;
         if case.name == DEAD.name {
             Load::run(&servers, "--domain dead.test --subdomains 100 --messages 3000")?;
         }
@@ -116,7 +117,8 @@ impl Bench<'_> {
         let storage = format!("[storage]\n{}", at_rest_key(dir.path()));
         let edit = move |id, text| with_default_storage(id, text).replace("[storage]", &storage);
         let fleet = site.fleet(Setup::new(&NAMES).without_relays(), port, edit);
-        let (panel, domain) = (fleet.panel(), "clinic.example");
+        let panel = fleet.panel();
+        let domain = "clinic.example";
         panel.dns.set_ttl(3600);
         let clinic = panel.relayed_customer("Clinic", domain, &["user1"]);
         // The load must be delivered, whatever points the model gives it.
@@ -164,7 +166,8 @@ impl Bench<'_> {
         if [REAL.name, AT_REST.name].contains(&case.name) {
             std::thread::sleep(Duration::from_secs(2));
         }
-        let (written, before) = (bytes_written(self.disk), cpu_seconds(pids));
+        let written = bytes_written(self.disk);
+        let before = cpu_seconds(pids);
         let report = Load::run(servers, &self.load_of(case, messages))?;
         // Erasing, indexing and unlinking count too.
         std::thread::sleep(Duration::from_secs(2));
@@ -203,7 +206,8 @@ impl Bench<'_> {
         ))?;
         let servers = cluster.smtp(&[1, 2, 3]);
         if case.name == "failover" {
-            let (leader, messages) = (cluster.leader()?, self.options.messages.max(20_000));
+            let leader = cluster.leader()?;
+            let messages = self.options.messages.max(20_000);
             let load = Load::start(&servers, &self.load_of(case, messages))?;
             std::thread::sleep(Duration::from_millis(1000));
             cluster.kill(leader);
@@ -272,7 +276,8 @@ impl Bench<'_> {
             Kind::Etcd => format!("etcd {version}, three nodes, by JSON"),
         };
         let dir = tempfile::tempdir_in(self.disk)?;
-        let (store, count) = (Store::start(kind, dir.path())?, self.options.messages / FEWER * 2);
+        let store = Store::start(kind, dir.path())?;
+        let count = self.options.messages / FEWER * 2;
         store.load(50, count / 10)?;
         let before = cpu_seconds(&store.pids());
         let (rate, p99) = store.load(50, count)?;
@@ -323,7 +328,8 @@ pub fn run(options: &Options) -> Result<(), String> {
         CASES.into_iter().filter(is_wanted).try_for_each(|case| bench.turn(case))?;
     }
     let caption = format!("Medians of {} turns on {}, which all processes share.", options.runs, hardware());
-    let (results, dir) = (bench.results, &options.dir);
+    let results = bench.results;
+    let dir = &options.dir;
     let table = format!("{}\n{caption}\n", results.table());
     let files = [
         ("md", table.clone()),

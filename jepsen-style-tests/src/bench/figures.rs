@@ -67,7 +67,8 @@ fn at(path: &Path) -> impl Fn(std::io::Error) -> String {
 /// Runs one benchmark, and keeps its output in `dir` as `NAME.md`.
 fn measure(dir: &Path, name: &str, words: &str) -> Result<(), String> {
     eprintln!("measuring {name}: {}", words.trim_end_matches(" --dir {dir}"));
-    let (scratch, began) = (dir.join(name), Instant::now());
+    let scratch = dir.join(name);
+    let began = Instant::now();
     drop(fs::remove_dir_all(&scratch));
     let mut command = hosts::secluded_self().ok_or("it needs root, util-linux, iproute2 and nftables")?;
     command.args(words.split(' ').map(|word| if word == "{dir}" { &scratch } else { Path::new(word) }));
@@ -132,7 +133,8 @@ fn publish(dir: &Path, page: &Path) -> Result<(), String> {
 /// # Errors
 /// If a benchmark fails, or the page lacks a place.
 pub fn run(options: &Options) -> Result<(), String> {
-    let (program, page) = (binary(), &options.page);
+    let program = binary();
+    let page = &options.page;
     fs::metadata(page).map_err(at(page))?;
     if let Some((_, package)) = COMPARED.iter().find(|(program, _)| !is_installed(program)) {
         return Err(format!("a program to compare with is missing; run `apt install {package}`"));

@@ -115,15 +115,16 @@ fn flood(panel: &Panel, door: &str) -> Result<(), String> {
 /// # Errors
 /// If a program is missing.
 pub fn run(options: &Options) -> Result<(), String> {
-    let (dir, milter) = (tempfile::tempdir().map_err(|why| why.to_string())?, free_port());
+    let dir = tempfile::tempdir().map_err(|why| why.to_string())?;
+    let milter = free_port();
     let (rspamd, clamd) =
         Rspamd::start_with_milter(dir.path(), milter).zip(Clamd::start(dir.path())).ok_or("no scanners")?;
     let doors = [(); 2].map(|()| format!("[::1]:{}", free_port()));
     let scoring = filtering(&section(rspamd.socket(), "".as_ref()), &doors[0], None);
     let sink = &scoring.server;
     let both = filtering(&section(rspamd.socket(), clamd.socket()), &doors[1], Some(sink.address()));
-    let (plain, earlier) =
-        (plain_cluster(binary(), sink), options.before.clone().map(|it| plain_cluster(it, sink)));
+    let plain = plain_cluster(binary(), sink);
+    let earlier = options.before.clone().map(|it| plain_cluster(it, sink));
     let settings = format!(
         "relayhost = [127.0.0.1]:{}\nin_flow_delay = 0\nsmtpd_milters = inet:127.0.0.1:{milter}\nmilter_default_action = tempfail\n",
         scoring.server_port()

@@ -49,7 +49,8 @@ pub fn run(options: &Options) -> Result<(), String> {
         let load = move || {
             std::thread::scope(|scope| {
                 for id in (0..CONNECTIONS).map(|n| 1 + n % 3) {
-                    let (send, address) = (&send, nodes.smtp(id));
+                    let send = &send;
+                    let address = nodes.smtp(id);
                     scope.spawn(move || send(id, &address));
                 }
             });

@@ -22,7 +22,8 @@ pub struct Options {
 
 /// Follows a search to its first item or its end. Returns the seconds, and whether it has found any.
 fn search(panel: &Panel, customer: &str, query: &str) -> (f64, bool) {
-    let (began, mut after) = (Instant::now(), String::new());
+    let began = Instant::now();
+    let mut after = String::new();
     loop {
         let page = panel.api().get(&format!("{customer}/logs?limit=50&q={query}{after}")).assert_ok().json();
         match page["next"].as_str().filter(|_| page["items"][0].is_null()) {
@@ -48,7 +49,8 @@ pub fn run(options: &Options) -> Result<(), String> {
     let id = panel.stranger(1).send_as(STRANGER, "ann@quiet.example")?;
     std::thread::scope(|scope| {
         for n in 0..4 {
-            let (panel, part) = (&panel, options.refusals / 4);
+            let panel = &panel;
+            let part = options.refusals / 4;
             scope.spawn(move || panel.refuse(1, "quiet.example", n * part..(n + 1) * part));
         }
     });
@@ -56,7 +58,8 @@ pub fn run(options: &Options) -> Result<(), String> {
     println!("The first message has outlasted {} refusals.\n", options.refusals);
 
     let all = [1, 2, 3].map(|id| panel.nodes.smtp(id)).join(",");
-    let (sink, messages) = (format!("127.0.0.1:{}", free_port()), options.messages);
+    let sink = format!("127.0.0.1:{}", free_port());
+    let messages = options.messages;
     panel.nodes.route("busy.example", &sink);
     let load =
         format!("--domain busy.example --connections 96 --recipients 10 --messages {messages} --sink {sink}");
@@ -77,7 +80,8 @@ pub fn run(options: &Options) -> Result<(), String> {
         [("From sending a message until it is found", "new"), ("From a refusal until it is found", "typo")]
     {
         let seconds = [0, 1, 2].map(|n| {
-            let (to, began) = (format!("{local}{n}@quiet.example"), Instant::now());
+            let to = format!("{local}{n}@quiet.example");
+            let began = Instant::now();
             drop(panel.stranger(n + 1).send_as(STRANGER, &to));
             wait_for(title, PATIENCE, || search(&panel, &quiet.path, &to).1);
             began.elapsed().as_secs_f64()

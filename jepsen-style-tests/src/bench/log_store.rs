@@ -32,7 +32,8 @@ pub fn run(&Options { messages }: &Options) -> Result<(), String> {
     let mut store = LogStore::prepare("vault", &[&panel.nodes], "").ok_or("it needs age, zstd and tar")?;
     panel.dns.set_ttl(3600);
     let busy = panel.relayed_customer("Busy", "busy.example", &["user1"]);
-    let (all, sink) = ([1, 2, 3].map(|id| panel.nodes.smtp(id)), format!("127.0.0.1:{}", free_port()));
+    let all = [1, 2, 3].map(|id| panel.nodes.smtp(id));
+    let sink = format!("127.0.0.1:{}", free_port());
     panel.api().delete(&format!("{}/mailboxes", busy.domain_path)).assert_ok();
     panel.nodes.route("busy.example", &sink);
     Load::run(&all.join(","), &format!("--domain busy.example --messages {messages} --sink {sink}"))?;
@@ -48,8 +49,9 @@ pub fn run(&Options { messages }: &Options) -> Result<(), String> {
         // A store that has fetched nothing is not behind, but reports that as a problem.
         report["problems"][0].is_null() && report["behind_s"].as_u64().is_some_and(|s| s < 3)
     });
-    let (seconds, pids, messages) =
-        (began.elapsed().as_secs_f64(), Vec::from_iter(store.pid()), messages as f64);
+    let seconds = began.elapsed().as_secs_f64();
+    let pids = Vec::from_iter(store.pid());
+    let messages = messages as f64;
     println!("| A new log store | Measured |\n| --- | --- |");
     for (title, value) in [
         ("Messages whose records it fetches in a second", messages / seconds),

@@ -14,7 +14,8 @@ pub(crate) fn cpu_seconds(pids: &[u32]) -> f64 {
     let all = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let ticks = all.filter_map(|entry| {
         let name = entry.file_name().into_string().ok()?;
-        let (pid, fields) = (name.parse::<u32>().ok()?, stat(&name)?);
+        let pid = name.parse::<u32>().ok()?;
+        let fields = stat(&name)?;
         (pids.contains(&pid) || pids.contains(&(fields[1] as u32)))
             .then(|| fields[11..15].iter().sum::<u64>())
     });
@@ -34,7 +35,8 @@ pub(super) fn peak_mib(pids: &[u32]) -> f64 {
 
 /// Waits until `pids` use less than a fifth of a core for a second, or ten minutes at most.
 pub(super) fn wait_idle(pids: &[u32]) {
-    let (began, mut before) = (Instant::now(), cpu_seconds(pids));
+    let began = Instant::now();
+    let mut before = cpu_seconds(pids);
     while began.elapsed() < Duration::from_secs(600) {
         std::thread::sleep(Duration::from_secs(1));
         let now = cpu_seconds(pids);

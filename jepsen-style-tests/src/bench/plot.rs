@@ -13,7 +13,8 @@ pub(super) type Group<'a> = (String, Vec<(&'a str, &'a [f64])>);
 
 /// Draws `groups`, each on a scale of its own, above the lines of `caption`.
 pub(super) fn bars(groups: &[Group], caption: &str) -> String {
-    let (mut marks, mut y) = (String::new(), 0.0);
+    let mut marks = String::new();
+    let mut y = 0.0;
     for (title, systems) in groups {
         let most = systems.iter().flat_map(|(_, runs)| *runs).copied().fold(1.0, f64::max);
         let x = |value: f64| LEFT + value / most * (WIDTH - LEFT - RIGHT);
@@ -21,9 +22,10 @@ pub(super) fn bars(groups: &[Group], caption: &str) -> String {
         marks += &format!(r#"<text x="16" y="{y}" font-weight="bold">{title}</text>"#);
         for (n, (name, runs)) in systems.iter().enumerate() {
             y += ROW;
-            let (middle, fill) = (median(runs), if n == 0 { "#1f6feb" } else { "#9aa4b2" });
-            let (low, high) =
-                (runs.iter().copied().fold(middle, f64::min), runs.iter().copied().fold(middle, f64::max));
+            let middle = median(runs);
+            let fill = if n == 0 { "#1f6feb" } else { "#9aa4b2" };
+            let low = runs.iter().copied().fold(middle, f64::min);
+            let high = runs.iter().copied().fold(middle, f64::max);
             marks += &format!(
                 r##"<text x="{:.0}" y="{y}" text-anchor="end">{name}</text>
 <rect x="{LEFT}" y="{}" width="{:.1}" height="16" fill="{fill}"/>

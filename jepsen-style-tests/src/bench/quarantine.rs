@@ -53,7 +53,8 @@ fn measure(panel: &mut Panel, list: &str) -> Vec<f64> {
         |query: &str| seconds(|| drop(panel.superuser().browser.open(&format!("{list}{query}")).assert_ok()));
     let pages = ["", "?to=m7@d3.example", "?class=virus", "?q=nowhere"]
         .map(|query| 1000.0 * median(&[query; 9].map(open)));
-    let (memory, leader) = (peak_mib(&pids), panel.nodes.wait_leader());
+    let memory = peak_mib(&pids);
+    let leader = panel.nodes.wait_leader();
     panel.nodes.kill(leader);
     let failover = seconds(|| send_all(&panel.nodes.smtp(leader % 3 + 1), 0..1));
     panel.nodes.start(leader);
@@ -68,8 +69,8 @@ pub fn run(options: &Options) {
             + "[trace]\nkeep = \"0s\"\n"
     });
     panel.dns.set_ttl(3600);
-    let (acme, names) =
-        (panel.customer("Acme", "acme.example"), Vec::from_iter((0..MAILBOXES).map(|n| format!("m{n}"))));
+    let acme = panel.customer("Acme", "acme.example");
+    let names = Vec::from_iter((0..MAILBOXES).map(|n| format!("m{n}")));
     for domain in (0..DOMAINS).map(|n| format!("d{n}.example")) {
         let mut tenant = acme.clone();
         tenant.domain_path = panel.domain(&acme, &domain);

@@ -110,7 +110,8 @@ impl Bench<'_> {
 
     /// Removes `doomed.test` while other mail flows. Returns the time, and the longest gap in ms.
     fn remove(&self) -> Result<(f64, f64), String> {
-        let (load, mut gap) = (format!("--sink {} --rate 200 --messages 200", self.sink), 0.0f64);
+        let load = format!("--sink {} --rate 200 --messages 200", self.sink);
+        let mut gap = 0.0f64;
         std::thread::scope(|scope| {
             let removal = scope
                 .spawn(|| seconds(|| self.full.ask("queue remove --to-domain doomed.test --yes").map(drop)));
@@ -137,7 +138,8 @@ impl Bench<'_> {
         let mut memory = peak_mib(&self.full.pids());
         let whole = self.next_250(ALL, ALL, ALL)?;
         let leader = self.full.leader()?;
-        let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        let follower = leader % 3 + 1;
+        let third = (leader + 1) % 3 + 1;
         let one = self.next_250(&[follower], &[follower], &[follower])?;
         memory = memory.max(peak_mib(&self.full.pids()));
         let failover = self.next_250(&[leader], &[], &[follower, third])?;

@@ -47,7 +47,8 @@ impl Kind {
     /// Prepares node `n`, whose clients come to `port` and whose peers to `peers[n]`.
     fn command(self, dir: &Path, n: usize, port: u16, peers: [u16; 3]) -> io::Result<Command> {
         let mut command = Command::new(program(self.program()).ok_or(io::ErrorKind::NotFound)?);
-        let (data, peer) = (dir.join(n.to_string()), peers[n]);
+        let data = dir.join(n.to_string());
+        let peer = peers[n];
         if self == Kind::Nats {
             let syncs = version(self).is_some_and(|version| nats_syncs(&version));
             let sync = if syncs { ", sync_interval: always" } else { "" };
@@ -125,7 +126,8 @@ impl Client {
         let request =
             format!("POST /v3/kv/put HTTP/1.1\r\nHost: etcd\r\nContent-Length: {}\r\n\r\n{body}", body.len());
         self.stream.get_mut().write_all(request.as_bytes())?;
-        let (status, mut bytes) = (self.line()?, 0);
+        let status = self.line()?;
+        let mut bytes = 0;
         while let Some((name, value)) = self.line()?.split_once(':') {
             if name.eq_ignore_ascii_case("content-length") {
                 bytes = value.trim().parse().map_err(io::Error::other)?;
@@ -139,7 +141,8 @@ impl Client {
 impl Store {
     /// Starts three nodes in `dir`, and waits until each stores a value.
     pub(super) fn start(kind: Kind, dir: &Path) -> io::Result<Store> {
-        let (ports, peers) = ([(); 3].map(|()| free_port()), [(); 3].map(|()| free_port()));
+        let ports = [(); 3].map(|()| free_port());
+        let peers = [(); 3].map(|()| free_port());
         let mut store = Store { kind, nodes: Vec::new(), ports };
         for (n, port) in ports.into_iter().enumerate() {
             store.nodes.push(kind.command(dir, n, port, peers)?.spawn()?);
@@ -168,9 +171,12 @@ impl Store {
 
     /// Stores `count` values of 4 KiB. Returns the rate, and the p99 latency in milliseconds.
     pub(super) fn load(&self, connections: usize, count: u64) -> io::Result<(f64, f64)> {
-        let (value, next, began) = ("A".repeat(4096usize.div_ceil(3) * 4), AtomicU64::new(0), Instant::now());
+        let value = "A".repeat(4096usize.div_ceil(3) * 4);
+        let next = AtomicU64::new(0);
+        let began = Instant::now();
         let client = |name: usize| {
-            let (mut client, mut latencies) = (Client::connect(self, name)?, Vec::new());
+            let mut client = Client::connect(self, name)?;
+            let mut latencies = Vec::new();
             while let Some(number) =
                 Some(next.fetch_add(1, Ordering::Relaxed)).filter(|number| *number < count)
             {

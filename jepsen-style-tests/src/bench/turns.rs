@@ -65,12 +65,14 @@ pub(super) fn measure(
     load: impl FnOnce(),
 ) -> [f64; 2] {
     let pids = Vec::from_iter((1..=3).filter_map(|id| nodes?.pid(id)));
-    let (began, cpu) = (Instant::now(), cpu_seconds(&pids));
+    let began = Instant::now();
+    let cpu = cpu_seconds(&pids);
     load();
     wait_for("the deliveries", PATIENCE, || sink.count() >= all);
     // Erasing and indexing count too.
     std::thread::sleep(Duration::from_secs(2));
-    let (cpu, taken) = (nodes.map_or(f64::NAN, |_| cpu_seconds(&pids) - cpu), sink.drain());
+    let cpu = nodes.map_or(f64::NAN, |_| cpu_seconds(&pids) - cpu);
+    let taken = sink.drain();
     assert!(taken.iter().all(|(_, it)| String::from_utf8_lossy(&it.octets).contains(proof)), "{title}");
     [all as f64 / (taken[all - 1].0 - began).as_secs_f64(), cpu * 1e6 / all as f64]
 }

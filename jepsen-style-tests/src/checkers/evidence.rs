@@ -74,7 +74,8 @@ pub(crate) fn read_fleet_logs(nodes: &Nodes, before: u64, epoch: std::time::Syst
     let epoch = epoch.duration_since(std::time::UNIX_EPOCH).map_or(0, |d| d.as_millis() as i64);
     let began = Instant::now() - Duration::from_millis(record.now());
     for id in 1..=3 {
-        let (maillog, stderr) = (nodes.maillog(id), nodes.stderr(id));
+        let maillog = nodes.maillog(id);
+        let stderr = nodes.stderr(id);
         let told =
             maillog.lines().flat_map(|line| [custody_line(before + id, line), fleet_line(before + id, line)]);
         for (at, what) in told.flatten().filter(|(at, _)| *at >= epoch) {
@@ -173,8 +174,13 @@ fn custody_line(node: u64, line: &str) -> Option<(i64, What)> {
 /// A time as `2026-01-31T12:34:56.789+02:00` or `2026-01-31T10:34:56.789012Z`, since 1970.
 pub(crate) fn milliseconds(text: &str) -> Option<i64> {
     let number = |from: usize, to: usize| text.get(from..to)?.parse::<i64>().ok();
-    let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
-    let (hour, minute, second, milli) = (number(11, 13)?, number(14, 16)?, number(17, 19)?, number(20, 23)?);
+    let year = number(0, 4)?;
+    let month = number(5, 7)?;
+    let day = number(8, 10)?;
+    let hour = number(11, 13)?;
+    let minute = number(14, 16)?;
+    let second = number(17, 19)?;
+    let milli = number(20, 23)?;
     let zone = 20 + text[20..].bytes().take_while(u8::is_ascii_digit).count();
     let sign = if text.get(zone..=zone)? == "-" { -1 } else { 1 };
     let ahead = match text.get(zone..=zone)? {

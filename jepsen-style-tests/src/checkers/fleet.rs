@@ -156,7 +156,8 @@ fn after_isolation(history: &History) -> Vec<Offence> {
 }
 
 fn once(history: &History) -> Vec<Offence> {
-    let (heirs, windows) = (heirs(history), history.windows());
+    let heirs = heirs(history);
+    let windows = history.windows();
     let sent: BTreeMap<&str, _> = history.sent().map(|(_, sent)| (sent.name.as_str(), sent)).collect();
     let of_datacenters = windows.iter().filter(|w| w.fault.nemesis != "kill-a-leader").filter_map(repeatable);
     let of_datacenters = Vec::from_iter(of_datacenters);
@@ -228,7 +229,8 @@ pub(super) fn conditions(history: &History, nemeses: &[String]) -> Vec<Condition
     expect("each node took mail when all was mended".into(), (1..=3 * datacenters).all(probed));
     checked(history).filter(|it| it.1).for_each(|it| expect(it.2.clone(), true));
     expect("senders got notices".into(), history.notices().next().is_some());
-    let (windows, heirs) = (history.windows(), heirs(history));
+    let windows = history.windows();
+    let heirs = heirs(history);
     for name in nemeses {
         let of_it = Vec::from_iter(windows.iter().filter(|w| w.fault.nemesis == *name));
         expect(format!("{name} was there"), !of_it.is_empty());
@@ -314,7 +316,8 @@ mod tests {
 
     #[test]
     fn a_duplicate_needs_a_fault_of_its_home_at_that_time() {
-        let (la, lv) = (&[1, 2, 3][..], &[4, 5, 6][..]);
+        let la = &[1, 2, 3][..];
+        let lv = &[4, 5, 6][..];
         for (nemesis, nodes, from, is_excused) in [
             ("burn", la, 11, true),
             ("burn", la, 15, false),

@@ -151,7 +151,9 @@ pub(crate) mod forged {
     pub(crate) fn sent(name: &str, outcome: Outcome, recipients: &[&str]) -> What {
         let octets = octets(name);
         let recipients = recipients.iter().map(|r| r.to_string()).collect();
-        let (id, bytes, digest) = (Some(format!("id-{name}")), octets.len(), digest(&octets));
+        let id = Some(format!("id-{name}"));
+        let bytes = octets.len();
+        let digest = digest(&octets);
         let sent = Sent { name: name.into(), recipients, node: 1, outcome, id, bytes, digest };
         What::Sent { began: 0, dot: Some(0), sent }
     }
@@ -162,7 +164,8 @@ pub(crate) mod forged {
     }
 
     pub(crate) fn fault(number: u64, begins: bool, nodes: &[u64]) -> What {
-        let (nemesis, what) = ("kill-leader".into(), "killed".into());
+        let nemesis = "kill-leader".into();
+        let what = "killed".into();
         What::Fault(Fault { number, nemesis, begins, nodes: nodes.into(), what })
     }
 

@@ -89,7 +89,8 @@ impl Plot {
         }
         put(out, format_args!(r#"</span></figcaption><svg viewBox="0 0 {WIDTH} {all}" role="img">"#));
         for shade in shades {
-            let (from, to) = (x(shade.span.0), x(shade.span.1));
+            let from = x(shade.span.0);
+            let to = x(shade.span.1);
             let width = (to - from).max(1.0);
             put(
                 out,
@@ -100,7 +101,8 @@ impl Plot {
             );
         }
         for tick in ticks {
-            let (at, text) = (y(tick), name(tick));
+            let at = y(tick);
+            let text = name(tick);
             put(
                 out,
                 format_args!(
@@ -148,7 +150,8 @@ impl Plot {
                 Draw::Line | Draw::Steps => {
                     let mut path = String::new();
                     for (at, value) in kept {
-                        let (at, value) = (x(*at), y(*value));
+                        let at = x(*at);
+                        let value = y(*value);
                         let first = path.is_empty();
                         if !first && series.draw == Draw::Steps {
                             put(&mut path, format_args!("H{at:.1}"));

@@ -50,14 +50,16 @@ pub(super) fn check(history: &History) -> Vec<Offence> {
     windows.retain(|w| !HARMLESS.contains(&w.fault.nemesis.as_str()));
     let mut offences = by_connection(history, &|_| false);
     for ((name, recipient), times) in times(history) {
-        let (first, last) = (times[0], times[times.len() - 1]);
+        let first = times[0];
+        let last = times[times.len() - 1];
         let breaks = windows.iter().filter(|w| w.overlaps(first.saturating_sub(AFTERMATH), last)).count();
         if breaks > 0 && times.len() > 1 + breaks {
             let what = format!("taken {} times, and {breaks} times something was broken", times.len());
             offences.push(Offence::new("P4", format!("{name}/{recipient}"), last, what));
         }
         for pair in times.windows(2) {
-            let (first, again) = (pair[0], pair[1]);
+            let first = pair[0];
+            let again = pair[1];
             let between =
                 windows.iter().filter(|w| w.overlaps(first.saturating_sub(AFTERMATH), again)).count();
             if between == 0 {

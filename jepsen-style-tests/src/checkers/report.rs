@@ -140,7 +140,9 @@ fn offences(out: &mut String, judgement: &Judgement) {
         let count = listed.entry(&offence.promise).or_default();
         *count += 1;
         if *count <= LISTED_MAX {
-            let (at, whom, what) = (offence.at as f64 / 1000.0, escape(&offence.whom), escape(&offence.what));
+            let at = offence.at as f64 / 1000.0;
+            let whom = escape(&offence.whom);
+            let what = escape(&offence.what);
             let promise = &offence.promise;
             put(
                 out,
@@ -180,8 +182,10 @@ fn faults(out: &mut String, history: &History) {
         ),
     );
     for window in windows {
-        let (from, took) = (window.from as f64 / 1000.0, (window.to - window.from) as f64 / 1000.0);
-        let (nemesis, what) = (escape(&window.fault.nemesis), escape(&window.fault.what));
+        let from = window.from as f64 / 1000.0;
+        let took = (window.to - window.from) as f64 / 1000.0;
+        let nemesis = escape(&window.fault.nemesis);
+        let what = escape(&window.fault.what);
         put(
             out,
             format_args!(

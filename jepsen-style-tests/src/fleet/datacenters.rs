@@ -118,7 +118,8 @@ impl Fleet {
     }
 
     fn prepare(&self, index: usize, add_panel: &dyn Fn(u64, String) -> String) -> Nodes {
-        let (name, base_port) = (&self.setup.names[index], self.base_ports[index]);
+        let name = &self.setup.names[index];
+        let base_port = self.base_ports[index];
         let (datacenter, cell) = place(name);
         let mut words = vec!["--datacenter", datacenter, "--fleet"];
         words.extend(["--name", name].into_iter().filter(|_| cell > 1));

@@ -145,8 +145,11 @@ pub(super) fn with_defaults(setup: Setup) -> Setup {
 
 /// Ends a trial, and keeps it in a folder that `judge` reads.
 fn keep(options: &Options, name: &str, nemeses: &[String], mut trial: Trial) -> History {
-    let (history, folder) = (trial.finish(), options.dir.join(format!("fleet-{name}")));
-    let (workload, nemeses, fleet_rate) = ("fleet".into(), nemeses.into(), Some(options.rate));
+    let history = trial.finish();
+    let folder = options.dir.join(format!("fleet-{name}"));
+    let workload = "fleet".into();
+    let nemeses = nemeses.into();
+    let fleet_rate = Some(options.rate);
     let seconds = history.events.last().map_or(0, |event| event.at / 1000);
     let run = folder::Options { workload, nemeses, seconds, seed: options.seed, loopback: false, fleet_rate };
     keep_history(&folder, &run, &history);
@@ -171,8 +174,11 @@ fn availability(options: &Options, table: &mut Table) -> Result<(), String> {
     if !NAMES.iter().all(|name| fleet.becomes_listed(name)) {
         return Err("the new fleet does not list all datacenters".into());
     }
-    let (mut trial, began) = (Trial::start(fleet, options.rate, options.seed), Instant::now());
-    let (mut unused, mut nemeses, mut is_well) = (Vec::new(), Vec::new(), true);
+    let mut trial = Trial::start(fleet, options.rate, options.seed);
+    let began = Instant::now();
+    let mut unused = Vec::new();
+    let mut nemeses = Vec::new();
+    let mut is_well = true;
     while is_well && began.elapsed() < Duration::from_mins(options.minutes) {
         // Each fault has a turn before any has its next.
         if unused.is_empty() {
@@ -186,7 +192,8 @@ fn availability(options: &Options, table: &mut Table) -> Result<(), String> {
             eprintln!("{:>12}{:?}", "", trial.fleet.availability(victim, began));
         }
     }
-    let (faults, minutes) = (nemeses.len(), began.elapsed().as_secs() / 60);
+    let faults = nemeses.len();
+    let minutes = began.elapsed().as_secs() / 60;
     let views = NAMES.map(|at| trial.fleet.availability_until_now(at, began));
     let worst = views.iter().max_by_key(|view| view.unavailable_s).expect("three datacenters");
     nemeses.sort();
@@ -213,18 +220,20 @@ fn availability(options: &Options, table: &mut Table) -> Result<(), String> {
 
 fn destroy(options: &Options, table: &mut Table) {
     let fleet = Fleet::start_with(setup(&NAMES).apart(ROUND_TRIPS_MS));
-    let (mut trial, burn) =
-        (Trial::start(fleet, options.rate, options.seed), nemesis::named("burn").expect("it is one"));
+    let mut trial = Trial::start(fleet, options.rate, options.seed);
+    let burn = nemesis::named("burn").expect("it is one");
     let rounds = (0..options.rounds).take_while(|_| {
         let victim = *trial.random.pick(&NAMES);
         trial.inflict(&burn, victim)
     });
-    let (rounds, nemeses) = (rounds.count() as u64, [burn.name.to_string()]);
+    let rounds = rounds.count() as u64;
+    let nemeses = [burn.name.to_string()];
     let history = keep(options, "destroy", &nemeses, trial);
     let judgement = judge(&history, &nemeses);
     let missing = judgement.offences.iter().filter(|offence| offence.promise == "P1");
     let (untold, lost): (Vec<_>, Vec<_>) = missing.partition(|offence| offence.whom.contains("/bounce"));
-    let (acknowledged, notices) = (judgement.acknowledged, judgement.notices);
+    let acknowledged = judgement.acknowledged;
+    let notices = judgement.notices;
     table.row(
         &format!("A cluster is destroyed at a random moment, {rounds} times"),
         &format!("{} of {acknowledged} lost; {} DSNs missing, {notices} arrived", lost.len(), untold.len()),
@@ -246,7 +255,8 @@ fn destroy(options: &Options, table: &mut Table) {
 
 /// The longest time from a hand-off that was repeated to the next fault.
 fn oldest_duplicate_ms(history: &History) -> u64 {
-    let (windows, mut first) = (history.windows(), BTreeMap::new());
+    let windows = history.windows();
+    let mut first = BTreeMap::new();
     let repeated =
         history.taken().filter_map(|(at, taken)| first.insert((&taken.name, &taken.recipient), at));
     let age = |at: u64| Some(windows.iter().find(|window| window.to >= at)?.from.saturating_sub(at));
@@ -355,7 +365,8 @@ fn filled(names: &[&str], count: u64) -> Result<(Fleet, Customer), String> {
     let fleet = Fleet::unformed(setup(names).apart(ROUND_TRIPS_MS));
     let server = Customer::start_at(&format!("{}:0", fleet.outside()));
     server.set_down(true);
-    let (home, began) = (names[0], Instant::now());
+    let home = names[0];
+    let began = Instant::now();
     fleet.nodes(home).route("bench.test", server.address());
     Load::run(&servers(&fleet, 3), &format!("--connections 240 --size 1KiB --messages {count}"))?;
     eprintln!("{count} messages wait in {home} after {:.0?}", began.elapsed());
@@ -387,7 +398,8 @@ fn take_over(options: &Options, table: &mut Table) -> Result<(), String> {
     let [lost, heir, _] = NAMES;
     fleet.burn(lost);
     server.set_down(false);
-    let (burnt, burnt_ms) = (Instant::now(), wall_ms());
+    let burnt = Instant::now();
+    let burnt_ms = wall_ms();
     fleet.take_over(heir, lost);
     let returned_ms = wall_ms();
     polled(PATIENCE, || server.count() > 0);
@@ -396,7 +408,8 @@ fn take_over(options: &Options, table: &mut Table) -> Result<(), String> {
     let closed_ms = logged_at(&fleet, heir, "fleet: closed epoch", burnt_ms);
     let since_closing = |at: Option<i64>| Some((at? - closed_ms?).max(0) as u64);
     let adopted = fleet.nodes(heir).status().and_then(|status| status["queue"]["totals"]["adopted"].as_u64());
-    let (count, has_all) = (options.waiting, adopted == Some(options.waiting));
+    let count = options.waiting;
+    let has_all = adopted == Some(options.waiting);
     let title = format!("Takeover of {count} messages: from `fleet take-over` to the first delivery");
     let whole = first_ms.map_or("not seen".into(), |at| format!("{:.0} s", (at - burnt_ms) as f64 / 1000.0));
     table.row(&title, &whole, "none", first_ms.is_some());

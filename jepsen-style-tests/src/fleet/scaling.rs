@@ -40,7 +40,8 @@ fn loopback_bytes() -> f64 {
 
 /// Relays `messages` for each of the first `cells`, through the nodes with these process ids.
 fn relay(fleet: &Fleet, sink: &str, cells: u64, messages: u64, pids: &[u32]) -> Result<Figures, String> {
-    let (connections, messages) = (cells * CONNECTIONS_PER_CELL, cells * messages);
+    let connections = cells * CONNECTIONS_PER_CELL;
+    let messages = cells * messages;
     let load = format!("--sink {sink} --connections {connections} --messages {messages}");
     let mut turns = Vec::new();
     for _ in 0..TURNS {

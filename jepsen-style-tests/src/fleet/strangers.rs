@@ -47,8 +47,8 @@ impl Strangers {
     /// Starts both, and gives each a stream of mail for [`ZONE`]. `None` if one cannot run here.
     pub fn start() -> Option<Strangers> {
         let servers = (Postfix::start_with(free_port(), POSTFIX)?, Exim::start_as_sender(free_port())?);
-        let (entries, (stop, stopped)) =
-            ([("postfix", servers.0.address()), ("exim", servers.1.address())], channel());
+        let entries = [("postfix", servers.0.address()), ("exim", servers.1.address())];
+        let (stop, stopped) = channel();
         let feeder = std::thread::spawn(move || {
             let mut names = BTreeSet::new();
             while stopped.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {

@@ -77,20 +77,27 @@ impl Trial {
             fleet.route(domain, server.address());
             server
         };
-        let (customer, away, senders_own) =
-            (server("test.example"), server("away.example"), server("client.test.example"));
+        let customer = server("test.example");
+        let away = server("away.example");
+        let senders_own = server("client.test.example");
         away.set_down(true);
         let destinations = Arc::new(Destinations { customer, away, senders_own });
-        let (record, epoch, stop) = (Record::new(), SystemTime::now(), Arc::<AtomicBool>::default());
+        let record = Record::new();
+        let epoch = SystemTime::now();
+        let stop = Arc::<AtomicBool>::default();
         let collector = {
-            let (to, record, stop) = (destinations.clone(), record.clone(), stop.clone());
+            let to = destinations.clone();
+            let record = record.clone();
+            let stop = stop.clone();
             std::thread::spawn(move || take_all(&[&to.customer, &to.away], &to.senders_own, &record, &stop))
         };
-        let (mut random, addresses) = (Random::new(seed), fleet.addresses());
+        let mut random = Random::new(seed);
+        let addresses = fleet.addresses();
         // All clients together are as many for one cluster as for three.
         let workload = Workload { rate, clients: 9 * WORKLOAD.clients / addresses.len() as u64, ..WORKLOAD };
         let senders = Senders::start(workload, &addresses, &mut random, &record);
-        let (collector, large) = (Some(collector), (Vec::new(), 0));
+        let collector = Some(collector);
+        let large = (Vec::new(), 0);
         Trial { fleet, random, record, epoch, destinations, senders, stop, collector, large, fault: None }
     }
 
@@ -168,9 +175,12 @@ impl Trial {
 
     fn send(&mut self, at: &str, recipient: &'static str, bytes: usize) -> JoinHandle<()> {
         self.large.1 += 1;
-        let (name, id) = (format!("extra{}", self.large.1), self.random.within(1, 4));
-        let (node, address) = (self.fleet.number(at, id), self.fleet.nodes(at).smtp(id));
-        let (octets, record) = (message(&name, bytes), self.record.clone());
+        let name = format!("extra{}", self.large.1);
+        let id = self.random.within(1, 4);
+        let node = self.fleet.number(at, id);
+        let address = self.fleet.nodes(at).smtp(id);
+        let octets = message(&name, bytes);
+        let record = self.record.clone();
         std::thread::spawn(move || {
             let Ok(mut client) = Client::connect(node, &address) else { return };
             let began = record.now();
@@ -245,7 +255,8 @@ fn balance(datacenter: &str, queue: &Value) -> Option<What> {
     let sum = |names: &[&str]| names.iter().filter_map(|name| queue["totals"][name].as_u64()).sum::<u64>();
     let settled =
         sum(&["handed_off", "bounced", "removed", "withdrawn", "ceded", "discarded", "quarantined"]);
-    let (entered, accounted) = (sum(&["accepted", "adopted"]), queue["messages"].as_u64()? + settled);
+    let entered = sum(&["accepted", "adopted"]);
+    let accounted = queue["messages"].as_u64()? + settled;
     queue["totals"].is_object().then(|| What::Balance { datacenter: datacenter.into(), entered, accounted })
 }
 

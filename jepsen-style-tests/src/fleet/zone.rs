@@ -88,7 +88,8 @@ impl Zone {
     /// Makes and imports one key by the commands in the configuration's comments. Returns its DNSKEY record.
     fn share_signing_key(&self) -> String {
         let follow = |number, program: &str| {
-            let (file, start) = (self.file(number).display().to_string(), format!("#   {program} "));
+            let file = self.file(number).display().to_string();
+            let start = format!("#   {program} ");
             let text = std::fs::read_to_string(&file).expect("it was written");
             let line = text.lines().find(|line| line.starts_with(&start)).expect("a command in a comment");
             let line = line[1..].replace("ZONE", ZONE).replace("THIS_FILE", &file);
@@ -117,7 +118,8 @@ impl Zone {
     /// `faketime`, its clock is an hour ahead.
     pub fn restart(&mut self, number: u64, edit: &dyn Fn(String) -> String, faketime: Option<&Path>) {
         self.kill(number);
-        let (file, log) = (self.storage(number).join("running.conf"), self.storage(number).join("log"));
+        let file = self.storage(number).join("running.conf");
+        let log = self.storage(number).join("log");
         write(&file, &edit(std::fs::read_to_string(self.file(number)).expect("it was written")));
         let log = std::fs::OpenOptions::new().create(true).append(true).open(log).expect("a log file");
         let mut command = if number == 0 { Command::new("env") } else { Hosts::command(number) };

@@ -256,7 +256,8 @@ pub fn unmount_disk(at: &Path) {
 /// Makes all programs in this process's namespaces ask `resolver`, by a file in `dir`.
 pub(crate) fn use_resolver(resolver: Ipv4Addr, dir: &Path) -> Result<(), Unavailable> {
     assert!(is_inside(), "the machine's own resolver must stay");
-    let (own, system) = (dir.join("resolv.conf"), Path::new("/etc/resolv.conf"));
+    let own = dir.join("resolv.conf");
+    let system = Path::new("/etc/resolv.conf");
     let failed = |why: std::io::Error| Unavailable { what: "resolv.conf".into(), why: why.to_string() };
     std::fs::write(&own, format!("nameserver {resolver}\noptions trust-ad\n")).map_err(failed)?;
     // A link into `/run` has lost its target, because `Hosts::new` hides that directory.

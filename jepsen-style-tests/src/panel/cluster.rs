@@ -116,7 +116,8 @@ pub(crate) struct Surroundings {
 impl Surroundings {
     /// Starts both servers, and finds ports for `count` nodes.
     pub(crate) fn start(count: usize) -> Surroundings {
-        let (dns, server) = (ZoneServer::start(), Customer::start());
+        let dns = ZoneServer::start();
+        let server = Customer::start();
         dns.set("relay.example", "A", &["127.0.0.1"]);
         let addresses = (0..count).map(|_| SocketAddr::from(([127, 0, 0, 1], free_port())));
         Surroundings { dns, server, endpoint: Endpoint::new(addresses.collect()) }

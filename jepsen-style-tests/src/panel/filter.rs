@@ -74,7 +74,8 @@ impl Panel {
 
     /// Relays a customer's domain to [`Panel::server`], and adds to its mailboxes.
     pub fn relay_mailboxes(&self, tenant: &Tenant, names: &[&str]) {
-        let (path, relay) = (&tenant.domain_path, format!("relay.example:{}", self.server_port()));
+        let path = &tenant.domain_path;
+        let relay = format!("relay.example:{}", self.server_port());
         self.api()
             .put(&format!("{path}/route"), json!({ "hosts": [relay], "tls": "opportunistic" }))
             .assert_ok();
@@ -105,7 +106,8 @@ impl Panel {
     pub fn refuse(&self, node: u64, domain: &str, numbers: std::ops::Range<u64>) {
         // A session ends after twenty errors.
         for first in numbers.clone().step_by(20) {
-            let (Submitter(mut client), batch) = (self.stranger(node), first..numbers.end.min(first + 20));
+            let Submitter(mut client) = self.stranger(node);
+            let batch = first..numbers.end.min(first + 20);
             let lines = String::from_iter(batch.clone().map(|n| format!("RCPT TO:<guess{n}@{domain}>\r\n")));
             assert_eq!(client.say(&format!("MAIL FROM:<{STRANGER}>\r\n{lines}")).ok(), Some(250));
             batch.for_each(|_| assert_eq!(client.reply().ok(), Some(550)));

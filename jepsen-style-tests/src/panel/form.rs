@@ -53,7 +53,8 @@ impl Form {
             "textarea" | "select" => control.tag.into(),
             _ => return,
         };
-        let (value, inner) = (control.attribute("value"), control.inner());
+        let value = control.attribute("value");
+        let inner = control.inner();
         let value = match kind.as_str() {
             "checkbox" | "radio" => control.attribute("checked").map(|_| value.unwrap_or("on".into())),
             "textarea" => Some(unescape(inner.strip_prefix('\n').unwrap_or(inner))),

@@ -122,7 +122,9 @@ impl Endpoint {
 
     /// Sends a request as it is.
     pub fn try_send(&self, request: Request) -> io::Result<Response> {
-        let (mut stream, mut bytes, path) = (self.connect()?, Vec::new(), request.path.clone());
+        let mut stream = self.connect()?;
+        let mut bytes = Vec::new();
+        let path = request.path.clone();
         // A server may answer and close before it has read the body, so a response outranks errors.
         let written = stream.write_all(&request.encode()).and_then(|()| stream.flush());
         let read = stream.read_to_end(&mut bytes);

@@ -29,7 +29,8 @@ impl Panel {
         self.nodes.wait_level(RESELLERS_LEVEL);
         let address = format!("{owner}@{PEOPLE}");
         let created = self.api().post("/resellers", json!({ "name": name, "administrator": address }));
-        let (id, link) = (created.string("/id"), created.string("/link"));
+        let id = created.string("/id");
+        let link = created.string("/link");
         let path = format!("/resellers/{id}");
         let owner = Person::accept(self.browser(), &link, &path, &address);
         Reseller { api: self.key(&owner, &[]), id, path, owner }

@@ -197,7 +197,8 @@ impl Panel {
 
     /// Logs a mailbox user in by a link. The domain must relay to [`Panel::server`] and allow it.
     pub fn mailbox_user(&self, address: &str) -> Browser {
-        let (browser, index) = (self.browser(), self.mails(address).len());
+        let browser = self.browser();
+        let index = self.mails(address).len();
         browser.submit(browser.open("/login/link").form_with("address").set("address", address)).assert_ok();
         let page = browser.open(&self.wait_mail(address, index).link()).assert_ok();
         browser.submit(page.form("")).assert_ok();

@@ -86,7 +86,8 @@ impl Panel {
     pub fn dkim_key(&self, domain_path: &str) -> (String, String) {
         let keys = format!("{domain_path}/dkim");
         let key = self.api().post(&keys, Value::Null).assert_ok();
-        let (name, value) = (key.string("/name"), key.string("/value"));
+        let name = key.string("/name");
+        let value = key.string("/value");
         self.dns.set(&name, "TXT", &[&value]);
         self.api().get(&keys).assert_text("\"active\"");
         (name, value)
@@ -157,7 +158,8 @@ impl Submitter {
 
     /// Returns the node's first certain reply to AUTH.
     pub fn log_in(&mut self, Login { user, password }: &Login) -> u16 {
-        let (plain, mut code) = (data_encoding::BASE64.encode(format!("\0{user}\0{password}").as_bytes()), 0);
+        let plain = data_encoding::BASE64.encode(format!("\0{user}\0{password}").as_bytes());
+        let mut code = 0;
         wait_for("a certain reply to AUTH", PATIENCE, || {
             code = self.0.say(&format!("AUTH PLAIN {plain}\r\n")).expect("a reply");
             code != 454

@@ -88,7 +88,8 @@ impl Exim {
         // It starts itself again as a user who may not reach where it was taken from.
         let binary = dir.path().join("exim4");
         std::fs::copy(program, &binary).expect("HOLDFAST_EXIM is a program");
-        let (at, program) = (dir.path().display(), binary.display());
+        let at = dir.path().display();
+        let program = binary.display();
         let text = format!(
             "exim_path = {program}\nprimary_hostname = exim.example\nspool_directory = {at}/spool\n\
              log_file_path = {at}/%slog\nexim_user = daemon\nexim_group = daemon\nacl_smtp_rcpt = all\nkeep_environment =\n\

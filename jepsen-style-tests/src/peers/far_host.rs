@@ -82,7 +82,9 @@ fn local_part(rcpt: &str) -> Option<String> {
 
 fn serve(mut stream: &TcpStream, quirk: Quirk, good: usize, seen: &Mutex<Seen>) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let (mut input, mut to, mut refused) = (BufReader::with_capacity(1 << 16, stream), None, "");
+    let mut input = BufReader::with_capacity(1 << 16, stream);
+    let mut to = None;
+    let mut refused = "";
     let mut say = |text: &str| stream.write_all(text.as_bytes());
     say("220 far.example\r\n")?;
     loop {
@@ -105,12 +107,12 @@ fn serve(mut stream: &TcpStream, quirk: Quirk, good: usize, seen: &Mutex<Seen>) 
                         return Ok(());
                     }
                 }
-                let (to, next) =
-                    (to.take().unwrap_or_default(), local_part(&String::from_utf8_lossy(input.buffer())));
+                let to = to.take().unwrap_or_default();
+                let next = local_part(&String::from_utf8_lossy(input.buffer()));
                 let mut state = lock(seen);
                 state.ahead += usize::from(next.is_some());
-                let (quirk, delay) =
-                    (if next.is_some() && state.ahead > good { quirk } else { Quirk::None }, state.delay);
+                let quirk = if next.is_some() && state.ahead > good { quirk } else { Quirk::None };
+                let delay = state.delay;
                 let reply = match quirk {
                     Quirk::Drops(reply) => reply,
                     _ if to.starts_with("spam") || refused == "." => "554 5.7.1 Unwanted\r\n",

@@ -85,7 +85,8 @@ impl Tenant {
         UnparsedPublicKey::new(&RSA_PSS_2048_8192_SHA256, &*key)
             .verify(signed.as_bytes(), &decode(signature)?)
             .ok()?;
-        let ([header, claims], now_s) = (parts.first_chunk()?, UNIX_EPOCH.elapsed().ok()?.as_secs());
+        let [header, claims] = parts.first_chunk()?;
+        let now_s = UNIX_EPOCH.elapsed().ok()?.as_secs();
         let (from_s, until_s) = claims["nbf"].as_u64().zip(claims["exp"].as_u64())?;
         let endpoint = format!("https://{login}/{TENANT}/oauth2/v2.0/token");
         let is_good = header["alg"] == "PS256"
@@ -137,8 +138,9 @@ impl Tenant {
         let number = |name: &str| {
             asked.fields.get(name).and_then(|it| it.trim_matches(['X', '\'']).parse::<usize>().ok())
         };
-        let (from, top, selected) =
-            (number("$skiptoken").unwrap_or(0), number("$top").unwrap_or(100), &asked.fields["$select"]);
+        let from = number("$skiptoken").unwrap_or(0);
+        let top = number("$top").unwrap_or(100);
+        let selected = &asked.fields["$select"];
         let all = match (&*asked.path, &self.groups, &self.contacts) {
             _ if top > 999 => return error(400, "Request_UnsupportedQuery"),
             ("/v1.0/users", ..) => &self.users,

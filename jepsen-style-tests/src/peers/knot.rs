@@ -66,7 +66,8 @@ impl Knot {
     }
 
     fn start_as(records: &str, signs: bool, reverse: Option<&str>, more: &[SignedZone]) -> Option<Knot> {
-        let (knotd, keymgr) = (program("knotd")?, program("keymgr")?);
+        let knotd = program("knotd")?;
+        let keymgr = program("keymgr")?;
         let dir = tempfile::Builder::new().prefix("holdfast-knot-").tempdir().expect("a directory");
         let port = free_port();
         let root = dir.path().display();

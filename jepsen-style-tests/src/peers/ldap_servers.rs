@@ -62,7 +62,8 @@ impl LdapServer {
     pub fn slapd(ldif: &str) -> Option<LdapServer> {
         programs(&["slapd", "slapadd", "ldapmodify"])?;
         let server = LdapServer::prepare(["admin", "reader"].map(|name| format!("cn={name},{BASE}")));
-        let ([cert, key], [admin, reader]) = (server.certificate.files(), &server.accounts);
+        let [cert, key] = server.certificate.files();
+        let [admin, reader] = &server.accounts;
         let schemas = ["core", "cosine", "inetorgperson", "misc"]
             .map(|it| format!("include /etc/ldap/schema/{it}.schema\n"))
             .concat();
@@ -96,10 +97,8 @@ impl LdapServer {
         needed("samba-ad-provision", Path::new("/usr/share/samba/setup/ad-schema").exists().then_some(()))?;
         let server =
             LdapServer::prepare(["Administrator", "reader"].map(|name| format!("{name}@acme.example")));
-        let (at, [cert, key]) = (
-            server.dir.path().display().to_string(),
-            server.certificate.files().map(|it| it.display().to_string()),
-        );
+        let at = server.dir.path().display().to_string();
+        let [cert, key] = server.certificate.files().map(|it| it.display().to_string());
         let provision = format!(
             "domain provision --realm=ACME.EXAMPLE --domain=ACME --host-name=dc --dns-backend=NONE --adminpass={PASSWORD} --targetdir={at}"
         );

@@ -19,7 +19,8 @@ pub(crate) struct Milter {
 impl Milter {
     pub(crate) fn start(program: &str, file_option: &str, settings: &str) -> Option<Milter> {
         programs(&[program, "unshare", "mount"])?;
-        let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
+        let dir = tempfile::tempdir().expect("a directory");
+        let port = free_port();
         let settings = format!("Socket inet:{port}@127.0.0.1\nAuthservID {JUDGE}\n{settings}");
         for (name, text) in [
             ("filter.conf", settings.as_str()),

@@ -30,7 +30,8 @@ pub fn in_front_of(server: String, rule: fn(&str, u16) -> Answer) -> String {
         let mut query = [0; 4096];
         while let Ok((len, client)) = front.recv_from(&mut query) {
             let query = query[..len].to_vec();
-            let (front, server) = (front.try_clone().expect("a socket"), server.clone());
+            let front = front.try_clone().expect("a socket");
+            let server = server.clone();
             thread::spawn(move || {
                 let answer = answer(query, &server, rule)?;
                 front.send_to(&answer, client).ok()
@@ -42,7 +43,8 @@ pub fn in_front_of(server: String, rule: fn(&str, u16) -> Answer) -> String {
 
 fn answer(mut query: Vec<u8>, server: &str, rule: fn(&str, u16) -> Answer) -> Option<Vec<u8>> {
     // Behind a header of 12 octets come the labels of a name, the last one empty, and then what is asked for (RFC 1035 §4.1).
-    let (mut name, mut rest) = (String::new(), query.get(12..)?);
+    let mut name = String::new();
+    let mut rest = query.get(12..)?;
     while let [len @ 1..=63, more @ ..] = rest {
         let (label, more) = more.split_at_checked((*len).into())?;
         name += &format!("{}.", String::from_utf8_lossy(label).to_ascii_lowercase());

@@ -87,7 +87,8 @@ impl OddDirectory {
             script: Arc::new(script.into()),
             binds: Arc::default(),
         };
-        let (script, binds) = (server.script.clone(), server.binds.clone());
+        let script = server.script.clone();
+        let binds = server.binds.clone();
         server.certificate.serve(port, move |stream| {
             let script = lock(&script).clone();
             loop {

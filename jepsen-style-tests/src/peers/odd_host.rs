@@ -32,11 +32,13 @@ pub fn host_at(
 ) -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind(address).expect("a socket");
     let address = listener.local_addr().expect("it is bound").to_string();
-    let (heard, rule) = (Arc::new(Mutex::new(Vec::new())), Arc::new(rule));
+    let heard = Arc::new(Mutex::new(Vec::new()));
+    let rule = Arc::new(rule);
     let all = heard.clone();
     thread::spawn(move || {
         for (number, stream) in listener.incoming().flatten().enumerate() {
-            let (heard, rule) = (heard.clone(), rule.clone());
+            let heard = heard.clone();
+            let rule = rule.clone();
             thread::spawn(move || {
                 let mut out = stream.try_clone().expect("a socket");
                 let mut say = |text: &str| out.write_all(text.as_bytes()).is_ok();

@@ -29,8 +29,8 @@ impl OddIssuer {
 
     /// Starts it on this port.
     pub fn start_at(port: u16) -> OddIssuer {
-        let (url, certificate) =
-            (format!("https://relay.example:{port}"), Certificate::new(&["relay.example"]));
+        let url = format!("https://relay.example:{port}");
+        let certificate = Certificate::new(&["relay.example"]);
         let configuration = json!({
             "issuer": url, "authorization_endpoint": format!("{url}/authorize"), "token_endpoint": format!("{url}/token"),
             "token_endpoint_auth_methods_supported": ["client_secret_post"],
@@ -60,7 +60,8 @@ impl OddIssuer {
 
     /// Does the same with a good token that has these `changes`, among which `alg` counts too.
     pub fn way_back_with(&self, link: &str, changes: Value) -> String {
-        let (query, end_s) = (query_of(link), UNIX_EPOCH.elapsed().expect("a clock").as_secs() + 600);
+        let query = query_of(link);
+        let end_s = UNIX_EPOCH.elapsed().expect("a clock").as_secs() + 600;
         let mut claims = json!({ "alg": "RS256", "iss": self.url, "aud": query["client_id"], "exp": end_s, "nonce": query["nonce"] });
         changes.as_object().into_iter().flatten().for_each(|(name, value)| claims[name] = value.clone());
         let token = [json!({ "alg": claims["alg"] }), claims, json!("signature")]

@@ -54,7 +54,8 @@ impl OddScanner {
 
 /// Reads one request of either protocol.
 fn read_request(stream: &UnixStream) -> io::Result<Vec<u8>> {
-    let (mut reader, mut request) = (BufReader::new(stream), Vec::new());
+    let mut reader = BufReader::new(stream);
+    let mut request = Vec::new();
     if reader.fill_buf()?.starts_with(b"z") {
         reader.read_until(0, &mut request)?;
         let mut length = [u8::from(request == b"zINSTREAM\0"); 4];
@@ -73,7 +74,8 @@ fn read_request(stream: &UnixStream) -> io::Result<Vec<u8>> {
 
 fn serve(mut stream: UnixStream, state: &Mutex<State>) -> io::Result<()> {
     let request = read_request(&stream)?;
-    let (text, mut state) = (String::from_utf8_lossy(&request), lock(state));
+    let text = String::from_utf8_lossy(&request);
+    let mut state = lock(state);
     if let Some((_, answer)) = state.lie.as_ref().filter(|(part, _)| text.contains(part)) {
         return stream.write_all(answer.as_bytes());
     }

@@ -95,7 +95,8 @@ impl Postfix {
 
     /// Starts like [`Postfix::start_with`], with its spool and log below `parent`.
     pub(crate) fn start_within(parent: &Path, port: u16, settings: &str) -> Option<Postfix> {
-        let (postfix, postconf) = (program("postfix")?, program("postconf")?);
+        let postfix = program("postfix")?;
+        let postconf = program("postconf")?;
         crate::tools::root()?;
         let dir =
             tempfile::Builder::new().prefix("holdfast-postfix-").tempdir_in(parent).expect("a directory");

@@ -36,12 +36,14 @@ pub fn ask(server: Ipv4Addr, name: &str, kind: u16) -> Option<Records> {
     let answers_at = query.len();
     // Allows 1,232 octets by an OPT record (RFC 6891 §6.1.2).
     query.extend([0, 0, 41, 0x04, 0xd0, 0, 0, 0, 0, 0, 0]);
-    let (socket, mut reply) = (UdpSocket::bind("0.0.0.0:0").ok()?, [0; 1_232]);
+    let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
+    let mut reply = [0; 1_232];
     socket.set_read_timeout(Some(TIMEOUT)).ok()?;
     socket.connect((server, 53)).ok()?;
     socket.send(&query).ok()?;
     let len = socket.recv(&mut reply).ok()?;
-    let (is_whole, is_known) = (reply[2] & 0x02 == 0, [0, 3].contains(&(reply[3] & 0x0f)));
+    let is_whole = reply[2] & 0x02 == 0;
+    let is_known = [0, 3].contains(&(reply[3] & 0x0f));
     let mut rest = reply.get(answers_at..len).filter(|_| is_whole && is_known)?;
     let mut data = BTreeSet::new();
     for _ in 0..u16::from_be_bytes([reply[6], reply[7]]) {

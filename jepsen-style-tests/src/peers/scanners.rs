@@ -227,7 +227,8 @@ fn without_network(name: &str) -> Option<Command> {
 }
 
 fn ask(socket: &Path, question: &str) -> io::Result<String> {
-    let (mut stream, mut answer) = (UnixStream::connect(socket)?, String::new());
+    let mut stream = UnixStream::connect(socket)?;
+    let mut answer = String::new();
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     stream.write_all(question.as_bytes())?;
     stream.read_to_string(&mut answer)?;

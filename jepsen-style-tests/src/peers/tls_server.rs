@@ -69,10 +69,8 @@ impl Certificate {
     /// Runs `session` for each connection to `port` of loopback, until the process ends.
     pub fn serve(&self, port: u16, session: impl Fn(&mut Stream) -> io::Result<()> + Send + Sync + 'static) {
         let [cert, key] = self.files();
-        let (chain, key) = (
-            vec![CertificateDer::from_pem_file(cert).expect("ours")],
-            PrivateKeyDer::from_pem_file(key).expect("ours"),
-        );
+        let chain = vec![CertificateDer::from_pem_file(cert).expect("ours")];
+        let key = PrivateKeyDer::from_pem_file(key).expect("ours");
         let config = Arc::new(
             ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
                 .with_safe_default_protocol_versions()
@@ -81,12 +79,12 @@ impl Certificate {
                 .with_single_cert(chain, key)
                 .expect("they fit"),
         );
-        let (listener, session) =
-            (TcpListener::bind(("127.0.0.1", port)).expect("a free port"), Arc::new(session));
+        let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
+        let session = Arc::new(session);
         std::thread::spawn(move || {
             for socket in listener.incoming().flatten() {
-                let (tls, session) =
-                    (ServerConnection::new(config.clone()).expect("a connection"), session.clone());
+                let tls = ServerConnection::new(config.clone()).expect("a connection");
+                let session = session.clone();
                 std::thread::spawn(move || {
                     socket.set_nodelay(true).and_then(|()| session(&mut StreamOwned::new(tls, socket)))
                 });
@@ -114,10 +112,8 @@ impl Certificate {
             let fields = query_of(target).into_iter().chain(query_of(&format!("?{body}"))).collect();
             let (status, wait_s, body) =
                 answer(Asked { path: target.split('?').next().unwrap_or_default().into(), fields, headers });
-            let (body, wait) = (
-                body.to_string(),
-                if wait_s > 0 { format!("Retry-After: {wait_s}\r\n") } else { String::new() },
-            );
+            let body = body.to_string();
+            let wait = if wait_s > 0 { format!("Retry-After: {wait_s}\r\n") } else { String::new() };
             stream.write_all(
                 format!("HTTP/1.1 {status} Answer\r\n{wait}Content-Length: {}\r\n\r\n{body}", body.len())
                     .as_bytes(),

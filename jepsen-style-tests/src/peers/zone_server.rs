@@ -99,7 +99,8 @@ impl ZoneServer {
 impl Zone {
     /// Builds the response to a query (RFC 1035 §4.1).
     fn answer(&mut self, query: &[u8]) -> Option<Vec<u8>> {
-        let (mut labels, mut rest) = (Vec::new(), query.get(12..)?);
+        let mut labels = Vec::new();
+        let mut rest = query.get(12..)?;
         while let [length @ 1..=63, more @ ..] = rest {
             let (label, more) = more.split_at_checked((*length).into())?;
             labels.push(String::from_utf8_lossy(label).to_lowercase());

@@ -337,7 +337,8 @@ impl Read for Slowed<'_> {
 impl BufRead for Slowed<'_> {
     fn fill_buf(&mut self) -> std::io::Result<&[u8]> {
         if self.until_pause == 0 && self.pauses > 0 {
-            (self.until_pause, self.pauses) = (SIP, self.pauses - 1);
+            self.until_pause = SIP;
+            self.pauses = self.pauses - 1;
             std::thread::sleep(PAUSE);
         }
         let came = self.reader.fill_buf()?;

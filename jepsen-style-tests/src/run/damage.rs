@@ -309,8 +309,10 @@ mod tests {
         let copy = OldCopy::of(dir.path()).unwrap();
         assert_eq!(copy.put_back(&mut Random::new(1)).unwrap(), None);
         // Octets of one were erased since, and another one has records more.
-        let (erased, grown) = (dir.path().join("segment-000001"), dir.path().join("segment-000002"));
-        let (whole, old) = (std::fs::read(&erased).unwrap(), std::fs::read(&grown).unwrap());
+        let erased = dir.path().join("segment-000001");
+        let grown = dir.path().join("segment-000002");
+        let whole = std::fs::read(&erased).unwrap();
+        let old = std::fs::read(&grown).unwrap();
         std::fs::write(&erased, [&whole[..1000], &[0; 500], &whole[1500..]].concat()).unwrap();
         std::fs::write(&grown, [&old[..], MAGIC, &[1; 3000]].concat()).unwrap();
         assert!(copy.is_old());

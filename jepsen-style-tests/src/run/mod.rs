@@ -56,7 +56,8 @@ pub fn run(options: &Options, workload: Workload, nemeses: &[Nemesis], folder: &
     let wires = has(|needs| needs == Needs::Wires).then_some(options.seed);
     let hosts = hosts::is_inside().then(|| Hosts::new(3, wires).expect("machines of our own"));
     let listen = if hosts.is_some() { format!("{}:0", Hosts::OUTSIDE) } else { "127.0.0.1:0".into() };
-    let (customer, senders_own) = (Customer::start_at(&listen), Customer::start_at(&listen));
+    let customer = Customer::start_at(&listen);
+    let senders_own = Customer::start_at(&listen);
     let has_relays = hosts.is_none() && has(|needs| needs == Needs::Links);
     // The two spare segments count as free, and must not make up the reserve of a full disk.
     let reserve = format!("reserve_bytes = \"{}MiB\"", if has(Needs::has_small_disks) { 32 } else { 16 });
@@ -215,7 +216,8 @@ impl Stage<'_> {
         };
         eprintln!("{:>7} ms  {}: {}", record.at(broken.began), nemesis.name, broken.what);
         let fault = |begins| {
-            let (nodes, what) = (broken.nodes.clone(), broken.what.clone());
+            let nodes = broken.nodes.clone();
+            let what = broken.what.clone();
             What::Fault(Fault { number, nemesis: nemesis.name.into(), begins, nodes, what })
         };
         record.note_at(broken.began, fault(true));

@@ -372,7 +372,8 @@ impl Nemesis {
         };
         let began = Cell::new(Instant::now());
         let broken = |nodes: &[u64], down: &[u64], what: String| {
-            let (began, ended) = (began.get(), Vec::new());
+            let began = began.get();
+            let ended = Vec::new();
             Some(Broken {
                 harm: self.harm,
                 began,
@@ -432,14 +433,16 @@ impl Nemesis {
                 broken(&victims, &victims, format!("cut off {victims:?}"))
             }
             Harm::Bridge => {
-                let (a, b) = (followers[0], *followers.get(1)?);
+                let a = followers[0];
+                let b = *followers.get(1)?;
                 // The leader is the bridge, or is cut off from one of the two.
                 let (a, b) = if random.percent(50) { (a, b) } else { (leader?, b) };
                 cut(world.links?, &[(a, b), (b, a)])?;
                 broken(&[a, b], &[], format!("no way between {a} and {b}"))
             }
             Harm::OneWay => {
-                let (from, to) = (leader?, *random.pick(&followers));
+                let from = leader?;
+                let to = *random.pick(&followers);
                 cut(world.links?, &[(from, to)])?;
                 broken(&[from, to], &[], format!("{to} does not hear {from}"))
             }
@@ -449,13 +452,15 @@ impl Nemesis {
                 broken(&all, &[], "a tenth of all packets is lost".into())
             }
             Harm::Reset => {
-                let (links, leader) = (world.links?, leader?);
+                let links = world.links?;
+                let leader = leader?;
                 let mut pairs = followers.iter().flat_map(|other| [(leader, *other), (*other, leader)]);
                 pairs.try_for_each(|(from, to)| links.reset(from, to)).map_err(|_| mend(links)).ok()?;
                 broken(&[], &[], format!("connections of {leader} are reset"))
             }
             Harm::Wires(whom, quality) => {
-                let (hosts, victims) = (world.hosts?, choose(whom)?);
+                let hosts = world.hosts?;
+                let victims = choose(whom)?;
                 let mut pairs = [(1, 2), (1, 3), (2, 3)]
                     .into_iter()
                     .filter(|(a, b)| victims.contains(a) || victims.contains(b));
@@ -488,7 +493,8 @@ impl Nemesis {
                 Some(Broken { ended: ended.into_iter().collect(), ..broken })
             }
             Harm::WallClock => {
-                let (victim, hours) = (*random.pick(&all), *random.pick(&CLOCK_STEPS));
+                let victim = *random.pick(&all);
+                let hours = *random.pick(&CLOCK_STEPS);
                 nodes.set_clock(victim, hours);
                 broken(&[], &[], format!("the wall clock of {victim} is wrong by {hours} hours"))
             }
@@ -504,7 +510,8 @@ impl Nemesis {
                 )
             }
             Harm::DamageFiles => {
-                let (victim, damage) = (*random.pick(&all), *random.pick(&damage::ALL));
+                let victim = *random.pick(&all);
+                let damage = *random.pick(&damage::ALL);
                 nodes.kill(victim);
                 let data = nodes.data(victim);
                 let files = damage::log_files(&data);

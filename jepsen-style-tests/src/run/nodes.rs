@@ -142,7 +142,8 @@ impl Nodes {
     ) -> Nodes {
         let dir = Scratch::new();
         let path = dir.path().display().to_string();
-        let (count_word, port) = (count.to_string(), base_port.to_string());
+        let count_word = count.to_string();
+        let port = base_port.to_string();
         let words = ["init", &path, "--nodes", &count_word, "--base-port", &port, "--no-panel"];
         let output = Command::new(&program).args(words).output().expect("the program runs");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -159,14 +160,17 @@ impl Nodes {
         edit: impl Fn(u64, String) -> String,
     ) -> Nodes {
         let dir = Scratch::new();
-        let (path, port, host) = (dir.path().display().to_string(), base_port.to_string(), host_of(machine));
+        let path = dir.path().display().to_string();
+        let port = base_port.to_string();
+        let host = host_of(machine);
         let output = holdfast(
             &[&["init", &path, "--base-port", &port, "--host", &host, "--no-panel"], words].concat(),
         );
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         // Clients of a machine are remote, which the missing port says.
         let mut nodes = Nodes::with_settings(3, dir, machine.is_none().then_some(base_port), edit);
-        (nodes.base_port, nodes.machine) = (Some(base_port), machine);
+        nodes.base_port = Some(base_port);
+        nodes.machine = machine;
         nodes
     }
 
@@ -223,7 +227,9 @@ impl Nodes {
             }
             std::fs::write(&file, text).expect("the file is ours");
         }
-        let (running, opened, groups) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let running = BTreeMap::new();
+        let opened = BTreeMap::new();
+        let groups = BTreeMap::new();
         Nodes {
             dir,
             program: binary(),
@@ -294,7 +300,8 @@ impl Nodes {
     /// If the file that says so cannot be written.
     pub fn set_clock(&self, id: u64, hours: i64) {
         // Nobody reads half of it.
-        let (file, new) = (self.clock(id), self.clock(id).with_extension("new"));
+        let file = self.clock(id);
+        let new = self.clock(id).with_extension("new");
         std::fs::write(&new, format!("{hours:+}h\n"))
             .and_then(|()| std::fs::rename(&new, &file))
             .expect("a file of our own");
@@ -611,7 +618,8 @@ impl Nodes {
 
     /// Fetches a node's metrics; `None` without curl.
     pub fn metrics(&self, id: u64) -> Option<String> {
-        let (mut curl, status) = (Command::new(program("curl")?), self.status().expect("a node answers"));
+        let mut curl = Command::new(program("curl")?);
+        let status = self.status().expect("a node answers");
         let admin = status["nodes"][id as usize - 1]["admin"].as_str().expect("an address");
         curl.current_dir(self.dir().join("pki")).args([
             "--silent",

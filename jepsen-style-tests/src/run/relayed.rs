@@ -39,11 +39,13 @@ impl Relayed {
         let port = free_port();
         let addresses: Vec<String> = nodes.iter().map(|(_, address)| address.clone()).collect();
         let postfix = Arc::new(Postfix::start_as_sender(port, &addresses)?);
-        let (waiting, stop) =
-            (Arc::<Mutex<BTreeMap<String, Waiting>>>::default(), Arc::<AtomicBool>::default());
+        let waiting = Arc::<Mutex<BTreeMap<String, Waiting>>>::default();
+        let stop = Arc::<AtomicBool>::default();
         let reader = {
-            let (postfix, waiting, record, stop) =
-                (postfix.clone(), waiting.clone(), record.clone(), stop.clone());
+            let postfix = postfix.clone();
+            let waiting = waiting.clone();
+            let record = record.clone();
+            let stop = stop.clone();
             let nodes = nodes.to_vec();
             std::thread::spawn(move || {
                 let mut log = Log { nodes, names: BTreeMap::new(), read: 0 };

@@ -179,7 +179,8 @@ impl Shared {
             return;
         }
         let Ok(other) = early.map_or_else(connect, Ok) else { return };
-        let (call, other) = (Arc::new(call), Arc::new(other));
+        let call = Arc::new(call);
+        let other = Arc::new(other);
         std::thread::scope(|scope| {
             scope.spawn(|| self.pump(&other, &call, to, from));
             self.pump(&call, &other, from, to);
@@ -193,7 +194,8 @@ impl Shared {
             readers.retain(|(_, it)| it.strong_count() > 0);
             readers.push(((sender, receiver), Arc::downgrade(from)));
         }
-        let (mut from, mut piece) = (&**from, [0; 16 << 10]);
+        let mut from = &**from;
+        let mut piece = [0; 16 << 10];
         let is_over = self.has_ended() || self.fate(sender, receiver) == Some(Fate::Resets);
         if !is_over && [from, to].iter().all(|end| end.set_nodelay(true).is_ok()) {
             loop {
@@ -377,7 +379,8 @@ mod tests {
         assert_eq!(inode(table, 50_001, 24_001), None);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let call = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let (own, called) = (call.local_addr().unwrap().port(), listener.local_addr().unwrap().port());
+        let own = call.local_addr().unwrap().port();
+        let called = listener.local_addr().unwrap().port();
         let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
         let socket = PathBuf::from(format!("socket:[{}]", inode(&table, own, called).unwrap()));
         assert!(has_open(Path::new("/proc/self"), &socket));

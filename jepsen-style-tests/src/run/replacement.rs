@@ -36,7 +36,8 @@ pub(crate) fn can_be_replaced(nodes: &Nodes) -> bool {
 
 /// The lowest id that is higher than those of all members and of the one that is gone from this machine.
 fn next_id(members: &[u64], old: u64) -> u64 {
-    let (machine, highest) = (machine_of(old), members.iter().copied().fold(old, u64::max));
+    let machine = machine_of(old);
+    let highest = members.iter().copied().fold(old, u64::max);
     (highest + 1..).find(|id| machine_of(*id) == machine).expect("ids do not end")
 }
 
@@ -113,8 +114,10 @@ fn add(operator: &str, id: u64) -> Result<(), String> {
     let text = read(operator)?;
     let field =
         |key| member_field(&text, id, key).ok_or_else(|| format!("{operator} has no {key} of node {id}"));
-    let (address, admin) = (field("address")?, field("admin")?);
-    let (power, network) = (field("power")?, field("network")?);
+    let address = field("address")?;
+    let admin = field("admin")?;
+    let power = field("power")?;
+    let network = field("network")?;
     let id = id.to_string();
     let what = ["cluster", "add", &id, "--address", address, "--admin", admin];
     ask(operator, &[&what[..], &["--power", power, "--network", network]].concat()).map(drop)

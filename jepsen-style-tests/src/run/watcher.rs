@@ -34,14 +34,21 @@ impl Watcher {
         customers: &Arc<(Customer, Customer)>,
         record: &Record,
     ) -> Watcher {
-        let (newest, ends, stop) = (Arc::default(), Arc::new(AtomicBool::new(false)), Arc::default());
+        let newest = Arc::default();
+        let ends = Arc::new(AtomicBool::new(false));
+        let stop = Arc::default();
         let samples = {
-            let (nodes, record) = (nodes.clone(), record.clone());
-            let (newest, ends, stop) = (Arc::clone(&newest), ends.clone(), Arc::clone(&stop));
+            let nodes = nodes.clone();
+            let record = record.clone();
+            let newest = Arc::clone(&newest);
+            let ends = ends.clone();
+            let stop = Arc::clone(&stop);
             std::thread::spawn(move || sample_all(&nodes, &record, &newest, &ends, &stop))
         };
         let copies = {
-            let (customers, record, stop) = (customers.clone(), record.clone(), Arc::clone(&stop));
+            let customers = customers.clone();
+            let record = record.clone();
+            let stop = Arc::clone(&stop);
             std::thread::spawn(move || take_all(&[&customers.0], &customers.1, &record, &stop))
         };
         Watcher { newest, ends, stop, threads: vec![samples, copies] }
@@ -98,7 +105,8 @@ fn sample_all(
     let mut ended: BTreeSet<u64> = BTreeSet::new();
     let mut turn = 0;
     while !stop.load(Ordering::SeqCst) {
-        let (mut resident, mut peak) = (Vec::new(), Vec::new());
+        let mut resident = Vec::new();
+        let mut peak = Vec::new();
         let mut configs = Vec::new();
         for id in 1..=3 {
             let mut nodes = lock(nodes);

@@ -180,7 +180,8 @@ struct Sender {
 impl Sender {
     fn work(mut self) {
         let mut connection: Option<Client> = None;
-        let (mut count, mut worked_at) = (0, Instant::now());
+        let mut count = 0;
+        let mut worked_at = Instant::now();
         let began = Instant::now();
         // Not all in step.
         let mut due =
@@ -208,7 +209,9 @@ impl Sender {
                         // A node that lets nobody in has refused what would have been sent.
                         count += 1;
                         let name = format!("n{}c{}m{count}", self.node, self.number);
-                        let (id, recipients, outcome) = (None, Vec::new(), Outcome::Fail(0));
+                        let id = None;
+                        let recipients = Vec::new();
+                        let outcome = Outcome::Fail(0);
                         let node = self.node;
                         let sent = Sent { name, recipients, node, outcome, id, bytes: 0, digest: 0 };
                         self.record.note(What::Sent { began, dot: None, sent });
@@ -248,7 +251,8 @@ impl Sender {
 
     /// Ends a message that Postfix is to hand on: what becomes of it its log tells. The connection, if it is still good.
     fn relay(&self, open: Open, began: Instant, connection: Option<Client>) -> Option<Client> {
-        let (relayed, mut client) = (self.relayed.as_ref()?, connection?);
+        let relayed = self.relayed.as_ref()?;
+        let mut client = connection?;
         relayed.expect(&open, self.record.at(began));
         let sent = client.finish(open);
         if let Outcome::Fail(_) = sent.outcome {

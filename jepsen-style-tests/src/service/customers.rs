@@ -46,8 +46,9 @@ fn all_use_the_learned_model(fleet: &Fleet, at: &str) -> bool {
 impl Customers {
     /// Returns `None` without slapd.
     pub(super) fn sign_up(fleet: &Fleet) -> Option<Customers> {
-        let (panel, server, most) =
-            (fleet.panel(), LdapServer::slapd(&["ann", "bounce"].map(person).concat())?, 10_000_000);
+        let panel = fleet.panel();
+        let server = LdapServer::slapd(&["ann", "bounce"].map(person).concat())?;
+        let most = 10_000_000;
         fleet.run("la", &format!("route set * --to {}", panel.server.address()));
         let acme = panel.relayed_customer("Acme", "acme.example", &["info"]);
         let clinic = panel.relayed_customer("Clinic", "clinic.example", &["ann", "a.lee", "bob"]);
@@ -66,8 +67,8 @@ impl Customers {
         fleet.run("la", &format!("filter learn --ham {0}/ham --spam {0}/spam", lessons.display()));
         panel.dkim_key(&acme.domain_path);
         panel.limit(&acme, json!({ "sender_per_hour": most, "credential_per_hour": most, "credential_per_day": most, "customer_per_day": most }));
-        let (login, path) =
-            (panel.credential(&acme, json!({})), panel.synced_directory(&acme, server.settings("ldap")));
+        let login = panel.credential(&acme, json!({}));
+        let path = panel.synced_directory(&acme, server.settings("ldap"));
         fleet.names().iter().for_each(|name| fleet.wait_takes(name, "ann@acme.example"));
         Some(Customers {
             tenants: [acme, clinic, defence],
@@ -84,7 +85,8 @@ impl Customers {
     /// Adds a person to the directory, and has the reseller release a message, at the panel of the cluster `at`.
     pub(super) fn work(&mut self, fleet: &Fleet, at: &str) {
         self.rounds += 1;
-        let (api, name) = (fleet.panel().api().on(fleet.number(at, 1)), format!("new{}", self.rounds));
+        let api = fleet.panel().api().on(fleet.number(at, 1));
+        let name = format!("new{}", self.rounds);
         self.directory.0.change(&person(&name));
         let is_synced = || api.post(&format!("{}/sync", self.directory.1), Value::Null).status == 200;
         let is_known =
@@ -98,7 +100,8 @@ impl Customers {
         let Some(id) = self.quarantined(fleet, at).into_iter().find(|id| !self.recovered.contains(id)) else {
             return;
         };
-        let (item, node) = (format!("{}/quarantine/{id}-0", self.tenants[1].path), fleet.number(at, 1));
+        let item = format!("{}/quarantine/{id}-0", self.tenants[1].path);
+        let node = fleet.number(at, 1);
         self.check_who_sees(&item, node);
         let release =
             || self.resellers[0].on(node).post(&format!("{item}/recover"), Value::Null).status < 300;
@@ -131,8 +134,9 @@ impl Customers {
 
     /// Returns the queue ids in Clinic's quarantine, as its API lists them.
     pub(super) fn quarantined(&self, fleet: &Fleet, at: &str) -> BTreeSet<String> {
-        let (api, mut ids, mut after) =
-            (fleet.panel().api().on(fleet.number(at, 1)), BTreeSet::new(), String::new());
+        let api = fleet.panel().api().on(fleet.number(at, 1));
+        let mut ids = BTreeSet::new();
+        let mut after = String::new();
         loop {
             let page = api.get(&format!("{}/quarantine?limit=100{after}", self.tenants[1].path)).json();
             let items = page["items"].as_array().into_iter().flatten();

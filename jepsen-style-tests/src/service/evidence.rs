@@ -34,10 +34,8 @@ pub(super) fn check(
     let ids = |is: &dyn Fn(&Value) -> bool| {
         BTreeSet::from_iter(rows.iter().filter(|it| is(it)).filter_map(|it| it["id"].as_str()))
     };
-    let (named, accepted) = (
-        ids(&|_| true),
-        ids(&|it| it["line"].as_str().is_some_and(|line| line.contains(": acknowledged, "))),
-    );
+    let named = ids(&|_| true);
+    let accepted = ids(&|it| it["line"].as_str().is_some_and(|line| line.contains(": acknowledged, ")));
     let (archived, missing): (Vec<&Letter>, Vec<_>) = own
         .iter()
         .filter(|it| it.code == 250)
@@ -64,7 +62,8 @@ pub(super) fn check(
             leaked.map(|it| it.label()).chain(doubled.map(Value::to_string)),
         ),
     ];
-    let (all, clear) = (archived.len(), archived.iter().filter(|it| !it.has_tls).count());
+    let all = archived.len();
+    let clear = archived.iter().filter(|it| !it.has_tls).count();
     let uncertain = own.iter().filter(|it| it.is_uncertain()).count();
     for (title, is_met, seen) in [
         ("TLS from senders", clear == 0, vec![all, all - clear, clear]),

@@ -94,7 +94,8 @@ mod tests {
     #[test]
     fn a_message_without_an_end_is_named_whatever_its_kind() {
         for (kind, customer, _) in KINDS {
-            let (name, reply) = ("gone".into(), "queued as ID".into());
+            let name = "gone".into();
+            let reply = "queued as ID".into();
             let letter = Letter {
                 name,
                 kind,

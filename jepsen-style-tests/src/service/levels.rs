@@ -55,7 +55,9 @@ impl Levels {
     /// Compares these levels with the first of the `earlier` ones.
     pub(super) fn check(self, earlier: &[Levels]) -> [Finding; 2] {
         let one = |name: &str, of: fn(&Levels) -> u64, allowed: u64| {
-            let (first, most, last) = (of(&earlier[0]), earlier.iter().map(of).max().unwrap_or(0), of(&self));
+            let first = of(&earlier[0]);
+            let most = earlier.iter().map(of).max().unwrap_or(0);
+            let last = of(&self);
             let text = format!(
                 "{name} of the largest node: {first} MiB after the first fault, {most} at most, {last} at the end ({allowed} more are allowed)"
             );

@@ -34,8 +34,8 @@ impl Site {
         port: u16,
         edit: impl Fn(u64, String) -> String + Send + 'static,
     ) -> Fleet {
-        let (filter, key) =
-            (section(self.rspamd.socket(), self.clamd.socket()), self.dir.path().join(KEY_FILE));
+        let filter = section(self.rspamd.socket(), self.clamd.socket());
+        let key = self.dir.path().join(KEY_FILE);
         let fleet = Fleet::unformed(setup.with_panel().with_edit(move |_, id, text| {
             let text = smarthost::node_file(&with_port(&without_rate_limit(&edit(id, text)), port));
             text.replace(KEY_FILE, &key.to_string_lossy()) + &filter

@@ -36,14 +36,19 @@ const LEVEL_WITHIN: Duration = Duration::from_secs(720);
 /// Runs the soak on so many `cells`, and adds each fault to `options`. Returns `None` if a program is missing.
 pub fn run(options: &mut Options, cells: u64, folder: &Path) -> Option<(History, Vec<Finding>)> {
     crate::machines::hosts::run("ip link set lo up").expect("a network of our own");
-    let (mut site, rate, mut random) =
-        (Site::start()?, options.fleet_rate?.div_ceil(2), Random::new(options.seed));
+    let mut site = Site::start()?;
+    let rate = options.fleet_rate?.div_ceil(2);
+    let mut random = Random::new(options.seed);
     let fleet = site.fleet(Setup::of_cells(&NAMES, cells), 636, |_, text| text);
-    let (mut stores, mut customers) = (Stores::start(&fleet)?, Customers::sign_up(&fleet)?);
+    let mut stores = Stores::start(&fleet)?;
+    let mut customers = Customers::sign_up(&fleet)?;
     let mut trial = Trial::start(fleet, rate, options.seed);
     let traffic = Traffic::start(&trial.fleet, &customers.login, rate, &trial.record);
-    let (began, length) = (Instant::now(), Duration::from_secs(options.seconds));
-    let (mut faults, mut levels, mut has_burnt) = (FAULTS.into_iter().cycle(), Vec::new(), false);
+    let began = Instant::now();
+    let length = Duration::from_secs(options.seconds);
+    let mut faults = FAULTS.into_iter().cycle();
+    let mut levels = Vec::new();
+    let mut has_burnt = false;
     while !has_burnt || began.elapsed() < length {
         let burns = !has_burnt && began.elapsed() >= length / 2;
         let (name, choices) = if burns { ("burn", 1) } else { faults.next()? };
@@ -79,7 +84,8 @@ pub fn run(options: &mut Options, cells: u64, folder: &Path) -> Option<(History,
     for ids in Vec::from_iter(listed.difference(&customers.recovered).map(String::as_str)).chunks(100) {
         trial.fleet.run(NAMES[0], &format!("quarantine discard {}", ids.join(" ")));
     }
-    let (history, fleet) = (trial.finish(), &trial.fleet);
+    let history = trial.finish();
+    let fleet = &trial.fleet;
     keep_history(folder, options, &history);
     fleet.keep_logs(folder).expect("the files of the run");
     keep(folder, "letters", &letters);

@@ -75,7 +75,8 @@ impl Letter {
     }
 
     fn send(&mut self, to: &str, [mx, submission]: &[String; 2], login: &Login) -> std::io::Result<()> {
-        let (name, is_outgoing) = (&self.name, self.kind == Kind::Outgoing);
+        let name = &self.name;
+        let is_outgoing = self.kind == Kind::Outgoing;
         let connect = if self.has_tls { Client::connect_encrypted } else { Client::connect };
         let mut client = connect(self.node, if is_outgoing { submission } else { mx })?;
         let from = if is_outgoing { "ann@acme.example".into() } else { format!("{name}@far.example") };
@@ -98,7 +99,8 @@ impl Letter {
             self.was_sent_whole = step.ends_with("\n.");
             let code = client.say(&format!("{step}\r\n"))?;
             if code >= 400 || self.was_sent_whole {
-                (self.code, self.reply) = (code, client.text().into());
+                self.code = code;
+                self.reply = client.text().into();
                 break;
             }
         }
@@ -112,17 +114,21 @@ pub(super) struct Traffic(Arc<AtomicBool>, Vec<JoinHandle<Vec<Letter>>>);
 impl Traffic {
     /// Sends up to `rate` messages a second in all. Only Defence always gets its mail by TLS.
     pub(super) fn start(fleet: &Fleet, login: &Login, rate: u64, record: &Record) -> Traffic {
-        let (stop, mut senders) = (Arc::<AtomicBool>::default(), Vec::new());
+        let stop = Arc::<AtomicBool>::default();
+        let mut senders = Vec::new();
         let pause_ms = 1_000 * fleet.addresses().len() as u64 / rate;
         for (name, id) in fleet.names().iter().flat_map(|name| [1, 2, 3].map(|id| (name, id))) {
-            let (nodes, node) = (fleet.nodes(name), fleet.number(name, id));
+            let nodes = fleet.nodes(name);
+            let node = fleet.number(name, id);
             let addresses = [nodes.smtp(id), format!("{}:2587", smarthost::host(nodes, id))];
-            let (stop, login, record) = (stop.clone(), login.clone(), record.clone());
+            let stop = stop.clone();
+            let login = login.clone();
+            let record = record.clone();
             senders.push(std::thread::spawn(move || {
                 let one = |count: usize| {
                     std::thread::sleep(Duration::from_millis(pause_ms + node));
-                    let (name, (kind, customer, to)) =
-                        (format!("letter{node}x{count}"), KINDS[count % KINDS.len()]);
+                    let name = format!("letter{node}x{count}");
+                    let (kind, customer, to) = KINDS[count % KINDS.len()];
                     let has_tls =
                         matches!(kind, Kind::Outgoing | Kind::Restricted) || !count.is_multiple_of(3);
                     let mut letter = Letter {

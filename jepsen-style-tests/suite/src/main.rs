@@ -183,7 +183,8 @@ fn run_jobs(jobs: Vec<Job>, options: &Options) -> std::io::Result<Vec<Finished>>
     let mut pool = Pool::new(jobs, std::thread::available_parallelism().map_or(1, usize::from));
     let host_path = if options.bare { OsString::new() } else { foreign_programs::host_path() };
     let surroundings = Surroundings { host_path, seed: options.seed, echo: options.no_capture };
-    let (mut running, mut finished) = (Vec::new(), Vec::new());
+    let mut running = Vec::new();
+    let mut finished = Vec::new();
     let mut pressure = Pressure::new();
     let mut cpu = process::cpu_of_children()?;
     while finished.len() < total {

@@ -68,7 +68,8 @@ impl Running {
         surroundings: &Surroundings,
     ) -> io::Result<Running> {
         let path = std::env::temp_dir().join(format!("holdfast-suite-{}-{lane}", std::process::id()));
-        let (writer, log) = (File::options().append(true).create_new(true).open(&path)?, File::open(&path)?);
+        let writer = File::options().append(true).create_new(true).open(&path)?;
+        let log = File::open(&path)?;
         fs::remove_file(&path)?;
         let mut command = Command::new("nice");
         command.args(["-n", if test.load() == Load::Background { "19" } else { "0" }]);

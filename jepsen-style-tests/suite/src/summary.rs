@@ -41,7 +41,8 @@ pub fn text(tests: &[Finished], seed: u64, build_time: Duration, test_time: Dura
             *lacking.entry(what).or_default() += 1;
         }
     }
-    let (failed, skipped) = (failed.len(), lacking.values().sum::<usize>());
+    let failed = failed.len();
+    let skipped = lacking.values().sum::<usize>();
     text += &format!(
         "{} tests: {} passed, {failed} failed, {skipped} skipped (seed {seed}, built in {} s, ran in {} s)\n",
         tests.len(),

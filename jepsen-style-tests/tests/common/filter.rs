@@ -34,8 +34,10 @@ impl Site {
 
     pub(crate) fn with_rspamd(start: fn(&std::path::Path) -> Option<Rspamd>, more: &str) -> Option<Site> {
         let dir = tempfile::tempdir().unwrap();
-        let (rspamd, clamd) = (start(dir.path())?, Clamd::start(dir.path())?);
-        let (real, tapped) = ([rspamd.socket(), clamd.socket()], ["a", "b"].map(|it| dir.path().join(it)));
+        let rspamd = start(dir.path())?;
+        let clamd = Clamd::start(dir.path())?;
+        let real = [rspamd.socket(), clamd.socket()];
+        let tapped = ["a", "b"].map(|it| dir.path().join(it));
         let taps = [0, 1].map(|n| OddScanner::start(&tapped[n], Some(real[n])));
         let sections = [section(&tapped[0], &tapped[1]), section(real[0], real[1])];
         let panel = Panel::start_smarthost_with(&|id, text| text + &sections[id as usize % 2] + more);

@@ -11,10 +11,8 @@ use serde_json::Value;
 pub(crate) fn start(edit: &dyn Fn(u64, String) -> String) -> (Panel, Tenant, Tenant) {
     let panel = Panel::start_with(edit);
     panel.nodes.wait_level(DIRECTORIES_LEVEL);
-    let (acme, bolt) = (
-        panel.relayed_customer("Acme", "acme.example", &["ann", "joann"]),
-        panel.relayed_customer("Bolt", "bolt.example", &["bob"]),
-    );
+    let acme = panel.relayed_customer("Acme", "acme.example", &["ann", "joann"]);
+    let bolt = panel.relayed_customer("Bolt", "bolt.example", &["bob"]);
     (panel, acme, bolt)
 }
 

@@ -31,7 +31,8 @@ impl Load {
     pub(crate) fn start_at(addresses: Vec<(u64, String)>, pause: Duration) -> Load {
         let mut load = Load { stop: Arc::default(), history: Arc::default(), clients: Vec::new() };
         for (node, address) in addresses {
-            let (stop, history) = (load.stop.clone(), load.history.clone());
+            let stop = load.stop.clone();
+            let history = load.history.clone();
             load.clients.push(std::thread::spawn(move || send_until(&stop, node, &address, pause, &history)));
         }
         load
@@ -63,7 +64,8 @@ impl Load {
 }
 
 fn send_until(stop: &AtomicBool, node: u64, address: &str, pause: Duration, history: &Mutex<Vec<Sent>>) {
-    let (mut connection, mut count) = (None, 0);
+    let mut connection = None;
+    let mut count = 0;
     while !stop.load(Ordering::SeqCst) {
         connection = connection.or_else(|| Client::connect(node, address).ok());
         let Some(client) = &mut connection else {

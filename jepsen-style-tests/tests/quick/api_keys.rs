@@ -18,7 +18,8 @@ fn keys_keep_within_their_limits() {
 }
 
 fn a_key_is_shown_once_limited_and_revoked(panel: &Panel, acme: &Tenant, admin: &Person) {
-    let (browser, name) = (&admin.browser, "Sync <script>");
+    let browser = &admin.browser;
+    let name = "Sync <script>";
     panel.api().post(&format!("{}/domains", acme.path), json!({ "name": "other.example" })).assert_ok();
     let form = browser.open(&format!("{}/keys/new", acme.path)).form("Create key").set("name", name);
     let form = form.with("permissions", "domain_view").with("domains", &acme.domain);
@@ -35,7 +36,8 @@ fn a_key_is_shown_once_limited_and_revoked(panel: &Panel, acme: &Tenant, admin: 
     key.get(&format!("{}/keys", acme.path)).assert_status(403);
 
     let list = browser.click(&shown, "I have copied the key");
-    let (page, secret) = (browser.click(&list, name), key.key.rsplit('_').next().unwrap());
+    let page = browser.click(&list, name);
+    let secret = key.key.rsplit('_').next().unwrap();
     for text in [&list.body, &page.body, &panel.api().get(&page.path).assert_ok().body, &panel.logs()] {
         assert!(!text.contains(secret));
     }
@@ -68,7 +70,8 @@ fn a_key_makes_no_stronger_key(panel: &Panel, acme: &Tenant, admin: &Person) {
 }
 
 fn a_key_follows_its_maker(panel: &Panel, acme: &Tenant) {
-    let (maker, keys) = (panel.staff("abroad", &["--superuser"]), format!("{}/keys", acme.path));
+    let maker = panel.staff("abroad", &["--superuser"]);
+    let keys = format!("{}/keys", acme.path);
     let unmarked = panel.key(&maker, &[]);
     let marked_key = panel.api().get("/me").string("/key");
     assert!(!unmarked.get("/staff/keys").assert_ok().body.contains(&marked_key));
@@ -76,7 +79,8 @@ fn a_key_follows_its_maker(panel: &Panel, acme: &Tenant) {
 
     let created =
         unmarked.post(&keys, json!({ "name": "Migration", "permissions": ["route_view", "route_change"] }));
-    let (key, maker_path) = (panel.api_with(&created.string("/secret")), path_of(panel, &maker));
+    let key = panel.api_with(&created.string("/secret"));
+    let maker_path = path_of(panel, &maker);
     panel.api().patch(&maker_path, json!({ "role": "support" })).assert_ok();
     assert_eq!(key.get("/me").json()["permissions"], json!(["route_view"]));
     panel.api().post(&format!("{maker_path}/reset"), json!({})).assert_ok();

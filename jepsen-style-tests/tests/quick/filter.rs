@@ -73,7 +73,8 @@ fn p7_each_kind_of_mail_meets_its_fate_unchanged() {
 #[test]
 fn one_scan_gives_each_recipient_its_own_judgement() {
     let Some(site) = Site::start() else { return };
-    let (api, at) = (site.panel.api(), &site.acme.domain_path);
+    let api = site.panel.api();
+    let at = &site.acme.domain_path;
     let list = |list: &str, sender: &str, action: &str| {
         api.post(&format!("{at}{list}/senders"), json!({ "sender": sender, "action": action })).assert_ok()
     };
@@ -132,8 +133,8 @@ fn no_scanner_gets_a_byte_of_a_pass_through_from_postfix_or_exim() {
         return;
     };
     for (name, address) in [("postfix", postfix.address()), ("exim", exim.address())] {
-        let (to, text) =
-            (format!("{name}@via.example, secret-{name}@itar.via.example"), format!("Sent by {name}."));
+        let to = format!("{name}@via.example, secret-{name}@itar.via.example");
+        let text = format!("Sent by {name}.");
         Submitter(Client::connect(0, &address).unwrap())
             .send(STRANGER, &to, &letter("all@via.example", "Plans", &text))
             .unwrap();
@@ -153,7 +154,8 @@ fn no_scanner_gets_a_byte_of_a_pass_through_from_postfix_or_exim() {
 #[test]
 fn p8_a_flood_fills_neither_the_relay_nor_the_quarantine_of_others() {
     let Some(site) = Site::unfiltered("[quarantine]\nmax_bytes = \"1MiB\"\n") else { return };
-    let (panel, flood) = (&site.panel, letter(ANN, "Flood", SUSPICIOUS));
+    let panel = &site.panel;
+    let flood = letter(ANN, "Flood", SUSPICIOUS);
     panel.turn_filter_on(&site.acme);
     assert_eq!((0..99).take_while(|_| site.send_at(1, ANN, &flood).is_ok()).count(), 32, "half of the room");
     site.expect(&flood, &format!("{REFUSED}spam, and the quarantine is full"));

@@ -17,7 +17,8 @@ fn p1_the_directories_of_level_19_open() {
     if !kept::can_be_opened() {
         return;
     }
-    let (dns, issuer) = (ZoneServer::start(), OddIssuer::start_at(8443));
+    let dns = ZoneServer::start();
+    let issuer = OddIssuer::start_at(8443);
     let (nodes, files) = kept::unpack("feature-19", dns.address());
     let facts: Value = serde_json::from_str(&shell(files.path(), "cat logs.json")).unwrap();
     let [customer, login] = ["customer", "login"].map(|it| facts[it].as_str().unwrap());

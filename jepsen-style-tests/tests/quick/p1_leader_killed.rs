@@ -72,7 +72,8 @@ fn p1_p4_p5_ten_leaders_killed_under_load() {
     let mut clients = Vec::new();
     for node in 1..=3 {
         for number in 0..CLIENTS_PER_NODE {
-            let (address, shared) = (nodes.smtp(node), shared.clone());
+            let address = nodes.smtp(node);
+            let shared = shared.clone();
             clients.push(std::thread::spawn(move || client(node, number, address, shared)));
         }
     }

@@ -14,7 +14,9 @@ fn start_ticks_five_steps_and_warns_of_a_wrong_mx() {
         panel.dns.set(name, "A", &["127.0.0.1"]);
     }
     let tenant = panel.unproven_customer("Harbour Clinic", DOMAIN, false);
-    let (api, admin, path) = (panel.api(), panel.administrator(&tenant).browser, &tenant.domain_path);
+    let api = panel.api();
+    let admin = panel.administrator(&tenant).browser;
+    let path = &tenant.domain_path;
     panel.dns.set(DOMAIN, "MX", &OURS);
     admin.open(path).assert_text("The MX points here too early").assert_text("0 of 5");
     panel.dns.set(DOMAIN, "MX", &[OURS[0], "20 mail.clinic.example"]);

@@ -11,8 +11,8 @@ use crate::common::tools::said;
 
 /// Runs a subcommand of the harness with a new `--dir`, and returns its table and that directory.
 fn harness(words: &str) -> (String, tempfile::TempDir) {
-    let (dir, mut command) =
-        (tempfile::tempdir().unwrap(), Command::new(env!("CARGO_BIN_EXE_jepsen-style-tests")));
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_jepsen-style-tests"));
     command.args(words.split(' ')).arg("--dir").arg(dir.path()).env("HOLDFAST_BINARY", binary());
     let output = command.output().unwrap();
     assert!(output.status.success(), "{}", said(&output));

@@ -30,7 +30,8 @@ fn transfer_to(leader: u64, nodes: &Nodes) {
 /// Has `leader` lead while every node accepts mail, and while both programs set and list routes.
 fn lead(leader: u64, nodes: &Nodes, load: &Load, older: &Path) {
     transfer_to(leader, nodes);
-    let (term, delivered) = (nodes.term(), || nodes.maillog(leader).matches("status=sent").count());
+    let term = nodes.term();
+    let delivered = || nodes.maillog(leader).matches("status=sent").count();
     let before = delivered();
     load.wait_accepted(35);
     wait_for("the leader's deliveries", TIMEOUT, || delivered() >= before + 100);
@@ -48,7 +49,8 @@ fn lead(leader: u64, nodes: &Nodes, load: &Load, older: &Path) {
 #[test]
 fn p1_p4_a_rolling_upgrade_loses_nothing_and_repeats_nothing() {
     let Some(older) = older_binary() else { return };
-    let (customer, mut nodes) = (Customer::start(), Nodes::prepare_by(&older));
+    let customer = Customer::start();
+    let mut nodes = Nodes::prepare_by(&older);
     (1..=3).for_each(|id| nodes.start(id));
     nodes.wait_accepting();
     nodes.route("test.example", customer.address());

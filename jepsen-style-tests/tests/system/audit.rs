@@ -268,7 +268,8 @@ fn every_role_gets_exactly_its_requests_and_every_change_is_recorded() {
     };
 
     // A node lists the requests that it knows when it refuses another, so the table misses none.
-    let (mut prefixes, table) = (vec![String::new()], REQUESTS.replace('{', ""));
+    let mut prefixes = vec![String::new()];
+    let table = REQUESTS.replace('{', "");
     while let Some(prefix) = prefixes.pop() {
         let said = ask("admin", &format!("{prefix}\"?\""));
         assert!(said.contains("unknown variant"), "{said}");

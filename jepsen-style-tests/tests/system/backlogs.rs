@@ -50,13 +50,15 @@ fn recipients(host: &FarHost) -> Vec<String> {
 fn p1_each_reply_counts_for_its_own_message_with_and_without_the_setting() {
     for pipelines in [true, false] {
         let nodes = start(&format!("max_connections_per_destination = 1\npipeline_messages = {pipelines}"));
-        let (host, mut all) = (FarHost::start(Quirk::None, 0), names(40));
+        let host = FarHost::start(Quirk::None, 0);
+        let mut all = names(40);
         let refused = [(2, "bounce1"), (10, "spam1"), (20, "spam2"), (21, "bounce2"), (30, "bounce3")];
         refused.iter().for_each(|(at, name)| all.insert(*at, name.to_string()));
         release_backlog(&nodes, "test.example", &all, &host.address);
         nodes.wait_drained(PATIENCE);
         assert_eq!(recipients(&host), names(40));
-        let (log, ahead) = (log(&nodes), host.seen().ahead);
+        let log = log(&nodes);
+        let ahead = host.seen().ahead;
         assert!(if pipelines { ahead >= 30 } else { ahead == 0 }, "{ahead}");
         assert_eq!(log.matches("status=bounced").count(), refused.len());
         for (_, name) in refused {
@@ -118,7 +120,8 @@ fn a_refusal_of_a_used_connection_bounces_nothing() {
 
 #[test]
 fn p8_a_slow_reply_does_not_hold_the_next_message() {
-    let (nodes, host) = (start("max_connections_per_destination = 2"), FarHost::start(Quirk::Stalls, 0));
+    let nodes = start("max_connections_per_destination = 2");
+    let host = FarHost::start(Quirk::Stalls, 0);
     release_backlog(&nodes, "test.example", &names(20), &host.address);
     nodes.wait_drained(PATIENCE);
     assert_eq!(recipients(&host), names(20));
@@ -127,17 +130,20 @@ fn p8_a_slow_reply_does_not_hold_the_next_message() {
 
 #[test]
 fn p4_after_an_outage_all_connections_return_and_a_handover_repeats_nothing() {
-    let (nodes, host) = (start(""), FarHost::start(Quirk::None, 0));
+    let nodes = start("");
+    let host = FarHost::start(Quirk::None, 0);
     host.seen().delay = Duration::from_millis(300);
     release_backlog(&nodes, "test.example", &names(500), &host.address);
     wait_for("all connections", PATIENCE, || host.seen().open == 20);
     host.seen().is_down = true;
     wait_for("the outage", PATIENCE, || host.seen().open == 0);
     std::thread::sleep(Duration::from_secs(2));
-    let (before, began) = (host.seen().taken.len(), Instant::now());
+    let before = host.seen().taken.len();
+    let began = Instant::now();
     host.seen().is_down = false;
     wait_for("all connections", PATIENCE, || host.seen().open == 20);
-    let (needed, ahead) = (recipients(&host).len() - before, host.seen().ahead);
+    let needed = recipients(&host).len() - before;
+    let ahead = host.seen().ahead;
     println!("20 connections after {:.1?} and {needed} messages", began.elapsed());
     assert!(needed < 100);
     wait_for("envelopes that go ahead", PATIENCE, || host.seen().ahead > ahead + 20);
@@ -148,7 +154,8 @@ fn p4_after_an_outage_all_connections_return_and_a_handover_repeats_nothing() {
 
 #[test]
 fn p7_a_message_without_a_last_line_end_still_goes_in_chunks() {
-    let (nodes, host) = (start("max_connections_per_destination = 1"), Customer::start());
+    let nodes = start("max_connections_per_destination = 1");
+    let host = Customer::start();
     host.set_chunks(Chunks::Taken);
     nodes.route("test.example", "127.0.0.1:1");
     let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
@@ -185,18 +192,18 @@ fn postfix_and_exim_take_a_backlog_without_stumbling() {
 
 #[test]
 fn p8_a_hundred_silent_servers_delay_no_other() {
-    let (nodes, well, silent) =
-        (start("connect_timeout = \"5m\""), Customer::start(), TcpListener::bind("127.0.0.1:0").unwrap());
-    let (file, silent) = (nodes.dir().join("routes.toml"), silent.local_addr().unwrap());
+    let nodes = start("connect_timeout = \"5m\"");
+    let well = Customer::start();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let file = nodes.dir().join("routes.toml");
+    let silent = silent.local_addr().unwrap();
     let routes =
         (1..=100).map(|n| format!("[routes.\"d{n}.example\"]\nto = [\"{silent}\", \"127.0.1.{n}:1\"]\n"));
     std::fs::write(&file, String::from_iter(routes)).unwrap();
     assert!(nodes.insist(&["apply", file.to_str().unwrap(), "--force"]).status.success());
     nodes.route("test.example", well.address());
-    let (mut client, all) = (
-        Client::connect(1, &nodes.smtp(1)).unwrap(),
-        Vec::from_iter((1..=100).map(|n| format!("r@d{n}.example"))),
-    );
+    let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
+    let all = Vec::from_iter((1..=100).map(|n| format!("r@d{n}.example")));
     for _ in 0..10 {
         client.transact("m", &Vec::from_iter(all.iter().map(String::as_str)), &message("m", 500)).id.unwrap();
     }

@@ -19,7 +19,8 @@ const MANUAL: &str = include_str!("../../../docs/backup.md");
 
 /// Returns a shell in the operator's directory, with the program on its path.
 fn shell(nodes: &Nodes, script: &str) -> Command {
-    let (mut command, program) = (Command::new("sh"), binary().canonicalize().unwrap());
+    let mut command = Command::new("sh");
+    let program = binary().canonicalize().unwrap();
     command.args(["-ec", &format!("holdfast() {{ {} \"$@\"; }}; {script}", program.display())]);
     command.current_dir(nodes.dir()).env("HOLDFAST_CONFIG", "operator.toml").stdin(Stdio::null());
     command
@@ -152,8 +153,10 @@ fn without_status(value: Value) -> Value {
 fn the_runbook_restores_the_service_after_a_rotation_and_no_sender_gets_a_5yz() {
     let mut panel = Panel::start();
     move_to_machines(&mut panel.nodes);
-    let (api, acme) = (panel.api().clone(), panel.restricted_customer("Acme", "acme.example"));
-    let (administrator, server) = (panel.administrator(&acme), panel.server.address().to_owned());
+    let api = panel.api().clone();
+    let acme = panel.restricted_customer("Acme", "acme.example");
+    let administrator = panel.administrator(&acme);
+    let server = panel.server.address().to_owned();
     let nodes = &mut panel.nodes;
     nodes.route("acme.example", &server);
     secret(&nodes.dir().join("backup.key"), &"5a".repeat(32));
@@ -168,7 +171,8 @@ fn the_runbook_restores_the_service_after_a_rotation_and_no_sender_gets_a_5yz() 
     assert_eq!(stale_files(nodes), 2);
     let views = ["/customers".to_string(), acme.domain_path.clone(), format!("{}/people", acme.path)];
     let seen = || views.each_ref().map(|path| without_status(api.get(path).assert_ok().json()));
-    let (before, exported) = (seen(), run(nodes, "holdfast export; holdfast route list", 0));
+    let before = seen();
+    let exported = run(nodes, "holdfast export; holdfast route list", 0);
     let mut head = Value::Null;
 
     let history = while_sending([1, 2, 3].map(|id| nodes.smtp(id)), |wait_all| {
@@ -236,7 +240,8 @@ fn lost_cluster() -> Nodes {
 #[test]
 fn a_restore_that_is_interrupted_defers_mail_and_goes_on_under_another_leader() {
     let mut nodes = lost_cluster();
-    let (file, last) = (nodes.dir().join("full.backup"), format!("{:060}@test.example", 5999));
+    let file = nodes.dir().join("full.backup");
+    let last = format!("{:060}@test.example", 5999);
     let whole = fs::read(&file).unwrap();
     let mut child = shell(&nodes, "holdfast restore full.backup");
     let mut child =

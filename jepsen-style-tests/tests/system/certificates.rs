@@ -88,7 +88,8 @@ fn under_traffic(nodes: &Nodes, work: &dyn Fn()) {
     let term = nodes.term();
     let history: Vec<Sent> = std::thread::scope(|scope| {
         let clients = [1, 2, 3].map(|id| {
-            let (address, (stop, stopped)) = (nodes.smtp(id), channel::<()>());
+            let address = nodes.smtp(id);
+            let (stop, stopped) = channel::<()>();
             let send = move || {
                 let mut sent = Vec::new();
                 while stopped.recv_timeout(Duration::from_millis(100)) == Err(RecvTimeoutError::Timeout) {
@@ -136,7 +137,8 @@ fn renewal_and_an_interrupted_rotation_cost_no_mail() {
         run(&nodes, line, 0);
     }
     let etc = shell(nodes.dir(), "cp pki/operator.pem old.pem; cat etc/*");
-    let (old, key) = (column(&nodes, "authority", "id"), shown(&nodes, "pubkey"));
+    let old = column(&nodes, "authority", "id");
+    let key = shown(&nodes, "pubkey");
     let assert_spread = || {
         let ends: Vec<i64> =
             column(&nodes, "cluster", "expires_unix_s").iter().flat_map(Value::as_i64).collect();

@@ -59,7 +59,8 @@ fn connect(listener: &str, client: &str) -> BufReader<TcpStream> {
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let (family, own) = if client.contains(':') { ("TCP6", "::1") } else { ("TCP4", "127.0.0.1") };
     stream.write_all(format!("PROXY {family} {client} {own} 9 25\r\n").as_bytes()).unwrap();
-    let (mut reader, mut greeting) = (BufReader::new(stream), String::new());
+    let mut reader = BufReader::new(stream);
+    let mut greeting = String::new();
     reader.read_line(&mut greeting).unwrap();
     assert!(greeting.starts_with("220 "), "{greeting}");
     reader

@@ -53,7 +53,8 @@ fn who_is_silent_within_a_message_hears_of_the_end() {
         assert!(client.say(line).unwrap() < 400);
     }
     client.send(b"Subject: half").unwrap();
-    let (pid, began) = (nodes.pid(1).unwrap(), Instant::now());
+    let pid = nodes.pid(1).unwrap();
+    let began = Instant::now();
     assert!(signal("TERM", pid));
     assert_eq!(client.reply().unwrap(), 421);
     assert!(began.elapsed() > Duration::from_secs(8), "it had time to end it");

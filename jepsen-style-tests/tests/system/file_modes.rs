@@ -77,8 +77,10 @@ fn files_are_created_private_and_loose_modes_are_tightened_at_start() {
 
     // Loosen node 1, including files that a salvage and a failed index set aside.
     assert_eq!(nodes.stop(1), Some(0));
-    let (data, outside) = (nodes.data(1), nodes.dir().join("outside"));
-    let (foreign_dir, foreign_file) = (data.join("backup"), data.join("index.html"));
+    let data = nodes.data(1);
+    let outside = nodes.dir().join("outside");
+    let foreign_dir = data.join("backup");
+    let foreign_file = data.join("index.html");
     fs::write(&foreign_file, "page").unwrap();
     for dir in [&data.join("index.aside"), &foreign_dir, &outside] {
         fs::create_dir_all(dir).unwrap();

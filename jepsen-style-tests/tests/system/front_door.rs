@@ -29,7 +29,8 @@ struct Relay {
 
 impl Relay {
     fn start() -> Relay {
-        let (customer, strict) = (Customer::start(), format!("127.0.0.1:{}", free_port()));
+        let customer = Customer::start();
+        let strict = format!("127.0.0.1:{}", free_port());
         let nodes = Nodes::start_with(|id, text| {
             let kept = |line: &&str| !line.starts_with("hostname") && !line.starts_with("relay_networks");
             let text: String = text.split_inclusive('\n').filter(kept).collect();
@@ -135,7 +136,8 @@ fn odd_spellings_are_accepted_and_grant_nothing() {
                 .replace('L', local)
         };
         let mut client = Client::connect(PUBLIC, &relay.nodes.smtp(PUBLIC)).unwrap();
-        let (qualified, bare) = (format!("q{n}"), format!("s{n}"));
+        let qualified = format!("q{n}");
+        let bare = format!("s{n}");
         let without_domain =
             path(&bare, "").replace(&format!("{bare}@"), &bare).replace(&format!("{bare}."), &bare);
         for (local, sender, domain) in
@@ -291,7 +293,8 @@ fn curl_msmtp_php_and_postfix_send_as_they_are() {
         command.stdin(std::fs::File::open(&file).unwrap()).status().unwrap().success()
     };
     let upload = |node: u64, local: &str, text: &str| {
-        let (url, to) = (format!("smtp://{}", relay.nodes.smtp(node)), format!("{local}@test.example"));
+        let url = format!("smtp://{}", relay.nodes.smtp(node));
+        let to = format!("{local}@test.example");
         let options =
             ["-q", "-s", "--noproxy", "*", &url, "--mail-from", "a@b.example", "--mail-rcpt", &to, "-T"];
         run(Command::new(&curl).args(options).arg(&file), text)

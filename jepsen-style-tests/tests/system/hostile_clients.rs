@@ -35,7 +35,8 @@ fn who_sends_by_the_octet_is_let_go() {
         for begin in &begins {
             let mut stream = connect(&nodes);
             scope.spawn(move || {
-                let (began, mut writer) = (Instant::now(), stream.try_clone().unwrap());
+                let began = Instant::now();
+                let mut writer = stream.try_clone().unwrap();
                 let dribbler = std::thread::spawn({
                     let begin = begin.clone();
                     move || {
@@ -74,7 +75,9 @@ fn who_speaks_before_the_greeting_is_let_go() {
 fn who_only_talks_is_let_go() {
     let nodes = Nodes::start_with(|_, text| text.replace("[smtp]", "[smtp]\nidle_timeout = \"2s\""));
     let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
-    let (began, mut before, mut gap) = (Instant::now(), Instant::now(), Duration::ZERO);
+    let began = Instant::now();
+    let mut before = Instant::now();
+    let mut gap = Duration::ZERO;
     let last = loop {
         let code = client.say("NOOP\r\n").unwrap();
         gap = gap.max(before.elapsed());
@@ -193,7 +196,8 @@ fn sessions_of_a_client_have_a_bound_and_those_of_all() {
     });
     for id in [1, 2] {
         let greeted = || {
-            let (mut stream, mut code) = (TcpStream::connect(nodes.smtp(id)).unwrap(), [0; 3]);
+            let mut stream = TcpStream::connect(nodes.smtp(id)).unwrap();
+            let mut code = [0; 3];
             stream.read_exact(&mut code).unwrap();
             (code == *b"220").then_some(stream).ok_or(code)
         };
@@ -288,7 +292,8 @@ fn who_connects_too_often_is_let_go() {
     let nodes = Nodes::start_with(|_, text| text.replace("[smtp]", "[smtp]\nconnections_per_minute = 5"));
     let greetings: Vec<String> = std::thread::scope(|scope| {
         let one = || {
-            let (mut stream, mut line) = (connect(&nodes), [0; 3]);
+            let mut stream = connect(&nodes);
+            let mut line = [0; 3];
             stream.read_exact(&mut line).unwrap();
             String::from_utf8_lossy(&line).into_owned()
         };
@@ -427,7 +432,8 @@ fn who_is_nobody_may_send_nowhere_else() {
     // Filters have as many sessions as they like.
     let stranger = b"PROXY TCP4 203.0.113.9 127.0.0.1 9 25\r\n";
     let greeted = |_| {
-        let (mut stream, mut code) = (TcpStream::connect(&address).unwrap(), [0; 3]);
+        let mut stream = TcpStream::connect(&address).unwrap();
+        let mut code = [0; 3];
         stream.write_all(stranger).unwrap();
         stream.read_exact(&mut code).unwrap();
         assert_eq!(&code, b"220");

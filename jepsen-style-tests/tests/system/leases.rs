@@ -28,7 +28,8 @@ fn first_ehlo(address: &str) -> String {
         stream = TcpStream::connect(address).ok();
         stream.is_some()
     });
-    let (mut stream, mut replies) = (BufReader::new(stream.unwrap()), String::new());
+    let mut stream = BufReader::new(stream.unwrap());
+    let mut replies = String::new();
     stream.get_ref().set_read_timeout(Some(PATIENCE)).unwrap();
     stream.read_line(&mut replies).unwrap();
     stream.get_mut().write_all(b"EHLO client.example\r\n").unwrap();
@@ -57,10 +58,12 @@ fn a_new_cluster_serves_its_first_clients_at_the_newest_feature_level() {
 
 /// Returns the client addresses of the open and recently closed connections to `port`.
 fn connections_to(port: u16) -> BTreeSet<String> {
-    let (table, port) = (std::fs::read_to_string("/proc/net/tcp").unwrap(), format!(":{port:04X}"));
+    let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let port = format!(":{port:04X}");
     let clients = table.lines().filter_map(|line| {
         let mut fields = line.split_whitespace().skip(1);
-        let (local, remote) = (fields.next()?, fields.next()?);
+        let local = fields.next()?;
+        let remote = fields.next()?;
         remote.ends_with(&port).then(|| local.to_owned())
     });
     clients.collect()
@@ -73,7 +76,8 @@ fn late_heartbeats_keep_their_connection_and_are_logged() {
     let leader = nodes.wait_leader();
     let slow = 1 + leader % 3;
     let peer_port = port(&nodes, slow, PEER_PORT);
-    let (before, mut seen) = (connections_to(peer_port), BTreeSet::new());
+    let before = connections_to(peer_port);
+    let mut seen = BTreeSet::new();
     let mut client = Client::connect(leader, &nodes.smtp(leader)).unwrap();
     // Each pause makes at least one heartbeat late.
     for name in (0..25).map(|number| format!("m{number}")) {
@@ -87,7 +91,8 @@ fn late_heartbeats_keep_their_connection_and_are_logged() {
     // An election on a busy machine opens a few connections.
     let opened = seen.difference(&before).count();
     assert!(opened < 15, "{opened} new connections to the slow node");
-    let (log, node) = (nodes.stderr(leader), format!("node={slow} "));
+    let log = nodes.stderr(leader);
+    let node = format!("node={slow} ");
     let warnings = log.lines().filter(|line| line.contains("heartbeats are late") && line.contains(&node));
     assert!((1..10).contains(&warnings.count()), "{log}");
 }

@@ -87,7 +87,8 @@ fn who_logs_in_may_send_anywhere() {
     let pki = far.dir().join("pki");
     let file = |name: &str| pki.join(name).display().to_string();
     let show = |id: u64| {
-        let (cert, key) = (file(&format!("node-{id}.crt")), file(&format!("node-{id}.key")));
+        let cert = file(&format!("node-{id}.crt"));
+        let key = file(&format!("node-{id}.key"));
         send("u@anywhere.example", &["--tls-cert", &cert, "--tls-key", &key])
     };
     let (done, said) = show(2);

@@ -124,7 +124,8 @@ fn a_monitoring_system_reads_a_nodes_metrics() {
 #[test]
 fn a_failing_background_job_shows_until_it_works_again() {
     let Some(_) = program("curl") else { return };
-    let (customer, patience) = (Customer::start(), Duration::from_secs(90));
+    let customer = Customer::start();
+    let patience = Duration::from_secs(90);
     let nodes = Nodes::start_all(customer.address());
     let follower = nodes.wait_leader() % 3 + 1;
     let wait_until_failing = |is_failing: bool| {

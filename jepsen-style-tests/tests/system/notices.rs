@@ -98,7 +98,8 @@ fn what_is_asked_of_notices_is_passed_on_or_seen_to() {
 /// Told once, though the leader that did so dies.
 #[test]
 fn who_wants_to_hear_of_a_delay_hears_of_it_once() {
-    let (customer, senders_own) = (Customer::start(), Customer::start());
+    let customer = Customer::start();
+    let senders_own = Customer::start();
     let mut nodes =
         Nodes::start_with(|_, text| text.replace("[queue]\n", "[queue]\ndelay_notice = \"3s\"\n"));
     nodes.route("test.example", customer.address());
@@ -158,7 +159,8 @@ fn p8_notices_that_nobody_takes_are_few() {
     if !network::is_own() {
         return;
     }
-    let (customer, living) = (Customer::start(), Customer::start_at("127.0.0.2:25"));
+    let customer = Customer::start();
+    let living = Customer::start_at("127.0.0.2:25");
     let silent = std::net::TcpListener::bind("127.0.0.3:25").unwrap();
     let Some(knot) = Knot::start("living A 127.0.0.2\ndead A 127.0.0.9\n") else { return };
     let dns = format!("\n[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n", knot.address());
@@ -194,7 +196,8 @@ fn p8_notices_that_nobody_takes_are_few() {
 /// Where many wait for a host that is down, one is tried for all. Operators see why with each, and each sender is told.
 #[test]
 fn why_a_host_is_down_is_told_of_all_that_wait_for_it() {
-    let (away, senders_own) = (Customer::start(), Customer::start());
+    let away = Customer::start();
+    let senders_own = Customer::start();
     away.set_down(true);
     let nodes = Nodes::start_with(|_, text| text.replace("[queue]\n", "[queue]\nlifetime = \"10s\"\n"));
     nodes.route("test.example", away.address());

@@ -110,7 +110,8 @@ fn a_check_fails_where_the_session_is_too_weak_for_the_host() {
         nodes.set_route(route, &["--to", &address, "--tls", policy]);
         let domain = if route.starts_with('.') { format!("sub{route}") } else { route.into() };
         let output = nodes.ask(&["route", "check", &domain]);
-        let (text, is_good) = (String::from_utf8_lossy(&output.stdout), !words.starts_with("would"));
+        let text = String::from_utf8_lossy(&output.stdout);
+        let is_good = !words.starts_with("would");
         assert!(text.contains(words) && output.status.success() == is_good, "{route}: {text}");
         assert!(!heard.lock().unwrap().iter().any(|line| line.ends_with("DATA")));
     }

@@ -31,7 +31,8 @@ fn held(nodes: &Nodes) -> Option<u64> {
 
 #[test]
 fn p10_a_removed_route_holds_or_returns_mail_and_loses_none() {
-    let (customer, away) = (Customer::start(), Customer::start());
+    let customer = Customer::start();
+    let away = Customer::start();
     away.set_down(true);
     // Held mail outlives this.
     let mut nodes = Nodes::start_with(|_, text| text.replace("[queue]", "[queue]\nlifetime = \"8s\""));

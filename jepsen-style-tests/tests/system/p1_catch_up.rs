@@ -13,7 +13,8 @@ use jepsen_style_tests::tools::{files_contain, free_port, program, root, wait_fo
 
 #[test]
 fn p1_a_follower_beyond_the_floor_gets_what_is_still_queued() {
-    let (customer, away) = (Customer::start(), Customer::start());
+    let customer = Customer::start();
+    let away = Customer::start();
     away.set_down(true);
     let mut nodes = Nodes::start_with(|_, text| text.replace("[storage]", "[storage]\nkeep_entries = 50"));
     nodes.route("test.example", customer.address());
@@ -104,9 +105,11 @@ fn node(nodes: &Nodes, id: u64) -> Option<serde_json::Value> {
 #[test]
 fn p1_a_snapshot_that_breaks_off_goes_on_where_it_was() {
     let number = |name: &str, usual: usize| std::env::var(name).map_or(usual, |text| text.parse().unwrap());
-    let (mib, body) = (number("HOLDFAST_SNAPSHOT_MIB", 40), number("HOLDFAST_SNAPSHOT_BODY", 120_000));
+    let mib = number("HOLDFAST_SNAPSHOT_MIB", 40);
+    let body = number("HOLDFAST_SNAPSHOT_BODY", 120_000);
     let bodies = (mib << 20) / body;
-    let (customer, away) = (Customer::start(), Customer::start());
+    let customer = Customer::start();
+    let away = Customer::start();
     away.set_down(true);
     let mut nodes = Nodes::start_with(|_, text| {
         text.replace("[storage]", "[storage]\nkeep_entries = 50")
@@ -230,7 +233,8 @@ fn p1_a_snapshot_that_breaks_off_goes_on_where_it_was() {
 /// segment in which one stands.
 #[test]
 fn p6_a_former_leader_keeps_nothing_for_its_snapshots() {
-    let (customer, away) = (Customer::start(), Customer::start());
+    let customer = Customer::start();
+    let away = Customer::start();
     away.set_down(true);
     let mut nodes = Nodes::start_with(|_, text| text.replace("[storage]", "[storage]\nkeep_entries = 50"));
     nodes.route("test.example", away.address());
@@ -327,7 +331,8 @@ fn p1_a_follower_that_missed_much_is_back_in_seconds() {
     wait_for("the floor to pass the sleeper", Duration::from_secs(30), || {
         node(&nodes, leader).is_some_and(|n| n["floor_index"].as_u64() > Some(missed / 2))
     });
-    let (began, of) = (std::time::Instant::now(), last(&nodes, leader));
+    let began = std::time::Instant::now();
+    let of = last(&nodes, leader);
     nodes.start(asleep);
     wait_for("the sleeper to be back", Duration::from_secs(60), || {
         last(&nodes, asleep).is_some() && last(&nodes, asleep) >= of

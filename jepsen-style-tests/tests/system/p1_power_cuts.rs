@@ -65,7 +65,9 @@ fn p1_p3_power_cuts_under_load_lose_nothing() {
     let history = Arc::new(Mutex::new(Vec::new()));
     let senders: Vec<_> = (1..=3)
         .map(|id| {
-            let (address, stop, history) = (nodes.smtp(id), stop.clone(), history.clone());
+            let address = nodes.smtp(id);
+            let stop = stop.clone();
+            let history = history.clone();
             std::thread::spawn(move || send(id, &address, &stop, &history))
         })
         .collect();

@@ -84,7 +84,8 @@ fn members(nodes: &Nodes) -> Vec<(u64, String)> {
 
 #[test]
 fn p1_a_dead_node_is_replaced_under_a_new_id_while_mail_flows() {
-    let (customer, away) = (Customer::start(), Customer::start());
+    let customer = Customer::start();
+    let away = Customer::start();
     away.set_down(true);
     let mut nodes = Nodes::start_with(|_, text| text.replace("[storage]", "[storage]\nkeep_entries = 50"));
     nodes.route("test.example", away.address());
@@ -110,7 +111,8 @@ fn p1_a_dead_node_is_replaced_under_a_new_id_while_mail_flows() {
     // Mail flows on one of the nodes that are left, from here to the end.
     let stop = Arc::new(AtomicBool::new(false));
     let flow = {
-        let (stop, address) = (stop.clone(), nodes.smtp(staying));
+        let stop = stop.clone();
+        let address = nodes.smtp(staying);
         std::thread::spawn(move || {
             let mut sent = Vec::new();
             let mut client = Client::connect(staying, &address).unwrap();
@@ -169,7 +171,8 @@ fn p1_a_dead_node_is_replaced_under_a_new_id_while_mail_flows() {
 /// gone; it asks those that are members now.
 #[test]
 fn p9_a_damaged_node_asks_who_is_a_member_now() {
-    let (customer, away) = (Customer::start(), Customer::start());
+    let customer = Customer::start();
+    let away = Customer::start();
     away.set_down(true);
     let mut nodes = Nodes::start_with(|_, text| text);
     nodes.route("test.example", away.address());
@@ -196,8 +199,8 @@ fn p9_a_damaged_node_asks_who_is_a_member_now() {
         }
     }
     // As if the last of the first members had moved, its file leads to nobody.
-    let (text, [_, peer, _]) =
-        (std::fs::read_to_string(nodes.config(damaged)).unwrap(), ports(&nodes, leader));
+    let text = std::fs::read_to_string(nodes.config(damaged)).unwrap();
+    let [_, peer, _] = ports(&nodes, leader);
     std::fs::write(nodes.config(damaged), text.replace(&format!(":{peer}\""), ":1\"")).unwrap();
     nodes.start(damaged);
     wait_for("the damaged node to be whole", Duration::from_secs(30), || {

@@ -12,7 +12,8 @@ use jepsen_style_tests::tools::wait_for;
 
 #[test]
 fn p1_p9_mail_that_waits_survives_all_nodes_and_all_indexes() {
-    let (customer, away) = (Customer::start(), Customer::start());
+    let customer = Customer::start();
+    let away = Customer::start();
     away.set_down(true);
     let mut nodes = Nodes::start_all(away.address());
     let mut history = Vec::new();

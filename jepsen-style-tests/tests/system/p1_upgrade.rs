@@ -67,7 +67,8 @@ fn deliver_waiting_mail(nodes: &Nodes) {
             let (name, octets) = octets(n);
             let recipients = if n == MESSAGES { vec!["r1"] } else { vec!["r1", "r2"] };
             let recipients = recipients.into_iter().map(str::to_string).collect();
-            let (bytes, digest) = (octets.len(), digest(&octets));
+            let bytes = octets.len();
+            let digest = digest(&octets);
             Sent { name, recipients, node: 1, outcome: Outcome::Ok, id: None, bytes, digest }
         })
         .collect();
@@ -143,7 +144,8 @@ fn assert_records(panel: &Panel, files: &tempfile::TempDir) {
     let facts: Value = serde_json::from_slice(&facts).unwrap();
     let fact = |name: &str| facts[name].as_str().unwrap();
     let [root, support, admin] = ["root", "support", "admin.acme.example"].map(|name| {
-        let (address, totp) = (format!("{name}@{PEOPLE}"), Totp::new(fact(name)));
+        let address = format!("{name}@{PEOPLE}");
+        let totp = Totp::new(fact(name));
         let scope = if name.starts_with("admin") { fact("customer") } else { "/staff" };
         let person = Person { address, scope: scope.into(), totp, browser: panel.browser() };
         person.log_in(&person.browser).assert_text("Log out");
@@ -214,8 +216,8 @@ fn p1_a_fleets_mail_and_a_conflict_of_feature_level_20_survive_an_upgrade() {
         return;
     }
     let nodes = open_fleet("feature-20");
-    let (conflicts, before) =
-        (succeeded(nodes.insist(&["fleet", "conflicts"])), succeeded(nodes.insist(&["export"])));
+    let conflicts = succeeded(nodes.insist(&["fleet", "conflicts"]));
+    let before = succeeded(nodes.insist(&["export"]));
     let (id, _) = conflicts.split_once("  the route of both.example").unwrap();
     succeeded(nodes.insist(&["fleet", "conflicts", "--apply", id]));
     assert_ne!(succeeded(nodes.insist(&["export"])), before);
@@ -285,7 +287,8 @@ fn open_fleet(archive: &str) -> Nodes {
 /// Checks all that `examples/keep` writes.
 fn assert_everything(archive: &str) {
     let (panel, files) = open_with_panel(archive);
-    let (nodes, file) = (&panel.nodes, |name: &str| files.path().join(name).display().to_string());
+    let nodes = &panel.nodes;
+    let file = |name: &str| files.path().join(name).display().to_string();
     let stories: Vec<Value> = serde_json::from_slice(&std::fs::read(file("stories.json")).unwrap()).unwrap();
     assert_stories(nodes, &stories);
     let id = stories[0]["id"].as_str().unwrap();
@@ -342,7 +345,8 @@ fn succeeded(output: Output) -> String {
 }
 
 fn assert_pauses_and_holds(panel: &Panel, files: &tempfile::TempDir) {
-    let (nodes, customer) = (&panel.nodes, Customer::start_at("127.0.0.3:2601"));
+    let nodes = &panel.nodes;
+    let customer = Customer::start_at("127.0.0.3:2601");
     let run =
         |command: &str| String::from_utf8(nodes.insist(&Vec::from_iter(command.split(' '))).stdout).unwrap();
     let held = run("queue list --client 127.0.0.1 --to-domain paused.example");

@@ -20,7 +20,8 @@ fn p4_a_slow_server_neither_stalls_a_handover_nor_gets_mail_twice() {
     nodes.wait_level(28);
     let dots = Arc::new(AtomicUsize::new(0));
     let gate = Arc::new(Mutex::new(()));
-    let (counted, awaited) = (dots.clone(), gate.clone());
+    let counted = dots.clone();
+    let awaited = gate.clone();
     let (slow, _) = host(PIPELINING, move |_, line| {
         if line == "." {
             counted.fetch_add(1, Ordering::SeqCst);

@@ -11,7 +11,8 @@ fn p4_a_rolling_restart_hands_each_copy_off_once() {
     let customer = Customer::start();
     let mut nodes = Nodes::start_all(customer.address());
     let load = Load::start(&nodes);
-    let (term, mut led) = (nodes.term(), 0);
+    let term = nodes.term();
+    let mut led = 0;
     for id in 1..=3 {
         led += u64::from(nodes.leader() == Some(id));
         load.wait_accepted(33);

@@ -72,7 +72,8 @@ fn p5_a_change_of_leaders_is_a_delay_for_who_begins_a_message() {
     let shared = Arc::new(Shared::default());
     let clients: Vec<_> = (1..=3)
         .map(|node| {
-            let (address, shared) = (nodes.smtp(node), shared.clone());
+            let address = nodes.smtp(node);
+            let shared = shared.clone();
             std::thread::spawn(move || client(node, address, shared))
         })
         .collect();

@@ -196,7 +196,8 @@ fn p6_a_body_in_flight_to_a_full_follower_blocks_no_settlement() {
     customer.set_down(true);
     let mut nodes = Nodes::start_all(customer.address());
     let leader = nodes.wait_leader();
-    let (full, absent) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let full = leader % 3 + 1;
+    let absent = (leader + 1) % 3 + 1;
     nodes.kill(absent);
     let mut client = Client::connect(leader, &nodes.smtp(leader)).unwrap();
     let mut history = vec![client.transact("queued", &["r"], &message("queued", 1000))];
@@ -226,11 +227,13 @@ fn p6_a_body_in_flight_to_a_full_follower_blocks_no_settlement() {
 
 #[test]
 fn p6_a_full_follower_takes_committed_bodies_once_the_other_is_gone() {
-    let (customer, patience) = (Customer::start(), Duration::from_secs(40));
+    let customer = Customer::start();
+    let patience = Duration::from_secs(40);
     customer.set_down(true);
     let mut nodes = Nodes::start_all(customer.address());
     let leader = nodes.wait_leader();
-    let (full, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let full = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     nodes.kill(full);
     let mut client = Client::connect(leader, &nodes.smtp(leader)).unwrap();
     let history = ["a", "b"].map(|name| client.transact(name, &["r"], &message(name, 1000)));
@@ -255,8 +258,10 @@ fn p3_p6_a_full_follower_that_needs_a_snapshot_catches_up_and_erases() {
     customer.set_down(true);
     let mut nodes = Nodes::start_with(|_, text| text.replace("[storage]", "[storage]\nkeep_entries = 50"));
     nodes.route("test.example", customer.address());
-    let (leader, patience) = (nodes.wait_leader(), Duration::from_secs(30));
-    let (full, mut client) = (leader % 3 + 1, Client::connect(leader, &nodes.smtp(leader)).unwrap());
+    let leader = nodes.wait_leader();
+    let patience = Duration::from_secs(30);
+    let full = leader % 3 + 1;
+    let mut client = Client::connect(leader, &nodes.smtp(leader)).unwrap();
     let mut send =
         |name: &str, text: &[u8]| assert_eq!(client.transact(name, &["r"], text).outcome, Outcome::Ok);
     send("first", &[&message("first", 800)[..], b"a line to erase\r\n"].concat());

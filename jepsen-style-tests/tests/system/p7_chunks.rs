@@ -103,7 +103,8 @@ fn p7_a_chunk_that_is_refused_is_read_and_never_delivered() {
     // Too big: the chunk that makes it so is refused, and those that are on their way with it.
     let mut other = Client::connect(2, &address).unwrap();
     envelope(&mut other);
-    let (mut codes, part) = (Vec::new(), message("toobig", 4 << 20));
+    let mut codes = Vec::new();
+    let part = message("toobig", 4 << 20);
     for _ in 0..15 {
         codes.push(chunk(&mut other, &part, ""));
     }

@@ -16,7 +16,9 @@ fn p8_who_is_refused_again_and_again_is_slowed_down() {
     let nodes = Nodes::start_with(|_, text| text.replace("[smtp]", "[smtp]\nrefusals_per_minute = 60"));
     nodes.route("test.example", customer.address());
     let guess = |address: &str| {
-        let (mut refused, mut slowest, began) = (0, Duration::ZERO, Instant::now());
+        let mut refused = 0;
+        let mut slowest = Duration::ZERO;
+        let began = Instant::now();
         while began.elapsed() < Duration::from_secs(60) {
             let Ok(mut guesser) = Client::connect(1, address) else { return (refused, slowest) };
             guesser.say("MAIL FROM:<a@b.example>\r\n").unwrap();
@@ -76,7 +78,8 @@ mod alone {
         let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
         let mut took: Vec<Duration> = (0..200)
             .map(|n| {
-                let (name, began) = (format!("{name}{n}"), Instant::now());
+                let name = format!("{name}{n}");
+                let began = Instant::now();
                 assert_eq!(client.transact(&name, &["r"], &message(&name, 3_000)).outcome, Outcome::Ok);
                 began.elapsed()
             })

@@ -93,7 +93,8 @@ fn p8_a_leader_with_a_slow_disk_holds_little_and_leads_no_more() {
     let taken: usize = std::thread::scope(|scope| {
         let senders: Vec<_> = (0..6)
             .map(|n| {
-                let (address, is_over) = (nodes.smtp(2 + n % 2), &is_over);
+                let address = nodes.smtp(2 + n % 2);
+                let is_over = &is_over;
                 scope.spawn(move || {
                     let mut client = Client::connect(1, &address).unwrap();
                     let mut taken = 0;

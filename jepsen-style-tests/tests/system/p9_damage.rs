@@ -22,7 +22,8 @@ struct Waiting {
 }
 
 fn waiting() -> Waiting {
-    let (customer, away) = (Customer::start(), Customer::start());
+    let customer = Customer::start();
+    let away = Customer::start();
     away.set_down(true);
     let nodes =
         Nodes::start_with(|_, text| text.replace("[storage]\n", "[storage]\nscrub_interval = \"1s\"\n"));
@@ -409,7 +410,8 @@ fn p9_rot_is_found_and_mended_while_the_nodes_run() {
 fn p9_who_lost_what_it_acknowledged_last_elects_no_laggard() {
     let Waiting { mut nodes, customer, mut history } = waiting();
     let leader = nodes.wait_leader();
-    let (laggard, forgetful) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let laggard = leader % 3 + 1;
+    let forgetful = (leader + 1) % 3 + 1;
     nodes.kill(laggard);
     let mut client = Client::connect(leader, &nodes.smtp(leader)).unwrap();
     history.push(client.transact("last", &["r"], &message("last", 900)));
@@ -446,7 +448,8 @@ fn p9_two_damaged_nodes_give_up_nothing_that_only_they_have() {
     let Waiting { mut nodes, customer, mut history } = waiting();
     nodes.wait_healthy();
     let leader = nodes.wait_leader();
-    let (laggard, second) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let laggard = leader % 3 + 1;
+    let second = (leader + 1) % 3 + 1;
     nodes.kill(laggard);
     let mut client = Client::connect(leader, &nodes.smtp(leader)).unwrap();
     let late: Vec<String> = (0..5).map(|n| format!("late{n}")).collect();

@@ -109,7 +109,8 @@ fn only_members_propose_and_fetch_bodies() {
     nodes.route("test.example", customer.address());
     nodes.wait_healthy();
     let leader = nodes.wait_leader();
-    let (leaving, staying) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let leaving = leader % 3 + 1;
+    let staying = (leader + 1) % 3 + 1;
     let mut client = Client::connect(leader, &nodes.smtp(leader)).unwrap();
     assert_eq!(client.transact("waiting", &["r"], &message("waiting", 600)).outcome, Outcome::Ok);
 

@@ -102,7 +102,8 @@ fn we_log_in_by_what_a_host_knows() {
     let Some(python) = python() else { return };
     let credentials = "[delivery]\ncredentials = \"passwords\"\n";
     let mut nodes = Nodes::prepare(|_, text| text.replace("[delivery]\n", credentials));
-    let (pki, mailbox) = (nodes.dir().join("pki"), nodes.dir().join("maildir"));
+    let pki = nodes.dir().join("pki");
+    let mailbox = nodes.dir().join("maildir");
     let files = [pki.join("node-1.crt"), pki.join("node-1.key"), mailbox.clone()];
     let Some(digest) = key_digest(&files[0]) else { return };
     let files = files.map(|file| file.display().to_string());

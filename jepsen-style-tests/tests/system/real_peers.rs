@@ -106,7 +106,8 @@ fn pflogsumm_reads_the_merged_logs() {
     let customer = Customer::start();
     let nodes = Nodes::start_all(customer.address());
     nodes.route("client.test.example", customer.address());
-    let (term, refusals) = (nodes.term(), &AtomicU64::new(3));
+    let term = nodes.term();
+    let refusals = &AtomicU64::new(3);
     std::thread::scope(|scope| {
         for id in 1..=3 {
             let mut client = Client::connect(id, &nodes.smtp(id)).unwrap();

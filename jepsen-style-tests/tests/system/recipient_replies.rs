@@ -164,7 +164,8 @@ fn a_break_at_one_recipient_delays_no_other() {
 
 #[test]
 fn a_break_that_swallows_pipelined_replies_delays_no_other_recipient() {
-    let (nodes, transactions) = (patient_nodes(), AtomicUsize::new(0));
+    let nodes = patient_nodes();
+    let transactions = AtomicUsize::new(0);
     // A host that buffers its replies seems to hang up at MAIL.
     let case = Case::new(&nodes, PIPELINING, move |line, _| {
         let is_first = line.starts_with("MAIL") && transactions.fetch_add(1, Ordering::SeqCst) == 0;

@@ -27,13 +27,15 @@ fn send(nodes: &Nodes, sender: &str, with: &str) {
 
 #[test]
 fn mail_that_requires_tls_goes_where_all_promise_it() {
-    let (customer, senders_own) = (Customer::start(), Customer::start());
+    let customer = Customer::start();
+    let senders_own = Customer::start();
     // One node of the first cluster takes mail within TLS alone from these clients.
     let strict = |id, text: String| match id {
         3 => text.replace("[smtp]\n", "[smtp]\ntls_networks = [\"127.0.0.0/8\"]\n"),
         _ => text,
     };
-    let (near, far) = (Nodes::start_with(strict), Nodes::start_with(|_, text| text));
+    let near = Nodes::start_with(strict);
+    let far = Nodes::start_with(|_, text| text);
     let Some(digest) = key_digest(&far.dir().join("pki/node-1.crt")) else { return };
     for nodes in [&near, &far] {
         nodes.route("client.example", senders_own.address());
@@ -59,7 +61,8 @@ fn mail_that_requires_tls_goes_where_all_promise_it() {
     assert!(!notice.contains("secret"), "its text comes back to nobody (RFC 8689 §5)");
     assert_eq!(customer.count(), 0);
     // A host whose certificate is good, and that knows nothing of it.
-    let (cert, key) = ("pki/node-1.crt", "pki/node-1.key");
+    let cert = "pki/node-1.crt";
+    let key = "pki/node-1.key";
     let file = |name| far.dir().join(name).display().to_string();
     let port = free_port();
     let Some(postfix) = Postfix::start_as_customer(port, &file(cert), &file(key)) else { return };
@@ -97,7 +100,8 @@ fn mail_of_a_strict_listener_never_goes_in_the_clear() {
             "\n[[smtp.listener]]\nname = \"strict\"\naddress = \"127.0.0.1:{port}\"\noutbound_tls = \"require\"\n"
         )
     };
-    let (strict, mx) = (free_port(), free_port());
+    let strict = free_port();
+    let mx = free_port();
     let nodes = Nodes::start_with(|id, text| if id == 1 { text + &listener(strict) } else { text });
     let file = |name: &str| nodes.dir().join(name).display().to_string();
     let Some(postfix) = Postfix::start_as_customer(mx, &file("pki/node-1.crt"), &file("pki/node-1.key"))

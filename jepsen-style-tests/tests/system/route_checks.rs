@@ -45,7 +45,8 @@ fn no_check_is_silent_about_a_test_that_was_not_accepted() {
         }
         let domain = if route.starts_with('.') { format!("sub{route}") } else { route.into() };
         let output = nodes.ask(&["route", "check", &domain]);
-        let (text, words) = (said(&output), format!("did not accept a test: {}", &reply[..9]));
+        let text = said(&output);
+        let words = format!("did not accept a test: {}", &reply[..9]);
         // Once for the leader, and once for each other node.
         assert!(output.status.success() && text.matches(&words).count() == 3, "{route}: {text}");
     }

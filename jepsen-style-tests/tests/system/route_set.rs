@@ -137,7 +137,8 @@ fn each_option_is_kept_changed_and_reset(nodes: &Nodes) {
 
 fn both_states_are_printed(nodes: &Nodes) {
     let printed = |line| String::from_utf8(run(nodes, line).stdout).unwrap();
-    let (old, new) = ("b.example  to old.example:25  tls verify", "b.example  to MX  tls verify");
+    let old = "b.example  to old.example:25  tls verify";
+    let new = "b.example  to MX  tls verify";
     assert_eq!(printed("b.example --to old.example --tls verify"), format!("was: no route\nnow: {old}\n"));
     assert_eq!(printed("b.example --mx"), format!("was: {old}\nnow: {new}\n"));
 }

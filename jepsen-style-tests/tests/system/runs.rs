@@ -58,7 +58,8 @@ fn valid(workload: &str, rate: &str, nemeses: &str, seconds: &str, more: &[&str]
     let path = dir.path().display().to_string();
     let run = ["run", "--workload", workload, "--nemesis", nemeses, "--seconds", seconds, "--dir", &path];
     let output = command(&[&run[..], &["--rate", rate, "--seed", &suite_seed().to_string()], more].concat());
-    let (told, how) = (text(&output.stdout), text(&output.stderr));
+    let told = text(&output.stdout);
+    let how = text(&output.stderr);
     if let Some(what) = lacking(&how) {
         return skip(what);
     }
@@ -125,8 +126,10 @@ fn the_exit_status_is_the_verdict() {
     let folder = dir.path().display().to_string();
     let octets = format!("{NAME}m\r\n\r\n");
     let sent = |outcome| {
-        let (bytes, digest) = (octets.len(), digest(octets.as_bytes()));
-        let (name, recipients) = ("m".to_string(), vec!["r".to_string()]);
+        let bytes = octets.len();
+        let digest = digest(octets.as_bytes());
+        let name = "m".to_string();
+        let recipients = vec!["r".to_string()];
         let sent = Sent { name, recipients, node: 1, outcome, id: None, bytes, digest };
         Event { at: 900, what: What::Sent { began: 800, dot: Some(810), sent } }
     };
@@ -162,7 +165,8 @@ fn the_whole_service_outlives_its_primary_datacenter() {
     let seed = suite_seed().to_string();
     let output =
         command(&["service", "--seed", &seed, "--seconds", "10", "--dir", dir.path().to_str().unwrap()]);
-    let (told, how) = (text(&output.stdout), text(&output.stderr));
+    let told = text(&output.stdout);
+    let how = text(&output.stderr);
     if let Some(what) = lacking(&how) {
         return skip(what);
     }

@@ -117,7 +117,8 @@ fn a_pause_ends_by_itself() {
 
 #[test]
 fn a_route_limits_connections_messages_and_rate() {
-    let (open, peak) = (AtomicUsize::new(0), Arc::new(AtomicUsize::new(0)));
+    let open = AtomicUsize::new(0);
+    let peak = Arc::new(AtomicUsize::new(0));
     let most = peak.clone();
     let (address, heard) = host(LOCKSTEP, move |_, line| {
         match line {

@@ -130,7 +130,8 @@ fn customers(nodes: &Nodes) -> Option<(Postfix, Customer, String)> {
     let names = ["good.plain.test", "good.signed.test", "authority.signed.test", "m-domain.signed.test"]
         .map(Into::into);
     certificate(&pki, "mx", &names)?;
-    let (cert, key) = (pki.join("mx.crt"), pki.join("mx.key"));
+    let cert = pki.join("mx.crt");
+    let key = pki.join("mx.key");
     // With the authority's own, for TLSA records that name it.
     let chain = [&cert, &pki.join("ca.crt")].map(|file| std::fs::read_to_string(file).unwrap());
     std::fs::write(&cert, chain.concat()).unwrap();

@@ -70,7 +70,8 @@ impl KeyRecord {
         if self.algorithm != signature.algorithm || self.is_strict && signature.is_for_subdomain {
             return Err(Flaw::UnfitKey);
         }
-        let (hash, value) = (&signature.header_hash, &signature.value);
+        let hash = &signature.header_hash;
+        let value = &signature.value;
         let checked = match self.algorithm {
             Algorithm::Rsa => UnparsedPublicKey::new(&RSA_SHA256, &self.key).verify_digest(hash, value),
             // Ed25519 takes the hash as its message (RFC 8463 §3).

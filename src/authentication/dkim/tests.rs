@@ -103,7 +103,8 @@ fn key_of_size(bytes: u16) -> String {
 
 #[test]
 fn key_records_have_their_verdicts() {
-    let (message, key) = (signed_message(), KEY.public_key());
+    let message = signed_message();
+    let key = KEY.public_key();
     let bare =
         BASE64.encode(rsa::PublicKey::from_der(&BASE64.decode(key.as_bytes()).unwrap()).unwrap().as_ref());
     let unfit = "key not meant for this signature";

@@ -170,7 +170,8 @@ fn queries_are_few() {
     let names: Vec<String> = (0..300).map(|number| format!("a.a.a.a.a.a.a.s{number}.x.example")).collect();
     let mut records: Vec<_> = names.iter().map(|name| (&name[14..], "p=none; psd=n")).collect();
     records.push(("x.example", "p=reject"));
-    let (zone, dkim) = (zone(&records), Vec::from_iter(names.iter().map(|name| (name.as_str(), Pass))));
+    let zone = zone(&records);
+    let dkim = Vec::from_iter(names.iter().map(|name| (name.as_str(), Pass)));
     assert_eq!(run(&zone, "x.example", None, &dkim), (Fail, REJECT));
     assert_eq!(zone.lookups(), 2 + 10 * 6);
 }

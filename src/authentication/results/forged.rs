@@ -83,7 +83,9 @@ fn value(text: &[u8]) -> Option<&[u8]> {
 /// Returns `value` in lower case, without spaces, controls, quotes, parentheses and backslashes.
 fn visible(value: &[u8], comments: Comments) -> Vec<u8> {
     let mut seen = Vec::with_capacity(value.len());
-    let (mut depth, mut is_quoted, mut is_escaped) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     for &byte in value {
         let opens_comments = match comments {
             Comments::Kept => false,
@@ -110,7 +112,9 @@ fn decode_words(mut value: &[u8]) -> Option<Vec<u8>> {
     while let Some(start) = opening.find(value) {
         decoded.extend(&value[..start]);
         let mut parts = value[start + 2..].splitn(4, |byte| *byte == b'?');
-        let (charset, encoding, mut text) = (parts.next()?, parts.next()?, parts.next()?);
+        let charset = parts.next()?;
+        let encoding = parts.next()?;
+        let mut text = parts.next()?;
         value = parts.next()?.strip_prefix(b"=")?;
         PLAIN_CHARSETS.iter().find(|plain| charset.eq_ignore_ascii_case(plain.as_bytes()))?;
         match encoding {

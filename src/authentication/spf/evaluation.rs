@@ -105,7 +105,8 @@ impl<'a> Evaluation<'a> {
     }
 
     async fn matches(&mut self, mechanism: &Mechanism<'_>, domain: &str) -> Result<bool, Abort> {
-        let (resolver, client) = (self.resolver, self.session.client);
+        let resolver = self.resolver;
+        let client = self.session.client;
         match mechanism {
             Mechanism::All => Ok(true),
             Mechanism::Network(network, prefixes) => Ok(prefixes.covers(*network, client)),
@@ -138,7 +139,8 @@ impl<'a> Evaluation<'a> {
 
     /// Evaluates `mx`. A domain without MX records has no implicit one (RFC 7208 §5.4).
     async fn matches_mail_host(&mut self, target: &str, prefixes: Prefixes) -> Result<bool, Abort> {
-        let (resolver, client) = (self.resolver, self.session.client);
+        let resolver = self.resolver;
+        let client = self.session.client;
         let hosts = ask(target, |name| resolver.mail_hosts(name)).await?;
         self.count_void(hosts.is_empty())?;
         if hosts.len() > MAIL_HOSTS_MAX {
@@ -172,7 +174,8 @@ impl<'a> Evaluation<'a> {
         if let Some(known) = &self.client_names {
             return known.clone();
         }
-        let (resolver, client) = (self.resolver, self.session.client);
+        let resolver = self.resolver;
+        let client = self.session.client;
         let answer = resolver.names_of(client).await;
         let mut names =
             ClientNames { is_void: answer.as_ref().is_ok_and(Vec::is_empty), validated: Vec::new() };

@@ -56,7 +56,9 @@ pub(super) fn parse(text: &[u8]) -> Option<Record<'_>> {
     if text.len() > RECORD_BYTES_MAX || !text.iter().all(|byte| (b' '..=b'~').contains(byte)) {
         return None;
     }
-    let (mut directives, mut redirect, mut explanation) = (Vec::new(), None, None);
+    let mut directives = Vec::new();
+    let mut redirect = None;
+    let mut explanation = None;
     for term in str::from_utf8(text).ok()?.split(' ').skip(1).filter(|term| !term.is_empty()) {
         let Some((name, value)) = term.split_once('=').filter(|(name, _)| is_modifier_name(name)) else {
             directives.push(directive(term)?);

@@ -12,7 +12,9 @@ use crate::verdict::Verdict;
 /// `PermError` beyond [`LOOKUPS_MAX`], if a record is missing or malformed, or if too many names
 /// lead nowhere, or one to too many MX hosts. Else `TempError`.
 pub async fn count_lookups(resolver: &dyn Resolver, domain: &str) -> Result<usize, Verdict> {
-    let (mut unread, mut lookups, mut void) = (vec![domain.to_owned()], 0, 0);
+    let mut unread = vec![domain.to_owned()];
+    let mut lookups = 0;
+    let mut void = 0;
     while let Some(name) = unread.pop() {
         let mut texts = resolver.texts(&name).await.or(Err(Verdict::TempError))?;
         texts.retain(|text| record::is_spf(text));
@@ -39,7 +41,8 @@ pub async fn count_lookups(resolver: &dyn Resolver, domain: &str) -> Result<usiz
                 None => Ok(1),
             };
             let found = found.or(Err(Verdict::TempError))?;
-            (lookups, void) = (lookups + 1, void + usize::from(found == 0));
+            lookups = lookups + 1;
+            void = void + usize::from(found == 0);
             if lookups > LOOKUPS_MAX || void > VOID_LOOKUPS_MAX || is_mx && found > MAIL_HOSTS_MAX {
                 return Err(Verdict::PermError);
             }

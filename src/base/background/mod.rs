@@ -217,7 +217,8 @@ impl Background {
 
     /// Adds a job that the caller runs itself. It counts until its last handle is dropped.
     pub fn register(&self, name: &'static str, runs_on: RunsOn) -> BackgroundJob {
-        let (health, mut names) = (Arc::default(), lock(&self.0.names));
+        let health = Arc::default();
+        let mut names = lock(&self.0.names);
         let running = &mut names.entry(name).or_default().running;
         running.retain(|other| other.strong_count() > 0);
         running.push(Arc::downgrade(&health));

@@ -46,7 +46,8 @@ async fn crash() {
 
 #[tokio::test(start_paused = true)]
 async fn a_job_that_panics_under_a_lock_starts_again_after_growing_pauses() {
-    let (background, runs) = (background(), Arc::new(Mutex::new(0)));
+    let background = background();
+    let runs = Arc::new(Mutex::new(0));
     background.start("a", RunsOn::Node, &runs, |runs, job| async move {
         {
             let mut runs = lock(&runs);
@@ -72,7 +73,8 @@ async fn only_a_finished_job_may_return() {
 
 #[tokio::test(start_paused = true)]
 async fn only_lasting_errors_count_and_only_while_the_node_leads() {
-    let (background, leads) = (background(), Arc::new(AtomicBool::new(true)));
+    let background = background();
+    let leads = Arc::new(AtomicBool::new(true));
     let seen = leads.clone();
     background.set_leader_test(Box::new(move |_| seen.load(Ordering::Relaxed).then_some(Term(1))));
     for (name, error) in [("a", Outlook::Lasts), ("b", Outlook::NamedElsewhere)] {
@@ -173,7 +175,8 @@ async fn a_vital_job_ends_the_process() {
 
 #[tokio::test(start_paused = true)]
 async fn a_contained_panic_is_failing_until_it_is_mended() {
-    let (background, long) = (background(), Duration::from_secs(2 * PANIC_MEMORY_S));
+    let background = background();
+    let long = Duration::from_secs(2 * PANIC_MEMORY_S);
     background.contain("b", Box::pin(async {}), Box::pin(pending())).await;
     tokio::spawn(background.contain("a", Box::pin(crash()), Box::pin(sleep(long))));
     assert_eq!(problems_after(&background, long.as_secs() - 1).await, FAILING);

@@ -19,7 +19,8 @@ pub fn parse(typed: &str) -> Option<(String, Option<u16>)> {
     let text = typed.trim().to_ascii_lowercase();
     without_scheme(&text).or_else(|| {
         let (scheme, rest) = text.split_once(':')?;
-        let (default, (host, port)) = (service_port(scheme)?, without_scheme(rest.trim_matches('/'))?);
+        let default = service_port(scheme)?;
+        let (host, port) = without_scheme(rest.trim_matches('/'))?;
         Some((host, port.or(Some(default))))
     })
 }

@@ -104,7 +104,8 @@ impl Config {
     pub fn with_installed_certificates(&self) -> anyhow::Result<Config> {
         let mut effective = self.clone();
         for port in Port::ALL {
-            let (named, installed) = (self.port_files(port), self.installed_files(port));
+            let named = self.port_files(port);
+            let installed = self.installed_files(port);
             if stand_in(&installed.ca, named.ca)?.is_some() {
                 match port {
                     Port::Cluster => effective.cluster.ca = installed.ca,

@@ -67,7 +67,8 @@ impl Config {
         if !members.contains_key(&self.node.id) {
             return Ok(());
         }
-        let (peers, before) = (PeerSection::all_of(members), self.recorded_members().unwrap_or_default());
+        let peers = PeerSection::all_of(members);
+        let before = self.recorded_members().unwrap_or_default();
         let mut confirmed = self.cluster.peers.clone();
         confirmed
             .retain(|peer| [&peers, &before.peers, &before.confirmed].iter().any(|list| list.contains(peer)));
@@ -90,7 +91,8 @@ impl Config {
 
     /// Lists the node file's entries that never agreed with the cluster.
     pub fn unconfirmed_members(&self) -> BTreeMap<u64, Member> {
-        let (mut members, known) = (self.members(), self.recorded_members().unwrap_or_default());
+        let mut members = self.members();
+        let known = self.recorded_members().unwrap_or_default();
         members.retain(|id, _| {
             !self.cluster.peers.iter().any(|peer| peer.id == *id && known.confirmed.contains(peer))
         });
@@ -108,7 +110,8 @@ mod tests {
         let text = include_str!("../../../config/node-1.toml").replace("/var/lib/holdfast", "data");
         let parse = |text: &str| Config::parse("node.toml", text, dir.path()).unwrap();
         let ids = |members: BTreeMap<u64, Member>| Vec::from_iter(members.into_keys());
-        let (config, mut members) = (parse(&text), parse(&text).members());
+        let config = parse(&text);
+        let mut members = parse(&text).members();
         config.record_members(&members).unwrap();
         members.remove(&3);
         members.get_mut(&2).unwrap().address = "mx9.example.org:2510".into();

@@ -117,7 +117,8 @@ mod tests {
     #[test]
     fn the_reference_names_every_setting_with_its_default() {
         let reference = parse(REFERENCE).unwrap();
-        let (mut written, mut known) = (Default::default(), Default::default());
+        let mut written = Default::default();
+        let mut known = Default::default();
         keys("", &toml::from_str::<toml::Value>(REFERENCE).unwrap(), &mut written);
         keys("", &toml::from_str::<toml::Value>(&reference.effective()).unwrap(), &mut known);
         assert_eq!(written, known, "reference.toml and the settings differ");

@@ -5,7 +5,8 @@
 pub(super) fn line_of(text: &str, key: &str, what: &str) -> Option<usize> {
     let (section, word) = key.rsplit_once('.')?;
     let quoted = what.split('`').nth(1).unwrap_or_default();
-    let (mut within, mut found) = (false, Vec::new());
+    let mut within = false;
+    let mut found = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
         let line = line.trim();
         if line.starts_with('[') {

@@ -211,8 +211,8 @@ impl Config {
 
     /// Returns the name whose port 25 takes customers' outgoing mail, if there is one.
     pub fn microsoft_smarthost(&self) -> Option<&str> {
-        let (panel, has_port) =
-            (&self.panel, self.smtp.listener.iter().any(|it| it.customers && it.address.port() == 25));
+        let panel = &self.panel;
+        let has_port = self.smtp.listener.iter().any(|it| it.customers && it.address.port() == 25);
         let usual = Some(&panel.smarthost).filter(|name| {
             has_port && !panel.mx.iter().chain([&self.smtp.hostname]).any(|it| it.eq_ignore_ascii_case(name))
         });

@@ -46,7 +46,8 @@ fn digest(text: &str, cluster: &str) -> anyhow::Result<String> {
     };
     let mut entries = Vec::from_iter(lines(text).map(normal));
     entries.sort();
-    let (salt, mut output) = (format!("holdfast drift {cluster}"), [0; 32]);
+    let salt = format!("holdfast drift {cluster}");
+    let mut output = [0; 32];
     let hashed =
         Argon2::default().hash_password_into(entries.join("\n").as_bytes(), salt.as_bytes(), &mut output);
     hashed.map_err(|why| anyhow!("hashing a password file: {why}"))?;

@@ -115,7 +115,9 @@ impl<'a> Template<'a> {
     }
 
     fn adapted(&self, key: &str, text: &str) -> String {
-        let (id, cluster, ip) = (self.id, &self.member.cluster, self.host.parse::<IpAddr>());
+        let id = self.id;
+        let cluster = &self.member.cluster;
+        let ip = self.host.parse::<IpAddr>();
         if let Some(listen) = text.parse::<SocketAddr>().ok().filter(|_| LISTEN_KEYS.contains(&key)) {
             let is_local = listen.ip().is_loopback() && listen.ip().to_string() != self.member_host();
             let stays = is_local || listen.ip().is_unspecified();

@@ -93,7 +93,8 @@ pub(super) fn follow_all(answers: &[Record], name: &str, kind: RecordType) -> Op
         if !own.is_empty() {
             steps.push(own.iter().all(|r| r.proof.is_secure()));
             let records = own.iter().map(|r| r.data.clone()).collect();
-            let (secure, begins_secure) = (steps.iter().all(|step| *step), steps[0]);
+            let secure = steps.iter().all(|step| *step);
+            let begins_secure = steps[0];
             return Some(Records { owner, records, secure, begins_secure });
         }
         let alias = aliases.first()?;
@@ -200,7 +201,8 @@ fn signers<'a>(record: &'a Record, all: &'a [Record]) -> impl Iterator<Item = &'
 /// 4034 §4.1.1, RFC 6840 §4.1).
 fn denies(denial: &Record, name: &Name, zone: &Name, authorities: &[Record]) -> bool {
     let RData::DNSSEC(DNSSECRData::NSEC(nsec)) = &denial.data else { return false };
-    let (owner, next) = (&denial.name, nsec.next_domain_name());
+    let owner = &denial.name;
+    let next = nsec.next_domain_name();
     let is_between = owner < name && (name < next || next == zone) && !name.zone_of(next);
     let is_delegated = nsec.is_ancestor_delegation() && owner.zone_of(name);
     denial.proof.is_secure()
@@ -305,7 +307,8 @@ mod tests {
             let denial = [record(owner, nsec(next, types), proof), unchecked, own];
             is_expansion(&answers, &denial)
         };
-        let (proof, zone) = (Proof::Secure, "d.example.");
+        let proof = Proof::Secure;
+        let zone = "d.example.";
         assert!(judge("a.d.example.", "mx.d.example.", zone, &[], proof));
         assert!(judge("a.d.example.", "d.example.", zone, &[], proof), "the last name of the zone");
         assert!(judge("d.example.", "c.d.example.", zone, &[RecordType::NS, RecordType::SOA], proof));

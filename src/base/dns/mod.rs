@@ -177,7 +177,8 @@ impl Dns {
             return Ok(found);
         }
         let Some(resolver) = &self.validating else { return Err(no_server()) };
-        let (mut owner, mut before) = (name.to_owned(), None);
+        let mut owner = name.to_owned();
+        let mut before = None;
         for _ in 0..ALIASES_MAX {
             let why = match self.validate(resolver, &owner, kind).await {
                 Ok(found) => {
@@ -495,7 +496,8 @@ async fn lookup_by_ad_bit(
 /// Returns options that request signatures and the AD bit (RFC 6840 §5.8).
 fn with_proofs() -> DnsRequestOptions {
     let mut options = DnsRequestOptions::default();
-    (options.use_edns, options.edns_set_dnssec_ok) = (true, true);
+    options.use_edns = true;
+    options.edns_set_dnssec_ok = true;
     options
 }
 
@@ -570,7 +572,8 @@ mod tests {
             _ => (0, 0),
         };
         let has_none = query[12..15] == [0, 0, 6];
-        let (is_cut, failed) = (count > 1 && !has_room, 2 * u8::from(count == 0 && !has_none));
+        let is_cut = count > 1 && !has_room;
+        let failed = 2 * u8::from(count == 0 && !has_none);
         let (first, count) = if is_cut { (0x83, 0) } else { (0x81, count) };
         let header = [&query[..2], &[first, 0x80 | failed, 0, 1, 0, count, 0, 0, 0, 0]].concat();
         let record = [&[0xc0, 12, 0, 1, 0, 1], &ttl_s.to_be_bytes()[..], &[0, 4, 192, 0, 2, 1]].concat();
@@ -589,7 +592,8 @@ mod tests {
         tokio::spawn({
             let counted = counted.clone();
             async move {
-                let (mut query, mut last) = ([0; 4096], None);
+                let mut query = [0; 4096];
+                let mut last = None;
                 while let Ok((_, client)) = by_packet.recv_from(&mut query).await {
                     // A repeated query, as on a busy machine, counts once.
                     let id = Some([query[0], query[1]]);
@@ -672,7 +676,8 @@ mod tests {
             while let Ok((length, client)) = socket.recv_from(&mut query).await {
                 // The reply has response code 5, REFUSED, and ends after the question (RFC 1035
                 // §4.1.1).
-                (query[2], query[3]) = (0x81, 0x85);
+                query[2] = 0x81;
+                query[3] = 0x85;
                 query[6..12].fill(0);
                 let end = 12 + query[12..].iter().position(|octet| *octet == 0).unwrap() + 5;
                 socket.send_to(&query[..end.min(length)], client).await.unwrap();

@@ -45,7 +45,8 @@ impl<H: DnsHandle> CachingResolver<H> {
         let mut options = DnsRequestOptions::default();
         // EDNS lets large answers, such as the root's keys, avoid TCP. The DO bit also requests the
         // AD bit (RFC 6840 §5.8).
-        (options.use_edns, options.edns_set_dnssec_ok) = (true, wants_proofs);
+        options.use_edns = true;
+        options.edns_set_dnssec_ok = wants_proofs;
         CachingResolver { client: CachingClient::new(answers, handle, true), options }
     }
 

@@ -182,7 +182,8 @@ mod tests {
 
     #[test]
     fn the_cache_is_bounded_in_size_and_age() {
-        let (mut cache, started) = (Cache::default(), clock::now());
+        let mut cache = Cache::default();
+        let started = clock::now();
         let address = |n: usize| IpAddr::from((n as u32).to_be_bytes());
         for n in (0..=CACHED_MAX).chain([1, 2]) {
             let (_, name) = watch::channel((n == 1).then(|| "a.example".into()));
@@ -199,7 +200,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn nobody_waits_beyond_two_seconds() {
-        let ((_running, name), started) = (watch::channel(None), clock::now());
+        let (_running, name) = watch::channel(None);
+        let started = clock::now();
         let lookup = Lookup { started, name };
         for _ in 0..2 {
             assert_eq!(lookup.clone().wait().await, None);

@@ -61,7 +61,8 @@ impl UnusableKey {
             [length, rest @ ..] => rest.split_at_checked((*length).into())?,
             [] => return None,
         };
-        let (modulus, exponent) = (BigUint::from_bytes_be(modulus), BigUint::from_bytes_be(exponent));
+        let modulus = BigUint::from_bytes_be(modulus);
+        let exponent = BigUint::from_bytes_be(exponent);
         let is_unusable = modulus.bits() < MODULUS_BITS_MIN || exponent.bits() > EXPONENT_BITS_MAX;
         is_unusable.then_some(UnusableKey { modulus, exponent, hash, prefix })
     }
@@ -166,7 +167,8 @@ impl Dns {
 
     /// Judges the nearest zone at or above `zone` whose keys or DS records are proven.
     async fn is_under_unusable_keys(&self, mut zone: Name, answer: &[Record]) -> Option<bool> {
-        let (validating, plain) = (self.validating.as_ref()?, self.raw_plain.as_ref()?);
+        let validating = self.validating.as_ref()?;
+        let plain = self.raw_plain.as_ref()?;
         zone = zone.trim_to(usize::from(zone.num_labels()).min(LABELS_MAX));
         while !zone.is_root() {
             let name = text(&zone);

@@ -127,8 +127,8 @@ async fn send_update(
     let verifier = update.finalize(&key.signer, unix_s).ok().flatten();
     let mut verifier = verifier.ok_or("gets no updates, because the TSIG key cannot sign")?;
     let (answer, bytes) = exchange(stream, &update).await?;
-    let (zone, name) =
-        (update.queries.first().map(|zone| zone.name().to_string()).unwrap_or_default(), &key.name);
+    let zone = update.queries.first().map(|zone| zone.name().to_string()).unwrap_or_default();
+    let name = &key.name;
     // A time near 1970 would make the verifier subtract below zero.
     let is_signed = answer.signature.as_ref().is_some_and(|it| it.data.time > u64::from(u16::MAX));
     Err(match (answer.signature.as_ref().and_then(|it| it.data.error), answer.response_code) {

@@ -23,12 +23,14 @@ impl Response {
 /// Returns the bytes that answer `request_line`. `page` gets the path, without any query.
 pub fn respond(request_line: &str, page: impl FnOnce(&str) -> Response) -> String {
     let mut words = request_line.split_whitespace();
-    let (method, path) = (words.next(), words.next().and_then(|target| target.split('?').next()));
+    let method = words.next();
+    let path = words.next().and_then(|target| target.split('?').next());
     let Response { status, content_type, body } = match method {
         Some("GET" | "HEAD") => page(path.unwrap_or_default()),
         _ => Response::line("405 Method Not Allowed", "GET"),
     };
-    let (length, body) = (body.len(), if method == Some("HEAD") { "" } else { &body });
+    let length = body.len();
+    let body = if method == Some("HEAD") { "" } else { &body };
     format!(
         "HTTP/1.1 {status}\r\nContent-Type: {content_type}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}"
     )

@@ -42,7 +42,8 @@ fn from_now(lifetime_s: i64) -> Validity {
 
 fn set_validity(params: &mut CertificateParams, validity: Validity) {
     let date = |unix_s: i64| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(unix_s.max(0) as u64);
-    (params.not_before, params.not_after) = (date(validity.from), date(validity.until));
+    params.not_before = date(validity.from);
+    params.not_after = date(validity.until);
 }
 
 /// Shortens a lifetime by 1/64 for each node before `id`, so that nodes do not expire together.
@@ -154,7 +155,8 @@ impl Authority {
         validity: Validity,
     ) -> anyhow::Result<X509> {
         // Both key identifiers, which strict verifiers demand (RFC 5280 §4.2.1.1 and §4.2.1.2).
-        (params.use_authority_key_identifier_extension, params.is_ca) = (true, IsCa::ExplicitNoCa);
+        params.use_authority_key_identifier_extension = true;
+        params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];

@@ -115,7 +115,8 @@ pub(super) fn datacenter_text(
     store: Option<&Machine>,
 ) -> anyhow::Result<String> {
     let name = options.name();
-    let (group, mut hosts) = (name.replace(['.', '-'], "_"), Table::new());
+    let group = name.replace(['.', '-'], "_");
+    let mut hosts = Table::new();
     for (node, machine, settings) in nodes {
         let mut vars = host_vars(machine);
         vars.extend(table([

@@ -54,7 +54,8 @@ fn node_file(
     nodes: &[Planned],
     postmaster: Option<&Mailbox>,
 ) -> String {
-    let (datacenter, shared_host) = (options.datacenter(), options.node.is_empty());
+    let datacenter = options.datacenter();
+    let shared_host = options.node.is_empty();
     let Planned { id, host, hostname, .. } = own;
     let placement = |n: &Planned| {
         format!("{{ datacenter = \"{datacenter}\", power = \"{}\", network = \"{}\" }}", n.power, n.network)
@@ -83,7 +84,8 @@ fn node_file(
         options.panel_url().map(|url| url.section(&with_port(&listen, options.panel_port(&url, *id))));
     let fleet = own.link.map(|port| {
         let region = options.region.as_ref().map(|region| format!("region = \"{region}\"\n"));
-        let (listen, address) = (with_port(&listen, port), with_port(host, port));
+        let listen = with_port(&listen, port);
+        let address = with_port(host, port);
         format!("\n[fleet]\nlisten = \"{listen}\"\naddress = \"{address}\"\n{}", region.unwrap_or_default())
     });
     format!(
@@ -135,7 +137,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     }
     let cluster = format!("{}-{:08x}", options.name(), clock::random());
     let service = Service::plan(options, &nodes, postmaster.as_ref().map(Mailbox::to_string).as_deref())?;
-    let (model, mut texts) = (options.like.as_deref().map(like::Model::fetch).transpose()?, Vec::new());
+    let model = options.like.as_deref().map(like::Model::fetch).transpose()?;
+    let mut texts = Vec::new();
     for (index, n) in nodes.iter().enumerate() {
         let text = node_file(&cluster, options, n, &nodes, postmaster.as_ref());
         texts.push(match (&model, &service) {

@@ -81,7 +81,9 @@ fn on_own_host(options: &Options, text: &str) -> anyhow::Result<Planned> {
     let id = id.parse().with_context(bad)?;
     let mut words = rest.split(',');
     let host = words.next().filter(|h| !h.is_empty()).with_context(bad)?.to_string();
-    let (mut power, mut network, mut public) = (None, None, Vec::new());
+    let mut power = None;
+    let mut network = None;
+    let mut public = Vec::new();
     for word in words {
         match word.split_once('=') {
             Some(("power", label)) => power = Some(label.to_string()),

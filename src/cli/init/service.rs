@@ -145,7 +145,8 @@ impl<'a> Service<'a> {
 
     /// Writes all but the node files, their certificates and their bundles.
     pub(super) fn write(&self, authority: &Authority) -> anyhow::Result<()> {
-        let (dir, home) = (&self.options.dir, self.home());
+        let dir = &self.options.dir;
+        let home = self.home();
         self.files.iter().try_for_each(|(name, text, mode)| write_new(&dir.join(name), text, *mode))?;
         for node in self.nodes {
             write_new(&dir.join(at_rest_key_file(node.id)), &keys::keyring()?, 0o600)?;
@@ -239,7 +240,9 @@ impl<'a> Service<'a> {
 
     /// Prints the secrets for the safe, and the steps that follow.
     pub(super) fn print_steps(&self) {
-        let (dir, home, datacenter) = (&self.options.dir, self.home(), self.options.name());
+        let dir = &self.options.dir;
+        let home = self.home();
+        let datacenter = self.options.name();
         let mut secrets = vec![("pki/ca.key", "signs the certificates of nodes and operators")];
         if self.options.service.join.is_none() {
             secrets.extend([
@@ -301,7 +304,8 @@ fn found(
     nodes: &[Planned],
     files: &mut Vec<(&'static str, String, u32)>,
 ) -> anyhow::Result<Common> {
-    let (wrapping, (identity, public_key)) = (keys::keyring()?, keys::age_identity()?);
+    let wrapping = keys::keyring()?;
+    let (identity, public_key) = keys::age_identity()?;
     files.extend([
         (FIRST_DKIM_KEY_FILE, keys::first_dkim_key(domain, &wrapping)?, 0o600),
         (WRAPPING_KEY_FILE, wrapping, 0o600),

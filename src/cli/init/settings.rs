@@ -95,9 +95,11 @@ pub(super) fn listeners(
     let shared = node.host.parse::<IpAddr>().ok().filter(|_| options.node.is_empty() || is_loopback(node));
     let ip =
         shared.unwrap_or(if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() });
-    let (at, ports) = (|port: u16| SocketAddr::new(ip, port).to_string(), PublicPorts::of(options, node.id)?);
+    let at = |port: u16| SocketAddr::new(ip, port).to_string();
+    let ports = PublicPorts::of(options, node.id)?;
     let listener = |name: &str, port, tls: &str| {
-        let (address, tls) = (at(port).into(), tls.into());
+        let address = at(port).into();
+        let tls = tls.into();
         table([("name", name.into()), ("address", address), ("tls", tls), ("customers", true.into())])
     };
     let mut all = Table::new();

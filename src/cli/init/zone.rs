@@ -38,7 +38,9 @@ pub(super) fn text(
     let public = |is_node: bool| -> BTreeSet<IpAddr> {
         machines.iter().filter(|it| it.is_node == is_node).flat_map(|it| it.public.iter().copied()).collect()
     };
-    let (nodes, mx, include) = (public(true), format!("mx.{domain}"), format!(" include:_spf.{domain}"));
+    let nodes = public(true);
+    let mx = format!("mx.{domain}");
+    let include = format!(" include:_spf.{domain}");
     let of_nodes = spf(&include, []);
     let mut zone = format!("; Publish these records. {domain} must send and take no other mail.\n");
     zone += "\n; The machines. Also ask their provider to give each node's addresses its name (PTR).\n";

@@ -95,7 +95,8 @@ impl BackupRequest {
             Self::Take { allows_stale: false } => (Scope::Quorum, "backup".into()),
             Self::Take { allows_stale: true } => (Scope::Node, "backup --allow-stale".into()),
             Self::Begin { backup, cluster, taken_unix_ms, .. } => {
-                let (id, taken) = (short_id(backup), time_text(*taken_unix_ms));
+                let id = short_id(backup);
+                let taken = time_text(*taken_unix_ms);
                 (Scope::Quorum, format!("restore: begin backup {id} of cluster {cluster}, taken {taken}"))
             }
             Self::Finish { backup, .. } => {

@@ -225,7 +225,8 @@ pub fn route_update(domain: String, options: SettingsPatch) -> Call<RouteChanged
 /// Replaces a route, for a leader that lacks [`route_update`]. Such a leader knows no other settings.
 pub(super) fn route_replace(domain: String, settings: DomainSettings) -> Call<Unread> {
     let DomainSettings { hosts: to, tls, tls_min, lifetime_ms, pins, protocol, greylist, .. } = settings;
-    let (tls, pins) = (tls.word().into(), pins.iter().map(|pin| hex(pin)).collect());
+    let tls = tls.word().into();
+    let pins = pins.iter().map(|pin| hex(pin)).collect();
     call(Request::RouteSet { domain, to, tls, tls_min, lifetime_ms, pins, protocol, greylist })
 }
 
@@ -356,7 +357,8 @@ pub fn directories(customer: Option<String>) -> Call<Vec<ListedDirectory>> {
 
 /// Asks for a directory's run.
 pub fn directory_sync(listed: &ListedDirectory, terms: SyncTerms) -> Call<DirectoryInfo> {
-    let (customer, directory) = (listed.customer.clone(), listed.directory.id.to_string());
+    let customer = listed.customer.clone();
+    let directory = listed.directory.id.to_string();
     call(Request::Customer(CustomerRequest::Sync { customer, directory, terms }))
 }
 

@@ -122,7 +122,8 @@ pub fn peers_of(status: &Status) -> Option<Vec<PeerSection>> {
 ///
 /// The node file's address of a member precedes a remembered one, because it may be a tunnel.
 fn addresses_to_try(config: &Config, known: &[PeerSection]) -> Vec<(u64, String)> {
-    let (own, is_here) = (config.node.id, config.node.data_dir.exists());
+    let own = config.node.id;
+    let is_here = config.node.data_dir.exists();
     let rank = |peer: &PeerSection| match known.iter().find(|known| known.id == peer.id) {
         None if peer.id == own && (is_here || known.is_empty()) => 0,
         None => 4,
@@ -206,8 +207,8 @@ impl AdminClient {
         if renewal.is_some() {
             tls.dangerous().set_certificate_verifier(Arc::new(ExpiryTolerant(verifier)));
         }
-        let (cluster, memory) =
-            (config.cluster.id.clone(), operator.map(|file| file.with_extension("members")));
+        let cluster = config.cluster.id.clone();
+        let memory = operator.map(|file| file.with_extension("members"));
         let remembered = memory.as_ref().and_then(|file| KnownMembers::read(file, &cluster));
         // Either list may be the older one.
         let known = config.recorded_members().into_iter().chain(remembered).flat_map(|known| known.peers);

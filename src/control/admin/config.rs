@@ -191,7 +191,8 @@ pub(super) async fn apply(
     if request.dry_run {
         return operations.configure(request.parse(by)?, true).await;
     }
-    let (act, change) = (Act::required(act)?, request.parse(by)?);
+    let act = Act::required(act)?;
+    let change = request.parse(by)?;
     // Set first, because an interrupted change may have been committed.
     act.set_changes(operations.audited_changes(&change).await?);
     let result = operations.configure(change, false).await;

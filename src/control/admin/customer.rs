@@ -167,7 +167,8 @@ async fn carry_out(caller: &Caller, request: &CustomerRequest) -> ServiceResult<
     match request {
         CustomerRequest::Suspend { customer, suspends } => {
             let info = caller.set_suspended(caller.customer_named(customer)?.as_str(), *suspends).await?;
-            let (customer, name) = (info.id.to_string(), info.name);
+            let customer = info.id.to_string();
+            let name = info.name;
             Ok(json!(Standing { customer, name, suspended_since: info.suspended_since }))
         }
         CustomerRequest::ConfirmingDomain { domain } => {
@@ -178,8 +179,8 @@ async fn carry_out(caller: &Caller, request: &CustomerRequest) -> ServiceResult<
             }))
         }
         CustomerRequest::Directories { customer } => {
-            let (named, mut all) =
-                (customer.as_ref().map(|it| caller.customer_named(it)).transpose()?, Vec::new());
+            let named = customer.as_ref().map(|it| caller.customer_named(it)).transpose()?;
+            let mut all = Vec::new();
             for id in caller
                 .customers_with_directories()?
                 .iter()
@@ -232,7 +233,8 @@ async fn carry_out(caller: &Caller, request: &CustomerRequest) -> ServiceResult<
             }
         }
         CustomerRequest::Resellers => {
-            let (mut request, mut all) = (PageRequest::default(), Vec::new());
+            let mut request = PageRequest::default();
+            let mut all = Vec::new();
             loop {
                 let page = caller.resellers(&request)?;
                 all.extend(page.items);
@@ -243,7 +245,8 @@ async fn carry_out(caller: &Caller, request: &CustomerRequest) -> ServiceResult<
         CustomerRequest::AddReseller(new) => Ok(json!(caller.create_reseller(new).await?)),
         CustomerRequest::Move { customer, reseller } => {
             let change = TermsChange { id: Some(reseller.clone().unwrap_or_default()), mail_access: None };
-            let (id, any) = (caller.customer_named(customer)?, Version("*".into()));
+            let id = caller.customer_named(customer)?;
+            let any = Version("*".into());
             Ok(json!(caller.change_terms(id.as_str(), &change, Some(&any)).await?.value))
         }
         CustomerRequest::Usage { month, reseller } => {

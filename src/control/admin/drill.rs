@@ -103,7 +103,8 @@ async fn result_of(
     request: DrillRequest,
     items: &Items,
 ) -> Result<Value, OperationError> {
-    let (secret, id) = (&request.secret, drill_domain::id(&request.secret));
+    let secret = &request.secret;
+    let id = drill_domain::id(&request.secret);
     let done = |()| Value::Null;
     match request.action {
         DrillAction::Survey => Ok(json!(operations.survey().await)),

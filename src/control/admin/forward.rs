@@ -116,8 +116,9 @@ async fn ask(
     request: &Request,
     items: &Items,
 ) -> Result<(), OperationError> {
-    let (name, role, issued_unix_ms) =
-        (operator.name.clone(), operator.role.to_string(), operator.issued_unix_ms);
+    let name = operator.name.clone();
+    let role = operator.role.to_string();
+    let issued_unix_ms = operator.issued_unix_ms;
     let call = Parcel::new(
         &Forwarded::Request {
             name,

@@ -42,7 +42,8 @@ pub(super) async fn add_member(
     new: NewMember,
     items: &Items,
 ) -> Result<JoinItem, OperationError> {
-    let (id, was) = (new.id, operations.cluster.members());
+    let id = new.id;
+    let was = operations.cluster.members();
     let progress = |at: u64, of: u64| offer(items, JoinItem::Progress { id, at, of });
     let result = operations.add_member(new, &progress).await;
     act.set_changes(changes::member(id, was.get(&id), operations.cluster.members().get(&id)));

@@ -63,7 +63,8 @@ async fn before_servers(service: &Service, typed: &str, new: &[(String, u16)]) -
 
 /// Takes the steps that must precede `request`.
 pub(super) async fn prepare(service: &Service, request: &Request) -> Result<Endings, OperationError> {
-    let (mut edits, mut routes) = (Vec::<(_, &[String], &[String])>::new(), Vec::new());
+    let mut edits = Vec::<(_, &[String], &[String])>::new();
+    let mut routes = Vec::new();
     match request {
         Request::MailboxChange { domain, change: ListChange::Add(names), .. } => {
             edits.push((domain, names, &[]))

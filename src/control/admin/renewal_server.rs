@@ -39,8 +39,8 @@ pub async fn run(
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let (slot, served) =
-            (slots.enter(), Box::pin(serve(stream, tls.get(), pki.clone(), audit.clone(), us_persons_only)));
+        let slot = slots.enter();
+        let served = Box::pin(serve(stream, tls.get(), pki.clone(), audit.clone(), us_persons_only));
         tokio::spawn(async move {
             if let Some(Ok(Err(e))) = slot.complete(timeout(CONNECTION_TIMEOUT, served)).await {
                 tracing::debug!(error = %e, "an operator's connection ended");

@@ -86,7 +86,9 @@ impl SendingRequest {
 
 fn cases(caller: &Caller) -> ServiceResult<Cases> {
     let suspension = |(customer_name, it): (String, Suspension)| {
-        let (id, text, account) = (it.id(), it.reason(), it.excess.account);
+        let id = it.id();
+        let text = it.reason();
+        let account = it.excess.account;
         Case {
             id,
             customer: account.customer,
@@ -98,8 +100,8 @@ fn cases(caller: &Caller) -> ServiceResult<Cases> {
         }
     };
     let network = |(customer_name, it): (String, SendingCredential)| {
-        let (id, text) =
-            (it.id.to_string(), format!("\"{}\" wants to send from {}.", it.name, it.networks.join(", ")));
+        let id = it.id.to_string();
+        let text = format!("\"{}\" wants to send from {}.", it.name, it.networks.join(", "));
         Case {
             credential: id.clone(),
             id,
@@ -131,7 +133,8 @@ async fn carry_out(caller: &Caller, request: &SendingRequest) -> ServiceResult<V
             caller.resume_sender(&case.customer, &case.id).await.map(|()| json!(case))
         }
         SendingRequest::Limits { customer, update } => {
-            let (id, any) = (caller.customer_named(customer)?, Version("*".into()));
+            let id = caller.customer_named(customer)?;
+            let any = Version("*".into());
             Ok(json!(caller.set_sending_limits(id.as_str(), update.values(), Some(&any)).await?.value))
         }
     }

@@ -57,15 +57,18 @@ pub async fn run(
     operations: Arc<Operations>,
     service: Arc<Service>,
 ) {
-    let (slots, handshakes) =
-        (Arc::new(Semaphore::new(CONNECTIONS_MAX)), PendingHandshakes::new(HANDSHAKES_MAX));
+    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let handshakes = PendingHandshakes::new(HANDSHAKES_MAX);
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let (tls, operations, service, slots, handshake) =
-            (tls.get(), operations.clone(), service.clone(), slots.clone(), handshakes.enter());
+        let tls = tls.get();
+        let operations = operations.clone();
+        let service = service.clone();
+        let slots = slots.clone();
+        let handshake = handshakes.enter();
         tokio::spawn(async move {
             let Some(Ok(Ok(stream))) =
                 handshake.complete(timeout(HANDSHAKE_TIMEOUT, tls.accept(stream))).await
@@ -179,14 +182,17 @@ fn metrics_response(operations: &Operations, operator: Option<&Operator>, reques
 /// Reads the values of this node's gauges.
 fn sample(operations: &Operations) -> metrics::Sample {
     let Operations { cluster, delivery, readiness, .. } = operations;
-    let (node, config, members) = (cluster.own_report(), delivery.config(), cluster.members());
+    let node = cluster.own_report();
+    let config = delivery.config();
+    let members = cluster.members();
     let (totals, oldest_ms) = operations.queue_size();
     let (pauses, feature_level) = {
         let queue = lock(&operations.queue);
         (queue.pauses().running().len(), queue.level())
     };
     let alarms = domain_status::alarms(&View::new(&lock(&operations.queue), clock::wall()));
-    let (leads, matched) = (node.role == "leader", cluster.matched());
+    let leads = node.role == "leader";
+    let matched = cluster.matched();
     let peers = members.keys().filter(|id| leads && **id != node.id);
     metrics::Sample {
         jobs: operations.background.states(),

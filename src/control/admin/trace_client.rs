@@ -160,7 +160,8 @@ impl<'a> Nodes<'a> {
 
     /// Sends the request `find` to the known nodes, and to all members that they name.
     async fn find(&mut self, find: &Request) {
-        let (mut next, mut tried) = (self.client.addresses(), BTreeSet::new());
+        let mut next = self.client.addresses();
+        let mut tried = BTreeSet::new();
         while !next.is_empty() {
             tried.extend(next.clone());
             for matches in self.ask::<Matches>(next, find).await {

@@ -154,7 +154,8 @@ impl Caller {
     pub fn sessions(&self, request: &PageRequest) -> ServiceResult<Page<SessionInfo>> {
         let item = |session: Session| {
             let is_current = self.principal.session.as_ref() == Some(&session);
-            let (id, Session { client, created_at, expires_at, .. }) = (public_id(&session), session);
+            let id = public_id(&session);
+            let Session { client, created_at, expires_at, .. } = session;
             (
                 format!("{}{id}", u64::MAX - created_at.0),
                 SessionInfo { id, client, created_at, expires_at, is_current },
@@ -185,7 +186,8 @@ impl Caller {
 
     /// Ends all of [`Caller::sessions`], except that of this request.
     pub async fn end_other_sessions(&self) -> ServiceResult<()> {
-        let (subject, current) = (self.session_holder()?, self.principal.session.as_ref());
+        let subject = self.session_holder()?;
+        let current = self.principal.session.as_ref();
         let text =
             if current.is_some() { "Ended all other sessions" } else { "Ended all sessions of its maker" };
         let ended = self.commit(|tx| {

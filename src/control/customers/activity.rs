@@ -175,7 +175,8 @@ impl Caller {
         query: &ActivityQuery,
         limit: usize,
     ) -> ServiceResult<Page<Activity>> {
-        let (me, request) = (&*self.principal, query.page());
+        let me = &*self.principal;
+        let request = query.page();
         let excerpt = self.read(|view| {
             Excerpt::read(view, &scope.realm, me.us_person, (query.kind, query.topic), &request)
         })?;
@@ -238,7 +239,8 @@ fn csv_row(entry: &Activity) -> String {
 ///
 /// That includes signs after a semicolon, where spreadsheets of many locales begin a new cell.
 pub(super) fn csv_cell(text: &str) -> String {
-    let (mut cell, mut at_start) = (String::new(), true);
+    let mut cell = String::new();
+    let mut at_start = true;
     for c in text.chars() {
         if at_start && "=+-@＝＋－＠".contains(c) {
             cell.push('\'');

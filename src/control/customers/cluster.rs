@@ -68,7 +68,8 @@ impl Caller {
         let cluster = &self.service.operations.cluster;
         let (egress, drills) = self.read(|view| {
             self.principal.realm(view, RealmName::Staff, Permission::ClusterView)?;
-            let (all, own) = (view.get(&EgressRecord::key())?.unwrap_or_default(), view.queue().fleet());
+            let all = view.get(&EgressRecord::key())?.unwrap_or_default();
+            let own = view.queue().fleet();
             let own = own.map_or(0, |fleet| fleet.own);
             // The same operation turns a key back into an id.
             let by_id = all.members.into_iter().map(|(key, addresses)| (member_key(own, key), addresses));
@@ -131,8 +132,8 @@ impl Caller {
         self.look_at_domain(customer, domain, Permission::DomainView, "the traffic").await?;
         let (flow, counted) = self.read(|view| {
             let access = self.principal.domain(view, customer, domain, Permission::DomainView)?;
-            let (mut flow, counted) =
-                (Flow::default(), Vec::from_iter(access.is_owner().then_some(access.domain.name)));
+            let mut flow = Flow::default();
+            let counted = Vec::from_iter(access.is_owner().then_some(access.domain.name));
             counted.iter().for_each(|name| flow.add_domain(view, name));
             Ok((self.completed(view, flow)?, counted))
         })?;
@@ -154,7 +155,9 @@ impl Caller {
             let flow = self.read(|view| self.completed(view, Flow::of_all_mail(view)))?;
             return Ok(self.with_other_clusters(flow, None).await);
         }
-        let (mut flow, mut after, mut counted) = (Flow::default(), None, Vec::new());
+        let mut flow = Flow::default();
+        let mut after = None;
+        let mut counted = Vec::new();
         loop {
             let request = PageRequest { after, limit: None, q: None };
             let page = self.read(|view| self.principal.customers(view, None, &request))?;

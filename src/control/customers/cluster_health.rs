@@ -272,7 +272,8 @@ fn waiting_finding(flow: &Flow) -> Option<String> {
 }
 
 fn bouncing_finding(flow: &Flow) -> Option<String> {
-    let (bounced, delivered) = (flow.recent(|hour| hour.bounced), flow.recent(|hour| hour.delivered));
+    let bounced = flow.recent(|hour| hour.bounced);
+    let delivered = flow.recent(|hour| hour.delivered);
     (bounced >= BOUNCES_MIN && bounced > delivered)
         .then(|| format!("Most mail bounces: {bounced} of the last {} recipients.", bounced + delivered))
 }
@@ -312,7 +313,8 @@ mod tests {
         for (bounced, delivered, is_finding) in [(9, 0, false), (10, 9, true), (50, 50, false)] {
             let mut flow = Flow::default();
             let hour = flow.hours.last_mut().unwrap();
-            (hour.bounced, hour.delivered) = (bounced, delivered);
+            hour.bounced = bounced;
+            hour.delivered = delivered;
             assert_eq!(bouncing_finding(&flow).is_some(), is_finding, "{bounced} to {delivered}");
         }
     }

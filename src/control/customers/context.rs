@@ -141,7 +141,8 @@ impl Service {
 
     /// Does the same for a reading that cannot fail.
     pub(super) fn view<T>(&self, read: impl FnOnce(&View<'_>) -> T) -> T {
-        let (elsewhere, queue) = (self.elsewhere.get(), lock(&self.operations.queue));
+        let elsewhere = self.elsewhere.get();
+        let queue = lock(&self.operations.queue);
         read(&View::new(&queue, clock::wall()).with(&elsewhere))
     }
 
@@ -191,10 +192,12 @@ impl Service {
         let mut seed = [0; 32];
         aws_lc_rs::rand::fill(&mut seed)
             .map_err(|_| ServiceError::Unavailable("This node has no random numbers.".into()))?;
-        let (elsewhere, queue) = (self.elsewhere.get(), lock(&self.operations.queue));
+        let elsewhere = self.elsewhere.get();
+        let queue = lock(&self.operations.queue);
         let mut tx = Transaction::new(View::new(&queue, clock::wall()).with(&elsewhere), seed)?;
         step(&mut tx)?;
-        let (mail, settings) = (tx.take_mail(), self.settings());
+        let mail = tx.take_mail();
+        let settings = self.settings();
         let compose =
             |mail: Mail| mail.compose(&tx, &settings.sender, &settings.site, settings.logo.as_ref());
         let notice = mail.map(compose).transpose()?;

@@ -127,7 +127,8 @@ impl Caller {
         let days = Some(query.days.unwrap_or(7)).filter(|days| (1..=KEPT_DAYS).contains(days));
         let days =
             days.ok_or_else(|| ServiceError::invalid("days", format!("Choose 1 to {KEPT_DAYS} days.")))?;
-        let (id, name) = (&access.customer.id, &access.domain.name);
+        let id = &access.customer.id;
+        let name = &access.domain.name;
         self.read(|view| {
             let recent = view.peek(&Recent::key(id, name))?.unwrap_or_default();
             let (length_s, count) = if days == 1 { (HOUR_S, KEPT_HOURS) } else { (DAY_S, days) };
@@ -139,7 +140,8 @@ impl Caller {
                 }
                 _ => counts::days(view, id, name, first, last)?,
             };
-            let (mut total, from) = (Counts::default(), Timestamp(first * length_s));
+            let mut total = Counts::default();
+            let from = Timestamp(first * length_s);
             all.iter().for_each(|counts| total.add_all(counts));
             let unknown = recent.unknown.into_iter().map(|(local, refusals, last_at)| UnknownAddress {
                 address: address(&local, name),
@@ -189,7 +191,9 @@ fn count_some(
     names: &[String],
     counted: &BTreeMap<String, Basis>,
 ) -> ServiceResult<(usize, Vec<(String, Basis)>)> {
-    let (mut taken, mut addresses, mut noted) = (0, 0, Vec::new());
+    let mut taken = 0;
+    let mut addresses = 0;
+    let mut noted = Vec::new();
     for name in names.iter().take(DOMAINS_PER_CHANGE) {
         if addresses >= ADDRESSES_PER_CHANGE {
             break;
@@ -209,7 +213,8 @@ fn count_some(
 impl Service {
     /// Replicates all nodes' counts whenever this node leads the primary. Never ends.
     pub(crate) async fn collect_counts(self: Arc<Self>, job: BackgroundJob) {
-        let (mut has_more, mut mailboxes_due) = (false, clock::after(MAILBOXES_INTERVAL));
+        let mut has_more = false;
+        let mut mailboxes_due = clock::after(MAILBOXES_INTERVAL);
         let mut counted = BTreeMap::new();
         loop {
             job.rest(PAUSES[usize::from(has_more)]).await;

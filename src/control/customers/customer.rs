@@ -173,7 +173,8 @@ impl Caller {
             domain::parse_claim("domain", &new.domain).as_ref().err(),
             input::address("administrator", &new.administrator).as_ref().err(),
         ])?;
-        let (name, settings) = (name?, self.service.settings());
+        let name = name?;
+        let settings = self.service.settings();
         self.change(|tx| {
             let named = new.reseller.as_deref().or(self.principal.reseller.as_ref().map(ResellerId::as_str));
             let reseller = named.map(|id| self.new_terms(tx, id)).transpose()?;
@@ -285,7 +286,8 @@ impl Caller {
     }
 
     fn suspend(&self, tx: &mut Transaction<'_>, customer: &Customer, suspends: bool) -> ServiceResult<()> {
-        let (key, settings) = (Suspended::key(&customer.id), self.service.settings());
+        let key = Suspended::key(&customer.id);
+        let settings = self.service.settings();
         if tx.get(&key)?.is_some() == suspends {
             return Ok(());
         }

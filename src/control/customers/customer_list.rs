@@ -122,8 +122,10 @@ impl Caller {
         mut request: PageRequest,
         state: Option<CustomerState>,
     ) -> ServiceResult<Page<CustomerSummary>> {
-        let (limit, faults, mut items, mut examined) =
-            (request.limit()?, self.service.faults(), Vec::new(), 0);
+        let limit = request.limit()?;
+        let faults = self.service.faults();
+        let mut items = Vec::new();
+        let mut examined = 0;
         loop {
             let page = self.find_customers(&request)?;
             examined += page.items.len().max(1);
@@ -133,14 +135,15 @@ impl Caller {
             if state.is_none() || page.next.is_none() || items.len() == limit || examined >= EXAMINED_MAX {
                 return Ok(Page { items, next: page.next });
             }
-            (request.after, request.limit) = (page.next, Some(limit - items.len()));
+            request.after = page.next;
+            request.limit = Some(limit - items.len());
         }
     }
 
     /// Reads all of a reseller's customers that the caller sees, by name.
     pub(super) fn customers_of(&self, reseller: &ResellerId) -> ServiceResult<Vec<Customer>> {
-        let (mut request, mut all) =
-            (PageRequest { limit: Some(LIMIT_MAX), ..PageRequest::default() }, Vec::new());
+        let mut request = PageRequest { limit: Some(LIMIT_MAX), ..PageRequest::default() };
+        let mut all = Vec::new();
         loop {
             let page = self.read(|view| self.principal.customers(view, Some(reseller), &request))?;
             all.extend(page.items);
@@ -155,7 +158,9 @@ impl Caller {
         request: &PageRequest,
         state: Option<CustomerState>,
     ) -> ServiceResult<Page<CustomerSummary>> {
-        let (faults, matches, mut items) = (self.service.faults(), request.matcher(), Vec::new());
+        let faults = self.service.faults();
+        let matches = request.matcher();
+        let mut items = Vec::new();
         let domain_of_address = request.address_search().rsplit_once('@').map(|it| it.1.to_owned());
         for customer in self.customers_of(reseller)? {
             let domains = self.read(|view| Ok(view.names(&Domain::prefix(&customer.id))))?;
@@ -186,8 +191,8 @@ impl Caller {
                 awaits_approval,
             ))
         })?;
-        let (domain_count, (status, mailbox_count)) =
-            (domains.len(), self.survey(&customer.id, &domains, faults)?);
+        let domain_count = domains.len();
+        let (status, mailbox_count) = self.survey(&customer.id, &domains, faults)?;
         let matches = request.matcher();
         domains.sort_by_cached_key(|name| !matches(name));
         domains.truncate(DOMAINS_SHOWN);
@@ -201,7 +206,8 @@ impl Caller {
         domains: &[String],
         faults: Faults,
     ) -> ServiceResult<(Option<GravestStatus>, usize)> {
-        let (mut gravest, mut mailboxes) = (None::<GravestStatus>, 0);
+        let mut gravest = None::<GravestStatus>;
+        let mut mailboxes = 0;
         for name in domains {
             let status = self.read(|view| {
                 let claim = view.get(&Domain::key(customer, name))?;

@@ -135,7 +135,8 @@ impl Service {
     pub(super) fn datacenters(&self) -> Vec<Datacenter> {
         let Some(table) = lock(&self.operations.queue).fleet().cloned() else { return Vec::new() };
         let fleet = self.operations.fleet();
-        let (own_report, heard) = (fleet.report(), fleet.heard());
+        let own_report = fleet.report();
+        let heard = fleet.heard();
         let status = self.operations.fleet_status().unwrap_or_default();
         let describe = |number: ClusterNumber| {
             let report = match number == table.own {
@@ -146,15 +147,16 @@ impl Service {
             };
             let (takes_mail, needs_attention, remark) =
                 condition(number, table.roster.standing(number).state, report);
-            let (name, steering) = (table.roster.name_of(number), self.operations.steering.line(number));
+            let name = table.roster.name_of(number);
+            let steering = self.operations.steering.line(number);
             let behind = homes_ahead_of(&status, name);
             let lag = (!behind.is_empty()).then_some("lacks the latest changes to another's mail");
             let waits = !status.awaited.is_empty() && status.cluster(name).is_some_and(|it| it.primary);
             let doubt = waits.then_some("may lack the latest settings, and defers unknown recipients");
             let fault = steering_fault(&steering).or(lag).or(doubt).filter(|_| !needs_attention);
             let fault = service_fault(&status, name).filter(|_| !needs_attention).or(fault.map(String::from));
-            let (needs_attention, remark) =
-                (needs_attention || fault.is_some(), fault.or(remark.map(String::from)));
+            let needs_attention = needs_attention || fault.is_some();
+            let remark = fault.or(remark.map(String::from));
             Datacenter {
                 name: name.into(),
                 cell: table.roster.cell_of(number),

@@ -46,7 +46,8 @@ impl Caller {
             .require(Permission::RouteChange)
             .and(self.principal.require(Permission::MailboxesChange))?;
         self.require_may_route(tx, &access.customer)?;
-        let (name, entry) = (&access.domain.name, tx.queue().routes().get(&access.domain.name));
+        let name = &access.domain.name;
+        let entry = tx.queue().routes().get(&access.domain.name);
         if entry.is_some_and(|entry| entry.route.is_none()) {
             return Err(ServiceError::Refused(HELD.into()));
         }
@@ -82,7 +83,9 @@ impl Caller {
         access: &DomainAccess,
         main: &str,
     ) -> ServiceResult<DomainSettings> {
-        let (name, customer, queue) = (&access.domain.name, &access.customer.id, tx.queue());
+        let name = &access.domain.name;
+        let customer = &access.customer.id;
+        let queue = tx.queue();
         let of_main = self.principal.domain(tx, customer.as_str(), main, Permission::RouteChange).ok();
         let of_main = of_main
             .filter(DomainAccess::is_owner)
@@ -94,7 +97,8 @@ impl Caller {
                 "A directory feeds {name}. Take the domain out of that directory first."
             )));
         }
-        let (own, followed) = (queue.mailbox_lists().get(name), queue.mailbox_lists().get(main));
+        let own = queue.mailbox_lists().get(name);
+        let followed = queue.mailbox_lists().get(main);
         let is_missing = |it: &&str| !followed.is_some_and(|list| list.has(it) || list.has(""));
         if let Some(missing) = own.and_then(|list| list.names().find(is_missing)) {
             return Err(invalid(format!(

@@ -15,7 +15,8 @@ impl Service {
     ///
     /// Callers may hold the queue's lock, so this must not take it.
     pub(super) fn faults(&self) -> Faults {
-        let (report, leader) = (self.last_report.get(), self.operations.cluster.leader());
+        let report = self.last_report.get();
+        let leader = self.operations.cluster.leader();
         // This request has reached a leader, so a poll from before its election is outdated.
         let current = Option::as_ref(&report).filter(|report| leader.is_some() && report.leader == leader);
         let lifetime_s = self.operations.delivery.config().settings.lifetimes.mail / 1000;

@@ -351,7 +351,8 @@ impl Caller {
         let updated = self.commit(|tx| {
             let access = self.principal.domain(tx, customer, domain, Permission::DomainChange)?;
             ShownSettings::of(tx, &access.domain).version(tx, &access.domain)?.check(expected)?;
-            let (mut claim, mut acts) = (access.domain.clone(), Vec::new());
+            let mut claim = access.domain.clone();
+            let mut acts = Vec::new();
             if let Some(allows) = update.mailbox_login.filter(|allows| *allows != claim.mailbox_login) {
                 claim.mailbox_login = allows;
                 acts.push(if allows {
@@ -429,7 +430,8 @@ impl Caller {
             Ok((access, route.map(|entry| entry.made_by)))
         };
         let (before, route_before) = self.read(authorise)?;
-        let (name, operations) = (&before.domain.name, &self.service.operations);
+        let name = &before.domain.name;
+        let operations = &self.service.operations;
         if route_before.is_some() && !force {
             Box::pin(self.require_mx_elsewhere(name)).await?;
         }

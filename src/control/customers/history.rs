@@ -46,7 +46,8 @@ impl Service {
 
     /// Packs what is due. A sweep also looks at all blocks and months.
     async fn tidy_history(&self, job: &BackgroundJob, sweeps: bool) -> ServiceResult<()> {
-        let (mut single, mut blocks) = (SingleEntries::default(), Blocks::default());
+        let mut single = SingleEntries::default();
+        let mut blocks = Blocks::default();
         self.walk(Kind::Activity, |walk, view| single.add(walk, view)).await;
         let (rings, age_us) = single.due(clock::wall().timestamp_micros());
         for ring in rings {
@@ -83,8 +84,8 @@ impl Service {
         mut dropped: usize,
     ) -> ServiceResult<()> {
         loop {
-            let (stored, dropped) =
-                (self.read(|view| StoredRing::read(view, ring, age_us)), std::mem::take(&mut dropped));
+            let stored = self.read(|view| StoredRing::read(view, ring, age_us));
+            let dropped = std::mem::take(&mut dropped);
             // One unreadable ring must not keep the others from being packed.
             let rewrite = planned(move || stored?.plan(dropped)).await?.inspect_err(|why| job.note(why));
             if !self.rewrite(job, &rewrite.unwrap_or_default()).await? {

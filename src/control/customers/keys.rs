@@ -195,7 +195,8 @@ impl Caller {
                 require_level(tx, feature_level::ACCOUNTS)?;
             }
             tx.reserve(&ApiKey::prefix(&realm), KEYS_MAX, "keys")?;
-            let (maker, token) = (self.own_person(tx)?, tx.new_token());
+            let maker = self.own_person(tx)?;
+            let token = tx.new_token();
             let key = ApiKey {
                 realm,
                 id: tx.new_id(),
@@ -338,8 +339,8 @@ fn info(view: &View<'_>, key: ApiKey) -> ServiceResult<KeyInfo> {
         Err(_) => KeyState::Disabled,
     };
     let maker = view.get(&key.maker.key())?.map(|maker| maker.address);
-    let (last_use, owner) =
-        (view.peek(&key.use_key())?, if key.is_customers { KeyOwner::Customer } else { KeyOwner::Maker });
+    let last_use = view.peek(&key.use_key())?;
+    let owner = if key.is_customers { KeyOwner::Customer } else { KeyOwner::Maker };
     let ApiKey { id, name, permissions, domains, networks, created_at, expires_at, .. } = key;
     Ok(KeyInfo {
         id,

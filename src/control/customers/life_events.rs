@@ -146,8 +146,8 @@ impl Service {
         holder: &QuarantineOwner,
         names: &[String],
     ) -> ServiceResult<()> {
-        let (stored, names) =
-            (self.read(|view| Ok(Stored::read(view, holder)))?, Arc::<[String]>::from(names));
+        let stored = self.read(|view| Ok(Stored::read(view, holder)))?;
+        let names = Arc::<[String]>::from(names);
         let leaving = names.clone();
         let groups = in_background(move || stored.links().map(|mut it| it.dismiss(&leaving))).await??;
         if groups.is_empty() {
@@ -258,7 +258,8 @@ impl Service {
         change: impl Fn(Links) -> Links + Clone + Send + 'static,
     ) -> ServiceResult<()> {
         for _ in 0..ATTEMPTS_MAX {
-            let (stored, change) = (self.read(|view| Ok(Stored::read(view, holder)))?, change.clone());
+            let stored = self.read(|view| Ok(Stored::read(view, holder)))?;
+            let change = change.clone();
             let planned = in_background(move || stored.links().map(|it| (Stored::of(&change(it)), stored)));
             let (wanted, stored) = planned.await??;
             match self.store_links(holder, stored, &wanted).await {

@@ -109,9 +109,11 @@ impl Service {
         let address = self.invitation(token, "").await?.address;
         let step = self.read(|view| proven_step(view, key, code));
         ServiceError::check_all(&[new.check(&address).as_ref().err(), step.as_ref().err()])?;
-        let (totp_step, hash) = (step?, self.hash_password(&address, new.password, client, None).await?);
+        let totp_step = step?;
+        let hash = self.hash_password(&address, new.password, client, None).await?;
         let accepted = self.commit(|tx| {
-            let (password_hash, totp_secret) = (Some(hash.clone()), Some(key.into()));
+            let password_hash = Some(hash.clone());
+            let totp_secret = Some(key.into());
             let mut person = Person { password_hash, totp_secret, totp_step, ..invitation::find(tx, token)? };
             person.zone = person.zone.or(Zone::named(zone).map(|zone| zone.name().into()));
             self.require_password_login(tx, &person)?;
@@ -223,7 +225,8 @@ impl Service {
             ServiceError::invalid("address", "Enter one email address, such as sales@example.com.")
         })?;
         self.catch_up().await?;
-        let (service, settings) = (self.clone(), self.settings());
+        let service = self.clone();
+        let settings = self.settings();
         let send = async move {
             let sent = service.commit(|tx| login_link::send(tx, &mailbox, &settings.site)).await;
             if let Err(error) = sent

@@ -133,7 +133,8 @@ mod tests {
 
     #[test]
     fn a_flood_fills_only_its_own_line_and_all_lines_are_bounded() {
-        let (lines, client) = (Lines::default(), |network: u32| IpAddr::from((network << 8).to_be_bytes()));
+        let lines = Lines::default();
+        let client = |network: u32| IpAddr::from((network << 8).to_be_bytes());
         let flood: Vec<_> = (0..1000).filter_map(|_| lines.join(client(0))).collect();
         let others: Vec<_> = (1..1000).filter_map(|network| lines.join(client(network))).collect();
         assert_eq!((flood.len(), others.len()), (PER_NETWORK_MAX, NETWORKS_MAX - 1));

@@ -76,7 +76,9 @@ impl Caller {
         self.look_at_domain(customer, domain, Permission::MailboxesView, "the mailboxes").await?;
         let CurrentList { access, list, version, last_change, feed, .. } =
             self.read(|view| self.current_list(view, customer, domain, Permission::MailboxesView))?;
-        let (after, limit, search) = (request.position()?, request.limit()?, request.address_search());
+        let after = request.position()?;
+        let limit = request.limit()?;
+        let search = request.address_search();
         let enforced = list.as_ref().is_some_and(|list| list.is_enforced);
         let mut page = MailboxPage {
             items: Vec::new(),
@@ -223,10 +225,12 @@ impl Caller {
 
     /// Plans `edit`, and returns with it the feed that it would leave.
     async fn plan_edit(&self, current: &CurrentList, edit: Edit) -> ServiceResult<(Planned, Option<Feed>)> {
-        let (domain, list) = (current.access.domain.name.clone(), current.list.clone());
+        let domain = current.access.domain.name.clone();
+        let list = current.list.clone();
         // A plan names existing mailboxes, even if it is never applied.
         self.look(current.access.event("Looked at the mailboxes")).await?;
-        let (feed, is_whole) = (current.feed.clone(), edit.mode == Mode::Replace);
+        let feed = current.feed.clone();
+        let is_whole = edit.mode == Mode::Replace;
         let planning = in_background(move || {
             let planned = edit.plan(&domain, list.as_ref())?;
             let is_listed = |name: &str| list.as_ref().is_some_and(|list| list.has(name));
@@ -245,7 +249,8 @@ impl Caller {
             planned.entries.push(vec![ListChange::Enforce]);
         }
         self.read(|view| planned.plan.check_quota(view, &current.access.domain))?;
-        let (holder, [added, removed]) = (holder_of(&current.access.domain), names_in(&planned.entries));
+        let holder = holder_of(&current.access.domain);
+        let [added, removed] = names_in(&planned.entries);
         planned.plan.warnings =
             self.read(|view| Ok(warnings::of_mailboxes(view, &holder, Some(&removed))))?;
         if !planned.addressees.is_empty() {
@@ -253,7 +258,8 @@ impl Caller {
             let several = planned.addressees.iter().filter(|it| !it.aliases.is_empty()).count();
             self.read(|view| self.require_may_route(view, &current.access.customer))?;
             planned.plan.addressees = Some(Addressees { with_aliases: several, groups });
-            let (addressees, names) = (planned.addressees.clone(), planned.names().clone());
+            let addressees = planned.addressees.clone();
+            let names = planned.names().clone();
             let description = Description::Source { addressees, names, is_whole };
             let (regrouping, _) =
                 self.service.plan_regrouping(&holder, description, [added, removed]).await?;
@@ -274,7 +280,8 @@ impl Caller {
         feed: Option<Feed>,
         mode: Mode,
     ) -> ServiceResult<Versioned<MailboxPlan>> {
-        let (holder, [added, removed]) = (holder_of(&before.access.domain), names_in(&planned.entries));
+        let holder = holder_of(&before.access.domain);
+        let [added, removed] = names_in(&planned.entries);
         let names = (!planned.addressees.is_empty()).then(|| planned.names().clone());
         let Planned { plan, entries, addressees, .. } = planned;
         self.service.before_changing(&holder.domain, &added, &removed).await?;
@@ -302,7 +309,8 @@ impl Caller {
         entries: Vec<Vec<ListChange>>,
         feed: Option<Feed>,
     ) -> ServiceResult<Versioned<MailboxPlan>> {
-        let (claim, by) = (&before.access.domain, &self.principal.actor.name);
+        let claim = &before.access.domain;
+        let by = &self.principal.actor.name;
         let mut only_if = before.changed_by;
         for (at, changes) in entries.iter().enumerate() {
             let stored = self.commit(|tx| {

@@ -20,7 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 impl Service {
     /// Does that work whenever this node leads the primary. Never ends.
     pub(crate) async fn pack_senders(self: Arc<Self>, job: BackgroundJob) {
-        let (mut seen, mut due) = (SeenChanges::default(), BTreeSet::new());
+        let mut seen = SeenChanges::default();
+        let mut due = BTreeSet::new();
         loop {
             job.rest(POLL_INTERVAL).await;
             if !job.leads() || self.view(|view| view.queue().level()) < feature_level::PACKED_SENDERS {
@@ -47,7 +48,8 @@ impl Service {
     /// Packs the lists that are `due`, and takes them out. After a lost race the rest wait for the next round.
     async fn pack_lists(&self, job: &BackgroundJob, due: &mut BTreeSet<String>) -> ServiceResult<()> {
         while !due.is_empty() {
-            let (mut stored, mut count) = (StoredLists::default(), 0);
+            let mut stored = StoredLists::default();
+            let mut count = 0;
             self.view(|view| {
                 for list in due.iter() {
                     stored.add(view, list.clone());

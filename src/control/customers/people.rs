@@ -147,8 +147,8 @@ pub struct IssuedInvitation {
 impl PersonInfo {
     /// Describes a person. Of their customers it names those that `reader` sees.
     fn of(person: Person, view: &View<'_>, reader: &Principal) -> PersonInfo {
-        let (needs_confirmation, undeliverable) =
-            (person.withheld.is_some(), invitation::is_undeliverable(view, &person));
+        let needs_confirmation = person.withheld.is_some();
+        let undeliverable = invitation::is_undeliverable(view, &person);
         let state = match invitation::is_open(view, &person) {
             _ if person.is_active() => PersonState::Active,
             true => PersonState::Invited,
@@ -284,8 +284,8 @@ impl Caller {
         self.change(|tx| {
             let old = self.person_to_change(tx, place, id)?;
             version(tx, &old)?.check(seen)?;
-            let (role, us_person) =
-                (update.role.unwrap_or(old.role), update.us_person.unwrap_or(old.us_person));
+            let role = update.role.unwrap_or(old.role);
+            let us_person = update.us_person.unwrap_or(old.us_person);
             let kept: Vec<String> = old.domains.iter().filter(|_| role.is_per_domain()).cloned().collect();
             let domains =
                 check_role(tx, &old.realm, role, update.domains.as_ref().unwrap_or(&kept), us_person)?;
@@ -344,7 +344,8 @@ impl Caller {
             }
             let verb = if person.is_active() { "Reset the account of" } else { "Sent a new invitation to" };
             let reset_by = person.is_active().then(|| self.principal.actor.name.clone());
-            let (event, invited) = (event(&person, verb, ""), people::reset(tx, person, by_outsider)?);
+            let event = event(&person, verb, "");
+            let invited = people::reset(tx, person, by_outsider)?;
             Ok((self.mail_invitation(tx, Invited { reset_by, ..invited })?, event))
         })
         .await
@@ -525,7 +526,8 @@ fn check_role(
     domains: &[String],
     us_person: bool,
 ) -> ServiceResult<BTreeSet<String>> {
-    let (is_staff, is_reseller) = (*realm == Realm::Staff, realm.reseller().is_some());
+    let is_staff = *realm == Realm::Staff;
+    let is_reseller = realm.reseller().is_some();
     let (field, fault) = match role {
         Role::MailboxUser => {
             ("role", "Mailbox users need no account. Allow their login in the domain's settings.")
@@ -555,7 +557,8 @@ fn check_role(
 }
 
 fn versioned(view: &View<'_>, person: Person, reader: &Principal) -> ServiceResult<Versioned<PersonInfo>> {
-    let (version, confirmation_record) = (version(view, &person)?, confirmation::record(view, &person)?);
+    let version = version(view, &person)?;
+    let confirmation_record = confirmation::record(view, &person)?;
     let unconfirmed_issuer = confirmation::unconfirmed_issuer(view, &person)?;
     let dns_refusal = confirmation::dns_refusal(view, &person)?;
     Ok(Versioned {

@@ -42,10 +42,8 @@ impl Service {
         what: &str,
         client: Option<IpAddr>,
     ) -> ServiceResult<()> {
-        let (site, from) = (
-            self.settings().site.of(tx, &person.realm)?,
-            client.map(|client| format!(", from {client}")).unwrap_or_default(),
-        );
+        let site = self.settings().site.of(tx, &person.realm)?;
+        let from = client.map(|client| format!(", from {client}")).unwrap_or_default();
         let text = format!(
             "{what} for your account {} on {}{from}.\nRecovery codes left: {}\n\n\
              If that was not you, have an administrator or our support reset your account at once.\n\n{}/account\n",
@@ -64,7 +62,8 @@ impl Service {
     pub async fn request_password_link(self: &Arc<Self>, address: &str, client: IpAddr) -> ServiceResult<()> {
         let address = input::address("address", address)?;
         self.catch_up().await?;
-        let (service, settings) = (self.clone(), self.settings());
+        let service = self.clone();
+        let settings = self.settings();
         let send = async move {
             let sent = service.commit(|tx| password_link::send(tx, &address, &settings.site)).await;
             if let Err(error) = sent
@@ -170,14 +169,15 @@ impl Caller {
 
     /// Replaces the second factor by [`Caller::next_second_factor`], which `code` proves. Ends all other sessions.
     pub async fn change_second_factor(&self, proof: Proof<'_>, code: &str) -> ServiceResult<()> {
-        let (key, session) =
-            (self.next_second_factor()?.base32(), self.principal.session.as_ref().map(|it| &*it.id));
+        let key = self.next_second_factor()?.base32();
+        let session = self.principal.session.as_ref().map(|it| &*it.id);
         let totp_step = self.read(|view| proven_step(view, &key, code))?;
         self.change_proven(
             proof,
             ["Changed the second factor", "A new second factor was set"],
             |tx, person| {
-                (person.totp_secret, person.totp_step) = (Some(key.clone()), totp_step);
+                person.totp_secret = Some(key.clone());
+                person.totp_step = totp_step;
                 session::end_all(tx, &person.subject(), session);
                 person.save(tx)
             },

@@ -173,7 +173,8 @@ impl Caller {
         Box::pin(self.refuse_blocked(&hosts)).await?;
         let new_route = |view: &View<'_>| self.new_route(view, name, &hosts, change.tls, version);
         let planned = self.commit(|tx| {
-            let (access, route) = (access(tx)?, new_route(tx)?);
+            let access = access(tx)?;
+            let route = new_route(tx)?;
             self.require_may_route(tx, &access.customer)?;
             let is_at_stake = waiting_for_change(tx, name, &route)? > 0;
             match (is_at_stake || saving.always_checks).then(|| self.plan_check(tx, &access, &route)) {
@@ -196,14 +197,16 @@ impl Caller {
             Box::pin(self.service.before_servers(name, &hosts)).await?;
         }
         let stopped = self.commit(|tx| {
-            let (access, route) = (access(tx)?, new_route(tx)?);
+            let access = access(tx)?;
+            let route = new_route(tx)?;
             self.require_may_route(tx, &access.customer)?;
             let waiting = waiting_for_change(tx, name, &route)?;
             if let Some(why) = stop(tx, &route)? {
                 return Ok(Some(why));
             }
             check.as_ref().map(|check| check.store(tx, &access, Some(&route))).transpose()?;
-            let (entry, current) = (tx.queue().routes().get(name), own_route(tx, name));
+            let entry = tx.queue().routes().get(name);
+            let current = own_route(tx, name);
             if current != Some(&route) {
                 let before = current.map(|old| format!("; it was {}", summary(old))).unwrap_or_default();
                 let is_forced = check.as_ref().is_some_and(|check| objection(check, waiting).is_some());
@@ -349,7 +352,8 @@ impl Caller {
     }
 
     fn relay_of(&self, view: &View<'_>, access: &DomainAccess) -> ServiceResult<Versioned<Relay>> {
-        let (state, name) = (relay_state(view, access), &access.domain.name);
+        let state = relay_state(view, access);
+        let name = &access.domain.name;
         let (route, check) = match state {
             RelayState::Active => (own_route(view, name), last_check(view, &access.customer.id, name)?),
             _ => (None, None),
@@ -377,7 +381,8 @@ impl Caller {
     }
 
     async fn refusal_of(&self, guard: &Guard, host: &(String, u16)) -> Option<ServiceError> {
-        let ((name, port), config) = (host, self.service.operations.delivery.config());
+        let (name, port) = host;
+        let config = self.service.operations.delivery.config();
         let blocked = if guard.may_allow_port(*port) {
             let addresses = match name.parse::<IpAddr>() {
                 Ok(address) => vec![address],
@@ -438,7 +443,8 @@ fn parse_hosts(typed: &[String]) -> ServiceResult<Vec<(String, u16)>> {
         let remedy = format!("Enter 1 to {HOSTS_MAX} mail servers, such as mail.example.com.");
         return Err(ServiceError::invalid("hosts", remedy));
     }
-    let (mut hosts, mut errors) = (Vec::new(), Vec::new());
+    let mut hosts = Vec::new();
+    let mut errors = Vec::new();
     for text in typed {
         match relay_host::parse(pasted::host(text)) {
             Ok(host) if hosts.contains(&host) => {}

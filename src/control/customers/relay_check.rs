@@ -211,7 +211,8 @@ impl FinishedCheck {
     ) -> ServiceResult<RelayCheck> {
         let key = RelayCheck::key(&access.customer.id, &access.domain.name);
         let taken = self.taken.as_ref().map(Mailbox::to_string).or(tx.get(&key)?.and_then(|last| last.taken));
-        let (route, hosts) = (self.route.clone(), self.hosts.clone());
+        let route = self.route.clone();
+        let hosts = self.hosts.clone();
         let check =
             RelayCheck { route, checked_at: tx.now(), node: self.node, good: self.good, hosts, taken };
         // A slow check of an earlier route must not replace the check of the present one.
@@ -253,7 +254,8 @@ impl PlannedCheck {
             problem: Some(without_addresses(why)),
             ..ProbedHost::default()
         };
-        let (route, node) = (self.route.clone(), operations.cluster.id());
+        let route = self.route.clone();
+        let node = operations.cluster.id();
         let mut check =
             FinishedCheck { route, node, good: false, hosts: Vec::new(), taken: None, refusal: None };
         note_egress(&operations.delivery, &operations.cluster.report().await);
@@ -327,8 +329,8 @@ impl PlannedCheck {
         };
         result.verified =
             connection.tls.is_some() && trust_word(&host.tls_requirement, host.is_proven) != "Untrusted";
-        (result.tls, result.why_clear) =
-            (connection.tls.clone(), connection.why_clear.as_deref().map(without_addresses));
+        result.tls = connection.tls.clone();
+        result.why_clear = connection.why_clear.as_deref().map(without_addresses);
         let senders = [config.settings.postmaster.as_str(), ""];
         let plan =
             ProbePlan { senders: &senders, recipients: &self.recipients, postmaster: Some(&self.postmaster) };

@@ -79,8 +79,9 @@ impl Caller {
                 claim,
             ))
         })?;
-        let (config, ours, name) =
-            (self.service.operations.delivery.config(), self.service.mx_hosts()?, &claim.name);
+        let config = self.service.operations.delivery.config();
+        let ours = self.service.mx_hosts()?;
+        let name = &claim.name;
         let dns = config.resolver.dns_and_tls().0;
         let zone = self.service.zone(dns, name).await;
         // An MX that points here would betray a restricted customer who owns the domain.

@@ -61,8 +61,9 @@ pub struct Usage {
 
 impl Usage {
     fn of(view: &View<'_>, customer: &Customer, month: &str) -> ServiceResult<Usage> {
-        let (prefix, mut total, mut mailboxes) =
-            (Month::prefix(&customer.id, month), Counts::default(), BTreeMap::new());
+        let prefix = Month::prefix(&customer.id, month);
+        let mut total = Counts::default();
+        let mut mailboxes = BTreeMap::new();
         let mut people = BTreeMap::new();
         for name in view.names(&prefix) {
             let counted = view.peek(&prefix.key(&name))?.unwrap_or_default();
@@ -75,8 +76,8 @@ impl Usage {
                 view.all(&Domain::prefix(&customer.id))?.into_iter().filter(|it| it.proven_at.is_some())
             {
                 people.insert(claim.name.clone(), addresses::count_people(view, &holder_of(&claim))?);
-                let (now, most) =
-                    (counts::mailboxes(view, &claim.name), mailboxes.entry(claim.name).or_default());
+                let now = counts::mailboxes(view, &claim.name);
+                let most = mailboxes.entry(claim.name).or_default();
                 *most = now.max(*most);
             }
         }
@@ -185,7 +186,8 @@ impl Caller {
         reseller: Option<&str>,
         month: Option<String>,
     ) -> ServiceResult<Vec<Usage>> {
-        let (mut query, mut all) = (UsageQuery { month, ..UsageQuery::default() }, Vec::new());
+        let mut query = UsageQuery { month, ..UsageQuery::default() };
+        let mut all = Vec::new();
         loop {
             let page = self.usage(reseller, &query).await?;
             all.extend(page.items);

@@ -141,7 +141,8 @@ impl Caller {
     /// Ends the customer's pause of a domain, if one runs. Its mail is tried at once.
     pub async fn resume_delivery(&self, customer: &str, domain: &str) -> ServiceResult<()> {
         let noted = self.change(|tx| {
-            let (access, now) = (self.steer(tx, customer, domain)?, tx.now());
+            let access = self.steer(tx, customer, domain)?;
+            let now = tx.now();
             let is_paused = pause::is_running(tx.queue(), &access.domain.name);
             if is_paused {
                 pause::set_end(tx, &access.domain.name, now)?;

@@ -97,7 +97,8 @@ impl Client<'_> {
     /// Gets an access token with the newest key that works. Also returns whether that is an old one.
     async fn token(&self) -> Result<(String, bool), String> {
         let Graph { cloud, tenant, client_id, keys, .. } = self.application;
-        let ([login, graph], path) = (cloud.hosts(), format!("/{tenant}/oauth2/v2.0/token"));
+        let [login, graph] = cloud.hosts();
+        let path = format!("/{tenant}/oauth2/v2.0/token");
         let mut refusal = String::new();
         for (age, key) in keys.iter().enumerate() {
             let request = || {

@@ -18,11 +18,13 @@ const MARGIN_S: u64 = 300;
 
 /// Makes a key with its certificate. Takes up to a second.
 pub(crate) fn generate(service: &str) -> anyhow::Result<GraphKey> {
-    let (key, mut params, now_s) =
-        (KeyPair::generate_for(&PKCS_RSA_SHA256)?, CertificateParams::default(), clock::unix_s());
+    let key = KeyPair::generate_for(&PKCS_RSA_SHA256)?;
+    let mut params = CertificateParams::default();
+    let now_s = clock::unix_s();
     let at = |unix_s| date_time_ymd(1970, 1, 1) + std::time::Duration::from_secs(unix_s);
     params.distinguished_name.push(DnType::CommonName, format!("{service:.40} directory sync"));
-    (params.not_before, params.not_after) = (at(now_s - MARGIN_S), at(now_s + VALID_S));
+    params.not_before = at(now_s - MARGIN_S);
+    params.not_after = at(now_s + VALID_S);
     Ok(GraphKey {
         private: key.serialize_pem(),
         certificate: params.self_signed(&key)?.pem(),
@@ -33,8 +35,8 @@ pub(crate) fn generate(service: &str) -> anyhow::Result<GraphKey> {
 /// Signs the claim to be `client_id`, for the token endpoint `audience`.
 pub(super) fn assertion(key: &GraphKey, client_id: &str, audience: &str) -> anyhow::Result<String> {
     let thumbprint = digest(&SHA256, &CertificateDer::from_pem_slice(key.certificate.as_bytes())?);
-    let (now_s, id) =
-        (clock::unix_s(), String::from_iter((0..4).map(|_| format!("{:08x}", clock::random()))));
+    let now_s = clock::unix_s();
+    let id = String::from_iter((0..4).map(|_| format!("{:08x}", clock::random())));
     let parts = [
         json!({ "alg": "PS256", "typ": "JWT", "x5t#S256": BASE64URL_NOPAD.encode(thumbprint.as_ref()) }),
         json!({

@@ -40,7 +40,8 @@ pub(super) async fn read(order: &Order, server: &Ldap) -> Result<Reading, String
     let any = format!("(|{})", String::from_iter(attributes.iter().map(|name| format!("({name}=*)"))));
     attributes.push(CLASS.into());
     let filter = if server.filter.is_empty() { &any } else { &server.filter };
-    let (mut reading, mut cookie) = (Reading::default(), Vec::new());
+    let mut reading = Reading::default();
+    let mut cookie = Vec::new();
     loop {
         let is_first = cookie.is_empty();
         session.with_controls(PagedResults { size: PAGE_ENTRIES, cookie }).with_timeout(SILENCE_MAX);

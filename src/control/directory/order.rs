@@ -59,7 +59,8 @@ impl Order {
         source: &Source,
         targets: Targets,
     ) -> Result<Order, Unreachable> {
-        let (guard, config) = (delivery.guard().await, delivery.config());
+        let guard = delivery.guard().await;
+        let config = delivery.config();
         let (dns, tls) = config.resolver.dns_and_tls();
         let (hosts, extra_port, own) = match source {
             Source::Ldap(it) => (

@@ -52,7 +52,8 @@ impl ActSummary<'_> {
 impl AuditTrail {
     /// Returns the acts with an event from `since_unix_ms` on, in the order of the chain.
     pub fn acts(&self, since_unix_ms: u64) -> Vec<ActSummary<'_>> {
-        let (mut acts, mut places) = (Vec::new(), BTreeMap::new());
+        let mut acts = Vec::new();
+        let mut places = BTreeMap::new();
         let chained = self.records.iter().map(|record| (Some(record.number), &record.event));
         for (record, event) in chained.chain(self.spooled.iter().map(|event| (None, event))) {
             let place = *places.entry(event.act).or_insert_with(|| {

@@ -81,7 +81,8 @@ impl ChainVerifier {
     /// # Errors
     /// If its record has changed, is missing, or is too old to be kept.
     pub fn check_noted(&self, noted: &Head) -> Result<(), String> {
-        let (number, newest) = (noted.number, self.head().map_or(0, |head| head.number));
+        let number = noted.number;
+        let newest = self.head().map_or(0, |head| head.number);
         match self.hashes.get(&number) {
             Some((hash, _)) if *hash == noted.hash => Ok(()),
             Some(_) => Err(format!("record {number} does not have the noted hash")),
@@ -141,7 +142,8 @@ mod tests {
 
     #[test]
     fn an_audit_chain_verifies_after_its_oldest_records_have_gone() {
-        let (records, mut verifier) = (chain(0..RECORDS_MAX as u64 + 2), ChainVerifier::default());
+        let records = chain(0..RECORDS_MAX as u64 + 2);
+        let mut verifier = ChainVerifier::default();
         assert_eq!(verifier.add(1, &records[2..]), Ok(()));
         assert_eq!(verifier.check_noted(&(&records[2]).into()), Ok(()));
         assert!(verifier.check_noted(&(&records[0]).into()).unwrap_err().contains("no longer kept"));

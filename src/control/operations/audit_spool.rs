@@ -36,7 +36,8 @@ pub(super) struct AuditSpool {
 impl AuditSpool {
     /// Opens or creates the spool. A failure is logged and does not stop the node.
     pub(super) fn open(data_dir: &Path) -> AuditSpool {
-        let (path, mut bytes) = (data_dir.join(FILE_NAME), Vec::new());
+        let path = data_dir.join(FILE_NAME);
+        let mut bytes = Vec::new();
         let warn = |error: &io::Error| tracing::warn!(path = %path.display(), %error, "the audit spool cannot be prepared");
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(FILE_MODE);

@@ -221,7 +221,8 @@ impl Operations {
         taken_unix_ms: u64,
         tags: Tags,
     ) -> Result<(), OperationError> {
-        let (age_ms, in_use_prefix) = (unix_ms().saturating_sub(taken_unix_ms), Kind::Customer.key(""));
+        let age_ms = unix_ms().saturating_sub(taken_unix_ms);
+        let in_use_prefix = Kind::Customer.key("");
         self.restore_step(RestoreStep::Begin { backup, age_ms, in_use_prefix, tags }).await
     }
 

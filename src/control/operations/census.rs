@@ -119,8 +119,8 @@ impl Operations {
             (it.id, [labels.datacenter, labels.power, labels.network], it.status)
         }));
         let statuses = Vec::from_iter(nodes.iter().filter_map(|it| Some((it.0, it.2.as_ref()?))));
-        let (answering, mut uptime) =
-            (BTreeSet::from_iter(statuses.iter().map(|it| it.0)), Uptime::default());
+        let answering = BTreeSet::from_iter(statuses.iter().map(|it| it.0));
+        let mut uptime = Uptime::default();
         let mut without_uptime = Vec::from_iter(nodes.iter().filter(|it| it.2.is_none()).map(|it| it.0));
         let asked: Asked<u64, Uptime> = ask_all(Vec::from_iter(answering.clone()), |node| {
             self.question_to_node(*node, &Question::Uptime)
@@ -130,7 +130,8 @@ impl Operations {
             uptime.merge(&runs);
         }
         let measured = if terms.reads_journals { self.measure(terms, answering).await } else { None };
-        let (trail, mut acts) = (self.audit_trail(), Cases::default());
+        let trail = self.audit_trail();
+        let mut acts = Cases::default();
         for act in trail
             .acts(0)
             .iter()
@@ -166,7 +167,8 @@ impl Operations {
 
     async fn measure(&self, Terms { owner, days, .. }: &Terms, mut nodes: BTreeSet<u64>) -> Option<Measured> {
         let mut follower = Follower::new(BTreeMap::new(), Time::of_day(*days.start()));
-        let (deadline, mut state) = (clock::after(READ_TIME), (Splitter::default(), Sorted::default()));
+        let deadline = clock::after(READ_TIME);
+        let mut state = (Splitter::default(), Sorted::default());
         loop {
             let asked = Vec::from_iter(
                 nodes.iter().filter_map(|node| Some((*node, Question::Tail(follower.question(*node)?)))),

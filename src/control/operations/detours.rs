@@ -56,7 +56,8 @@ impl Operations {
 
     /// Returns those of `domains` that another datacenter reaches, each with the first that does.
     pub(super) async fn reached_elsewhere(&self, domains: &[String]) -> BTreeMap<String, Exit> {
-        let (exits, mut reached) = (self.exits().0, BTreeMap::new());
+        let exits = self.exits().0;
+        let mut reached = BTreeMap::new();
         let tries = Vec::from_iter(
             exits
                 .iter()
@@ -72,7 +73,8 @@ impl Operations {
     }
 
     fn is_denied_late(&self, domain: &str, exit: Option<&Exit>) -> bool {
-        let (destinations, config) = (self.destinations_of(domain), self.delivery.config());
+        let destinations = self.destinations_of(domain);
+        let config = self.delivery.config();
         let denials = lock(&config.late_denials);
         destinations.iter().any(|it| denials.has(it, exit.map(|exit| &*exit.name), clock::now()))
     }
@@ -116,8 +118,8 @@ impl Detours {
         due.truncate(CHECKED_MAX);
         let mut reached = operations.reached_elsewhere(&due).await;
         // The direct try comes last, or a server that has just come back would mislead.
-        let (direct, mut begun) =
-            (operations.unreached_directly(reached.keys().cloned().collect()).await, Vec::new());
+        let direct = operations.unreached_directly(reached.keys().cloned().collect()).await;
+        let mut begun = Vec::new();
         for domain in due {
             let last = self.0.get(&domain);
             // After a slow round the home's denial may have expired. The untried datacenters still come first.

@@ -106,9 +106,11 @@ impl Operations {
 
     async fn wait_until_idle(&self, progress: &(dyn Fn(DrainProgress) + Sync)) -> Result<(), OperationError> {
         let id = self.cluster.id();
-        let (mut reported, mut deadline) = (None, None);
+        let mut reported = None;
+        let mut deadline = None;
         loop {
-            let (state, sessions) = (self.readiness.admission.state(), self.readiness.sessions.sessions());
+            let state = self.readiness.admission.state();
+            let sessions = self.readiness.sessions.sessions();
             let leads = self.cluster.leading().is_some();
             let now = clock::now();
             if !state.is_drained() {
@@ -167,10 +169,8 @@ impl Operations {
             let needed = |_| format!("mail depends on node {}, and {}", first.node, first.text);
             self.cluster.can_do_without(&gone).await.map_err(needed)?;
         }
-        let (own, others) = (
-            NodeStatus::of_member(&report, self.cluster.id()),
-            NodeStatus::of_others(&report, self.cluster.id()),
-        );
+        let own = NodeStatus::of_member(&report, self.cluster.id());
+        let others = NodeStatus::of_others(&report, self.cluster.id());
         own.and_then(|own| own.only_one_able(&others))
             .map_or(Ok(()), |it| Err(format!("no node can {}", it.words())))
     }

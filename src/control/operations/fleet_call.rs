@@ -215,15 +215,16 @@ impl Operations {
         call: &Parcel,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Parcel, Silence>> {
-        let (mut unsent, id) =
-            (call.encode(topic), u64::from(clock::random()) << 32 | u64::from(clock::random()));
+        let mut unsent = call.encode(topic);
+        let id = u64::from(clock::random()) << 32 | u64::from(clock::random());
         Box::pin(async move {
-            let (fleet, mut answer) = (self.fleet(), Vec::new());
+            let fleet = self.fleet();
+            let mut answer = Vec::new();
             loop {
                 let (kind, piece) =
                     if unsent.is_empty() { (FETCH, Bytes::new()) } else { next_piece(&mut unsent) };
-                let (request, timeout) =
-                    (frame(kind, id, &piece), if kind == LAST { timeout } else { PIECE_TIMEOUT });
+                let request = frame(kind, id, &piece);
+                let timeout = if kind == LAST { timeout } else { PIECE_TIMEOUT };
                 let reply = match node {
                     Some(node) => fleet.link().call(cluster, node, Service::Control, request, timeout).await,
                     None => fleet.call(cluster, Service::Control, request, timeout).await,

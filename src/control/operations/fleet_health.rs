@@ -49,7 +49,8 @@ pub(super) fn lease_problem(queue: &Queue) -> Option<String> {
 /// Lists the ways in which the fleet stops or endangers the mail in a leader's `queue`.
 pub fn problems(queue: &Queue) -> Vec<String> {
     let Some(fleet) = queue.fleet() else { return Vec::new() };
-    let (mut problems, roster) = (Vec::from_iter(lease_problem(queue)), &fleet.roster);
+    let mut problems = Vec::from_iter(lease_problem(queue));
+    let roster = &fleet.roster;
     if fleet.is_alone {
         problems.push("its datacenter stands alone, and keeps new mail nowhere else".into());
     }
@@ -77,7 +78,9 @@ mod tests {
 
     #[test]
     fn mail_without_a_lease_and_stranded_mail_are_problems_and_show_as_such() {
-        let (mut queue, mut index, id) = (Queue::default(), 0, MessageId(1));
+        let mut queue = Queue::default();
+        let mut index = 0;
+        let id = MessageId(1);
         let mut apply = |queue: &mut Queue, command: Command| {
             index += 1;
             queue.apply(LogPosition { term: Term(1), index: LogIndex(index) }, &command.encode(), 0).unwrap();

@@ -62,8 +62,9 @@ fn add_host(identity: &mut Identity, address: &str) {
 
 impl Operations {
     fn hosts_note(&self) -> HostsNote {
-        let (known, members, facts) =
-            (self.delivery.own_hosts().members(), self.cluster.members(), self.facts.get());
+        let known = self.delivery.own_hosts().members();
+        let members = self.cluster.members();
+        let facts = self.facts.get();
         let member = |id: &u64| {
             let Identity { names, addresses } = known.get(id).cloned().unwrap_or_default();
             (
@@ -131,7 +132,8 @@ impl Operations {
         let mut public = BTreeMap::<ClusterNumber, BTreeSet<IpAddr>>::new();
         let mut watch = job.watch(&[Topic::Fleet], POLL_INTERVAL);
         loop {
-            let (others, mut identity) = (self.other_clusters(), Identity::default());
+            let others = self.other_clusters();
+            let mut identity = Identity::default();
             for (number, member, note) in &others {
                 let known = public.entry(*number).or_default();
                 known.extend(&note.public);

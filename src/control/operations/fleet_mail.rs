@@ -114,7 +114,8 @@ impl Operations {
     /// Returns the mail that waits in the other clusters, given the `last` result.
     pub async fn waiting_elsewhere(&self, last: &Elsewhere) -> Elsewhere {
         let (answers, missing) = self.figures(MailCall::Waiting).await;
-        let (silent, partners) = (self.sources(&[]).1, self.partners());
+        let silent = self.sources(&[]).1;
+        let partners = self.partners();
         let with_cell = |name: String| {
             let number = partners.iter().find(|it| it.name == name).map(|it| it.number);
             let cell = lock(&self.queue).fleet().zip(number).map(|(fleet, it)| fleet.roster.cell_of(it));

@@ -78,8 +78,8 @@ impl Operations {
                 counts.push(ids.len() as u64);
             }
             MailCall::Bounce { domain, operator } => {
-                let (held_by, actor) =
-                    (self.held_by(&domain).ok_or("the route is not held")?, Actor::new(&operator));
+                let held_by = self.held_by(&domain).ok_or("the route is not held")?;
+                let actor = Actor::new(&operator);
                 let bounced =
                     self.bounce_held(&domain, held_by, &actor).await.map_err(|why| why.to_string())?;
                 counts.extend([bounced as u64, actor.messages()]);

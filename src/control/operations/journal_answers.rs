@@ -56,7 +56,8 @@ impl Operations {
     /// Has the journal mark its records with their owners, and answers questions to it. Precedes all mail.
     pub fn serve_journal(self: &Arc<Self>) {
         self.journal.set_ownership(recorded_owners(&self.cluster, self.queue.clone()));
-        let (operations, runtime) = (Arc::downgrade(self), tokio::runtime::Handle::current());
+        let operations = Arc::downgrade(self);
+        let runtime = tokio::runtime::Handle::current();
         self.cluster.set_answerer(Box::new(move |question| {
             let operations = operations.upgrade();
             let answered = runtime.spawn(async move {
@@ -80,7 +81,9 @@ impl Operations {
         };
         match question {
             Question::List(scope, wanted) => {
-                let (_turn, journal, queue) = (turn().await?, self.journal.clone(), self.queue.clone());
+                let _turn = turn().await?;
+                let journal = self.journal.clone();
+                let queue = self.queue.clone();
                 let list = move || {
                     within(&scope, &queue, |sight| {
                         journal.list(sight, &wanted, &|id| lock(&queue).contains(id), deadline)
@@ -94,7 +97,9 @@ impl Operations {
                 Ok(json!(self.state_within(inquiry, purpose, (since, deadline), turn()).await?))
             }
             Question::Events(scope, since, cursors) => {
-                let (_turn, journal, queue) = (turn().await?, self.journal.clone(), self.queue.clone());
+                let _turn = turn().await?;
+                let journal = self.journal.clone();
+                let queue = self.queue.clone();
                 let node = self.cluster.id();
                 let start = (since, cursors.get(&node_name(&self.cluster_id, node)).copied());
                 // The last round of reading begins before this time, and must end before the question's.

@@ -155,7 +155,9 @@ impl Operations {
         earlier: &'a [AskedCluster],
     ) -> BoxFuture<'a, Vec<(AskedCluster, ByNode)>> {
         Box::pin(async move {
-            let (mut all, mut own, mut others) = (Vec::new(), None, Vec::new());
+            let mut all = Vec::new();
+            let mut own = None;
+            let mut others = Vec::new();
             for (at, (number, cluster)) in self.clusters_to_ask().into_iter().enumerate() {
                 let before = earlier.iter().find(|it| it.cluster == cluster.cluster);
                 let absent = before.map(|it| it.absent.clone()).unwrap_or_default();
@@ -193,7 +195,8 @@ impl Operations {
     }
 
     async fn ask_members(&self, question: &Question, absent: &[Absent]) -> ByNode {
-        let (mut all, mut nodes) = (ByNode::new(), Vec::new());
+        let mut all = ByNode::new();
+        let mut nodes = Vec::new();
         for node in self.cluster.members().into_keys() {
             match absent.iter().find(|it| it.node == node) {
                 Some(known) => all.push((node, Err(known.cause))),

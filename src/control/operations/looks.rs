@@ -82,8 +82,9 @@ impl Watcher<'_> {
 
     /// Journals a read once an hour, so that polling displaces no mail.
     fn note(&self, customer: Option<String>) {
-        let (look, hour, mut noted) =
-            (Look { customer, ..self.look.clone() }, clock::unix_s() / 3600, lock(&self.operations.looks));
+        let look = Look { customer, ..self.look.clone() };
+        let hour = clock::unix_s() / 3600;
+        let mut noted = lock(&self.operations.looks);
         if noted.0 != hour || noted.1.len() >= KNOWN_MAX {
             *noted = (hour, BTreeSet::new());
         }

@@ -87,7 +87,8 @@ impl Operations {
 
     async fn take_model_step(&self, step: ModelStep, body: Bytes) -> Result<(), OperationError> {
         self.require_models()?;
-        let (command, deadline) = (Command::Model { step }.encode(), clock::after(STEP_TIMEOUT));
+        let command = Command::Model { step }.encode();
+        let deadline = clock::after(STEP_TIMEOUT);
         let outcome = match self.cluster.propose(command.into(), body, Fence::Any, false, deadline).await {
             Ok(proposed) => proposed.outcome,
             Err(ProposeError::Refused { outcome, .. }) => outcome,
@@ -140,7 +141,8 @@ impl Operations {
         self.require_models()?;
         self.read_barrier().await?;
         if let Some(learned) = &learned {
-            let (id, mut parts) = (learned.id().unwrap_or_default(), Vec::new());
+            let id = learned.id().unwrap_or_default();
+            let mut parts = Vec::new();
             for number in 0..learned.parts.min(PARTS_MAX) {
                 parts.extend(self.model_part(id, number).await.ok());
             }
@@ -181,13 +183,14 @@ impl Operations {
         let asked = ask_all(others, |(number, _)| {
             self.question_to_cluster(*number, Topic::Model, &call, STEP_TIMEOUT)
         });
-        let ((mut nodes, asked), mut silent) = (tokio::join!(self.models_of_own_nodes(), asked), Vec::new());
+        let (mut nodes, asked) = tokio::join!(self.models_of_own_nodes(), asked);
+        let mut silent = Vec::new();
         let answers: Vec<(_, Vec<NodeModel>)> = asked.answers(|(_, name), _| silent.push(name));
         nodes.extend(answers.into_iter().flat_map(|it| it.1));
         let queue = lock(&self.queue);
         let filtered = || queue.routes().values().filter_map(|it| it.route.as_ref()).filter(|it| it.filter);
-        let (filtered_domains, learned_domains) =
-            (filtered().count(), filtered().filter(|it| it.learned).count());
+        let filtered_domains = filtered().count();
+        let learned_domains = filtered().filter(|it| it.learned).count();
         let version = choice::version(choice.id().as_ref());
         ModelReport { version, choice, nodes, silent, filtered_domains, learned_domains }
     }
@@ -230,13 +233,15 @@ impl Operations {
     async fn tidy_models(&self) -> Option<()> {
         let (choice, is_here, unwanted, others) = {
             let queue = lock(&self.queue);
-            let (choice, made_by) = (Choice::of(&queue), Choice::made_by(&queue));
+            let choice = Choice::of(&queue);
+            let made_by = Choice::made_by(&queue);
             let unwanted = queue.models().iter().filter(|(id, it)| {
                 choice.id() != Some(**id)
                     && (it.changed_by < made_by || it.changed_at.0 + ABANDONED_MS < queue.now().0)
             });
             let unwanted: Vec<(ModelId, LogIndex)> = unwanted.map(|(id, it)| (*id, it.changed_by)).collect();
-            let (is_here, others) = (choice.bodies(&queue).is_some(), queue.fleet().map(|it| it.others()));
+            let is_here = choice.bodies(&queue).is_some();
+            let others = queue.fleet().map(|it| it.others());
             (choice, is_here, unwanted, others.unwrap_or_default())
         };
         for (id, seen) in unwanted {

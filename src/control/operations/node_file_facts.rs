@@ -65,7 +65,8 @@ impl NodeFileFacts {
     pub fn misplaced(&self, members: &BTreeMap<u64, Member>) -> Vec<String> {
         let differs = |(id, own): (&u64, &Member)| {
             let known = members.get(id)?;
-            let (is_at, is_placed) = (own.address == known.address, own.placement == known.placement);
+            let is_at = own.address == known.address;
+            let is_placed = own.placement == known.placement;
             let what = match (is_at, is_placed) {
                 (true, true) => return None,
                 (false, _) => {

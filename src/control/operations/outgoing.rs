@@ -133,7 +133,8 @@ impl Operations {
 
     /// Scans this cluster's queue for the selected mail that arrived until `until_unix_s`.
     pub(super) async fn select_outgoing(&self, selection: &Selection, until_unix_s: u64) -> Vec<MessageId> {
-        let (mut pages, mut ids) = (QueuePages::naming(&self.queue, selection.customer()), Vec::new());
+        let mut pages = QueuePages::naming(&self.queue, selection.customer());
+        let mut ids = Vec::new();
         while let Some(messages) = pages.next().await {
             let selected = messages
                 .iter()

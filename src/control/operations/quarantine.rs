@@ -194,7 +194,8 @@ impl Operations {
 
     /// Reads one of an item's pieces.
     async fn body_of(&self, item: &Item, number: usize) -> Result<Bytes, OperationError> {
-        let (cluster, index) = (self.cluster.clone(), item.row.bodies[number]);
+        let cluster = self.cluster.clone();
+        let index = item.row.bodies[number];
         let body = match item.source {
             Some(source) => self.body_at(source, item.id.message, number).await?,
             None => {
@@ -206,7 +207,8 @@ impl Operations {
 
     /// Reads an item's stored bytes, up to the first piece that goes beyond `bytes_max`.
     pub(crate) async fn content_of(&self, item: &Item, bytes_max: usize) -> Result<Vec<u8>, OperationError> {
-        let (mut bytes, mut numbers) = (Vec::new(), 0..item.row.bodies.len());
+        let mut bytes = Vec::new();
+        let mut numbers = 0..item.row.bodies.len();
         while let Some(number) = numbers.next().filter(|_| bytes.len() <= bytes_max) {
             bytes.extend_from_slice(&self.body_of(item, number).await?);
         }
@@ -265,7 +267,8 @@ impl Operations {
     /// Returns the newest messages that are quarantined for `address`, whose records may have expired.
     pub(super) fn quarantined_for(&self, address: &str, max: usize) -> Vec<MessageId> {
         let Ok(mailbox) = Mailbox::parse_international(address) else { return Vec::new() };
-        let (holders, queue) = (self.holders(Some(mailbox.domain())), lock(&self.queue));
+        let holders = self.holders(Some(mailbox.domain()));
+        let queue = lock(&self.queue);
         let entries = queue.newest_quarantined(
             &holders,
             Some(&addresses::untagged(&queue, &mailbox)),

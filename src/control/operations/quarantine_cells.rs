@@ -109,7 +109,8 @@ impl Operations {
     /// It chooses one of `preferred`, or else that in this datacenter.
     pub(crate) fn sources(&self, preferred: &[ClusterNumber]) -> (Vec<Source>, BTreeSet<Cell>) {
         let candidates = |fleet: &FleetTable| {
-            let (roster, mut all) = (&fleet.roster, fleet.others());
+            let roster = &fleet.roster;
+            let mut all = fleet.others();
             // One that has only joined may still lack copies.
             all.retain(|it| !fleet.is_in_cell(*it) && roster.standing(*it).state != ClusterState::Joined);
             all.sort_by_key(|it| {
@@ -121,7 +122,9 @@ impl Operations {
             )
         };
         let candidates = lock(&self.queue).fleet().map(candidates).unwrap_or_default();
-        let (heard, mut sources, mut missing) = (self.fleet().heard(), Vec::<Source>::new(), BTreeSet::new());
+        let heard = self.fleet().heard();
+        let mut sources = Vec::<Source>::new();
+        let mut missing = BTreeSet::new();
         for (source, is_lost) in candidates {
             let leads = heard.get(&source.cluster).is_some_and(|it| it.report.leader.is_some());
             if is_lost || !leads || self.fleet().why_silent(source.cluster).is_some() {
@@ -286,7 +289,8 @@ impl Operations {
     pub async fn answer_about_quarantine(&self, call: Parcel) -> Result<Parcel, String> {
         let question = codec::decode("question", &call.body).map_err(|why| why.to_string())?;
         self.catch_up(clock::after(TIMEOUT)).await.map_err(|why| why.to_string())?;
-        let (queue, cluster) = (self.queue.clone(), self.cluster.clone());
+        let queue = self.queue.clone();
+        let cluster = self.cluster.clone();
         // One lock for each holder or row, because Raft waits for the queue.
         let answer = move || {
             let body = |id, number: usize| {

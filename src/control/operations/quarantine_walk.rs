@@ -114,7 +114,8 @@ impl Walk {
         let above = |it: &Entry| Position { born_ms: it.position.born_ms + 1, ..Position::OLDEST };
         self.start.0.entry(lane.key()).or_insert(entries.first().map_or(Position::OLDEST, above));
         lane.buffer = entries.into_iter().filter(|it| keep(lane.source, it)).collect();
-        (lane.rest, lane.now_ms) = (rest, lane.now_ms.or(Some(now_ms)));
+        lane.rest = rest;
+        lane.now_ms = lane.now_ms.or(Some(now_ms));
         if lane.buffer.is_empty() {
             self.place.0.insert(lane.key(), rest.unwrap_or(Position::OLDEST));
         }

@@ -186,7 +186,8 @@ impl Operations {
 
     /// Scans the queue for the number of held messages, and of the deferred ones among them.
     pub(super) async fn count_held(&self) -> (usize, usize) {
-        let (mut held, mut tried) = (0, 0);
+        let mut held = 0;
+        let mut tried = 0;
         let mut pages = QueuePages::new(&self.queue);
         while let Some(messages) = pages.next().await {
             let queue = lock(&self.queue);

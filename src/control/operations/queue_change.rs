@@ -123,7 +123,9 @@ impl Operations {
         if *action != QueueAction::Retry {
             act.selected(ids.len()).await;
         }
-        let (delivery, domain, by) = (&self.delivery, selector.to_domain.as_deref(), &act.actor);
+        let delivery = &self.delivery;
+        let domain = selector.to_domain.as_deref();
+        let by = &act.actor;
         // Each retry request makes the scheduler visit all jobs, so there is only one.
         let batch = if *action == QueueAction::Retry { usize::MAX } else { PROGRESS_MESSAGES };
         for (number, ids) in ids.chunks(batch).enumerate() {
@@ -199,7 +201,9 @@ impl Operations {
         }
         let named = selector.named().unwrap_or_default();
         let missing = named.iter().filter(|id| !is_at_home(&lock(&self.queue), **id)).count();
-        let (mut found, mut has_matched, limit) = (Vec::new(), false, selector.limit.unwrap_or(usize::MAX));
+        let mut found = Vec::new();
+        let mut has_matched = false;
+        let limit = selector.limit.unwrap_or(usize::MAX);
         let mut arrivals = Vec::new();
         let mut pages = QueuePages::of(&self.queue, selector);
         while found.len() < limit

@@ -94,8 +94,11 @@ pub async fn commit(
     if change.notice.as_ref().is_some_and(|notice| notice.recipient.domain().starts_with('[')) {
         return Err(OperationError::Invalid("a mail address needs a domain name, not an IP address".into()));
     }
-    let (id, unix_s, config) = (intake.new_id(), clock::unix_s(), delivery.config());
-    let (hostname, date) = (&config.settings.hostname, clock::rfc5322(unix_s));
+    let id = intake.new_id();
+    let unix_s = clock::unix_s();
+    let config = delivery.config();
+    let hostname = &config.settings.hostname;
+    let date = clock::rfc5322(unix_s);
     let (mut change, mut body) = change.into_entry(id, &Origin { hostname, unix_s, date: &date });
     if let Some((_, size)) = &mut change.notice
         && let Some(Ok(key)) = delivery.signing_key()
@@ -104,7 +107,8 @@ pub async fn commit(
         *size = body.len() as u64;
     }
     change.check().map_err(OperationError::Invalid)?;
-    let (notice, created) = (change.notice.clone(), clock::wall());
+    let notice = change.notice.clone();
+    let created = clock::wall();
     let command = Command::Records { change };
     if !intake.queue().allows(&command) {
         return Err(SETTINGS_NEED_UPGRADE);
@@ -137,7 +141,8 @@ async fn propose(
     command: Command,
     body: Vec<u8>,
 ) -> Result<(Option<CommandResult>, Option<PlacementProof>), OperationError> {
-    let (placed, deadline) = (!body.is_empty(), clock::after(COMMIT_TIMEOUT));
+    let placed = !body.is_empty();
+    let deadline = clock::after(COMMIT_TIMEOUT);
     match cluster.propose(command.encode().into(), body.into(), Fence::Any, placed, deadline).await {
         Ok(proposed) => {
             // The result stands even if this node is cut off now; its next read barrier then fails.

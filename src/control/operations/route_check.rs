@@ -274,7 +274,9 @@ impl Operations {
         for RejectedHost { name, why, .. } in refused {
             report(HostCheck { name, problem: Some(why.text), probe: None }).await?;
         }
-        let (mut is_good, mut doubt, mut obstacle) = (false, None, None);
+        let mut is_good = false;
+        let mut doubt = None;
+        let mut obstacle = None;
         for host in hosts {
             if (is_good || obstacle.is_some()) && sink.is_none() {
                 break;

@@ -129,7 +129,8 @@ impl Operations {
         way: Way<'_>,
         purpose: Purpose,
     ) -> BTreeMap<String, Result<Option<Doubt>, String>> {
-        let (mut hops, mut covered) = (Vec::new(), BTreeMap::<(DestinationId, bool), Vec<String>>::new());
+        let mut hops = Vec::new();
+        let mut covered = BTreeMap::<(DestinationId, bool), Vec<String>>::new();
         for domain in domains {
             let Some(hop) = next_hop(&lock(&self.queue), &domain) else { continue };
             // The test of a made-up domain ends at MAIL, so it cannot stand for a real one.

@@ -200,7 +200,8 @@ impl Operations {
         }
         let deadline = clock::after(READ_TIMEOUT);
         let _turn = self.route_set_lock.lock().await;
-        let (mut proposed, mut unknown) = (None, None);
+        let mut proposed = None;
+        let mut unknown = None;
         loop {
             let error = match self.try_set_route(&domain, update, deadline, &mut proposed).await {
                 Ok(set) => return Ok(set),
@@ -286,7 +287,8 @@ impl Operations {
 
     /// Lists the logins that no route but `left_out` uses, each with its host and its warning.
     fn unused_logins_beside(&self, left_out: Option<&str>) -> Vec<(Option<String>, String)> {
-        let (config, queue) = (self.delivery.config(), lock(&self.queue));
+        let config = self.delivery.config();
+        let queue = lock(&self.queue);
         let entries = queue.routes().iter().filter(|(name, _)| Some(name.as_str()) != left_out);
         let free = entries.filter_map(|(_, entry)| entry.route.as_ref()).filter(|route| !route.guarded);
         let unused = config.dialer.credentials.unused(free.flat_map(|route| &route.hosts));
@@ -321,12 +323,14 @@ impl Operations {
     ///
     /// On the leader, returns the fence of its term.
     pub(super) async fn catch_up(&self, deadline: Instant) -> Result<Option<Fence>, OperationError> {
-        let (mut term, mut began) = (self.cluster.leading(), clock::now());
+        let mut term = self.cluster.leading();
+        let mut began = clock::now();
         while clock::now() < deadline {
             let is_complete = self.cluster.complete_as_of() >= Some(began);
             let leading = self.cluster.leading();
             if leading != term {
-                (term, began) = (leading, clock::now());
+                term = leading;
+                began = clock::now();
             } else if is_complete {
                 return Ok(term.map(Fence::Term));
             }

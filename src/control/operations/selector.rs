@@ -106,7 +106,8 @@ impl Selector {
 
     /// Tests the conditions of a normalized selector, except for its ids and its limit.
     pub(super) fn matches(&self, queue: &Queue, message: &Message) -> bool {
-        let (age_ms, submitter) = (age_ms(queue, message), message.envelope.extensions.submitter.as_ref());
+        let age_ms = age_ms(queue, message);
+        let submitter = message.envelope.extensions.submitter.as_ref();
         let is_in = |network: &String| Some(Network::parse(network)?.contains(submitter?.address));
         let is_user = |user: &String| Some(submitter?.user.as_ref()?.eq_ignore_ascii_case(user));
         // Recipients that are already settled do not count.

@@ -84,7 +84,8 @@ impl Operations {
     pub async fn shared_config(&self) -> Result<SharedConfig, OperationError> {
         self.catch_up(clock::after(READ_TIMEOUT)).await?;
         let queue = lock(&self.queue);
-        let (mut routes, mut lists) = (queue.routes().clone(), queue.mailbox_lists().clone());
+        let mut routes = queue.routes().clone();
+        let mut lists = queue.mailbox_lists().clone();
         routes.retain(|name, _| foreign(&queue, name).is_none());
         for entry in routes.values_mut() {
             // The file says only whom an alias follows.
@@ -148,7 +149,8 @@ impl Operations {
         found.extend(change.mailboxes.iter().map(|(domain, (_, edit))| {
             let was = queue.mailbox_lists().get(domain);
             let now = edit.as_ref().map_or(changes::list_size(None), |edit| {
-                let (added, removed) = (edit.added.len(), edit.removed.len());
+                let added = edit.added.len();
+                let removed = edit.removed.len();
                 let size = (was.map_or(0, MailboxList::len) + added).saturating_sub(removed);
                 format!("{size} ({added} added, {removed} removed)")
             });
@@ -179,7 +181,8 @@ impl Operations {
         because: Option<&str>,
         by: &str,
     ) -> Result<PauseSet, OperationError> {
-        let (name, pause) = (route_name(name)?, because.map(|because| new_pause(because, by)).transpose()?);
+        let name = route_name(name)?;
+        let pause = because.map(|because| new_pause(because, by)).transpose()?;
         self.catch_up(clock::after(READ_TIMEOUT)).await?;
         let covering = || self.pause_covering(&name).map(|(name, _)| name);
         let was = lock(&self.queue).pauses().running().get(&name).cloned();

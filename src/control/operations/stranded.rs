@@ -74,7 +74,9 @@ struct Watch {
 impl Operations {
     /// Plays this node's part for as long as it runs.
     pub(crate) async fn watch_for_stranded_mail(self: Arc<Self>, job: BackgroundJob) {
-        let (mut term, mut watch, mut next_hand_over) = (None, Watch::new(), clock::now());
+        let mut term = None;
+        let mut watch = Watch::new();
+        let mut next_hand_over = clock::now();
         loop {
             job.rest(POLL_INTERVAL).await;
             job.begin_round(ROUND_MAX);

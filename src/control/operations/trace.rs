@@ -78,7 +78,8 @@ impl Operations {
     }
 
     async fn note_members(&self) {
-        let (journal, members) = (self.journal.clone(), self.cluster.members().into_keys().collect());
+        let journal = self.journal.clone();
+        let members = self.cluster.members().into_keys().collect();
         let clusters = self.outline().iter().flat_map(Outline::present).map(|it| it.number.into()).collect();
         let note = move || {
             journal.note_members(members);
@@ -108,7 +109,8 @@ impl Operations {
                 ([id].into(), [].into(), false)
             }
             _ => {
-                let (journal, query) = (self.journal.clone(), query.clone());
+                let journal = self.journal.clone();
+                let query = query.clone();
                 let search = move || journal.find(&query, since.unwrap_or_default(), limit + 1);
                 let Matching { ids, refusals, coverage } =
                     holdfast_cluster::blocking(search).await.map_err(interrupted)?;
@@ -147,7 +149,8 @@ impl Operations {
         if inquiry.scope.is_some() {
             return Err(OperationError::Invalid("a customer's statement is made for the panel alone".into()));
         }
-        let (ids, journal) = (ids_of(&inquiry)?, self.journal.clone());
+        let ids = ids_of(&inquiry)?;
+        let journal = self.journal.clone();
         let queued = self.queued_accounts(&ids, None, true).await;
         let read = holdfast_cluster::blocking(move || journal.accounts(&ids)).await.map_err(interrupted)?;
         self.state(inquiry, read, queued, sign).await
@@ -161,9 +164,12 @@ impl Operations {
         (since, deadline): (Time, Instant),
         turn: impl Future<Output = Result<T, OperationError>>,
     ) -> Result<Answer, OperationError> {
-        let (ids, scope) = (ids_of(&inquiry)?, inquiry.scope.clone().unwrap_or_default());
+        let ids = ids_of(&inquiry)?;
+        let scope = inquiry.scope.clone().unwrap_or_default();
         let queued = self.queued_accounts(&ids, Some(&scope), purpose != Purpose::List).await;
-        let (_turn, journal, queue) = (turn.await?, self.journal.clone(), self.queue.clone());
+        let _turn = turn.await?;
+        let journal = self.journal.clone();
+        let queue = self.queue.clone();
         let read =
             move || within(&scope, &queue, |sight| journal.accounts_within(sight, &ids, since, deadline));
         let read = holdfast_cluster::blocking(read).await.map_err(interrupted)?;
@@ -178,7 +184,8 @@ impl Operations {
         scope: Option<&Scope>,
         awaits_erasure: bool,
     ) -> Vec<Account> {
-        let (asked, timeout) = (clock::now(), scope.map_or(CUSTODY_TIMEOUT, |_| CUSTOMER_CUSTODY_TIMEOUT));
+        let asked = clock::now();
+        let timeout = scope.map_or(CUSTODY_TIMEOUT, |_| CUSTOMER_CUSTODY_TIMEOUT);
         let is_current = wait_until(timeout, &|| self.cluster.complete_as_of() >= Some(asked)).await;
         let queued: Vec<_> = ids.iter().map(|id| self.queued_account(*id, scope)).collect();
         let is_erased = queued.iter().all(Option::is_some)
@@ -211,8 +218,10 @@ impl Operations {
             // An older command line would drop the field, and then take the signature for false.
             account.author.take_if(|_| sign);
             if let Account { sender: sender @ Some(_), size, recipients, waiting, quarantined, .. } = queued {
-                (account.sender, account.size) = (sender, size);
-                (account.waiting, account.quarantined) = (waiting, quarantined);
+                account.sender = sender;
+                account.size = size;
+                account.waiting = waiting;
+                account.quarantined = quarantined;
                 // For a customer the queue names only the unsettled recipients.
                 account.recipients.retain(|known| inquiry.scope.is_some() && !recipients.contains(known));
                 account.recipients.extend(recipients);
@@ -231,7 +240,8 @@ impl Operations {
     }
 
     pub(crate) fn own_statement(&self, coverage: Coverage, messages: Vec<Account>) -> Statement {
-        let (node, members) = (self.cluster.id(), self.cluster.members());
+        let node = self.cluster.id();
+        let members = self.cluster.members();
         let placement = members.get(&node).map(|member| &member.placement);
         Statement {
             cluster: self.cluster_id.clone(),
@@ -311,8 +321,8 @@ pub(crate) fn within<T>(scope: &Scope, queue: &Mutex<Queue>, read: impl FnOnce(S
 
 /// True if an unsettled recipient is within `scope`. Waiting mail is its domain's present owner's.
 fn is_within(scope: &Scope, queue: &Queue, message: &Message, number: u16) -> bool {
-    let (sight, envelope) =
-        (Sight { scope, mailbox_of: &|address| mailbox_of(queue, address) }, &message.envelope);
+    let sight = Sight { scope, mailbox_of: &|address| mailbox_of(queue, address) };
+    let envelope = &message.envelope;
     if let Some(outgoing) = envelope.outgoing() {
         return sight.covers(&outgoing.account.customer, (*outgoing.account.sender).into());
     }

@@ -84,14 +84,16 @@ impl Operations {
             let queue = lock(&self.queue);
             (queue.fleet().cloned(), queue.level())
         };
-        let (mut exits, mut silent) = (Vec::new(), Vec::new());
+        let mut exits = Vec::new();
+        let mut silent = Vec::new();
         let Some((table, own)) = table.zip(self.tunnels.operations.get()) else { return (exits, silent) };
         let heard = self.fleet().heard();
         // Customers' firewalls may admit the first cell, and not yet a newer one.
         let mut others = table.others();
         others.sort_by_key(|it| !table.is_in_cell(*it));
         for cluster in others {
-            let (name, own) = (table.roster.name_of(cluster).to_owned(), own.clone());
+            let name = table.roster.name_of(cluster).to_owned();
+            let own = own.clone();
             let serves = level >= feature_level::MERGES && self.fleet().why_silent(cluster).is_none();
             let facts = heard
                 .get(&cluster)
@@ -151,7 +153,8 @@ impl Operations {
 
     /// Allows only mail servers at addresses that mean the same host in every datacenter.
     async fn admit(&self, address: SocketAddr) -> Result<(), String> {
-        let (guard, port) = (self.delivery.guard().await, address.port());
+        let guard = self.delivery.guard().await;
+        let port = address.port();
         let is_routed = || {
             lock(&self.queue)
                 .routes()
@@ -176,7 +179,8 @@ impl Operations {
         match step {
             Step::Open(address) => {
                 let stream = timeout(WAIT, self.delivery.config().dialer.connect_directly(address)).await??;
-                let ((reader, writer), mut held) = (tokio::io::split(stream), lock(&tunnels.held));
+                let (reader, writer) = tokio::io::split(stream);
+                let mut held = lock(&tunnels.held);
                 if held.len() >= CONNECTIONS_MAX {
                     return Err(io::Error::other(FULL));
                 }
@@ -184,7 +188,8 @@ impl Operations {
             }
             Step::Write => timeout(WRITE_TIMEOUT, tunnels.get(id)?.1.lock().await.write_all(bytes)).await??,
             Step::Read => {
-                let (halves, mut buffer) = (tunnels.get(id)?, BytesMut::with_capacity(READ_BYTES_MAX));
+                let halves = tunnels.get(id)?;
+                let mut buffer = BytesMut::with_capacity(READ_BYTES_MAX);
                 if let Ok(count) = timeout(WAIT, halves.0.lock().await.read_buf(&mut buffer)).await {
                     return (count? > 0).then(|| buffer.freeze()).ok_or(io::ErrorKind::UnexpectedEof.into());
                 }

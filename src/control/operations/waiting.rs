@@ -91,11 +91,10 @@ impl Operations {
         after: Option<MessageId>,
         limit: usize,
     ) -> WaitingPart {
-        let (deadline, mut items) = (clock::after(SCAN_TIME), Vec::new());
-        let (mut pages, all) = (
-            QueuePages::naming(&self.queue, domain).above(after),
-            lock(&self.queue).backlog().exact_count(domain),
-        );
+        let deadline = clock::after(SCAN_TIME);
+        let mut items = Vec::new();
+        let mut pages = QueuePages::naming(&self.queue, domain).above(after);
+        let all = lock(&self.queue).backlog().exact_count(domain);
         while all.is_none_or(|all| (items.len() as u64) < all)
             && let Some(messages) = pages.next().await
         {
@@ -120,7 +119,8 @@ impl Operations {
     }
 
     fn waiting_item(&self, queue: &Queue, message: &Message, number: u16) -> WaitingItem {
-        let (envelope, lifetimes) = (&message.envelope, self.delivery.config().settings.lifetimes);
+        let envelope = &message.envelope;
+        let lifetimes = self.delivery.config().settings.lifetimes;
         let to = &envelope.recipients[usize::from(number)].address;
         let lifetime_ms = lifetime_ms(queue, envelope, number, lifetimes)
             .saturating_add(envelope.recovered_after_ms(number).unwrap_or(0));

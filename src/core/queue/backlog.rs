@@ -132,7 +132,8 @@ impl Backlog {
         for (number, recipient) in pending(message, only) {
             self.recipients += 1;
             self.arrivals.add(message, number);
-            let (name, is_full) = (recipient.address.domain(), self.domains.len() >= DOMAINS_MAX);
+            let name = recipient.address.domain();
+            let is_full = self.domains.len() >= DOMAINS_MAX;
             let domain = match self.domains.get_mut(name) {
                 Some(domain) => domain,
                 None if is_full => {
@@ -272,7 +273,8 @@ mod tests {
 
     #[test]
     fn counts_stay_consistent_with_more_domains_than_fit() {
-        let (mut backlog, mut queued) = (Backlog::default(), Vec::new());
+        let mut backlog = Backlog::default();
+        let mut queued = Vec::new();
         for index in 1..2000_u64 {
             let random = u64::from(crc32fast::hash(&index.to_le_bytes()));
             let new = message(index, random % 9, ["", "451 later"][random as usize % 2]);

@@ -60,7 +60,8 @@ impl QueueScan {
     fn next_ids(&mut self, messages: &MessageTable, max: usize) -> Vec<MessageId> {
         let mut ids = messages.ids(self.seen, max);
         if ids.is_empty() && self.postponed.is_some() {
-            (self.seen, self.last) = (None, self.postponed.take());
+            self.seen = None;
+            self.last = self.postponed.take();
             ids = messages.ids(None, max);
         }
         ids.retain(|id| self.last.is_none_or(|last| *id <= last));

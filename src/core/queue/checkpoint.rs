@@ -102,7 +102,8 @@ mod tests {
         let mut tables = SmallTables { now: ClusterTime(9), ..SmallTables::default() };
         assert_eq!(encode(&tables)[0], feature_level::OLDEST);
         assert_eq!(decode(&encode(&tables)).unwrap().routes.as_ref(), Some(&routes));
-        (tables.raised_to, tables.tags) = (feature_level::NEWEST, known_tags::all());
+        tables.raised_to = feature_level::NEWEST;
+        tables.tags = known_tags::all();
         assert_eq!(encode(&tables)[0], feature_level::NEWEST);
         assert!(decode(&encode(&tables)).unwrap().tables == tables);
         let mut newer_level = encode(&tables);

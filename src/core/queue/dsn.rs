@@ -287,7 +287,8 @@ mod tests {
             confidential,
             extensions: Extensions { utf8_header, dsn, ..Extensions::default() },
         };
-        let (accepted, bodies) = ((1, LogIndex(1)), vec![LogIndex(1)]);
+        let accepted = (1, LogIndex(1));
+        let bodies = vec![LogIndex(1)];
         let id = MessageId::new(ClusterTime(1), 1, 1, 1);
         let message = Message { id, envelope, size: original.len() as u64, accepted, bodies };
         let told = DsnRecipient {
@@ -326,7 +327,8 @@ mod tests {
 
     #[test]
     fn a_notice_is_valid_whatever_it_quotes() {
-        let (words, solid) = ("<r@s.example> ".repeat(200), "\u{fc}".repeat(2000));
+        let words = "<r@s.example> ".repeat(200);
+        let solid = "\u{fc}".repeat(2000);
         for (header, body, is_whole) in [
             (words.as_str(), "", true),
             (solid.as_str(), "", true),

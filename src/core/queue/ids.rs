@@ -31,14 +31,17 @@ impl IdGenerator {
     pub fn next_id(&mut self, committed: ClusterTime, cluster: Option<u8>, now: Instant) -> MessageId {
         let count_max = if cluster.is_some() { u8::MAX.into() } else { u16::MAX };
         if committed > self.committed {
-            (self.committed, self.seen_at) = (committed, now);
+            self.committed = committed;
+            self.seen_at = now;
         }
         let estimate = ClusterTime(self.committed.0 + now.duration_since(self.seen_at).as_millis() as u64);
         if estimate > self.last {
-            (self.last, self.count) = (estimate, 0);
+            self.last = estimate;
+            self.count = 0;
         } else if self.count >= count_max {
             // The counter is exhausted: borrow from the next millisecond.
-            (self.last, self.count) = (ClusterTime(self.last.0 + 1), 0);
+            self.last = ClusterTime(self.last.0 + 1);
+            self.count = 0;
         } else {
             self.count += 1;
         }

@@ -14,7 +14,8 @@ impl Queue {
     /// The cheap part, after every command.
     pub(crate) fn check_touched(&self) {
         self.messages.waiting().newest().into_iter().for_each(|message| self.check_message(message));
-        let (ledger, waiting) = (self.ledger(), self.totals().messages as u64);
+        let ledger = self.ledger();
+        let waiting = self.totals().messages as u64;
         assert!(ledger.is_none_or(|ledger| ledger.balances(waiting)), "{waiting} wait: {ledger:?}");
     }
 
@@ -31,7 +32,8 @@ impl Queue {
         let mut seen = std::collections::BTreeSet::new();
         let pieces = self.tables.pieces.values().flat_map(|p| p.parts.values().map(|(index, _)| *index));
         pieces.for_each(|index| assert!(seen.insert(index), "body {index} belongs to two"));
-        let (mut totals, mut messages) = (Totals::default(), Vec::new());
+        let mut totals = Totals::default();
+        let mut messages = Vec::new();
         let each = self.messages.all().each(|message| {
             for index in &message.bodies {
                 assert!(seen.insert(*index), "body {index} belongs to two");
@@ -293,7 +295,8 @@ mod tests {
     /// P8: a thousand clients that send most of a message of the largest size, and then wait, fill no disk; and what they have is given back.
     #[test]
     fn p8_unfinished_messages_have_a_bound_in_all() {
-        let (mut queue, mut index) = (Queue::default(), 0);
+        let mut queue = Queue::default();
+        let mut index = 0;
         let mut apply = |command: Command, queue: &mut Queue| {
             index += 1;
             let at = LogPosition { term: Term(1), index: LogIndex(index) };
@@ -394,7 +397,8 @@ mod tests {
             w.accept(n, 1);
         }
         w.queue.begin_change_feed();
-        let (mut seen, mut told) = (std::collections::BTreeSet::new(), 0);
+        let mut seen = std::collections::BTreeSet::new();
+        let mut told = 0;
         for n in 0..30 {
             let domain = format!("d{n}.example");
             w.apply(Command::Route { domain, change: RouteChange::Hold, only_if: None }, 0);
@@ -424,184 +428,189 @@ mod tests {
     }
 
     proptest! {
-        /// A leader hears of each message once, from its survey or from the journal, whatever comes between the steps; and again of one
-        /// that a connection lets go of.
-        #[test]
-        fn p1_a_survey_and_the_journal_tell_of_each_message(steps in prop::collection::vec((0u16..40, 0u8..4), 1..80)) {
-            let mut w = World::new();
-            for n in 0..10 {
-                w.accept(n * 4, 1);
-            }
-            w.queue.begin_change_feed();
-            let mut told: BTreeMap<MessageId, usize> = BTreeMap::new();
-            let mut let_go: BTreeMap<MessageId, usize> = BTreeMap::new();
-            let tell = |told: &mut BTreeMap<MessageId, usize>, id| *told.entry(id).or_default() += 1;
-            for (n, what) in steps.into_iter().chain((0..60).map(|_| (0, 2))) {
-                match what {
-                    0 => drop(w.accept(n, 1)),
-                    // In the hands of a connection until now, so that what was told of it before does not count.
-                    1 if w.queue.contains(id(n)) => {
-                        told.insert(id(n), 0);
-                        w.queue.reschedule(id(n), vec![0]);
-                        *let_go.entry(id(n)).or_default() += 1;
-                    }
-                    2 => {
-                        let page = w.queue.next_scan_page(3).map(|page| page.read()).unwrap_or_default();
-                        page.iter().for_each(|message| tell(&mut told, message.id));
-                    }
-                    _ => {}
+            /// A leader hears of each message once, from its survey or from the journal, whatever comes between the steps; and again of one
+            /// that a connection lets go of.
+            #[test]
+            fn p1_a_survey_and_the_journal_tell_of_each_message(steps in prop::collection::vec((0u16..40, 0u8..4), 1..80)) {
+                let mut w = World::new();
+                for n in 0..10 {
+                    w.accept(n * 4, 1);
                 }
-                for change in w.queue.take_changes() {
-                    if let Change::Added(id) | Change::Released(id, _) = change {
-                        tell(&mut told, id);
+                w.queue.begin_change_feed();
+                let mut told: BTreeMap<MessageId, usize> = BTreeMap::new();
+                let mut let_go: BTreeMap<MessageId, usize> = BTreeMap::new();
+                let tell = |told: &mut BTreeMap<MessageId, usize>, id| *told.entry(id).or_default() += 1;
+                for (n, what) in steps.into_iter().chain((0..60).map(|_| (0, 2))) {
+                    match what {
+                        0 => drop(w.accept(n, 1)),
+                        // In the hands of a connection until now, so that what was told of it before does not count.
+                        1 if w.queue.contains(id(n)) => {
+                            told.insert(id(n), 0);
+                            w.queue.reschedule(id(n), vec![0]);
+                            *let_go.entry(id(n)).or_default() += 1;
+                        }
+                        2 => {
+                            let page = w.queue.next_scan_page(3).map(|page| page.read()).unwrap_or_default();
+                            page.iter().for_each(|message| tell(&mut told, message.id));
+                        }
+                        _ => {}
+                    }
+                    for change in w.queue.take_changes() {
+                        if let Change::Added(id) | Change::Released(id, _) = change {
+                            tell(&mut told, id);
+                        }
                     }
                 }
+                for id in all(&w.queue).into_keys() {
+                    prop_assert_eq!(told.get(&id), Some(&1), "{} was let go of {:?} times", id, let_go.get(&id));
+                }
             }
-            for id in all(&w.queue).into_keys() {
-                prop_assert_eq!(told.get(&id), Some(&1), "{} was let go of {:?} times", id, let_go.get(&id));
-            }
-        }
 
-        /// A queue that spills, restarts and moves by snapshot at any point is the queue that keeps everything in memory.
-        #[test]
-        fn p1_a_queue_that_spills_is_the_same_queue(steps in prop::collection::vec((0u16..12, 0u8..26), 1..120)) {
-            let mut plain = World::new();
-            let mut w = World::new();
-            let mut rows = Checkpointed::default();
-            w.queue.attach(Arc::new(rows.clone()));
-            for w in [&mut plain, &mut w] {
-                w.apply(Command::Level { level: crate::queue::feature_level::NEWEST }, 0);
-            }
-            let first = w.queue.delta();
-            rows.write(first.rows, first.gone);
-            w.queue.checkpointed();
-            let mut under_way = None;
-            // The newest complete checkpoint's tables and body indexes, and the commands since.
-            let mut base = (first.tables, w.index, w.bodies.clone());
-            let mut since: Vec<(Command, u32)> = Vec::new();
-            for (n, what) in steps {
-                let command = |what: u8| {
-                    let outcome = |recipient, fate| RecipientOutcome { id: id(n), recipient, status: fate, reply: "x".into() };
-                    let settle = |o, notice| Command::Settle { outcomes: vec![o], dsn: notice };
-                    Some(match what {
-                        0..=2 => {
-                            let envelope = envelope(1 + n as usize % 3);
-                            (Command::Accept { id: id(n), envelope, size: 9, pieces: vec![] }, 9)
-                        }
-                        3 => (settle(outcome(n % 3, DeliveryStatus::Delivered), None), 0),
-                        4 => (settle(outcome(0, DeliveryStatus::Deferred), None), 0),
-                        5 => {
-                            let notice = Dsn { id: id(100 + n), envelope: envelope(1) };
-                            (settle(outcome(0, DeliveryStatus::Failed), Some(notice)), 5)
-                        }
-                        6 => (Command::Withdraw { id: id(n) }, 0),
-                        12..=14 => {
-                            let (domain, name) = (format!("d{}", n % 2), format!("m{}", n / 2));
-                            let change = match what {
-                                12 => ListChange::Add(vec![name, "x".into()]),
-                                13 => ListChange::Remove(vec![name]),
-                                _ if n < 4 => ListChange::Drop,
-                                _ => ListChange::Enforce,
-                            };
-                            let changed_by = plain.queue.mailbox_lists().get(&domain).map(|list| list.changed_by);
-                            (Command::Mailboxes { domain, change, only_if: changed_by.unwrap_or(LogIndex(0)) }, 0)
-                        }
-                        15 => {
-                            let (triplets, networks) = (vec![GreylistKey(n.into()), GreylistKey(99)], vec![GreylistKey(100 + u64::from(n) / 2)]);
-                            (Command::Greylist { triplets, networks }, 0)
-                        }
-                        17 => {
-                            let max_age_ms = 3_600_000 * u64::from(1 + n);
-                            let (domain, id) = (format!("d{}", n % 3), n.to_string());
-                            (Command::Policy { fetched: FetchedPolicy { domain, id, text: "mode: none".into(), max_age_ms, at: plain.queue.now() } }, 0)
-                        }
-                        18 => (Command::Audit { events: vec![AuditEvent::example(n.into(), Stage::Done)] }, 0),
-                        19 => {
-                            let (name, by) = (format!("o{}", n % 3), format!("o{}", n % 4));
-                            let revocation = Revocation { name, until_unix_ms: n.into(), by, by_issued_unix_ms: 5 };
-                            (Command::Revoke { revocation }, 0)
-                        }
-                        20..=25 => {
-                            let key = |n: u16| (n % 3).to_string();
-                            let change = if n % 3 == 0 { RouteChange::Remove } else { RouteChange::Hold };
-                            let change = RecordChange {
-                                seen: (what == 20).then(|| (key(n), LogIndex(0))).into_iter().collect(),
-                                writes: vec![write(&key(n / 3), None, None), write(&key(n), Some(what.into()), (n > 5).then_some(9))],
-                                route: (what > 22).then(|| RouteWrite { domain: "d.example".into(), change, only_if: None }),
-                                mailboxes: vec![],
-                                notice: (what.is_multiple_of(2)).then(notice),
-                            };
-                            records_entry(u16::from(what) * 100 + n, change)
-                        }
-                        // What was put off more than a day ago is forgotten; so are some ids.
-                        16 if n == 0 => (Command::Tick { now: ClusterTime(plain.queue.now().0 + 20 * 3_600_000) }, 0),
-                        _ => return None,
-                    })
-                };
-                match (command(what), what) {
-                    (Some((command, bytes)), _) => {
-                        let answer = plain.apply(command.clone(), bytes);
-                        prop_assert_eq!(w.apply(command.clone(), bytes), answer);
-                        since.push((command, bytes));
-                    }
-                    // A checkpoint is begun, or the one under way is complete.
-                    (None, 7..=9) => match under_way.take() {
-                        None => {
-                            let done = since.len();
-                            under_way = Some((w.queue.delta(), done, w.index, w.bodies.clone()));
-                        }
-                        Some((delta, done, index, bodies)) => {
-                            rows.write(delta.rows, delta.gone);
-                            base = (delta.tables, index, bodies);
-                            since.drain(..done);
-                            // The machine hears of it later.
-                            prop_assert_eq!(all(&w.queue), all(&plain.queue), "the rows are there, the news is not");
-                            w.queue.checkpointed();
-                        }
-                    },
-                    // A restart: the newest complete checkpoint, and what came since once more.
-                    (None, 10) => {
-                        under_way = None;
-                        w.queue = Queue::default();
-                        w.queue.attach(Arc::new(rows.clone()));
-                        restore(&mut w.queue, &base.0);
-                        (w.index, w.bodies) = (base.1, base.2.clone());
-                        for (command, bytes) in &since {
-                            w.apply(command.clone(), *bytes);
-                        }
-                    }
-                    // A snapshot goes to another node, which has rows of its own, and writes it as a checkpoint.
-                    (None, _) => {
-                        under_way = None;
-                        let whole = w.queue.snapshot();
-                        let (found, _) = read(whole.chunks);
-                        let own = Checkpointed::default();
-                        own.write(vec![(id(n).0, vec![1]), (id(500).0, vec![2])], vec![]);
-                        w.queue = Queue::default();
-                        w.queue.attach(Arc::new(own.clone()));
-                        own.0.lock().unwrap().clear();
-                        own.write(found, vec![]);
-                        restore(&mut w.queue, &whole.tables);
-                        base = (whole.tables, w.index, w.bodies.clone());
-                        rows = own;
-                        since.clear();
-                    }
+            /// A queue that spills, restarts and moves by snapshot at any point is the queue that keeps everything in memory.
+            #[test]
+            fn p1_a_queue_that_spills_is_the_same_queue(steps in prop::collection::vec((0u16..12, 0u8..26), 1..120)) {
+                let mut plain = World::new();
+                let mut w = World::new();
+                let mut rows = Checkpointed::default();
+                w.queue.attach(Arc::new(rows.clone()));
+                for w in [&mut plain, &mut w] {
+                    w.apply(Command::Level { level: crate::queue::feature_level::NEWEST }, 0);
                 }
-                w.queue.check();
-                prop_assert_eq!(all(&w.queue), all(&plain.queue));
-                let page: Vec<MessageId> = w.queue.page(None, 100).read().iter().map(|m| m.id).collect();
-                prop_assert_eq!(page, plain.queue.ids(None, 100));
-                prop_assert_eq!(&w.queue.tables, &plain.queue.tables);
-                prop_assert_eq!(w.queue.mailbox_lists(), plain.queue.mailbox_lists());
-                prop_assert_eq!(w.queue.row_tables.greylist.all(), plain.queue.row_tables.greylist.all());
-                prop_assert_eq!(w.queue.row_tables.policies.all(), plain.queue.row_tables.policies.all());
-                prop_assert_eq!(w.queue.audit_log().records(), plain.queue.audit_log().records());
-                prop_assert_eq!(w.queue.revocations().all(), plain.queue.revocations().all());
-                let table_rows = |w: &World| w.queue.row_tables.snapshot().flat_map(|chunk| chunk.rows).collect::<Vec<_>>();
-                prop_assert_eq!(table_rows(&w), table_rows(&plain));
-                let step: Vec<MessageId> = plain.queue.ids(Some(id(3)), 4);
-                prop_assert_eq!(w.queue.ids(Some(id(3)), 4), step);
+                let first = w.queue.delta();
+                rows.write(first.rows, first.gone);
+                w.queue.checkpointed();
+                let mut under_way = None;
+                // The newest complete checkpoint's tables and body indexes, and the commands since.
+                let mut base = (first.tables, w.index, w.bodies.clone());
+                let mut since: Vec<(Command, u32)> = Vec::new();
+                for (n, what) in steps {
+                    let command = |what: u8| {
+                        let outcome = |recipient, fate| RecipientOutcome { id: id(n), recipient, status: fate, reply: "x".into() };
+                        let settle = |o, notice| Command::Settle { outcomes: vec![o], dsn: notice };
+                        Some(match what {
+                            0..=2 => {
+                                let envelope = envelope(1 + n as usize % 3);
+                                (Command::Accept { id: id(n), envelope, size: 9, pieces: vec![] }, 9)
+                            }
+                            3 => (settle(outcome(n % 3, DeliveryStatus::Delivered), None), 0),
+                            4 => (settle(outcome(0, DeliveryStatus::Deferred), None), 0),
+                            5 => {
+                                let notice = Dsn { id: id(100 + n), envelope: envelope(1) };
+                                (settle(outcome(0, DeliveryStatus::Failed), Some(notice)), 5)
+                            }
+                            6 => (Command::Withdraw { id: id(n) }, 0),
+                            12..=14 => {
+                                let domain = format!("d{}", n % 2);
+    let name = format!("m{}", n / 2);
+                                let change = match what {
+                                    12 => ListChange::Add(vec![name, "x".into()]),
+                                    13 => ListChange::Remove(vec![name]),
+                                    _ if n < 4 => ListChange::Drop,
+                                    _ => ListChange::Enforce,
+                                };
+                                let changed_by = plain.queue.mailbox_lists().get(&domain).map(|list| list.changed_by);
+                                (Command::Mailboxes { domain, change, only_if: changed_by.unwrap_or(LogIndex(0)) }, 0)
+                            }
+                            15 => {
+                                let triplets = vec![GreylistKey(n.into()), GreylistKey(99)];
+    let networks = vec![GreylistKey(100 + u64::from(n) / 2)];
+                                (Command::Greylist { triplets, networks }, 0)
+                            }
+                            17 => {
+                                let max_age_ms = 3_600_000 * u64::from(1 + n);
+                                let domain = format!("d{}", n % 3);
+    let id = n.to_string();
+                                (Command::Policy { fetched: FetchedPolicy { domain, id, text: "mode: none".into(), max_age_ms, at: plain.queue.now() } }, 0)
+                            }
+                            18 => (Command::Audit { events: vec![AuditEvent::example(n.into(), Stage::Done)] }, 0),
+                            19 => {
+                                let name = format!("o{}", n % 3);
+    let by = format!("o{}", n % 4);
+                                let revocation = Revocation { name, until_unix_ms: n.into(), by, by_issued_unix_ms: 5 };
+                                (Command::Revoke { revocation }, 0)
+                            }
+                            20..=25 => {
+                                let key = |n: u16| (n % 3).to_string();
+                                let change = if n % 3 == 0 { RouteChange::Remove } else { RouteChange::Hold };
+                                let change = RecordChange {
+                                    seen: (what == 20).then(|| (key(n), LogIndex(0))).into_iter().collect(),
+                                    writes: vec![write(&key(n / 3), None, None), write(&key(n), Some(what.into()), (n > 5).then_some(9))],
+                                    route: (what > 22).then(|| RouteWrite { domain: "d.example".into(), change, only_if: None }),
+                                    mailboxes: vec![],
+                                    notice: (what.is_multiple_of(2)).then(notice),
+                                };
+                                records_entry(u16::from(what) * 100 + n, change)
+                            }
+                            // What was put off more than a day ago is forgotten; so are some ids.
+                            16 if n == 0 => (Command::Tick { now: ClusterTime(plain.queue.now().0 + 20 * 3_600_000) }, 0),
+                            _ => return None,
+                        })
+                    };
+                    match (command(what), what) {
+                        (Some((command, bytes)), _) => {
+                            let answer = plain.apply(command.clone(), bytes);
+                            prop_assert_eq!(w.apply(command.clone(), bytes), answer);
+                            since.push((command, bytes));
+                        }
+                        // A checkpoint is begun, or the one under way is complete.
+                        (None, 7..=9) => match under_way.take() {
+                            None => {
+                                let done = since.len();
+                                under_way = Some((w.queue.delta(), done, w.index, w.bodies.clone()));
+                            }
+                            Some((delta, done, index, bodies)) => {
+                                rows.write(delta.rows, delta.gone);
+                                base = (delta.tables, index, bodies);
+                                since.drain(..done);
+                                // The machine hears of it later.
+                                prop_assert_eq!(all(&w.queue), all(&plain.queue), "the rows are there, the news is not");
+                                w.queue.checkpointed();
+                            }
+                        },
+                        // A restart: the newest complete checkpoint, and what came since once more.
+                        (None, 10) => {
+                            under_way = None;
+                            w.queue = Queue::default();
+                            w.queue.attach(Arc::new(rows.clone()));
+                            restore(&mut w.queue, &base.0);
+                            w.index = base.1;
+    w.bodies = base.2.clone();
+                            for (command, bytes) in &since {
+                                w.apply(command.clone(), *bytes);
+                            }
+                        }
+                        // A snapshot goes to another node, which has rows of its own, and writes it as a checkpoint.
+                        (None, _) => {
+                            under_way = None;
+                            let whole = w.queue.snapshot();
+                            let (found, _) = read(whole.chunks);
+                            let own = Checkpointed::default();
+                            own.write(vec![(id(n).0, vec![1]), (id(500).0, vec![2])], vec![]);
+                            w.queue = Queue::default();
+                            w.queue.attach(Arc::new(own.clone()));
+                            own.0.lock().unwrap().clear();
+                            own.write(found, vec![]);
+                            restore(&mut w.queue, &whole.tables);
+                            base = (whole.tables, w.index, w.bodies.clone());
+                            rows = own;
+                            since.clear();
+                        }
+                    }
+                    w.queue.check();
+                    prop_assert_eq!(all(&w.queue), all(&plain.queue));
+                    let page: Vec<MessageId> = w.queue.page(None, 100).read().iter().map(|m| m.id).collect();
+                    prop_assert_eq!(page, plain.queue.ids(None, 100));
+                    prop_assert_eq!(&w.queue.tables, &plain.queue.tables);
+                    prop_assert_eq!(w.queue.mailbox_lists(), plain.queue.mailbox_lists());
+                    prop_assert_eq!(w.queue.row_tables.greylist.all(), plain.queue.row_tables.greylist.all());
+                    prop_assert_eq!(w.queue.row_tables.policies.all(), plain.queue.row_tables.policies.all());
+                    prop_assert_eq!(w.queue.audit_log().records(), plain.queue.audit_log().records());
+                    prop_assert_eq!(w.queue.revocations().all(), plain.queue.revocations().all());
+                    let table_rows = |w: &World| w.queue.row_tables.snapshot().flat_map(|chunk| chunk.rows).collect::<Vec<_>>();
+                    prop_assert_eq!(table_rows(&w), table_rows(&plain));
+                    let step: Vec<MessageId> = plain.queue.ids(Some(id(3)), 4);
+                    prop_assert_eq!(w.queue.ids(Some(id(3)), 4), step);
+                }
             }
         }
-    }
 }

@@ -180,8 +180,12 @@ type Level12 = (Level11, PackedMap<MessageId, bool>, Vec<u8>);
 
 /// Encodes the small tables with the routes, and at level 12 this node's `counts` of messages.
 pub(super) fn encode_tables(tables: &SmallTables, entries: &RouteEntries, counts: Vec<u8>) -> Vec<u8> {
-    let (mut routes, mut limits, mut guarded) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
-    let (mut pins, mut lmtp, mut greylisted) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+    let mut routes = BTreeMap::new();
+    let mut limits = BTreeMap::new();
+    let mut guarded = BTreeSet::new();
+    let mut pins = BTreeMap::new();
+    let mut lmtp = BTreeSet::new();
+    let mut greylisted = BTreeSet::new();
     for (domain, RouteEntry { route, since, made_by }) in entries {
         if route.as_ref().is_some_and(|route| route.protocol == Protocol::Lmtp) {
             lmtp.insert(domain);
@@ -228,8 +232,12 @@ pub(super) fn encode_tables(tables: &SmallTables, entries: &RouteEntries, counts
 pub(super) fn decode_tables(bytes: &[u8]) -> Result<(SmallTables, RouteEntries, Vec<u8>), String> {
     const WHAT: &str = "queue tables";
     let none = BTreeSet::new;
-    let (mut ledger, mut limits, mut guarded) = (None, BTreeMap::new(), none());
-    let (mut pauses, mut packed_ids, mut counts) = (Pauses::default(), PackedMap::default(), Vec::new());
+    let mut ledger = None;
+    let mut limits = BTreeMap::new();
+    let mut guarded = none();
+    let mut pauses = Pauses::default();
+    let mut packed_ids = PackedMap::default();
+    let mut counts = Vec::new();
     let ((level3, lmtp), greylisted): Level6 = match row_level(WHAT, bytes)? {
         feature_level::OLDEST => (((decode_row::<Level2>(WHAT, bytes)?, 0, BTreeMap::new()), none()), none()),
         level if level < feature_level::LMTP => ((decode_row(WHAT, bytes)?, none()), none()),

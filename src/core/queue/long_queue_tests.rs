@@ -57,7 +57,8 @@ proptest! {
         page in 1usize..4,
     ) {
         let mut world = leader_with(before.clone());
-        let (mut named, mut all) = (Vec::new(), before);
+        let mut named = Vec::new();
+let mut all = before;
         for second in during {
             named.extend(next_page(&mut world, page).into_iter().flatten());
             if all.insert(second) {
@@ -77,7 +78,8 @@ proptest! {
 
 /// Checkpoints three messages at `level`, and returns their rows and the stored counts.
 fn checkpoint_at(level: u8) -> (World, Checkpointed, Vec<u8>) {
-    let (mut world, rows) = (World::new(), Checkpointed::default());
+    let mut world = World::new();
+    let rows = Checkpointed::default();
     world.apply(Command::Level { level }, 0);
     (0..3).for_each(|n| _ = world.accept(n, 2));
     let delta = world.queue.delta();

@@ -296,7 +296,8 @@ impl<Context> Decode<Context> for Extensions {
             return Err(DecodeError::Other("unknown flag of an envelope"));
         }
         let (dsn, recipients, tls, delay_reported) = Decode::decode(decoder)?;
-        let (utf8_header, guarded) = (flags & UTF8_HEADER_FLAG != 0, flags & GUARDED_FLAG != 0);
+        let utf8_header = flags & UTF8_HEADER_FLAG != 0;
+        let guarded = flags & GUARDED_FLAG != 0;
         let (submitter, hold) =
             if flags & LEVEL_11_FLAG == 0 { (None, None) } else { Decode::decode(decoder)? };
         let tagged =
@@ -604,7 +605,10 @@ mod tests {
         let wish = |sender: Option<&str>, tls| {
             let sender = ReversePath(sender.map(|text| Mailbox::parse(text).unwrap()));
             let extensions = Extensions { tls, ..Extensions::default() };
-            let (recipients, eight_bit, arrival_unix_s, confidential) = (vec![], false, 0, false);
+            let recipients = vec![];
+            let eight_bit = false;
+            let arrival_unix_s = 0;
+            let confidential = false;
             Envelope { sender, recipients, eight_bit, arrival_unix_s, confidential, extensions }.tls_request()
         };
         for (tls, of_mail, of_notice) in [

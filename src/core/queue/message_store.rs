@@ -60,7 +60,8 @@ impl MessageStore {
         let mut load = |from, counts| {
             MessageTable::load(all.map(|all| rows_from(all, from)), counts, &mut |it| index.add(it, None))
         };
-        let (quarantined, waiting) = (load(from + QUARANTINE_OFFSET, &[][..])?, load(from, counts)?);
+        let quarantined = load(from + QUARANTINE_OFFSET, &[][..])?;
+        let waiting = load(from, counts)?;
         Ok(MessageStore { waiting, quarantined, index })
     }
 

@@ -121,7 +121,8 @@ impl MessageTable {
         let mut ids: Vec<MessageId> = young.map(|(id, _)| *id).collect();
         let Some(rows) = &self.rows else { return ids };
         let mut cursor = after.map(|id| id.0);
-        let (mut found, mut step) = (0, max);
+        let mut found = 0;
+        let mut step = max;
         while found < max {
             let keys = rows.keys(cursor, step);
             let visible = keys.iter().map(|key| MessageId(*key));
@@ -133,7 +134,8 @@ impl MessageTable {
                 break;
             }
             // Thousands of removed messages may come first.
-            (cursor, step) = (keys.last().copied(), step.max(READ_BATCH));
+            cursor = keys.last().copied();
+            step = step.max(READ_BATCH);
         }
         ids.sort();
         ids.dedup();
@@ -172,7 +174,8 @@ impl MessageTable {
         self.backlog.add(&message, None);
         self.dirty.insert(id);
         // A message that returns replaces its old row, so the next checkpoint must not delete that.
-        let (message, has_row) = (Arc::new(message), self.left.remove(&id));
+        let message = Arc::new(message);
+        let has_row = self.left.remove(&id);
         self.young.insert(id, CachedMessage { message: message.clone(), has_row });
         message
     }

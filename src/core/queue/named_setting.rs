@@ -71,7 +71,8 @@ impl<S: Default> NamedSetting<S> {
     /// # Errors
     /// As [`NamedSetting::set`].
     pub fn parse(&self, typed: &str) -> Result<Value, String> {
-        let (mut settings, typed) = (S::default(), typed.trim());
+        let mut settings = S::default();
+        let typed = typed.trim();
         self.set(&mut settings, &typed.into()).or_else(|as_text| {
             let value = serde_json::from_str(typed).map_err(|_| as_text)?;
             self.set(&mut settings, &value)

@@ -92,8 +92,10 @@ impl Notice {
 
     /// Returns the message. Its `Received` field identifies it in a damaged log.
     pub(super) fn compose(&self, id: MessageId, origin: &Origin<'_>) -> Vec<u8> {
-        let (Notice { sender, recipient, .. }, Origin { hostname, date, .. }) = (self, origin);
-        let (subject, name) = (encode_subject(&self.subject), encode_name(&self.sender_name));
+        let Notice { sender, recipient, .. } = self;
+        let Origin { hostname, date, .. } = origin;
+        let subject = encode_subject(&self.subject);
+        let name = encode_name(&self.sender_name);
         let header = format!(
             "Received: from {hostname}\r\n\tby {hostname} (Holdfast) with local id {id}; {date}\r\n\
              Date: {date}\r\nFrom: {name}<{sender}>\r\nTo: <{recipient}>\r\nSubject: {subject}\r\n\
@@ -159,7 +161,8 @@ fn encode_name(name: &str) -> String {
 }
 
 fn encode_words(text: &str) -> String {
-    let (mut words, mut rest) = (Vec::new(), text);
+    let mut words = Vec::new();
+    let mut rest = text;
     while !rest.is_empty() {
         let (word, after) = rest.split_at(rest.floor_char_boundary(WORD_BYTES_MAX));
         words.push(format!("=?utf-8?B?{}?=", BASE64.encode(word.as_bytes())));

@@ -17,7 +17,8 @@ impl Queue {
         recipients: Vec<(MessageId, Vec<u16>)>,
         is_held: bool,
     ) -> Result<CommandResult, ReadError> {
-        let (now, mut has_changed) = (self.tables.now, false);
+        let now = self.tables.now;
+        let mut has_changed = false;
         for (id, numbers) in recipients {
             let Some(mut message) = self.messages.get(id)? else { continue };
             for number in numbers {
@@ -60,7 +61,8 @@ impl Queue {
             let result = self.change_route(at, name, route, None);
             debug_assert_eq!(result, CommandResult::Done);
         }
-        let (lists, mut ordinal) = (&mut self.row_tables.mailboxes, 0_u16);
+        let lists = &mut self.row_tables.mailboxes;
+        let mut ordinal = 0_u16;
         for (domain, (seen, edit)) in change.mailboxes {
             match edit {
                 Some(edit) => {
@@ -165,7 +167,8 @@ mod tests {
 
     #[test]
     fn p1_lists_that_one_entry_creates_keep_their_own_rows() {
-        let (mut world, rows) = (world(), Checkpointed::default());
+        let mut world = world();
+        let rows = Checkpointed::default();
         world.queue.attach(Arc::new(rows.clone()));
         world.apply(Command::Configure { change: setup() }, 0);
         let delta = world.queue.delta();

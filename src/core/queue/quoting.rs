@@ -39,14 +39,16 @@ pub(super) fn valid_header(header: &[u8]) -> Vec<u8> {
     for (number, line) in lines(header).enumerate() {
         out.extend_from_slice(if number == 0 { b"" } else { b"\r\n" });
         let line = Vec::from_iter(line.iter().map(|octet| if is_forbidden(octet) { b' ' } else { *octet }));
-        let (mut rest, mut room) = (line.as_slice(), LINE_BYTES_MAX);
+        let mut rest = line.as_slice();
+        let mut room = LINE_BYTES_MAX;
         while rest.len() > room {
             let blank = (1..=room).rfind(|at| is_blank(&rest[*at]) && !is_blank(&rest[at - 1]));
             let (part, after) = rest.split_at(blank.unwrap_or_else(|| cut_point(rest, room)));
             // A continuation line begins with a blank (RFC 5322 §2.2.3).
             let indent: &[u8] = if blank.is_some() { b"" } else { b" " };
             out.extend([part, b"\r\n", indent].concat());
-            (rest, room) = (after, LINE_BYTES_MAX - indent.len());
+            rest = after;
+            room = LINE_BYTES_MAX - indent.len();
         }
         out.extend_from_slice(rest);
     }
@@ -56,7 +58,8 @@ pub(super) fn valid_header(header: &[u8]) -> Vec<u8> {
 /// Breaks a reply into folded lines. Control characters become spaces.
 pub(super) fn fold(text: &str) -> String {
     let text = text.replace(char::is_control, " ");
-    let (mut out, mut column) = (String::new(), 0);
+    let mut out = String::new();
+    let mut column = 0;
     for mut rest in text.trim_end().split(' ') {
         loop {
             let (word, after) = rest.split_at(rest.floor_char_boundary(WORD_BYTES_MAX));

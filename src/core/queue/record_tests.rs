@@ -237,7 +237,8 @@ fn traffic_counts_each_recipient_once_for_a_day() {
     tick(&mut w, 24 * HOUR_MS);
     w.settle(2, 4, Delivered, None);
     let mut day = Day::default();
-    (day[0], day[23]) = (counts(0, 1, 2), counts(0, 1, 0));
+    day[0] = counts(0, 1, 2);
+    day[23] = counts(0, 1, 0);
     assert_eq!(w.queue.traffic(Some(DOMAIN)), day);
     w.apply(route(RouteChange::Remove), 0);
     assert_eq!((w.queue.traffic(Some(DOMAIN)), w.queue.traffic(None)), (Day::default(), day));
@@ -247,7 +248,8 @@ fn traffic_counts_each_recipient_once_for_a_day() {
 
 #[test]
 fn golden_record_changes_and_traffic() {
-    let (mut w, (command, body_bytes)) = (world(), records_entry(1, whole()));
+    let mut w = world();
+    let (command, body_bytes) = records_entry(1, whole());
     assert_eq!(Command::decode(&command.encode()).unwrap(), command);
     let mut lines = format!("command: {}\n", HEXLOWER.encode(&command.encode()));
     w.apply(command, body_bytes);

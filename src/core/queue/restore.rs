@@ -124,8 +124,11 @@ impl Queue {
             return Err(CommandResult::Malformed);
         }
         let room = |has_room: bool| if has_room { Ok(()) } else { Err(CommandResult::NoRoom) };
-        let (tables, now, age_ms) = (&mut self.row_tables, self.tables.now, progress.age_ms);
-        let (mut records, mut audit) = (Vec::new(), Vec::new());
+        let tables = &mut self.row_tables;
+        let now = self.tables.now;
+        let age_ms = progress.age_ms;
+        let mut records = Vec::new();
+        let mut audit = Vec::new();
         for (ordinal, item) in (0..=u16::MAX).zip(part.0) {
             match item {
                 StateItem::Revocation(revocation) => room(tables.revocations.merge(revocation))?,
@@ -146,7 +149,8 @@ impl Queue {
                 }
                 StateItem::Audit(record) => audit.push(record),
                 StateItem::Policy(mut policy) => {
-                    (policy.at, policy.max_age_ms) = (now, policy.max_age_ms.saturating_sub(age_ms));
+                    policy.at = now;
+                    policy.max_age_ms = policy.max_age_ms.saturating_sub(age_ms);
                     // A policy that the cluster has fetched itself is newer.
                     if tables.policies.get(&policy.domain, now).is_none() {
                         tables.policies.store(now, policy);

@@ -39,7 +39,8 @@ impl Node {
 
     fn apply(&mut self, command: Command) -> super::answer::CommandResult {
         let result = self.0.apply(command, 0);
-        let (delta, queue) = (self.0.queue.delta(), &mut self.0.queue);
+        let delta = self.0.queue.delta();
+        let queue = &mut self.0.queue;
         assert!(delta.rows.iter().all(|(key, _)| !delta.gone.contains(key)));
         self.1.write(delta.rows, delta.gone);
         let rows = BTreeMap::from_iter(read(queue.snapshot().chunks).0);
@@ -71,11 +72,13 @@ fn audit(act: u64) -> Command {
 
 /// Returns a node with something in every table that is backed up. `name` is in all of it.
 fn in_use(name: &str) -> Node {
-    let (mut node, domain) = (Node::new(), format!("{name}.example"));
+    let mut node = Node::new();
+    let domain = format!("{name}.example");
     let writes = vec![write(&format!("customer/{name}"), Some(3), None), write(name, Some(1), Some(9000))];
     let revocation = Revocation { name: name.into(), until_unix_ms: 7, by: "b".into(), by_issued_unix_ms: 1 };
     let pause = RoutePause { because: "move".into(), by: name.into(), since_unix_s: 5 };
-    let (id, text) = ("1".into(), "mode: enforce".into());
+    let id = "1".into();
+    let text = "mode: enforce".into();
     let fetched = FetchedPolicy { domain: domain.clone(), id, text, max_age_ms: 9000, at: ClusterTime(0) };
     let list = |change, only_if| Command::Mailboxes { domain: domain.clone(), change, only_if };
     node.apply(list(ListChange::Add(vec![name.into()]), LogIndex(0)));
@@ -107,7 +110,8 @@ fn in_use(name: &str) -> Node {
 
 /// Returns the steps of backup `number`, with `per_part` items in each part.
 fn steps(number: u8, items: &[StateItem], per_part: usize, age_ms: u64) -> Vec<RestoreStep> {
-    let (backup, parts) = ([number; 32], items.chunks(per_part));
+    let backup = [number; 32];
+    let parts = items.chunks(per_part);
     let begin = RestoreStep::Begin { backup, age_ms, in_use_prefix: "customer/".into(), tags: Tags::new() };
     let finish = RestoreStep::Finish { backup, parts: parts.len() as u64 };
     let load = |(number, part): (u64, &[StateItem])| RestoreStep::Load {
@@ -123,7 +127,8 @@ fn a_restore_gives_the_same_state_however_its_steps_are_repeated() {
     let items = in_use("a").items();
     assert!(items.len() == 11 && matches!(items[0], StateItem::Revocation(_)), "{items:?}");
     for per_part in [1, 3, 100] {
-        let (mut node, steps) = (Node::new(), steps(1, &items, per_part, 0));
+        let mut node = Node::new();
+        let steps = steps(1, &items, per_part, 0);
         for reached in 0..steps.len() - 1 {
             steps[..=reached].iter().for_each(|step| assert_eq!(node.restore(step.clone()), Done));
             steps
@@ -141,7 +146,9 @@ fn a_restore_gives_the_same_state_however_its_steps_are_repeated() {
 
 #[test]
 fn another_backup_replaces_an_unfinished_one_and_own_audit_records_follow_it() {
-    let (first, second, mut node) = (in_use("a").items(), in_use("bb").items(), Node::new());
+    let first = in_use("a").items();
+    let second = in_use("bb").items();
+    let mut node = Node::new();
     node.apply(audit(50));
     let mut abandoned = steps(1, &first, 1, 0);
     let finish = abandoned.pop().unwrap();
@@ -161,7 +168,8 @@ fn another_backup_replaces_an_unfinished_one_and_own_audit_records_follow_it() {
 
 #[test]
 fn p3_a_restore_keeps_waiting_mail_and_erases_that_of_a_change_that_it_refuses() {
-    let (mut node, steps) = (Node::new(), steps(1, &in_use("a").items(), 100, 0));
+    let mut node = Node::new();
+    let steps = steps(1, &in_use("a").items(), 100, 0);
     node.0.accept(7, 1);
     node.restore(steps[0].clone());
     let (change, body_bytes) =
@@ -173,7 +181,8 @@ fn p3_a_restore_keeps_waiting_mail_and_erases_that_of_a_change_that_it_refuses()
 
 #[test]
 fn a_full_audit_log_keeps_its_numbers_and_its_bound() {
-    let (mut last, mut node) = (None, Node::new());
+    let mut last = None;
+    let mut node = Node::new();
     node.apply(audit(0));
     let next = |act| {
         last = Some(AuditRecord::after(last.as_ref(), AuditEvent::example(act, Stage::Done)));
@@ -204,7 +213,9 @@ fn lifetimes_go_on_from_the_time_of_the_backup() {
 
 #[test]
 fn only_a_new_cluster_is_blank_and_only_one_without_routes_or_customers_is_restored() {
-    let (begin, mut upgraded, mut new) = (steps(1, &[], 1, 0).remove(0), Node::at_level(13), Node::new());
+    let begin = steps(1, &[], 1, 0).remove(0);
+    let mut upgraded = Node::at_level(13);
+    let mut new = Node::new();
     upgraded.apply(Command::Level { level: feature_level::NEWEST });
     assert!(!upgraded.queue().is_blank() && Queue::default().is_blank());
     new.apply(route("1.drill.invalid", RouteChange::Hold));
@@ -220,7 +231,8 @@ fn only_a_new_cluster_is_blank_and_only_one_without_routes_or_customers_is_resto
 
 #[test]
 fn golden_restore() {
-    let (mut steps, mut node) = (steps(1, &in_use("a").items(), 100, 300), Node::new());
+    let mut steps = steps(1, &in_use("a").items(), 100, 300);
+    let mut node = Node::new();
     let RestoreStep::Begin { tags, .. } = &mut steps[0] else { panic!("the first step begins") };
     tags.insert(Tag(10));
     let row = |node: &Node| node.1.0.lock().unwrap()[&(223 << 120)].to_vec();

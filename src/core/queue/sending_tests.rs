@@ -37,7 +37,8 @@ fn account(credential: u8, sender: u8) -> Account {
 }
 
 fn send(world: &mut World, n: u16, account: &Account, recipients: usize) -> CommandResult {
-    let (id, mut envelope) = (MessageId::new(world.queue.now(), 1, 1, n), envelope(recipients));
+    let id = MessageId::new(world.queue.now(), 1, 1, n);
+    let mut envelope = envelope(recipients);
     envelope.extensions.tagged.outgoing =
         Some(Outgoing { account: account.clone(), quota: QUOTA, key_name: None }.into());
     world.apply(Command::Accept { id, envelope, size: 9, pieces: vec![] }, 9)
@@ -49,7 +50,8 @@ fn pass(world: &mut World, ms: u64) {
 
 /// Returns a cluster of a fleet of two, whose shares are [`QUOTA`].
 fn world_in_fleet() -> World {
-    let (mut world, mut roster) = (world(), Roster::example(&["la", "lv"]));
+    let mut world = world();
+    let mut roster = Roster::example(&["la", "lv"]);
     world.apply(Command::Allow { level: feature_level::LENDING, tags: known_tags::all() }, 0);
     roster.members.get_mut(&0).unwrap().standing.state = ClusterState::Invited;
     world.apply(
@@ -73,7 +75,8 @@ fn take(world: &mut World, account: &Account, steps: &[LoanStep]) -> CommandResu
 
 #[test]
 fn a_loan_moves_only_what_has_room_counts_once_and_ends_with_its_time() {
-    let (world, ann) = (&mut world_in_fleet(), &account(1, 1));
+    let world = &mut world_in_fleet();
+    let ann = &account(1, 1);
     let left =
         |world: &World| world.queue.sending().left(world.queue.now(), ann, Limit::SenderPerHour, QUOTA[0]);
     send(world, 1, ann, 3);
@@ -90,7 +93,8 @@ fn a_loan_moves_only_what_has_room_counts_once_and_ends_with_its_time() {
 
 #[test]
 fn the_end_of_a_share_suspends_nobody_but_the_end_of_the_limit_does() {
-    let (world, ann) = (&mut world_in_fleet(), &account(1, 1));
+    let world = &mut world_in_fleet();
+    let ann = &account(1, 1);
     assert!(matches!(send(world, 1, ann, 10), CommandResult::Shared(_)));
     assert!(send(world, 2, ann, 1) == OverLimit && !world.queue.sending().is_suspended(ann));
     take(world, ann, &[LoanStep::Reached(loan(0, 20))]);
@@ -99,7 +103,8 @@ fn the_end_of_a_share_suspends_nobody_but_the_end_of_the_limit_does() {
 
 #[test]
 fn golden_loans() {
-    let (world, ann) = (&mut world_in_fleet(), &account(1, 1));
+    let world = &mut world_in_fleet();
+    let ann = &account(1, 1);
     world.queue.delta();
     let steps = vec![lend(1, 4), LoanStep::Borrow(loan(2, 300)), LoanStep::Reached(loan(0, 20))];
     let command = Command::Loan { account: ann.clone(), steps };
@@ -110,7 +115,8 @@ fn golden_loans() {
 
 #[test]
 fn golden_outgoing_mail() {
-    let (world, ann) = (&mut world(), &account(1, 1));
+    let world = &mut world();
+    let ann = &account(1, 1);
     world.queue.delta();
     let mut log = [send(world, 1, ann, 10).encode(), send(world, 2, ann, 1).encode()].concat();
     let [credential, sender, reply, client] = ["1", "s", "550", "::1"].map(String::from);
@@ -124,7 +130,8 @@ fn golden_outgoing_mail() {
 
 #[test]
 fn p8_a_sender_stays_suspended_until_its_next_round() {
-    let (world, ann) = (&mut world(), &account(1, 1));
+    let world = &mut world();
+    let ann = &account(1, 1);
     assert_eq!(
         [(1, 6), (1, 6), (2, 5), (2, 4)].map(|(n, to)| send(world, n, ann, to)),
         [Accepted, Accepted, OverLimit, Withdrawn]
@@ -154,7 +161,8 @@ fn a_credentials_limit_ends_with_its_period() {
 #[test]
 fn rejections_suspend_from_their_limit_and_share_on() {
     for (recipients, needed) in [(3, 2), (9, 3)] {
-        let (world, ann) = (&mut world(), &account(1, 1));
+        let world = &mut world();
+        let ann = &account(1, 1);
         send(world, 1, ann, recipients);
         for number in 0..needed {
             assert!(!world.queue.sending().is_suspended(ann));
@@ -183,7 +191,9 @@ proptest! {
     fn p8_no_limit_is_passed_and_counts_survive_checkpoints_and_snapshots(
         messages in proptest::collection::vec((0..4u8, 0..6u8, 1..6usize), 0..40),
     ) {
-        let (mut world, checkpoints, mut taken) = (world(), Checkpointed::default(), Vec::new());
+        let mut world = world();
+let checkpoints = Checkpointed::default();
+let mut taken = Vec::new();
         for (n, (credential, sender, recipients)) in (0..).zip(messages) {
             if send(&mut world, n, &account(credential, sender), recipients) == Accepted {
                 taken.push((account(credential, sender), recipients as u32));
@@ -191,7 +201,8 @@ proptest! {
             let delta = world.queue.delta();
             checkpoints.write(delta.rows, delta.gone);
         }
-        let (snapshot, received) = (world.queue.snapshot(), Checkpointed::default());
+        let snapshot = world.queue.snapshot();
+let received = Checkpointed::default();
         received.write(read(snapshot.chunks).0, Vec::new());
         for rows in [checkpoints, received] {
             let mut queue = Queue::default();

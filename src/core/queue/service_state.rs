@@ -101,7 +101,8 @@ pub struct StatePart(pub Vec<StateItem>);
 impl StatePart {
     /// Takes the next part from `items`; `None` at their end.
     pub fn take(items: &mut dyn Iterator<Item = StateItem>) -> Option<StatePart> {
-        let (mut part, mut bytes) = (Vec::new(), 0);
+        let mut part = Vec::new();
+        let mut bytes = 0;
         while bytes < PART_BYTES && part.len() < PART_ITEMS_MAX {
             let Some(item) = items.next() else { break };
             bytes += codec::encode(&item).len();

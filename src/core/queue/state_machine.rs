@@ -181,7 +181,8 @@ impl Queue {
             return Err(CommandResult::Withdrawn);
         }
         let Some(outgoing) = envelope.outgoing() else { return Ok(()) };
-        let (recipients, may_borrow) = (envelope.recipients.len() as u32, self.may_borrow());
+        let recipients = envelope.recipients.len() as u32;
+        let may_borrow = self.may_borrow();
         let fits = self.row_tables.sending.count_accepted(self.tables.now, outgoing, recipients, may_borrow);
         fits.then_some(()).ok_or(CommandResult::OverLimit)
     }
@@ -294,7 +295,9 @@ impl Queue {
             Some(Dsn { id, mut envelope }) if reported.is_some() && !self.has_row(id) => {
                 envelope.extensions.tagged.notice_of = reported.filter(|_| self.fleet().is_some());
                 self.note_owners(&mut envelope);
-                let (size, accepted, bodies) = (body_bytes.into(), (at.term.0, at.index), vec![at.index]);
+                let size = body_bytes.into();
+                let accepted = (at.term.0, at.index);
+                let bodies = vec![at.index];
                 self.insert(at, Message { id, envelope, size, accepted, bodies }, FleetChange::Changed);
             }
             _ => erase.push(at.index),
@@ -341,7 +344,8 @@ impl Queue {
         change: RecordsCommand,
         erase: &mut Vec<LogIndex>,
     ) -> CommandResult {
-        let (id, has_body) = (change.id, change.notice.is_some());
+        let id = change.id;
+        let has_body = change.notice.is_some();
         let forgotten_at = ClusterTime(id.created_at().0 + RECENT_IDS_MS);
         let result = match self.change_result(id) {
             Some(first_result) => first_result,
@@ -393,7 +397,8 @@ impl Queue {
         }
         if let Some((mut envelope, size)) = change.notice {
             self.note_owners(&mut envelope);
-            let (accepted, bodies) = ((at.term.0, at.index), vec![at.index]);
+            let accepted = (at.term.0, at.index);
+            let bodies = vec![at.index];
             self.insert(
                 at,
                 Message { id: change.id, envelope, size, accepted, bodies },
@@ -459,7 +464,8 @@ fn may_be_newer(command: &[u8]) -> bool {
 impl StateMachine for Queue {
     fn attach(&mut self, rows: Arc<dyn RowSource>) {
         let store = |from| MessageStore::with_rows(&rows, from);
-        (self.messages, self.copies) = (store(0), store(COPY_ROWS_FROM));
+        self.messages = store(0);
+        self.copies = store(COPY_ROWS_FROM);
         self.row_tables = RowTables::default();
         self.rows = Some(rows);
     }
@@ -700,7 +706,8 @@ impl StateMachine for Queue {
         let found = found.downcast::<(SmallTables, MessageStore, MessageStore, RowTables)>();
         let (tables, messages, copies, row_tables) = *found.expect("what the reading of this machine found");
         self.row_tables = row_tables;
-        (self.messages, self.copies) = (messages, copies);
+        self.messages = messages;
+        self.copies = copies;
         self.fleet_notes = LeaderNotes::default();
         self.piece_bytes = tables.pieces.values().map(Pieces::bytes).sum();
         self.tables = tables;

@@ -91,7 +91,8 @@ fn p1_an_unknown_tag_is_never_admitted_and_stops_the_node() {
 
 #[test]
 fn p1_routes_survive_their_move_into_rows() {
-    let (mut world, rows) = (World::new(), Checkpointed::default());
+    let mut world = World::new();
+    let rows = Checkpointed::default();
     world.queue.attach(Arc::new(rows.clone()));
     for command in [
         Command::Level { level: 12 },
@@ -102,7 +103,8 @@ fn p1_routes_survive_their_move_into_rows() {
         route("a.example", RouteChange::Remove),
     ] {
         assert_eq!(world.apply(command, 0), CommandResult::Done);
-        let (snapshot, received) = (world.queue.snapshot(), Checkpointed::default());
+        let snapshot = world.queue.snapshot();
+        let received = Checkpointed::default();
         received.write(read(snapshot.chunks).0, Vec::new());
         let delta = world.queue.delta();
         rows.write(delta.rows, delta.gone);

@@ -113,7 +113,8 @@ mod tests {
 
     #[test]
     fn versions_read_each_other_until_a_new_field_is_set() {
-        let (older, newer) = (Older { name: "a".into() }, Newer { name: "a".into(), count: 0 });
+        let older = Older { name: "a".into() };
+        let newer = Newer { name: "a".into(), count: 0 };
         assert_eq!(decode("newer", &encode(&older)), Ok(newer.clone()));
         assert_eq!(decode("older", &encode(&newer)), Ok(older));
         let error = decode::<Older>("older", &encode(&Newer { count: 1, ..newer })).unwrap_err();

@@ -81,7 +81,8 @@ impl Mailbox {
             }
             at
         };
-        let (local, domain) = (&text[..at], &text[at + 1..]);
+        let local = &text[..at];
+        let domain = &text[at + 1..];
         // Some have been given addresses with too many dots. They can be written, if not like this.
         let has_dots = !text.starts_with('"') && local.split('.').any(str::is_empty);
         let local = if has_dots { format!("\"{local}\"") } else { local.to_owned() };
@@ -128,7 +129,8 @@ impl fmt::Display for ReversePath {
 pub fn split_path(text: &str) -> Result<(&str, &str), BadAddress> {
     let inner = text.strip_prefix('<').ok_or(BadAddress::Syntax)?;
     let mut end = None;
-    let (mut quoted, mut escaped) = (false, false);
+    let mut quoted = false;
+    let mut escaped = false;
     for (at, c) in inner.char_indices() {
         match c {
             _ if escaped => escaped = false,
@@ -142,7 +144,8 @@ pub fn split_path(text: &str) -> Result<(&str, &str), BadAddress> {
         }
     }
     let end = end.ok_or(BadAddress::Syntax)?;
-    let (mut path, rest) = (&inner[..end], &inner[end + 1..]);
+    let mut path = &inner[..end];
+    let rest = &inner[end + 1..];
     if path.len() > PATH_BYTES_MAX {
         return Err(BadAddress::TooLong);
     }

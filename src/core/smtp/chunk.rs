@@ -61,7 +61,9 @@ mod tests {
 
     /// Reads a message in chunks of these sizes and then the rest, whose octets come `split` at a time.
     fn read(message: &[u8], chunks: &[usize], split: usize) -> (Vec<u8>, bool, bool) {
-        let (mut reader, mut out, mut from) = (Reader::default(), Vec::new(), 0);
+        let mut reader = Reader::default();
+        let mut out = Vec::new();
+        let mut from = 0;
         for size in chunks.iter().copied().chain([usize::MAX]) {
             let end = from + size.min(message.len() - from);
             reader.begin((end - from) as u64);

@@ -245,7 +245,8 @@ mod tests {
     #[test]
     fn a_last_line_has_an_end() {
         for (message, wire) in [("a", "a\r\n.\r\n"), ("\r\n.", "\r\n..\r\n.\r\n"), ("", ".\r\n")] {
-            let (mut encoder, mut out) = (Encoder::default(), Vec::new());
+            let mut encoder = Encoder::default();
+            let mut out = Vec::new();
             encoder.write(message.as_bytes(), &mut out);
             out.extend_from_slice(encoder.end());
             out.extend_from_slice(b".\r\n");
@@ -254,20 +255,21 @@ mod tests {
     }
 
     proptest! {
-        /// P7: what is sent and received again is the same octets, however it is cut.
-        #[test]
-        fn p7_octets_survive_the_wire(lines in prop::collection::vec("[.a\u{e4} ]{0,6}", 0..12), a: usize, b: usize) {
-            let message: Vec<u8> = lines.iter().flat_map(|l| [l.as_bytes(), b"\r\n"].concat()).collect();
-            let cut = a % (message.len() + 1);
-            let (mut encoder, mut wire) = (Encoder::default(), Vec::new());
-            encoder.write(&message[..cut], &mut wire);
-            encoder.write(&message[cut..], &mut wire);
-            wire.extend_from_slice(encoder.end());
-            wire.extend_from_slice(b".\r\n");
-            let (out, done, used, bare) = decode(&wire, b % (wire.len() + 1));
-            prop_assert!(done && !bare);
-            prop_assert_eq!(used, wire.len());
-            prop_assert_eq!(out, message);
+            /// P7: what is sent and received again is the same octets, however it is cut.
+            #[test]
+            fn p7_octets_survive_the_wire(lines in prop::collection::vec("[.a\u{e4} ]{0,6}", 0..12), a: usize, b: usize) {
+                let message: Vec<u8> = lines.iter().flat_map(|l| [l.as_bytes(), b"\r\n"].concat()).collect();
+                let cut = a % (message.len() + 1);
+                let mut encoder = Encoder::default();
+    let mut wire = Vec::new();
+                encoder.write(&message[..cut], &mut wire);
+                encoder.write(&message[cut..], &mut wire);
+                wire.extend_from_slice(encoder.end());
+                wire.extend_from_slice(b".\r\n");
+                let (out, done, used, bare) = decode(&wire, b % (wire.len() + 1));
+                prop_assert!(done && !bare);
+                prop_assert_eq!(used, wire.len());
+                prop_assert_eq!(out, message);
+            }
         }
-    }
 }

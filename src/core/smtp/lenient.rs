@@ -77,7 +77,8 @@ fn after_display_name(text: &str) -> Option<&str> {
 
 /// Finds the first of `wanted` outside quoted strings.
 fn find_unquoted(text: &str, wanted: &[char]) -> Option<usize> {
-    let (mut quoted, mut escaped) = (false, false);
+    let mut quoted = false;
+    let mut escaped = false;
     for (at, c) in text.char_indices() {
         match c {
             _ if escaped => escaped = false,

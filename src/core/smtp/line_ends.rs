@@ -72,7 +72,8 @@ mod tests {
             let expected =
                 text.replace("\r\r\n", "|").replace("\r\n", "|").replace(['\r', '\n', '|'], "\r\n");
             for size in 1..=length {
-                let (mut reader, mut normalizer) = (chunk::Reader::default(), Normalizer::default());
+                let mut reader = chunk::Reader::default();
+                let mut normalizer = Normalizer::default();
                 let mut message = Vec::new();
                 for part in text.as_bytes().chunks(size) {
                     let from = message.len();
@@ -83,7 +84,8 @@ mod tests {
                 normalizer.finish(&mut message);
                 assert_eq!(message, expected.as_bytes(), "{text:?} in chunks of {size}");
             }
-            let (mut encoder, mut wire) = (data::Encoder::default(), b"\r\n".to_vec());
+            let mut encoder = data::Encoder::default();
+            let mut wire = b"\r\n".to_vec();
             encoder.write(expected.as_bytes(), &mut wire);
             wire.extend_from_slice(encoder.end());
             assert_eq!(memchr::memmem::find(&wire, b"\r\n.\r\n"), None, "{text:?}");

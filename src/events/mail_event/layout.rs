@@ -229,7 +229,8 @@ pub(super) struct Fields<'a>(Vec<(u8, &'a str)>);
 impl<'a> Fields<'a> {
     /// Cuts the fields out of `line`. Returns `None` if `layout` does not fit it.
     pub(super) fn cut(line: &'a str, layout: &str) -> Option<Fields<'a>> {
-        let (mut fields, mut rest) = (Vec::with_capacity(8), layout.get(2..)?);
+        let mut fields = Vec::with_capacity(8);
+        let mut rest = layout.get(2..)?;
         while let Some(letter) = rest.bytes().next() {
             let (start, after) = take_number(rest.get(1..)?)?;
             let (length, after) = take_number(after.strip_prefix('+')?)?;

@@ -40,10 +40,13 @@ impl Lines {
             self.spans.reserve(SPANS);
             self.entries.reserve(LINES);
         }
-        let (text, spans) = (self.text.len(), self.spans.len());
+        let text = self.text.len();
+        let spans = self.spans.len();
         let kind = Writer::new(&mut self.text, &mut self.spans).event(event);
-        let (text, spans) = (text..self.text.len(), spans..self.spans.len());
-        let (is_refusal, owners) = (event.is_refusal(), self.owners.clone());
+        let text = text..self.text.len();
+        let spans = spans..self.spans.len();
+        let is_refusal = event.is_refusal();
+        let owners = self.owners.clone();
         self.entries.push(Entry { service: event.service(), kind, is_refusal, owners, text, spans });
     }
 

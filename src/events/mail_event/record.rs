@@ -84,7 +84,9 @@ impl<'a> Record<'a> {
         {
             return Some(refusal);
         }
-        let (id, text, kind) = (MessageId::parse(self.id()?)?, self.text()?, self.kind());
+        let id = MessageId::parse(self.id()?)?;
+        let text = self.text()?;
+        let kind = self.kind();
         let fields = match self.layout {
             Some(layout) => Fields::cut(self.line, layout),
             None => old_lines::fields(kind, text),
@@ -111,7 +113,8 @@ pub(crate) fn record_end(records: &str, at: usize) -> usize {
     if records.len() <= at {
         return records.len();
     }
-    let (mut end, mut last) = (0, None);
+    let mut end = 0;
+    let mut last = None;
     for (record, text) in Record::all(records) {
         let goes_on = record.kind() != Kind::RefusedRecipient
             && last.is_some()
@@ -120,7 +123,8 @@ pub(crate) fn record_end(records: &str, at: usize) -> usize {
         if end > at && !goes_on {
             return end;
         }
-        (end, last) = (text.as_ptr().addr() - records.as_ptr().addr() + text.len(), record.id());
+        end = text.as_ptr().addr() - records.as_ptr().addr() + text.len();
+        last = record.id();
     }
     records.len()
 }

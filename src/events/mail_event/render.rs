@@ -339,7 +339,8 @@ impl<'a> Writer<'a> {
     }
 
     fn decision(&mut self, decider: Decider<'_>, reply: &str) -> &mut Self {
-        let (start, mut chars_max) = (self.text.len(), TEXT_CHARS_MAX);
+        let start = self.text.len();
+        let mut chars_max = TEXT_CHARS_MAX;
         match decider {
             Decider::Delivery => {}
             Decider::Lifetime => _ = self.field("", Key::Expiry, EXPIRY_PREFIX),
@@ -396,7 +397,8 @@ fn printable(text: &str) -> Printable<'_> {
 /// Finds the `>` that closes a Message-ID; `text` starts after the `<`. A quoted `>` is part of the
 /// Message-ID (RFC 5322 §4.5.4).
 fn closing_bracket(text: &str) -> usize {
-    let (mut quoted, mut escaped) = (false, false);
+    let mut quoted = false;
+    let mut escaped = false;
     for (at, octet) in text.bytes().enumerate() {
         match octet {
             _ if escaped => escaped = false,

@@ -30,7 +30,8 @@ fn attempt<'a>(to: &'a str, status: Status, decider: Decider<'a>, reply: &'a str
 }
 
 fn refused<'a>(reply: &'a str, sender: &'a str, recipient: &'a str) -> MailEvent<'a> {
-    let (sender, recipient) = (Some(sender.into()), Some(recipient.into()));
+    let sender = Some(sender.into());
+    let recipient = Some(recipient.into());
     let envelope = Some(RefusedEnvelope { sender, recipient, is_encrypted: true, helo: "pc" });
     Refused {
         client: client(),
@@ -43,9 +44,12 @@ fn refused<'a>(reply: &'a str, sender: &'a str, recipient: &'a str) -> MailEvent
 
 /// Lists the events of the golden file, in its order.
 fn examples() -> Vec<MailEvent<'static>> {
-    let (id, client, relay, session) =
-        (ID, client(), relay(), "TLSv1.3 with cipher TLS13_AES_256_GCM_SHA384");
-    let (sender, to) = (Address::from("s@o.example"), "r@d.example");
+    let id = ID;
+    let client = client();
+    let relay = relay();
+    let session = "TLSv1.3 with cipher TLS13_AES_256_GCM_SHA384";
+    let sender = Address::from("s@o.example");
+    let to = "r@d.example";
     let envelope =
         |sender| Some(RefusedEnvelope { sender, recipient: None, is_encrypted: false, helo: "pc" });
     let refusal = |stage, reason, envelope, command| Refused { client, stage, reason, envelope, command };
@@ -168,7 +172,8 @@ fn later_examples() -> Vec<MailEvent<'static>> {
 
 /// Returns the service and line of `event`, its JSON, and its record with the time 7.
 fn render(event: &MailEvent<'_>) -> (String, Value, String) {
-    let (mut lines, mut record) = (Lines::default(), String::new());
+    let mut lines = Lines::default();
+    let mut record = String::new();
     // The second line of a buffer shows whether places count from the line's start.
     lines.push(&Removed { id: ID });
     lines.push(event);

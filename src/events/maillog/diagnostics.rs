@@ -27,7 +27,8 @@ pub fn start() -> io::Result<()> {
     spool.switch_to(Output { out: Box::new(io::stderr()), notice: Box::new(notice), on_failure: |_| {} })?;
     drop(SPOOL.set(spool));
     std::panic::set_hook(Box::new(|panic| {
-        let (thread, stack) = (std::thread::current(), Backtrace::capture());
+        let thread = std::thread::current();
+        let stack = Backtrace::capture();
         let stack =
             if stack.status() == BacktraceStatus::Captured { format!("\n{stack}") } else { String::new() };
         line(&format!("thread '{}' {panic}{stack}", thread.name().unwrap_or("<unnamed>")));

@@ -72,7 +72,8 @@ impl MailLog {
     /// If the new output cannot be opened; the old one stays in use.
     pub fn reopen(&self, name: &str, format: LogFormat, output: &LogOutput) -> io::Result<()> {
         let style = Style::new(&lock(&self.style).node, name, format, output);
-        let ((tell, told), output) = (mpsc::channel(), output.clone());
+        let (tell, told) = mpsc::channel();
+        let output = output.clone();
         std::thread::Builder::new()
             .name("reopen".into())
             .spawn(move || drop(tell.send(sink::open(&output))))?;
@@ -84,7 +85,8 @@ impl MailLog {
     fn switch_to(&self, style: Style, out: Box<dyn io::Write + Send>) -> io::Result<()> {
         let notice_style = style.clone();
         let notice = Box::new(move |count| {
-            let (mut lines, mut text) = (Lines::default(), String::new());
+            let mut lines = Lines::default();
+            let mut text = String::new();
             lines.push(&MailEvent::LinesDropped { count });
             notice_style.format(&mut text, (clock::wall(), 0), lines.iter());
             text
@@ -193,7 +195,8 @@ impl Batch<'_> {
 
     /// Hands the events to the journal and the spool.
     fn hand_over(&self) {
-        let (now, count) = (clock::wall(), self.lines.iter().len());
+        let now = clock::wall();
+        let count = self.lines.iter().len();
         let (then, early) = self.earlier.unwrap_or((now, 0));
         let parts = [(then, 0..early), (now, early..count)].into_iter().filter(|(_, part)| !part.is_empty());
         let parts = parts.map(|(time, part)| (time, self.lines.iter().take(part.end).skip(part.start)));
@@ -244,7 +247,8 @@ mod tests {
     }
 
     fn recorded(format: LogFormat) -> (MailLog, Arc<Mutex<Vec<String>>>) {
-        let (log, writes) = (MailLog::discarding("n"), Arc::new(Mutex::default()));
+        let log = MailLog::discarding("n");
+        let writes = Arc::new(Mutex::default());
         let style = Style::new("n", "holdfast", format, &LogOutput::Stderr);
         log.switch_to(style, Box::new(Writes(writes.clone()))).unwrap();
         (log, writes)
@@ -254,7 +258,8 @@ mod tests {
     async fn no_session_goes_on_before_its_lines_are_written() {
         let (log, writes) = recorded(LogFormat::Postfix);
         let session = async |number: u64| {
-            let (id, mut batch) = (MessageId(number.into()), log.batch(number));
+            let id = MessageId(number.into());
+            let mut batch = log.batch(number);
             batch.add(&MailEvent::Removed { id });
             batch.write_shared().await;
             assert!(lock(&writes).concat().contains(&format!("[{number}]: {id}: removed\n")), "{id}");
@@ -269,7 +274,8 @@ mod tests {
         let postfix = "1970-01-01T00:00:00.000+00:00 n holdfast/erase[7]: 0000000000000001: erased, lag=0.5";
         let json = r#"{"id":"0000000000000001","lag":"0.5","line":"0000000000000001: erased, lag=0.5","name":"holdfast","node":"n","pid":7,"service":"erase","time":"1970-01-01T00:00:00.000+00:00"}"#;
         for (format, expected) in [(LogFormat::Postfix, postfix), (LogFormat::Json, json)] {
-            let (id, (log, writes)) = (MessageId(1), recorded(format));
+            let id = MessageId(1);
+            let (log, writes) = recorded(format);
             let mut batch = log.batch(7);
             batch.add(&MailEvent::Erased { id, lag_s: 0.5 });
             batch.add(&MailEvent::Connection { id, tls: None });
@@ -291,8 +297,8 @@ mod tests {
         let path = dir.path().join("log");
         let mut buffer = [0; 200];
         let mut daemon = UnixDatagram::bind(&path).unwrap();
-        let (log, style) =
-            (MailLog::discarding("n"), Style::new("n", "holdfast", LogFormat::Postfix, &LogOutput::Syslog));
+        let log = MailLog::discarding("n");
+        let style = Style::new("n", "holdfast", LogFormat::Postfix, &LogOutput::Syslog);
         log.switch_to(style, Box::new(Syslog::open(&path).unwrap())).unwrap();
         for start in 0..2 {
             let mut batch = log.batch(7);

@@ -36,7 +36,8 @@ impl Style {
         (time, number): (DateTime<Utc>, u64),
         lines: impl Iterator<Item = Line<'a>>,
     ) {
-        let (time, session) = (time.to_rfc3339_opts(SecondsFormat::Millis, false), number.to_string());
+        let time = time.to_rfc3339_opts(SecondsFormat::Millis, false);
+        let session = number.to_string();
         for line in lines.filter(|line| line.service != Service::Trace) {
             let service = line.service.word();
             if self.format == LogFormat::Json {

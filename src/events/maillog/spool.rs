@@ -77,10 +77,14 @@ impl Spool {
             return Err(io::Error::other("too many earlier outputs are still blocked; restart the node"));
         }
         self.block_until_written();
-        let (shared, mut state) = (self.0.clone(), lock(&self.0.state));
+        let shared = self.0.clone();
+        let mut state = lock(&self.0.state);
         let writer = state.writer + 1;
         std::thread::Builder::new().name("output".into()).spawn(move || shared.serve(writer, output))?;
-        (state.writer, state.writing_since, state.slow_writes, state.failure) = (writer, None, 0, None);
+        state.writer = writer;
+        state.writing_since = None;
+        state.slow_writes = 0;
+        state.failure = None;
         self.0.has_work.notify_all();
         Ok(())
     }
@@ -106,7 +110,8 @@ impl Spool {
     /// Has the lines so far written. Returns their number of appends, if a caller may wait for them.
     pub(super) fn wake(&self) -> Option<u64> {
         let mut state = lock(&self.0.state);
-        let (appended, finished) = (state.appended, state.finished);
+        let appended = state.appended;
+        let finished = state.finished;
         let is_worth_waiting = finished < appended && state.slow_writes < SLOW_WRITES_MAX;
         if finished < appended && std::mem::take(&mut state.is_writer_asleep) {
             drop(state);
@@ -159,7 +164,8 @@ impl Shared {
     /// Writes for as long as thread number `writer` serves the present output.
     fn serve(&self, writer: u64, mut output: Output) {
         // `unreported` counts the lines that failed writes have lost.
-        let (mut batch, mut unreported) = (String::new(), 0);
+        let mut batch = String::new();
+        let mut unreported = 0;
         loop {
             let mut state = self.wait_for_work(writer, unreported > 0);
             if state.writer != writer {
@@ -168,8 +174,9 @@ impl Shared {
                 return self.has_work.notify_all();
             }
             std::mem::swap(&mut batch, &mut state.waiting);
-            let (appended, gap_lines, began) =
-                (state.appended, std::mem::take(&mut state.gap_lines), clock::now());
+            let appended = state.appended;
+            let gap_lines = std::mem::take(&mut state.gap_lines);
+            let began = clock::now();
             state.writing_since = Some(began);
             drop(state);
 
@@ -186,7 +193,8 @@ impl Shared {
             }
             let is_slow = clock::now().duration_since(began) >= SLOW_WRITE;
             state.slow_writes = if is_slow { SLOW_WRITES_MAX.min(state.slow_writes + 1) } else { 0 };
-            (state.finished, state.writing_since) = (appended, None);
+            state.finished = appended;
+            state.writing_since = None;
             let earlier =
                 std::mem::replace(&mut state.failure, result.as_ref().err().map(ToString::to_string));
             drop(state);
@@ -251,9 +259,10 @@ mod tests {
     }
 
     fn gate(spool: &Spool) -> (mpsc::Receiver<String>, mpsc::Sender<io::Result<()>>) {
-        let ((writes, written), (allow, results)) = (mpsc::channel(), mpsc::channel());
-        let (out, notice) =
-            (Box::new(Gated { writes, results }), Box::new(|count| format!("{count} dropped\n")));
+        let (writes, written) = mpsc::channel();
+        let (allow, results) = mpsc::channel();
+        let out = Box::new(Gated { writes, results });
+        let notice = Box::new(|count| format!("{count} dropped\n"));
         spool.switch_to(Output { out, notice, on_failure: |_| {} }).unwrap();
         (written, allow)
     }

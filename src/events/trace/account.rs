@@ -30,11 +30,13 @@ pub fn account<'a>(id: MessageId, events: impl IntoIterator<Item = (Time, MailEv
                 account.message_id = (value != "<>").then(|| value.into())
             }
             MailEvent::Active { sender, size_bytes, .. } => {
-                (account.sender, account.size) = (Some(sender.to_string()), Some(size_bytes));
+                account.sender = Some(sender.to_string());
+                account.size = Some(size_bytes);
                 connection = None;
             }
             MailEvent::Summary { sender, size_bytes, .. } => {
-                (account.sender, account.size) = (Some(sender.to_string()), Some(size_bytes));
+                account.sender = Some(sender.to_string());
+                account.size = Some(size_bytes);
             }
             MailEvent::Envelope { greeting, recipients, .. } => {
                 account.author = greeting.and_then(|it| it.author).map(String::from).or(account.author);
@@ -48,7 +50,8 @@ pub fn account<'a>(id: MessageId, events: impl IntoIterator<Item = (Time, MailEv
             }
             // A refused message has no other record.
             MailEvent::Judged { result, .. } => {
-                (account.sender, account.size) = (Some(result.sender.to_string()), Some(result.size_bytes));
+                account.sender = Some(result.sender.to_string());
+                account.size = Some(result.size_bytes);
                 account.message_id = (result.message_id != "<>").then(|| result.message_id.into());
                 // A note, because older command lines would drop a new field from what is signed.
                 let note =
@@ -101,7 +104,8 @@ fn step(event: &MailEvent<'_>, tls: Option<&str>) -> Step {
         },
         MailEvent::CreatedByPanel { .. } => Step::Created { about: String::new() },
         MailEvent::Durable { ref nodes, power, network, index, copies, .. } => {
-            let (nodes, copies) = (nodes.clone(), copies.map(String::from));
+            let nodes = nodes.clone();
+            let copies = copies.map(String::from);
             Step::Durable { nodes, power: power.into(), network: network.into(), index, copies }
         }
         MailEvent::CopyKept { from, ref nodes, .. } => {

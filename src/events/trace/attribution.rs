@@ -21,7 +21,8 @@ pub trait Ownership: Send {
 
 /// Returns `records` with the owners of their recipients.
 pub(super) fn attribute(records: &str, ownership: &dyn Ownership, tally: &mut Tally) -> String {
-    let (mut out, mut known) = (String::with_capacity(records.len() * 9 / 8), BTreeMap::new());
+    let mut out = String::with_capacity(records.len() * 9 / 8);
+    let mut known = BTreeMap::new();
     // The `Connection` of a transaction precedes its attempts.
     let mut encrypted = None;
     for (record, text) in Record::all(records) {

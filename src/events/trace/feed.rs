@@ -121,7 +121,8 @@ impl Feed {
         let lost = if result.is_err() { Record::all(records).count() as u64 } else { 0 };
         let pending = &mut lock(&self.parts)[part as usize];
         pending.dropped_lines += lost;
-        (pending.writing_since, pending.failure) = (None, result.err().map(|error| error.to_string()));
+        pending.writing_since = None;
+        pending.failure = result.err().map(|error| error.to_string());
     }
 
     /// Describes the journal without touching its files.

@@ -50,7 +50,8 @@ pub(super) struct JournalFile {
 impl JournalFile {
     fn at(path: PathBuf) -> Option<JournalFile> {
         let (number, begun) = path.file_name()?.to_str()?.strip_suffix(".journal")?.split_once('-')?;
-        let (number, begun) = (u64::from(number.parse::<u32>().ok()?), Time(begun.parse().ok()?));
+        let number = u64::from(number.parse::<u32>().ok()?);
+        let begun = Time(begun.parse().ok()?);
         let metadata = path.symlink_metadata().ok().filter(fs::Metadata::is_file)?;
         let written = begun.max(DateTime::<Utc>::from(metadata.modified().ok()?).into());
         Some(JournalFile { path, number, begun, written, bytes: metadata.len() })
@@ -80,7 +81,8 @@ impl JournalFile {
         if old.read_exact_at(&mut header, 0).is_err() || frame::key_of(&header) == keys.active_key() {
             return Ok(());
         }
-        let (codec, mut bytes) = (Codec { keys, file: self.number }, Vec::new());
+        let codec = Codec { keys, file: self.number };
+        let mut bytes = Vec::new();
         for content in self.read(keys, self.written)? {
             match content {
                 Content::Records(time, records) => codec.put_records(time, &records, &mut bytes),
@@ -234,7 +236,8 @@ impl Files {
     /// Keeps `gap` for the next write. Returns false if it only extends a known one.
     pub(super) fn note_gap(&mut self, gap: Gap) -> bool {
         if let Some(known) = self.unwritten_gaps.iter_mut().find(|known| known.cause == gap.cause) {
-            (known.from, known.to) = (known.from.min(gap.from), known.to.max(gap.to));
+            known.from = known.from.min(gap.from);
+            known.to = known.to.max(gap.to);
             return false;
         }
         self.unwritten_gaps.push(gap);
@@ -286,7 +289,8 @@ impl Files {
         loop {
             self.begin_file_if_due(now)?;
             let (open, file) = self.open.as_ref().zip(self.list.back_mut()).expect("a file was begun");
-            let (codec, mut bytes) = (Codec { keys: &self.keys, file: file.number }, Vec::new());
+            let codec = Codec { keys: &self.keys, file: file.number };
+            let mut bytes = Vec::new();
             self.unwritten_gaps.iter().for_each(|gap| codec.put_gap(gap, &mut bytes));
             let (part, rest) = records.split_at(record_end(records, FRAME_BYTES));
             if !part.is_empty() {
@@ -297,7 +301,8 @@ impl Files {
             }
             // Writes at an offset, so that the next write covers the remains of a failed one.
             open.write_all_at(&bytes, file.bytes)?;
-            (file.bytes, file.written) = (file.bytes + bytes.len() as u64, now);
+            file.bytes = file.bytes + bytes.len() as u64;
+            file.written = now;
             self.unwritten_gaps.clear();
             self.unsynced_since.get_or_insert(now);
             records = rest;

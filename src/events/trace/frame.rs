@@ -62,7 +62,8 @@ impl Codec<'_> {
 
     /// Decodes a file that was written between `from` and `to`.
     pub(super) fn decode(&self, mut bytes: &[u8], mut from: Time, to: Time) -> Vec<Content> {
-        let (mut contents, mut unreadable) = (Vec::new(), None);
+        let mut contents = Vec::new();
+        let mut unreadable = None;
         while !bytes.is_empty() {
             let Some(frame) = Frame::parse(bytes) else {
                 unreadable.get_or_insert(GapCause::Damage);

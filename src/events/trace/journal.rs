@@ -70,7 +70,8 @@ impl Journal {
     /// at-rest key are encrypted with it first.
     pub fn open(data_dir: &Path, keys: Keyring, retention: TraceSection, reserve_bytes: u64) -> Journal {
         let open = |dir: &str, parts| {
-            let (dir, now) = (data_dir.join(dir), clock::wall().into());
+            let dir = data_dir.join(dir);
+            let now = clock::wall().into();
             let mut files = Files::open(dir, keys.clone(), retention.clone(), reserve_bytes, now);
             files.size_parts = parts;
             (files, String::new())
@@ -150,7 +151,8 @@ impl Journal {
     /// Writes the waiting lines. Blocks.
     pub fn flush(&self) {
         let Writer { parts, ownership } = &mut *lock(&self.writer);
-        let (now, retention) = (clock::wall().into(), lock(&self.new_retention).take());
+        let now = clock::wall().into();
+        let retention = lock(&self.new_retention).take();
         let mut ownership = ownership.as_mut().and_then(|it| it.begin_batch().then_some(it));
         for (part, (files, records)) in Part::ALL.into_iter().zip(&mut *parts) {
             if let Some(from) = self.feed.take(part, records) {
@@ -185,8 +187,8 @@ impl Journal {
 
     /// Returns the counts that this node offers, given the last stored serial of each node. Blocks.
     pub fn offer_counts(&self, stored: &[u64]) -> Option<Offer> {
-        let (mut file, serial) =
-            (self.tally_file(), u64::from(clock::random()) << 32 | u64::from(clock::random()));
+        let mut file = self.tally_file();
+        let serial = u64::from(clock::random()) << 32 | u64::from(clock::random());
         let are_new = lock(&self.tally).advance(stored, serial);
         if are_new {
             file.save(&self.tally);

@@ -44,7 +44,8 @@ impl Outline {
                 ClusterState::Closed => "closed",
                 ClusterState::Lost => LOST,
             };
-            let (name, cluster) = (member.name.clone(), member.cluster_id.clone());
+            let name = member.name.clone();
+            let cluster = member.cluster_id.clone();
             Some(OutlinedCluster { number: *number, name, cluster, state: state.into() })
         };
         let members = &table.roster.members;

@@ -18,7 +18,8 @@ const DATA_URL: &str = "data:application/json;base64,";
 
 /// Renders the page.
 pub fn render(receipt: &Receipt) -> String {
-    let (inquiry, stories) = (&receipt.inquiry, stories::of(receipt));
+    let inquiry = &receipt.inquiry;
+    let stories = stories::of(receipt);
     let cluster = receipt.statements().next().map_or("", |statement| &statement.cluster);
     let issued = receipt.statements().map(|statement| statement.made_at).max().unwrap_or_default();
     let is_search = MessageId::parse(&inquiry.query).is_none();

@@ -41,7 +41,8 @@ impl Receipt {
 
     /// Returns the part of a fleet's receipt that `asked` has answered, without signatures.
     pub(super) fn part_of(&self, asked: &AskedCluster) -> Receipt {
-        let (nodes, absent) = (asked.nodes.clone(), asked.absent.clone());
+        let nodes = asked.nodes.clone();
+        let absent = asked.absent.clone();
         let inquiry = Inquiry { nodes, absent, clusters: Vec::new(), ..self.inquiry.clone() };
         let statements = self.statements().filter(|statement| statement.cluster == asked.cluster);
         let answers = statements.map(|it| Answer { statement: it.clone(), ..Answer::default() }).collect();

@@ -84,7 +84,8 @@ impl Journal {
         let window = Window { since, until: Time(u64::MAX), deadline: clock::after(SEARCH_TIMEOUT) };
         let (_searching, mut ids, mut refusals) = (lock(&self.searching), BTreeSet::new(), BTreeSet::new());
         let coverage = self.read(window, &|batch| query.may_match(batch), &mut |record| {
-            let (kind, is_id) = (record.kind(), matches!(query, Query::Id(_)));
+            let kind = record.kind();
+            let is_id = matches!(query, Query::Id(_));
             let may_name = kind.names_recipients()
                 || matches!(kind, Kind::MessageIdHeader | Kind::Active | Kind::Summary);
             let Some(event) = (is_id || may_name).then(|| record.event()).flatten() else { return };
@@ -145,7 +146,8 @@ impl Journal {
             ids.iter().map(|id| (*id, Collected::default())).collect();
         let may_match =
             |batch: &str| ids.len() > PREFILTER_IDS_MAX || words.iter().any(|id| contains(batch, id));
-        let (mut bytes, bytes_max) = (0, sight.map_or(ANSWER_BYTES_MAX, |_| CUSTOMER_BYTES_MAX));
+        let mut bytes = 0;
+        let bytes_max = sight.map_or(ANSWER_BYTES_MAX, |_| CUSTOMER_BYTES_MAX);
         let coverage = self.read(window, &may_match, &mut |record| {
             // Ids sort as their words do.
             let is_asked =

@@ -105,7 +105,8 @@ pub(super) fn check_bytes(
     answer: &Answer,
     trusted: &[CertificateDer<'static>],
 ) -> anyhow::Result<Fingerprint> {
-    let (node, chain) = (answer.statement.node, chain_of(answer));
+    let node = answer.statement.node;
+    let chain = chain_of(answer);
     let changed = || format!("the signature of node {node} does not match: the {document} was changed");
     let leaf =
         chain.first().and_then(|der| webpki::EndEntityCert::try_from(der).ok()).with_context(changed)?;

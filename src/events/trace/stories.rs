@@ -46,7 +46,8 @@ pub fn search_limits(receipt: &Receipt) -> Vec<String> {
     if !receipt.inquiry.is_of_fleet() {
         return story::search_limits(receipt);
     }
-    let (since, mut limits) = (receipt.inquiry.since.unwrap_or_default(), Vec::new());
+    let since = receipt.inquiry.since.unwrap_or_default();
+    let mut limits = Vec::new();
     for part in parts(receipt).iter().filter(|part| part.was_member_after(since)) {
         limits.extend(part.limits(&story::search_limits));
     }

@@ -326,7 +326,8 @@ fn recipients(accounts: &[(u64, &Account)], events: &[NodeEvent]) -> Vec<Recipie
     let decide = |recipient: &mut RecipientStory, state, detail| {
         recipient.hand_offs += usize::from(state == Outcome::Delivered);
         if recipient.state != Outcome::Delivered && state != Outcome::Unknown {
-            (recipient.state, recipient.detail) = (state, detail);
+            recipient.state = state;
+            recipient.detail = detail;
         }
     };
     let outcome = |status: &str| match status {
@@ -399,7 +400,8 @@ pub(super) fn missing_steps(story: &Story) -> Vec<String> {
 
 /// Names the nodes of one cluster that have left, are out of date, or have shortened their account.
 pub(super) fn missing_nodes(receipt: &Receipt, copies: &[NodeCopy], accounts: &Accounts<'_>) -> Vec<String> {
-    let (mut missing, members) = (Vec::new(), members(receipt));
+    let mut missing = Vec::new();
+    let members = members(receipt);
     // A log store speaks for a silent cluster, and does not know its members.
     let is_from_store = receipt.answers.iter().all(|it| it.statement.members.is_empty());
     for NodeCopy { node, state, .. } in copies.iter().filter(|_| !is_from_store) {

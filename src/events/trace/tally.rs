@@ -127,7 +127,8 @@ impl Tally {
     }
 
     fn hour_of(&mut self, customer: &str, domain: &str, unix_ms: u64) -> Option<&mut Counts> {
-        let (hours, hour) = (&mut self.of(customer, domain)?.hours, unix_ms / 1000 / HOUR_S);
+        let hours = &mut self.of(customer, domain)?.hours;
+        let hour = unix_ms / 1000 / HOUR_S;
         (hours.len() < ENTRIES_MAX || hours.contains_key(&hour)).then(|| hours.entry(hour).or_default())
     }
 
@@ -199,8 +200,12 @@ mod tests {
     #[test]
     fn each_saved_count_is_stored_once_whenever_the_node_or_the_leader_dies() {
         for seed in 0..200u32 {
-            let (mut tally, mut file, mut serials) = (Tally::default(), None, Vec::new());
-            let (mut saved, mut unsaved, mut stored) = (0, 0, 0);
+            let mut tally = Tally::default();
+            let mut file = None;
+            let mut serials = Vec::new();
+            let mut saved = 0;
+            let mut unsaved = 0;
+            let mut stored = 0;
             for step in 0..400u32 {
                 let random =
                     if step < 300 { crc32fast::hash(format!("{seed}/{step}").as_bytes()) } else { 7 };
@@ -217,7 +222,9 @@ mod tests {
                     0 => {}
                 }
                 if saves && let Some(json) = tally.take_changes() {
-                    (file, saved, unsaved) = (json, saved + unsaved, 0);
+                    file = json;
+                    saved = saved + unsaved;
+                    unsaved = 0;
                 }
                 if let Some(offer) = tally.offer().filter(|it| random % 8 > 5 && serials != [it.serial]) {
                     stored += offer.domains.iter().map(|it| it.2.hours[&0].get(Measure::Sent)).sum::<u64>();

@@ -38,7 +38,8 @@ pub(super) struct TallyFile {
 impl TallyFile {
     /// Opens the file in the journal's `dir`. A missing or unreadable one has no counts.
     pub(super) fn open(dir: &Path, keys: Keyring, reserve_bytes: u64) -> (TallyFile, Tally) {
-        let (dir, due) = (dir.into(), clock::now());
+        let dir = dir.into();
+        let due = clock::now();
         let mut file = TallyFile {
             dir,
             keys,
@@ -83,7 +84,8 @@ impl TallyFile {
         if let Some(Err(error)) = written.as_ref().filter(|_| !self.has_failed) {
             tracing::warn!(%error, "counts are not saved, so a restart would lose those that wait");
         }
-        (self.has_failed, self.is_outdated) = (matches!(written, Some(Err(_))), false);
+        self.has_failed = matches!(written, Some(Err(_)));
+        self.is_outdated = false;
         if !matches!(written, Some(Ok(()))) {
             drop(fs::remove_file(self.path().with_extension("new")));
             self.is_outdated = fs::remove_file(self.path()).is_err() && self.path().exists();
@@ -94,7 +96,8 @@ impl TallyFile {
     }
 
     fn write(&self, json: &str) -> io::Result<()> {
-        let (mut bytes, new) = (Vec::new(), self.path().with_extension("new"));
+        let mut bytes = Vec::new();
+        let new = self.path().with_extension("new");
         self.codec().put_records(clock::wall().into(), json, &mut bytes);
         require_room(&self.dir, bytes.len(), self.reserve_bytes)?;
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;

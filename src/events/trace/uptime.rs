@@ -124,7 +124,8 @@ mod tests {
 
     #[test]
     fn only_a_second_without_any_node_is_an_outage() {
-        let (dir, mut own) = (tempfile::tempdir().unwrap(), Uptime::default());
+        let dir = tempfile::tempdir().unwrap();
+        let mut own = Uptime::default();
         let path = dir.path().join("uptime");
         for second in [10, 10, 11, 20, 21, 5] {
             own.mark(second).inspect(|first| own.write(*first, &path).unwrap());

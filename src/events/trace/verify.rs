@@ -108,7 +108,8 @@ pub fn verify(file: &[u8], trust: &Trust) -> anyhow::Result<Verified> {
 
 /// True if each node that the inquiry lists has made one statement, and no other node has.
 fn has_the_asked_statements(receipt: &Receipt) -> bool {
-    let (inquiry, mut statements) = (&receipt.inquiry, receipt.statements());
+    let inquiry = &receipt.inquiry;
+    let mut statements = receipt.statements();
     let is_rising = |nodes: &[u64]| nodes.is_sorted_by(|a, b| a < b);
     if !inquiry.is_of_fleet() {
         let nodes: Vec<u64> = statements.map(|statement| statement.node).collect();

@@ -28,7 +28,8 @@ const ATTRIBUTE_HEAD_BYTES: usize = 9;
 /// Adds as much of a deflate stream to the file `name` in `out` as the search needs. True at the stream's end.
 fn unpack(search: &mut Search<'_>, name: &str, packed: &mut Reader<'_>, out: &mut Vec<u8>) -> Option<bool> {
     let flags = TINFL_FLAG_USING_NON_WRAPPING_OUTPUT_BUF | TINFL_FLAG_STOP_ON_BLOCK_BOUNDARY;
-    let (mut state, mut length) = (Box::<DecompressorOxide>::default(), out.len());
+    let mut state = Box::<DecompressorOxide>::default();
+    let mut length = out.len();
     out.resize(length + HEAD_BYTES, 0);
     loop {
         let (status, read, written) = decompress(&mut state, packed.0, out, length, flags);
@@ -63,7 +64,8 @@ fn zip_without_directory(search: &mut Search<'_>, bytes: &[u8]) -> Option<()> {
 /// True if there are more headers outside the listed `files` than these have.
 fn has_unlisted_files(bytes: &[u8], mut files: Vec<(u64, u64)>) -> bool {
     files.sort_unstable();
-    let (mut from, mut headers) = (0, 0);
+    let mut from = 0;
+    let mut headers = 0;
     for (start, end) in files.iter().map(|it| (it.0 as usize, it.1 as usize)).chain([(bytes.len(), 0)]) {
         headers += memmem::find_iter(bytes.get(from..start).unwrap_or_default(), LOCAL_HEADER).count();
         from = from.max(end);
@@ -135,7 +137,8 @@ fn gzip_header(search: &mut Search<'_>, reader: &mut Reader<'_>) -> Option<()> {
 /// Opens a gzip file, whose members together are one file.
 pub(super) fn gzip(search: &mut Search<'_>, file: &File<'_>, open: Open<'_>) -> Option<()> {
     let name = file.name.rsplit_once('.').map_or("", |it| it.0);
-    let (mut reader, mut content) = (Reader(file.content), Vec::new());
+    let mut reader = Reader(file.content);
+    let mut content = Vec::new();
     loop {
         gzip_header(search, &mut reader)?;
         let has_ended = unpack(search, name, &mut reader, &mut content)?;
@@ -147,7 +150,8 @@ pub(super) fn gzip(search: &mut Search<'_>, file: &File<'_>, open: Open<'_>) -> 
 }
 
 pub(super) fn tar(search: &mut Search<'_>, bytes: &[u8], open: Open<'_>) -> Option<()> {
-    let (mut reader, mut announced) = (Reader(bytes), None);
+    let mut reader = Reader(bytes);
+    let mut announced = None;
     while let Some(header) = reader.take(512).filter(|it| it[0] != 0) {
         search.count_file()?;
         let size = u64::from_str_radix(until_nul(&header[124..136]).trim(), 8).ok()?;
@@ -191,7 +195,8 @@ fn values<'a>(properties: &'a [u8], tag: &[u8; 4]) -> Vec<&'a [u8]> {
 
 /// Opens Outlook's `winmail.dat` (MS-OXTNEF).
 pub(super) fn tnef(search: &mut Search<'_>, bytes: &[u8], open: Open<'_>) -> Option<()> {
-    let (mut reader, mut name) = (Reader(bytes.get(6..)?), String::new());
+    let mut reader = Reader(bytes.get(6..)?);
+    let mut name = String::new();
     // Some programs add a line break.
     while reader.0.len() > 2 {
         search.count_file()?;

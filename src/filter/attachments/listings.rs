@@ -24,7 +24,9 @@ pub(super) fn rar(search: &mut Search<'_>, bytes: &[u8]) -> Option<()> {
 
 /// Reads one block. Returns false after the last one that can be read.
 fn block_of_rar4(search: &mut Search<'_>, reader: &mut Reader<'_>) -> Option<bool> {
-    let (kind, flags, size) = (reader.take(3)?[2], reader.number(2)?, reader.number(2)?);
+    let kind = reader.take(3)?[2];
+    let flags = reader.number(2)?;
+    let size = reader.number(2)?;
     let header = reader.take(size.checked_sub(7)?)?;
     let has_data = matches!(kind, 0x74 | 0x7a) || flags & 0x8000 != 0;
     reader.take(if has_data { Reader(header).number(4)? } else { 0 })?;
@@ -48,14 +50,19 @@ fn block_of_rar4(search: &mut Search<'_>, reader: &mut Reader<'_>) -> Option<boo
 fn block_of_rar5(search: &mut Search<'_>, reader: &mut Reader<'_>) -> Option<bool> {
     let size = reader.take(4).and(reader.leb128())?;
     let mut header = Reader(reader.take(size)?);
-    let (kind, flags) = (header.leb128()?, header.leb128()?);
+    let kind = header.leb128()?;
+    let flags = header.leb128()?;
     let extra_bytes = if flags & 1 != 0 { header.leb128()? } else { 0 };
     reader.take(if flags & 2 != 0 { header.leb128()? } else { 0 })?;
     match kind {
         2 => {
-            let (flags, _size, _attributes) = (header.leb128()?, header.leb128()?, header.leb128()?);
+            let flags = header.leb128()?;
+            let _size = header.leb128()?;
+            let _attributes = header.leb128()?;
             header.take(2 * (flags & 2) + (flags & 4))?;
-            let (_method, _system, length) = (header.leb128()?, header.leb128()?, header.leb128()?);
+            let _method = header.leb128()?;
+            let _system = header.leb128()?;
+            let length = header.leb128()?;
             let name = until_nul(header.take(length)?);
             let mut extra = Reader(header.take(extra_bytes)?);
             while let Some(record) = extra.leb128().and_then(|size| extra.take(size)) {
@@ -88,7 +95,8 @@ fn unpack_header(search: &mut Search<'_>, mut info: Reader<'_>, streams: &[u8]) 
     search.spend((unpacked + size.min(HEADER_BYTES_MAX)) as usize)?;
     let mut streams = Reader(streams);
     let packed = streams.take(offset).and(streams.take(size))?;
-    let (dictionary, mut header) = (unpacked.max(4096) as u32, Vec::new());
+    let dictionary = unpacked.max(4096) as u32;
+    let mut header = Vec::new();
     let reader: Box<dyn Read> = match properties {
         [_] => Box::new(Lzma2Reader::new(packed, dictionary, None)),
         _ => Box::new(LzmaReader::new_with_props(packed, unpacked, properties[0], dictionary, None).ok()?),
@@ -106,7 +114,9 @@ fn names_at(header: &[u8], at: usize) -> Option<&[u8]> {
 
 pub(super) fn seven_zip(search: &mut Search<'_>, bytes: &[u8]) -> Option<()> {
     let mut reader = Reader(bytes.get(12..)?);
-    let (offset, size, _crc) = (reader.number(8)?, reader.number(8)?, reader.take(4)?);
+    let offset = reader.number(8)?;
+    let size = reader.number(8)?;
+    let _crc = reader.take(4)?;
     let streams = reader.0;
     let stored = reader.take(offset).and(reader.take(size))?;
     let has_aes = |bytes: &[u8]| memchr::memmem::find(bytes, AES).is_some();

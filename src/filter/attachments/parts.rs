@@ -35,7 +35,8 @@ struct Description {
 impl Description {
     /// Fails beyond [`FIELDS_MAX`].
     fn of(fields: &[u8], is_in_digest: bool) -> Option<Description> {
-        let (header, mut all) = (Header::parse(fields), Description::default());
+        let header = Header::parse(fields);
+        let mut all = Description::default();
         all.is_message = is_in_digest && !header.has("Content-Type");
         for name in ["Content-Type", "Content-Disposition"] {
             for (number, value) in header.values(name).enumerate() {
@@ -79,7 +80,9 @@ impl Description {
 
 /// Decodes up to `bytes` as mail programs do, which skip what does not belong.
 fn base64(text: &[u8], bytes: usize) -> Vec<u8> {
-    let (mut out, mut bits, mut count) = (Vec::with_capacity(bytes.min(text.len() / 4 * 3)), 0u32, 0);
+    let mut out = Vec::with_capacity(bytes.min(text.len() / 4 * 3));
+    let mut bits = 0u32;
+    let mut count = 0;
     for &c in text {
         let value = match c {
             b'A'..=b'Z' => c - b'A',
@@ -94,7 +97,8 @@ fn base64(text: &[u8], bytes: usize) -> Vec<u8> {
             _ if out.len() >= bytes => break,
             _ => continue,
         };
-        (bits, count) = (bits << 6 | u32::from(value), count + 6);
+        bits = bits << 6 | u32::from(value);
+        count = count + 6;
         if count >= 8 {
             count -= 8;
             out.push((bits >> count) as u8);
@@ -114,7 +118,8 @@ fn open_uuencoded(search: &mut Search<'_>, text: &[u8], open: Open<'_>) -> Optio
         {
             continue;
         }
-        let (mut content, value) = (Vec::new(), |it: &u8| u32::from(it.wrapping_sub(b' ') & 63));
+        let mut content = Vec::new();
+        let value = |it: &u8| u32::from(it.wrapping_sub(b' ') & 63);
         while let Some([length, data @ ..]) = lines.next_if(|it| matches!(it.first(), Some(b'!'..=b'M'))) {
             let bits = |group: &[u8]| (0..4).fold(0, |all, at| all << 6 | group.get(at).map_or(0, value));
             let bytes = data.chunks(4).flat_map(|it| bits(it).to_be_bytes().into_iter().skip(1));
@@ -141,7 +146,8 @@ fn entity(
 ) -> Option<()> {
     search.count_file().filter(|()| depth <= DEPTH_MAX)?;
     let (fields, body) = split(bytes);
-    let (description, mut has_parts) = (Description::of(fields, is_in_digest)?, false);
+    let description = Description::of(fields, is_in_digest)?;
+    let mut has_parts = false;
     for boundary in &description.boundaries {
         // Each level reads the same bytes again, which costs less than unpacking them.
         search.spend(body.len() / 4)?;

@@ -139,7 +139,8 @@ fn containers_are_searched() {
 
 #[test]
 fn archives_count_as_each_program_reads_them() {
-    let (script, plain) = (tar_entry('0', "run.js", b"x"), tar_entry('0', "ok.txt", b"x"));
+    let script = tar_entry('0', "run.js", b"x");
+    let plain = tar_entry('0', "ok.txt", b"x");
     let members = [gzip(&script[..100]), gzip(&script[100..])].concat();
     assert_eq!(found("a.tgz", &members), "run.js in a in a.tgz");
     assert_eq!(found("a.tgz", &[gzip(&plain), vec![0; 900]].concat()), "");

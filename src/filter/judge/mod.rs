@@ -242,11 +242,12 @@ pub struct Case<'a> {
 impl Case<'_> {
     /// Returns the row of the table that matches.
     pub fn wish(&self, wishes: &Wishes) -> (Class, Action) {
-        let (Case { scans, settings, .. }, score) = (self, self.scans.score());
+        let Case { scans, settings, .. } = self;
+        let score = self.scans.score();
         // A sender that is refused by mistake must be able to report it (RFC 5321 §4.5.1).
         let refuse = if wishes.mailbox == "postmaster" { Action::Quarantine } else { Action::Refuse };
-        let (by_rules, if_room) =
-            (scans.score_by_rules(), if self.has_room { Action::Quarantine } else { Action::Deliver });
+        let by_rules = scans.score_by_rules();
+        let if_room = if self.has_room { Action::Quarantine } else { Action::Deliver };
         match (settings.dmarc, self.failed_policy) {
             _ if scans.virus().is_some() => match settings.viruses {
                 VirusAction::Refuse => (Class::Virus, Action::Refuse),
@@ -281,8 +282,8 @@ impl Case<'_> {
     /// Returns class and action for each recipient. Either all are refused, or none.
     pub fn judge(&self, recipients: &[Wishes]) -> Vec<(Class, Action)> {
         let wished = Vec::from_iter(recipients.iter().map(|wishes| self.wish(wishes)));
-        let (is_on, count) =
-            (self.settings.quarantine.0, |action| wished.iter().filter(|it| it.1 == action).count());
+        let is_on = self.settings.quarantine.0;
+        let count = |action| wished.iter().filter(|it| it.1 == action).count();
         let keeps = is_on && self.has_room;
         let is_refused = count(Action::Refuse) == wished.len()
             || !keeps && (self.scans.virus().is_some() || self.scans.has_banned_file)

@@ -74,7 +74,8 @@ impl Model {
 
     /// Encodes it.
     pub fn encode(&self) -> Vec<u8> {
-        let (mut bytes, mut next) = (MAGIC.to_vec(), 0);
+        let mut bytes = MAGIC.to_vec();
+        let mut next = 0;
         for (slot, weight) in (0..).zip(&self.0).filter(|(_, weight)| **weight != 0) {
             put(slot - next, &mut bytes);
             put(u32::from((weight << 1 ^ weight >> 15) as u16), &mut bytes);
@@ -92,7 +93,8 @@ impl Model {
         let (content, crc) = bytes.split_last_chunk().ok_or(BadModel)?;
         let content = Some(content).filter(|it| crc32fast::hash(it) == u32::from_le_bytes(*crc));
         let mut rest = content.and_then(|it| it.strip_prefix(MAGIC)).ok_or(BadModel)?;
-        let (mut model, mut next) = (Model::default(), 0);
+        let mut model = Model::default();
+        let mut next = 0;
         while !rest.is_empty() {
             let slot = next + take(&mut rest)? as usize;
             let zigzag = u16::try_from(take(&mut rest)?).or(Err(BadModel))?;
@@ -106,7 +108,10 @@ impl Model {
 #[test]
 fn a_model_is_read_back_whole_or_not_at_all() {
     let mut weights = vec![0.0; SLOTS];
-    (weights[0], weights[1], weights[70_000], weights[SLOTS - 1]) = (-500.0, 0.5, -0.01, 500.0);
+    weights[0] = -500.0;
+    weights[1] = 0.5;
+    weights[70_000] = -0.01;
+    weights[SLOTS - 1] = 500.0;
     let model = Model::of(&weights);
     let bytes = model.encode();
     assert!(Model::decode(&bytes).is_ok_and(|it| it == model && it.size() == 4));

@@ -66,8 +66,12 @@ fn is_separator(line: &[u8]) -> bool {
 
 /// Finds the messages in a file.
 fn ranges(path: &Path) -> io::Result<Vec<Range<u64>>> {
-    let (mut reader, size) = (BufReader::new(File::open(path)?), path.metadata()?.len());
-    let (mut ranges, mut line, mut at, mut follows_blank) = (Vec::<Range<u64>>::new(), Vec::new(), 0, true);
+    let mut reader = BufReader::new(File::open(path)?);
+    let size = path.metadata()?.len();
+    let mut ranges = Vec::<Range<u64>>::new();
+    let mut line = Vec::new();
+    let mut at = 0;
+    let mut follows_blank = true;
     while (at == 0 || !ranges.is_empty())
         && reader.by_ref().take(MESSAGE_BYTES_MAX).read_until(b'\n', &mut line)? > 0
     {
@@ -75,7 +79,8 @@ fn ranges(path: &Path) -> io::Result<Vec<Range<u64>>> {
             ranges.last_mut().into_iter().for_each(|last| last.end = at);
             ranges.push(size.min(at + line.len() as u64)..size);
         }
-        (at, follows_blank) = (at + line.len() as u64, line.trim_ascii().is_empty());
+        at = at + line.len() as u64;
+        follows_blank = line.trim_ascii().is_empty();
         line.clear();
     }
     ranges.extend(ranges.is_empty().then_some(0..size));
@@ -106,7 +111,8 @@ pub struct Corpus {
 impl Corpus {
     /// Reads up to `limit` messages of each label.
     pub fn read(ham: &[PathBuf], spam: &[PathBuf], limit: usize) -> anyhow::Result<Corpus> {
-        let (mut corpus, mut by_content) = (Corpus::default(), BTreeMap::<Vec<u8>, Option<Sample>>::new());
+        let mut corpus = Corpus::default();
+        let mut by_content = BTreeMap::<Vec<u8>, Option<Sample>>::new();
         for (root, is_spam) in ham.iter().map(|it| (it, false)).chain(spam.iter().map(|it| (it, true))) {
             root.metadata()
                 .with_context(|| format!("--{} {}", if is_spam { "spam" } else { "ham" }, root.display()))?;
@@ -162,8 +168,8 @@ impl Corpus {
         };
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             check().await?;
-            let (mut results, mut all) =
-                (stream::iter(&self.samples).map(scan).buffered(SCANS_AT_ONCE), Vec::new());
+            let mut results = stream::iter(&self.samples).map(scan).buffered(SCANS_AT_ONCE);
+            let mut all = Vec::new();
             while let Some(result) = results.next().await {
                 if result.is_none() {
                     check().await?;
@@ -182,10 +188,8 @@ mod tests {
     #[test]
     fn mail_is_read_as_people_save_it() {
         let folder = tempfile::tempdir().unwrap();
-        let (mail, separator) = (
-            |n: u8| format!("From: a@b.example\n\n{n}\n\nFrom here on\n"),
-            "From - Mon Dec 28 10:00:00 2026\n",
-        );
+        let mail = |n: u8| format!("From: a@b.example\n\n{n}\n\nFrom here on\n");
+        let separator = "From - Mon Dec 28 10:00:00 2026\n";
         for (name, text) in [
             ("ham/cur/1:2,S", mail(1)),
             ("ham/copy.eml", format!("\u{feff}{}", mail(1).replace('\n', "\r\n"))),

@@ -54,15 +54,17 @@ pub fn fit(mail: &[Labelled<'_>], threshold: f64) -> Changes {
     let common_from = HAM_SHARE_MAX * mail.iter().filter(|(_, is_spam)| !is_spam).count() as f64;
     for _ in 0..ROUNDS {
         for (Change { old, new, matches: [in_ham, _] }, matches) in rules.values_mut() {
-            let (mut slope, mut curvature) = (PULL * (*new - *old), PULL);
+            let mut slope = PULL * (*new - *old);
+            let mut curvature = PULL;
             for (n, factor) in matches.iter() {
-                let (chance, is_spam) = (1.0 / (1.0 + ((threshold - points[*n]) / SCALE).exp()), mail[*n].1);
+                let chance = 1.0 / (1.0 + ((threshold - points[*n]) / SCALE).exp());
+                let is_spam = mail[*n].1;
                 let weight = if is_spam { 1.0 } else { HAM_WEIGHT };
                 slope += weight * (chance - f64::from(is_spam)) * factor / SCALE;
                 curvature += weight * chance * (1.0 - chance) * (factor / SCALE).powi(2);
             }
-            let (bound, stepped) =
-                (threshold.max(old.abs()).copysign(*old), *new - (slope / curvature).clamp(-0.5, 0.5));
+            let bound = threshold.max(old.abs()).copysign(*old);
+            let stepped = *new - (slope / curvature).clamp(-0.5, 0.5);
             let highest = if *in_ham as f64 > common_from { *old } else { bound.max(0.0) };
             let step = stepped.clamp(bound.min(0.0), highest) - *new;
             *new += step;
@@ -112,10 +114,8 @@ impl Rates {
         let [mut ham, spam] = [false, true]
             .map(|label| Vec::from_iter(scores.iter().filter(|it| it.1 == label).map(|it| it.0)));
         ham.sort_by(|a, b| b.total_cmp(a));
-        let (kept, passed) = (
-            |all: &[f64]| all.iter().filter(|it| reaches(**it, threshold)).count(),
-            ham.get(ham.len() / 100),
-        );
+        let kept = |all: &[f64]| all.iter().filter(|it| reaches(**it, threshold)).count();
+        let passed = ham.get(ham.len() / 100);
         let spam_caught_at_one_percent = spam.iter().filter(|it| Some(*it) > passed).count();
         Rates {
             ham: ham.len(),

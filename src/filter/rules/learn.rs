@@ -18,7 +18,9 @@ pub type Lesson = (Features, bool);
 ///
 /// A word that only one message has teaches nothing, so most names never enter a model.
 pub fn teach(start: &Model, mut lessons: Vec<&Lesson>) -> Model {
-    let (mut weights, mut sums, mut counts) = (start.weights(), vec![FIRST_SUM; SLOTS], vec![0_u8; SLOTS]);
+    let mut weights = start.weights();
+    let mut sums = vec![FIRST_SUM; SLOTS];
+    let mut counts = vec![0_u8; SLOTS];
     for slot in lessons.iter().flat_map(|it| it.0.slots()) {
         counts[*slot as usize] = counts[*slot as usize].saturating_add(1);
     }

@@ -89,7 +89,8 @@ impl Connection {
         let ticket = ticket.ok_or_else(|| LinkError::Unreachable("too many calls wait for it".into()))?;
         let (tell, outcome) = oneshot::channel();
         calls.open.insert(number, tell);
-        (calls.begun, calls.last_begun_at) = (number, clock::now());
+        calls.begun = number;
+        calls.last_begun_at = clock::now();
         drop(calls);
         Ok(Call { connection: self, number, ticket, outcome })
     }

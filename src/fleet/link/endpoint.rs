@@ -76,7 +76,8 @@ impl Link {
     /// # Errors
     /// If a file cannot be read or the address is taken.
     pub async fn open(&self, config: &Config) -> anyhow::Result<()> {
-        let (identity, listen) = (read_identity(config)?, config.fleet.listen);
+        let identity = read_identity(config)?;
+        let listen = config.fleet.listen;
         let mut listener = None;
         if let Some(address) = listen {
             listener =
@@ -92,7 +93,8 @@ impl Link {
     /// As [`Link::open`].
     #[expect(clippy::disallowed_methods, reason = "this is a listener, and the simulation reloads nothing")]
     pub fn prepare(&self, config: &Config) -> anyhow::Result<LinkSettings> {
-        let (listen, held) = (config.fleet.listen, lock(&self.listening).as_ref().map(|(held, _)| *held));
+        let listen = config.fleet.listen;
+        let held = lock(&self.listening).as_ref().map(|(held, _)| *held);
         let bind = |address| {
             let socket = std::net::TcpListener::bind(address)?;
             socket.set_nonblocking(true)?;

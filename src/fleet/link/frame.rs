@@ -105,8 +105,10 @@ impl FrameReader {
     /// As soon as the header shows that the frame is invalid.
     pub fn take(&mut self, payload_bytes_max: usize) -> Result<Option<Frame>, FrameError> {
         let Some(mut header) = self.input.get(..HEADER_BYTES) else { return Ok(None) };
-        let (length, kind) = (header.get_u32() as usize, header.get_u8());
-        let (found, call) = (header.get_u32(), header.get_u64());
+        let length = header.get_u32() as usize;
+        let kind = header.get_u8();
+        let found = header.get_u32();
+        let call = header.get_u64();
         let kind = *KINDS.iter().find(|known| **known as u8 == kind).ok_or(FrameError::UnknownKind(kind))?;
         if found != self.sequence {
             return Err(FrameError::OutOfSequence { expected: self.sequence, found });

@@ -102,7 +102,8 @@ impl Server {
             first => Ok(first?),
         };
         let admitted = first.and_then(|first| {
-            let (view, hello) = (view.ok_or_else(Refusal::in_no_fleet)?, Hello::of(&first)?);
+            let view = view.ok_or_else(Refusal::in_no_fleet)?;
+            let hello = Hello::of(&first)?;
             Ok((view.admit(&hello, &wire.chain)?, view.hello(self.trust.node, hello.cluster, hello.service)))
         });
         wire.send(admitted.as_ref().map_or_else(Refusal::frame, |(_, own)| own.frame())).await;
@@ -169,7 +170,8 @@ impl End for Answering<'_> {
             (None, _) => self.replies.send(call, Err("the node does not offer this service yet")),
             (_, Err(_)) => self.replies.send(call, Err("the node has too many calls in progress")),
             (Some(handler), Ok(room)) => {
-                let (answer, replies) = (handler(self.peer.caller, payload), self.replies.clone());
+                let answer = handler(self.peer.caller, payload);
+                let replies = self.replies.clone();
                 tokio::spawn(async move {
                     replies.send(call, Ok(answer.await));
                     drop(room);

@@ -40,7 +40,8 @@ fn identity(authority: &Authority, name: &str) -> Identity {
 impl Node {
     /// Starts node 2 of a cluster. It echoes `Copy` after the first byte's hundredths of a second.
     async fn start(name: &str) -> Node {
-        let (view, authority) = (Arc::new(Mutex::new(None)), Authority::generate(name).unwrap());
+        let view = Arc::new(Mutex::new(None));
+        let authority = Authority::generate(name).unwrap();
         let shared = view.clone();
         let link =
             Link::with_view(Box::new(move || lock(&shared).clone()), 2, Background::new(Arc::new(|_| {})));
@@ -92,7 +93,8 @@ impl Node {
 
 /// Returns `la`, which answers, and `lv`, which calls.
 async fn fleet() -> (Node, Node) {
-    let (la, lv) = (Node::start("la").await, Node::start("lv").await);
+    let la = Node::start("la").await;
+    let lv = Node::start("lv").await;
     let mut roster = Roster::found(7, "us".into(), la.member("la"));
     roster.invite(lv.member("lv")).unwrap();
     for (own, node) in [(0, &la), (1, &lv)] {

@@ -145,7 +145,8 @@ impl View {
 
     /// Decides on the other side of a new connection, which has proved that it has the key of `chain`.
     pub(super) fn admit(&self, hello: &Hello, chain: &[CertificateDer<'_>]) -> Result<Admitted, Refusal> {
-        let (own, caller) = (self.own_name(), Caller { cluster: hello.cluster, node: hello.node });
+        let own = self.own_name();
+        let caller = Caller { cluster: hello.cluster, node: hello.node };
         if hello.fleet != self.roster.id {
             return Err(Refusal::new(format!("{own} belongs to another fleet")));
         }
@@ -173,12 +174,13 @@ impl View {
 fn is_node_under(chain: &[CertificateDer<'_>], node: u64, authority: &[u8]) -> bool {
     let check = || {
         let (leaf, intermediates) = chain.split_first()?;
-        let (leaf, authority) =
-            (webpki::EndEntityCert::try_from(leaf).ok()?, CertificateDer::from(authority));
+        let leaf = webpki::EndEntityCert::try_from(leaf).ok()?;
+        let authority = CertificateDer::from(authority);
         leaf.verify_is_valid_for_subject_name(&ServerName::try_from(node_name(node)).ok()?).ok()?;
         let anchors = [webpki::anchor_from_trusted_cert(&authority).ok()?];
         let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms.all;
-        let (now, usage) = (UnixTime::now(), webpki::KeyUsage::client_auth());
+        let now = UnixTime::now();
+        let usage = webpki::KeyUsage::client_auth();
         leaf.verify_for_usage(algorithms, &anchors, intermediates, now, usage, None, None).ok().map(drop)
     };
     check().is_some()

@@ -57,8 +57,8 @@ pub(super) fn lacks_witness(fleet: &FleetTable) -> bool {
 /// Lists them. While there is any, unknown recipients are deferred and nothing is deleted for its age.
 pub(super) fn clusters(queue: &Queue) -> Vec<ClusterNumber> {
     let Some(fleet) = queue.fleet() else { return Vec::new() };
-    let (mut all, awaits_all) =
-        (fleet.others_in_first_cell(), lacks_witness(fleet) || term_after_gap(queue).is_some());
+    let mut all = fleet.others_in_first_cell();
+    let awaits_all = lacks_witness(fleet) || term_after_gap(queue).is_some();
     all.retain(|it| awaits_all || queue.records().get(&key(*it)).is_some());
     all
 }
@@ -69,7 +69,8 @@ pub(super) fn writes_due(
     followers: &[ClusterNumber],
     diverged: &[ClusterNumber],
 ) -> Vec<RecordWrite> {
-    let (awaited, members) = (clusters(queue), queue.fleet().into_iter().flat_map(|it| &it.roster.members));
+    let awaited = clusters(queue);
+    let members = queue.fleet().into_iter().flat_map(|it| &it.roster.members);
     let members = members.filter(|(_, it)| it.cell.is_first()).map(|(number, _)| number);
     let due = |cluster: &ClusterNumber| {
         let is_due = diverged.contains(cluster) || awaited.contains(cluster) && !followers.contains(cluster);

@@ -112,7 +112,8 @@ impl SharedSettings {
     /// # Errors
     /// See [`NotPrimary`].
     pub fn check_primary(&self) -> Result<(), NotPrimary> {
-        let (lease, queue) = (self.lease(), lock(&self.queue));
+        let lease = self.lease();
+        let queue = lock(&self.queue);
         let Some(fleet) = queue.fleet() else { return Ok(()) };
         let name = |number| fleet.roster.name_of(number).to_string();
         match roles::ruling(fleet) {
@@ -216,7 +217,8 @@ impl SharedSettings {
         if !settings_lease::has_lease(&lock(&self.queue), lease) {
             return None;
         }
-        let (call, left) = (self.ask(primacy.cluster, None, &writes.0), deadline - clock::now());
+        let call = self.ask(primacy.cluster, None, &writes.0);
+        let left = deadline - clock::now();
         match tokio::time::timeout(left, call).await.ok()?.ok()? {
             Answer::Written(position) => {
                 self.wait_for_queue(deadline, &|queue| queue.settings_journal().history().includes(position))

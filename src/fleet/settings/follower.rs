@@ -73,7 +73,8 @@ impl SharedSettings {
         if !lock(&self.queue).allows(&command) {
             return Err("it has settings that a node of this cluster does not know: upgrade it".into());
         }
-        let (command, deadline) = (command.encode().into(), clock::after(STEP_TIMEOUT));
+        let command = command.encode().into();
+        let deadline = clock::after(STEP_TIMEOUT);
         let proposed = self.cluster.propose(command, Bytes::new(), Fence::Term(term), false, deadline).await;
         let proposed = proposed.map_err(|why| why.to_string())?;
         self.cluster.wait_until_applied(proposed.at.index.0 + 1).await;
@@ -120,7 +121,8 @@ impl SharedSettings {
         source: ClusterNumber,
         offer: OfferedCopy,
     ) -> Result<Branch, String> {
-        let (OfferedCopy { copy, node, history }, mut last_changes) = (offer, Vec::new());
+        let OfferedCopy { copy, node, history } = offer;
+        let mut last_changes = Vec::new();
         while self.can_merge() {
             match self.ask(source, Some(node), &Ask::LastChanges { copy }).await? {
                 Answer::LastChanges(more) if more.is_empty() => break,
@@ -144,7 +146,8 @@ impl SharedSettings {
     /// Takes a full copy of the settings of `source`. Returns false if that would undo changes which await their merge.
     pub(super) async fn take_copy(&self, term: Term, source: ClusterNumber) -> Result<bool, String> {
         let offer = self.ask_for_copy(source).await?;
-        let (copy, head) = (offer.copy, offer.history.head().ok_or(UNEXPECTED)?);
+        let copy = offer.copy;
+        let head = offer.history.head().ok_or(UNEXPECTED)?;
         let own = lock(&self.queue).settings_journal().head();
         match own.filter(|own| !offer.history.includes(*own)) {
             // A restored primary must hand over.

@@ -38,7 +38,8 @@ pub(super) struct Due {
 /// Decides from the other clusters' `notes` what the primary has to do.
 pub(super) fn due(queue: &Queue, mut notes: Notes, primacy: Primacy) -> Option<Due> {
     let fleet = queue.fleet().filter(|_| queue.level() >= feature_level::MERGES && !queue.is_restoring())?;
-    let (living, history) = (roles::living(fleet), queue.settings_journal().history());
+    let living = roles::living(fleet);
+    let history = queue.settings_journal().history();
     notes.retain(|it, (at, _)| living.contains(it) && is_recent(Some(*at)));
     let diverged =
         Vec::from_iter(notes.iter().filter(|(_, it)| has_diverged(&it.1, primacy, queue)).map(|it| *it.0));
@@ -98,7 +99,8 @@ impl SharedSettings {
                 [0; 2].map(|_| queue.shared_settings()),
             )
         };
-        let (mut after, ends) = (history.head().ok_or(NO_HEAD)?, theirs.ends_beyond(&history));
+        let mut after = history.head().ok_or(NO_HEAD)?;
+        let ends = theirs.ends_beyond(&history);
         let plan = move || {
             let ours = Branch { settings: SettingsCopy::of(items), history, last_changes };
             let (merged, conflicts) = merge(&ours, &theirs);

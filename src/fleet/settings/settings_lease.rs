@@ -114,7 +114,8 @@ pub(super) fn has_diverged(note: &Note, primacy: Primacy, queue: &Queue) -> bool
 
 /// Returns the time of the latest lease in `notes`. With `needs_all`, each partner must have reported.
 pub(super) fn lease_in(queue: &Queue, notes: &Notes, needs_all: bool) -> Option<Instant> {
-    let (fleet, history) = (queue.fleet()?, queue.settings_journal().history());
+    let fleet = queue.fleet()?;
+    let history = queue.settings_journal().history();
     let primacy = roles::ruling(fleet)?;
     if primacy.cluster != fleet.own {
         let (at, note) = notes.get(&primacy.cluster)?;
@@ -166,7 +167,8 @@ impl SharedSettings {
     /// True if this node is current, and its keepers and the first cell have just reported a quorum.
     pub fn hears_all(&self) -> bool {
         let others = |fleet: &FleetTable| [fleet.keepers(), fleet.others_in_first_cell()].concat();
-        let (notes, others) = (self.notes(), lock(&self.queue).fleet().map(others));
+        let notes = self.notes();
+        let others = lock(&self.queue).fleet().map(others);
         let works =
             |it| notes.get(it).is_some_and(|(at, note)| is_recent(Some(*at)) && note.primacy.is_some());
         self.is_current() && others.iter().flatten().all(works)
@@ -174,10 +176,8 @@ impl SharedSettings {
 
     /// Lists the clusters that may have confirmed changes which this node lacks in its `queue`.
     pub fn awaited(&self, queue: &Queue) -> Vec<ClusterNumber> {
-        let (mut all, recorded) = (
-            queue.fleet().map(FleetTable::others_in_first_cell).unwrap_or_default(),
-            awaited::clusters(queue),
-        );
+        let mut all = queue.fleet().map(FleetTable::others_in_first_cell).unwrap_or_default();
+        let recorded = awaited::clusters(queue);
         let (compared, now) = (lock(&self.compared), clock::now());
         all.retain(|it| recorded.contains(it) || compared.get(it).is_none_or(|at| now >= *at + SILENCE_MAX));
         all
@@ -218,7 +218,8 @@ impl SharedSettings {
 
     /// Encodes this node's note.
     pub(super) fn note(&self) -> Vec<u8> {
-        let (is_fresh, lease) = (is_recent(self.cluster.complete_as_of()), self.lease());
+        let is_fresh = is_recent(self.cluster.complete_as_of());
+        let lease = self.lease();
         let trouble = if is_fresh { lock(&self.trouble).clone() } else { Some("it has no quorum".into()) };
         let queue = lock(&self.queue);
         let journal = queue.settings_journal();

@@ -111,7 +111,8 @@ impl SharedSettings {
         let mut copies = lock(&self.copies);
         let copy = copies.get_mut(&cluster).filter(|copy| (copy.id, copy.number) == (id, number));
         let copy = copy.ok_or("it no longer holds the full copy")?;
-        (copy.number, copy.asked_at) = (number + 1, clock::now());
+        copy.number = number + 1;
+        copy.asked_at = clock::now();
         let parts =
             Vec::from_iter(std::iter::from_fn(|| StatePart::take(&mut copy.items)).take(PARTS_PER_ANSWER));
         if parts.is_empty() {

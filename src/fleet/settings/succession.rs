@@ -26,7 +26,8 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 impl SharedSettings {
     /// Makes this cluster the primary in the place of `fleet`'s, whose epoch is closed.
     pub(super) async fn succeed(&self, term: Term, fleet: &FleetTable) -> Result<(), String> {
-        let (former, partners) = (fleet.roster.primary, roles::partners(fleet));
+        let former = fleet.roster.primary;
+        let partners = roles::partners(fleet);
         let mut unaware = Vec::from_iter(fleet.keepers().into_iter().filter(|it| *it != former.cluster));
         for witness in partners.iter().copied().filter(|it| *it != former.cluster) {
             let fetched = self.fetch_final(term, witness, former, true).await;
@@ -58,7 +59,8 @@ impl SharedSettings {
         if let Some(at) = last_heard.filter(|_| fleet.is_forced) {
             tokio::time::sleep((at + SILENCE_MAX + LEASE_MAX).saturating_duration_since(clock::now())).await;
         }
-        let (own, next) = (fleet.own, awaited::term_of_successor(&lock(&self.queue), former));
+        let own = fleet.own;
+        let next = awaited::term_of_successor(&lock(&self.queue), former);
         self.fleet
             .change_roster(move |roster| {
                 if let Some(member) = roster.members.get(&own).filter(|_| roster.primary == former) {

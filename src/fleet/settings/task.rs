@@ -28,11 +28,13 @@ const ALL_PARTNERS_FOR: Duration = Duration::from_secs(10);
 impl SharedSettings {
     /// Starts following, serving and reporting the fleet's settings. `new_id` numbers changes of records.
     pub fn start(self: &Arc<Self>, new_id: Box<dyn Fn() -> MessageId + Send + Sync>) {
-        let (for_note, for_calls) = (Arc::downgrade(self), Arc::downgrade(self));
+        let for_note = Arc::downgrade(self);
+        let for_calls = Arc::downgrade(self);
         self.fleet
             .add_note(NOTE, Box::new(move |_| for_note.upgrade().map(|it| it.note()).unwrap_or_default()));
         let handler = move |caller: Caller, request: Bytes| -> BoxFuture<'static, Bytes> {
-            let (settings, id) = (for_calls.upgrade(), new_id());
+            let settings = for_calls.upgrade();
+            let id = new_id();
             Box::pin(async move {
                 let answer = match (settings, codec::decode("call", &request)) {
                     (Some(settings), Ok(ask)) => settings.answer(caller.cluster, ask, id).await,
@@ -43,7 +45,8 @@ impl SharedSettings {
             })
         };
         self.fleet.link().serve(Service::Settings, Arc::new(handler));
-        let (background, weak) = (self.background(), Arc::downgrade(self));
+        let background = self.background();
+        let weak = Arc::downgrade(self);
         background.set_leader_test(Box::new(move |runs_on| weak.upgrade()?.leading_for(runs_on)));
         background.start("settings_word", RunsOn::Node, self, Self::keep_lease);
         background.start("settings_sync", RunsOn::Leader, self, Self::lead);

@@ -64,7 +64,8 @@ mod tests {
 
     #[test]
     fn the_first_key_decides_the_account_and_only_tokens_are_echoed() {
-        let (first, second) = ("0a".repeat(32), "0b".repeat(32));
+        let first = "0a".repeat(32);
+        let second = "0b".repeat(32);
         let of = |text: &str| AccountKey::derive(text).unwrap();
         let key = of(&first);
         let written = format!("# since May\r\n\r\n {} # new\r\n{second}\r\n", first.to_uppercase());

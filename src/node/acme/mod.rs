@@ -110,7 +110,8 @@ impl Acme {
         self.state.set(settings.as_ref().map(|it| state_of(it, failure)));
         self.settings.set(settings);
         if let Some((address, listener)) = listener {
-            let (acme, background) = (self.clone(), &self.background);
+            let acme = self.clone();
+            let background = &self.background;
             let answer = move |request: &str| {
                 Option::as_ref(&acme.settings.get()).map(|it| it.account.answer(request)).unwrap_or_default()
             };
@@ -203,7 +204,8 @@ impl Acme {
 impl Progress {
     /// Notes the result of a rehearsal, and decides whether the order follows.
     fn may_order(&mut self, obstacle: Option<String>) -> bool {
-        let (known, now) = (self.obstacle.take(), clock::now());
+        let known = self.obstacle.take();
+        let now = clock::now();
         let Some(why) = obstacle else { return true };
         if known.as_ref().is_none_or(|(before, ..)| *before != why) {
             tracing::warn!("no certificate is ordered yet: {why}");

@@ -39,7 +39,9 @@ impl Schedule {
             *self = Schedule { directory: directory.into(), ..Schedule::default() };
         }
         if self.subject != subject {
-            (self.subject, self.failures, self.pause_s) = (subject.into(), [0; 2], 0);
+            self.subject = subject.into();
+            self.failures = [0; 2];
+            self.pause_s = 0;
         }
     }
 
@@ -56,7 +58,10 @@ impl Schedule {
     }
 
     pub(super) fn note_success(&mut self, now: u64, lifetime_s: u64) {
-        (self.ordered_at, self.failures, self.retry_after_s, self.failure) = (now, [0; 2], 0, None);
+        self.ordered_at = now;
+        self.failures = [0; 2];
+        self.retry_after_s = 0;
+        self.failure = None;
         self.pause_s = (lifetime_s / 3).min(SUCCESS_PAUSE_MAX_S);
     }
 
@@ -65,7 +70,8 @@ impl Schedule {
         let failures = &mut self.failures[usize::from(was_checked)];
         self.pause_s = (first_s << (*failures).min(16)).min(last_s);
         *failures = failures.saturating_add(1);
-        (self.ordered_at, self.failure) = (now, Some(why));
+        self.ordered_at = now;
+        self.failure = Some(why);
         self.retry_after_s = retry_after_s.min(RETRY_AFTER_MAX_S);
     }
 }
@@ -78,10 +84,13 @@ mod tests {
 
     /// Counts the orders of a node that orders whenever it may.
     fn orders(span_s: u64, outcome: impl Fn(&mut Schedule, u64)) -> usize {
-        let (mut schedule, mut now, mut count) = (Schedule::default(), NOW, 0);
+        let mut schedule = Schedule::default();
+        let mut now = NOW;
+        let mut count = 0;
         while now < NOW + span_s {
             outcome(&mut schedule, now);
-            (now, count) = (schedule.waits_until(now).unwrap(), count + 1);
+            now = schedule.waits_until(now).unwrap();
+            count = count + 1;
         }
         count
     }

@@ -46,7 +46,9 @@ impl Settings {
             return Ok(None);
         }
         let config = named.with_installed_certificates()?;
-        let (acme, file, names) = (&config.acme, config.acme_certificate_file(), config.public_names());
+        let acme = &config.acme;
+        let file = config.acme_certificate_file();
+        let names = config.public_names();
         let (setting, key_file) = match acme.key_file.as_os_str().is_empty() {
             true => ("[authentication] key_file", &config.authentication.key_file),
             false => ("[acme] key_file", &acme.key_file),

@@ -109,10 +109,13 @@ impl Identity<'_> {
 
     /// Verifies a replacement as peers and operators would at `at_unix_s`.
     fn verify(&self, new: &X509, at_unix_s: i64) -> anyhow::Result<()> {
-        let (id, validity) = (self.config.node.id, new.validity());
+        let id = self.config.node.id;
+        let validity = new.validity();
         ensure!(new.has_name(&node_name(id)), "the certificate is not that of node {id}");
         if !validity.contains(at_unix_s) {
-            let (from, until, now) = (date(validity.from), date(validity.until), date(at_unix_s));
+            let from = date(validity.from);
+            let until = date(validity.until);
+            let now = date(at_unix_s);
             bail!("the certificate is valid from {from} to {until}, but this node's clock says {now}");
         }
         let anchors = self.issuers.iter().map(|issuer| webpki::anchor_from_trusted_cert(issuer.der()));
@@ -202,7 +205,8 @@ fn trust(config: &Config, next: &X509, endorsement: &X509) -> anyhow::Result<()>
 }
 
 fn retire(config: &Config, old: &X509) -> anyhow::Result<()> {
-    let (mut ports, effective) = (ports(config)?, config.with_installed_certificates()?);
+    let mut ports = ports(config)?;
+    let effective = config.with_installed_certificates()?;
     for port in Port::ALL {
         let is_needed = X509::read_all(effective.port_files(port).cert)?.iter().any(|c| c.is_signed_by(old));
         ensure!(!is_needed, "[{}] cert is still from authority {}", port.section(), old.id());
@@ -231,7 +235,8 @@ fn successor(current: Validity, series: &[Validity], now: i64) -> Option<usize> 
 /// Changes to a successor on each port with a third of its time left. Returns true if it did.
 pub(super) fn self_renew(config: &Config) -> bool {
     let renew = |port: Port| {
-        let (own, now) = (Identity::read(config, port)?, clock::unix_s() as i64);
+        let own = Identity::read(config, port)?;
+        let now = clock::unix_s() as i64;
         let current = own.certificate.validity();
         if is_fresh(current, now) {
             return Ok(false);

@@ -27,13 +27,15 @@ fn install(certificate: X509, successors: Vec<X509>) -> PkiRequest {
 impl Node {
     fn new() -> Node {
         let dir = tempfile::tempdir().unwrap();
-        let (pki, file) = (dir.path().join("pki"), dir.path().join("node.toml"));
+        let pki = dir.path().join("pki");
+        let file = dir.path().join("node.toml");
         std::fs::create_dir_all(&pki).unwrap();
         let authority = Authority::create(&pki, "test").unwrap();
         (1..=2).for_each(|id| authority.node(&pki, id, "::1").unwrap());
         std::fs::write(&file, include_str!("../../../config/node-1.toml")).unwrap();
         let mut config = Config::load(&file).unwrap();
-        (config.node.data_dir, config.pki.self_renew) = (dir.path().join("data"), true);
+        config.node.data_dir = dir.path().join("data");
+        config.pki.self_renew = true;
         Node { dir, config, authority, store: CertificateStore::default() }
     }
 
@@ -52,8 +54,10 @@ impl Node {
 #[test]
 fn a_bad_request_is_refused_and_writes_nothing() {
     let mut node = Node::new();
-    let (own, other) = (node.starts_with(), X509::read(&node.dir.path().join("pki/node-2.crt")).unwrap());
-    let (ours, foreign) = (&node.authority, &Authority::generate("test").unwrap());
+    let own = node.starts_with();
+    let other = X509::read(&node.dir.path().join("pki/node-2.crt")).unwrap();
+    let ours = &node.authority;
+    let foreign = &Authority::generate("test").unwrap();
     let by = |issuer: &Authority, subject: &X509, key: &X509, day| {
         issuer.reissue(subject, &key.public_key(), from_day(day)).unwrap()
     };
@@ -82,7 +86,8 @@ fn a_bad_request_is_refused_and_writes_nothing() {
 #[test]
 fn a_node_can_start_after_each_write_of_a_rotation() {
     let mut node = Node::new();
-    let (first, next) = (node.starts_with(), Authority::generate("next").unwrap());
+    let first = node.starts_with();
+    let next = Authority::generate("next").unwrap();
     let endorsement = node.authority.endorse(next.certificate()).unwrap();
     node.ask(&PkiRequest::Trust { authority: next.certificate().clone(), endorsement }).unwrap();
     let key = node.ask(&PkiRequest::NewKey).unwrap().new_key.unwrap();

@@ -44,7 +44,8 @@ pub async fn stay_down(limit: Duration, arguments: Vec<OsString>) -> anyhow::Res
 /// # Errors
 /// If `node` is not the parent or there is no lifeline. Nothing is stopped then.
 pub async fn freeze_parent(limit: Duration, node: i32) -> anyhow::Result<()> {
-    let (mut signals, lifeline) = (Signals::new()?, Lifeline::from_stdin()?);
+    let mut signals = Signals::new()?;
+    let lifeline = Lifeline::from_stdin()?;
     let parent = || getppid().filter(|parent| parent.as_raw_nonzero().get() == node);
     kill_process(parent().context("the node has ended")?, Signal::STOP)?;
     tokio::select! {

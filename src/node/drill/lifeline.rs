@@ -32,7 +32,8 @@ impl Lifeline {
     /// Connects to a sink and reads its greeting.
     pub(super) async fn connect(sink: SocketAddr) -> io::Result<Lifeline> {
         let open = async {
-            let (mut stream, mut greeting) = (TcpStream::connect(sink).await?, String::new());
+            let mut stream = TcpStream::connect(sink).await?;
+            let mut greeting = String::new();
             BufReader::new((&mut stream).take(GREETING_BYTES_MAX)).read_line(&mut greeting).await?;
             match greeting.starts_with("220 ") {
                 true => Ok(Lifeline(stream)),

@@ -7,7 +7,8 @@ use holdfast_tenancy::Page;
 use crate::prelude::*;
 
 pub(super) fn routes(routes: &mut Routes) {
-    let (all, one) = ("/api/v1/customers", "/api/v1/customers/{customer}");
+    let all = "/api/v1/customers";
+    let one = "/api/v1/customers/{customer}";
     routes.get(all, "List customers", list).describe("For staff and resellers. `q` takes a part of a name or domain, a whole mail address, or the id of a customer, person or key.");
     routes
         .post(all, "Create a customer", create)

@@ -74,12 +74,14 @@ async fn get(cx: Context, (): (), (): ()) -> ApiResult<Tagged<DomainInfo>> {
 }
 
 async fn update(cx: Context, (): (), Json(update): Json<DomainUpdate>) -> ApiResult<Tagged<DomainInfo>> {
-    let (customer, domain) = (cx.param("customer"), cx.param("domain"));
+    let customer = cx.param("customer");
+    let domain = cx.param("domain");
     tagged(cx.caller()?.update_domain(customer, domain, &update, cx.version().as_ref()).await?)
 }
 
 async fn remove(cx: Context, removal: Removal, (): ()) -> ApiResult<Warnings> {
-    let (customer, domain) = (cx.param("customer"), cx.param("domain"));
+    let customer = cx.param("customer");
+    let domain = cx.param("domain");
     Ok(cx.caller()?.remove_domain(customer, domain, cx.version().as_ref(), removal.force).await?)
 }
 

@@ -82,7 +82,8 @@ async fn filter(cx: Context, (): (), (): ()) -> ApiResult<Tagged<Filter>> {
 }
 
 async fn update(cx: Context, (): (), Json(update): Json<FilterUpdate>) -> ApiResult<Tagged<Filter>> {
-    let (customer, domain) = (cx.param("customer"), cx.param("domain"));
+    let customer = cx.param("customer");
+    let domain = cx.param("domain");
     tagged(cx.caller()?.update_filter(customer, domain, &update, cx.version().as_ref()).await?)
 }
 

@@ -14,7 +14,8 @@ const SUMMARIES: [[&str; 4]; 3] = [
 
 pub(super) fn routes(routes: &mut Routes) {
     for (base, [listing, creating, reading, revoking]) in BASES.into_iter().zip(SUMMARIES) {
-        let (all, one) = (format!("/api/v1{base}/keys"), format!("/api/v1{base}/keys/{{key}}"));
+        let all = format!("/api/v1{base}/keys");
+        let one = format!("/api/v1{base}/keys/{{key}}");
         routes.get(&all, listing, list).describe("Needs `keys_manage`.");
         routes
             .post(&all, creating, create)

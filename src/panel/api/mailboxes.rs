@@ -167,7 +167,9 @@ async fn import(cx: &Context, mode: Mode, terms: ImportTerms, body: JsonOrCsv<Ma
 }
 
 async fn run(cx: &Context, edit: Edit, terms: Terms) -> Outcome {
-    let (caller, customer, domain) = (cx.caller()?, cx.param("customer"), cx.param("domain"));
+    let caller = cx.caller()?;
+    let customer = cx.param("customer");
+    let domain = cx.param("domain");
     if terms.dry_run {
         let preview = caller.preview_mailboxes(customer, domain, edit).await?;
         return Ok(Tagged(preview.version, preview.value.plan));

@@ -50,7 +50,8 @@ pub(super) fn routes(routes: &mut Routes) {
     for (base, [listing, inviting, reading, updating, removing, resetting]) in
         BASES.into_iter().zip(SUMMARIES)
     {
-        let (all, one) = (format!("/api/v1{base}/people"), format!("/api/v1{base}/people/{{person}}"));
+        let all = format!("/api/v1{base}/people");
+        let one = format!("/api/v1{base}/people/{{person}}");
         routes.get(&all, listing, list).describe("Needs `people_manage`.");
         routes.post(&all, inviting, invite).describe(&changes("Mails the invitation, and returns its link."));
         routes.get(&one, reading, read).describe("Needs `people_manage`.");

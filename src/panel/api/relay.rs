@@ -34,7 +34,8 @@ async fn get(cx: Context, (): (), (): ()) -> ApiResult<Tagged<Relay>> {
 }
 
 async fn set(cx: Context, consent: Consent, Json(change): Json<RelayChange>) -> ApiResult<Tagged<Relay>> {
-    let (customer, domain) = (cx.param("customer"), cx.param("domain"));
+    let customer = cx.param("customer");
+    let domain = cx.param("domain");
     let saving = Saving { always_checks: false, force: consent.force };
     match cx.caller()?.set_relay(customer, domain, &change, cx.version().as_ref(), saving).await? {
         Saved::Done(relay) => Ok(Tagged(relay.version, relay.value)),

@@ -24,7 +24,8 @@ struct NewResellerSender {
 }
 
 pub(super) fn routes(routes: &mut Routes) {
-    let (all, at) = ("/api/v1/resellers", |rest: &str| format!("/api/v1/resellers/{{reseller}}{rest}"));
+    let all = "/api/v1/resellers";
+    let at = |rest: &str| format!("/api/v1/resellers/{{reseller}}{rest}");
     routes.get(all, "List resellers", list).describe("For staff.");
     routes
         .post(all, "Create a reseller", create)

@@ -53,7 +53,8 @@ async fn update(
     (): (),
     Json(settings): Json<SendingSettings>,
 ) -> ApiResult<Tagged<SendingSettings>> {
-    let (customer, domain) = (cx.param("customer"), cx.param("domain"));
+    let customer = cx.param("customer");
+    let domain = cx.param("domain");
     Ok(Tagged(
         cx.caller()?.update_sending(customer, domain, settings, cx.version().as_ref()).await?,
         settings,
@@ -72,7 +73,9 @@ async fn new_key(cx: Context, (): (), (): ()) -> ApiResult<Created<KeyReport>> {
 }
 
 async fn revoke_key(cx: Context, (): (), (): ()) -> ApiResult<Json<KeyInUse>> {
-    let (customer, domain, selector) = (cx.param("customer"), cx.param("domain"), cx.param("selector"));
+    let customer = cx.param("customer");
+    let domain = cx.param("domain");
+    let selector = cx.param("selector");
     cx.caller()?.revoke_dkim_key(customer, domain, selector).await?;
     Ok(Json(cx.caller()?.dkim_key_in_use(customer, domain, selector).await?))
 }

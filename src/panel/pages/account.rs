@@ -41,7 +41,8 @@ async fn home(cx: Context) -> PageResult {
 }
 
 async fn account(cx: Context) -> PageResult {
-    let (me, site) = (cx.caller()?.me(), cx.caller()?.site());
+    let me = cx.caller()?.me();
+    let site = cx.caller()?.site();
     let mut facts = vec![
         ("Address", html! { (me.name) }),
         (
@@ -113,8 +114,8 @@ async fn set_zone(cx: Context) -> PageResult {
 }
 
 fn sessions(cx: &Context) -> Result<Markup, Failure> {
-    let (open, form) =
-        (cx.caller()?.sessions(&PageRequest::default())?.items, cx.form("/account/sessions/end"));
+    let open = cx.caller()?.sessions(&PageRequest::default())?.items;
+    let form = cx.form("/account/sessions/end");
     let row = |session: &SessionInfo| {
         let action = match session.is_current {
             true => ui::badge(Tone::Good, "This browser"),

@@ -41,7 +41,8 @@ fn link(cx: &Context, below: &str, filter: &str) -> String {
 }
 
 async fn list(cx: Context) -> PageResult {
-    let (PageRequest { after, limit, q }, (chosen, _, kind, topic)) = (cx.page_request(), chosen_filter(&cx));
+    let PageRequest { after, limit, q } = cx.page_request();
+    let (chosen, _, kind, topic) = chosen_filter(&cx);
     let page = cx.caller()?.activity(realm(&cx), &ActivityQuery { after, limit, q, kind, topic }).await?;
     let body = html! {
         (cx.search("Who or what"))

@@ -209,9 +209,10 @@ fn list<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
 
 fn capacity(bounds: &[Capacity]) -> Markup {
     let row = |it: &Capacity| {
-        let ([used, max], share) = (it.amounts(), format!("{} %", it.percent()));
-        let (label, share) =
-            (it.label(), html! { @if it.is_short() { (ui::badge(Tone::Warn, &share)) } @else { (share) } });
+        let [used, max] = it.amounts();
+        let share = format!("{} %", it.percent());
+        let label = it.label();
+        let share = html! { @if it.is_short() { (ui::badge(Tone::Warn, &share)) } @else { (share) } };
         vec![html! { (label[..1].to_uppercase()) (label[1..]) }, html! { (used) }, html! { (max) }, share]
     };
     ui::table("Capacity", &["Room for", "#Used", "#Limit", "#Share"], bounds.iter().map(row).collect())

@@ -37,7 +37,8 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn list(cx: Context) -> PageResult {
-    let (caller, request) = (cx.caller()?, cx.page_request());
+    let caller = cx.caller()?;
+    let request = cx.page_request();
     let (state, chosen, _) = STATES.into_iter().find(|it| it.1 == cx.query("state")).unwrap_or(STATES[0]);
     let PageRequest { after, limit, q } = request.clone();
     let page = caller.customers(reseller(&cx), &CustomersQuery { after, limit, q, state })?;
@@ -93,7 +94,8 @@ fn row(summary: &CustomerSummary) -> Vec<Markup> {
 async fn new_form(cx: Context) -> PageResult {
     let caller = cx.caller()?;
     caller.require_may_create()?;
-    let (form, me) = (cx.form("/customers/new").with("reseller", cx.query("reseller")), caller.principal());
+    let form = cx.form("/customers/new").with("reseller", cx.query("reseller"));
+    let me = caller.principal();
     let fields = html! {
         (form.input("name", "Name").autocomplete("off"))
         (form.input("domain", "First domain").hint("The part after the @. The customer can add more."))
@@ -147,7 +149,8 @@ fn settings_path(cx: &Context, below: &str) -> String {
 }
 
 async fn settings(cx: Context) -> PageResult {
-    let (caller, id) = (cx.caller()?, cx.param("customer"));
+    let caller = cx.caller()?;
+    let id = cx.param("customer");
     let Versioned { value: customer, version } = caller.customer_settings(id).await?;
     let may_change = caller.may(id, Permission::SettingsChange);
     let form = cx.form(&settings_path(&cx, "")).version(&version);

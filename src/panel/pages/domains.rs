@@ -104,7 +104,8 @@ pub(super) fn alias_note(cx: &Context, main: &str, page: &str) -> Markup {
 pub(super) async fn save_named(cx: &Context, names: &[&str]) -> Result<(), Failure> {
     let settings =
         SettingsChange(names.iter().map(|name| (name.to_string(), cx.field(name).into())).collect());
-    let ((customer, name), update) = (place(cx), DomainUpdate { settings, ..DomainUpdate::default() });
+    let (customer, name) = place(cx);
+    let update = DomainUpdate { settings, ..DomainUpdate::default() };
     Ok(cx.caller()?.update_domain(customer, name, &update, cx.version().as_ref()).await.map(drop)?)
 }
 
@@ -123,7 +124,8 @@ async fn home(cx: Context) -> PageResult {
 
 async fn list(cx: Context) -> PageResult {
     let page = cx.caller()?.domains(cx.param("customer"), &cx.page_request()).await?;
-    let (path, is_search) = (list_path(&cx), !cx.query("q").is_empty());
+    let path = list_path(&cx);
+    let is_search = !cx.query("q").is_empty();
     let rows: Vec<_> = page.items.iter().map(|domain| row(&path, domain)).collect();
     let form = cx.form(&path);
     let body = html! {
@@ -171,7 +173,8 @@ async fn claim(cx: Context) -> PageResult {
 }
 
 async fn settings(cx: Context) -> PageResult {
-    let (caller, (customer, name)) = (cx.caller()?, place(&cx));
+    let caller = cx.caller()?;
+    let (customer, name) = place(&cx);
     let Versioned { value: domain, version } =
         caller.domain_for(customer, name, Permission::DomainChange).await?;
     let form =
@@ -255,7 +258,8 @@ async fn save(cx: Context) -> PageResult {
 }
 
 fn warnings(cx: &Context, event: DomainEvent) -> Result<Vec<String>, Failure> {
-    let ((customer, name), alias_of) = (place(cx), Some(cx.field("alias_of").into()));
+    let (customer, name) = place(cx);
+    let alias_of = Some(cx.field("alias_of").into());
     Ok(cx.caller()?.domain_warnings(customer, name, &DomainChange { event, alias_of })?.warnings)
 }
 

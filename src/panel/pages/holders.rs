@@ -23,7 +23,8 @@ fn own_path(cx: &Context, holder: &MailboxHolder) -> String {
 
 async fn show(cx: Context) -> PageResult {
     let Versioned { value: holder, version } = cx.caller()?.mailbox_holder(place(&cx)).await?;
-    let (path, may_change) = (own_path(&cx, &holder), may(&cx, Permission::MailboxesChange));
+    let path = own_path(&cx, &holder);
+    let may_change = may(&cx, Permission::MailboxesChange);
     let form = cx.form(&path).version(&version).with("aliases", holder.aliases.join("\n"));
     let form = form
         .with_flag("is_group", holder.managers.is_some())

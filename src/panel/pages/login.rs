@@ -176,7 +176,9 @@ async fn invitation(cx: Context) -> PageResult {
 }
 
 async fn accept(cx: Context) -> PageResult {
-    let (token, key, code) = (cx.param("token"), cx.field("key"), cx.field("code"));
+    let token = cx.param("token");
+    let key = cx.field("key");
+    let code = cx.field("code");
     match cx
         .service()
         .accept_invitation(token, new_password(&cx), (key, code), cx.field("zone"), cx.client())

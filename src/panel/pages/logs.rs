@@ -163,8 +163,8 @@ fn domain_path(cx: &Context, item: &LogItem) -> String {
 
 /// Renders the button after which the filter takes the same message, if the caller has one.
 fn allow_button(cx: &Context, item: &LogItem) -> Option<Markup> {
-    let (me, remedy) =
-        (cx.caller().ok()?.principal(), item.remedy.filter(|_| may(cx, Permission::SendersChange))?);
+    let me = cx.caller().ok()?.principal();
+    let remedy = item.remedy.filter(|_| may(cx, Permission::SendersChange))?;
     let path = match (&me.mailbox, remedy) {
         (_, Remedy::None) | (Some(_), Remedy::Forged) => return None,
         (Some(_), _) => mailbox_page(cx.param("customer"), &me.actor.name, "senders"),

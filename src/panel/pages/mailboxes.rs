@@ -47,7 +47,8 @@ pub(super) fn routes(routes: &mut Routes) {
 
 /// Reads the list. Returns `None` while the domain is not proven.
 async fn load(cx: &Context, permission: Permission) -> Result<Option<Versioned<MailboxPage>>, Failure> {
-    let (caller, (customer, name)) = (cx.caller()?, place(cx));
+    let caller = cx.caller()?;
+    let (customer, name) = place(cx);
     if !caller.domain_for(customer, name, permission).await?.value.proven {
         return Ok(None);
     }
@@ -66,10 +67,12 @@ async fn list(cx: Context) -> PageResult {
     let Some(Versioned { value: page, .. }) = load(&cx, Permission::MailboxesView).await? else {
         return needs_proof(&cx);
     };
-    let (may_change, has_list) = (may(&cx, Permission::MailboxesChange), page.enforced || page.incomplete);
+    let may_change = may(&cx, Permission::MailboxesChange);
+    let has_list = page.enforced || page.incomplete;
     let (customer, name) = place(&cx);
     let domain = cx.caller()?.domain_for(customer, name, Permission::MailboxesView).await?.value;
-    let (main, check) = (&domain.settings.0.alias_of, domain.settings.0.recipient_check);
+    let main = &domain.settings.0.alias_of;
+    let check = domain.settings.0.recipient_check;
     let may_change = may_change && main.is_none();
     let may_replace = may_change && page.directory.is_none();
     let body = html! {
@@ -263,7 +266,8 @@ fn posted_mode(cx: &Context) -> Mode {
 }
 
 async fn preview(cx: &Context, edit: Edit) -> PageResult {
-    let (caller, (customer, name)) = (cx.caller()?, place(cx));
+    let caller = cx.caller()?;
+    let (customer, name) = place(cx);
     let mode = MODES.iter().find(|(mode, ..)| *mode == edit.mode).map_or("", |(_, value, _)| value);
     let Versioned { value: planned, version } = caller.preview_mailboxes(customer, name, edit).await?;
     let Planned { plan, cut_short, entries, addressees, .. } = &planned;
@@ -345,7 +349,8 @@ fn consent(cx: &Context, plan: &MailboxPlan) -> Markup {
 }
 
 async fn confirm(cx: Context) -> PageResult {
-    let (caller, (customer, name)) = (cx.caller()?, place(&cx));
+    let caller = cx.caller()?;
+    let (customer, name) = place(&cx);
     let lines = cx.raw_field("addresses").lines().take(CUSTOMER_MAILBOXES_MAX + 1);
     let mut edit = Edit::new(posted_mode(&cx), "addresses", Source::Items(lines.map(String::from).collect()));
     edit.cut_short = cx.fields("cut_short").pop();

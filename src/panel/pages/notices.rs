@@ -17,7 +17,8 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn show(cx: Context) -> PageResult {
     let Versioned { value: notices, version } = cx.caller()?.notices(cx.param("customer")).await?;
-    let (path, may_change) = (realm::path(&cx, "notices"), may(&cx, Permission::SettingsChange));
+    let path = realm::path(&cx, "notices");
+    let may_change = may(&cx, Permission::SettingsChange);
     let form = cx.form(&path).version(&version).with("addresses", notices.addresses.join("\n"));
     let form = form
         .with("webhook", notices.webhook.clone().unwrap_or_default())

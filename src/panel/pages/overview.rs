@@ -37,7 +37,8 @@ async fn home(cx: Context) -> PageResult {
 }
 
 async fn overview(cx: Context) -> PageResult {
-    let (caller, (customer, name)) = (cx.caller()?, place(&cx));
+    let caller = cx.caller()?;
+    let (customer, name) = place(&cx);
     let checks = caller.domain_checks(customer, name).await?.value;
     let (chosen, _, days) = PERIODS.into_iter().find(|it| it.0 == cx.query("period")).unwrap_or(PERIODS[0]);
     let counts = caller.domain_counts(customer, name, &CountsQuery { days: Some(days) }).await?;
@@ -104,7 +105,8 @@ fn outcomes(counts: &DomainCounts, is_hourly: bool) -> Markup {
         if is_hourly { ui::local(from.0, "%H:%M") } else { from.date_time().format("%b %-d").to_string() }
     };
     let periods = Vec::from_iter(counts.periods.iter().map(|it| (name(it.from), figures(it))));
-    let (total, names) = (figures(&counts.total), SERIES.map(|(_, name)| name));
+    let total = figures(&counts.total);
+    let names = SERIES.map(|(_, name)| name);
     let (unit, period) =
         if is_hourly { ("recipients an hour", "Hour") } else { ("recipients a day (UTC)", "Day") };
     let sums = Vec::from_iter(
@@ -153,8 +155,8 @@ fn refusals(cx: &Context, total: &MailFigures) -> Markup {
 }
 
 fn unknown(cx: &Context, counts: &DomainCounts) -> Markup {
-    let (all, most) =
-        (&counts.unknown_addresses, counts.unknown_addresses.first().map_or(0, |it| it.refusals));
+    let all = &counts.unknown_addresses;
+    let most = counts.unknown_addresses.first().map_or(0, |it| it.refusals);
     let rows = all.iter().take(5).map(|it| {
         let (local, domain) = it.address.rsplit_once('@').unwrap_or_default();
         let link =

@@ -325,7 +325,8 @@ async fn update(cx: Context) -> PageResult {
 }
 
 async fn confirm_reset(cx: Context) -> PageResult {
-    let (person, form) = (read(&cx).await?.value, cx.form(cx.path()).once());
+    let person = read(&cx).await?.value;
+    let form = cx.form(cx.path()).once();
     cx.caller()?.may_handle(person.role, person.us_person)?;
     let consequences = html! {
         p { strong { (person.address) } " gets a new invitation by email." }

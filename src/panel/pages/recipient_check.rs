@@ -26,10 +26,12 @@ fn finding(test: &ServerTest) -> Markup {
 }
 
 async fn show(cx: Context) -> PageResult {
-    let (caller, (customer, name)) = (cx.caller()?, place(&cx));
+    let caller = cx.caller()?;
+    let (customer, name) = place(&cx);
     let Versioned { value: domain, version } =
         caller.domain_for(customer, name, Permission::MailboxesView).await?;
-    let (test, settings) = (caller.test_recipient_check(customer, name).await?, &domain.settings.0);
+    let test = caller.test_recipient_check(customer, name).await?;
+    let settings = &domain.settings.0;
     let form = cx
         .form(cx.path())
         .version(&version)

@@ -35,7 +35,8 @@ fn buttons(label: &str) -> Markup {
 }
 
 async fn codes_form(cx: Context) -> PageResult {
-    let (left, form) = (cx.caller()?.recovery_codes_left()?, cx.form("/account/recovery-codes"));
+    let left = cx.caller()?.recovery_codes_left()?;
+    let form = cx.form("/account/recovery-codes");
     let fields = html! { @if left > 0 { p { "Your current codes then stop working." } } (proof_fields(&cx, &form)?) (buttons("Create codes")) };
     let lead = "Each code lets you log in once without your phone. You still need your password.";
     Screen::new("Create recovery codes", ui::card("", form.post(fields))).lead(lead).narrow().ok()
@@ -57,8 +58,10 @@ async fn renew_codes(cx: Context) -> PageResult {
 }
 
 async fn factor_form(cx: Context) -> PageResult {
-    let (caller, form) = (cx.caller()?, cx.form("/account/second-factor"));
-    let (me, key) = (caller.me(), caller.next_second_factor()?);
+    let caller = cx.caller()?;
+    let form = cx.form("/account/second-factor");
+    let me = caller.me();
+    let key = caller.next_second_factor()?;
     let body = form.post(html! {
         (ui::card("1. Show that it is you", proof_fields(&cx, &form)?))
         (ui::card("2. Add the new one", new_factor_fields(&cx.site(), &form, &key, &me.name, me.customer_name.as_deref())))

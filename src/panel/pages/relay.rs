@@ -50,7 +50,9 @@ async fn show(cx: Context) -> PageResult {
 
 /// Renders the page. `is_stopped` asks for the confirmation of the posted servers.
 async fn page(cx: Context, is_stopped: bool) -> PageResult {
-    let (caller, customer, domain) = (cx.caller()?, cx.param("customer"), cx.param("domain"));
+    let caller = cx.caller()?;
+    let customer = cx.param("customer");
+    let domain = cx.param("domain");
     let Versioned { value: relay, version } = caller.relay(customer, domain).await?;
     let may_change = caller.may(customer, Permission::RouteChange);
     let main = caller.main_domain(customer, domain, Permission::RouteView)?;
@@ -80,7 +82,9 @@ async fn page(cx: Context, is_stopped: bool) -> PageResult {
 }
 
 async fn save(cx: Context) -> PageResult {
-    let (caller, customer, domain) = (cx.caller()?, cx.param("customer"), cx.param("domain"));
+    let caller = cx.caller()?;
+    let customer = cx.param("customer");
+    let domain = cx.param("domain");
     let hosts = cx.field("hosts").split(['\n', ',', ';']).map(Into::into).collect();
     let change = RelayChange { hosts, tls: RelayTls::parse(cx.field("tls")) };
     let saving = Saving { always_checks: true, force: cx.checked("force") };

@@ -36,7 +36,9 @@ fn notes(it: &Retention, archiving: Archiving) -> Markup {
 }
 
 async fn show(cx: Context) -> PageResult {
-    let (caller, customer, day) = (cx.caller()?, cx.param("customer"), cx.query("day").trim());
+    let caller = cx.caller()?;
+    let customer = cx.param("customer");
+    let day = cx.query("day").trim();
     let Versioned { value: LogRetention { retention: it, archiving, .. }, version } =
         caller.retention(customer).await?;
     if !day.is_empty() {
@@ -47,10 +49,8 @@ async fn show(cx: Context) -> PageResult {
             Err(error) => cx.reject(error)?,
         }
     }
-    let (form, may_change) = (
-        cx.form(cx.path()).version(&version).with("days", it.days),
-        caller.may(customer, Permission::SettingsChange),
-    );
+    let form = cx.form(cx.path()).version(&version).with("days", it.days);
+    let may_change = caller.may(customer, Permission::SettingsChange);
     let choices = Vec::from_iter(
         BTreeSet::from_iter(CHOICES.into_iter().chain([it.days]))
             .into_iter()
@@ -88,10 +88,11 @@ fn switch(form: &Form, name: &str, is_on: bool, labels: [&str; 2]) -> Markup {
 }
 
 async fn leaving(cx: Context) -> PageResult {
-    let (caller, customer) = (cx.caller()?, cx.param("customer"));
+    let caller = cx.caller()?;
+    let customer = cx.param("customer");
     let Versioned { value: LogRetention { retention: it, .. }, version } = caller.retention(customer).await?;
-    let (form, may_change) =
-        (cx.form(cx.path()).version(&version), caller.may(customer, Permission::SettingsChange));
+    let form = cx.form(cx.path()).version(&version);
+    let may_change = caller.may(customer, Permission::SettingsChange);
     let body = html! {
         (ui::card("", html! {
             @if let Some(left) = it.left_at {

@@ -28,7 +28,8 @@ pub(super) async fn start(cx: Context) -> PageResult {
         true => Some(flow::domain_card(&cx.caller()?.domain_traffic(customer, name).await?)),
         false => None,
     };
-    let (mail, is_unconfirmed) = (&checks.domain.status, cx.caller()?.principal().withheld.is_some());
+    let mail = &checks.domain.status;
+    let is_unconfirmed = cx.caller()?.principal().withheld.is_some();
     let open_choice = cx.caller()?.open_filter_choice(customer, name)?;
     let steps = vec![
         step("Verify that the domain is yours", &checks.proof, proof(&cx, &checks)),
@@ -122,7 +123,8 @@ pub(super) fn relative<'a>(name: &'a str, zone: &str) -> &'a str {
 }
 
 fn proof(cx: &Context, checks: &DomainChecks) -> Markup {
-    let (record, is_found) = (&checks.domain.proof_record, checks.proof.state == StepState::Found);
+    let record = &checks.domain.proof_record;
+    let is_found = checks.proof.state == StepState::Found;
     if checks.domain.proven {
         return finding(&checks.proof);
     }
@@ -151,7 +153,8 @@ fn proof(cx: &Context, checks: &DomainChecks) -> Markup {
 
 /// Renders step 2. In trouble it takes the label of the status, which stands above the steps.
 fn relay_step(cx: &Context, checks: &DomainChecks) -> ui::Step {
-    let (title, mail) = ("Tell us where to relay", &checks.domain.status);
+    let title = "Tell us where to relay";
+    let mail = &checks.domain.status;
     let body = match mail.state {
         MailState::Ok | MailState::Setup => {
             return step(title, &checks.relay, html! { (finding(&checks.relay)) (relay(cx, checks)) });
@@ -165,7 +168,8 @@ fn relay_step(cx: &Context, checks: &DomainChecks) -> ui::Step {
 }
 
 fn relay(cx: &Context, checks: &DomainChecks) -> Markup {
-    let (page, may_change) = (below(cx, "/relay"), may(cx, Permission::RouteChange));
+    let page = below(cx, "/relay");
+    let may_change = may(cx, Permission::RouteChange);
     let present =
         checks.mx_found.iter().find(|mx| !mx.ours && !mx.host.is_empty() && !checks.domain.has_relay);
     let button = match checks.relay.state {

@@ -19,7 +19,9 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn list(cx: Context) -> PageResult {
-    let (caller, customer, domain) = (cx.caller()?, cx.param("customer"), cx.param("domain"));
+    let caller = cx.caller()?;
+    let customer = cx.param("customer");
+    let domain = cx.param("domain");
     let mails = caller.test_mails(customer, domain, &PageRequest::default()).await?.items;
     let state = caller.relay(customer, domain).await?.value.state;
     let path = domain_page(&cx, "/test-mail");
@@ -132,7 +134,8 @@ fn hand_off(mail: &TestMail) -> Markup {
     let row = |attempt: &TestMailAttempt| {
         vec![when(attempt), html! { (attempt.finding) div.muted { small { (attempt.facts.reply) } } }]
     };
-    let (mut facts, reply) = (vec![("Attempt", when(last))], html! { code { (last.facts.reply) } });
+    let mut facts = vec![("Attempt", when(last))];
+    let reply = html! { code { (last.facts.reply) } };
     match &last.facts.host {
         Some(host) => facts.extend([
             ("Server", html! { (host) }),

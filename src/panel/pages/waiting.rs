@@ -28,7 +28,8 @@ pub(super) fn retry_button(cx: &Context, mail: &DomainStatus) -> Markup {
 }
 
 async fn show(cx: Context) -> PageResult {
-    let (caller, (customer, name)) = (cx.caller()?, place(&cx));
+    let caller = cx.caller()?;
+    let (customer, name) = place(&cx);
     let domain = caller.domain_for(customer, name, Permission::DomainView).await?.value;
     let query = WaitingQuery { after: cx.page_request().after, limit: Some(PAGE_SIZE) };
     let page = match may(&cx, Permission::LogsView) {
@@ -41,8 +42,8 @@ async fn show(cx: Context) -> PageResult {
     };
     let may_steer = domain.has_relay && may(&cx, Permission::RouteChange);
     let is_paused = page.as_ref().is_some_and(|page| page.paused_until.is_some());
-    let (button, form) =
-        (retry_button(&cx, &domain.status), cx.form(&below(&cx, "/queue/pause")).with("hours", 4));
+    let button = retry_button(&cx, &domain.status);
+    let form = cx.form(&below(&cx, "/queue/pause")).with("hours", 4);
     let actions = html! {
         @if is_paused && may_steer { (ui::actions(cx.form(&below(&cx, "/queue/resume")).post(ui::submit("Resume delivery")))) }
         @else if !button.0.is_empty() { (ui::actions(button)) }
@@ -67,8 +68,9 @@ async fn show(cx: Context) -> PageResult {
 }
 
 fn outgoing_query(domain: &str) -> LogQuery {
-    let (domain, outcome, direction) =
-        (Some(domain.into()), Some("waiting".into()), Some(Direction::Outgoing));
+    let domain = Some(domain.into());
+    let outcome = Some("waiting".into());
+    let direction = Some(Direction::Outgoing);
     LogQuery { domain, outcome, direction, limit: Some(PAGE_SIZE), ..LogQuery::default() }
 }
 

@@ -72,7 +72,8 @@ impl DeliveryConfig {
         let mut dialer = Dialer { credentials: HostCredentials::default(), hints, ..self.dialer.clone() };
         if next_hop.may_be_self {
             // No line of a greeting ends so.
-            (dialer.cluster_marker, dialer.fleet_markers) = ("\n".into(), Default::default());
+            dialer.cluster_marker = "\n".into();
+            dialer.fleet_markers = Default::default();
         }
         Cow::Owned(dialer)
     }

@@ -57,7 +57,8 @@ impl Connector {
         let failed_recently = |host: &Host| dialer.hints.failed_recently(host.address, clock::now());
         let failing: Vec<SocketAddr> =
             hosts.iter().filter(|h| failed_recently(h)).map(|h| h.address).collect();
-        let (started, count) = (clock::now(), hosts.len());
+        let started = clock::now();
+        let count = hosts.len();
         let silent: Vec<Host> =
             hosts.iter().filter(|host| dialer.hints.was_silent(host.address, started)).cloned().collect();
         let keeps_deferring = |host: &Host| dialer.hints.keeps_deferring(host.address, started);

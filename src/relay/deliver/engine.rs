@@ -335,7 +335,8 @@ impl DeliveryEngine {
 
     /// Describes the waiting mail of the `max` largest domains.
     pub fn shape(&self, max: usize) -> QueueShape {
-        let (leadership, now_ms) = (self.leadership(), self.context.now_ms());
+        let leadership = self.leadership();
+        let now_ms = self.context.now_ms();
         Survey { leadership: leadership.as_deref(), now_ms, now_unix_s: clock::unix_s() }
             .shape(&self.context.queue, max)
     }

@@ -118,7 +118,8 @@ impl InFlight {
     ///
     /// Returns true if, within `timeout`, no transaction is past its dot and `are_committed` holds.
     pub(crate) async fn drain(&self, timeout: Duration, are_committed: &(dyn Fn() -> bool + Sync)) -> bool {
-        let (grace, deadline) = (clock::after(timeout / 3), clock::after(timeout));
+        let grace = clock::after(timeout / 3);
+        let deadline = clock::after(timeout);
         self.pauses.fetch_add(1, Ordering::SeqCst);
         while self.open.load(Ordering::SeqCst) > 0 && clock::now() < grace {
             tokio::time::sleep(DRAIN_POLL_INTERVAL).await;

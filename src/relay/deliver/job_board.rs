@@ -390,7 +390,8 @@ impl JobBoard {
         unplaced: &mut Unplaced,
         is_wanted: impl Fn(&u16) -> bool,
     ) {
-        let (id, (term, index)) = (message.id, message.accepted);
+        let id = message.id;
+        let (term, index) = message.accepted;
         if term == leadership.term.0 && self.placed_index(leadership).is_none_or(|placed| index > placed) {
             unplaced.insert(index, id);
             return;
@@ -400,7 +401,8 @@ impl JobBoard {
         let is_free =
             |n: &u16| !self.settler.is_uncommitted(id, *n) && !lock(&self.claimed).contains(&(id, *n));
         // Recipients that were deferred together get the same retry time.
-        let (now_ms, random) = (self.context.now_ms(), clock::random());
+        let now_ms = self.context.now_ms();
+        let random = clock::random();
         if message.pending().any(|n| message.envelope.is_withheld(n) && is_wanted(&n) && is_free(&n)) {
             lock(&self.held).insert(id, message.is_deferred());
         }
@@ -434,7 +436,8 @@ impl JobBoard {
             };
             lock(&leadership.next_hops).entry(destination.clone()).or_insert(next_hop);
             for recipients in recipients.chunks(per_job) {
-                let (job, to) = (Job::new(message, recipients.to_vec(), 0), &message.envelope.recipients[0]);
+                let job = Job::new(message, recipients.to_vec(), 0);
+                let to = &message.envelope.recipients[0];
                 // Somebody watches a test mail, and may just have repaired the server.
                 match to.attempts == 0 && is_test_mail(queue, to.address.domain(), message) {
                     true => scheduler.add_first(&destination, job, now_ms),

@@ -33,7 +33,8 @@ impl LateDenials {
 
 #[test]
 fn a_denial_counts_for_its_own_way_and_for_a_while() {
-    let (mut denials, now) = (LateDenials::default(), holdfast_base::clock::now());
+    let mut denials = LateDenials::default();
+    let now = holdfast_base::clock::now();
     denials.note("mx", Some("la"), now);
     assert_eq!([None, Some("la"), Some("ny")].map(|way| denials.has("mx", way, now)), [false, true, false]);
     assert!(!denials.has("other", Some("la"), now) && !denials.has("mx", Some("la"), now + COUNTS_FOR));

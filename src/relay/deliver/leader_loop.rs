@@ -54,13 +54,15 @@ impl<'a> LeaderLoop<'a> {
         leadership: &'a Arc<Leadership>,
     ) -> LeaderLoop<'a> {
         let (time_base, started) = (lock(&context.queue).now(), clock::now());
-        let (expiry, unplaced) = (Expiry::new(context, jobs, results, leadership), Unplaced::new());
+        let expiry = Expiry::new(context, jobs, results, leadership);
+        let unplaced = Unplaced::new();
         LeaderLoop { context, jobs, results, workers, leadership, expiry, unplaced, time_base, started }
     }
 
     /// Runs until this node no longer leads in the term.
     pub(crate) async fn run(mut self, retry_requests: &watch::Sender<BTreeSet<MessageId>>, pulse: &Pulse) {
-        let (cluster, leadership) = (&self.context.cluster, self.leadership);
+        let cluster = &self.context.cluster;
+        let leadership = self.leadership;
         lock(&self.context.queue).begin_change_feed();
         let mut applied = cluster.applied();
         let mut ticks = tokio::time::interval(TICK_INTERVAL);
@@ -124,7 +126,9 @@ impl<'a> LeaderLoop<'a> {
 
     /// Advances cluster time and does the periodic work.
     async fn tick(&mut self) {
-        let (context, leadership, now) = (self.context, self.leadership, self.cluster_time());
+        let context = self.context;
+        let leadership = self.leadership;
+        let now = self.cluster_time();
         self.propose_tick(now);
         self.expiry.run(now).await;
         send_delay_notices(context, self.results, leadership, now).await;
@@ -139,16 +143,19 @@ impl<'a> LeaderLoop<'a> {
         let (committed, elapsed) = (lock(&self.context.queue).now(), clock::now() - self.started);
         if committed.0 > self.time_base.0 + elapsed.as_millis() as u64 {
             // Time has jumped, because the cluster has joined a fleet.
-            (self.time_base, self.started) = (committed, clock::now());
+            self.time_base = committed;
+            self.started = clock::now();
         }
         let elapsed_ms = clock::now().duration_since(self.started).as_millis() as u64;
         ClusterTime(self.time_base.0 + elapsed_ms)
     }
 
     fn propose_tick(&self, now: ClusterTime) {
-        let (context, fence) = (self.context.clone(), Fence::Term(self.leadership.term));
+        let context = self.context.clone();
+        let fence = Fence::Term(self.leadership.term);
         tokio::spawn(async move {
-            let (command, deadline) = (Command::Tick { now }.encode(), clock::after(TICK_TIMEOUT));
+            let command = Command::Tick { now }.encode();
+            let deadline = clock::after(TICK_TIMEOUT);
             // A failure is harmless, because the next tick follows.
             drop(context.cluster.propose(command.into(), Bytes::new(), fence, false, deadline).await);
         });

@@ -73,7 +73,8 @@ pub fn best_trade(
 #[test]
 fn leadership_moves_only_to_help_more_mail_than_it_harms() {
     let mail = |pairs: &[(&str, u64)]| pairs.iter().map(|(name, count)| (name.to_string(), *count)).collect();
-    let (stranded, served) = (mail(&[("a", 10), ("b", 5)]), mail(&[("x", 10), ("y", 1)]));
+    let stranded = mail(&[("a", 10), ("b", 5)]);
+    let served = mail(&[("x", 10), ("y", 1)]);
     // A capital letter is a domain that the node reaches.
     for (second, third, expected) in [
         ("AbXY", "abXY", Some((2, 10, 0))),

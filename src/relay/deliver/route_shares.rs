@@ -60,7 +60,8 @@ impl RouteShares {
         };
         let allowances = fleet.map(|(own, others)| {
             // The time is read first, so that no report counts as later than it is.
-            let (now_ms, demands) = (context.now_ms(), lock(&leadership.scheduler).demands());
+            let now_ms = context.now_ms();
+            let demands = lock(&leadership.scheduler).demands();
             let heard =
                 if demands.is_empty() { Default::default() } else { context.shared_settings.fleet().heard() };
             let others = Vec::from_iter(others.into_iter().map(|it| other(it, heard.get(&it))));

@@ -48,7 +48,8 @@ impl DeliveryEngine {
     /// # Errors
     /// The fault, for the customer.
     pub async fn check_webhook(&self, url: &str) -> Result<(), String> {
-        let (guard, config) = (self.guard().await, self.config());
+        let guard = self.guard().await;
+        let config = self.config();
         let (host, ..) = parse(url, &guard)?;
         let addresses = config.resolver.dns_and_tls().0.published(&host).await.unwrap_or_default();
         let checked = addresses.into_iter().try_for_each(|address| guard.check_address(address));
@@ -81,7 +82,8 @@ impl DeliveryEngine {
         mut request: Request<Full<Bytes>>,
         answer_bytes_max: usize,
     ) -> anyhow::Result<Response<Bytes>> {
-        let (guard, config) = (self.guard().await, self.config());
+        let guard = self.guard().await;
+        let config = self.config();
         let (host, port, path) = parse(&request.uri().to_string(), &guard).map_err(anyhow::Error::msg)?;
         *request.uri_mut() = path.parse()?;
         let (dns, tls) = config.resolver.dns_and_tls();

@@ -21,7 +21,8 @@ pub(super) fn add_arrival(
     size_bytes: u64,
 ) {
     let Transaction { sender, recipients, user, forwarded_for, .. } = transaction;
-    let (client, user) = (client.name().peer(), user.as_deref());
+    let client = client.name().peer();
+    let user = user.as_deref();
     batch.add(&MailEvent::Received { id, client, user, original_client: *forwarded_for });
     batch.add(&MailEvent::MessageIdHeader { id, value: message_id });
     batch.add(&MailEvent::Active {
@@ -65,7 +66,8 @@ pub fn log_notice(
     proof: Option<&PlacementProof>,
 ) {
     let recipients: Vec<_> = envelope.recipients.iter().map(|to| (&to.address).into()).collect();
-    let (sender, recipient_count) = ((&envelope.sender).into(), recipients.len());
+    let sender = (&envelope.sender).into();
+    let recipient_count = recipients.len();
     let mut batch = log.batch(0);
     batch.add(&MailEvent::CreatedByPanel { id });
     batch.add(&MailEvent::MessageIdHeader { id, value: &format!("<{id}@{hostname}>") });

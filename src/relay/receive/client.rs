@@ -129,8 +129,8 @@ impl Client {
 
     /// Describes the client for the rules of customers' sending.
     pub(crate) fn applicant<'a>(&self, user: Option<&'a str>) -> Applicant<'a> {
-        let (address, cloud) =
-            (self.address_counts.then(|| self.peer.ip()), self.cloud.and_then(|it| it.ok()?));
+        let address = self.address_counts.then(|| self.peer.ip());
+        let cloud = self.cloud.and_then(|it| it.ok()?);
         Applicant { user, address, cloud, tenant: None }
     }
 
@@ -180,9 +180,11 @@ impl Client {
 
     /// Reads more message data. Returns false when the idle limit or the drain time runs out.
     pub(crate) async fn read_more(&mut self, context: &ListenerContext) -> SessionResult<bool> {
-        let (began, mut admission) = (clock::now(), context.admission.clone());
+        let began = clock::now();
+        let mut admission = context.admission.clone();
         loop {
-            let (now, state) = (clock::now(), *admission.borrow_and_update());
+            let now = clock::now();
+            let state = *admission.borrow_and_update();
             let since = |then: Instant| now.saturating_duration_since(then);
             let is_open = state.admits_clients();
             self.closed_since = if is_open { None } else { self.closed_since.or(Some(now)) };
@@ -272,7 +274,8 @@ impl Client {
                 None => context.counters.count_refusal(reply),
             }
         }
-        let (number, client) = (self.number, self.wait_for_name().await.peer());
+        let number = self.number;
+        let client = self.wait_for_name().await.peer();
         context.log.write(number, &MailEvent::Refused { client, stage, reason, envelope, command });
         context.log.written().await;
     }
@@ -346,7 +349,8 @@ impl Client {
     /// Reads and discards a chunk of `bytes`.
     pub(crate) async fn discard(&mut self, bytes: u64, context: &ListenerContext) -> SessionResult {
         self.check_chunk_size(bytes, context).await?;
-        let (mut left, began) = (bytes, clock::now());
+        let mut left = bytes;
+        let began = clock::now();
         loop {
             let here = usize::try_from(left).map_or(self.buffer.len(), |left| left.min(self.buffer.len()));
             drop(self.buffer.split_to(here));

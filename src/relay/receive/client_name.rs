@@ -32,7 +32,8 @@ impl ClientName {
 
     /// Starts the lookup for a new connection, and logs `connect from` as soon as it ends.
     pub(crate) fn at_connect(context: &ListenerContext, address: IpAddr, number: u64) -> ClientName {
-        let (log, connected_at) = (context.log.clone(), clock::wall());
+        let log = context.log.clone();
+        let connected_at = clock::wall();
         ClientName::look_up(context, address, move |name| {
             let mut batch = log.batch(number);
             batch.add(&MailEvent::Connected { client: name.peer() });

@@ -165,7 +165,8 @@ impl<'a> SessionLoop<'a> {
         if reply.code() >= 400 && !is_replaced {
             self.log_refused_command(line.bytes(), has_credentials, &reply).await;
         }
-        let (closes, is_auth) = (action == SessionAction::Close, matches!(action, SessionAction::LogIn(_)));
+        let closes = action == SessionAction::Close;
+        let is_auth = matches!(action, SessionAction::LogIn(_));
         let flow = match action {
             SessionAction::Continue | SessionAction::Close | SessionAction::Ask(_) => self.queue_reply(reply),
             SessionAction::Data(transaction) => self.data(transaction, reply).await?,
@@ -293,7 +294,8 @@ impl<'a> SessionLoop<'a> {
             }
             Some(false) => {
                 self.session.note_error();
-                let (number, client) = (self.client.number, self.client.wait_for_name().await.peer());
+                let number = self.client.number;
+                let client = self.client.wait_for_name().await.peer();
                 context.log.write(number, &MailEvent::LoginFailed { client, user: &name });
                 context.log.written().await;
                 sleep(AUTH_FAILURE_PAUSE).await;

@@ -58,7 +58,8 @@ pub(super) fn check_recipient(
     if wishes.is_blocked && wishes.mailbox != "postmaster" {
         return Err(RejectReason::SenderBlocked);
     }
-    let (scanners, profile) = (context.intake.scanners(), settings.filter_profile);
+    let scanners = context.intake.scanners();
+    let profile = settings.filter_profile;
     let waits = scanners.is_waited_for(profile, settings.if_away) && scanners.is_away(profile);
     // Without checks of senders a forged field of ours would pass.
     if waits || context.sender_checker.is_none() { Err(RejectReason::FilterAway) } else { Ok(()) }
@@ -153,7 +154,8 @@ impl<'a> Filtering<'a> {
                 (first, domains().filter(|other| *other != first).collect())
             }
         };
-        let (policy, mut others) = (policy_of(first)?, BTreeMap::new());
+        let policy = policy_of(first)?;
+        let mut others = BTreeMap::new();
         for domain in further {
             // The settings may have changed since RCPT.
             let other =
@@ -205,7 +207,8 @@ impl<'a> Filtering<'a> {
         host: Option<&str>,
         source: &Source,
     ) -> Result<Filtered, Reply> {
-        let (&Filtering { context, client, .. }, DomainPolicy { holder, settings }) = (self, &self.policy);
+        let &Filtering { context, client, .. } = self;
+        let DomainPolicy { holder, settings } = &self.policy;
         let is_outgoing = matches!(self.content, Some(CheckedContent::Outgoing(_)));
         let order = Order {
             model: if settings.learned && !is_outgoing { context.intake.current_model().await } else { None },
@@ -231,10 +234,8 @@ impl<'a> Filtering<'a> {
         let holders = BTreeMap::from_iter(
             self.others.iter().map(|(domain, it)| (domain.to_string(), it.holder.clone())),
         );
-        let (room, bytes) = (
-            context.intake.quarantine_room(context.quarantine_bytes_max),
-            charge(source.size(), wishes.len()),
-        );
+        let room = context.intake.quarantine_room(context.quarantine_bytes_max);
+        let bytes = charge(source.size(), wishes.len());
         let has_room =
             holders.values().chain([holder]).all(|it| room.takes(&context.intake.queue(), it, bytes));
         let case = Case {
@@ -326,7 +327,8 @@ impl<'a> Filtering<'a> {
     /// Reads each recipient's settings. Also returns the allowance that would cover the message.
     fn wishes(&self, source: &Source) -> Result<(Vec<Wishes>, Remedy), Reply> {
         let start = source.parts().next().and_then(Result::ok).ok_or_else(filter_away)?;
-        let (names, findings) = (reading::Names::of(&start), self.findings());
+        let names = reading::Names::of(&start);
+        let findings = self.findings();
         let Poses { causes: poses, claims_own, deferral } =
             self.poses(&start, &names).ok_or_else(filter_away)?;
         let sender = self.transaction.sender.0.as_ref();
@@ -379,8 +381,8 @@ impl<'a> Filtering<'a> {
             return by_dmarc;
         }
         let virus = scans.virus().map(|name| format!(" {name}")).unwrap_or_default();
-        let (reason, full) =
-            (class.label().to_lowercase(), if is_full { ", and the quarantine is full" } else { "" });
+        let reason = class.label().to_lowercase();
+        let full = if is_full { ", and the quarantine is full" } else { "" };
         Reply::filter_refusal(&format!("{reason}{virus}{full}; id={id}"))
     }
 }
@@ -412,8 +414,11 @@ impl Filtered {
         let score = &score.map_or("none".into(), |score| score.to_string());
         let rules = &if rules.is_empty() { "none".into() } else { rules.join("+") };
         for ((to, judged), action) in transaction.recipients.iter().zip(recipients).zip(&self.actions) {
-            let (class, action, took_s) = (judged.class.word(), action.word(), self.took_s);
-            let (sender, recipient) = ((&transaction.sender).into(), (&to.mailbox).into());
+            let class = judged.class.word();
+            let action = action.word();
+            let took_s = self.took_s;
+            let sender = (&transaction.sender).into();
+            let recipient = (&to.mailbox).into();
             let result = FilterResult {
                 class,
                 score,

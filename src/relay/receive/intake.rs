@@ -102,7 +102,8 @@ impl Intake {
     ) -> Intake {
         let ids = IdGenerator::new(cluster.id(), cluster.starts(), clock::now());
         let memory = ReceiveMemory::new(memory_bytes);
-        let (ids, unfinished) = (Mutex::new(ids), Arc::default());
+        let ids = Mutex::new(ids);
+        let unfinished = Arc::default();
         let behind_since = Mutex::default();
         Intake {
             shared_settings: SharedSettings::new(cluster.clone(), queue.clone(), fleet.clone()),

@@ -78,7 +78,8 @@ async fn run(listener: Listener, context: Arc<Reloadable<ListenerContext>>) {
         };
         let context = context.get();
         context.counters.connections.inc();
-        let (number, permit) = (context.sessions.next_number(), context.sessions.acquire_permit());
+        let number = context.sessions.next_number();
+        let permit = context.sessions.acquire_permit();
         tokio::spawn(admit(context, stream, peer, number, permit));
     }
 }

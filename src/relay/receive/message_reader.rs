@@ -209,10 +209,13 @@ impl IncomingMessage {
             [one] if one.mailbox.is_ascii() => Some(one.mailbox.to_string()),
             _ => None,
         };
-        let (settings, tls, address) = (context.settings.clone(), client.tls.clone(), client.peer.ip());
+        let settings = context.settings.clone();
+        let tls = client.tls.clone();
+        let address = client.peer.ip();
         let counted = client.is_untrusted(context).then_some(address);
-        let (helo, utf8, authenticated) =
-            (transaction.helo.clone(), transaction.parameters.utf8, transaction.user.is_some());
+        let helo = transaction.helo.clone();
+        let utf8 = transaction.parameters.utf8;
+        let authenticated = transaction.user.is_some();
         let trace_header = move |id, client_host: Option<&str>| {
             received_header::received(&Trace {
                 helo: &helo.0,
@@ -275,7 +278,9 @@ impl IncomingMessage {
 
     /// Puts fields of ours before the client's first byte.
     fn add_fields(&mut self, fields: &str) {
-        let (at, added, before) = (self.trace_bytes as usize, fields.len(), self.buffer.len());
+        let at = self.trace_bytes as usize;
+        let added = fields.len();
+        let before = self.buffer.len();
         self.buffer.extend_from_slice(fields.as_bytes());
         self.buffer.copy_within(at..before, at + added);
         self.buffer[at..at + added].copy_from_slice(fields.as_bytes());
@@ -285,7 +290,8 @@ impl IncomingMessage {
 
     /// Repairs the header of a customer's outgoing message.
     fn repair_header(&mut self, message_id: &str) {
-        let (start, date) = (self.trace_bytes as usize, &clock::rfc5322(clock::unix_s()));
+        let start = self.trace_bytes as usize;
+        let date = &clock::rfc5322(clock::unix_s());
         let defaults = Defaults { sender: self.transaction.sender.0.as_ref(), date, message_id };
         let (length, fields) = repair(&self.buffer[start..], &defaults);
         self.repair_bytes = fields.len() as i64 - length as i64;
@@ -366,7 +372,8 @@ impl IncomingMessage {
                 reply,
             );
         }
-        let (message_id, mut batch) = (self.parse_header().message_id, context.log.batch(client.number));
+        let message_id = self.parse_header().message_id;
+        let mut batch = context.log.batch(client.number);
         batch.sent_by(content.and_then(CheckedContent::outgoing));
         filtered.log(context, &mut batch, &self.transaction, (id, &message_id, self.size));
         batch.write();
@@ -491,7 +498,8 @@ impl IncomingMessage {
         let content = self.end_content_checks(context, client).await;
         // The body outlives this session, and SIZE may have reserved far more than arrived.
         self.buffer.shrink_to_fit();
-        let (header, body) = (self.parse_header(), Bytes::from(std::mem::take(&mut self.buffer)));
+        let header = self.parse_header();
+        let body = Bytes::from(std::mem::take(&mut self.buffer));
         let filtered = match self.refused.take() {
             Some(refusal) => Err(refusal),
             None => self.filter(context, client, content.as_ref(), &body).await,
@@ -508,7 +516,8 @@ impl IncomingMessage {
         let mut envelope = envelope(context, client, &self.transaction, &header, self.eight_bit);
         content.iter().for_each(|content| content.mark(&mut envelope));
         filtered.iter().for_each(|filtered| filtered.mark(&mut envelope));
-        let (arrived_at, began) = (clock::wall(), clock::now());
+        let arrived_at = clock::wall();
+        let began = clock::now();
         let span = tracing::debug_span!("accept", %id);
         let outcome = context.intake.accept(id, envelope, self.size, body, pieces).instrument(span).await;
         // The queue now decides about the pieces. After `NoRoom`, `drop` withdraws them.
@@ -576,13 +585,16 @@ impl IncomingMessage {
 
     /// Starts replicating `bytes` as the next piece.
     fn replicate(&mut self, context: &ListenerContext, bytes: Vec<u8>) -> PieceInFlight {
-        let (id, seq, held) = (self.ensure_id(context), self.seq, self.held.split_off(bytes.len()));
+        let id = self.ensure_id(context);
+        let seq = self.seq;
+        let held = self.held.split_off(bytes.len());
         self.seq += 1;
         self.content_checks.iter_mut().for_each(|content_checks| content_checks.absorb(&bytes));
         if seq == 0 {
             self.copy = self.intake.first_copy();
         }
-        let (intake, copy) = (self.intake.clone(), self.copy.clone());
+        let intake = self.intake.clone();
+        let copy = self.copy.clone();
         tokio::spawn(async move { (intake.replicate_piece(id, seq, bytes.into(), copy).await, held) })
     }
 
@@ -634,7 +646,8 @@ impl IncomingMessage {
                 return;
             }
             let step = context.intake.memory().take(self.is_untrusted);
-            let (since, limit) = (clock::now(), MEMORY_TIMEOUT.saturating_sub(self.held.waited));
+            let since = clock::now();
+            let limit = MEMORY_TIMEOUT.saturating_sub(self.held.waited);
             let before = in_flight.len();
             // Collect finished pieces meanwhile, because they may hold the memory that is needed.
             tokio::select! {
@@ -680,8 +693,9 @@ impl IncomingMessage {
         let envelope = client.refused_envelope(Some(sender.into()), None, &helo.0);
         client.log_refusal(context, stage, reply, Some(envelope), None).await;
         let Transaction { sender, recipients, user, .. } = &self.transaction;
-        let (sender, user, message_id) =
-            (&sender.to_string(), user.as_deref(), self.header.as_ref().map(|it| &*it.message_id));
+        let sender = &sender.to_string();
+        let user = user.as_deref();
+        let message_id = self.header.as_ref().map(|it| &*it.message_id);
         let author = self.header.as_ref().and_then(|it| it.author.as_deref());
         // Size, loops and content. The smarthost and the filter show their own refusals.
         let is_of_form =

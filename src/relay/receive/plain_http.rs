@@ -32,7 +32,8 @@ pub async fn run(listener: Listener, answer: Answer) {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let (answer, slot) = (answer.clone(), requests.enter());
+        let answer = answer.clone();
+        let slot = requests.enter();
         tokio::spawn(async move {
             // A failed or slow client gets no answer.
             drop(slot.complete(timeout(REQUEST_TIMEOUT, serve(stream, answer))).await);

@@ -166,7 +166,10 @@ mod tests {
         assert!(one.split_inclusive("\r\n").all(|l| l.len() <= 100 && l.ends_with("\r\n")));
         t.utf8 = true;
         assert!(received(&t).contains("with UTF8SMTPS id 000000"));
-        (t.recipient, t.tls, t.extended, t.utf8) = (None, None, false, false);
+        t.recipient = None;
+        t.tls = None;
+        t.extended = false;
+        t.utf8 = false;
         assert!(!received(&t).contains("for <") && received(&t).contains("with SMTP id"));
     }
 

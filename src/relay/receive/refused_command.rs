@@ -88,7 +88,8 @@ fn address(argument: &[u8], keyword: &str) -> String {
 
 /// Shortens `line`, and escapes bytes that are unprintable or could imitate `key=` or `word: `.
 fn escape(line: &[u8]) -> String {
-    let (mut text, mut previous) = (String::new(), 0_u8);
+    let mut text = String::new();
+    let mut previous = 0_u8;
     for (at, byte) in line.iter().copied().enumerate() {
         // A client that ends its lines with CR alone may have credentials further on.
         if text.len() >= KEPT_BYTES || previous == b'\r' {

@@ -30,15 +30,18 @@ impl RefusedMail<'_> {
         recipients: impl Iterator<Item = (&'r Mailbox, Option<&'r str>)>,
         reply: &Reply,
     ) {
-        let (&RefusedMail { sender, user, message_id, author, remedy }, mut batch) =
-            (self, context.log.batch(client.number));
+        let &RefusedMail { sender, user, message_id, author, remedy } = self;
+        let mut batch = context.log.batch(client.number);
         let mut reason = refusal_reason(reply);
         if let Some(smarthost) = &context.smarthost {
             batch
                 .attempted_by(&smarthost.customer_of(client.applicant(user), sender), &sender.to_lowercase());
             reason = refusal_reason_of_customer(reply);
         }
-        let (client, sender, code, text) = (client.name().peer(), sender.into(), reply.code(), reply.text());
+        let client = client.name().peer();
+        let sender = sender.into();
+        let code = reply.code();
+        let text = reply.text();
         for (recipient, owner) in recipients.map(|(to, owner)| (to.into(), owner)) {
             batch.add_for(
                 owner.as_slice(),

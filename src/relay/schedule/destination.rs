@@ -267,7 +267,8 @@ impl Destination {
         self.throttle.take_if(|throttle| throttle.is_forgotten(now_ms));
         let pause =
             self.throttle.get_or_insert_default().refused(refusal, &mut self.ready, now_ms, random)?;
-        (self.limit, self.successes) = ((self.limit.min(self.open) / 2).max(1), 0);
+        self.limit = (self.limit.min(self.open) / 2).max(1);
+        self.successes = 0;
         Some(pause)
     }
 
@@ -282,8 +283,13 @@ impl Destination {
 
     /// Marks the destination as up, and keeps its concurrency.
     pub(super) fn answered(&mut self) {
-        (self.failures, self.is_reachable, self.fails_mid_transaction) = (0, true, false);
-        (self.probe_at_ms, self.why, self.is_probed, self.last_closed_on) = (None, None, false, None);
+        self.failures = 0;
+        self.is_reachable = true;
+        self.fails_mid_transaction = false;
+        self.probe_at_ms = None;
+        self.why = None;
+        self.is_probed = false;
+        self.last_closed_on = None;
     }
 
     /// Marks the destination as up after a delivery or an outage, and grows its concurrency.
@@ -291,7 +297,8 @@ impl Destination {
         self.answered();
         self.successes += 1;
         if self.successes >= self.rises_after && (self.successes >= RAMP_STEP || !self.has_paused()) {
-            (self.successes, self.limit) = (0, self.limit + 1);
+            self.successes = 0;
+            self.limit = self.limit + 1;
             if !std::mem::take(&mut self.has_refused) {
                 self.rises_after = (self.rises_after / 10).max(1);
             }
@@ -319,13 +326,17 @@ impl Destination {
             if !std::mem::replace(&mut self.has_refused, true) {
                 self.rises_after = (10 * self.rises_after).min(RISES_AFTER_MAX);
             }
-            (self.is_reachable, self.limit, self.successes) = (false, self.open - 1, 0);
+            self.is_reachable = false;
+            self.limit = self.open - 1;
+            self.successes = 0;
             self.probe_at_ms = Some(now_ms + policy.probe.pause_ms(1, random));
             return false;
         }
-        (self.is_reachable, self.successes) = (false, 0);
+        self.is_reachable = false;
+        self.successes = 0;
         if self.open <= 1 {
-            (self.rises_after, self.has_refused) = (1, false);
+            self.rises_after = 1;
+            self.has_refused = false;
         }
         self.failures = self.failures.saturating_add(1);
         self.why = Some(DownReason::Failure(why.into()));
@@ -347,8 +358,9 @@ impl Destination {
         random: u32,
         policy: ConcurrencyPolicy,
     ) -> bool {
-        (self.failures, self.is_reachable, self.fails_mid_transaction) =
-            (self.failures.min(failures_max), false, true);
+        self.failures = self.failures.min(failures_max);
+        self.is_reachable = false;
+        self.fails_mid_transaction = true;
         self.not_reached(why, now_ms, random, policy)
     }
 
@@ -374,7 +386,8 @@ impl Destination {
     /// Requires a probe first, because an earlier leader failed `failures` times.
     pub(super) fn assume_unreachable(&mut self, failures: u32, now_ms: u64) {
         self.failures = failures.min(UNRESPONSIVE_AFTER);
-        (self.probe_at_ms, self.why) = (Some(now_ms), Some(DownReason::UnreachableBefore));
+        self.probe_at_ms = Some(now_ms);
+        self.why = Some(DownReason::UnreachableBefore);
         self.limit = 1;
     }
 
@@ -386,7 +399,8 @@ impl Destination {
     /// Schedules another probe beside the running one, which may take long.
     pub(super) fn probe_again(&mut self, now_ms: u64, random: u32, policy: ConcurrencyPolicy) {
         if self.open < policy.connections_initial.min(self.connections_max(policy)) {
-            (self.is_probed, self.probe_at_ms) = (false, Some(now_ms + policy.probe.pause_ms(1, random)));
+            self.is_probed = false;
+            self.probe_at_ms = Some(now_ms + policy.probe.pause_ms(1, random));
         }
     }
 
@@ -394,7 +408,8 @@ impl Destination {
     /// connections at once.
     pub(super) fn all_closed(&mut self) {
         if self.is_down() {
-            (self.rises_after, self.has_refused) = (1, false);
+            self.rises_after = 1;
+            self.has_refused = false;
         }
     }
 
@@ -460,11 +475,14 @@ mod tests {
             probe: Backoff { min_ms: 1000, max_ms: 60_000 },
         };
         let hour = |sender: fn(u32) -> &'static str, failures_max| {
-            let (mut host, mut now, mut asked) = (Destination::new(&"d".into(), policy), 0, 0);
+            let mut host = Destination::new(&"d".into(), policy);
+            let mut now = 0;
+            let mut asked = 0;
             host.open = 1;
             while now < 3_600_000 {
                 host.closed_before_sender(sender(asked), failures_max, "421", now, 0, policy);
-                (now, asked) = (host.probe_at_ms.unwrap(), asked + 1);
+                now = host.probe_at_ms.unwrap();
+                asked = asked + 1;
             }
             asked
         };

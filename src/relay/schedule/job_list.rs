@@ -48,7 +48,8 @@ impl JobPage {
             let row = |(n, &recipient)| JobRow { id, recipient, attempts, parties, continues: n > 0 };
             rows.extend(recipients.iter().enumerate().map(row));
         }
-        let (first, ids) = (jobs.first()?.parties, || jobs.iter().map(|job| job.id));
+        let first = jobs.first()?.parties;
+        let ids = || jobs.iter().map(|job| job.id);
         Some(JobPage {
             rows: Page::of(&rows),
             jobs: jobs.len(),
@@ -199,34 +200,35 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn a_job_list_behaves_like_a_plain_queue(steps in prop::collection::vec((0..12u8, 0..20u16), 0..200)) {
-            let (mut list, mut plain) = (JobList::default(), VecDeque::new());
-            for (number, (step, n)) in (0..).zip(steps) {
-                let parties = Parties { sender: n / 15, recipient: n };
-                let job = Job { id: MessageId(n.into()), recipients: (n..=n + n % 3).collect(), attempts: number, parties };
-                match step {
-                    0..7 => drop((list.push_back(job.clone()), plain.push_back(job))),
-                    7 => drop((list.push_front(job.clone()), plain.push_front(job))),
-                    8 | 9 => prop_assert_eq!(list.pop_front(), plain.pop_front()),
-                    _ => {
-                        let ids = BTreeSet::from([job.id]);
-                        prop_assert_eq!(list.has_any(&ids), plain.iter().any(|other| other.id == job.id));
-                        let is_taken = |other: &Job| match step {
-                            10 => other.id == job.id,
-                            _ => other.parties.sender == parties.sender,
-                        };
-                        let taken = match step {
-                            10 => list.take_of(&ids),
-                            _ => list.take_by_parties(&|other| other.sender == parties.sender, true),
-                        };
-                        list.append(taken);
-                        plain.make_contiguous().sort_by_key(is_taken);
+            #[test]
+            fn a_job_list_behaves_like_a_plain_queue(steps in prop::collection::vec((0..12u8, 0..20u16), 0..200)) {
+                let mut list = JobList::default();
+    let mut plain = VecDeque::new();
+                for (number, (step, n)) in (0..).zip(steps) {
+                    let parties = Parties { sender: n / 15, recipient: n };
+                    let job = Job { id: MessageId(n.into()), recipients: (n..=n + n % 3).collect(), attempts: number, parties };
+                    match step {
+                        0..7 => drop((list.push_back(job.clone()), plain.push_back(job))),
+                        7 => drop((list.push_front(job.clone()), plain.push_front(job))),
+                        8 | 9 => prop_assert_eq!(list.pop_front(), plain.pop_front()),
+                        _ => {
+                            let ids = BTreeSet::from([job.id]);
+                            prop_assert_eq!(list.has_any(&ids), plain.iter().any(|other| other.id == job.id));
+                            let is_taken = |other: &Job| match step {
+                                10 => other.id == job.id,
+                                _ => other.parties.sender == parties.sender,
+                            };
+                            let taken = match step {
+                                10 => list.take_of(&ids),
+                                _ => list.take_by_parties(&|other| other.sender == parties.sender, true),
+                            };
+                            list.append(taken);
+                            plain.make_contiguous().sort_by_key(is_taken);
+                        }
                     }
+                    prop_assert_eq!(list.len(), plain.len());
                 }
-                prop_assert_eq!(list.len(), plain.len());
+                prop_assert_eq!(drain(list), Vec::from(plain));
             }
-            prop_assert_eq!(drain(list), Vec::from(plain));
         }
-    }
 }

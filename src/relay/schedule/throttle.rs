@@ -138,7 +138,8 @@ impl Throttle {
         let count = &mut counts[usize::from(may_be_outage)];
         *count = count.saturating_add(1);
         let until_ms = now_ms + backoff.pause_ms(*count, random);
-        (self.has_paused, self.forget_at_ms) = (true, until_ms + MEMORY_MS);
+        self.has_paused = true;
+        self.forget_at_ms = until_ms + MEMORY_MS;
         self.parked.append(match scope {
             Scope { sender: None, recipient: None } => std::mem::take(ready),
             _ => ready.take_by_parties(&|parties| scope.covers(parties), scope.recipient.is_none()),

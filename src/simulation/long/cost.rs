@@ -34,9 +34,12 @@ fn accept(messages: u64, kib: usize) -> Result<u64, String> {
     world.wait_until(Duration::from_secs(60), "a leader and routes", judge::is_ready)?;
     let accepted = Arc::new(AtomicU64::new(0));
     let text = format!("Subject: cost\r\n\r\n{}.", format!("{:062}\r\n", 0).repeat(16 * kib));
-    let (rcpt, counter) = (format!("RCPT TO:<{}>", sites::anybody()), accepted.clone());
+    let rcpt = format!("RCPT TO:<{}>", sites::anybody());
+    let counter = accepted.clone();
     let client = move |n: u64| {
-        let (rcpt, text, counter) = (rcpt.clone(), text.clone(), counter.clone());
+        let rcpt = rcpt.clone();
+        let text = text.clone();
+        let counter = counter.clone();
         async move {
             let mut session = greet((relay::address(1 + n % NODES), 25).into()).await.expect("a greeting");
             for _ in 0..messages {
@@ -57,7 +60,8 @@ fn accept(messages: u64, kib: usize) -> Result<u64, String> {
     });
     world.go_on(Duration::from_secs(2))?;
     assert_eq!(accepted.load(Ordering::Relaxed), CLIENTS * messages);
-    let (sent, is_node) = (world.net.take_sent().into_iter(), |it| relay::number(it).is_some());
+    let sent = world.net.take_sent().into_iter();
+    let is_node = |it| relay::number(it).is_some();
     Ok(sent.filter(|((from, to), _)| is_node(*from) && is_node(*to)).map(|(_, bytes)| bytes).sum())
 }
 

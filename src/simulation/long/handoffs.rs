@@ -42,7 +42,8 @@ fn past_dot(
     before: impl FnOnce(&World, u64, u64),
 ) -> Result<Option<Past>, String> {
     let leader = wait_leader(world)?;
-    let (entry, third) = (1 + leader % NODES, 1 + (leader + 1) % NODES);
+    let entry = 1 + leader % NODES;
+    let third = 1 + (leader + 1) % NODES;
     before(world, leader, entry);
     // Some are longer than what a customer holds unread.
     let message =
@@ -300,7 +301,8 @@ fn p10_a_paused_leaders_refusal_counts_no_more() {
             if let Some(Past { message, leader: old, .. }) =
                 past_dot(world, &[Saying::Refused, Saying::Taken], |_, _, _| ())?
             {
-                let (now, how_long) = (world.now(), seconds(12));
+                let now = world.now();
+                let how_long = seconds(12);
                 world.nodes.get_mut(&old).ok_or("a node")?.stop_for(now, how_long);
                 let is_past = |world: &World| {
                     let held = lock(&world.ledger).hold.held(1);
@@ -334,7 +336,8 @@ fn p10_a_paused_leaders_refusal_counts_no_more() {
 #[test]
 fn p10_a_failure_is_told_once_whatever_becomes_of_its_leader() {
     schedule(15, |world| {
-        let (mut settled, mut again) = (0, 0);
+        let mut settled = 0;
+        let mut again = 0;
         for _ in 0..16 {
             // A refusal does not count while a new leader tries pipelining, so the customer may be asked more often.
             let refusals = [Saying::Refused; 5];

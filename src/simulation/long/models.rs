@@ -32,7 +32,8 @@ fn new_part(world: &World) -> Bytes {
 fn propose(world: &World, step: ModelStep, body: &Bytes) {
     let command = Command::Model { step }.encode();
     for (id, node) in world.running() {
-        let (command, body) = (command.clone().into(), body.clone());
+        let command = command.clone().into();
+        let body = body.clone();
         let send = async move {
             node.cluster.propose(command, body, Fence::Any, false, clock::after(5 * SECOND)).await
         };

@@ -115,7 +115,8 @@ fn p5_a_leader_whose_connections_close_is_replaced_at_once() {
         let mut times = Vec::new();
         for _ in 0..7 {
             world.go_on(Duration::from_secs(2))?;
-            let (old, killed_at) = (wait_leader(world)?, world.now());
+            let old = wait_leader(world)?;
+            let killed_at = world.now();
             world.kill(old, true);
             wait_leader(world)?;
             times.push(world.now() - killed_at);
@@ -179,7 +180,8 @@ fn p4_voters_that_restart_within_the_lease_keep_their_promise() {
     schedule(2, |world| {
         for _ in 0..20 {
             let old = wait_leader(world)?;
-            let (voter, candidate) = (1 + old % NODES, 1 + (old + 1) % NODES);
+            let voter = 1 + old % NODES;
+            let candidate = 1 + (old + 1) % NODES;
             let part = |world: &World, from| {
                 world.net.cut(relay::address(old), relay::address(from));
                 world.net.cut(relay::address(from), relay::address(old));
@@ -213,7 +215,8 @@ fn p4_who_has_just_started_votes_for_nobody() {
         let mut met = 0;
         for _ in 0..30 {
             let old = wait_leader(world)?;
-            let (voter, candidate) = (1 + old % NODES, 1 + (old + 1) % NODES);
+            let voter = 1 + old % NODES;
+            let candidate = 1 + (old + 1) % NODES;
             for node in 1..=NODES {
                 world.net.cut(sites::client_address(), relay::address(node));
             }
@@ -252,7 +255,8 @@ fn p4_who_has_just_started_votes_for_nobody() {
 #[test]
 fn p6_a_leader_whose_disk_is_filled_takes_no_mail() {
     schedule(9, |world| {
-        let (mut sent, mut turns) = (0, 0);
+        let mut sent = 0;
+        let mut turns = 0;
         for _ in 0..20 {
             let full = wait_leader(world)?;
             let disk = world.nodes[&full].disk.clone();
@@ -385,7 +389,8 @@ fn p9_a_snapshot_that_was_cut_short_leaves_nothing_to_mend() {
         };
         world.wait_until(seconds(60), "a part of a snapshot", |world| new(world).len() > 20)?;
         world.kill(late, true);
-        let (came, all) = (new(world), lock(&world.ledger).mails.len());
+        let came = new(world);
+        let all = lock(&world.ledger).mails.len();
         if came.len() > all / 2 {
             return Err(format!("the snapshot may be complete: {} marks of {all} messages", came.len()));
         }
@@ -486,7 +491,8 @@ fn p1_a_notice_is_sent_if_and_only_if_its_change_counts() {
             let old = wait_leader(world)?;
             let records =
                 |world: &World| world.running().get(&old).map(|node| lock(&node.queue).records().bytes());
-            let (before, until) = (records(world), world.now() + Duration::from_secs(10));
+            let before = records(world);
+            let until = world.now() + Duration::from_secs(10);
             while records(world) == before && world.now() < until {
                 world.step()?;
             }

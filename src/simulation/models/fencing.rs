@@ -82,7 +82,8 @@ enum Matching {
 impl DelayedAnswer {
     /// Returns the age of the request that the leader takes as answered.
     fn credited_age(self, matching: Matching) -> Option<u8> {
-        let (now, mut unanswered) = (Instant::now(), UnansweredAppends::default());
+        let now = Instant::now();
+        let mut unanswered = UnansweredAppends::default();
         for age in std::iter::once(self.age).chain(self.lost_age) {
             unanswered.push(SentAppend { term: Term(1), at: now - TICK * u32::from(age) });
         }
@@ -117,7 +118,8 @@ impl Node {
 
     /// What the product says.
     fn permit(&self) -> Option<u8> {
-        let (reign, then) = (self.reign?, Instant::now());
+        let reign = self.reign?;
+        let then = Instant::now();
         // With itself one other is a quorum.
         let silent = reign.silent.iter().min().copied().unwrap_or(PROMISE);
         let term = |term: u8| Term(u64::from(term));
@@ -207,7 +209,8 @@ impl State {
     }
 
     fn may_elect(&self, candidate: usize, voter: usize, transfer: bool) -> bool {
-        let (c, v) = (&self.nodes[candidate], &self.nodes[voter]);
+        let c = &self.nodes[candidate];
+        let v = &self.nodes[voter];
         let is_told = self
             .nodes
             .iter()
@@ -237,7 +240,9 @@ impl State {
     fn promise(&mut self, leader: usize, follower: usize) {
         let term = self.nodes[leader].term;
         let f = &mut self.nodes[follower];
-        (f.term, f.reign, f.promised) = (term, None, PROMISE);
+        f.term = term;
+        f.reign = None;
+        f.promised = PROMISE;
     }
 
     fn hear(&mut self, leader: usize, follower: usize) {
@@ -249,11 +254,13 @@ impl State {
 
     fn append(&mut self, leader: usize, follower: usize) {
         self.hear(leader, follower);
-        let (log, known) = (self.nodes[leader].log.clone(), self.nodes[leader].applied);
+        let log = self.nodes[leader].log.clone();
+        let known = self.nodes[leader].applied;
         // With the leader itself it is on two of three.
         self.nodes[leader].applied = log.len();
         let f = &mut self.nodes[follower];
-        (f.log, f.applied) = (log, f.applied.max(known));
+        f.log = log;
+        f.applied = f.applied.max(known);
     }
 }
 
@@ -385,7 +392,10 @@ impl Model for Fencing {
             Action::Restart(n) => {
                 let node = &mut state.nodes[n];
                 let was_past = matches!(node.hand, Hand::PastDot(_) | Hand::Answered(_));
-                (node.reign, node.hand, node.promised, node.age) = (None, Hand::Empty, 0, 0);
+                node.reign = None;
+                node.hand = Hand::Empty;
+                node.promised = 0;
+                node.age = 0;
                 state.crashed_past_dot += u8::from(was_past);
                 state.troubles += 1;
             }
@@ -417,7 +427,8 @@ impl Model for Fencing {
                 |_, state: &State| {
                     let is_held = state.nodes.iter().any(|node| node.permit().is_some());
                     let would = |c: usize, v: usize| {
-                        let (candidate, voter) = (&state.nodes[c], &state.nodes[v]);
+                        let candidate = &state.nodes[c];
+                        let voter = &state.nodes[v];
                         let is_free = candidate.is_free() && voter.is_free() && candidate.remembers();
                         c != v
                             && is_free

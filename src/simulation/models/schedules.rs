@@ -309,7 +309,8 @@ impl Leader {
         Leader { term: 1, hand: Hand::Nothing, has_opened: false, silent: 0, hands_over: false };
 
     fn permits(&self, applied: Option<u8>) -> bool {
-        let (heard, unit) = (Instant::now(), Duration::from_millis(100));
+        let heard = Instant::now();
+        let unit = Duration::from_millis(100);
         let term = |term: u8| Term(u64::from(term));
         let lease = Lease {
             leads: Some(term(self.term)),
@@ -574,7 +575,8 @@ impl Model for Schedules {
 
 /// Goes through all of them; no promise is broken, and whatever is worth seeing was seen.
 fn check(model: Schedules) {
-    let (recipients, terms) = (model.recipients, model.terms);
+    let recipients = model.recipients;
+    let terms = model.terms;
     let checker = model.checker().threads(2).finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     println!("{recipients} recipients, {terms} terms: {} states", checker.unique_state_count());
     checker.assert_properties();

@@ -49,8 +49,8 @@ fn the_traffic_of_sixteen_idle_cells_is_bounded() {
             world.go_on(SECOND / 10)
         };
         let [_, busy] = traffic(world, |world| (0..CHANGES).try_for_each(|n| change(world, n)))?;
-        let (pair, each) =
-            (all / (CLUSTERS * (CLUSTERS - 1) / 2), busy.saturating_sub(primary) * 4 / CHANGES);
+        let pair = all / (CLUSTERS * (CLUSTERS - 1) / 2);
+        let each = busy.saturating_sub(primary) * 4 / CHANGES;
         println!(
             "bytes a second: {all} in all, {pair} for a pair, {primary} at the primary; {each} there for a change"
         );

@@ -28,8 +28,8 @@ pub fn start(world: &mut World) {
     let nodes = world.nodes.len() as u64;
     let clients = if nodes > NODES { CLIENTS.0 / 2 } else { clients };
     let seeds: Vec<u64> = (0..=clients).map(|_| world.chance.next()).collect();
-    let (ledger, host) =
-        (world.ledger.clone(), world.others.get_mut(&sites::client_address()).expect("a host for them"));
+    let ledger = world.ledger.clone();
+    let host = world.others.get_mut(&sites::client_address()).expect("a host for them");
     host.start(seeds[0], |_| async move {
         for seed in &seeds[1..] {
             tokio::spawn(client(Chance(*seed), nodes, ledger.clone()));
@@ -67,7 +67,8 @@ pub fn send_chosen(
             ledger.answered(number, Told::Refused);
         }
     };
-    let (ledger, door) = (world.ledger.clone(), SocketAddr::from((relay::address(node), 25)));
+    let ledger = world.ledger.clone();
+    let door = SocketAddr::from((relay::address(node), 25));
     let one = async move {
         let told = match greet(door).await {
             Some(mut c) => match send(&mut c, number, &recipients).await {
@@ -95,7 +96,8 @@ pub fn probe(world: &mut World) -> Result<(), String> {
     let taken = Arc::new(Mutex::new(Vec::new()));
     let nodes = world.nodes.len() as u64;
     for node in 1..=nodes {
-        let (ledger, taken) = (world.ledger.clone(), taken.clone());
+        let ledger = world.ledger.clone();
+        let taken = taken.clone();
         let probe = async move {
             let door: SocketAddr = (relay::address(node), 25).into();
             // It may still say that it has no room, or that nobody leads.
@@ -191,7 +193,8 @@ async fn send(c: &mut BufReader<Stream>, number: u64, recipients: &[String]) -> 
             }
         }
     }
-    let (mut encoder, mut wire) = (Encoder::default(), Vec::new());
+    let mut encoder = Encoder::default();
+    let mut wire = Vec::new();
     encoder.write(octets_of(number).as_bytes(), &mut wire);
     timeout(PATIENCE, c.write_all(&wire)).await.ok()?.ok()?;
     command(c, ".").await

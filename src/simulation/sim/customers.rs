@@ -29,7 +29,8 @@ pub fn start(host: &mut Host, address: IpAddr, seed: u64, ledger: Arc<Mutex<Ledg
         let Ok(listener) = Listener::bind(&door).await else { return };
         let mut chance = Chance(seed);
         while let Ok((stream, peer)) = listener.accept().await {
-            let (stream, chance) = (BufReader::new(stream), Chance(chance.next()));
+            let stream = BufReader::new(stream);
+            let chance = Chance(chance.next());
             tokio::spawn(serve(stream, relay::number(peer.ip()), domain, chance, ledger.clone()));
         }
     });
@@ -51,7 +52,8 @@ async fn serve(
     let peer = Peer { node, connection: lock(ledger).connections, dot_at: Duration::ZERO };
     let mut recipients: Vec<String> = Vec::new();
     // Of the message under way: its number, and what came of it in chunks (RFC 3030).
-    let (mut message, mut chunks) = (None, Vec::new());
+    let mut message = None;
+    let mut chunks = Vec::new();
     let takes_chunks = chance.below(2) == 0;
     // The node has read a reply once it says more than an envelope, which may have gone ahead.
     let mut told: Option<Copy> = None;
@@ -217,7 +219,8 @@ fn take(ledger: &mut Ledger, peer: Peer, recipients: &[String], octets: &[u8]) {
 }
 
 async fn data(c: &mut BufReader<Stream>) -> Option<Vec<u8>> {
-    let (mut decoder, mut octets) = (Decoder::default(), Vec::new());
+    let mut decoder = Decoder::default();
+    let mut octets = Vec::new();
     loop {
         let buffer = c.fill_buf().await.ok()?;
         if buffer.is_empty() {

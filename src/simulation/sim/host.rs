@@ -152,7 +152,8 @@ impl Host {
             return Ok(());
         }
         let _span = tracing::info_span!("host", address = %self.address, ?now).entered();
-        let (crew, runtime) = (process.crew.clone(), process.runtime.as_ref().expect("it is up"));
+        let crew = process.crew.clone();
+        let runtime = process.runtime.as_ref().expect("it is up");
         self.net.scope(self.address, || {
             crew.scope(|| {
                 runtime.block_on(async {

@@ -94,7 +94,8 @@ impl fmt::Display for Summary {
             simulated,
             real,
         } = self;
-        let (simulated, real) = (simulated.as_secs_f64(), real.as_secs_f64());
+        let simulated = simulated.as_secs_f64();
+        let real = real.as_secs_f64();
         write!(
             f,
             "{accepted} accepted, {refused} refused, {unknown} unknown; {taken} taken, {noticed} noticed, {repeated} repeated where {ambiguous} had no answer; \
@@ -156,7 +157,8 @@ pub fn judge(world: &World) -> Result<Summary, String> {
         summary.changes += u64::from(attempt.index.is_some());
         summary.conflicts += u64::from(matches!(attempt.error, Some(OperationError::Conflict(_))));
     }
-    let (mut tables, mut routes) = (BTreeMap::new(), None);
+    let mut tables = BTreeMap::new();
+    let mut routes = None;
     for (id, node) in &running {
         let queue = lock(&node.queue);
         queue.check();

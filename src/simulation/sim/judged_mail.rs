@@ -45,8 +45,8 @@ fn address(name: &str) -> String {
 }
 
 fn envelope(number: u64, names: &[&str]) -> Envelope {
-    let (mut judgement, mut recipients) =
-        (Judgement { holder: holder(names[0]), ..Judgement::default() }, Vec::new());
+    let mut judgement = Judgement { holder: holder(names[0]), ..Judgement::default() };
+    let mut recipients = Vec::new();
     for name in names {
         let (class, state) = if *name == "clean" {
             (Class::Clean, RecipientState::Pending)

@@ -154,12 +154,15 @@ fn add_up(totals: &mut BTreeMap<String, u64>, said: &str) {
 /// Runs seeds on all cores. How many of them were not well.
 pub fn run_seeds(test: &str, seeds: std::ops::Range<u64>, faults: Duration) -> u64 {
     let began = Instant::now();
-    let (next, bad) = (AtomicU64::new(seeds.start), AtomicU64::new(0));
+    let next = AtomicU64::new(seeds.start);
+    let bad = AtomicU64::new(0);
     let totals = Mutex::new(BTreeMap::new());
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for core in 0..cores {
-            let (next, bad, totals) = (&next, &bad, &totals);
+            let next = &next;
+            let bad = &bad;
+            let totals = &totals;
             scope.spawn(move || {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);

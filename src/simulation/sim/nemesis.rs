@@ -150,7 +150,8 @@ fn one(world: &mut World) -> Vec<(Duration, Back)> {
     let now = world.now();
     let id = 1 + world.chance.below(NODES);
     let other = 1 + world.chance.below(NODES);
-    let (a, b) = (relay::address(id), relay::address(other));
+    let a = relay::address(id);
+    let b = relay::address(other);
     let soon = now + world.chance.ms(10, 10_000);
     let fault = FAULTS[world.chance.below(FAULTS.len() as u64) as usize];
     *world.faults.entry(format!("{fault:?}")).or_default() += 1;

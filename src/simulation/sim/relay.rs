@@ -138,7 +138,8 @@ impl Files {
     ///
     /// The first two need [`holdfast_base::stand_ins`]. The journals are real files.
     pub fn serve_customers(&mut self) {
-        (self.keys, self.has_journals) = (Keyring::new(&[[7; _]]).unwrap(), true);
+        self.keys = Keyring::new(&[[7; _]]).unwrap();
+        self.has_journals = true;
         self.scan_mail();
     }
 

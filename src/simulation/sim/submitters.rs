@@ -31,7 +31,8 @@ pub fn account(credential: u64, number: u64) -> Account {
 }
 
 fn envelope(account: Account) -> Envelope {
-    let (sender, mut extensions) = (ReversePath(Mailbox::parse(&account.sender).ok()), Extensions::default());
+    let sender = ReversePath(Mailbox::parse(&account.sender).ok());
+    let mut extensions = Extensions::default();
     let quota = [u32::MAX, u32::MAX, LIMIT, u32::MAX, u32::MAX];
     extensions.tagged.outgoing = Some(Outgoing { account, quota, key_name: None }.into());
     let recipients = vec![Recipient::new(Mailbox::parse(&sites::anybody()).unwrap(), false)];
@@ -75,7 +76,8 @@ async fn submit(intake: &Intake, ledger: &Mutex<Ledger>) {
     }
     let credential = lock(ledger).outgoing.get_or_insert_default().len() as u64 / TRIES;
     lock(ledger).outgoing.get_or_insert_default().push((number, credential));
-    let (envelope, body) = (envelope(account(credential, number)), Bytes::from(octets_of(number)));
+    let envelope = envelope(account(credential, number));
+    let body = Bytes::from(octets_of(number));
     let told = match intake.accept_whole(envelope, body).await {
         AcceptOutcome::Accepted(..) => Told::Accepted,
         AcceptOutcome::Unknown => Told::Nothing,

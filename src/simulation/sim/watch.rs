@@ -31,7 +31,8 @@ impl Watch {
         if ledger.datacenters.is_some() {
             return look_at_fleet(shown, nodes, ledger);
         }
-        let (mut may_deliver, now) = (Vec::new(), ledger.now);
+        let mut may_deliver = Vec::new();
+        let now = ledger.now;
         for (id, shown) in shown {
             let seen = lock(shown);
             let Some(running) = &seen.running else { continue };

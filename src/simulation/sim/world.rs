@@ -135,7 +135,9 @@ impl World {
         self.stops.remove(&id);
         let shown: Shown = Arc::default();
         self.shown.insert(id, shown.clone());
-        let (files, shelf, seed) = (&self.files, self.shelves[&id].clone(), self.chance.next());
+        let files = &self.files;
+        let shelf = self.shelves[&id].clone();
+        let seed = self.chance.next();
         let host = self.nodes.get_mut(&id).expect("a node");
         // What was still to fail was to fail before.
         host.disk.heal();

@@ -49,7 +49,8 @@ pub struct Decision {
 }
 
 fn objection(difference: &Difference) -> Option<String> {
-    let (removed, before) = (thousands(difference.removed.len() as u64), mailboxes(difference.before));
+    let removed = thousands(difference.removed.len() as u64);
+    let before = mailboxes(difference.before);
     difference.is_drastic().then(|| match difference.removes_catch_all() {
         true => "The catch-all would be removed, and mail to every unlisted address refused.".into(),
         false => format!("{removed} of {before} would be removed, more than a fifth."),
@@ -58,13 +59,14 @@ fn objection(difference: &Difference) -> Option<String> {
 
 /// Applies the table. A long list takes long, so the queue must not be locked.
 pub fn decide_changes(Facts { feed, list, mut found, request, seen, lacked }: Facts) -> Decision {
-    let (found_count, is_enforced) = (found.len(), list.as_ref().is_some_and(|list| list.is_enforced));
+    let found_count = found.len();
+    let is_enforced = list.as_ref().is_some_and(|list| list.is_enforced);
     let present = BTreeSet::from_iter(list.iter().flat_map(MailboxList::names).map(String::from));
     found.extend(feed.always);
     let mut difference = Difference::of(&present, if found_count == 0 { &present } else { &found });
     difference.removed.retain(|name| lacked.as_ref().is_none_or(|lacked| lacked.contains(name)));
-    let (removed_hash, objection) =
-        (secret::hash(&format!("{:?}", difference.removed)), objection(&difference));
+    let removed_hash = secret::hash(&format!("{:?}", difference.removed));
+    let objection = objection(&difference);
     let objection = objection.or((feed.holds_removals && !difference.removed.is_empty())
         .then(|| format!("The changed search lacks {}.", mailboxes(difference.removed.len()))));
     let is_open =

@@ -69,7 +69,8 @@ impl Reading {
         values: impl Iterator<Item = String>,
         is_group: bool,
     ) -> Result<(), String> {
-        let (counts, mut entries) = (&mut self.counts, Vec::new());
+        let counts = &mut self.counts;
+        let mut entries = Vec::new();
         let mut values = Vec::from_iter(values);
         values.sort_by_key(|value| !value.starts_with("SMTP:"));
         counts.entries += 1;
@@ -87,7 +88,8 @@ impl Reading {
                 }
             }
         }
-        let (mut seen, mut own) = (BTreeSet::new(), BTreeMap::<&String, Vec<String>>::new());
+        let mut seen = BTreeSet::new();
+        let mut own = BTreeMap::<&String, Vec<String>>::new();
         for (target, name) in entries.into_iter().filter(|it| seen.insert(it.clone())) {
             let Ok(domain) = target else {
                 counts.foreign += 1;

@@ -86,7 +86,8 @@ impl FeedResult {
 
     /// Adds what the run's `first` reading has added, if this is the result of its second.
     pub fn after(mut self, first: ListResult) -> FeedResult {
-        (self.shown.before, self.shown.starts_refusing) = (first.before, first.starts_refusing);
+        self.shown.before = first.before;
+        self.shown.starts_refusing = first.starts_refusing;
         self.shown.added_count += first.added_count;
         self.shown.added.splice(..0, first.added);
         self.shown.regrouped_count += first.regrouped_count;

@@ -91,7 +91,8 @@ fn segment_of(address: &str) -> String {
 
 /// Lists some keys of the records of single mailboxes that name no author.
 fn without_author(view: &View<'_>, realm: &Realm, kind: Kind) -> Vec<String> {
-    let (prefix, whole_domain) = (kind.key(&format!("{realm}/")), segment(None));
+    let prefix = kind.key(&format!("{realm}/"));
+    let whole_domain = segment(None);
     let lacks_it = |(rest, value): &(&str, &[u8])| {
         let is_single = value.starts_with(b"{");
         is_single

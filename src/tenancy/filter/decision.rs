@@ -92,7 +92,8 @@ impl Decision {
         all: &[(ItemId, Decision)],
         carried_out: &BTreeSet<ItemId>,
     ) -> ServiceResult<()> {
-        let (prefix, queue) = (Self::prefix(customer), tx.queue());
+        let prefix = Self::prefix(customer);
+        let queue = tx.queue();
         let count = tx.scan(prefix.as_str(), None).count() + all.len();
         let kept_max = if tx.is_crowded(Partition::Releases) { 0 } else { DECISIONS_MAX };
         let old = tx.scan(prefix.as_str(), None).filter_map(|(name, _)| ItemId::parse(name));

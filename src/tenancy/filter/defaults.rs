@@ -61,7 +61,8 @@ impl Inheritance {
         [present, usual]: [&Value; 2],
         drops_own: bool,
     ) -> Map<String, Value> {
-        let (defaults, mut changes) = (json!(defaults), Map::new());
+        let defaults = json!(defaults);
+        let mut changes = Map::new();
         for (name, default) in defaults.as_object().into_iter().flatten() {
             if drops_own && !default.is_null() {
                 self.own.remove(name);
@@ -86,7 +87,8 @@ impl Inheritance {
 #[cfg(test)]
 #[test]
 fn a_setting_follows_until_somebody_chooses_another() {
-    let (usual, mut inheritance) = (json!({ "digest_hours": [8] }), Inheritance::default());
+    let usual = json!({ "digest_hours": [8] });
+    let mut inheritance = Inheritance::default();
     let mut present = usual.clone();
     // The hour that somebody chooses, the default, whether the choice is dropped, and the result.
     for (chosen, default, drops_own, expected) in [

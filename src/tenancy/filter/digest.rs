@@ -135,7 +135,8 @@ impl Cursor {
         )?;
         let Cursor { since, round, orders, .. } = Self::of_domain(tx, holder)?;
         let passed = round.filter(|round| round.served >= Some(Reader::Mailbox(mailbox.into())));
-        let (since, checked_at) = (passed.map_or(since, |round| round.until), tx.now());
+        let since = passed.map_or(since, |round| round.until);
+        let checked_at = tx.now();
         Cursor { mailbox: Some(mailbox.into()), since, checked_at, orders_seen: orders, ..Cursor::default() }
             .save(tx, holder)
     }

@@ -10,7 +10,8 @@ use crate::{Realm, Role, ServiceResult, Transaction};
 
 /// Sets the zone of a domain that has no settings for people yet.
 fn begin(tx: &mut Transaction<'_>, claim: &Domain, zone: &str) -> ServiceResult<()> {
-    let (key, mut settings) = (DomainFilter::key(&holder_of(claim)), DomainFilter::default());
+    let key = DomainFilter::key(&holder_of(claim));
+    let mut settings = DomainFilter::default();
     if zone == settings.digest_zone || tx.has(&key) || tx.queue().level() < feature_level::FILTER {
         return Ok(());
     }

@@ -69,7 +69,8 @@ fn find(
     holders: &[QuarantineOwner],
     keep: &dyn Fn(Kind, &str, Stored<'_>) -> bool,
 ) -> Vec<Found> {
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     for (&kind, holder) in kinds.iter().flat_map(|kind| holders.iter().map(move |it| (kind, it))) {
         let prefix = place::prefix::<()>(kind, holder);
         let all = packed_senders::scan(view, prefix.as_str()).map(|(rest, value)| (rest.concat(), value));
@@ -168,7 +169,8 @@ pub fn rewind_some(
     holder: &QuarantineOwner,
     mains: &BTreeSet<String>,
 ) -> ServiceResult<()> {
-    let (since, prefix) = (Cursor::of_domain(tx, holder)?.since, Cursor::prefix(holder));
+    let since = Cursor::of_domain(tx, holder)?.since;
+    let prefix = Cursor::prefix(holder);
     let all = tx.scan(prefix.as_str(), None).filter_map(|(_, value)| decode::<Cursor>(value).ok());
     let ahead =
         all.filter(|it| it.mailbox.as_ref().is_some_and(|it| mains.contains(it)) && it.is_past(&since));
@@ -181,11 +183,13 @@ pub fn hand_down_some(
     holder: &QuarantineOwner,
     names: &Mailboxes<Mailboxes<String>>,
 ) -> ServiceResult<()> {
-    let (family, mut writes) = (place::family(tx, holder), Vec::new());
+    let family = place::family(tx, holder);
+    let mut writes = Vec::new();
     for (kind, holder) in
         family.iter().flat_map(|it| [Kind::Mailbox, Kind::Sender, Kind::Digest].map(|kind| (kind, it)))
     {
-        let (prefix, before) = (place::prefix::<()>(kind, holder), writes.len());
+        let prefix = place::prefix::<()>(kind, holder);
+        let before = writes.len();
         for (rest, value) in packed_senders::scan(tx, prefix.as_str()) {
             let rest = rest.concat();
             let main = rest.split('/').next().unwrap_or_default();

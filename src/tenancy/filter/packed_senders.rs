@@ -70,7 +70,10 @@ fn write_line(entry: &SenderEntry) -> String {
 
 fn read_line(line: &str) -> Option<SenderEntry> {
     let mut fields = line.split('\t');
-    let (sender, action, author, time) = (fields.next()?, fields.next()?, fields.next()?, fields.next()?);
+    let sender = fields.next()?;
+    let action = fields.next()?;
+    let author = fields.next()?;
+    let time = fields.next()?;
     let mut further_networks = Vec::from_iter(fields.map(String::from));
     Some(SenderEntry {
         sender: sender.into(),
@@ -119,7 +122,9 @@ pub(crate) fn scan<'s>(
     view: &'s View<'_>,
     prefix: &'s str,
 ) -> impl Iterator<Item = ([&'s str; 2], Stored<'s>)> {
-    let (mut records, mut list, mut packed) = (view.scan(prefix, None).peekable(), "", lines("").peekable());
+    let mut records = view.scan(prefix, None).peekable();
+    let mut list = "";
+    let mut packed = lines("").peekable();
     std::iter::from_fn(move || {
         loop {
             let single = records.peek().and_then(|(rest, _)| rest.strip_prefix(list));
@@ -237,7 +242,8 @@ fn cost(key: &str, value: &[u8]) -> usize {
 
 /// Returns the line for the record `key`, unless that would lose anything.
 fn line_for(key: &str, value: &[u8]) -> Option<String> {
-    let (entry, (list, name)) = (decode::<SenderEntry>(value).ok()?, split_key(key)?);
+    let entry = decode::<SenderEntry>(value).ok()?;
+    let (list, name) = split_key(key)?;
     let line = write_line(&entry);
     // `authors` finds the entries without an author among the single records. A domain's own need none.
     let has_author = entry.by_user.is_some() || list.ends_with("/-/");
@@ -251,9 +257,11 @@ fn pack(list: &str, records: &[(String, Record)], rewrite: &mut Rewrite) {
     let stored = records.first().filter(|(key, _)| key == list).map(|(_, record)| record);
     let Some(text) = stored.map_or(Some(""), |it| text_of(&it.value)) else { return };
     let mut all = BTreeMap::from_iter(lines(text).map(|line| (name_in(line), Cow::from(line))));
-    let (mut bytes, mut step_bytes) = (PACKED.len() + text.len(), 0);
+    let mut bytes = PACKED.len() + text.len();
+    let mut step_bytes = 0;
     for (key, record) in &records[usize::from(stored.is_some())..] {
-        let (name, line) = (&key[list.len()..], line_for(key, &record.value));
+        let name = &key[list.len()..];
+        let line = line_for(key, &record.value);
         let others = bytes - all.get(name).map_or(0, |old| old.len() + 1);
         let fits = line.as_ref().map_or(*record.value == *REMOVED, |it| others + it.len() < VALUE_BYTES_MAX);
         if !fits || step_bytes >= STEP_BYTES {

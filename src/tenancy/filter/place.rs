@@ -126,7 +126,8 @@ pub fn is_lost(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<bool>
 
 /// Returns how long a holder's quarantined mail stays.
 pub fn quarantine_days(queue: &Queue, holder: &QuarantineOwner) -> Days {
-    let (view, present) = (View::new(queue, Default::default()), queue.quarantine_days(holder));
+    let view = View::new(queue, Default::default());
+    let present = queue.quarantine_days(holder);
     match view.peek(&mark_key::<FormerDomain>(Kind::FormerDomain, holder)) {
         // A new route's days must not erase the mail from before the loss.
         Ok(Some(mark)) if is_owned(&view, holder) == Ok(true) => Days(mark.quarantine_days.max(present.0)),
@@ -177,7 +178,8 @@ fn former_ttl_ms() -> u64 {
 
 /// Deletes some of the records that end with a holder's domain. Returns true if more may be left.
 fn delete_some(tx: &mut Transaction<'_>, holder: &QuarantineOwner) -> bool {
-    let (records, kinds) = (tx.queue().records(), LifeEvent::DomainRemoved.kinds(Fate::deletes));
+    let records = tx.queue().records();
+    let kinds = LifeEvent::DomainRemoved.kinds(Fate::deletes);
     let all = kinds.into_iter().flat_map(|kind| records.range(prefix::<()>(kind, holder).as_str(), None));
     let keys = Vec::from_iter(all.take(DELETIONS_MAX).map(|(key, _)| key));
     for key in &keys {
@@ -192,7 +194,8 @@ fn delete_some(tx: &mut Transaction<'_>, holder: &QuarantineOwner) -> bool {
 
 /// Begins to delete the records of a claim whose ownership ends.
 pub(crate) fn forget(tx: &mut Transaction<'_>, claim: &Domain) {
-    let (holder, queue) = (holder_of(claim), tx.queue());
+    let holder = holder_of(claim);
+    let queue = tx.queue();
     let is_filtered =
         queue.routes().get(&claim.name).and_then(|it| it.route.as_ref()).is_some_and(|it| it.filter);
     let has_records = delete_some(tx, &holder);
@@ -212,11 +215,10 @@ pub(crate) fn forget(tx: &mut Transaction<'_>, claim: &Domain) {
 
 /// Lets the mark of a domain that its former owner gets back end with the earlier mail. Returns true if it had one.
 pub(crate) fn regain(tx: &mut Transaction<'_>, holder: &QuarantineOwner) -> ServiceResult<bool> {
-    let (removal, former) = (
-        mark_key::<Removal>(Kind::FilterRemoval, holder),
-        mark_key::<FormerDomain>(Kind::FormerDomain, holder),
-    );
-    let (was_removed, mark) = (tx.get(&removal)?.is_some(), tx.get(&former)?);
+    let removal = mark_key::<Removal>(Kind::FilterRemoval, holder);
+    let former = mark_key::<FormerDomain>(Kind::FormerDomain, holder);
+    let was_removed = tx.get(&removal)?.is_some();
+    let mark = tx.get(&former)?;
     tx.delete(&removal);
     if let Some(mark) = &mark {
         tx.write(former.as_str(), Some(encode_new(mark)), Some(Days(mark.quarantine_days).ms()));

@@ -55,7 +55,8 @@ pub fn of_mailboxes(
     is_meant: &dyn Fn(&str) -> bool,
     max: usize,
 ) -> ServiceResult<Vec<(String, SenderEntry)>> {
-    let (prefix, mut found) = (place::prefix::<()>(Kind::Sender, holder), Vec::new());
+    let prefix = place::prefix::<()>(Kind::Sender, holder);
+    let mut found = Vec::new();
     for (parts, stored) in packed_senders::scan(view, prefix.as_str()) {
         let key = parts.concat();
         if let Some((mailbox, sender)) = key.split_once('/')
@@ -131,8 +132,8 @@ pub fn put(
     mailbox: Option<&str>,
     entries: &[SenderEntry],
 ) -> ServiceResult<()> {
-    let (list, entries) =
-        (list(holder, mailbox), BTreeMap::from_iter(entries.iter().map(|it| (&it.sender, it))));
+    let list = list(holder, mailbox);
+    let entries = BTreeMap::from_iter(entries.iter().map(|it| (&it.sender, it)));
     tx.guard(&list);
     let present = packed_senders::names(tx, &list);
     let more = entries.keys().filter(|sender| present.binary_search(&sender.as_str()).is_err()).count();
@@ -204,9 +205,12 @@ pub fn matches(
     let has_client = |network: &str| {
         Network::parse(network).zip(origin.client).is_some_and(|(it, client)| it.contains(client))
     };
-    let (mailbox, here) = (&*addresses::mailbox_of(view, holder, mailbox)?, holder);
-    let (main, mut found) = (Some(place::followed(view, holder)).filter(|main| main != holder), Vec::new());
-    let (of_reseller, mut is_named) = (Reseller::senders_of(view, holder)?, false);
+    let mailbox = &*addresses::mailbox_of(view, holder, mailbox)?;
+    let here = holder;
+    let main = Some(place::followed(view, holder)).filter(|main| main != holder);
+    let mut found = Vec::new();
+    let of_reseller = Reseller::senders_of(view, holder)?;
+    let mut is_named = false;
     let own = main.iter().chain([holder]).flat_map(|it| [(it, false), (it, true)]);
     for (holder, is_of_mailbox) in own.chain(of_reseller.iter().map(|it| (it, false))) {
         if is_named && Some(holder) == of_reseller.as_ref() {
@@ -215,8 +219,8 @@ pub fn matches(
         let list = list(holder, is_of_mailbox.then_some(mailbox));
         for name in packed_senders::names(view, &list) {
             let is_covered = |address: &String| covers(name, address);
-            let (is_author, is_sender) =
-                (author.iter().any(is_covered), sender.iter().chain(&of_list).any(is_covered));
+            let is_author = author.iter().any(is_covered);
+            let is_sender = sender.iter().chain(&of_list).any(is_covered);
             if !(is_author || is_sender || named.iter().any(is_covered) || has_client(name)) {
                 continue;
             }

@@ -97,9 +97,11 @@ pub(super) fn is_list(text: &str) -> bool {
 }
 
 fn unfold(text: &str) -> Vec<Attribute<'_>> {
-    let (mut all, mut entry) = (Vec::<Attribute<'_>>::new(), 0);
+    let mut all = Vec::<Attribute<'_>>::new();
+    let mut entry = 0;
     // PowerShell indents a continuation, whereas LDIF marks it with one space.
-    let (mut is_open, mut is_indented) = (false, false);
+    let mut is_open = false;
+    let mut is_indented = false;
     for (line, content) in (1..).zip(text.lines()) {
         if let Some(rest) = content.strip_prefix(' ').filter(|_| !trim(content).is_empty()) {
             if let Some(last) = all.last_mut().filter(|_| is_open) {
@@ -134,7 +136,8 @@ impl Attribute<'_> {
 
     /// Returns the value, decoded if it follows two colons.
     fn text(&self) -> anyhow::Result<Cow<'_, str>> {
-        let (line, name) = (self.line, self.name);
+        let line = self.line;
+        let name = self.name;
         ensure!(
             !self.value.starts_with('<') || self.value.contains('@'),
             "line {line}: {name} refers to another file; write the address itself"
@@ -149,7 +152,8 @@ impl Attribute<'_> {
 
     /// Refuses a file of changes, and a search that the directory broke off.
     fn check_export(&self) -> anyhow::Result<()> {
-        let (line, value) = (self.line, trim(&self.value));
+        let line = self.line;
+        let value = trim(&self.value);
         if self.is("changetype") && !value.to_ascii_lowercase().ends_with("add") {
             bail!("line {line}: {} changes a directory; export its entries instead", shown(value));
         }
@@ -184,7 +188,8 @@ fn read_entry(
     open_line: Option<u64>,
     reading: &mut Reading<'_>,
 ) -> anyhow::Result<()> {
-    let (named, mut has_address) = (&reading.options.columns, false);
+    let named = &reading.options.columns;
+    let mut has_address = false;
     for attribute in entry {
         attribute.check_export()?;
         let Attribute { line, name, .. } = *attribute;

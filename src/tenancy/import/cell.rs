@@ -94,14 +94,17 @@ fn split_proxy_list(text: &str) -> Vec<&str> {
 }
 
 fn split_plain_list(text: &str) -> Vec<&str> {
-    let (mut quoted, mut escaped, mut ends_domain) = (false, false, domain_ends());
+    let mut quoted = false;
+    let mut escaped = false;
+    let mut ends_domain = domain_ends();
     let parts = text.split(|c| {
         quoted ^= c == '"' && !escaped;
         escaped = c == '\\' && !escaped;
         (ends_domain(c) || matches!(c, ';' | ',' | '\n')) && !quoted
     });
     let parts = parts.flat_map(|part| part.split_inclusive("> ")).map(trim).filter(|part| !part.is_empty());
-    let (mut parts, mut addresses) = (parts.peekable(), Vec::new());
+    let mut parts = parts.peekable();
+    let mut addresses = Vec::new();
     while let Some(part) = parts.next() {
         let is_surname = !part.contains('@') && parts.peek().is_some_and(|next| next.ends_with('>'));
         let words = part.split_ascii_whitespace().filter(|word| !is_lone_separator(word));

@@ -87,7 +87,8 @@ fn note_names_above(table: &Table, reading: &mut Reading<'_>) {
     let mut doubtful = above
         .filter(|(_, name)| !name.contains(char::is_uppercase) && (is_bare || !is_address_heading(name)));
     if let Some((line, name)) = doubtful.next() {
-        let (name, domain) = (shown(name), reading.domain);
+        let name = shown(name);
+        let domain = reading.domain;
         reading.note(format!(
             "line {line}: {name} was taken for a heading; if it is a mailbox, write it like name@{domain}"
         ));
@@ -222,7 +223,8 @@ fn address_columns(table: &Table, domain: &str) -> BTreeMap<usize, Column> {
 
 /// Chooses the alias columns and one main column.
 fn find_columns(table: &Table, reading: &mut Reading<'_>) -> anyhow::Result<BTreeSet<usize>> {
-    let (domain, interface) = (reading.domain, reading.options.interface);
+    let domain = reading.domain;
+    let interface = reading.options.interface;
     let columns = address_columns(table, domain);
     if columns.is_empty() {
         // Reading the likeliest column yields the error with its line.

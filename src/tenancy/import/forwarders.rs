@@ -40,7 +40,8 @@ pub(super) fn is_table(text: &str) -> bool {
 
 /// Reads the forwarders, and their targets in the domain.
 pub(super) fn read(text: &str, open_line: Option<u64>, reading: &mut Reading<'_>) -> anyhow::Result<()> {
-    let (domain, mut failing) = (reading.domain, None);
+    let domain = reading.domain;
+    let mut failing = None;
     for (line, content) in lines(text) {
         let ends_file = open_line == Some(line);
         let targets = match split(content) {

@@ -70,7 +70,8 @@ fn read_text(text: &str, reading: &mut Reading<'_>) -> anyhow::Result<()> {
 
 /// Reads each visible sheet that has addresses of the domain. Without any, reads the first with text.
 fn read_workbook(bytes: &[u8], reading: &mut Reading<'_>) -> anyhow::Result<()> {
-    let (domain, options) = (reading.domain, reading.options);
+    let domain = reading.domain;
+    let options = reading.options;
     let mut tables = Vec::new();
     for Sheet { name, is_hidden, rows, uncomputed } in
         workbook::sheets(bytes, workbook_budget(options.interface))?
@@ -101,7 +102,9 @@ fn read_workbook(bytes: &[u8], reading: &mut Reading<'_>) -> anyhow::Result<()> 
     {
         *objection = None;
     }
-    let (has_several, mut read, mut texts) = (tables.len() > 1, Vec::new(), Vec::new());
+    let has_several = tables.len() > 1;
+    let mut read = Vec::new();
+    let mut texts = Vec::new();
     for (name, table, _, objection) in tables {
         if let Some(why) = objection {
             reading.list.notes.push(format!("sheet {name} was not read, because {why}"));

@@ -186,7 +186,8 @@ fn aligned_to_tabs(text: &str) -> Option<String> {
     }
     let mut table = String::with_capacity(text.len());
     for line in text.lines() {
-        let (mut column, mut end) = (0, 0);
+        let mut column = 0;
+        let mut end = 0;
         for word in line.split(' ') {
             // A word belongs to the column in which it ends, because numbers are aligned right.
             end += word.chars().count() + 1;

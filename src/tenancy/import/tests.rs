@@ -98,7 +98,8 @@ fn invisible_characters_are_trimmed_at_the_ends_and_named_within() {
             for file in
                 [format!("Email\n\n{address}\na@d.example"), format!("A;a@d.example\r\n\r\nB;{address}")]
             {
-                let (said, code) = (names(&file), format!("character U+{:04X} ", u32::from(c)));
+                let said = names(&file);
+                let code = format!("character U+{:04X} ", u32::from(c));
                 assert!(said.starts_with("error: line 3: ") && said.contains(&code), "{file:?}: {said}");
             }
         }

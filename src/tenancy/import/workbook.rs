@@ -62,10 +62,13 @@ pub(super) fn is_archive(bytes: &[u8]) -> bool {
 pub(super) fn sheets(bytes: &[u8], budget: Budget) -> anyhow::Result<Vec<Sheet>> {
     let archive = ZipArchive::from_slice(bytes).ok().context(DAMAGED)?;
     let mut workbook = Workbook { archive, budget, strings: String::new(), string_ends: vec![0] };
-    let (mut paths, mut strings_path, mut tabs) = (BTreeMap::new(), None, Vec::new());
+    let mut paths = BTreeMap::new();
+    let mut strings_path = None;
+    let mut tabs = Vec::new();
     walk(&workbook.part("xl/_rels/workbook.xml.rels")?, &mut |step| {
         if let Step::Open("Relationship", element) = step {
-            let (kind, target) = (attribute(element, "Type"), attribute(element, "Target"));
+            let kind = attribute(element, "Type");
+            let target = attribute(element, "Target");
             let path = target.strip_prefix('/').map_or_else(|| format!("xl/{target}"), String::from);
             match kind.rsplit('/').next() {
                 Some("worksheet") => drop(paths.insert(attribute(element, "id"), path)),
@@ -157,7 +160,8 @@ impl Workbook<'_> {
         let found = entries.find(|entry| entry.file_path().as_bytes().eq_ignore_ascii_case(path.as_bytes()));
         let header = found.context(DAMAGED)?;
         let entry = self.archive.get_entry(header.wayfinder()).ok().context(DAMAGED)?;
-        let (packed, left) = (entry.data(), &mut self.budget.xml_bytes);
+        let packed = entry.data();
+        let left = &mut self.budget.xml_bytes;
         let bytes = match header.compression_method() {
             CompressionMethod::STORE => packed.to_vec(),
             CompressionMethod::DEFLATE => match decompress_to_vec_with_limit(packed, *left) {
@@ -189,7 +193,9 @@ impl Workbook<'_> {
     }
 
     fn read_sheet(&mut self, path: &str, mut sheet: Sheet) -> anyhow::Result<Sheet> {
-        let (mut line, mut cells, mut cell) = (0_u64, csv::StringRecord::new(), Cell::default());
+        let mut line = 0_u64;
+        let mut cells = csv::StringRecord::new();
+        let mut cell = Cell::default();
         // Rows and cells without a reference follow the one before.
         let mut next_column = 0;
         walk(&self.part(path)?, &mut |step| {
@@ -287,7 +293,9 @@ fn walk(xml: &str, each: &mut dyn FnMut(Step<'_>) -> anyhow::Result<()>) -> anyh
     let mut reader = Reader::from_str(xml);
     reader.config_mut().expand_empty_elements = true;
     // `rPh` holds the pronunciation of Japanese text.
-    let (mut depth, mut is_text, mut is_phonetic) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut is_text = false;
+    let mut is_phonetic = false;
     loop {
         match reader.read_event().map_err(|_| anyhow!(DAMAGED))? {
             Event::Start(element) => {
@@ -300,7 +308,8 @@ fn walk(xml: &str, each: &mut dyn FnMut(Step<'_>) -> anyhow::Result<()>) -> anyh
             }
             Event::End(element) => {
                 let name = element.local_name().into_inner();
-                (depth, is_text) = (depth.saturating_sub(1), false);
+                depth = depth.saturating_sub(1);
+                is_text = false;
                 is_phonetic &= name != "rPh";
                 each(Step::Close(name))?;
             }

@@ -145,9 +145,11 @@ impl Notice {
         contacts: &Contacts,
         site: &Site,
     ) -> ServiceResult<()> {
-        let (Customer { id, name, .. }, subject) = (customer, self.subject());
+        let Customer { id, name, .. } = customer;
+        let subject = self.subject();
         let base = format!("{}/customers/{id}", site.url);
-        let (text, own) = (self.text(&base, site), contacts.mailboxes(tx, customer)?);
+        let text = self.text(&base, site);
+        let own = contacts.mailboxes(tx, customer)?;
         let reason = format!("You get this as a contact of {name}.\n{base}/notices");
         outbox::tell(tx, &Realm::Customer(id.clone()), &own, &subject, &format!("{text}\n{reason}\n"))?;
         if let (Notice::Outage(..), Some(reseller)) = (self, customer.reseller_id()) {
@@ -168,7 +170,8 @@ impl Notice {
         let mut data = json!({ "customer": customer.id, "summary": subject });
         match self {
             Notice::Outage(_, since, reports) => {
-                (data["since"], data["domain_count"]) = (json!(since), json!(reports.len()));
+                data["since"] = json!(since);
+                data["domain_count"] = json!(reports.len());
                 data["domains"] = json!(reports[..reports.len().min(DOMAINS_MAX)]);
             }
             Notice::Planned(planned) => data["addresses"] = json!(planned),
@@ -233,7 +236,8 @@ pub fn tell_of_plans(
     site: &Site,
 ) -> ServiceResult<()> {
     let key = Key::<BTreeSet<(IpAddr, Timestamp)>>::new(Kind::PlansTold, customer.id.as_str());
-    let (mut planned, told) = (tx.all(&PlannedAddress::prefix())?, tx.get(&key)?.unwrap_or_default());
+    let mut planned = tx.all(&PlannedAddress::prefix())?;
+    let told = tx.get(&key)?.unwrap_or_default();
     let all = BTreeSet::from_iter(planned.iter().map(|it| (it.address, it.from)));
     planned.retain(|it| !told.contains(&(it.address, it.from)));
     if planned.is_empty() || contacts.is_empty() {

@@ -69,7 +69,8 @@ impl Sighting {
         let Some(claim) = view.peek(&Domain::key(customer, name))?.filter(|it| it.proven_at.is_some()) else {
             return Ok(None);
         };
-        let (queue, status) = (view.queue(), DomainStatus::of_delivery(view, &claim, faults)?);
+        let queue = view.queue();
+        let status = DomainStatus::of_delivery(view, &claim, faults)?;
         let route = queue.route(name).and_then(|(_, entry)| entry.route.as_ref());
         let oldest = view.waiting(name).and_then(|it| it.oldest_unix_s).map(Timestamp);
         let waits_since = oldest.max(oldest.and(pause::end(view, name)?));
@@ -88,7 +89,8 @@ impl Sighting {
         let DomainStatus { mut state, mut detail, remedy, reply, waiting, safe_until: expires_at, .. } =
             status;
         if condition == Condition::Failing && state <= MailState::Setup {
-            (state, detail) = (MailState::Delayed, "Some mail is deferred. We keep trying.".into());
+            state = MailState::Delayed;
+            detail = "Some mail is deferred. We keep trying.".into();
         }
         Ok(Some(Sighting {
             condition,
@@ -151,7 +153,8 @@ impl Outage {
         };
         if news.is_some() {
             // Each notice names the expiry.
-            (self.told_at, self.is_expiry_told) = (Some(now), expires_soon);
+            self.told_at = Some(now);
+            self.is_expiry_told = expires_soon;
         }
         (true, news)
     }
@@ -167,7 +170,8 @@ fn concerns_all(view: &View<'_>, faults: Faults) -> bool {
 
 /// Lists the customers that may have [`suspects`]; `None` if all may. Its work follows the troubled domains.
 pub fn suspected_customers(view: &View<'_>, faults: Faults) -> Option<BTreeSet<String>> {
-    let (queue, prefix) = (view.queue(), Kind::Outage.key(""));
+    let queue = view.queue();
+    let prefix = Kind::Outage.key("");
     let domains = view.elsewhere().domains(queue).into_iter().chain(last_results::alarmed(queue));
     let owners = domains.filter_map(|name| Some(view.peek(&Owner::key(name)).ok()??.customer.to_string()));
     let known = view.scan(&prefix, None).filter_map(|(name, _)| Some(name.split_once('/')?.0.to_owned()));
@@ -191,12 +195,15 @@ pub fn follow(
     sightings: &[Sighting],
     site: &Site,
 ) -> ServiceResult<()> {
-    let (prefix, now, mut outages) = (Outage::prefix(&customer.id), tx.now(), Vec::new());
+    let prefix = Outage::prefix(&customer.id);
+    let now = tx.now();
+    let mut outages = Vec::new();
     for name in tx.names(&prefix) {
         outages.extend(tx.get(&prefix.key(&name))?.map(|outage| (name, Some(outage.clone()), outage)));
     }
     for sighting in sightings.iter().filter(|it| it.condition >= Condition::Interrupted) {
-        let (domain, server) = (&sighting.report.domain, sighting.server.clone());
+        let domain = &sighting.report.domain;
+        let server = sighting.server.clone();
         if outages.iter().all(|(.., it)| !it.domains.contains(domain) && it.server != server) {
             // A leader that was deposed may be beginning the same outage.
             tx.guard(&prefix);
@@ -215,8 +222,8 @@ pub fn follow(
     }
     for (name, stored, mut outage) in outages {
         let own = Vec::from_iter(sightings.iter().filter(|it| outage.domains.contains(&it.report.domain)));
-        let (condition, expires_at) =
-            (own.iter().map(|it| it.condition).max(), own.iter().filter_map(|it| it.report.expires_at).min());
+        let condition = own.iter().map(|it| it.condition).max();
+        let expires_at = own.iter().filter_map(|it| it.report.expires_at).min();
         let wait_s = contacts.wait_s();
         let (lasts, news) = condition.map_or((false, None), |it| outage.step(it, expires_at, wait_s, now));
         if let Some(news) = news {
@@ -240,7 +247,8 @@ mod tests {
 
     /// Plays conditions that each hold from a minute on, and returns the news with their minutes.
     fn play(script: &[(u64, Condition)], end_minute: u64) -> Vec<(u64, News)> {
-        let (mut outage, mut all) = (Outage::default(), Vec::new());
+        let mut outage = Outage::default();
+        let mut all = Vec::new();
         for minute in 0..end_minute {
             let condition = script.iter().rfind(|(from, _)| *from <= minute).unwrap().1;
             let expires_at = (condition == Failing).then_some(Timestamp(DAY_S * 9 / 2));

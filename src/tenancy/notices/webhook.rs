@@ -69,7 +69,8 @@ pub fn signature(secret: &str, id: &str, unix_s: u64, body: &str) -> String {
 
 /// Adds a call.
 pub(super) fn add(tx: &mut Transaction<'_>, customer: &CustomerId, body: String) -> ServiceResult<()> {
-    let (calls, now) = (calls(customer), tx.now());
+    let calls = calls(customer);
+    let now = tx.now();
     let names = tx.names(&calls);
     names.iter().rev().skip(CALLS_MAX - 1).for_each(|name| tx.delete(&calls.key(name)));
     let id = format!("msg_{:012}{:03}{:.16}", now.0, names.len(), tx.new_token());
@@ -96,7 +97,8 @@ pub fn note_result(
     id: &str,
     failure: Option<&str>,
 ) -> ServiceResult<()> {
-    let (key, now) = (calls(customer).key(id), tx.now());
+    let key = calls(customer).key(id);
+    let now = tx.now();
     let Some(call) = tx.get(&key)? else { return Ok(()) };
     let due_at = now.plus((PAUSES_S.0 << call.failures.min(16)).min(PAUSES_S.1));
     match failure.is_some() && due_at < call.ends_at {

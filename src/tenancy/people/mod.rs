@@ -99,7 +99,8 @@ pub fn assign(
     if role != person.role {
         require_replacement(tx, person)?;
     }
-    (person.role, person.domains) = (role, domains);
+    person.role = role;
+    person.domains = domains;
     person.save(tx)
 }
 

@@ -58,7 +58,8 @@ impl Bench {
 
     fn customer(&mut self, restricted: bool) -> Customer {
         self.change(|tx| {
-            let (created_at, support_access_until) = (tx.now(), Some(tx.now().plus(60)));
+            let created_at = tx.now();
+            let support_access_until = Some(tx.now().plus(60));
             let customer = Customer {
                 reseller: None,
                 id: tx.new_id(),
@@ -110,7 +111,8 @@ impl Team {
     }
 
     fn prepare(&mut self, (act, target): (Act, usize)) -> Option<Effects> {
-        let ([high, low], key) = (self.roles, self.people[target].key());
+        let [high, low] = self.roles;
+        let key = self.people[target].key();
         let (result, effects) = self.bench.prepare(|tx| {
             let mut person = tx.get(&key)?.ok_or(ServiceError::NotFound)?;
             match act {
@@ -140,8 +142,8 @@ fn the_last_administrator_stays_under_all_orders_of_two_changes() {
             changes.iter().flat_map(|first| changes.iter().map(move |second| (*first, *second)))
         {
             for overlaps in [false, true] {
-                let (mut team, case) =
-                    (Team::new(roles), format!("{roles:?}: {first:?}, {second:?}, {overlaps}"));
+                let mut team = Team::new(roles);
+                let case = format!("{roles:?}: {first:?}, {second:?}, {overlaps}");
                 let early = overlaps.then(|| team.prepare(second).unwrap());
                 let effects = team.prepare(first).unwrap();
                 assert!(team.bench.commit(effects), "{case}");
@@ -162,7 +164,8 @@ fn with_mailboxes() -> Bench {
     let customer = bench.customer(false).id;
     bench.change(|tx| {
         let mut claim = domain::claim(tx, &customer, "name", "example.org").unwrap();
-        (claim.proven_at, claim.mailbox_login) = (Some(tx.now()), true);
+        claim.proven_at = Some(tx.now());
+        claim.mailbox_login = true;
         claim.save(tx).unwrap();
         tx.put(&domain::Owner::key(&claim.name), &domain::Owner { customer }).unwrap();
         let change = ListChange::Add((0..300).map(|number| number.to_string()).collect());

@@ -154,7 +154,8 @@ impl SendingCredential {
         view: &'v View<'v>,
         tenant: &str,
     ) -> impl Iterator<Item = ServiceResult<SendingCredential>> + use<'v> {
-        let (prefix, field) = (Kind::Credential.key(""), format!("\"tenant\":{tenant:?}"));
+        let prefix = Kind::Credential.key("");
+        let field = format!("\"tenant\":{tenant:?}");
         let all = view.queue().records().range(&prefix, None);
         all.filter(move |(_, record)| memchr::memmem::find(&record.value, field.as_bytes()).is_some())
             .filter_map(move |(key, _)| {

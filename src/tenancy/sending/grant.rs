@@ -123,7 +123,8 @@ impl Rights<'_> {
             // The prefix keeps it from being a subaddress of somebody's mailbox.
             (other, home) => format!("via={}@{home}", other.unwrap_or("mailer-daemon").replace('@', "=")),
         };
-        let (SendingCredential { customer, id, .. }, queue) = (self.credential, self.view.queue());
+        let SendingCredential { customer, id, .. } = self.credential;
+        let queue = self.view.queue();
         if self.view.peek(&Suspended::key(customer))?.is_some() {
             return Err(Denial::Stopped);
         }
@@ -137,7 +138,8 @@ impl Rights<'_> {
             account.round = suspension.next_round.ok_or(Denial::Suspended)?;
         }
         let mut limits = self.view.peek(&SendingLimits::key(customer))?.unwrap_or_default().values();
-        let (share, may_borrow) = (LimitShare::of(queue), queue.may_borrow());
+        let share = LimitShare::of(queue);
+        let may_borrow = queue.may_borrow();
         let mut quota = limits.map(|all| if may_borrow { share.exact_part(all) } else { share.part(all) });
         // This limit refuses nothing, so nobody borrows it. A smaller part would suspend for a single bounce.
         let rejected = Limit::RejectedPerHour as usize;
@@ -147,7 +149,8 @@ impl Rights<'_> {
             && ["via=", "mailer-daemon@", "postmaster@"].iter().any(|it| account.sender.starts_with(it))
         {
             for limit in [Limit::SenderPerHour, Limit::RejectedPerHour] {
-                (quota[limit as usize], limits[limit as usize]) = (u32::MAX, u32::MAX);
+                quota[limit as usize] = u32::MAX;
+                limits[limit as usize] = u32::MAX;
             }
         }
         let at_best = |limit: Limit| match may_borrow && !queue.sending().is_reached(&account, limit) {
@@ -170,7 +173,8 @@ impl Rights<'_> {
     pub fn message(&self, claim: Claim<'_>) -> Result<Grant, Denial> {
         let [of_sender, of_author] =
             [claim.sender, claim.author].map(|it| it.map_or(Ok(None), |it| self.proven(domain_of(it))));
-        let (of_sender, of_author) = (of_sender?, of_author?);
+        let of_sender = of_sender?;
+        let of_author = of_author?;
         if of_sender.is_some() && of_author.is_none() && !self.credential.forwarding {
             return Err(claim.author.map_or(Denial::NoAuthor, |_| Denial::ForeignAuthor));
         }

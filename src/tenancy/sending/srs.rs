@@ -55,7 +55,8 @@ impl Srs {
     /// Rewrites `sender`. Returns `None` if the result is too long, or no address.
     pub fn rewrite(&self, sender: &Mailbox, host: &str) -> Option<Mailbox> {
         let sender = self.original(sender).unwrap_or_else(|| sender.clone());
-        let (day, (quote, local)) = (format!("{:x}", self.today), unquote(sender.local()));
+        let day = format!("{:x}", self.today);
+        let (quote, local) = unquote(sender.local());
         let hash = self.hash(&day, &sender.to_string());
         let domain = LITERAL_MARKS
             .iter()
@@ -87,7 +88,8 @@ mod tests {
         let srs = |secret: &str, today| Srs { secret: secret.into(), today };
         let parse = |text: &str| Mailbox::parse_international(text).unwrap();
         for local in ["ann", "o'neil+7=x", "\"front@ desk\"", "jörg", "srs0=abcd=tt=far.example=eve"] {
-            let (sender, ours) = (parse(&format!("{local}@lab.example")), srs("a", 20_000));
+            let sender = parse(&format!("{local}@lab.example"));
+            let ours = srs("a", 20_000);
             let address = ours.rewrite(&sender, "mx.example").unwrap();
             assert!(has_form(&address));
             assert_eq!(ours.rewrite(&address, "mx.example"), Some(address.clone()), "forwarded twice");

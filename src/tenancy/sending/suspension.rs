@@ -92,7 +92,8 @@ impl Suspension {
 
     /// Says in a sentence what has happened.
     pub fn reason(&self) -> String {
-        let (sender, name) = (&self.excess.account.sender, &self.credential_name);
+        let sender = &self.excess.account.sender;
+        let name = &self.credential_name;
         let recipients = counted(thousands(self.excess.count.into()), "recipient");
         match self.excess.limit {
             Limit::SenderPerHour => format!("{sender} wrote to {recipients} within an hour."),
@@ -156,10 +157,12 @@ impl Suspension {
     /// Records `excess` once, and tells the administrators. Its period ends in `left_s`.
     pub fn begin(tx: &mut Transaction<'_>, excess: &Excess, left_s: u64, url: &str) -> ServiceResult<()> {
         let Some(customer) = Self::customer_to_tell(tx, excess)? else { return Ok(()) };
-        let (Excess { account, limit, .. }, since) = (excess, tx.now());
+        let Excess { account, limit, .. } = excess;
+        let since = tx.now();
         let credential = tx.get(&SendingCredential::prefix(&customer.id).key(&account.credential))?;
         let credential_name = credential.map_or_else(|| account.credential.clone(), |it| it.name);
-        let (key, until) = (Self::key(account, *limit), (!limit.suspends()).then(|| since.plus(left_s)));
+        let key = Self::key(account, *limit);
+        let until = (!limit.suspends()).then(|| since.plus(left_s));
         let new = Suspension { excess: excess.clone(), credential_name, since, until, next_round: None };
         let (subject, end) = match until {
             Some(end) => {
@@ -171,7 +174,8 @@ impl Suspension {
                 (format!("Sending is suspended for {}", account.sender), "you resume this sender".into())
             }
         };
-        let (reason, domain) = (new.reason(), if limit.suspends() { new.domain() } else { "" });
+        let reason = new.reason();
+        let domain = if limit.suspends() { new.domain() } else { "" };
         let event =
             Event::customer(&customer.id, format!("Suspended sending: {}", reason.trim_end_matches('.')));
         let event = if limit.suspends() { event.in_domain(domain) } else { event };

@@ -23,8 +23,10 @@ pub fn identity(token: &str, sso: &Sso, nonce: &str, now: Timestamp) -> Result<I
     let [header, claims, signature] = Vec::from_iter(token.splitn(4, '.'))[..] else { return Err(MALFORMED) };
     let read =
         |part: &str| serde_json::from_slice::<Value>(&BASE64URL_NOPAD.decode(part.as_bytes()).ok()?).ok();
-    let ((header, claims), now_s) = (read(header).zip(read(claims)).ok_or(MALFORMED)?, now.0 as f64);
-    let (us, subject) = (json!(sso.client_id), claims["sub"].as_str().unwrap_or_default());
+    let (header, claims) = read(header).zip(read(claims)).ok_or(MALFORMED)?;
+    let now_s = now.0 as f64;
+    let us = json!(sso.client_id);
+    let subject = claims["sub"].as_str().unwrap_or_default();
     // A token for several audiences must say that it was issued to us.
     let is_ours = match (claims["aud"].as_array(), claims.get("azp")) {
         (_, Some(party)) if *party != us => false,

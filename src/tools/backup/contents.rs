@@ -51,8 +51,11 @@ impl Contents {
         operator: Option<&Operator>,
     ) -> Result<Contents, BadBackup> {
         let mut reader = Reader::open(input)?;
-        let (mut counts, mut tags, mut parts) = (Counts::default(), Tags::new(), 0);
-        let (mut audit_head, mut revokes_reader) = (None, false);
+        let mut counts = Counts::default();
+        let mut tags = Tags::new();
+        let mut parts = 0;
+        let mut audit_head = None;
+        let mut revokes_reader = false;
         let [customer, person, api_key] =
             [Kind::Customer, Kind::Person, Kind::ApiKey].map(|kind| kind.key(""));
         while let Some(part) = reader.next_part(keys)? {

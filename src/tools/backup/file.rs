@@ -140,7 +140,9 @@ impl<R: Read> Frames<R> {
     }
 
     fn payload(&mut self) -> Result<Vec<u8>, BadBackup> {
-        let (start, length, inverted) = (self.offset, self.length()?, self.length()?);
+        let start = self.offset;
+        let length = self.length()?;
+        let inverted = self.length()?;
         if length != !inverted || length as usize > PAYLOAD_BYTES_MAX {
             return Err(BadBackup::Damaged(start));
         }
@@ -166,7 +168,8 @@ impl<R: Read> Reader<R> {
             magic if MAGIC.starts_with(&magic) => return Err(BadBackup::Cut(frames.offset)),
             _ => return Err(BadBackup::Foreign),
         }
-        let (json, damaged) = (frames.payload()?, |_| BadBackup::Damaged(MAGIC.len() as u64));
+        let json = frames.payload()?;
+        let damaged = |_| BadBackup::Damaged(MAGIC.len() as u64);
         let Format { format } = serde_json::from_slice(&json).map_err(damaged)?;
         if format > FORMAT {
             return Err(BadBackup::Newer(format!("format {format}; this one reads {FORMAT}")));
@@ -180,7 +183,8 @@ impl<R: Read> Reader<R> {
 
     /// Returns the next part; `None` at the end.
     pub(crate) fn next_part(&mut self, keys: &Keyring) -> Result<Option<StatePart>, BadBackup> {
-        let (start, previous) = (self.frames.offset, self.frames.digest);
+        let start = self.frames.offset;
+        let previous = self.frames.digest;
         let plain = match self.header.key.map(KeyId) {
             None if keys.active_key().is_some() => return Err(BadBackup::NotEncrypted),
             None => self.frames.payload()?,

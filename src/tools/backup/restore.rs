@@ -23,7 +23,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Sends a request until a node carries it out or refuses it. Only a check has an answer.
 async fn insist(client: &AdminClient, request: BackupRequest) -> anyhow::Result<Option<RestoreTarget>> {
-    let (call, deadline) = (calls::backup(request), clock::after(STEP_TIMEOUT));
+    let call = calls::backup(request);
+    let deadline = clock::after(STEP_TIMEOUT);
     let mut has_waited = false;
     loop {
         let mut last = None;
@@ -71,12 +72,15 @@ pub async fn load(
     contents: &Contents,
     target: &RestoreTarget,
 ) -> anyhow::Result<()> {
-    let (backup, origin) = (contents.id, &contents.header.origin);
-    let (cluster, taken_unix_ms) = (origin.cluster.clone(), origin.taken_unix_ms);
+    let backup = contents.id;
+    let origin = &contents.header.origin;
+    let cluster = origin.cluster.clone();
+    let taken_unix_ms = origin.taken_unix_ms;
     insist(client, BackupRequest::Begin { backup, tags: contents.tags.clone(), cluster, taken_unix_ms })
         .await?;
     let rest = async {
-        let (mut reader, mut number) = (Reader::open(input)?, 0);
+        let mut reader = Reader::open(input)?;
+        let mut number = 0;
         while let Some(part) = reader.next_part(keys)? {
             if number >= target.loaded_parts {
                 insist(client, BackupRequest::Load { backup, number, part: BASE64.encode(&part.encode()) })

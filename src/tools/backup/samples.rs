@@ -10,7 +10,8 @@ pub const PLAIN: &[u8] = include_bytes!("testdata/format-1.backup");
 
 /// Returns the payloads of a valid file's frames.
 pub fn payloads(file: &[u8]) -> Vec<&[u8]> {
-    let (mut rest, mut payloads) = (&file[MAGIC.len()..], Vec::new());
+    let mut rest = &file[MAGIC.len()..];
+    let mut payloads = Vec::new();
     while let Some(length) = rest.first_chunk().map(|length| u32::from_le_bytes(*length) as usize) {
         payloads.push(&rest[8..8 + length]);
         rest = &rest[8 + length + 32..];
@@ -20,7 +21,8 @@ pub fn payloads(file: &[u8]) -> Vec<&[u8]> {
 
 /// Returns a file with these payloads, whose digests all fit.
 pub fn framed(payloads: &[&[u8]]) -> Vec<u8> {
-    let (mut file, mut digest) = (MAGIC.to_vec(), [0; 32]);
+    let mut file = MAGIC.to_vec();
+    let mut digest = [0; 32];
     payloads
         .iter()
         .for_each(|payload| write_frame(&mut file, &mut digest, payload).expect("memory takes it"));

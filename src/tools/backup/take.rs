@@ -77,7 +77,8 @@ async fn fill(
     keys: &Keyring,
     allows_stale: bool,
 ) -> anyhow::Result<Contents> {
-    let (mut writer, mut written) = (None, Ok(()));
+    let mut writer = None;
+    let mut written = Ok(());
     let mut write = |item: Item<BackupItem>| {
         match (item.typed, &mut writer) {
             (BackupItem::Origin(origin), None) => writer = Some(Writer::begin(file, origin, keys)?),

@@ -23,7 +23,10 @@ fn kept_backups_are_read() {
     for (file, keys) in [(PLAIN, &[][..]), (ENCRYPTED, &[[0x22; 32], KEY])] {
         let Contents { counts, header, .. } = read(file, keys).unwrap();
         assert!(counts.audit_records > 10 && header.origin.members.len() == 3);
-        let (customers, people, api_keys, audit_records) = (0, 1, 0, counts.audit_records);
+        let customers = 0;
+        let people = 1;
+        let api_keys = 0;
+        let audit_records = counts.audit_records;
         let expected = Counts {
             routes: 1,
             mailboxes: 2,
@@ -79,7 +82,8 @@ fn whatever_a_newer_version_may_add_is_refused_as_newer() {
     let higher = String::from_utf8_lossy(header()).replace(&field(level), &field(NEWEST + 1));
     let record = RecordWrite { key: "person/a".into(), value: Some(br#"{"needs":99}"#.into()), ttl_ms: None };
     let record = StatePart(vec![StateItem::Record(record)]).encode();
-    let (unknown_item, unknown_tag) = ([1, 99], [1, 2, 1, b'a', 1, 1, 250, 1, 0]);
+    let unknown_item = [1, 99];
+    let unknown_tag = [1, 2, 1, b'a', 1, 1, 250, 1, 0];
     for (frames, reason) in [
         (&[&br#"{"format":2}"#[..]][..], "format 2"),
         (&[higher.as_bytes(), b""], "feature level"),

@@ -196,7 +196,8 @@ impl Clients<'_> {
     }
 
     async fn session(&self, mut client: Client, template: &mut Template) -> io::Result<()> {
-        let (Load { from, domain, recipients, .. }, mut commands) = (self.load, Vec::new());
+        let Load { from, domain, recipients, .. } = self.load;
+        let mut commands = Vec::new();
         for _ in (0..self.load.per_connection.unwrap_or(u64::MAX)).take_while(|_| self.goes_on()) {
             let number = self.next.replace(self.next.get() + 1);
             let label = self
@@ -219,7 +220,8 @@ impl Clients<'_> {
             let sent = sent.unwrap_or_else(|late| Err(late.into())).inspect_err(|_| tally.failed += 1)?;
             tally.replies.add(now - due.unwrap_or(sent));
             tally.longest_gap = tally.longest_gap.max(now - self.run.began - tally.last);
-            (tally.accepted, tally.last) = (tally.accepted + 1, now - self.run.began);
+            tally.accepted = tally.accepted + 1;
+            tally.last = now - self.run.began;
         }
         client.write(b"QUIT\r\n").await
     }

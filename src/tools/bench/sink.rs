@@ -138,7 +138,8 @@ impl Inbox for Sink {
         arrivals.messages += 1;
         let is_ours = |stamp: &Stamp| stamp.run == self.run.tag && stamp.number < self.run.messages;
         let Some(stamp) = Stamp::of(message).filter(is_ours) else { return };
-        let (word, bit) = ((stamp.number / 64) as usize, 1 << (stamp.number % 64));
+        let word = (stamp.number / 64) as usize;
+        let bit = 1 << (stamp.number % 64);
         if arrivals.seen.len() <= word {
             arrivals.seen.resize(word + 1, 0);
         }
@@ -148,7 +149,8 @@ impl Inbox for Sink {
         }
         let now = self.run.began.elapsed();
         arrivals.seen[word] |= bit;
-        (arrivals.delivered, arrivals.last) = (arrivals.delivered + 1, now);
+        arrivals.delivered = arrivals.delivered + 1;
+        arrivals.last = now;
         arrivals.ways.add(now.saturating_sub(Duration::from_micros(stamp.sent_us)));
     }
 }

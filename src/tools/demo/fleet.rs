@@ -151,10 +151,12 @@ impl Demo<'_> {
     }
 
     async fn send_all(&self) -> anyhow::Result<()> {
-        let (plan, start) = (sender::plan(self.options.messages, self.options.size), clock::now());
+        let plan = sender::plan(self.options.messages, self.options.size);
+        let start = clock::now();
         let count = CLIENTS_PER_NODE * self.addresses.len();
         let client = async |number: usize| {
-            let (mut connection, mut node) = (None, number % self.addresses.len());
+            let mut connection = None;
+            let mut node = number % self.addresses.len();
             for (n, mail) in plan.iter().enumerate().skip(number).step_by(count) {
                 sleep_until((start + Duration::from_secs(n as u64) / self.options.rate).into()).await;
                 self.send(mail, DOMAINS[usize::from(n % 5 == 0)], &mut node, &mut connection).await?;
@@ -172,7 +174,8 @@ impl Demo<'_> {
         node: &mut usize,
         connection: &mut Option<Connection>,
     ) -> anyhow::Result<()> {
-        let (deadline, mut was_repeated) = (clock::after(SEND_TIMEOUT), false);
+        let deadline = clock::after(SEND_TIMEOUT);
+        let mut was_repeated = false;
         while clock::now() < deadline {
             if connection.is_none() {
                 *connection = Connection::open(&self.addresses[*node], *node % 2 == 1).await.ok();
@@ -180,13 +183,15 @@ impl Demo<'_> {
             if let Some(open) = connection {
                 let (outcome, reply) = mail.send(open, domain).await;
                 if outcome == SendOutcome::Accepted {
-                    let (copies, datacenter) = (mail.copies(), *node / 3);
+                    let copies = mail.copies();
+                    let datacenter = *node / 3;
                     self.sent.borrow_mut().push(Transaction { copies, datacenter, reply, was_repeated });
                     return Ok(());
                 }
                 was_repeated |= outcome == SendOutcome::Failed;
             }
-            (*connection, *node) = (None, (*node + 3) % self.addresses.len());
+            *connection = None;
+            *node = (*node + 3) % self.addresses.len();
             sleep(POLL_INTERVAL).await;
         }
         bail!("no datacenter took a message for {} s", SEND_TIMEOUT.as_secs())
@@ -194,7 +199,8 @@ impl Demo<'_> {
 
     /// Destroys the first datacenter after a third of the mail, and has the second take over.
     async fn destroy_and_take_over(&self, nodes: &mut Nodes, away: &Gate) -> anyhow::Result<Fire> {
-        let (lost, heir) = (NAMES[0], NAMES[1]);
+        let lost = NAMES[0];
+        let heir = NAMES[1];
         while self.sent.borrow().len() * 3 < self.options.messages {
             sleep(Duration::from_millis(20)).await;
         }

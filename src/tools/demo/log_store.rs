@@ -32,7 +32,8 @@ impl LogStore {
         if ["age", "age-keygen", "zstd"].iter().any(|name| command(name).is_err()) {
             return Ok(None);
         }
-        let (dir, (identity, public_key)) = (&nodes.dir, service_keys::age_identity()?);
+        let dir = &nodes.dir;
+        let (identity, public_key) = service_keys::age_identity()?;
         let settings = format!(
             "dir = \"logs\"\nsuperuser_keys = [\"{public_key}\"]\n\n\
              [cluster]\nconfig = \"node-1.toml\"\nidentity = \"pki/operator-store.pem\"\n"
@@ -53,8 +54,8 @@ impl LogStore {
         ensure!(issue.status().await?.success(), "`holdfast pki operator` failed");
         let errors = File::create(dir.join("logs.stderr"))?;
         let process = holdfast(&["logs", "run", "--config=logs.toml"])?.stderr(errors).spawn()?;
-        let (mut store, deadline) =
-            (LogStore { process, key_file: dir.join("superuser.key") }, clock::after(START_TIMEOUT));
+        let mut store = LogStore { process, key_file: dir.join("superuser.key") };
+        let deadline = clock::after(START_TIMEOUT);
         while nodes.ask::<Value>(&["logs", "status"])?.is_none() {
             let may_start = store.process.try_wait()?.is_none() && clock::now() < deadline;
             ensure!(may_start, "the log store does not start; see {}/logs.stderr", dir.display());

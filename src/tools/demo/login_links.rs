@@ -50,7 +50,8 @@ impl Account {
         let mut client = PanelClient::new(panel);
         let page = client.get(link).await?.into_body();
         let totp = TotpKey::parse(&text_of(&page, "totp-key")?).context("the invitation shows no key")?;
-        let (password, code_unix_s) = (new_secret()?, clock::unix_s());
+        let password = new_secret()?;
+        let code_unix_s = clock::unix_s();
         let code = totp.code(code_unix_s);
         client
             .submit(&page, &[("password", &password), ("password_again", &password), ("code", &code)])
@@ -86,7 +87,8 @@ pub(super) async fn serve(listener: TcpListener, tls: TlsAcceptor, links: Arc<Li
     loop {
         let slot = slots.clone().acquire_owned().await?;
         let (stream, _) = listener.accept().await?;
-        let (handshake, links) = (tls.accept(stream), links.clone());
+        let handshake = tls.accept(stream);
+        let links = links.clone();
         let service = service_fn(move |request: Request<Incoming>| Box::pin(respond(links.clone(), request)));
         tokio::spawn(tokio::time::timeout(CONNECTION_TIMEOUT, async move {
             if let Ok(stream) = handshake.await {

@@ -115,7 +115,8 @@ async fn show_cluster(
 ) -> anyhow::Result<()> {
     say(options.json, &format!("starting three nodes and a customer's server in {}", dir.display()));
     let mut nodes = Nodes::prepare(dir)?;
-    let (customer, dns) = (Customer::start(dir).await?, NameServer::start()?);
+    let customer = Customer::start(dir).await?;
+    let dns = NameServer::start()?;
     nodes.configure(ERASE_WITHIN, dns.address, Some(customer.address.port()))?;
     let mut store = None;
     let work = async {
@@ -128,7 +129,9 @@ async fn show_cluster(
         *is_good = Some(Box::pin(relay_and_judge(options, &mut nodes, &customer)).await?);
         if options.keep_running && *is_good == Some(true) {
             store = Box::pin(LogStore::start(&nodes)).await?;
-            let (nodes, store, json) = (&nodes, store.as_ref(), options.json);
+            let nodes = &nodes;
+            let store = store.as_ref();
+            let json = options.json;
             let tour = Tour { nodes, dns: &dns, server: &customer, scanners: &scanners, store, json };
             return Box::pin(tour.run()).await.context("setting up the panel");
         }
@@ -158,7 +161,9 @@ fn stop_or_hangup() -> std::io::Result<impl Future<Output = ()>> {
 
 /// Starts the nodes, relays the mail and prints the result. Returns true if every property held.
 async fn relay_and_judge(options: &Options, nodes: &mut Nodes, customer: &Customer) -> anyhow::Result<bool> {
-    let (quiet, dir, began) = (options.json, nodes.dir.clone(), clock::now());
+    let quiet = options.json;
+    let dir = nodes.dir.clone();
+    let began = clock::now();
     for id in 1..=3 {
         nodes.start(id)?;
     }
@@ -216,7 +221,8 @@ fn start_clients(
         shares[n % count].push(mail);
     }
     for (n, share) in shares.into_iter().enumerate() {
-        let (address, history) = (nodes.smtp(1 + n as u64 % 3), history.clone());
+        let address = nodes.smtp(1 + n as u64 % 3);
+        let history = history.clone();
         let node = 1 + n as u64 % 3;
         let starttls = n % 2 == 1;
         let interval = Duration::from_secs_f64(3.0 * CLIENTS_PER_NODE as f64 / options.rate as f64);

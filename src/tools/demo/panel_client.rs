@@ -57,7 +57,8 @@ impl PanelClient {
 
     /// Calls the API. A change names the present version.
     pub(super) async fn api(&mut self, method: &str, path: &str, body: Value) -> anyhow::Result<Value> {
-        let (path, bearer) = (format!("/api/v1{path}"), format!("Bearer {}", self.api_key));
+        let path = format!("/api/v1{path}");
+        let bearer = format!("Bearer {}", self.api_key);
         let mut headers = vec![("authorization", bearer.as_str()), ("content-type", "application/json")];
         let present;
         if matches!(method, "PUT" | "PATCH") {

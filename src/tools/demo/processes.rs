@@ -264,7 +264,8 @@ impl Customer {
         let address = lines.next_line().await?.context("the customer's server did not start")?.parse()?;
         let got: Arc<Mutex<BTreeMap<String, ReceivedCopy>>> = Arc::default();
         let shows_links = Arc::new(AtomicBool::new(false));
-        let (into, is_shown) = (got.clone(), shows_links.clone());
+        let into = got.clone();
+        let is_shown = shows_links.clone();
         let reader = tokio::spawn(async move {
             while let Ok(Some(line)) = lines.next_line().await {
                 if line.starts_with(MAILED_LINK) {

@@ -48,7 +48,8 @@ pub(super) fn outgoing(date: &str) -> Sample {
 
 /// Returns messages that the filter quarantines. The last is one that its recipient wants.
 pub(super) fn suspicious(date: &str) -> [Sample; 6] {
-    let (billing, office) = ("billing@clinic.example", "office@clinic.example");
+    let billing = "billing@clinic.example";
+    let office = "office@clinic.example";
     let phishing = "X-Priority: 1\nContent-Type: text/html; charset=utf-8\n\n<html><body><p>Your mailbox closes tonight.</p>\
                     <p><a href=\"http://login.example.net/keep\">Keep my password</a></p></body></html>";
     [

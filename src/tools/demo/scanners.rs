@@ -54,7 +54,8 @@ impl Daemon {
         dir: &Path,
         answers: impl AsyncFn(&Path) -> bool,
     ) -> anyhow::Result<Daemon> {
-        let (log, deadline) = (fs::File::create(dir.join("log"))?, clock::after(START_TIMEOUT));
+        let log = fs::File::create(dir.join("log"))?;
+        let deadline = clock::after(START_TIMEOUT);
         command.process_group(0).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let mut daemon = Daemon { leader: command.spawn()?, socket: dir.join("socket") };
         while tokio::time::timeout_at(deadline.into(), answers(&daemon.socket)).await != Ok(true) {
@@ -82,7 +83,8 @@ impl Daemon {
     }
 
     async fn clamd(dir: &Path) -> anyhow::Result<Daemon> {
-        let (mut command, at) = (command("clamd")?, dir.display().to_string());
+        let mut command = command("clamd")?;
+        let at = dir.display().to_string();
         let shipped = include_str!("../../../config/filter/clamd.conf");
         fs::create_dir_all(dir.join("tmp"))?;
         fs::write(

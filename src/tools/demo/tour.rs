@@ -165,7 +165,8 @@ impl Tour<'_> {
         let tls =
             acceptor(&[(&cert, &key)], false, TlsMin::default())?.context("node 1 has no certificate")?;
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let (mut links, mut described) = (Vec::new(), json!({}));
+        let mut links = Vec::new();
+        let mut described = json!({});
         for (role, account) in accounts {
             let path = format!("/{role}/{}", new_secret()?);
             described[role] = json!({
@@ -180,7 +181,8 @@ impl Tour<'_> {
 
     fn print(&self, accounts: &Value, api_key: &str, quarantined: usize, (login, signed): (&Login, &str)) {
         let panels = [1, 2, 3].map(|id| format!("https://{}", self.nodes.panel(id)));
-        let (smtp, config) = (self.nodes.smtp(1), self.nodes.config(1).display().to_string());
+        let smtp = self.nodes.smtp(1);
+        let config = self.nodes.config(1).display().to_string();
         let relay = format!("{RELAY_HOST}:{}", self.server.address.port());
         if self.json {
             let all = json!({

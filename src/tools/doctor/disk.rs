@@ -34,7 +34,8 @@ pub(super) fn check(config: &Config, findings: &mut Findings) {
         findings.fail(format!("{name} is in memory, so a power cut loses its mail; put data_dir on a disk"));
     }
     let free = statvfs(dir).map_or(0, |found| found.f_bavail * found.f_frsize);
-    let (reserve, space) = (config.storage.reserve_bytes, format!("{name} has {} MiB free", free >> 20));
+    let reserve = config.storage.reserve_bytes;
+    let space = format!("{name} has {} MiB free", free >> 20);
     match free {
         _ if free < reserve.0 => {
             findings.fail(format!("{space}, less than reserve_bytes ({reserve}): no mail is taken"))
@@ -61,7 +62,8 @@ pub(super) fn check(config: &Config, findings: &mut Findings) {
 /// Times overwrites of one block, as the log makes them, in a file that never has a name.
 fn median_sync(dir: &Path) -> io::Result<Duration> {
     let file = File::from(open(dir, OFlags::TMPFILE | OFlags::WRONLY, Mode::RUSR | Mode::WUSR)?);
-    let (deadline, mut times) = (clock::after(MEASURING_TIME_MAX), Vec::new());
+    let deadline = clock::after(MEASURING_TIME_MAX);
+    let mut times = Vec::new();
     while times.len() < SYNCS && (times.is_empty() || clock::now() < deadline) {
         let began = clock::now();
         file.write_all_at(&[times.len() as u8; 4096], 0)?;

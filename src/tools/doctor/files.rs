@@ -66,11 +66,14 @@ fn check_certificates(config: &Config, certificates: &[Certificate], findings: &
 
 /// Finds the files that the node file names, and that only work through their stand-ins.
 fn stale_files(config: &Config) -> anyhow::Result<BTreeMap<&Path, String>> {
-    let (effective, mut stale) = (config.with_installed_certificates()?, BTreeMap::new());
+    let effective = config.with_installed_certificates()?;
+    let mut stale = BTreeMap::new();
     let issuers = [X509::read_all(&effective.cluster.ca)?, X509::read_all(&effective.admin.ca)?].concat();
     for port in Port::ALL {
-        let (named, used) = (config.port_files(port), effective.port_files(port));
-        let (then, now) = (X509::read_all(named.ca)?, X509::read_all(used.ca)?);
+        let named = config.port_files(port);
+        let used = effective.port_files(port);
+        let then = X509::read_all(named.ca)?;
+        let now = X509::read_all(used.ca)?;
         if let Some(retired) = then.iter().find(|authority| !now.contains(authority)) {
             stale.insert(named.ca, format!("it trusts the retired authority {}", retired.id()));
         } else if let Some(new) = now.iter().find(|authority| !then.contains(authority)) {

@@ -10,7 +10,8 @@ use super::finding::Findings;
 
 /// Has this node, if it is among the `running`, shake hands with the nodes of its fleet.
 pub(super) async fn check(config: &Config, running: &BTreeMap<u64, String>, findings: &mut Findings) {
-    let (id, call) = (config.node.id, calls::fleet_links());
+    let id = config.node.id;
+    let call = calls::fleet_links();
     let links = match (AdminClient::as_node(config), running.get(&id)) {
         (Ok(client), Some(admin)) => client.call(Target::At(id, admin), &call).await.ok(),
         _ => None,

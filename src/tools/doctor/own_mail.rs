@@ -37,7 +37,8 @@ pub(super) async fn check(
         None => findings.warn("the DKIM key is checked once this node runs"),
     }
     let Ok(records) = SenderRecords::new(&config.dns) else { return };
-    let (delivery, hostname) = (&config.delivery, &config.smtp.hostname);
+    let delivery = &config.delivery;
+    let hostname = &config.smtp.hostname;
     let helo = if delivery.helo.is_empty() { hostname } else { &delivery.helo };
     let configured =
         if delivery.public_addresses.is_empty() { &delivery.bind } else { &delivery.public_addresses };
@@ -96,7 +97,8 @@ pub(super) async fn check(
             }
         }
     }
-    let (domain, signer) = (hostname.to_ascii_lowercase(), &config.authentication.domain);
+    let domain = hostname.to_ascii_lowercase();
+    let signer = &config.authentication.domain;
     let author = Author::One { address: format!("MAILER-DAEMON@{domain}"), domain, is_alone: true };
     let signature = dmarc::Identifier { domain: signer, verdict: Verdict::Pass };
     match dmarc::check(&records.begin(), &author, None, &[signature]).await.verdict {

@@ -111,8 +111,8 @@ pub(super) fn check(config: &Config, answers: &Answers, findings: &mut Findings)
     findings.else_ok("the running nodes agree");
     findings.about("clocks");
     for (id, _, skew_ms) in answers.views().filter(|(.., skew_ms)| skew_ms.abs() > SKEW_MAX_MS) {
-        let (seconds, side) =
-            (skew_ms.abs() as f64 / 1000.0, if skew_ms > 0 { "ahead of" } else { "behind" });
+        let seconds = skew_ms.abs() as f64 / 1000.0;
+        let side = if skew_ms > 0 { "ahead of" } else { "behind" };
         findings.warn(format!("node {id} is {seconds:.1} s {side} this machine; run NTP on all of them"));
     }
     findings.else_ok(format!("{count} nodes are within a second of this machine"));
@@ -122,7 +122,9 @@ fn check_connections(config: &Config, answers: &Answers, findings: &mut Findings
     let own = config.node.id;
     let is_running = |id: &u64| answers.0.get(id).is_some_and(|answer| answer.view.is_ok());
     for peer in config.cluster.peers.iter().filter(|peer| peer.id != own) {
-        let (id, address, answer) = (peer.id, &peer.address, &answers.0[&peer.id]);
+        let id = peer.id;
+        let address = &peer.address;
+        let answer = &answers.0[&peer.id];
         match (&answer.peer_port, &answer.view) {
             (Ok(()), Ok(_)) => {}
             (Ok(()), Err(why)) if reason_of(why) == Reason::NotOperator => {

@@ -101,7 +101,8 @@ fn reachable(listen: SocketAddr) -> SocketAddr {
 }
 
 async fn greeting(listen: SocketAddr) -> Option<String> {
-    let (stream, mut line) = (TcpStream::connect(reachable(listen)).await.ok()?, String::new());
+    let stream = TcpStream::connect(reachable(listen)).await.ok()?;
+    let mut line = String::new();
     BufReader::new(stream.take(GREETING_BYTES_MAX)).read_line(&mut line).await.ok()?;
     Some(sanitize(line.trim_end()))
 }

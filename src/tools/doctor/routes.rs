@@ -38,7 +38,8 @@ fn judge(surveys: &BTreeMap<u64, RouteSurvey>, findings: &mut Findings) {
         if good.is_empty() {
             findings.warn(format!("{name} takes mail from no node now: {why}"));
         } else {
-            let (good, bad) = (name_nodes(good), name_nodes(bad));
+            let good = name_nodes(good);
+            let bad = name_nodes(bad);
             findings.fail(format!(
                 "{name} takes mail from {good}, but not from {bad} ({why}); have it admit every node's address"
             ));

@@ -25,7 +25,8 @@ const STREAM_BYTES_DEFAULT: u64 = 100 << 20;
 
 pub(super) async fn check(config: &Config, findings: &mut Findings) {
     for (scanner, socket) in config.filter.scanners() {
-        let (name, unit) = (scanner.word(), scanner.unit());
+        let name = scanner.word();
+        let unit = scanner.unit();
         if let Err(why) =
             timeout(PROBE_TIMEOUT, probe(scanner, socket, findings)).await.unwrap_or(Err(ScanError::Silent))
         {
@@ -86,7 +87,8 @@ false => findings.warn("clamd cannot open RAR archives, so they arrive UNCHECKED
 
 fn check_network(process: &Path, findings: &mut Findings) -> Option<()> {
     let [v4, v6] = ["net/route", "net/if_inet6"].map(|file| fs::read_to_string(process.join(file)).ok());
-    let (v4, v6) = (v4?, v6.unwrap_or_default());
+    let v4 = v4?;
+    let v6 = v6.unwrap_or_default();
     let routed = v4.lines().skip(1).filter_map(|line| line.split_whitespace().next());
     match routed
         .chain(v6.lines().filter_map(|line| line.split_whitespace().last()))

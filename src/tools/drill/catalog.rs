@@ -239,7 +239,8 @@ impl Scenario {
             Cause::Node(_, Target::EachInTurn) => followers.chain([leader]).map(only).collect(),
             Cause::Operator(feed) => {
                 let labels: BTreeSet<&str> = survey.members.iter().map(|member| feed.label(member)).collect();
-                let (noun, label) = (feed.noun(), self.label.as_str());
+                let noun = feed.noun();
+                let label = self.label.as_str();
                 ensure!(
                     labels.contains(label),
                     "no node is on {noun} `{label}`: choose from {}",

@@ -71,7 +71,8 @@ async fn begin(
     sessions: &mut Vec<Rc<Session>>,
 ) -> anyhow::Result<Setup> {
     let (given, _) = Link::open(client).await?;
-    let (FleetView { clusters, mut sites, .. }, lost) = (view_fleet(&given).await?, &plan.scenario.label);
+    let FleetView { clusters, mut sites, .. } = view_fleet(&given).await?;
+    let lost = &plan.scenario.label;
     let names = Vec::from_iter(clusters.iter().map(|(name, _)| name.as_str()));
     for name in &names {
         sites.entry((*name).into()).or_insert_with(|| (Cell::FIRST, (*name).into()));
@@ -94,7 +95,8 @@ async fn begin(
     if plan.scenario.leaves_one() {
         alone::check(&given).await?;
     }
-    let (mut candidates, mut first) = (Vec::new(), 1);
+    let mut candidates = Vec::new();
+    let mut first = 1;
     for (name, id) in &clusters {
         let check = async {
             let (link, survey) = Link::open(clients(name)?).await?;
@@ -118,7 +120,8 @@ async fn begin(
         .await?;
     let mut setup =
         Setup { secret: given.secret.clone(), started_unix_ms: timeline.started_unix_ms, ..Setup::default() };
-    (setup.cluster, setup.sites) = (names.join(", "), sites);
+    setup.cluster = names.join(", ");
+    setup.sites = sites;
     for (candidate, name) in candidates.into_iter().zip(names) {
         let fault = plan.scenario.drill.cause.fault().filter(|_| plan.scenario.crashes(&setup.sites[name].1));
         let start = Session::start(candidate, plan.scenario.name(), fault, timeline.clone(), sink.clone());
@@ -164,7 +167,8 @@ async fn exercise_until_stopped(
     setup: &Setup,
     plan: &Plan,
 ) -> anyhow::Result<Evidence> {
-    let (timeline, stop) = (&sessions[0].timeline, stop_signal()?);
+    let timeline = &sessions[0].timeline;
+    let stop = stop_signal()?;
     let is_lost = |session: &Session| {
         session.place.as_ref().is_some_and(|it| plan.scenario.crashes(&setup.sites[&it.name].1))
     };
@@ -199,10 +203,13 @@ async fn exercise_until_stopped(
 /// Crashes the nodes of `lost` until a `living` datacenter has delivered their mail. Dropping the
 /// future closes the lifelines, which heals.
 async fn lose(lost: &[&Session], living: &[&Session], setup: &Setup, plan: &Plan) -> anyhow::Result<()> {
-    let (timeline, sink, name) = (&lost[0].timeline, &lost[0].sink, &names_of(lost).join(" and "));
+    let timeline = &lost[0].timeline;
+    let sink = &lost[0].sink;
+    let name = &names_of(lost).join(" and ");
     let members =
         Vec::from_iter(lost.iter().flat_map(|at| at.link.members.iter().map(move |it| (at, it.id))));
-    let (all, leaves_one) = ([living, lost].concat(), plan.scenario.leaves_one());
+    let all = [living, lost].concat();
+    let leaves_one = plan.scenario.leaves_one();
     let links = Vec::from_iter(all.iter().map(|session| &session.link));
     check_flow(timeline, setup, plan).await?;
     wait_for_fleet(&links, EFFECT_TIMEOUT).await?;
@@ -283,7 +290,8 @@ async fn confirm_and_take_over(
     leaves_one: bool,
 ) -> anyhow::Result<()> {
     let name = &names_of(lost).join(" and ");
-    let (timeline, until) = (&step.session.timeline, clock::after(step.duration));
+    let timeline = &step.session.timeline;
+    let until = clock::after(step.duration);
     let is_gone = wait_until(EFFECT_TIMEOUT, &|| lost.iter().all(|it| it.views.borrow().is_empty())).await;
     ensure!(is_gone, "the fault had no visible effect on {name}: see its nodes' standard error");
     step.note(&|fault, now| (fault.confirmed, fault.sink_resumed_ms) = (true, Some(now)));
@@ -336,6 +344,7 @@ async fn gather(sessions: &[Rc<Session>], setup: &Setup, limit: Duration) -> Evi
     let searches = sessions.iter().zip(&datacenters).flat_map(|(session, own)| {
         own.searches.iter().map(|(id, found)| (session.number(*id), found.clone()))
     });
-    let (searches, waiting) = (searches.collect(), datacenters.iter().map(|own| own.waiting).sum());
+    let searches = searches.collect();
+    let waiting = datacenters.iter().map(|own| own.waiting).sum();
     Evidence { waiting, searches, mail, datacenters, ..Evidence::default() }
 }

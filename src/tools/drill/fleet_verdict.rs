@@ -17,7 +17,8 @@ pub(super) fn take_over(history: &History) -> (Verdict, String) {
     };
     let arrivals = history.left_behind(fault);
     let is_late = |at: &&Option<u64>| at.is_none_or(|at_ms| fault.ended_ms.is_some_and(|end| at_ms > end));
-    let (late, waited) = (arrivals.values().filter(is_late).count(), counted(arrivals.len(), "test message"));
+    let late = arrivals.values().filter(is_late).count();
+    let waited = counted(arrivals.len(), "test message");
     let verdict = if fault.ended_ms.is_some() { Broken } else { Unchecked };
     match arrivals.values().flatten().max() {
         _ if late > 0 => {

@@ -328,7 +328,8 @@ impl History {
     /// Returns each message that the nodes of `fault` accepted and did not deliver before it, with
     /// its arrival, if any.
     pub(super) fn left_behind(&self, fault: &FaultRecord) -> BTreeMap<u64, Option<u64>> {
-        let (began_ms, ended_ms) = (fault.began_ms.unwrap_or(0), fault.ended_ms.unwrap_or(u64::MAX));
+        let began_ms = fault.began_ms.unwrap_or(0);
+        let ended_ms = fault.ended_ms.unwrap_or(u64::MAX);
         let is_theirs = |sent: &&Sent| fault.nodes.contains(&sent.node) && sent.begun_ms < ended_ms;
         let accepted = self.sent.iter().filter(is_theirs).filter(|sent| sent.is_accepted());
         let accepted =
@@ -385,7 +386,8 @@ impl History {
         let mut samples = Vec::from_iter(&self.samples);
         samples.sort_by_key(|sample| sample.at_ms);
         let count = samples.iter().map(|sample| sample.node).collect::<BTreeSet<_>>().len();
-        let (mut latest, mut sum_ms) = (Vec::<Sample>::new(), 0);
+        let mut latest = Vec::<Sample>::new();
+        let mut sum_ms = 0;
         for (sample, next) in samples.iter().zip(samples.iter().skip(1)) {
             latest.retain(|older| older.node != sample.node);
             latest.push(**sample);

@@ -91,7 +91,8 @@ impl Link {
 
     /// Has every node that answers try the real routes.
     pub(super) async fn survey_routes(&self) -> Routes {
-        let (views, call) = (self.poll_all().await, calls::route_survey());
+        let views = self.poll_all().await;
+        let call = calls::route_survey();
         let answering = self.members.iter().filter(|member| views.contains_key(&member.id));
         let nodes = answering.map(|member| (member.id, member.admin.clone())).collect();
         let surveys = self.client.call_all(&nodes, &call).await.answers(|id, why| {

@@ -19,8 +19,10 @@ const REMINDER_DELAY: Duration = Duration::from_secs(4);
 
 /// Asks the operator to cut a feed and to restore it.
 pub(super) async fn cut_feed(step: &Step<'_>, feed: Feed, label: &str) -> anyhow::Result<()> {
-    let (session, timeline) = (step.session, &step.session.timeline);
-    let (name, nodes) = (format!("{} {label}", feed.noun()), name_nodes(&step.nodes));
+    let session = step.session;
+    let timeline = &step.session.timeline;
+    let name = format!("{} {label}", feed.noun());
+    let nodes = name_nodes(&step.nodes);
     let before = session.views.borrow().clone();
     let mut enter = enter_key();
     step.open(&format!("ACTION: now cut {name} ({nodes}); Enter when done"));

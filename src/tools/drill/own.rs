@@ -160,7 +160,8 @@ fn lock_setup(dir: &Path) -> anyhow::Result<(Setup, File)> {
 fn read_history(dir: &Path) -> anyhow::Result<History> {
     let path = dir.join(JOURNAL_FILE);
     let mut file = BufReader::new(File::open(&path).with_context(|| format!("reading {}", path.display()))?);
-    let (mut history, mut line) = (History::default(), String::new());
+    let mut history = History::default();
+    let mut line = String::new();
     for number in 1_u64.. {
         let damaged = || format!("{}:{number} is damaged", path.display());
         line.clear();

@@ -109,9 +109,11 @@ fn plots(summary: &Summary) -> Markup {
     let rate = |counts: &[u64]| -> Vec<u64> {
         counts.iter().map(|count| (count * 1000).div_ceil(series.step_ms)).collect()
     };
-    let (accepted, delivered) = (rate(&series.accepted), rate(&series.delivered));
+    let accepted = rate(&series.accepted);
+    let delivered = rate(&series.delivered);
     let flow = [("area", "accepted", &accepted[..]), ("curve", "delivered", &delivered[..])];
-    let (waits, queued) = ([("area dark", "", &series.wait_ms[..])], [("area", "", &series.queued[..])]);
+    let waits = [("area dark", "", &series.wait_ms[..])];
+    let queued = [("area", "", &series.queued[..])];
     let queue = if summary.datacenters.is_empty() { "queue" } else { "longest queue" };
     let count = |count: u64| if count < 100_000 { count.to_string() } else { format!("{}k", count / 1000) };
     html! {

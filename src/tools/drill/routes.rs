@@ -72,7 +72,8 @@ pub(super) fn judge(before: &Routes, after: &Routes, samples: &[Sample]) -> (Ver
         all => format!("{working} of {} work, and none has stopped working", counted(all, "route")),
     };
     if let Some(route) = doubtful.first() {
-        let (count, nodes) = (doubtful.len(), name_nodes(&doubting_nodes));
+        let count = doubtful.len();
+        let nodes = name_nodes(&doubting_nodes);
         finding += &format!("; {count} did not accept a test from {nodes}: see `route check {route}`");
     }
     let elsewhere = failures(before, after, &after.surveys.keys().copied().collect());

@@ -87,7 +87,8 @@ pub(super) async fn check_flow(timeline: &Timeline, setup: &Setup, plan: &Plan) 
 }
 
 async fn cause_faults(session: &Session, setup: &Setup, plan: &Plan) -> anyhow::Result<()> {
-    let (cause, baseline) = (plan.scenario.drill.cause, BASELINE.min(plan.duration));
+    let cause = plan.scenario.drill.cause;
+    let baseline = BASELINE.min(plan.duration);
     check_flow(&session.timeline, setup, plan).await?;
     let was_green = Box::pin(session.status()).await.is_some_and(|status| status.is_good());
     // A red status could show neither such a fault nor its end.

@@ -80,7 +80,8 @@ impl Candidate {
         let leader = survey.members.iter().find(|member| Some(member.id) == survey.leader);
         let leader = leader.context("the cluster has no leader: see `holdfast status`")?.clone();
         link.ask(leader.id, DrillAction::CheckCluster(losses)).await?;
-        let (mut views, mut smtp) = (BTreeMap::new(), BTreeMap::new());
+        let mut views = BTreeMap::new();
+        let mut smtp = BTreeMap::new();
         for member in &survey.members {
             let view = link.view(member.id).await?;
             let given = addresses.smtp.get(&(place.as_ref().map(|place| place.name.clone()), member.id));
@@ -117,7 +118,8 @@ impl Session {
         let losses = scenario.map(|scenario| scenario.steps(&survey)).transpose()?.unwrap_or_default();
         let candidate = Candidate::check((link, survey), None, losses, addresses).await?;
         addresses.check(std::slice::from_ref(&candidate))?;
-        let (leader, secret) = (&candidate.leader.admin, &candidate.link.secret);
+        let leader = &candidate.leader.admin;
+        let secret = &candidate.link.secret;
         let timeline = Arc::new(timeline);
         let sink = Sink::start(addresses.sink, leader, secret, timeline.clone()).await?;
         let name = scenario.map_or("sink".into(), Scenario::name);
@@ -154,7 +156,8 @@ impl Session {
         smtp: BTreeMap<u64, String>,
         fault: Option<Fault>,
     ) -> anyhow::Result<Setup> {
-        let (link, timeline) = (&self.link, &self.timeline);
+        let link = &self.link;
+        let timeline = &self.timeline;
         for id in smtp.keys() {
             link.ask(*id, DrillAction::CheckNode(fault)).await?;
         }
@@ -162,7 +165,8 @@ impl Session {
         let leader = survey.leader.unwrap_or(0);
         timeline.event(&format!("all {} nodes{of} are healthy; node {leader} leads", smtp.len()));
         if self.place.as_ref().is_none_or(|place| place.first == 1) {
-            let (domain, sink) = (drill_domain::domain(&link.secret), self.sink.address);
+            let domain = drill_domain::domain(&link.secret);
+            let sink = self.sink.address;
             timeline.progress(&format!("{domain} is routed to this command at {sink}"));
         }
         self.sink.set_mode(SinkMode::Paused);
@@ -341,7 +345,8 @@ pub(super) async fn wait_until(limit: Duration, condition: &dyn Fn() -> bool) ->
 
 /// Catches Ctrl-C and SIGTERM from now on. The future ends at the first of them.
 pub(crate) fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     Ok(async move {
         tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} }
     })

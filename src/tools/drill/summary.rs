@@ -171,7 +171,8 @@ impl Summary {
         evidence: &Evidence,
     ) -> Summary {
         let judge = Judge::new(setup, history, evidence);
-        let (checks, series) = (judge.checks(scenario.is_some()), Series::of(history));
+        let checks = judge.checks(scenario.is_some());
+        let series = Series::of(history);
         let end_ms = series.end_ms();
         let nodes = setup.members.iter().map(|member| {
             let count = |is: fn(&Answer) -> bool| {
@@ -333,8 +334,8 @@ fn balance_lines(name: &str, [before, after]: [Option<Balance>; 2]) -> [String; 
         };
         let sign = if ledger.balances(waiting) { '=' } else { '≠' };
         let waiting = waiting + ledger.quarantined;
-        let (entered, otherwise) =
-            (ledger.accepted + ledger.adopted, ledger.settled_otherwise() + ledger.ceded);
+        let entered = ledger.accepted + ledger.adopted;
+        let otherwise = ledger.settled_otherwise() + ledger.ceded;
         let line = format!(
             "  {when:<8}{entered:>14} {sign} {:>10} + {waiting:>7} + {otherwise:>17}",
             ledger.handed_off

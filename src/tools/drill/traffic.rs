@@ -68,7 +68,8 @@ impl<'a> Traffic<'a> {
 
     /// Sends until [`Traffic::stop`], and finishes the open transactions.
     pub(super) async fn run(&self) {
-        let (nodes, rate) = (self.setup.smtp.len().max(1) as u32, self.load.rate);
+        let nodes = self.setup.smtp.len().max(1) as u32;
+        let rate = self.load.rate;
         self.timeline.event(&format!("sending {rate} messages a second, spread over {nodes} nodes"));
         let count = nodes * rate.div_ceil(nodes * RATE_PER_CLIENT);
         let step = Duration::from_secs(1) / rate;
@@ -89,7 +90,8 @@ impl<'a> Traffic<'a> {
     }
 
     async fn client(&self, node: u64, address: &str, offset: Duration, interval: Duration) {
-        let (mut connection, mut due) = (None, clock::after(offset));
+        let mut connection = None;
+        let mut due = clock::after(offset);
         loop {
             tokio::select! {
                 () = tokio::time::sleep_until(due.into()) => {}

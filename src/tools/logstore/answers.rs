@@ -74,7 +74,9 @@ impl Store {
 
     fn figures(&self, owner: &str, days: &RangeInclusive<u64>) -> anyhow::Result<(Measured, Holdings)> {
         // The archives are listed first, so that none has rows that are still among the recent ones.
-        let (layout, sealed, mut figures) = (&self.layout, self.layout.sealed(owner)?, Figures::default());
+        let layout = &self.layout;
+        let sealed = self.layout.sealed(owner)?;
+        let mut figures = Figures::default();
         let (open, mut measured, mut unsealed) = {
             let live = self.spool.live();
             let recent = Vec::from_iter(live.recent(owner).filter(|it| days.contains(&it.0)));
@@ -107,7 +109,8 @@ impl Store {
 
     /// Returns a day as zstd; `None` if it is too large.
     fn day(&self, customer: &str, day: u64) -> anyhow::Result<Option<Vec<u8>>> {
-        let (mut recent, mut all) = (self.gap_rows(customer, day), Vec::new());
+        let mut recent = self.gap_rows(customer, day);
+        let mut all = Vec::new();
         let open = {
             let live = self.spool.live();
             live.recent(customer)

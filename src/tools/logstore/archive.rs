@@ -119,7 +119,8 @@ impl Archive {
     pub(super) fn read(&self, file: &str, offset: u64, bytes_max: u64) -> anyhow::Result<Vec<u8>> {
         match self {
             Archive::Directory(dir) => {
-                let (mut file, mut bytes) = (File::open(dir.join(file))?, Vec::new());
+                let mut file = File::open(dir.join(file))?;
+                let mut bytes = Vec::new();
                 file.seek(SeekFrom::Start(offset))?;
                 Ok(file.take(bytes_max).read_to_end(&mut bytes).map(|_| bytes)?)
             }

@@ -216,7 +216,8 @@ impl ClickHouse {
                 out.extend((run[0].1.time.day() as u32).to_le_bytes());
                 [&self.store, customer, run[0].0].iter().for_each(|text| put(text, out));
             };
-            let (mut words, mut times) = (format!("{} ", run[0].0), Vec::new());
+            let mut words = format!("{} ", run[0].0);
+            let mut times = Vec::new();
             for (_, row, json) in run {
                 begin(lines);
                 [row.place, json].iter().for_each(|text| put(text, lines));
@@ -273,7 +274,8 @@ impl ClickHouse {
                 Outcome::Removed | Outcome::Discarded => Some("(act)"),
                 _ => None,
             });
-        let (ms, id) = (before.0, literal(&before.1));
+        let ms = before.0;
+        let id = literal(&before.1);
         let mut sql = format!(
             "SELECT ms, id FROM $.names WHERE {} AND ms <= {ms} AND (ms < {ms} OR id < {id})",
             self.within(&scope.customer, wanted.since)

@@ -37,7 +37,8 @@ pub(super) fn write_all(
 }
 
 fn write_through(dir: &Path, files: impl Iterator<Item = (PathBuf, String)>) -> anyhow::Result<()> {
-    let (mut group, mut bytes) = (Vec::new(), 0);
+    let mut group = Vec::new();
+    let mut bytes = 0;
     for (path, rows) in files {
         if rows.len() >= LARGE_BYTES {
             disk::write(&path, &compress(rows.as_bytes())?)?;

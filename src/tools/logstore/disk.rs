@@ -82,7 +82,8 @@ pub(super) fn shred(path: &Path) -> anyhow::Result<()> {
 }
 
 pub(super) fn sha256(mut input: impl Read) -> io::Result<String> {
-    let (mut hash, mut buffer) = (digest::Context::new(&digest::SHA256), vec![0; 1 << 16]);
+    let mut hash = digest::Context::new(&digest::SHA256);
+    let mut buffer = vec![0; 1 << 16];
     loop {
         match input.read(&mut buffer)? {
             0 => return Ok(hex(hash.finish().as_ref())),
@@ -97,7 +98,8 @@ pub(super) fn copy_tree(from: &Path, to: &Path) -> anyhow::Result<()> {
         return names(from)?.iter().try_for_each(|name| copy_tree(&from.join(name), &to.join(name)));
     }
     let digest = |path| optional(path, File::open(path).and_then(sha256));
-    let (wanted, temporary) = (digest(from)?, to.with_extension("new"));
+    let wanted = digest(from)?;
+    let temporary = to.with_extension("new");
     if digest(to)? != wanted {
         io::copy(&mut File::open(from)?, &mut create(&temporary)?)
             .with_context(|| to.display().to_string())?;

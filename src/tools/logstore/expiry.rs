@@ -73,7 +73,8 @@ impl Store {
             }
             // A split may be adding late rows, so only the parts of this moment go.
             let open = self.spool.live().generation;
-            let (sealed, (parts, hidden)) = (layout.sealed(&owner)?, layout.parts_and_hidden(&owner, open)?);
+            let sealed = layout.sealed(&owner)?;
+            let (parts, hidden) = layout.parts_and_hidden(&owner, open)?;
             let all = hidden.iter().chain(&parts);
             all.filter(|it| old.contains(&it.newest.date()) && it.is_in(&sealed))
                 .try_for_each(Part::remove)?;
@@ -131,11 +132,10 @@ impl Store {
         if manifest.deleted.is_empty() && manifest.destroyed.is_empty() {
             return Ok(());
         }
-        let (layout, permit) = (&self.layout, self.permit(self.policy(None)?)?);
-        let (archives, customers) = (
-            manifest.deleted.iter().filter(|it| permit.lets_go(it)),
-            manifest.destroyed.iter().filter(|it| permit.destroys(it)),
-        );
+        let layout = &self.layout;
+        let permit = self.permit(self.policy(None)?)?;
+        let archives = manifest.deleted.iter().filter(|it| permit.lets_go(it));
+        let customers = manifest.destroyed.iter().filter(|it| permit.destroys(it));
         let files = archives.clone().flat_map(|it| [layout.archive(it), layout.summary(it)]);
         self.archive
             .delete(&Vec::from_iter(customers.clone().flat_map(|it| layout.keys(it)).chain(files)))?;

@@ -39,7 +39,8 @@ fn is_sound(run: &[Part]) -> bool {
 
 /// Writes the rows and the figures of `run` to the two `files`. Returns the bytes of the rows.
 fn write_joined(run: &[Part], files: &[PathBuf; 2]) -> anyhow::Result<u64> {
-    let (mut rows, mut figures) = (Vec::new(), Figures::default());
+    let mut rows = Vec::new();
+    let mut figures = Figures::default();
     for part in run {
         rows.extend(fs::read(&part.rows).with_context(|| part.rows.display().to_string())?);
         figures.merge(&disk::read_json(&part.figures())?.context("a part lacks its figures")?);
@@ -58,8 +59,10 @@ impl Store {
     }
 
     fn join_through(&self, scratch: &Path) -> anyhow::Result<()> {
-        let (layout, open, mut joined, mut bytes) =
-            (&self.layout, self.spool.live().generation, Vec::new(), 0);
+        let layout = &self.layout;
+        let open = self.spool.live().generation;
+        let mut joined = Vec::new();
+        let mut bytes = 0;
         let room = rustix::fs::statvfs(&layout.dir)
             .map(|it| it.f_bavail.saturating_mul(it.f_frsize) / FREE_PARTS)?;
         for owner in layout.clear_owners()? {

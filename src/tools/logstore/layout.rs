@@ -174,10 +174,13 @@ impl Layout {
 
     /// Lists the same, and then the parts whose rows are in a joined one.
     pub(super) fn parts_and_hidden(&self, owner: &str, open: u64) -> anyhow::Result<(Vec<Part>, Vec<Part>)> {
-        let (mut parts, mut hidden, dir) = (Vec::new(), Vec::new(), self.clear(owner));
+        let mut parts = Vec::new();
+        let mut hidden = Vec::new();
+        let dir = self.clear(owner);
         let parse = |name: &String| {
             let mut numbers = name.strip_suffix(".jsonl.zst")?.splitn(3, '-').map(|it| it.parse().ok());
-            let (generation, ms) = (numbers.next()??, numbers.next()??);
+            let generation = numbers.next()??;
+            let ms = numbers.next()??;
             Some(self.part_from(owner, numbers.next().unwrap_or(Some(generation))?, generation, Time(ms)))
         };
         for date in disk::names(&dir)? {

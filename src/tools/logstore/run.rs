@@ -64,12 +64,14 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
 
 async fn fetch(store: Arc<Store>) {
     let cursors = store.spool.live().state.splitter.cursors.clone();
-    let (cluster, mut follower) = (&store.clusters[0], Follower::new(cursors, Time(0)));
+    let cluster = &store.clusters[0];
+    let mut follower = Follower::new(cursors, Time(0));
     let mut acts = ActsFetcher { request: None, due: clock::now() };
     let job = store.background.register("fetch", RunsOn::Node);
     loop {
         job.begin_round(ROUND_MAX);
-        let (began, answering) = (clock::now(), cluster.answering());
+        let began = clock::now();
+        let answering = cluster.answering();
         let asked =
             Vec::from_iter(answering.iter().filter_map(|node| Some((*node, follower.question(*node)?))));
         let mut failure = None;
@@ -97,7 +99,8 @@ async fn fetch(store: Arc<Store>) {
             sleep(FETCH_INTERVAL / 5).await;
             continue;
         }
-        let (writer, fetched) = (store.clone(), Fetched { round, acts: acts.poll(&store).await });
+        let writer = store.clone();
+        let fetched = Fetched { round, acts: acts.poll(&store).await };
         // Nothing further is fetched meanwhile, so the nodes' journals are the buffer.
         let append = move || {
             while writer.note("writing", writer.spool.append(&fetched)).is_err() {
@@ -135,21 +138,24 @@ impl ActsFetcher {
         let answer = if is_behind { timeout(FETCH_INTERVAL / 5, request).await.ok()? } else { request.await };
         let acts = store.note("fetching the audit log", answer.expect("a panic ends the store")).ok();
         let has_more = acts.as_ref().is_some_and(|it| supply::is_full(&it.1));
-        (self.request, self.due) = (None, if has_more { clock::now() } else { clock::after(ACTS_INTERVAL) });
+        self.request = None;
+        self.due = if has_more { clock::now() } else { clock::after(ACTS_INTERVAL) };
         acts
     }
 }
 
 /// Keeps a call to one node open.
 async fn call(store: Arc<Store>, at: usize, node: u64) {
-    let (cluster, mut has_failed) = (&store.clusters[at], false);
+    let cluster = &store.clusters[at];
+    let mut has_failed = false;
     let job = store.background.register("calls", RunsOn::Node);
     loop {
         job.begin_round(ROUND_MAX);
         let waits = cluster.answering().contains(&node);
         match cluster.ask(node, LogsRequest::Call(store.report(), waits)).await {
             Ok(Called { members, questions, now: theirs }) => {
-                (*lock(&cluster.members), has_failed) = (members, false);
+                *lock(&cluster.members) = members;
+                has_failed = false;
                 lock(&cluster.answering).insert(node, theirs.0 as i64 - now().0 as i64);
                 questions.into_iter().for_each(|it| drop(spawn_local(answer(store.clone(), at, node, it))));
             }
@@ -165,7 +171,8 @@ async fn call(store: Arc<Store>, at: usize, node: u64) {
 }
 
 async fn answer(store: Arc<Store>, at: usize, node: u64, (serial, question): (u64, StoreQuestion)) {
-    let (turn, worker) = (timeout(TURN_TIMEOUT, TURNS.acquire()).await, store.clone());
+    let turn = timeout(TURN_TIMEOUT, TURNS.acquire()).await;
+    let worker = store.clone();
     let has_turn = turn.is_ok();
     let work = move || {
         let answer = if has_turn {

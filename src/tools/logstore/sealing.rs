@@ -31,9 +31,12 @@ impl Store {
         open_day: u64,
         whole: Option<&str>,
     ) -> anyhow::Result<Vec<(String, anyhow::Error)>> {
-        let (layout, staging) = (&self.layout, self.layout.dir.join("staging"));
+        let layout = &self.layout;
+        let staging = self.layout.dir.join("staging");
         disk::remove(&staging)?;
-        let (generation, mut added, mut faults) = (self.spool.live().generation, Vec::new(), Vec::new());
+        let generation = self.spool.live().generation;
+        let mut added = Vec::new();
+        let mut faults = Vec::new();
         let seal_owner = |owner: &str| -> anyhow::Result<Vec<ArchiveFile>> {
             let sealed = layout.sealed(owner)?;
             // Also without a day that is due, so that the loss shows within an hour.
@@ -73,9 +76,12 @@ impl Store {
 
     fn seal_day(&self, owner: &str, parts: &[Part], staging: &Path) -> anyhow::Result<ArchiveFile> {
         let Part { generation, newest, .. } = parts[parts.len() - 1];
-        let (sealed, day) = (Sealed { owner: owner.into(), date: newest.date(), generation }, newest.day());
-        let (file, plain, mut figures, mut damaged) =
-            (self.layout.archive(&sealed), self.layout.dir.join("plain"), Figures::default(), false);
+        let sealed = Sealed { owner: owner.into(), date: newest.date(), generation };
+        let day = newest.day();
+        let file = self.layout.archive(&sealed);
+        let plain = self.layout.dir.join("plain");
+        let mut figures = Figures::default();
+        let mut damaged = false;
         let mut joined = disk::create(&plain)?;
         let mut reader = File::open(&plain)?;
         disk::remove(&plain)?;
@@ -144,7 +150,8 @@ impl Store {
 
     /// Chains a manifest to the last, and turns the staged files into the outbox.
     pub(super) fn post(&self, new: Manifest) -> anyhow::Result<()> {
-        let ((head, last), staging) = (self.layout.head(&self.layout.dir)?, self.layout.dir.join("staging"));
+        let (head, last) = self.layout.head(&self.layout.dir)?;
+        let staging = self.layout.dir.join("staging");
         let generation = new.generation.max(last.generation);
         let (open_day, left_out) = match new.added.is_empty() {
             true => (last.open_day, last.left_out),
@@ -169,7 +176,8 @@ impl Store {
 
     /// Sends any outbox. `delete` carries out its manifest's deletions.
     pub(super) fn publish(&self, delete: impl FnOnce(&Manifest) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        let (dir, outbox) = (&self.layout.dir, self.layout.dir.join("outbox"));
+        let dir = &self.layout.dir;
+        let outbox = self.layout.dir.join("outbox");
         if outbox.exists() {
             let manifest = self.layout.head(&outbox)?.1;
             self.archive.put(&outbox).context("the archive takes no files")?;

@@ -43,17 +43,23 @@ pub(super) fn read_parts(parts: &[Part]) -> anyhow::Result<String> {
 ///
 /// So a list of the newest mail parses few rows. None of them is after `newest`.
 fn newest_first(newest: Time, rows: &str, each: Each<'_>) {
-    let (mut pieces, mut start, mut end, mut latest, mut id) = (Vec::new(), 0, 0, None, None);
+    let mut pieces = Vec::new();
+    let mut start = 0;
+    let mut end = 0;
+    let mut latest = None;
+    let mut id = None;
     for row in rows.split_inclusive('\n') {
         if end - start >= PIECE_BYTES {
             let own = Row::id_in(row);
             if id.replace(own).is_some_and(|before| before != own || own.is_none()) {
                 let time = latest.and_then(|it: &str| Time::try_from(it.to_owned()).ok());
                 pieces.push((time.unwrap_or(newest), &rows[start..end]));
-                (start, id) = (end, None);
+                start = end;
+                id = None;
             }
         }
-        (end, latest) = (end + row.len(), latest.max(Row::time_in(row)));
+        end = end + row.len();
+        latest = latest.max(Row::time_in(row));
     }
     pieces.push((newest, &rows[start..]));
     _ = pieces.into_iter().rev().try_for_each(|(time, piece)| each(time, piece));
@@ -70,7 +76,8 @@ impl Rows {
     /// Passes on all but the `indexed` generations. Returns the time up to which some are unread.
     fn scan(mut self, indexed: u64, each: Each<'_>) -> anyhow::Result<Option<Time>> {
         self.parts.retain(|it| it.generation > indexed);
-        let (mut rest, mut unread) = (&self.parts[..], None);
+        let mut rest = &self.parts[..];
+        let mut unread = None;
         for (newest, rows) in &self.recent {
             unread = (clock::now() > self.deadline).then_some(*newest);
             if unread.is_some() || each(*newest, "").is_break() {
@@ -102,9 +109,8 @@ impl Store {
             let live = self.spool.live();
             (live.generation, Vec::from_iter(live.recent(customer).flat_map(|it| it.1.chunks.clone())))
         };
-        let (mut parts, is_wanted) = (self.layout.parts(customer, open)?, |newest: Time| {
-            since <= newest && newest.day() <= until.day()
-        });
+        let mut parts = self.layout.parts(customer, open)?;
+        let is_wanted = |newest: Time| since <= newest && newest.day() <= until.day();
         recent.retain(|it| is_wanted(it.0));
         recent.sort_by_key(|it| Reverse(it.0));
         parts.retain(|it| is_wanted(it.newest));
@@ -120,7 +126,8 @@ impl Store {
     /// Runs `search` on any index. Returns the last generation that it has covered: none, if it fails.
     fn with_index(&self, search: impl FnOnce(&ClickHouse, Instant) -> anyhow::Result<()>) -> u64 {
         let Some(index) = &self.index else { return 0 };
-        let (created, deadline) = (self.spool.live().state.created_at, clock::after(INDEX_TIME));
+        let created = self.spool.live().state.created_at;
+        let deadline = clock::after(INDEX_TIME);
         let searched =
             index.loaded(created, deadline).and_then(|loaded| search(index, deadline).map(|()| loaded));
         searched.inspect_err(|why| tracing::warn!("searching the files instead: {why:#}")).unwrap_or(0)
@@ -151,7 +158,8 @@ impl Store {
             }
             search.read(newest, &batch)
         };
-        let (rows, mut unread) = (self.rows(&scope.customer, wanted.since, until)?, None);
+        let rows = self.rows(&scope.customer, wanted.since, until)?;
+        let mut unread = None;
         let indexed = self.with_index(|index, deadline| {
             let mut before = (until.0, String::new());
             while unread.is_none() && each(Time(before.0), "").is_continue() {
@@ -166,7 +174,9 @@ impl Store {
             Ok(())
         });
         let unread = rows.scan(indexed, &mut each)?.max(unread);
-        let (listed, horizon, live) = (search.finish(unread), self.horizon(), self.spool.live());
+        let listed = search.finish(unread);
+        let horizon = self.horizon();
+        let live = self.spool.live();
         let splitter = &live.state.splitter;
         Ok(StoredList {
             listed,
@@ -181,8 +191,11 @@ impl Store {
         ids: &[String],
         since: Time,
     ) -> anyhow::Result<StoredRecords> {
-        let (horizon, asked) = (self.horizon(), BTreeSet::from_iter(ids.iter().map(String::as_str)));
-        let (since, mut found, mut bytes) = (since.max(horizon), BTreeMap::new(), 0);
+        let horizon = self.horizon();
+        let asked = BTreeSet::from_iter(ids.iter().map(String::as_str));
+        let since = since.max(horizon);
+        let mut found = BTreeMap::new();
+        let mut bytes = 0;
         let mut each = |_, rows: &str| {
             if matches!(ids, [only] if memchr::memmem::find(rows.as_bytes(), only.as_bytes()).is_none()) {
                 return ControlFlow::Continue(());
@@ -192,10 +205,9 @@ impl Store {
                 .filter(|it| Row::id_in(it).is_some_and(|id| asked.contains(id)))
                 .filter_map(Row::parse)
             {
-                let (order, mut record) = (
-                    Vec::from_iter(row.place.split(['/', '-', '.']).filter_map(|it| it.parse::<u64>().ok())),
-                    String::new(),
-                );
+                let order =
+                    Vec::from_iter(row.place.split(['/', '-', '.']).filter_map(|it| it.parse::<u64>().ok()));
+                let mut record = String::new();
                 row.write_record(&mut record);
                 bytes += record.len();
                 found.insert((row.node, order), record);
@@ -224,7 +236,8 @@ impl Store {
 fn pieces_have_whole_messages_and_no_later_piece_has_a_newer_row() {
     let time = |n: u64| Time(1_800_000_000_000 + n + n % 7 * 500);
     let row = |n| format!("{{\"time\":\"{}\",\"id\":\"{}\"}}\n", String::from(time(n)), n / 3);
-    let (rows, mut pieces) = (String::from_iter((0..30_000).map(row)), Vec::new());
+    let rows = String::from_iter((0..30_000).map(row));
+    let mut pieces = Vec::new();
     newest_first(time(40_000), &rows, &mut |bound, piece| {
         pieces.insert(0, (bound, piece.to_owned()));
         ControlFlow::Continue(())

@@ -106,7 +106,8 @@ impl Live {
         self.sort(|state, sorted| {
             state.splitter.apply(round, sorted);
             let Some((cursor, rows)) = acts else { return };
-            (state.acts, state.lacks_activity) = (cursor.clone(), supply::is_full(rows));
+            state.acts = cursor.clone();
+            state.lacks_activity = supply::is_full(rows);
             for ActRow { owner, time, place, fields } in rows {
                 sorted.add(
                     owner,
@@ -152,7 +153,8 @@ impl Spool {
         let (generation, state): (u64, State) =
             disk::read_json(&path).context(REMEDY)?.context("state.json has vanished")?;
         ensure!(state.format == FORMAT, "{} needs a newer Holdfast", path.display());
-        let (mut live, mut bytes) = (Live { generation, state, recent: BTreeMap::new(), bytes: 0 }, 0);
+        let mut live = Live { generation, state, recent: BTreeMap::new(), bytes: 0 };
+        let mut bytes = 0;
         disk::remove(&layout.dir.join(format!("spool/{}", generation - 1)))?;
         let path = layout.dir.join(format!("spool/{generation}"));
         if let Some(mut reader) = disk::optional(&path, File::open(&path))?.map(BufReader::new) {
@@ -184,8 +186,10 @@ impl Spool {
         if writer.must_split || self.live().bytes.max(writer.bytes) >= self.buffer_bytes {
             self.split_with(&mut writer)?;
         }
-        let (json, dir) = (serde_json::to_string(fetched)? + "\n", self.layout.dir.join("spool"));
-        let (line, path) = (checksum(json.as_bytes()) + &json, dir.join(self.live().generation.to_string()));
+        let json = serde_json::to_string(fetched)? + "\n";
+        let dir = self.layout.dir.join("spool");
+        let line = checksum(json.as_bytes()) + &json;
+        let path = dir.join(self.live().generation.to_string());
         let file =
             if writer.bytes == 0 { disk::create(&path)? } else { File::options().write(true).open(&path)? };
         let written =
@@ -208,8 +212,10 @@ impl Spool {
     }
 
     fn split_with(&self, writer: &mut Writer) -> anyhow::Result<()> {
-        let (layout, generation) = (&self.layout, self.live().generation);
-        let (state, new) = (layout.dir.join("state.json"), layout.dir.join("state.new"));
+        let layout = &self.layout;
+        let generation = self.live().generation;
+        let state = layout.dir.join("state.json");
+        let new = layout.dir.join("state.new");
         let has_counted = writer.must_split
             && disk::read_json::<(u64, serde::de::IgnoredAny)>(&state)?.is_some_and(|it| it.0 > generation);
         writer.must_split = true;
@@ -249,7 +255,9 @@ impl Spool {
         disk::write(&new, &serde_json::to_vec(&(generation + 1, &self.live().state))?)?;
         disk::commit(&new, &state)?;
         let mut live = self.live_mut();
-        (live.generation, live.recent, live.bytes) = (generation + 1, BTreeMap::new(), 0);
+        live.generation = generation + 1;
+        live.recent = BTreeMap::new();
+        live.bytes = 0;
         *writer = Writer { bytes: 0, has_leftovers: false, must_split: false };
         disk::remove(&layout.dir.join(format!("spool/{generation}")))
     }

@@ -142,7 +142,9 @@ impl Store {
             .chain(&settings.other)
             .map(Cluster::open)
             .collect::<Result<_, _>>()?;
-        let (name, cluster, dir) = (&names[0], clusters[0].client.cluster_id(), &settings.dir);
+        let name = &names[0];
+        let cluster = clusters[0].client.cluster_id();
+        let dir = &settings.dir;
         ensure!(
             names.iter().all(|it| it == name),
             "the identities are those of {}; a store has one name in all clusters",
@@ -242,7 +244,8 @@ fn begin(layout: &Layout, archive: &Archive, cluster: &str) -> anyhow::Result<(u
             disk::remove(&layout.dir.join(layout.summary(it)))?;
         }
     }
-    let (store, cluster) = (layout.store.clone(), cluster.into());
+    let store = layout.store.clone();
+    let cluster = cluster.into();
     Ok((
         last.generation + 1,
         State {

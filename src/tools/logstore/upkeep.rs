@@ -37,8 +37,13 @@ impl Store {
     /// Runs for as long as the store.
     pub(super) fn keep_up(&self) {
         self.note_verification();
-        let (mut due, mut archived, mut expired) = (clock::after(UPKEEP_INTERVAL / 5), None, None);
-        let (mut probed, mut split, mut joined, mut policy_due) = (None, None, None, clock::now());
+        let mut due = clock::after(UPKEEP_INTERVAL / 5);
+        let mut archived = None;
+        let mut expired = None;
+        let mut probed = None;
+        let mut split = None;
+        let mut joined = None;
+        let mut policy_due = clock::now();
         let job = self.background.register("upkeep", RunsOn::Node);
         loop {
             std::thread::sleep(POLL_INTERVAL);
@@ -141,13 +146,15 @@ impl Store {
     fn load_index(&self) -> anyhow::Result<()> {
         let Some(index) = &self.index else { return Ok(()) };
         let created = self.spool.live().state.created_at;
-        let (open, loaded) =
-            (self.spool.live().generation, || index.loaded(created, clock::after(UPKEEP_INTERVAL)));
+        let open = self.spool.live().generation;
+        let loaded = || index.loaded(created, clock::after(UPKEEP_INTERVAL));
         let loaded = loaded().or_else(|_| index.create_tables().and_then(|()| loaded()))?;
         if loaded + 1 >= open {
             return Ok(());
         }
-        let (mut due, mut load, owners) = (Vec::new(), Load::default(), self.layout.clear_owners()?);
+        let mut due = Vec::new();
+        let mut load = Load::default();
+        let owners = self.layout.clear_owners()?;
         for owner in owners.iter().filter(|it| *it != SERVICE) {
             let parts = self.layout.parts(owner, open)?.into_iter();
             due.extend(

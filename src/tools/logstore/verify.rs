@@ -14,19 +14,20 @@ const RESULT: &str = "verified.json";
 
 impl Store {
     pub(super) fn verify(&self) -> anyhow::Result<Verification> {
-        let (layout, anchor, copy) =
-            (&self.layout, self.policy(None)?.head, self.layout.dir.join("verifying"));
+        let layout = &self.layout;
+        let anchor = self.policy(None)?.head;
+        let copy = self.layout.dir.join("verifying");
         disk::remove(&copy).and_then(|()| self.archive.get(&layout.own("manifests"), &copy))?;
         let own = layout.head(&layout.dir)?.0;
         let manifests = own.number.max(anchor.number);
-        let (mut faults, mut expected, mut chain) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        let mut faults = BTreeMap::new();
+        let mut expected = BTreeMap::new();
+        let mut chain = Vec::new();
         // Each manifest vouches for the one before it. The store's own copy bridges a damaged one.
         let mut vouched = Some(own.sha256);
         for number in (1..=manifests).rev() {
-            let (file, wanted) = (
-                layout.manifest(number),
-                if number == anchor.number { Some(anchor.sha256.clone()) } else { vouched },
-            );
+            let file = layout.manifest(number);
+            let wanted = if number == anchor.number { Some(anchor.sha256.clone()) } else { vouched };
             let read = |root: &std::path::Path| {
                 let bytes = fs::read(root.join(&file)).or(Err("is missing"))?;
                 let fits = wanted.is_none() || disk::sha256(&bytes[..]).ok() == wanted;
@@ -50,7 +51,8 @@ impl Store {
                 expected.remove(&layout.archive(it));
             }
         }
-        let (archives, mut digests) = (expected.len(), BTreeMap::new());
+        let archives = expected.len();
+        let mut digests = BTreeMap::new();
         for (file, it) in expected {
             let [key, _] = layout.keys(file.split('/').next().unwrap_or_default());
             digests.entry(key).or_insert_with_key(|key| {

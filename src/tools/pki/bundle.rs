@@ -76,7 +76,8 @@ pub fn service_files(
     (id, node_file): (u64, &str),
     old: &BTreeMap<String, String>,
 ) -> anyhow::Result<Vec<File>> {
-    let (mut files, at_rest) = (Vec::new(), at_rest_key_file(id));
+    let mut files = Vec::new();
+    let at_rest = at_rest_key_file(id);
     for name in SHARED_FILES.into_iter().chain([&*at_rest]) {
         if !node_file.contains(&format!("\"{name}\"")) {
             continue;

@@ -107,7 +107,8 @@ impl Renewal<'_> {
     }
 
     fn port(&self, id: u64, node: &NodePki, own: &PortPki) -> anyhow::Result<()> {
-        let (PortPki { port, certificate: old, .. }, authority) = (own, &self.signer.authority);
+        let PortPki { port, certificate: old, .. } = own;
+        let authority = &self.signer.authority;
         // A node must not obtain the name of an operator or of another node.
         let host = node.host.as_deref().filter(|host| *port == Port::Cluster && !old.has_name(host));
         let mut reserved = old.names();

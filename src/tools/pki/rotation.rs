@@ -68,7 +68,9 @@ pub fn rotate(directory: &Directory, options: Options, progress: Progress<'_>) -
         pem_file::replace(&file, &begin(directory, options, progress)?, 0o600)?;
     }
     let rotation = Rotation::read(directory, &file, options.terms, progress)?;
-    let (old, next, dir) = (rotation.old.id(), rotation.next.certificate().id(), directory.path.clone());
+    let old = rotation.old.id();
+    let next = rotation.next.certificate().id();
+    let dir = directory.path.clone();
     let step = |number, title: &str| progress(Event::Step { number, of: STEPS, title: title.into() });
     let verb = if is_resumed { "continue with" } else { "create" };
     step(1, &format!("{verb} authority {next}, which replaces {old}"));
@@ -136,7 +138,8 @@ impl<'a> Rotation<'a> {
             new_keys || !terms.new_keys,
             "the unfinished rotation keeps the keys; finish it without --new-keys, then begin another"
         );
-        let (endorsement, terms) = (certificates.nth(1), Terms { new_keys, ..terms });
+        let endorsement = certificates.nth(1);
+        let terms = Terms { new_keys, ..terms };
         Ok(Rotation { directory, old, next, endorsement, terms, progress })
     }
 
@@ -160,7 +163,8 @@ impl<'a> Rotation<'a> {
                 false => Ok(()),
             }
         };
-        let (own, config) = (self.directory.path.join("ca.crt"), &self.directory.config);
+        let own = self.directory.path.join("ca.crt");
+        let config = &self.directory.config;
         update(&own)?;
         if let Err(e) = update(&config.admin.ca).and(update(&config.cluster.ca)) {
             (self.progress)(Event::Note { text: format!("{e:#}; copy {} there", own.display()) });
@@ -215,7 +219,8 @@ impl<'a> Rotation<'a> {
 
     /// Waits until the other clusters trust the new authority. They can hear of it only under the old one.
     fn wait_for_fleet(&self, members: &Members) -> anyhow::Result<()> {
-        let (next, deadline) = (self.next.certificate().id(), clock::after(FLEET_TIMEOUT));
+        let next = self.next.certificate().id();
+        let deadline = clock::after(FLEET_TIMEOUT);
         let Some(mut fleet) = members.fleet()? else { return Ok(()) };
         while !fleet.cluster(&fleet.asked).is_some_and(|own| own.authorities.contains(&next)) {
             ensure!(
@@ -244,7 +249,8 @@ impl<'a> Rotation<'a> {
 
     fn reissue_nodes(&self, members: &mut Members) -> anyhow::Result<()> {
         let Rotation { directory, terms, progress, .. } = *self;
-        let (survey, signer) = (members.survey(), directory.signer()?);
+        let survey = members.survey();
+        let signer = directory.signer()?;
         self.on_all(&survey, &|_, node| {
             ensure!(!self.lacks_trust(node), "it does not trust the new authority yet");
             Ok(())

@@ -44,11 +44,13 @@ impl Spares<'_> {
     pub(super) fn write(&self, current: &BTreeMap<u64, X509>) -> anyhow::Result<()> {
         let mut first_node_file = None;
         for (id, certificate) in current {
-            let (name, place) = (format!("node-{id}.toml"), self.place(&format!("node-{id}")));
+            let name = format!("node-{id}.toml");
+            let place = self.place(&format!("node-{id}"));
             let pair = self.write_pair(*id, certificate, &place)?;
             let beside = pem_file::read_optional(&place.path.with_file_name(&name))?;
             let Some(node_file) = beside.or_else(|| place.old.get(NODE_FILE).cloned()) else {
-                let (dir, pki) = (self.homes[0].display(), self.pki.display());
+                let dir = self.homes[0].display();
+                let pki = self.pki.display();
                 self.note(format!(
                     "node {id} gets no bundle, because {dir} has no {name}; copy ca.crt, node-{id}.crt and \
                      node-{id}.key from {pki} to it"
@@ -58,7 +60,8 @@ impl Spares<'_> {
             first_node_file.get_or_insert_with(|| (name.clone(), node_file.clone()));
             self.pack(&place, Some(*id), (name, node_file), pair.into());
         }
-        let (place, identity) = (self.place("operator"), self.pki.join("operator.pem"));
+        let place = self.place("operator");
+        let identity = self.pki.join("operator.pem");
         let is_current =
             X509::read(&identity).is_ok_and(|own| own.is_signed_by(self.authority.certificate()));
         if let Some(node_file) = first_node_file.filter(|_| is_current) {
@@ -78,9 +81,12 @@ impl Spares<'_> {
 
     /// Makes the directory's pair of node `id` valid under the authority, and returns it as a bundle's files.
     fn write_pair(&self, id: u64, current: &X509, place: &Place) -> anyhow::Result<[bundle::File; 2]> {
-        let (crt, key) = (format!("node-{id}.crt"), format!("node-{id}.key"));
-        let (crt_path, key_path) = (self.pki.join(&crt), self.pki.join(&key));
-        let (own_crt, own_key) = (pem_file::read_optional(&crt_path)?, pem_file::read_optional(&key_path)?);
+        let crt = format!("node-{id}.crt");
+        let key = format!("node-{id}.key");
+        let crt_path = self.pki.join(&crt);
+        let key_path = self.pki.join(&key);
+        let own_crt = pem_file::read_optional(&crt_path)?;
+        let own_key = pem_file::read_optional(&key_path)?;
         let config = Config::load(&place.path.with_extension("toml")).ok();
         let installed =
             config.and_then(|it| pem_file::read(&it.installed_files(Port::Cluster).identity).ok());

@@ -39,7 +39,8 @@ impl Members {
 
     /// Asks all members. The node with the most recent log says who they are.
     pub fn survey(&mut self) -> Survey {
-        let (mut survey, mut asked) = (Survey::new(), BTreeMap::new());
+        let mut survey = Survey::new();
+        let mut asked = BTreeMap::new();
         for _ in 0..ROUNDS_MAX {
             let mut open = self.addresses.clone();
             open.retain(|id, _| asked.get(id) != self.addresses.get(id));
@@ -68,7 +69,9 @@ impl Members {
     /// # Errors
     /// If no member tells, unless one waits for a new certificate and so cannot know.
     pub(super) fn fleet(&self) -> anyhow::Result<Option<FleetStatus>> {
-        let (call, mut is_outside, mut silent) = (calls::fleet_status(), false, String::new());
+        let call = calls::fleet_status();
+        let mut is_outside = false;
+        let mut silent = String::new();
         for (id, address) in &self.addresses {
             let error = match self.runtime.block_on(self.client.call(Target::At(*id, address), &call)) {
                 Ok(status) => return Ok(Some(status.typed)),

@@ -95,7 +95,9 @@ fn default_path(cluster: &str) -> Option<PathBuf> {
 
 /// Returns the hand-offs, and the journal's length without a torn last line.
 fn read(input: &mut dyn BufRead, heading: &str) -> anyhow::Result<(BTreeSet<(MessageId, u16)>, u64)> {
-    let (mut taken, mut length, mut line) = (BTreeSet::new(), 0, Vec::new());
+    let mut taken = BTreeSet::new();
+    let mut length = 0;
+    let mut line = Vec::new();
     for number in 1.. {
         line.clear();
         Read::take(&mut *input, LINE_BYTES_MAX).read_until(b'\n', &mut line)?;

@@ -137,8 +137,10 @@ impl<'a> Folder<'a> {
     }
 
     fn envelope(&self, message: &Message, recipients: &[u16], sha256: &str) -> Value {
-        let (envelope, extensions) = (&message.envelope, &message.envelope.extensions);
-        let (mut pending, mut settled) = (Vec::new(), Vec::new());
+        let envelope = &message.envelope;
+        let extensions = &message.envelope.extensions;
+        let mut pending = Vec::new();
+        let mut settled = Vec::new();
         let mut smtputf8 = extensions.utf8_header || !envelope.sender.is_ascii();
         for (number, recipient) in (0..).zip(&envelope.recipients) {
             let (list, state) = match recipient.state {

@@ -79,7 +79,8 @@ impl<'a> Recovery<'a> {
     /// # Errors
     /// If the node runs, or its directory cannot carry a cluster.
     pub fn open(config: &'a Config) -> anyhow::Result<Recovery<'a>> {
-        let (path, id) = (&config.node.data_dir, config.node.id);
+        let path = &config.node.data_dir;
+        let id = config.node.id;
         let dir = path.display();
         let export = format!("save its mail with `holdfast store export {dir} --to FOLDER`");
         let superblock = path.join("superblock").metadata();
@@ -239,7 +240,8 @@ impl<'a> Recovery<'a> {
         }
         plan.left_to_fleet.iter().for_each(|row| queue.abandon(row));
         plan.additions.into_iter().for_each(|message| queue.adopt(message));
-        let (dir, delta) = (disk.name(), survivor.queue.delta());
+        let dir = disk.name();
+        let delta = survivor.queue.delta();
         force_sole_member(disk, &survivor.log, keys, member, dropped, delta).map_err(|error| {
             anyhow!("{dir}: the recovery did not finish: {error}; fix that and run it again")
         })

@@ -260,7 +260,8 @@ impl Transaction {
             return Err(Failure::Refused("no recipient was accepted".into()));
         }
         expect(connection, "DATA", 3).await?;
-        let (mut encoder, mut out) = (Encoder::default(), Vec::new());
+        let mut encoder = Encoder::default();
+        let mut out = Vec::new();
         for body in Content::of(message, recipients).parts(|index| survivor.log.body(index)) {
             // Without the final dot the relay keeps nothing.
             let body = body.map_err(|error| Failure::Lost(error.to_string()))?;

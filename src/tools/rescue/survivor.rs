@@ -245,8 +245,9 @@ impl Survivor {
 
     /// Returns how much of the cluster's log this node has.
     pub fn extent(&self) -> Extent {
-        let (identity, known, last) =
-            (&self.log.identity, &self.log.recovered, self.last.unwrap_or_default());
+        let identity = &self.log.identity;
+        let known = &self.log.recovered;
+        let last = self.last.unwrap_or_default();
         Extent {
             cluster: identity.cluster.clone(),
             node: identity.node,
@@ -262,7 +263,8 @@ impl Survivor {
 
     /// Fails if `target`, which need not exist, lies in the data directory. `flag` sets `target`.
     pub(super) fn check_outside(&self, target: &Path, flag: &str) -> anyhow::Result<()> {
-        let (dir, absolute) = (self.dir.canonicalize()?, std::path::absolute(target)?);
+        let dir = self.dir.canonicalize()?;
+        let absolute = std::path::absolute(target)?;
         let existing = absolute.ancestors().find_map(|path| path.canonicalize().ok());
         if existing.is_some_and(|path| path.starts_with(dir)) {
             bail!("{}: is inside the data directory; choose another place with {flag}", target.display());

@@ -100,7 +100,8 @@ impl Connection {
     }
 
     async fn reply(&mut self) -> io::Result<Reply> {
-        let (began, mut lines) = (clock::now(), Vec::new());
+        let began = clock::now();
+        let mut lines = Vec::new();
         while lines.len() < REPLY_LINES_MAX {
             let line = self.read_line().await?;
             let Some(code) = line.get(..3).and_then(|code| code.parse().ok()) else { break };

@@ -73,7 +73,8 @@ pub(crate) async fn serve(
         return client.write(DOWN).await.map(|()| None);
     }
     client.write(b"220 sink.holdfast.invalid\r\n").await?;
-    let (mut mailboxes, mut replies) = (Vec::new(), Vec::new());
+    let mut mailboxes = Vec::new();
+    let mut replies = Vec::new();
     loop {
         let line = client.read_line().await?;
         let (verb, argument) = line.split_once(' ').unwrap_or((&line, ""));
@@ -132,7 +133,8 @@ pub(crate) async fn serve(
 }
 
 async fn read_data(client: &mut Connection, bytes_max: usize) -> io::Result<Vec<u8>> {
-    let (mut decoder, mut message) = (Decoder::default(), Vec::new());
+    let mut decoder = Decoder::default();
+    let mut message = Vec::new();
     loop {
         let buffer = client.0.fill_buf().await?;
         if buffer.is_empty() || message.len() > bytes_max {

@@ -91,7 +91,8 @@ impl Life {
             *asked += 1;
             *asked
         };
-        let (told, tell) = (self.told.clone(), self.tell.clone());
+        let told = self.told.clone();
+        let tell = self.tell.clone();
         Box::new(move |result| {
             let mut told = told.lock().unwrap();
             told.answers.push((who, number, result.is_ok()));
@@ -224,7 +225,8 @@ fn live_and_lose_power(fault: Fault) {
         let life = life.clone();
         thread::spawn(move || what(&life))
     };
-    let (raft, reader) = (run(Life::raft), run(Life::read));
+    let raft = run(Life::raft);
+    let reader = run(Life::read);
     let machine = {
         let life = life.clone();
         thread::spawn(move || life.machine(&durable))

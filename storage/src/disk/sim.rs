@@ -90,7 +90,8 @@ impl DiskState {
             return;
         }
         let node = self.files.get_mut(&id).expect("a block has a file");
-        let (from, to) = (block * BLOCK, block * BLOCK + octets.len());
+        let from = block * BLOCK;
+        let to = block * BLOCK + octets.len();
         if node.synced.len() < to {
             node.synced.resize(to, 0);
         }
@@ -100,7 +101,8 @@ impl DiskState {
         }
         // A mark may stand across blocks.
         let over = self.mark.len() + MARK_DIGITS - 1;
-        let (from, to) = (from.saturating_sub(over), (to + over).min(node.synced.len()));
+        let from = from.saturating_sub(over);
+        let to = (to + over).min(node.synced.len());
         let marks = self.marks.entry(id).or_default();
         while let Some((at, _)) = marks.range(from..to.saturating_sub(over)).next() {
             let at = *at;
@@ -313,7 +315,10 @@ impl SimDisk {
     pub fn heal(&self) {
         let mut s = self.state();
         s.lie_in = None;
-        (s.fail_sync_in, s.fail_write_in, s.fail_in, s.power_off_in) = (None, None, None, None);
+        s.fail_sync_in = None;
+        s.fail_write_in = None;
+        s.fail_in = None;
+        s.power_off_in = None;
     }
 
     /// Operations that change something, so far.
@@ -334,7 +339,8 @@ impl SimDisk {
     /// Bounds the space; what goes beyond is ENOSPC.
     pub fn set_capacity(&self, bytes: u64) {
         let mut s = self.state();
-        (s.capacity_bytes, s.relents_in) = (bytes, None);
+        s.capacity_bytes = bytes;
+        s.relents_in = None;
     }
 
     /// After so many refusals for want of room, or looks that find little, there is enough of it.
@@ -506,7 +512,8 @@ impl DiskFile for SimFile {
         match &mut s.lie_in {
             Some((0, lie)) => {
                 let lie = *lie;
-                (s.lie_in, s.lies) = (None, s.lies + 1);
+                s.lie_in = None;
+                s.lies = s.lies + 1;
                 if lie == WriteLie::Lost {
                     return result;
                 }
@@ -517,7 +524,8 @@ impl DiskFile for SimFile {
             None => {}
         }
         let node = s.files.get_mut(&self.id).expect("open files stay");
-        let (from, to) = (offset as usize, offset as usize + bytes.len());
+        let from = offset as usize;
+        let to = offset as usize + bytes.len();
         if node.seen.len() < to {
             node.seen.resize(to, 0);
         }

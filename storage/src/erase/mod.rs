@@ -347,7 +347,8 @@ pub(crate) fn overwrite(file: &dyn crate::disk::DiskFile, ranges: &[Range]) -> s
     let zeros = vec![0; longest as usize];
     // Writing part of a page that is not cached first reads it, one page at a time.
     for run in ranges.chunk_by(|(start, len), (next, _)| *next <= start + len + PREFETCH_GAP_BYTES_MAX) {
-        let ((from, _), (last, len)) = (run[0], run[run.len() - 1]);
+        let (from, _) = run[0];
+        let (last, len) = run[run.len() - 1];
         file.prefetch(from.into(), u64::from(last + len));
     }
     for (start, len) in ranges {

@@ -395,7 +395,9 @@ impl IndexMaintainer {
 
     /// Brings the index up to the log: both are walked in the order of their keys.
     fn compare(&self, index: &dyn Index) -> Result<(), IndexAbandoned> {
-        let (mut after, mut put, mut removed) = (None, 0, 0);
+        let mut after = None;
+        let mut put = 0;
+        let mut removed = 0;
         loop {
             let theirs = guarded(|| index.range(after, INDEX_BATCH_ROWS))?;
             let rising = theirs.windows(2).all(|pair| pair[0].0 < pair[1].0);
@@ -446,14 +448,16 @@ mod tests {
 
     #[test]
     fn new_rows_wait_while_the_log_is_busy_but_only_so_many() {
-        let (log, store) = (Arc::new(open_for_test(&SimDisk::new(1))), SimIndexStore::default());
+        let log = Arc::new(open_for_test(&SimDisk::new(1)));
+        let store = SimIndexStore::default();
         let (tell, told) = std::sync::mpsc::channel();
         let last = INDEX_ROWS_MAX as u128;
         let rows = vec![(0, b"first".to_vec()), (last, b"last".to_vec())];
         let checkpoint = Checkpoint { applied: LogPosition::default(), rows, gone: vec![], tables: vec![] };
         log.checkpoint(checkpoint, Box::new(move |done| drop(tell.send(done))));
         told.recv().unwrap().unwrap();
-        let (shared, index) = (Rows::new(log.clone(), None, 0).shared.clone(), store.open().unwrap());
+        let shared = Rows::new(log.clone(), None, 0).shared.clone();
+        let index = store.open().unwrap();
         let maintainer = IndexMaintainer { shared, store: Box::new(store.clone()), reserve_bytes: 0 };
         let mut spilled = VecDeque::new();
         let mut indexed_after = |keys: std::ops::Range<u128>| {

@@ -92,7 +92,9 @@ pub fn dump(disk: &dyn Disk, keys: &Keyring, each: &mut dyn FnMut(DumpLine)) -> 
         let mut holes = scanned.holes.iter().peekable();
         let mut tell_holes = |before: u32, each: &mut dyn FnMut(DumpLine)| {
             while let Some(hole) = holes.next_if(|hole| hole.from < before) {
-                let (from, to, why) = (hole.from, hole.to, hole.why.to_string());
+                let from = hole.from;
+                let to = hole.to;
+                let why = hole.why.to_string();
                 each(DumpLine::Hole { segment: segment.clone(), from, to, why });
             }
         };

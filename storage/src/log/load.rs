@@ -97,7 +97,8 @@ mod tests {
             (5, 2, 76, (false, true)),
             (50, 1, 76, (false, false)),
         ] {
-            let (mut load, mut now) = (WriteLoad::default(), clock::now());
+            let mut load = WriteLoad::default();
+            let mut now = clock::now();
             for _ in 0..1000 {
                 now += Duration::from_millis(pause_ms);
                 load.add(entries, kib << 10, now);

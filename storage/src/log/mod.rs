@@ -317,7 +317,8 @@ impl Log {
     ///
     /// A restarted node calls this before serving, because it may have missed their settlement.
     pub fn erase_all_but(&self, live: &BodySet, applied: LogIndex) -> usize {
-        let (mut after, mut count) = (None, 0);
+        let mut after = None;
+        let mut count = 0;
         loop {
             let mut state = self.inner.state();
             let stored = state.bodies.after(after).map(|(index, _)| index);

@@ -76,7 +76,9 @@ impl OfflineLog {
         }
         let mut state = LogState::default();
         let scanned = scan_all(disk, keys, &contents, &ends, &mut state)?;
-        let (mut records, mut damage, mut holes) = (scanned.records, scanned.damage, scanned.holes);
+        let mut records = scanned.records;
+        let mut damage = scanned.damage;
+        let mut holes = scanned.holes;
         if has_unlisted {
             damage.note("superblock", "it is missing, damaged or out of date");
         }
@@ -105,7 +107,8 @@ impl OfflineLog {
             log.damage.note("log", "the repair of earlier damage was not finished");
         }
         let ambiguous_tail = scanned.ambiguous || contents.pending.is_some();
-        (log.entries, log.recovered) = (entries, Recovered { ambiguous_tail, ..recovered });
+        log.entries = entries;
+        log.recovered = Recovered { ambiguous_tail, ..recovered };
         Ok(Some(log))
     }
 
@@ -270,7 +273,8 @@ fn add_unlisted_segments(disk: &dyn Disk, contents: &mut SuperblockContents) -> 
 
 /// Finds the length of a segment file in whole blocks, by bisection.
 fn length_of(file: &dyn DiskFile) -> u64 {
-    let (mut present, mut absent) = (0, SEGMENT_BYTES_MAX / BLOCK_BYTES + 1);
+    let mut present = 0;
+    let mut absent = SEGMENT_BYTES_MAX / BLOCK_BYTES + 1;
     while present + 1 < absent {
         let blocks = present.midpoint(absent);
         match file.read_at(&mut [0], blocks * BLOCK_BYTES - 1) {

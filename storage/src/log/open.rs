@@ -63,7 +63,8 @@ pub fn survey(disk: &dyn Disk, keys: &Keyring) -> Result<StoreReport, OpenError>
     scanned.check(disk)?;
     let lost_bodies = scanned.lost.len() as u64;
     let records = scanned.records.len() as u64;
-    let (torn_tail, ambiguous_tail) = (scanned.cut.is_some() && !scanned.ambiguous, scanned.ambiguous);
+    let torn_tail = scanned.cut.is_some() && !scanned.ambiguous;
+    let ambiguous_tail = scanned.ambiguous;
     replay(scanned.records, Vec::new(), &mut state)?;
     Ok(StoreReport {
         segments: state.segments.len(),

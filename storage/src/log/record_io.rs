@@ -66,7 +66,8 @@ pub(crate) fn read(
         return Err(damaged(location, "another record stands here"));
     }
     let bytes = Bytes::from(bytes);
-    let (head, body) = (bytes.slice(HEADER_BYTES..head_end), bytes.slice(head_end..));
+    let head = bytes.slice(HEADER_BYTES..head_end);
+    let body = bytes.slice(head_end..);
     let keys = keys.of_segment(location.segment);
     let open = || {
         let text = match header.decrypt_head(&head, &keys)?.text {
@@ -85,10 +86,12 @@ pub(super) fn rows_in_run(
     keys: &Keyring,
     run: &[(u128, RowPlace)],
 ) -> Option<Vec<(u128, Bytes)>> {
-    let (first, last) = (run.first()?.1.location, run.last()?.1.location);
+    let first = run.first()?.1.location;
+    let last = run.last()?.1.location;
     let mut bytes = vec![0; (last.body_offset() - u64::from(first.offset)) as usize];
     file.read_at(&mut bytes, first.offset.into()).ok()?;
-    let (bytes, keys) = (Bytes::from(bytes), keys.of_segment(first.segment));
+    let bytes = Bytes::from(bytes);
+    let keys = keys.of_segment(first.segment);
     let row = |(key, RowPlace { location, crc, .. }): &(u128, RowPlace)| {
         let at = (location.offset - first.offset) as usize;
         let header = record::read_header(&bytes[at..], location.segment, location.offset).ok()?;

@@ -380,7 +380,9 @@ mod tests {
         for keys in [plain(), Keyring::new(&[[3; KEY_BYTES]]).expect("one key").of_segment(SegmentId(1))] {
             // So many octets before the last record that it begins at each place of a block.
             for filling in (0..BLOCK).step_by(8) {
-                let (mut log, mut bytes, mut placed) = (Vec::new(), Vec::new(), Vec::new());
+                let mut log = Vec::new();
+                let mut bytes = Vec::new();
+                let mut placed = Vec::new();
                 for _ in 0..2 {
                     let entry =
                         |body| Record { body: vec![7; body].into(), ..Record::of(Kind::Entry, vec![1; 20]) };
@@ -456,7 +458,8 @@ mod tests {
     /// The table of the verdict. A reader of it should be able to say why each line must be so.
     #[test]
     fn p9_verdict_table() {
-        let (seg, mark) = (SegmentId(3), (SegmentId(3), 8192));
+        let seg = SegmentId(3);
+        let mark = (SegmentId(3), 8192);
         let table = [
             // newest, bad at, zero block, valid after
             (true, 8192, true, false, TailVerdict::Torn),

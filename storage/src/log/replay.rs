@@ -138,7 +138,8 @@ struct Replay {
 
 impl Replay {
     fn apply(&mut self, found: &FoundRecord, state: &mut LogState) -> Result<(), OpenError> {
-        let (index, segment) = (found.at.index, found.location.segment);
+        let index = found.at.index;
+        let segment = found.location.segment;
         self.pristine &= matches!(found.kind, Kind::SegmentHead | Kind::Mark | Kind::Truncate);
         match found.kind {
             Kind::SegmentHead | Kind::Mark => {}
@@ -192,7 +193,8 @@ impl Replay {
     /// Adds an entry or a separately stored body. A later body replaces an earlier one of its
     /// index.
     fn add_entry_or_body(&mut self, found: &FoundRecord, state: &LogState) {
-        let (index, location) = (found.at.index, found.location);
+        let index = found.at.index;
+        let location = found.location;
         let place = BodyPlace { location, crc: found.body_crc, term: found.at.term };
         if found.kind == Kind::Entry {
             self.entries.insert(index, (found.at, place));
@@ -318,7 +320,8 @@ fn restore_body(index: LogIndex, location: Location, state: &mut LogState) {
 fn adopt_bodies(summary: &mut Locations, state: &mut LogState) {
     let erased = state.segments[&summary.segment].erased.clone();
     let is_unchanged = bytes_of(&erased) == summary.erased_bytes;
-    let (mut adopted, mut adopted_bytes) = (0, 0);
+    let mut adopted = 0;
+    let mut adopted_bytes = 0;
     for (mut page, mut bytes) in std::mem::take(&mut summary.bodies) {
         if !is_unchanged {
             bytes -= remove_erased(&mut page, &erased);

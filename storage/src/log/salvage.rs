@@ -43,7 +43,8 @@ pub(super) fn salvage(
         let behind = |f: &&FoundRecord| (*id, f.location.offset) >= scanned.mark;
         let records = scanned.records.iter().filter(|f| f.location.segment == *id && f.body_intact);
         for found in records.filter(behind) {
-            let (from, to) = (found.location.offset as u64, found.end() as u64);
+            let from = found.location.offset as u64;
+            let to = found.end() as u64;
             // What cannot be read now is void, or asked of the others when it is wanted.
             if let Err(error) = rewrite(&*segment.file, from, to.min(size)) {
                 tracing::warn!(%error, segment = id.0, from, "what is left could not be read again");

@@ -85,7 +85,8 @@ impl Scanned {
 
 /// Reads a segment file. Unreadable ranges are zeroed in the result and listed beside it.
 pub(super) fn read_segment(file: &dyn DiskFile, size: u64) -> (Vec<u8>, Vec<(u32, u32)>) {
-    let (mut bytes, mut window) = (vec![0; size as usize], vec![0; READ_STEP_BYTES]);
+    let mut bytes = vec![0; size as usize];
+    let mut window = vec![0; READ_STEP_BYTES];
     let mut unreadable: Vec<(u32, u32)> = Vec::new();
     for (base, part) in (0u32..).step_by(READ_STEP_BYTES).zip(bytes.chunks_mut(READ_STEP_BYTES)) {
         let window = &mut window[..part.len()];
@@ -117,7 +118,9 @@ pub(crate) fn read_records(
     keys: &SegmentKeys,
     end: u32,
 ) -> std::io::Result<(Vec<FoundRecord>, Vec<recovery::Gap>)> {
-    let (mut records, mut holes, mut base) = (Vec::new(), Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut holes = Vec::new();
+    let mut base = 0;
     let mut window = vec![0; SCRUB_WINDOW_BYTES.min(end as usize)];
     while base < end {
         let bytes = window.len().min((end - base) as usize);
@@ -480,7 +483,8 @@ mod tests {
         add(Record::of(Kind::Intent, codec::encode(&Intent { segment, ranges })));
         // Of three blocks the second did not come to the disk.
         let file = disk.open("segment-000000").expect("it is there");
-        let (first, last) = (&batch[..4096], &batch[8192..]);
+        let first = &batch[..4096];
+        let last = &batch[8192..];
         file.write_at(first, start as u64).expect("a sound disk");
         file.write_at(last, start as u64 + 8192).expect("a sound disk");
         for start in 1..3 {

@@ -315,7 +315,8 @@ mod tests {
 
     #[test]
     fn p3_zeroing_the_remains_leaves_no_byte_on_the_medium_and_skips_the_rest() {
-        let (log, disk) = (open(&SimDisk::new(1)), SimDisk::new(2));
+        let log = open(&SimDisk::new(1));
+        let disk = SimDisk::new(2);
         let bytes = log.inner.segment_bytes;
         let file = create(&disk, 0, bytes).expect("a sound disk");
         for at in [0, 4095, (1 << 20) - 1, bytes - 2] {

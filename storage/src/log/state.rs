@@ -609,7 +609,8 @@ mod tests {
 
     #[test]
     fn compaction_waits_for_a_busy_writer_only_while_little_space_is_at_stake() {
-        let (file, now) = (SimDisk::new(1).create("segment-000000").unwrap(), crate::clock::now());
+        let file = SimDisk::new(1).create("segment-000000").unwrap();
+        let now = crate::clock::now();
         for (is_busy, count, room, percent) in [
             (true, 64, 256_000, 5),
             (false, 64, 256_000, 60),

@@ -111,7 +111,9 @@ impl Summary {
         floor: Option<LogIndex>,
     ) -> Option<Summary> {
         let Location { segment, offset, .. } = records.last()?.location;
-        let (mut kept, mut bodies, mut all_rows) = (Vec::new(), Vec::new(), Vec::new());
+        let mut kept = Vec::new();
+        let mut bodies = Vec::new();
+        let mut all_rows = Vec::new();
         let mut checkpoints = BTreeSet::new();
         for found in records {
             let FoundRecord { kind, at, location, .. } = found;
@@ -132,7 +134,8 @@ impl Summary {
             return None;
         }
         all_rows.sort_by_key(|(key, place)| (*key, place.checkpoint));
-        let (mut rows, mut older_rows) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut older_rows = Vec::new();
         for (newest, older) in all_rows.chunk_by(|a, b| a.0 == b.0).filter_map(<[_]>::split_last) {
             rows.push(*newest);
             older_rows.extend_from_slice(older);
@@ -170,7 +173,8 @@ impl Summary {
         segment_file: &dyn DiskFile,
         end: u32,
     ) -> Option<(Scan, Locations)> {
-        let (segment, key) = (keys.segment(), keys.active_key());
+        let segment = keys.segment();
+        let key = keys.active_key();
         let encoded = read_heads(&*disk.open(&file_name(segment)).ok()?, keys)?;
         let (summarized_end, last_header, records, locations): (u32, LastHeader, Vec<KeptRecord>, _) =
             codec::decode_large("summary", &encoded).ok()?;
@@ -187,7 +191,9 @@ impl Summary {
 
 /// Reads and joins the heads of a summary file's records.
 fn read_heads(file: &dyn DiskFile, keys: &SegmentKeys) -> Option<Vec<u8>> {
-    let (mut heads, mut stored, mut offset) = (Vec::new(), Vec::new(), 0);
+    let mut heads = Vec::new();
+    let mut stored = Vec::new();
+    let mut offset = 0;
     for part in 1.. {
         let header = record::read_header(&header_at(file, offset)?.1, keys.segment(), offset).ok()?;
         if header.at.term != FORMAT || header.key != keys.active_key() {

@@ -110,7 +110,8 @@ impl Superblock {
         let file = disk.open(NAME).map_err(io)?;
         let mut newest: Option<(SuperblockContents, u64)> = None;
         let mut ends = [None, None];
-        let (mut invalid, mut newer) = (None, None);
+        let mut invalid = None;
+        let mut newer = None;
         for copy in 0..2 {
             let mut bytes = vec![0; SUPERBLOCK_COPY_BYTES as usize];
             let read = file.read_at(&mut bytes, copy * SUPERBLOCK_COPY_BYTES);
@@ -369,7 +370,8 @@ mod tests {
                 disk.power_off_in(steps);
                 drop(superblock.store());
                 // The copy that was being written is torn.
-                let (seen, medium) = (disk.contents(NAME), disk.medium(NAME));
+                let seen = disk.contents(NAME);
+                let medium = disk.medium(NAME);
                 let copies = [0, 1].map(|copy| copy * SUPERBLOCK_COPY_BYTES as usize);
                 let torn = copies.into_iter().find(|from| {
                     let copy = *from..*from + SUPERBLOCK_COPY_BYTES as usize;

@@ -69,7 +69,8 @@ impl LogShared {
 
     /// Zeroes and syncs a segment file on the eraser's thread. A nearly full disk gets no pauses.
     pub(super) fn zero_in_steps(&self, file: &dyn DiskFile, zeroing: Zeroing) -> std::io::Result<()> {
-        let (mut synced, mut buffer) = (self.state().synced, Vec::new());
+        let mut synced = self.state().synced;
+        let mut buffer = Vec::new();
         for from in (0..self.segment_bytes).step_by(STEP_BYTES as usize) {
             let before = std::mem::replace(&mut synced, self.state().synced);
             if synced != before && self.has_spare_room() {
@@ -97,7 +98,8 @@ mod tests {
 
     #[test]
     fn neither_the_writer_nor_an_erasure_waits_for_pauses() {
-        let (mut state, since) = (LogState::default(), clock::now());
+        let mut state = LogState::default();
+        let since = clock::now();
         let delay = Duration::from_secs(1);
         state.synced.1 = 49;
         assert!(!is_urgent(&state, false, 100, delay, since));

@@ -49,7 +49,8 @@ impl<K: Columns + Ord, V: Columns> Run<K, V> {
 
     /// Counts the keys for which `is_before` holds. These must come first.
     fn count(&self, is_before: impl Fn(K) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = low.midpoint(high);
             if is_before(self.key(middle)) { low = middle + 1 } else { high = middle }
@@ -379,42 +380,43 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn a_packed_map_behaves_like_a_plain_one(steps in prop::collection::vec((0..8u8, 0..150u16, any::<u64>()), 0..400)) {
-            let (mut map, mut plain) = (PackedMap::default(), BTreeMap::new());
-            for (step, key, value) in steps {
-                match step {
-                    0..4 => prop_assert_eq!(map.insert(key, value), plain.insert(key, value)),
-                    6 if key < 30 => {
-                        map.remove_below(key);
-                        plain = plain.split_off(&key);
+            #[test]
+            fn a_packed_map_behaves_like_a_plain_one(steps in prop::collection::vec((0..8u8, 0..150u16, any::<u64>()), 0..400)) {
+                let mut map = PackedMap::default();
+    let mut plain = BTreeMap::new();
+                for (step, key, value) in steps {
+                    match step {
+                        0..4 => prop_assert_eq!(map.insert(key, value), plain.insert(key, value)),
+                        6 if key < 30 => {
+                            map.remove_below(key);
+                            plain = plain.split_off(&key);
+                        }
+                        4..7 => prop_assert_eq!(map.remove(&key), plain.remove(&key)),
+                        _ => {
+                            let items = [(key, value), (key + 2, 0)];
+                            let is_free = plain.range(key..=key + 2).next().is_none();
+                            prop_assert_eq!(map.adopt(Page::of(&items)).is_ok(), is_free);
+                            plain.extend(items.into_iter().filter(|_| is_free));
+                        }
                     }
-                    4..7 => prop_assert_eq!(map.remove(&key), plain.remove(&key)),
-                    _ => {
-                        let items = [(key, value), (key + 2, 0)];
-                        let is_free = plain.range(key..=key + 2).next().is_none();
-                        prop_assert_eq!(map.adopt(Page::of(&items)).is_ok(), is_free);
-                        plain.extend(items.into_iter().filter(|_| is_free));
+                    let key = value as u16 % 150;
+                    prop_assert_eq!(map.get(&key), plain.get(&key).copied());
+                    prop_assert_eq!(map.contains_key(&key), plain.contains_key(&key));
+                    prop_assert_eq!(map.count_below(key), plain.range(..key).count());
+                    prop_assert_eq!(map.last_key(), plain.keys().next_back().copied());
+                    prop_assert_eq!(map.len(), plain.len());
+                    for start in [Bound::Unbounded, Bound::Included(key), Bound::Excluded(key)] {
+                        let expected = plain.range((start, Bound::Unbounded)).map(|(key, value)| (*key, *value));
+                        prop_assert!(map.iter_from(start).eq(expected));
                     }
+                    let open = map.runs.values().filter(|run| matches!(run, Run::Open(_)));
+                    prop_assert!(open.count() <= OPEN_PAGES_MAX);
                 }
-                let key = value as u16 % 150;
-                prop_assert_eq!(map.get(&key), plain.get(&key).copied());
-                prop_assert_eq!(map.contains_key(&key), plain.contains_key(&key));
-                prop_assert_eq!(map.count_below(key), plain.range(..key).count());
-                prop_assert_eq!(map.last_key(), plain.keys().next_back().copied());
-                prop_assert_eq!(map.len(), plain.len());
-                for start in [Bound::Unbounded, Bound::Included(key), Bound::Excluded(key)] {
-                    let expected = plain.range((start, Bound::Unbounded)).map(|(key, value)| (*key, *value));
-                    prop_assert!(map.iter_from(start).eq(expected));
+                let mut find = map.finder();
+                for key in (0..150).chain((0..150).step_by(2)).chain((0..150).rev()) {
+                    prop_assert_eq!(find(key), plain.get(&key).copied());
                 }
-                let open = map.runs.values().filter(|run| matches!(run, Run::Open(_)));
-                prop_assert!(open.count() <= OPEN_PAGES_MAX);
+                prop_assert_eq!(decode("map", &encode(&map)), Ok(PackedMap::from(plain)));
             }
-            let mut find = map.finder();
-            for key in (0..150).chain((0..150).step_by(2)).chain((0..150).rev()) {
-                prop_assert_eq!(find(key), plain.get(&key).copied());
-            }
-            prop_assert_eq!(decode("map", &encode(&map)), Ok(PackedMap::from(plain)));
         }
-    }
 }

@@ -51,7 +51,8 @@ impl<T: Columns> Page<T> {
 
     /// Packs `items`.
     pub fn of(items: &[T]) -> Page<T> {
-        let (mut lowest, mut highest) = ([u64::MAX; COLUMNS_MAX], [0; COLUMNS_MAX]);
+        let mut lowest = [u64::MAX; COLUMNS_MAX];
+        let mut highest = [0; COLUMNS_MAX];
         for row in items.iter().map(|item| row_of(*item)) {
             for column in 0..T::COUNT {
                 lowest[column] = lowest[column].min(row[column]);
@@ -98,13 +99,15 @@ impl<T: Columns> Page<T> {
     /// Reads item `n` as a `P`, given the results of [`Page::column`].
     #[inline(always)]
     fn unpack<P: Columns>(&self, n: usize, column: impl Fn(usize) -> (u64, u64, usize)) -> P {
-        let (mut row, mut done) = ([0; COLUMNS_MAX], 0);
+        let mut row = [0; COLUMNS_MAX];
+        let mut done = 0;
         let mut at = Self::HEAD_BYTES + n * self.stride as usize;
         // No iterator: builds that are optimised for size would call it for each number.
         while done < P::COUNT {
             let (lowest, mask, width) = column(done);
             row[done] = lowest.wrapping_add(number_at(&self.bytes, at) & mask);
-            (at, done) = (at + width, done + 1);
+            at = at + width;
+            done = done + 1;
         }
         P::read(&row)
     }
@@ -118,10 +121,12 @@ impl<T: Columns> Page<T> {
     /// Removes item `n` without unpacking the others.
     pub fn remove(&mut self, n: usize) {
         assert!(n < self.len(), "the page has that item");
-        let (mut bytes, stride) = (std::mem::take(&mut self.bytes).into_vec(), self.stride as usize);
+        let mut bytes = std::mem::take(&mut self.bytes).into_vec();
+        let stride = self.stride as usize;
         let at = Self::HEAD_BYTES + n * stride;
         bytes.drain(at..at + stride);
-        (self.bytes, self.len) = (bytes.into(), self.len - 1);
+        self.bytes = bytes.into();
+        self.len = self.len - 1;
     }
 
     /// Lists the items.
@@ -174,30 +179,31 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn a_page_returns_its_items(items: Vec<Item>, shift in 0..64u32) {
-            let items: Vec<Item> = items.into_iter().map(|(key, (a, b))| (key, (a, b >> shift))).collect();
-            let page: Page<Item> = decode("page", &encode(&Page::of(&items))).expect("it was just encoded");
-            prop_assert_eq!(page.iter().collect::<Vec<_>>(), items);
-        }
+            #[test]
+            fn a_page_returns_its_items(items: Vec<Item>, shift in 0..64u32) {
+                let items: Vec<Item> = items.into_iter().map(|(key, (a, b))| (key, (a, b >> shift))).collect();
+                let page: Page<Item> = decode("page", &encode(&Page::of(&items))).expect("it was just encoded");
+                prop_assert_eq!(page.iter().collect::<Vec<_>>(), items);
+            }
 
-        #[test]
-        fn a_removal_keeps_the_other_items(mut items: Vec<Item>, last: Item, at: prop::sample::Index) {
-            items.push(last);
-            let (mut page, n) = (Page::of(&items), at.index(items.len()));
-            page.remove(n);
-            items.remove(n);
-            let page: Page<Item> = decode("page", &encode(&page)).expect("it was just encoded");
-            prop_assert_eq!(page.iter().collect::<Vec<_>>(), items);
-        }
+            #[test]
+            fn a_removal_keeps_the_other_items(mut items: Vec<Item>, last: Item, at: prop::sample::Index) {
+                items.push(last);
+                let mut page = Page::of(&items);
+    let n = at.index(items.len());
+                page.remove(n);
+                items.remove(n);
+                let page: Page<Item> = decode("page", &encode(&page)).expect("it was just encoded");
+                prop_assert_eq!(page.iter().collect::<Vec<_>>(), items);
+            }
 
-        #[test]
-        fn a_changed_page_is_refused_or_readable(items: Vec<Item>, at: prop::sample::Index, byte: u8) {
-            let mut bytes = encode(&Page::of(&items));
-            *at.get_mut(&mut bytes) = byte;
-            if let Ok(page) = decode::<Page<Item>>("page", &bytes) {
-                prop_assert_eq!(page.iter().take(1000).count(), page.len().min(1000));
+            #[test]
+            fn a_changed_page_is_refused_or_readable(items: Vec<Item>, at: prop::sample::Index, byte: u8) {
+                let mut bytes = encode(&Page::of(&items));
+                *at.get_mut(&mut bytes) = byte;
+                if let Ok(page) = decode::<Page<Item>>("page", &bytes) {
+                    prop_assert_eq!(page.iter().take(1000).count(), page.len().min(1000));
+                }
             }
         }
-    }
 }

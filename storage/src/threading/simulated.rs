@@ -378,7 +378,8 @@ pub(crate) mod thread {
                 state.ready.push(me);
                 me
             };
-            let (its, end) = (process.clone(), ended.clone());
+            let its = process.clone();
+            let end = ended.clone();
             let std = self.0.spawn(move || {
                 MEMBER.with(|member| *member.borrow_mut() = Some((its.clone(), me)));
                 let ran = catch_unwind(AssertUnwindSafe(|| {
@@ -476,7 +477,8 @@ pub(crate) mod mpsc {
     /// As in the standard library.
     pub(crate) fn channel<T>() -> (Sender<T>, Receiver<T>) {
         let (sender, receiver) = std::sync::mpsc::channel();
-        let (sent, taken) = (Event::new(), Event::new());
+        let sent = Event::new();
+        let taken = Event::new();
         let sender = Sender { std: Some(sender), sent: sent.clone(), taken: taken.clone() };
         (sender, Receiver { std: Some(receiver), sent, taken })
     }
@@ -484,7 +486,8 @@ pub(crate) mod mpsc {
     /// As in the standard library.
     pub(crate) fn sync_channel<T>(bound: usize) -> (SyncSender<T>, Receiver<T>) {
         let (sender, receiver) = std::sync::mpsc::sync_channel(bound);
-        let (sent, taken) = (Event::new(), Event::new());
+        let sent = Event::new();
+        let taken = Event::new();
         let sender = SyncSender { std: Some(sender), sent: sent.clone(), taken: taken.clone() };
         (sender, Receiver { std: Some(receiver), sent, taken })
     }

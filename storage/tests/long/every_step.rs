@@ -230,7 +230,8 @@ fn not_zero(disk: &SimDisk, at_rest: AtRest, asked: impl Fn(u64, u64) -> bool, t
 
 /// Operations of an undisturbed life.
 fn operations(at_rest: AtRest) -> u64 {
-    let (disk, mut told) = (SimDisk::new(0), Told::default());
+    let disk = SimDisk::new(0);
+    let mut told = Told::default();
     life(&disk, at_rest, &mut told).unwrap();
     assert!(!told.over);
     check(&disk, at_rest, &told, "undisturbed");
@@ -256,7 +257,8 @@ fn each_operation_of_the_disk_may_fail_once(at_rest: AtRest) {
     let count = operations(at_rest);
     assert!(count > 150, "{count}");
     side_by_side((0..=count).step_by(stride() as usize), |n| {
-        let (disk, mut told) = (SimDisk::new(n), Told::default());
+        let disk = SimDisk::new(n);
+        let mut told = Told::default();
         disk.fail_in(n);
         let lived = life(&disk, at_rest, &mut told);
         let what = format!("operation {n} of {count} failed");
@@ -285,7 +287,8 @@ fn p2_a_node_may_be_killed_at_each_step_and_its_power_go_later_with_a_key() {
 fn a_node_may_be_killed_at_each_step_and_its_power_go_later(at_rest: AtRest) {
     let count = operations(at_rest);
     side_by_side((0..=count).step_by(stride() as usize), |n| {
-        let (disk, mut told) = (SimDisk::new(n + 3), Told::default());
+        let disk = SimDisk::new(n + 3);
+        let mut told = Told::default();
         disk.power_off_in(n);
         drop(life(&disk, at_rest, &mut told));
         let what = format!("killed after step {n} of {count}");
@@ -315,7 +318,8 @@ fn p1_p3_the_power_may_go_at_each_step_with_a_key() {
 fn the_power_may_go_at_each_step(at_rest: AtRest) {
     let count = operations(at_rest);
     side_by_side((0..=count).step_by(stride() as usize), |n| {
-        let (disk, mut told) = (SimDisk::new(n + 7), Told::default());
+        let disk = SimDisk::new(n + 7);
+        let mut told = Told::default();
         disk.power_off_in(n);
         let lived = life(&disk, at_rest, &mut told);
         let what = format!("no power after step {n} of {count}");

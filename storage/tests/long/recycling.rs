@@ -13,7 +13,8 @@ use holdfast_storage::{LogIndex, Options};
 /// A segment's file is zeroed, or goes, only once the superblock no longer names it: wherever the power goes meanwhile, nothing looks lost.
 #[test]
 fn p1_a_segment_is_given_back_when_the_superblock_says_so() {
-    let (mut after, mut undisturbed) = (0, 0);
+    let mut after = 0;
+    let mut undisturbed = 0;
     while undisturbed < 2 {
         let disk = SimDisk::new(after);
         let failed = Arc::new(AtomicBool::new(false));

@@ -307,7 +307,8 @@ fn rows_are_read_while_their_segments_are_reused(at_rest: AtRest) {
     checkpoint(0);
     std::thread::scope(|scope| {
         for reader in 0..2 {
-            let (log, stop) = (&log, &stop);
+            let log = &log;
+            let stop = &stop;
             scope.spawn(move || {
                 let mut key = reader;
                 while !stop.load(std::sync::atomic::Ordering::Relaxed) {

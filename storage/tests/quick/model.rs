@@ -207,7 +207,8 @@ impl Run {
     }
 
     fn done(&self) -> holdfast_storage::Completion {
-        let (number, durable) = (self.states.len(), self.durable.clone());
+        let number = self.states.len();
+        let durable = self.durable.clone();
         Box::new(move |result| {
             if result.is_ok() {
                 let mut durable = durable.lock().unwrap();
@@ -273,7 +274,8 @@ impl Run {
                 self.log().checkpoint(checkpoint, self.done());
                 model.rows.extend(rows);
                 gone.iter().for_each(|key| drop(model.rows.remove(key)));
-                (model.tables, model.applied) = (tables, Some(applied));
+                model.tables = tables;
+                model.applied = Some(applied);
             }
             Operation::Replace { steps, ends } => {
                 let Some((applied, _)) = model.entries.last().cloned() else { return };
@@ -299,7 +301,9 @@ impl Run {
                 let tables = vec![self.counter as u8; 3000];
                 self.log().end_replacement(replacement, applied, &tables, self.done());
                 self.rows.as_ref().unwrap().replaced();
-                (model.rows, model.tables, model.applied) = (rows, tables, Some(applied));
+                model.rows = rows;
+                model.tables = tables;
+                model.applied = Some(applied);
             }
             Operation::Purge => {
                 let Some(applied) = model.applied else { return };
@@ -467,7 +471,8 @@ impl Run {
         }
         self.states = vec![found];
         *self.durable.lock().unwrap() = 0;
-        (self.log, self.rows) = (Some(log), Some(rows));
+        self.log = Some(log);
+        self.rows = Some(rows);
         self.term += 1;
     }
 }
@@ -478,7 +483,9 @@ impl Run {
         drop((self.rows.take(), self.log.take()));
         self.counter += 1;
         let anew = Run::new(self.counter);
-        let (shelf, counter, term) = (self.shelf.clone(), self.counter, self.term + 1);
+        let shelf = self.shelf.clone();
+        let counter = self.counter;
+        let term = self.term + 1;
         *self = Run { shelf, counter, term, keys: self.keys.clone(), ..anew };
     }
 }
@@ -499,7 +506,8 @@ impl Run {
 
 /// All rows, read in small steps.
 fn all_rows(rows: &Rows) -> Result<BTreeMap<u128, Vec<u8>>, ReadError> {
-    let (mut all, mut after) = (BTreeMap::new(), None);
+    let mut all = BTreeMap::new();
+    let mut after = None;
     loop {
         let keys = rows.keys(after, 3);
         let Some(last) = keys.last() else { return Ok(all) };

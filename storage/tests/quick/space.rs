@@ -153,9 +153,11 @@ fn p6_room_comes_back_while_mail_dies_without_a_pause() {
     let disk = OsDisk::open(dir.path(), Duration::from_millis(3)).unwrap();
     let log = Log::open(Arc::new(disk), common::identity(), options()).unwrap().0;
     let (tell, told) = channel();
-    let (mut next, mut most) = (0, 0);
+    let mut next = 0;
+    let mut most = 0;
     let mut begin = |log: &Log| {
-        let (index, tell) = (next, tell.clone());
+        let index = next;
+        let tell = tell.clone();
         next += 1;
         let entry = common::entry(at(index), common::body(index, 100_000));
         log.append(
@@ -241,7 +243,8 @@ fn p6_a_log_without_room_for_a_segment_waits() {
         const ENTRIES: u64 = 40;
         let (tell, told) = channel();
         for index in 1..ENTRIES {
-            let (tell, entry) = (tell.clone(), common::entry(at(index), common::body(index, 256 << 10)));
+            let tell = tell.clone();
+            let entry = common::entry(at(index), common::body(index, 256 << 10));
             log.append(
                 vec![entry],
                 Box::new(move |done| tell.send((index, done.is_ok())).unwrap_or_default()),
@@ -300,7 +303,8 @@ fn p6_a_spare_file_that_finds_no_room_goes() {
 /// P9: a torn batch is told by the zeros around it.
 #[test]
 fn p9_a_recycled_segment_is_zeros_to_its_last_byte() {
-    let (disk, segment_bytes) = (SimDisk::new(1), SEGMENT + 3 * 4096);
+    let disk = SimDisk::new(1);
+    let segment_bytes = SEGMENT + 3 * 4096;
     let log = open_with(&disk, Options { segment_bytes, ..options() }).unwrap();
     let count = segment_bytes * 3 / 2 / 3000;
     let entries = (0..count).map(|index| common::entry(at(index), common::body(index, 3000)));

@@ -168,7 +168,8 @@ impl Queue {
                 let from = self.next;
                 (0..count).for_each(|_| _ = self.append(BODY / 2));
                 self.log().truncate_from(LogIndex(from));
-                (self.next, self.term) = (from, self.term + 1);
+                self.next = from;
+                self.term = self.term + 1;
                 self.accept(1);
             }
             Step::Replace { ends } => {
@@ -242,8 +243,10 @@ fn p9_a_damaged_or_foreign_summary_is_ignored() {
     let mut other = Queue::new(2, common::options());
     (0..20).for_each(|_| other.accept(7));
     until("the other log has a summary", || !summaries(&other.disk).is_empty());
-    let (disk, name) = (queue.disk.clone(), "summary-000001");
-    let (good, foreign) = (disk.contents(name), other.disk.contents(name));
+    let disk = queue.disk.clone();
+    let name = "summary-000001";
+    let good = disk.contents(name);
+    let foreign = other.disk.contents(name);
     let flipped = |at: usize| [&good[..at], &[good[at] ^ 1], &good[at + 1..]].concat();
     let cut = good[..good.len() / 2].to_vec();
     for bad in

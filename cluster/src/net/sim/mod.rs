@@ -350,7 +350,8 @@ impl Host {
             let mut world = self.net.world();
             world.next += 1;
             world.ports = world.ports.checked_add(1).unwrap_or(1024);
-            let (id, port) = (world.next, world.ports);
+            let id = world.next;
+            let port = world.ports;
             let at = world.arrival(self.address, to.ip());
             world.expect(to.ip(), at, id);
             let syn = Some(at);
@@ -477,7 +478,8 @@ impl AsyncWrite for Stream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let mut world = self.net.world();
         let Some(connection) = world.connections.get(&self.id) else { return Poll::Ready(Err(reset())) };
-        let (from, to) = (connection.ends[self.end].ip(), connection.ends[1 - self.end].ip());
+        let from = connection.ends[self.end].ip();
+        let to = connection.ends[1 - self.end].ip();
         let window = world.windows.get(&to).copied().unwrap_or(WINDOW);
         let Some(connection) = world.connections.get_mut(&self.id) else { return Poll::Ready(Err(reset())) };
         let pipe = &mut connection.pipes[1 - self.end];
@@ -528,7 +530,8 @@ mod tests {
     /// What came of octets that were sent from one host to another while the time went on: after how many milliseconds they arrived.
     fn sent(prepare: impl Fn(&Net, u64)) -> Option<u64> {
         let net = Net::new(1, Link { delay: (5 * MS, 5 * MS), loses: 0 });
-        let (client, server) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let client = IpAddr::from([10, 0, 0, 1]);
+        let server = IpAddr::from([10, 0, 0, 2]);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.unwrap();
         let arrived = Arc::new(Mutex::new(None));
@@ -567,7 +570,8 @@ mod tests {
 
     #[test]
     fn octets_arrive_whole_and_in_order_once_the_link_lets_them() {
-        let (client, server) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let client = IpAddr::from([10, 0, 0, 1]);
+        let server = IpAddr::from([10, 0, 0, 2]);
         // There, back, and there with the octets.
         assert!((15..25).contains(&sent(|_, _| {}).unwrap()));
         let cut = sent(|net, ms| match ms {

@@ -40,7 +40,8 @@ type Record = (&'static str, String, Vec<u8>, u64);
 
 /// Returns year, month and day for a number of days since 1970.
 fn date(days: u64) -> (u64, u64, u64) {
-    let (era, day_of_era) = ((days + 719_468) / 146_097, (days + 719_468) % 146_097);
+    let era = (days + 719_468) / 146_097;
+    let day_of_era = (days + 719_468) % 146_097;
     let year = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_from_march = day_of_era - (365 * year + year / 4 - year / 100);
     let month = (5 * day_from_march + 2) / 153;
@@ -61,14 +62,16 @@ fn inverted(unix_s: u64) -> String {
 
 /// Returns a line of a block.
 fn entry(kind: &str, unix_s: u64, people: u64) -> String {
-    let ((year, month, day), second) = (date(unix_s / DAY_S), unix_s % DAY_S);
+    let (year, month, day) = date(unix_s / DAY_S);
+    let second = unix_s % DAY_S;
     let at = format!(
         "{year}-{month:02}-{day:02}T{:02}:{:02}:{:02}Z",
         second / 3600,
         second / 60 % 60,
         second % 60
     );
-    let (noise, user) = (noise(&format!("{kind}{unix_s}")), format!("p{}@clinic.example", unix_s % people));
+    let noise = noise(&format!("{kind}{unix_s}"));
+    let user = format!("p{}@clinic.example", unix_s % people);
     let entry = json!({
         "at": at, "kind": kind, "client": format!("192.0.2.{}", unix_s % 250), "domain": "clinic.example", "subject": user,
         "actor": { "kind": "mailbox", "name": user, "is_staff": false, "us_person": false },
@@ -86,9 +89,10 @@ fn activity(people: u64, days: u64, now_s: u64) -> Vec<Record> {
             let ends = [times[0], times[times.len() - 1]];
             let [newest, oldest] = ends.map(|it| (it * 1_000_000).to_be_bytes());
             let lines = String::from_iter(times.iter().map(|it| entry(kind, *it, people)));
-            let (count, lines) = ((times.len() as u32).to_be_bytes(), compress_to_vec(lines.as_bytes(), 6));
-            let (name, left_s) =
-                (format!("{ring}/{}00000000", inverted(ends[1])), ends[0] + KEPT_DAYS * DAY_S - now_s);
+            let count = (times.len() as u32).to_be_bytes();
+            let lines = compress_to_vec(lines.as_bytes(), 6);
+            let name = format!("{ring}/{}00000000", inverted(ends[1]));
+            let left_s = ends[0] + KEPT_DAYS * DAY_S - now_s;
             all.push(("activity-block", name, [&[2][..], &count, &newest, &oldest, &lines].concat(), left_s));
         }
     }
@@ -97,7 +101,8 @@ fn activity(people: u64, days: u64, now_s: u64) -> Vec<Record> {
 
 /// Returns the months before this one. Their keys lack the domain.
 fn counts(people: u64, days: u64, now_s: u64) -> Vec<Record> {
-    let (today, mut months) = (now_s / DAY_S, BTreeMap::<_, BTreeMap<_, _>>::new());
+    let today = now_s / DAY_S;
+    let mut months = BTreeMap::<_, BTreeMap<_, _>>::new();
     for days in today - days..=today - date(today).2 {
         let (year, month, day) = date(days);
         let figure =
@@ -131,8 +136,8 @@ struct Backup {
 
 impl Backup {
     fn reopen(path: &Path) -> io::Result<Backup> {
-        let (mut file, mut digest) =
-            (OpenOptions::new().read(true).write(true).open(path)?, vec![0; DIGEST_BYTES]);
+        let mut file = OpenOptions::new().read(true).write(true).open(path)?;
+        let mut digest = vec![0; DIGEST_BYTES];
         file.seek(SeekFrom::End(-END_BYTES - DIGEST_BYTES as i64))?;
         file.read_exact(&mut digest)?;
         Ok(Backup { out: BufWriter::new(file), digest, items: Vec::new(), count: 0 })
@@ -158,7 +163,8 @@ impl Backup {
             put_number(&mut payload, std::mem::take(&mut self.count));
             payload.append(&mut self.items);
         }
-        let (mut context, length) = (Context::new(&SHA256), payload.len() as u32);
+        let mut context = Context::new(&SHA256);
+        let length = payload.len() as u32;
         [&self.digest, &payload].into_iter().for_each(|it| context.update(it));
         self.digest = context.finish().as_ref().into();
         self.out.write_all(
@@ -169,10 +175,12 @@ impl Backup {
 
 /// Gives each of `customers` in the backup `path` a history of `days`.
 pub(super) fn add(path: &Path, customers: &[Customer], days: u64) -> io::Result<()> {
-    let (mut backup, mut made) = (Backup::reopen(path)?, BTreeMap::new());
+    let mut backup = Backup::reopen(path)?;
+    let mut made = BTreeMap::new();
     let now_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     for customer in customers {
-        let (people, id) = (customer.people(), customer.path.rsplit('/').next().unwrap_or_default());
+        let people = customer.people();
+        let id = customer.path.rsplit('/').next().unwrap_or_default();
         let variant = customer.number % VARIANTS;
         let records = || [activity(people, days, now_s - variant), counts(people, days, now_s)].concat();
         for (kind, rest, value, left_s) in made.entry(variant).or_insert_with(records).iter() {

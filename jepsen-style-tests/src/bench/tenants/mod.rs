@@ -80,7 +80,8 @@ fn size(panel: &Panel) -> Figures {
 }
 
 fn relaying(panel: &Panel, sink: &str, messages: u64) -> Result<Figures, String> {
-    let (servers, mut turns) = ([1, 2, 3].map(|id| panel.nodes.smtp(id)).join(","), Vec::new());
+    let servers = [1, 2, 3].map(|id| panel.nodes.smtp(id)).join(",");
+    let mut turns = Vec::new();
     for _ in 0..3 {
         turns.push(Load::run(&servers, &format!("--sink {sink} --messages {messages}"))?);
     }
@@ -92,8 +93,9 @@ fn relaying(panel: &Panel, sink: &str, messages: u64) -> Result<Figures, String>
 }
 
 fn pages(panel: &Panel, customers: &[Customer]) -> Figures {
-    let (browser, largest, last) =
-        (&panel.superuser().browser, &customers[0], &customers[customers.len() - 1]);
+    let browser = &panel.superuser().browser;
+    let largest = &customers[0];
+    let last = &customers[customers.len() - 1];
     let open = |path: &String| seconds(|| drop(browser.open(path).assert_ok()));
     let search = format!("/customers?q={}", last.domain());
     assert!(browser.open(&search).body.contains(&last.path), "the search misses the last customer");
@@ -120,7 +122,8 @@ fn directories(panel: &Panel, customers: &[Customer]) -> Figures {
     let timed = || healthy.map_or(f64::NAN, |path| seconds(|| begin(path)) + seconds(|| finish(path)));
     let silent =
         customers.iter().filter(|it| it.has_silent_directory()).filter_map(|it| it.directory.as_ref());
-    let (silent, alone) = (Vec::from_iter(silent.take(SILENT_MAX)), timed());
+    let silent = Vec::from_iter(silent.take(SILENT_MAX));
+    let alone = timed();
     silent.iter().copied().for_each(begin);
     std::thread::sleep(HEAD_START);
     let beside = timed();
@@ -172,10 +175,12 @@ fn digests(panel: &mut Panel, customers: &[Customer]) -> Result<Figures, String>
     panel.nodes.without_clocks();
     panel.server.drain();
     restart(&mut panel.nodes);
-    let (began, order) = (Instant::now(), format!("{}/filter/digests", customers[0].domain_path()));
+    let began = Instant::now();
+    let order = format!("{}/filter/digests", customers[0].domain_path());
     wait_for("the first digest", LONG, || panel.server.count() > 0);
     let answer = seconds(|| drop(panel.api().post(&order, Value::Null).assert_ok()));
-    let (all, mut count) = (customers.iter().map(|it| it.people().div_ceil(2)).sum::<u64>(), 0);
+    let all = customers.iter().map(|it| it.people().div_ceil(2)).sum::<u64>();
+    let mut count = 0;
     wait_for("the digests", LONG, || {
         count += panel.server.drain().len() as u64;
         count >= all
@@ -220,7 +225,8 @@ fn upkeep(panel: &mut Panel, customers: u64) -> Figures {
 fn log_store(nodes: &Nodes, last: &Customer) -> Result<Figures, String> {
     nodes.wait_healthy();
     let mut store = LogStore::prepare("vault", &[nodes], "").ok_or("it needs age, zstd and tar")?;
-    let (began, mut slowest) = (Instant::now(), 0.0_f64);
+    let began = Instant::now();
+    let mut slowest = 0.0_f64;
     store.start();
     wait_for("the old activity", 6 * LONG, || {
         std::thread::sleep(Duration::from_secs(5));
@@ -228,7 +234,8 @@ fn log_store(nodes: &Nodes, last: &Customer) -> Result<Figures, String> {
         let status = serde_json::from_slice::<Value>(&nodes.ask(&["logs", "status", "--json"]).stdout);
         status.is_ok_and(|it| it["stores"][0]["behind_s"].as_u64().is_some_and(|s| s < 3))
     });
-    let (fetched, id) = (began.elapsed().as_secs_f64(), last.path.rsplit('/').next().unwrap_or_default());
+    let fetched = began.elapsed().as_secs_f64();
+    let id = last.path.rsplit('/').next().unwrap_or_default();
     let is_old = |row: &Value| row.to_string().contains(ENTRY_TEXT);
     // An export first archives the finished days of all customers.
     let export = || seconds(|| assert!(store.export(nodes, id).iter().any(is_old)));
@@ -262,7 +269,8 @@ fn growth(nodes: Nodes) -> Result<Figures, String> {
         fleet.run("old", "fleet add new --force");
         wait_for("the settings", LONG, || fleet.status("new", "new")["settings"] == "current");
     });
-    let (added_mib, nodes) = (memory(&fleet), fleet.nodes_mut("old"));
+    let added_mib = memory(&fleet);
+    let nodes = fleet.nodes_mut("old");
     nodes.kill(3);
     lose_disk(&nodes.data(3)).map_err(|why| why.to_string())?;
     let began = Instant::now();
@@ -277,7 +285,8 @@ fn growth(nodes: Nodes) -> Result<Figures, String> {
 
 /// Measures a new cluster with `count` customers.
 fn step(count: u64, options: &Options, faketime: &Path) -> Result<Figures, String> {
-    let (servers, sink) = (Directories::start(), format!("127.0.0.1:{}", free_port()));
+    let servers = Directories::start();
+    let sink = format!("127.0.0.1:{}", free_port());
     let mut panel = Panel::start_with_every_feature(&|id, text| {
         let text = servers.ports().iter().fold(text, |text, port| with_port(&text, *port));
         with_default_storage(id, text).replace(&format!("node-{id}.maillog"), "/dev/null")
@@ -291,7 +300,8 @@ fn step(count: u64, options: &Options, faketime: &Path) -> Result<Figures, Strin
     panel.nodes.with_clocks(faketime.into());
     (1..=3).for_each(|id| panel.nodes.set_clock(id, -MAIL_AGE_H));
     restart(&mut panel.nodes);
-    let (began, mut figures) = (Instant::now(), Figures::new());
+    let began = Instant::now();
+    let mut figures = Figures::new();
     let mut note = |more: Figures| {
         eprintln!("after {:.0?}: {more:.2?}", began.elapsed());
         figures.extend(more);

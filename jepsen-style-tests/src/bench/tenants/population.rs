@@ -90,7 +90,8 @@ fn assign(panel: &Panel, api: &Api, path: &str) -> Result<(), String> {
 ///
 /// Its digests go at `hour`, but for those of the first customer.
 fn add_people(api: &Api, customer: &Customer, hour: u64) -> Result<(), String> {
-    let (domain, path) = (customer.domain(), customer.domain_path());
+    let domain = customer.domain();
+    let path = customer.domain_path();
     let row = |n: u64| {
         let aliases = Vec::from_iter((0..ALIASES).map(|alias| format!("p{n}.{alias}@{domain}")));
         format!("p{n}@{domain},{}\n", aliases.join(";"))
@@ -114,8 +115,8 @@ fn add_directory(panel: &Panel, api: &Api, customer: &Customer, all: &Directorie
     let domain = format!("staff.{}", customer.domain());
     succeeded(api.post(&format!("{}/domains", customer.path), json!({ "name": domain })))?;
     assign(panel, api, &format!("{}/domains/{domain}", customer.path))?;
-    let (mut settings, port) =
-        (all.healthy.settings(), all.ports()[usize::from(customer.has_silent_directory())]);
+    let mut settings = all.healthy.settings();
+    let port = all.ports()[usize::from(customer.has_silent_directory())];
     settings["server"] = json!(format!("ldaps://relay.example:{port}"));
     settings["domains"] = json!([domain]);
     let list = format!("{}/directories", customer.path);
@@ -155,7 +156,9 @@ fn for_all<T: Send>(
     count: u64,
     work: impl Fn(&Api, u64) -> Result<T, String> + Sync,
 ) -> Result<Vec<T>, String> {
-    let (next, done, refusal) = (AtomicU64::new(0), Mutex::new(BTreeMap::new()), Mutex::new(None));
+    let next = AtomicU64::new(0);
+    let done = Mutex::new(BTreeMap::new());
+    let refusal = Mutex::new(None);
     let worker = |api: Api| {
         while lock(&refusal).is_none()
             && let number = next.fetch_add(1, Ordering::Relaxed)
@@ -189,10 +192,12 @@ pub(super) fn add_customers(
 /// Has a message quarantined for every second person.
 pub(super) fn fill_quarantine(panel: &Panel, customers: &[Customer]) -> Result<(), String> {
     let fill = |_: &Api, number: u64| {
-        let (customer, mut client) = (&customers[number as usize], panel.stranger(1));
+        let customer = &customers[number as usize];
+        let mut client = panel.stranger(1);
         let mut all = (0..customer.people()).step_by(2).map(|n| format!("p{n}@{}", customer.domain()));
         all.try_for_each(|to| {
-            let (text, mut tries) = (letter(&to, "An offer", SUSPICIOUS), 1..TRIES);
+            let text = letter(&to, "An offer", SUSPICIOUS);
+            let mut tries = 1..TRIES;
             while let Err(reply) = client.send(STRANGER, &to, &text) {
                 if reply.starts_with('5') || tries.next().is_none() {
                     return Err(reply);

@@ -105,7 +105,8 @@ fn p7_without_the_section_nothing_is_checked_or_renamed() {
 #[test]
 fn a_domain_refuses_by_dmarc_and_requires_tls_if_it_wants() {
     let (panel, acme) = start();
-    let (browser, path) = (panel.administrator(&acme).browser, format!("{}/settings", acme.domain_path));
+    let browser = panel.administrator(&acme).browser;
+    let path = format!("{}/settings", acme.domain_path);
     browser.submit(browser.open(&path).form("Save").set("dmarc", "follow")).assert_text("are saved");
     let reply = |author: &str, to: &str, bytes: usize| {
         let message = mail(author) + &"0123456789abcd\r\n".repeat(bytes / 16);

@@ -19,7 +19,8 @@ fn opendmarc_passes_honest_and_signed_mail_and_fails_a_forged_field() {
     if !network::is_own() {
         return;
     }
-    let (panel, judges_dns) = (Panel::start_smarthost(), ZoneServer::start_at("127.0.0.1:53"));
+    let panel = Panel::start_smarthost();
+    let judges_dns = ZoneServer::start_at("127.0.0.1:53");
     let Some(judge) = OpenDmarc::start(panel.server_port(), OURS) else { return };
     let Some(postfix) = Postfix::start(free_port(), &panel.nodes.smtp(1)) else { return };
     let set =

@@ -11,7 +11,8 @@ use crate::filter::assert_has;
 #[test]
 fn an_alias_follows_relay_list_and_filter_and_only_its_own_customer() {
     let panel = Panel::start_with_every_feature(&|_, text| text);
-    let (acme, api) = (panel.relayed_customer("Acme", "acme.example", &["ann"]), panel.api());
+    let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
+    let api = panel.api();
     let [alias, third] = ["alias.example", "third.example"].map(|name| panel.domain(&acme, name));
     let other = panel.relayed_customer("Other", "other.example", &["eve"]);
     let follow = |path: &str, main: &str| api.patch(path, json!({ "alias_of": main }));
@@ -84,8 +85,8 @@ fn operators_set_export_and_apply_aliases() {
             &[why],
         );
     }
-    let (file, text) =
-        (panel.nodes.dir().join("routes.toml"), said(&panel, "export").replace(":1\"", ":2\""));
+    let file = panel.nodes.dir().join("routes.toml");
+    let text = said(&panel, "export").replace(":1\"", ":2\"");
     std::fs::write(&file, &text).unwrap();
     said(&panel, &format!("apply {} --yes", file.display()));
     said(&panel, &format!("diff {}", file.display()));

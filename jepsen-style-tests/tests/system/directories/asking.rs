@@ -153,12 +153,16 @@ fn real_postfix_exim_and_dovecot_are_asked() {
 
 /// Passes connections on to `target`. Returns its port, and the most that were open before their QUIT.
 fn counting_proxy(target: String) -> (u16, Arc<Mutex<(usize, usize)>>) {
-    let (port, counts) = (free_port(), Arc::new(Mutex::new((0, 0))));
-    let (listener, shared) = (TcpListener::bind(("127.0.0.1", port)).unwrap(), counts.clone());
+    let port = free_port();
+    let counts = Arc::new(Mutex::new((0, 0)));
+    let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
+    let shared = counts.clone();
     std::thread::spawn(move || {
         for client in listener.incoming().flatten() {
-            let (server, counts) = (TcpStream::connect(&target).unwrap(), shared.clone());
-            let (mut from, mut to) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            let server = TcpStream::connect(&target).unwrap();
+            let counts = shared.clone();
+            let mut from = server.try_clone().unwrap();
+            let mut to = client.try_clone().unwrap();
             std::thread::spawn(move || std::io::copy(&mut from, &mut to));
             std::thread::spawn(move || {
                 use std::io::{BufRead, BufReader, Write};
@@ -188,7 +192,8 @@ fn real_postfix_gets_two_connections_from_ten_thousand_guesses() {
     panel.relay_mailboxes(&acme, &["listed"]);
     relay(&panel, &acme, port);
     choose(&panel, &acme, "list_then_ask", "info");
-    let (began, smtp) = (Instant::now(), panel.nodes.smtp(1));
+    let began = Instant::now();
+    let smtp = panel.nodes.smtp(1);
     let guess = |thread| {
         for batch in 0..125 {
             let mut client = Client::connect(1, &smtp).unwrap();

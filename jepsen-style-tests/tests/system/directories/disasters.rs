@@ -22,8 +22,9 @@ fn furnish(panel: &Panel, server: &OddDirectory, issuer: &OddIssuer) -> String {
         .patch(&panel.domain(&acme, "alias.example"), json!({ "alias_of": "acme.example" }))
         .assert_ok();
     server.set(people(0..20));
-    let (path, login, binds) =
-        (panel.synced_directory(&acme, server.settings()), set_up(panel, &acme, issuer), server.binds());
+    let path = panel.synced_directory(&acme, server.settings());
+    let login = set_up(panel, &acme, issuer);
+    let binds = server.binds();
     server.set_script(|_, stream| stream.read_exact(&mut [0]));
     panel.api().post(&format!("{path}/sync?wait=0"), Value::Null).assert_ok();
     wait_for("the run", PATIENCE, || server.binds() > binds);
@@ -33,9 +34,11 @@ fn furnish(panel: &Panel, server: &OddDirectory, issuer: &OddIssuer) -> String {
 
 #[test]
 fn p1_a_run_outlives_its_leader_and_the_settings_outlive_all_disks() {
-    let (server, issuer) = (OddDirectory::start(), OddIssuer::start());
+    let server = OddDirectory::start();
+    let issuer = OddIssuer::start();
     let mut panel = Panel::start_with(&|_, text| issuer.admitted_in(&with_port(&text, server.port)));
-    let (login, leader) = (furnish(&panel, &server, &issuer), panel.nodes.wait_leader());
+    let login = furnish(&panel, &server, &issuer);
+    let leader = panel.nodes.wait_leader();
     panel.nodes.kill(leader);
     panel.nodes.start(leader);
     panel.nodes.wait_healthy();

@@ -54,7 +54,8 @@ fn p5_no_failure_of_a_directory_changes_its_list() {
     assert_eq!(panel.nodes.ask(&["directory", "sync", "acme.example"]).status.code(), Some(1));
 
     server.set(people(0..20));
-    let (binds, change) = (server.binds(), |change| panel.api().patch(&path, change).assert_ok());
+    let binds = server.binds();
+    let change = |change| panel.api().patch(&path, change).assert_ok();
     change(json!({ "authority": "" }));
     let failure = fails(&panel, &acme, &path, "do not trust");
     change(json!({ "pin": "ab".repeat(32) }));
@@ -123,10 +124,11 @@ fn an_endless_reply_meets_the_bound_on_memory() {
 #[test]
 fn fuzzed_replies_stop_no_node() {
     let replies: usize = std::env::var("HOLDFAST_REPLIES").map_or(60, |it| it.parse().unwrap());
-    let (server, random) = (OddDirectory::start(), Mutex::new(Random::new(suite_seed())));
+    let server = OddDirectory::start();
+    let random = Mutex::new(Random::new(suite_seed()));
     server.set_script(move |id, stream| {
-        let (mut bytes, mut random) =
-            ([entries(id, &people(0..2)), done(id, 0, Some(""))].concat(), random.lock().unwrap());
+        let mut bytes = [entries(id, &people(0..2)), done(id, 0, Some(""))].concat();
+        let mut random = random.lock().unwrap();
         for _ in 0..random.within(1, 3) {
             let at = random.next() as usize % bytes.len();
             let any = random.next() as u8;
@@ -163,15 +165,17 @@ fn fuzzed_replies_stop_no_node() {
 
 #[test]
 fn silent_servers_hold_up_no_other_directory() {
-    let (server, silent) = (OddDirectory::start(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let server = OddDirectory::start();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = silent.local_addr().unwrap().port();
     server.set(people(0..20));
     let (panel, acme) = start(&[server.port, port]);
-    let (healthy, mut waiting) = (panel.synced_directory(&acme, server.settings()), Vec::new());
+    let healthy = panel.synced_directory(&acme, server.settings());
+    let mut waiting = Vec::new();
     for domain in (0..8).map(|n| format!("silent{n}.example")) {
         let mut settings = server.settings();
-        (settings["server"], settings["domains"]) =
-            (json!(format!("ldaps://relay.example:{port}")), json!([domain]));
+        settings["server"] = json!(format!("ldaps://relay.example:{port}"));
+        settings["domains"] = json!([domain]);
         waiting.push(panel.directory(&panel.customer("Silent", &domain), settings));
     }
     waiting

@@ -21,7 +21,8 @@ fn graph_is_read_in_each_cloud_through_throttling_expired_tokens_and_a_new_certi
     let graph = Graph::start();
     let panel = Panel::start_with(&|_, text| graph.certificate.trusted_in(&text));
     CLOUDS.iter().flat_map(|cloud| &cloud[1..]).for_each(|host| panel.dns.set(host, "A", &["127.0.0.1"]));
-    let (acme, api) = (acme(&panel), panel.api());
+    let acme = acme(&panel);
+    let api = panel.api();
     let user = |n| json!({ "mail": format!("p{n}@acme.example"), "proxyAddresses": [format!("smtp:a{n}@acme.example"), "X500:/o=acme"] });
     graph.tenant().users =
         (0..2100).map(user).chain([json!({ "mail": null, "proxyAddresses": [] })]).collect();

@@ -79,7 +79,8 @@ fn list(panel: &Panel, tenant: &Tenant) -> (u64, String) {
 
 /// Returns node 1's reply to RCPT. A bare name is one of `acme.example`.
 fn reply(panel: &Panel, to: &str) -> u16 {
-    let (mut code, domain) = (0, if to.contains('@') { "" } else { "@acme.example" });
+    let mut code = 0;
+    let domain = if to.contains('@') { "" } else { "@acme.example" };
     wait_for("a node that is sure of its settings", PATIENCE, || {
         let mut client = Client::connect(1, &panel.nodes.smtp(1)).unwrap();
         client.insist("MAIL FROM:<sender@far.example>\r\n").unwrap();

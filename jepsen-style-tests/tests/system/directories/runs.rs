@@ -15,7 +15,8 @@ use crate::panel::notices::{restart_with_clocks, set_clocks};
 fn the_first_run_is_a_preview_and_edits_by_hand_outlast_later_ones() {
     let server = OddDirectory::start();
     let (panel, acme) = start(&[server.port]);
-    let (browser, api) = (panel.administrator(&acme).browser, panel.api());
+    let browser = panel.administrator(&acme).browser;
+    let api = panel.api();
     panel.relayed_customer("Other", "other.example", &["eve"]);
     api.patch(&panel.domain(&acme, "alias.example"), json!({ "alias_of": "acme.example" })).assert_ok();
     let all = [

@@ -65,7 +65,8 @@ fn a_false_foreign_or_replayed_token_logs_nobody_in() {
         changes[name] = value;
         browser.open(&issuer.way_back_with(&link, changes)).assert_status(403).assert_text(words);
     }
-    let (back, other) = (issuer.way_back(&link, "ann"), panel.customer("Other", "other.example"));
+    let back = issuer.way_back(&link, "ann");
+    let other = panel.customer("Other", "other.example");
     let other_login =
         panel.api().patch(&format!("{}/sso", other.path), issuer.settings()).string("/login_url");
     let invited = panel.api().get(&format!("{}/people?q=admin", acme.path)).string("/items/0/id");
@@ -92,7 +93,8 @@ fn a_false_foreign_or_replayed_token_logs_nobody_in() {
 fn an_issuer_that_staff_named_gives_them_no_confirmed_account() {
     let (issuer, panel, acme, _) = start();
     let first = panel.administrator(&acme);
-    let (admin, people) = (panel.key(&first, &[]), format!("{}/people", acme.path));
+    let admin = panel.key(&first, &[]);
+    let people = format!("{}/people", acme.path);
     let join = |name: &str| {
         let invited = admin
             .post(&people, json!({ "address": format!("{name}@people.example"), "role": "customer_admin" }));
@@ -106,9 +108,11 @@ fn an_issuer_that_staff_named_gives_them_no_confirmed_account() {
 
     // Another client id does not make it the account's own issuer.
     let shop = panel.unproven_customer("Shop", "shop.example", false);
-    let (owner, path) = (panel.key(&panel.administrator(&shop), &[]), format!("{}/sso", shop.path));
+    let owner = panel.key(&panel.administrator(&shop), &[]);
+    let path = format!("{}/sso", shop.path);
     let mut placeholder = issuer.settings();
-    (placeholder["client_id"], placeholder["issuer_enforces_second_factor"]) = ("later".into(), true.into());
+    placeholder["client_id"] = "later".into();
+    placeholder["issuer_enforces_second_factor"] = true.into();
     panel.api().patch(&path, placeholder).assert_ok();
     let own = json!({ "client_id": issuer.settings()["client_id"], "client_secret": SECRET, "issuer_enforces_second_factor": true });
     owner.patch(&path, own).assert_ok();
@@ -139,7 +143,8 @@ fn nothing_outlasts_an_issuer_of_staff_and_a_confirmation_covers_ones_own() {
     let (issuer, panel, _, _) = start();
     for (by_staff, domain) in [(true, "staff.example"), (false, "own.example")] {
         let tenant = panel.unproven_customer("Lab", domain, false);
-        let (admin, path) = (panel.administrator(&tenant), format!("{}/sso", tenant.path));
+        let admin = panel.administrator(&tenant);
+        let path = format!("{}/sso", tenant.path);
         let key = panel.key(&admin, &[]);
         if by_staff { panel.api() } else { &key }.patch(&path, issuer.settings()).assert_ok();
         let code = &admin.recovery_codes()[0];
@@ -164,9 +169,11 @@ fn nothing_outlasts_an_issuer_of_staff_and_a_confirmation_covers_ones_own() {
 #[test]
 fn p5_an_unconfirmed_issuer_does_not_outlast_a_reseller() {
     let (issuer, panel, acme, login) = start();
-    let (north, first) = (panel.reseller("North IT", "owner"), panel.administrator(&acme));
+    let north = panel.reseller("North IT", "owner");
+    let first = panel.administrator(&acme);
     let [terms, sso] = ["reseller", "sso"].map(|it| format!("{}/{it}", acme.path));
-    let (admin, leave) = (panel.key(&first, &[]), json!({ "id": "" }));
+    let admin = panel.key(&first, &[]);
+    let leave = json!({ "id": "" });
     panel.resell(&acme, &north);
     for api in [&admin, &north.api] {
         api.patch(&terms, leave.clone()).assert_status(409).assert_text("has not confirmed");
@@ -195,7 +202,8 @@ fn p5_an_owner_who_links_an_unconfirmed_issuer_stays_the_owner() {
     let invitee = json!({ "address": "bob@people.example", "role": "customer_admin" });
     let invited = north.api.post(&format!("{}/people", acme.path), invitee);
     let bob = Person::accept(panel.browser(), &invited.string("/link"), &acme.path, "bob@people.example");
-    let (account, code) = (panel.person_path(&bob), &bob.recovery_codes()[0]);
+    let account = panel.person_path(&bob);
+    let code = &bob.recovery_codes()[0];
     admin.post(&format!("{account}/confirmation"), Value::Null).assert_ok();
     let form = bob.browser.open("/account/sso").form_with("current_code").set("current_code", code);
     let link = bob.browser.submit(form.set("current_password", PASSWORD)).link(CONTINUE);
@@ -211,7 +219,8 @@ fn p5_an_owner_who_links_an_unconfirmed_issuer_stays_the_owner() {
 #[test]
 fn our_second_factor_stays_and_one_administrator_keeps_a_password() {
     let (issuer, panel, acme, login) = start();
-    let (api, path) = (panel.api(), format!("{}/sso", acme.path));
+    let api = panel.api();
+    let path = format!("{}/sso", acme.path);
     api.delete(&path).assert_text("No administrator could log in");
     panel.dns.set("inside.example", "A", &["127.0.0.2"]);
     for (url, words) in [
@@ -236,10 +245,8 @@ fn our_second_factor_stays_and_one_administrator_keeps_a_password() {
         .assert_ok();
     ann.open("/account").assert_text("Your account is linked");
 
-    let (keeper, [bob, carl]) = (
-        panel.administrator(&acme),
-        ["bob", "carl"].map(|it| panel.person(&acme, it, "customer_admin", &[])),
-    );
+    let keeper = panel.administrator(&acme);
+    let [bob, carl] = ["bob", "carl"].map(|it| panel.person(&acme, it, "customer_admin", &[]));
     let codes = bob.recovery_codes();
     let form = bob.browser.open("/account/sso").form_with("current_code").set("current_code", &codes[0]);
     bob.browser.submit(form.clone()).assert_status(422);

@@ -134,7 +134,8 @@ impl Drill {
     /// Expects the verdict "kept", and compares it with the nodes' logs and files.
     fn is_kept(&mut self, nodes: &Nodes) -> Value {
         let result = self.finish(0);
-        let (id, accepted) = (result["id"].as_str().expect("an id"), result["accepted"].as_u64());
+        let id = result["id"].as_str().expect("an id");
+        let accepted = result["accepted"].as_u64();
         assert!(result["verdict"] == "kept" && result["lost"] == 0 && result["bodies_readable"] == 0);
         assert!(accepted > Some(0) && result["delivered"].as_u64() == accepted);
         let handed_off = |when: &str| result[when]["handed_off"].as_u64().expect("a balance");
@@ -179,9 +180,11 @@ fn run_beside_a_customer(cases: &[(&str, &str, usize, bool)]) {
     nodes.route("*", customer.address());
     let other = Customer::start_at(&format!("{}:0", Hosts::OUTSIDE));
     nodes.route("other.example", other.address());
-    let (routes_before, mut history) = (routes(&nodes), Vec::new());
+    let routes_before = routes(&nodes);
+    let mut history = Vec::new();
     for (name, line, starts, changes_leader) in cases {
-        let (term, started) = (nodes.term(), count_logged(&nodes, "serving node="));
+        let term = nodes.term();
+        let started = count_logged(&nodes, "serving node=");
         let mut client = Client::connect(1, &nodes.smtp(1)).expect("node 1 serves");
         history.push(client.transact(name, &["r"], &message(name, 900)));
         drop(client);
@@ -341,7 +344,8 @@ fn an_own_drill_runs_alone_and_admits_no_stranger() {
     wait_for("one of two drills to be refused", PATIENCE, || sinks.iter_mut().any(Drill::has_ended));
     let winner = usize::from(sinks[0].has_ended());
     sinks[1 - winner].is_refused("another drill");
-    let (sink, dir) = (&mut sinks[winner], ["a", "b"][winner]);
+    let sink = &mut sinks[winner];
+    let dir = ["a", "b"][winner];
     sink.wait_for("ready");
     assert!(!nodes.ask(&["route", "set", &sink.domain(), "--to", "10.99.0.254"]).status.success());
     let mut stranger = Client::connect(1, &nodes.smtp(1)).unwrap();
@@ -352,7 +356,8 @@ fn an_own_drill_runs_alone_and_admits_no_stranger() {
     let send = |nodes: &Nodes| {
         Drill::start(nodes, &format!("send {dir} --for 1s")).finish(0)["accepted"].as_u64().unwrap()
     };
-    let (first, victim) = (send(&nodes), nodes.wait_leader());
+    let first = send(&nodes);
+    let victim = nodes.wait_leader();
     nodes.kill(victim);
     let second = send(&nodes);
     let partial = Drill::start(&nodes, &format!("judge {dir}")).finish(3);

@@ -52,8 +52,8 @@ fn a_crawler_changes_nothing_and_a_double_click_delivers_once() {
     let press = |page: usize, acts: [&str; 3]| {
         std::thread::scope(|scope| {
             for (act, node) in acts.into_iter().zip(1..) {
-                let (browser, form) =
-                    (browser.on(node), pages[page].form("Delete and block").without("act").with("act", act));
+                let browser = browser.on(node);
+                let form = pages[page].form("Delete and block").without("act").with("act", act);
                 scope.spawn(move || assert!(browser.submit(form).status < 500));
             }
         });
@@ -76,10 +76,8 @@ fn a_crawler_changes_nothing_and_a_double_click_delivers_once() {
 #[test]
 fn p4_leaders_die_and_each_mailbox_gets_one_digest_of_its_own() {
     let mut panel = Panel::start_with_every_feature(&|_, text| text);
-    let (acme, all) = (
-        panel.customer("Acme", "acme.example"),
-        Vec::from_iter((0..150).map(|n| format!("m{n}@acme.example"))),
-    );
+    let acme = panel.customer("Acme", "acme.example");
+    let all = Vec::from_iter((0..150).map(|n| format!("m{n}@acme.example")));
     panel.relay_mailboxes(&acme, &Vec::from_iter(all.iter().map(String::as_str)));
     panel.turn_filter_on(&acme);
     for (n, to) in all.iter().enumerate() {

@@ -66,8 +66,11 @@ fn p3_deleted_and_refused_mail_leaves_no_trace_and_a_receipt_says_so() {
 #[test]
 fn p1_rescue_and_recovery_keep_the_quarantine_and_a_backup_its_settings() {
     let mut panel = Panel::start_with_every_feature(&|_, text| text);
-    let (acme, api, relay) = (panel.customer("Acme", "acme.example"), panel.api().clone(), Customer::start());
-    let (path, dir) = (&acme.domain_path, panel.nodes.dir().display().to_string());
+    let acme = panel.customer("Acme", "acme.example");
+    let api = panel.api().clone();
+    let relay = Customer::start();
+    let path = &acme.domain_path;
+    let dir = panel.nodes.dir().display().to_string();
     panel.relay_mailboxes(&acme, &["ann", "bob"]);
     panel.turn_filter_on(&acme);
     api.put(&format!("{path}/mailboxes/bob/filter"), json!({ "quarantine_at": 12 })).assert_ok();
@@ -199,8 +202,8 @@ fn p1_the_directories_of_level_17_open() {
     let panel = Panel::start_archived_filter(nodes, dns);
     panel.nodes.wait_healthy();
     panel.server.set_down(false);
-    let (api, browser) =
-        (panel.key(&panel.staff("later", &["--superuser", "--us-person"]), &[]), panel.browser());
+    let api = panel.key(&panel.staff("later", &["--superuser", "--us-person"]), &[]);
+    let browser = panel.browser();
     browser.submit(browser.open(&format!("/q/{token}")).form("Release and allow")).assert_ok();
     let left = api.get(&format!("{customer}/quarantine"));
     assert!(left.json()["items"][1]["asked_at"].is_string() && left.json()["items"][2].is_null(), "{left}");

@@ -85,8 +85,8 @@ fn p3_all_nodes_give_equal_points_until_the_model_is_erased() {
 fn a_customers_1000_false_reports_change_no_score() {
     let (panel, acme) = clinic(&["ann"]);
     panel.nodes.wait_level(PROTECTION_LEVEL);
-    let (admin, filter) =
-        (panel.key(&panel.administrator(&acme), &[]), format!("{}/filter", acme.domain_path));
+    let admin = panel.key(&panel.administrator(&acme), &[]);
+    let filter = format!("{}/filter", acme.domain_path);
     admin.patch(&filter, json!({ "share_reports": true })).assert_ok();
     let before = score(&panel, 1);
     for n in 0..1000 {
@@ -265,7 +265,8 @@ fn half_of_a_public_corpus_teaches_the_other_half() {
         )
     };
     let run = |line: String| holdfast(&Vec::from_iter(line.split(' ')));
-    let (model, socket) = (dir.path().join("model").display().to_string(), rspamd.socket().display());
+    let model = dir.path().join("model").display().to_string();
+    let socket = rspamd.socket().display();
     assert!(run(format!("filter train --no-seed --out {model} {}", half(0))).status.success());
     let trial = format!("filter try {socket} {socket} --model {model} --limit 400 --json {}", half(1));
     let rates = serde_json::from_slice::<Value>(&run(trial.clone()).stdout).unwrap()["new"].take();

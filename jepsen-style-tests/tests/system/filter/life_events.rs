@@ -127,12 +127,11 @@ impl World {
     }
 
     fn send(&mut self, name: Name) {
-        let (n, is_to_alias) = (self.model.mails.len(), self.model.has_alias && self.random.percent(50));
+        let n = self.model.mails.len();
+        let is_to_alias = self.model.has_alias && self.random.percent(50);
         let tag = if self.random.percent(30) { "+lab" } else { "" };
-        let (to, sender) = (
-            format!("{name}{tag}@{}", if is_to_alias { ALIAS } else { MAIN }),
-            format!("from-{n}z@far.example"),
-        );
+        let to = format!("{name}{tag}@{}", if is_to_alias { ALIAS } else { MAIN });
+        let sender = format!("from-{n}z@far.example");
         let text = letter(&to, &format!("subject-{n}z"), &format!("text-{n}z {SUSPICIOUS}"))
             .replace(STRANGER, &sender);
         self.panel.api().on(1).get("/customers").assert_ok();
@@ -177,7 +176,8 @@ impl World {
         let request = Request::new("POST", &self.mailbox_path(name, "/holder/same"));
         self.panel.api().send(request.header("If-Match", &version)).assert_ok();
         self.end_logins(&self.model.addresses(name));
-        let (model, names) = (&self.model, self.model.addresses(name));
+        let model = &self.model;
+        let names = self.model.addresses(name);
         let latest = names.iter().map(|it| model.beginning(it)).max().flatten();
         for name in Vec::from_iter(names.into_iter().filter(|it| model.beginning(it) == latest)) {
             self.model.beginnings.entry((self.model.owner, name)).or_default().pop();
@@ -201,7 +201,8 @@ impl World {
     }
 
     fn toggle_alias(&mut self) {
-        (self.model.has_alias, self.model.alias_changed) = (!self.model.has_alias, self.step);
+        self.model.has_alias = !self.model.has_alias;
+        self.model.alias_changed = self.step;
         self.model.is_alias_redirected |= !self.model.has_alias && self.model.redirected > 0;
         if self.model.has_alias && self.model.is_alias_redirected {
             self.model.redirected = self.step;
@@ -241,8 +242,9 @@ impl World {
         if is_removed {
             self.panel.relay_mailboxes(&tenant, &NAMES);
             self.panel.turn_filter_on(&tenant);
-            (self.model.listed, self.model.mains, self.model.hides_from_users) =
-                (NAMES.into(), BTreeMap::new(), false);
+            self.model.listed = NAMES.into();
+            self.model.mains = BTreeMap::new();
+            self.model.hides_from_users = false;
             self.begin(&NAMES, self.step);
         }
     }
@@ -250,7 +252,8 @@ impl World {
     /// Moves a customer to a reseller or to none, and has it choose what that sees.
     fn change_terms(&mut self) {
         let [customer, reseller] = [2, 3].map(|count| self.random.within(0, count) as usize);
-        let (id, path) = (self.resellers.get(reseller).map_or("", |it| &it.id), &self.tenants[customer].path);
+        let id = self.resellers.get(reseller).map_or("", |it| &it.id);
+        let path = &self.tenants[customer].path;
         self.panel.api().patch(&format!("{path}/reseller"), json!({ "id": id })).assert_ok();
         let (mail_access, details) = *self.random.pick(&[("none", 0), ("subjects", 2), ("text", 3)]);
         self.model.terms[customer] = (!id.is_empty()).then(|| {
@@ -262,8 +265,9 @@ impl World {
     fn play(&mut self) {
         self.step += 1;
         let listed = Vec::from_iter(self.model.listed.iter().copied());
-        let (event, name, other) =
-            (self.random.within(0, 24), *self.random.pick(&listed), *self.random.pick(&listed));
+        let event = self.random.within(0, 24);
+        let name = *self.random.pick(&listed);
+        let other = *self.random.pick(&listed);
         let any = *self.random.pick(&NAMES);
         println!("step {}: event {event} with {name}, {other}, {any}", self.step);
         match event {
@@ -291,7 +295,8 @@ impl World {
     }
 
     fn check_users(&self, tried: usize) {
-        let (model, mail) = (&self.model, &self.model.mails[tried]);
+        let model = &self.model;
+        let mail = &self.model.mails[tried];
         for Login { browser, customer, name, has_ended } in &self.logins {
             let open = |page: &str| browser.open(&format!("{}/{page}", self.tenants[*customer].path)).body;
             let own = model.numbers(|it| {
@@ -356,7 +361,8 @@ fn after_any_life_events_each_role_key_and_link_sees_what_the_model_allows() {
     let administrators = tenants.each_ref().map(|it| panel.administrator(it));
     let next = &mut tenants[1];
     panel.api().post(&format!("{}/domains", next.path), json!({ "name": MAIN })).assert_ok();
-    (next.domain, next.domain_path) = (MAIN.into(), format!("{}/domains/{MAIN}", next.path));
+    next.domain = MAIN.into();
+    next.domain_path = format!("{}/domains/{MAIN}", next.path);
     let keys = vec![
         (panel.key(&administrators[0], &[]), [0; 3].map(|it| vec![it])),
         (panel.key(&administrators[1], &[]), [1; 3].map(|it| vec![it])),
@@ -364,7 +370,8 @@ fn after_any_life_events_each_role_key_and_link_sees_what_the_model_allows() {
         (panel.api().clone(), [vec![0, 1], vec![0, 1], Vec::new()]),
         (panel.key(&panel.staff("unmarked", &["--superuser"]), &[]), Default::default()),
     ];
-    let (model, random) = (Model { listed: NAMES.into(), ..Model::default() }, Random::new(suite_seed()));
+    let model = Model { listed: NAMES.into(), ..Model::default() };
+    let random = Random::new(suite_seed());
     let resellers = ["north", "south"].map(|it| panel.reseller(it, it));
     let mut world = World {
         panel,

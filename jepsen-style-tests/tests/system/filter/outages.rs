@@ -55,7 +55,8 @@ fn outage(name: &str, scanner: fn(&mut Site) -> &mut Daemon) {
     if name == "clamd" {
         site.expect(&letter(ANN, "Buy", GTUBE), "550");
     }
-    let (first, item) = (site.panel.mails(ANN).len(), site.send_at(1, ANN, &kept).unwrap() + "-0");
+    let first = site.panel.mails(ANN).len();
+    let item = site.send_at(1, ANN, &kept).unwrap() + "-0";
     assert_eq!(site.quarantine(&format!("/{item}")).json()["unchecked"], "filter away");
     assert_has(&said(&site.panel, &format!("trace {item}")), &["not wholly scanned: filter away"]);
     assert_has(

@@ -19,7 +19,8 @@ fn senders(api: &Api, list: &str) -> Vec<String> {
 fn a_packed_list_reads_blocks_and_changes_as_before_and_outlives_a_restore() {
     let (mut panel, acme) = clinic(&["ann"]);
     panel.nodes.wait_level(PACKED_SENDERS_LEVEL);
-    let (api, list) = (panel.api().clone(), format!("{}/mailboxes/ann/senders", acme.domain_path));
+    let api = panel.api().clone();
+    let list = format!("{}/mailboxes/ann/senders", acme.domain_path);
     let used = |panel: &Panel| panel.nodes.used("panel_records_bytes").unwrap();
     let before = used(&panel);
     let add =

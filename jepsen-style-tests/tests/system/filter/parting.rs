@@ -18,7 +18,8 @@ fn join(panel: &Panel, tenant: &Tenant, name: &str, update: Value) {
 
 fn second_domain(panel: &Panel, acme: &Tenant) -> Tenant {
     let mut old = acme.clone();
-    (old.domain, old.domain_path) = ("old.example".into(), panel.domain(acme, "old.example"));
+    old.domain = "old.example".into();
+    old.domain_path = panel.domain(acme, "old.example");
     panel.api().patch(&old.domain_path, json!({ "mailbox_login": true })).assert_ok();
     old
 }
@@ -46,8 +47,9 @@ fn assert_protected(panel: &Panel, tenant: &Tenant) {
 fn further_addresses_keep_bars_and_blocks_however_their_list_ends() {
     for by_operator in [false, true] {
         let (panel, acme) = clinic(&NAMES);
-        let (api, old, kim) =
-            (panel.api(), second_domain(&panel, &acme), format!("{}/mailboxes/kim", acme.domain_path));
+        let api = panel.api();
+        let old = second_domain(&panel, &acme);
+        let kim = format!("{}/mailboxes/kim", acme.domain_path);
         api.patch(&old.domain_path, json!({ "alias_of": "acme.example" })).assert_ok();
         join(&panel, &acme, "kim", json!({ "aliases": ["kim.ray"] }));
         join(&panel, &acme, "ward", json!({ "aliases": ["ward3"], "managers": ["ann"] }));
@@ -107,7 +109,9 @@ fn a_digest_with_its_own_hours_misses_no_mail_of_an_address_that_joins() {
 #[test]
 fn a_new_alias_shows_earlier_mail_only_to_the_same_person() {
     let (panel, acme) = clinic(&["ann", "bob", "dan"]);
-    let (api, old, list) = (panel.api(), second_domain(&panel, &acme), format!("{}/quarantine", acme.path));
+    let api = panel.api();
+    let old = second_domain(&panel, &acme);
+    let list = format!("{}/quarantine", acme.path);
     panel.relay_mailboxes(&old, &["ann", "bob", "dan"]);
     panel.turn_filter_on(&old);
     join(&panel, &old, "ann", json!({ "aliases": ["dan"] }));
@@ -141,7 +145,8 @@ fn mail_that_is_quarantined_right_after_a_proof_is_in_the_log() {
         panel.api().patch(&path, json!({ "alias_of": "acme.example" })).assert_ok();
         panel.quarantine(&format!("ann@{name}"), "Biopsy");
     }
-    let (ann, log) = (panel.mailbox_user(ANN), format!("{}/logs", acme.path));
+    let ann = panel.mailbox_user(ANN);
+    let log = format!("{}/logs", acme.path);
     wait_for("the log", PATIENCE, || {
         names.iter().all(|it| ann.open(&log).text().contains(&format!("ann@{it}")))
     });
@@ -150,7 +155,8 @@ fn mail_that_is_quarantined_right_after_a_proof_is_in_the_log() {
 #[test]
 fn a_domain_that_moves_amid_a_transaction_gives_its_next_owner_nothing() {
     let (panel, acme) = clinic(&["ann"]);
-    let (next, mut client) = (panel.unproven_customer("Next", "acme.example", false), panel.stranger(1).0);
+    let next = panel.unproven_customer("Next", "acme.example", false);
+    let mut client = panel.stranger(1).0;
     for command in ["MAIL FROM:<before@far.example>".into(), format!("RCPT TO:<{ANN}>"), "DATA".into()] {
         assert!(client.insist(&(command + "\r\n")).unwrap() < 400, "{}", client.text());
     }
@@ -183,7 +189,8 @@ fn a_new_delimiter_puts_no_earlier_mail_into_a_log() {
 #[test]
 fn the_new_holder_of_a_managers_address_learns_no_subjects() {
     let (panel, acme) = clinic(&["ann", "bob"]);
-    let (api, holder) = (panel.api(), format!("{}/mailboxes/ann/holder", acme.domain_path));
+    let api = panel.api();
+    let holder = format!("{}/mailboxes/ann/holder", acme.domain_path);
     let manager = json!({ "address": ANN, "role": "quarantine_manager", "domains": ["acme.example"] });
     let invited = panel.key(&panel.administrator(&acme), &[]).post(&format!("{}/people", acme.path), manager);
     Person::accept(panel.browser(), &invited.string("/link"), &acme.path, ANN);

@@ -38,17 +38,19 @@ pub(super) fn warnings(answer: &Response) -> String {
 #[test]
 fn a_new_holder_gets_nothing_of_the_former_and_a_mistake_can_be_undone() {
     let (panel, acme) = clinic(&["ann", "bob"]);
-    let (api, own, list) =
-        (panel.api(), format!("{}/mailboxes/ann", acme.domain_path), format!("{}/quarantine", acme.path));
+    let api = panel.api();
+    let own = format!("{}/mailboxes/ann", acme.domain_path);
+    let list = format!("{}/quarantine", acme.path);
     let item = panel.quarantine(ANN, "Biopsy");
-    let (link, former) = (panel.digest(&acme, ANN).link(), panel.mailbox_user(ANN));
+    let link = panel.digest(&acme, ANN).link();
+    let former = panel.mailbox_user(ANN);
     former
         .submit(
             former.click(&former.open("/"), "Allow and block").form("Block").set("sender", "pest.example"),
         )
         .assert_ok();
-    let (log, story) =
-        (format!("{}/logs", acme.path), format!("{}/logs/{}", acme.path, item.trim_end_matches("-0")));
+    let log = format!("{}/logs", acme.path);
+    let story = format!("{}/logs/{}", acme.path, item.trim_end_matches("-0"));
     wait_for("the log", PATIENCE, || former.open(&log).body.contains(STRANGER));
 
     assert_has(&warnings(&api.delete(&format!("{own}?force=true")).assert_ok()), &["1 quarantined message"]);
@@ -82,7 +84,8 @@ fn a_new_holder_gets_nothing_of_the_former_and_a_mistake_can_be_undone() {
 #[test]
 fn a_persons_addresses_share_one_digest_and_a_groups_goes_to_its_managers() {
     let (panel, acme) = clinic(&["ann", "a.lee", "nurse", "bob", "ward"]);
-    let (api, list) = (panel.api(), format!("{}/quarantine", acme.path));
+    let api = panel.api();
+    let list = format!("{}/quarantine", acme.path);
     api.patch(&panel.domain(&acme, "old.example"), json!({ "alias_of": "acme.example" })).assert_ok();
     let block = json!({ "sender": "pest.example", "action": "block" });
     api.post(&format!("{}/mailboxes/nurse/senders", acme.domain_path), block).assert_ok();
@@ -150,7 +153,8 @@ fn a_persons_addresses_share_one_digest_and_a_groups_goes_to_its_managers() {
 #[test]
 fn a_successor_gets_no_earlier_mail_and_a_former_manager_no_later() {
     let (panel, acme) = clinic(&["ann", "bob", "cy", "ward"]);
-    let (api, list) = (panel.api(), format!("{}/quarantine", acme.path));
+    let api = panel.api();
+    let list = format!("{}/quarantine", acme.path);
     let holder = |name: &str| format!("{}/mailboxes/{name}/holder", acme.domain_path);
     panel.quarantine(BOB, "Biopsy");
     let bob = panel.mailbox_user(BOB);
@@ -178,7 +182,8 @@ fn a_successor_gets_no_earlier_mail_and_a_former_manager_no_later() {
 #[test]
 fn a_wrong_join_is_mended_alone_and_a_repeated_undo_goes_no_further_back() {
     let (panel, acme) = clinic(&["ann", "bob"]);
-    let (api, list) = (panel.api(), format!("{}/quarantine", acme.path));
+    let api = panel.api();
+    let list = format!("{}/quarantine", acme.path);
     let post = |rest: &str| api.post(&format!("{}/mailboxes/{rest}", acme.domain_path), Value::Null);
     let seen = || {
         let page = panel.mailbox_user(ANN).open(&list).text();
@@ -220,7 +225,8 @@ fn a_name_that_a_server_may_pass_on_gets_neither_digest_nor_link() {
     let managers = json!({ "managers": [routed[0], routed[1], "bob"] });
     panel.api().put(&format!("{}/mailboxes/ward/holder", acme.domain_path), managers).assert_ok();
     panel.quarantine("ward@acme.example", "Roster");
-    let (addresses, browser) = (routed.map(|name| format!("{name}@acme.example")), panel.browser());
+    let addresses = routed.map(|name| format!("{name}@acme.example"));
+    let browser = panel.browser();
     for address in &addresses {
         browser.submit(browser.open("/login/link").form_with("address").set("address", address)).assert_ok();
     }
@@ -248,7 +254,8 @@ fn a_domain_that_is_added_again_keeps_its_quarantine_for_the_former_days() {
 #[test]
 fn a_withdrawn_right_ends_what_its_user_chose() {
     let (panel, acme) = clinic(&["ann", "bob"]);
-    let (api, ann) = (panel.api(), panel.mailbox_user(ANN));
+    let api = panel.api();
+    let ann = panel.mailbox_user(ANN);
     let is_kept = |sender, to| {
         let id = send(&panel, sender, to, SUSPICIOUS).unwrap();
         api.get(&format!("{}/quarantine/{id}-0", acme.path)).status == 200
@@ -273,7 +280,8 @@ fn a_withdrawn_right_ends_what_its_user_chose() {
 #[test]
 fn an_alias_names_what_it_weakens_and_keeps_rights_and_blocks() {
     let (panel, acme) = clinic(&["ann", "bob"]);
-    let (api, admin) = (panel.api(), panel.administrator(&acme).browser);
+    let api = panel.api();
+    let admin = panel.administrator(&acme).browser;
     let mut old = acme.clone();
     old.domain_path = panel.domain(&acme, "old.example");
     panel.relay_mailboxes(&old, &["ann"]);
@@ -318,7 +326,8 @@ fn an_alias_names_what_it_weakens_and_keeps_rights_and_blocks() {
 #[test]
 fn a_quarantine_stays_with_its_customer_when_the_domain_moves() {
     let (panel, acme) = clinic(&["ann"]);
-    let (api, admin) = (panel.api(), panel.key(&panel.administrator(&acme), &[]));
+    let api = panel.api();
+    let admin = panel.key(&panel.administrator(&acme), &[]);
     panel.set_filter(&acme, json!({ "quarantine_days": 40, "users": { "recover": "no" } }));
     api.post(
         &format!("{}/senders", acme.domain_path),
@@ -331,8 +340,8 @@ fn a_quarantine_stays_with_its_customer_when_the_domain_moves() {
     wait_for("both records", PATIENCE, || {
         admin.get(&format!("{}/logs", acme.path)).json()["items"][1].is_object()
     });
-    let (next, end) =
-        (panel.unproven_customer("Next", "acme.example", false), admin.get(&kept).string("/expires_at"));
+    let next = panel.unproven_customer("Next", "acme.example", false);
+    let end = admin.get(&kept).string("/expires_at");
     let moved =
         api.post(&format!("{}/assignment", next.domain_path), json!({ "take_over": true })).assert_ok();
     assert_has(&warnings(&moved), &["keeps 2 quarantined messages", "1 allowed or blocked sender"]);

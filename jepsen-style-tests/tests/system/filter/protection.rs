@@ -28,7 +28,8 @@ fn suspicious(author: &str) -> String {
 /// Sends a message to Ann. Returns its item in the quarantine, or the field with which it arrived.
 fn fate(panel: &Panel, acme: &Tenant, sender: &str, message: &str) -> Result<String, Value> {
     panel.api().on(1).get("/customers").assert_ok();
-    let (first, id) = (panel.mails(ANN).len(), panel.stranger(1).send(sender, ANN, message).unwrap());
+    let first = panel.mails(ANN).len();
+    let id = panel.stranger(1).send(sender, ANN, message).unwrap();
     let item = panel.api().get(&format!("{}/quarantine/{id}-0", acme.path));
     if item.status == 200 {
         return Err(item.json());
@@ -58,7 +59,8 @@ fn forgeries_are_kept_back_and_no_user_can_allow_one() {
         |item: Value| ann.open(&format!("{}/quarantine/{}", acme.path, item["id"].as_str().unwrap()));
     let colleague = fate(&panel, &acme, STRANGER, &suspicious("boss@acme.example")).unwrap_err();
     assert!(!page_of(colleague).assert_ok().body.contains("Release and allow"));
-    let (admin, filter) = (panel.administrator(&acme).browser, format!("{}/filter", acme.domain_path));
+    let admin = panel.administrator(&acme).browser;
+    let filter = format!("{}/filter", acme.domain_path);
     panel.dns.set("_dmarc.acme.example", "TXT", &["v=DMARC1; p=reject"]);
     assert!(!admin.open(&filter).body.contains("Quarantine forgeries"));
     panel.dns.set("_dmarc.acme.example", "TXT", &["v=DMARC1; p=none"]);
@@ -120,7 +122,8 @@ fn a_users_block_does_not_let_her_release_a_forgery() {
 #[test]
 fn an_impostor_is_marked_or_kept_back_and_the_reader_is_told_why() {
     let (panel, acme) = clinic();
-    let (admin, page) = (panel.administrator(&acme).browser, format!("{}/filter", acme.domain_path));
+    let admin = panel.administrator(&acme).browser;
+    let page = format!("{}/filter", acme.domain_path);
     let form = admin.open(&page).form("Save").set("partner_domains", "https://citylab.example/");
     admin
         .submit(form.set("protected_names", "Miriam Okoye <MO@home.example>\nLee, Ann"))
@@ -162,7 +165,8 @@ fn no_allowance_or_threshold_passes_a_banned_file_and_only_an_administrator_rele
     assert_eq!(class(&send("invoice.pdf", &[b"MZ\x90\0", &[7; 900_000][..]].concat())), "kept as banned");
     let item = send("invoice.pdf.exe", b"No program").unwrap_err();
     let path = format!("{}/quarantine/{}", acme.path, item["id"].as_str().unwrap());
-    let (ann, admin) = (panel.mailbox_user(ANN), panel.administrator(&acme));
+    let ann = panel.mailbox_user(ANN);
+    let admin = panel.administrator(&acme);
     ann.submit(ann.open(&path).assert_text("not accepted: invoice.pdf.exe").form("Request release"))
         .assert_ok();
     assert_has(&panel.wait_mail(&admin.address, 1).body, &["risky attachment"]);
@@ -201,7 +205,8 @@ fn bulk_mail_is_marked_and_a_mailbox_can_keep_it_back() {
         let message = format!("List-Unsubscribe: <mailto:u@shop.example>\r\n{fields}{}", from(sender));
         class(&fate(&panel, &acme, sender, &message))
     };
-    let (shop, post) = ("news@shop.example", "List-Post: <mailto:all@shop.example>\r\n");
+    let shop = "news@shop.example";
+    let post = "List-Post: <mailto:all@shop.example>\r\n";
     assert_eq!([send(shop, ""), send(shop, post), send(STRANGER, "")], ["bulk", "clean", "clean"]);
     let ann = panel.mailbox_user(ANN);
     ann.submit(ann.click(&ann.open("/"), "Filter").form("Save").set("bulk", "quarantine")).assert_ok();
@@ -211,7 +216,8 @@ fn bulk_mail_is_marked_and_a_mailbox_can_keep_it_back() {
 #[test]
 fn start_asks_about_the_filter_and_a_domain_of_before_is_offered_the_defaults() {
     let (panel, acme) = clinic();
-    let (admin, filter) = (panel.administrator(&acme).browser, format!("{}/filter", acme.domain_path));
+    let admin = panel.administrator(&acme).browser;
+    let filter = format!("{}/filter", acme.domain_path);
     let recommended = panel.api().get(&filter).json();
     said(&panel, UNPROTECTED);
     panel.dns.set("_dmarc.bank.example", "TXT", &["v=DMARC1; p=reject"]);

@@ -89,7 +89,8 @@ fn a_mailbox_user_has_each_right_only_while_it_is_given() {
     let Some(site) = Site::start() else { return };
     let Site { panel, acme, .. } = &site;
     site.set(json!({ "dmarc": "quarantine", "users": { "read": true, "thresholds": true } }));
-    let (own, list) = (format!("{}/mailboxes/ann", acme.domain_path), format!("{}/quarantine", acme.path));
+    let own = format!("{}/mailboxes/ann", acme.domain_path);
+    let list = format!("{}/quarantine", acme.path);
     let grant = |mut rights: Value| {
         rights["log_in"] = true.into();
         panel.api().put(&format!("{own}/filter"), json!({ "rights": rights })).assert_ok()

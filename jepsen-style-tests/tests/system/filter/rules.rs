@@ -24,7 +24,8 @@ fn a_harmful_change_fails_and_fitted_scores_catch_more() {
         let output = holdfast(&Vec::from_iter(line.split(' ')));
         (output.status.code(), serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default())
     };
-    let (scores, fitted) = (new.socket().with_file_name("scores.conf"), dirs[0].path().join("fitted"));
+    let scores = new.socket().with_file_name("scores.conf");
+    let fitted = dirs[0].path().join("fitted");
     let trial = format!("try --no-model {} {}", old.socket().display(), new.socket().display());
     assert_eq!(run(&trial).0, Some(0));
 
@@ -47,13 +48,14 @@ fn a_harmful_change_fails_and_fitted_scores_catch_more() {
 #[test]
 fn reports_are_kept_only_while_the_customer_consents() {
     let panel = Panel::start_with_every_feature(&|_, text| text);
-    let (acme, falcon) =
-        (panel.customer("Acme", "acme.example"), panel.restricted_customer("Falcon", "falcon.example"));
+    let acme = panel.customer("Acme", "acme.example");
+    let falcon = panel.restricted_customer("Falcon", "falcon.example");
     let [admin, restricted] = [&acme, &falcon].map(|tenant| {
         panel.furnish_filter(tenant);
         panel.key(&panel.administrator(tenant), &[])
     });
-    let (filter, consent) = (format!("{}/filter", acme.domain_path), || json!({ "share_reports": true }));
+    let filter = format!("{}/filter", acme.domain_path);
+    let consent = || json!({ "share_reports": true });
     let has = |label: &str, text: &str| {
         files_contain(&panel.nodes.dir().join("corpus").join(label), text.as_bytes())
     };

@@ -29,7 +29,8 @@ fn in_zip(file: &[u8]) -> Vec<u8> {
 
 fn in_tar_gz(file: &[u8]) -> Vec<u8> {
     let header = format!("{:\0<124}{:\0<133}{:\0<255}", "a", format!("{:011o}", file.len()), "ustar");
-    let (tar, gzip) = ([header.as_bytes(), file].concat(), b"\x1f\x8b\x08\0\0\0\0\0\0\x03");
+    let tar = [header.as_bytes(), file].concat();
+    let gzip = b"\x1f\x8b\x08\0\0\0\0\0\0\x03";
     [&gzip[..], &deflated(&tar), &[0; 4], &(tar.len() as u32).to_le_bytes()].concat()
 }
 

@@ -13,10 +13,8 @@ use super::{arrived, assert_has};
 #[test]
 fn like_domains_share_a_transaction_and_no_customer_sees_the_other() {
     let panel = Panel::start_with_every_feature(&|_, text| text);
-    let (acme, falcon) = (
-        panel.relayed_customer("Acme", "acme.example", &["ann"]),
-        panel.restricted_customer("Falcon", "falcon.example"),
-    );
+    let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
+    let falcon = panel.restricted_customer("Falcon", "falcon.example");
     panel.relay_mailboxes(&falcon, &["zed"]);
     [&acme, &falcon].into_iter().for_each(|it| panel.turn_shared_filter_on(it));
     panel.api().patch(&panel.domain(&acme, "old.example"), json!({ "alias_of": "acme.example" })).assert_ok();
@@ -24,11 +22,12 @@ fn like_domains_share_a_transaction_and_no_customer_sees_the_other() {
         panel.api().on(1).get("/customers").assert_ok();
         panel.stranger(1).send(STRANGER, to, &letter("all@far.example", "Offer", SUSPICIOUS))
     };
-    let (all, mut id) = ("ann@acme.example, ann@old.example, zed@falcon.example", String::new());
+    let all = "ann@acme.example, ann@old.example, zed@falcon.example";
+    let mut id = String::new();
     wait_for("one transaction", PATIENCE, || send(all).map(|it| id = it).is_ok());
     for (tenant, own, other, word) in [(&acme, &[0, 1][..], 2, "falcon"), (&falcon, &[2], 0, "ann@")] {
-        let (api, path) =
-            (panel.key(&panel.administrator(tenant), &[]), format!("{}/quarantine", tenant.path));
+        let api = panel.key(&panel.administrator(tenant), &[]);
+        let path = format!("{}/quarantine", tenant.path);
         assert_eq!(api.get(&path).json()["items"].as_array().map(Vec::len), Some(own.len()));
         for seen in [
             path.clone(),

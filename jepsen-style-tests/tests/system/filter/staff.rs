@@ -13,10 +13,8 @@ use crate::authentication::said;
 fn staff_read_mail_only_with_the_mark_and_a_consent_that_they_cannot_give_themselves() {
     let (panel, acme) = clinic(&["ann"]);
     let admin = panel.administrator(&acme);
-    let (item, settings) = (
-        format!("{}/quarantine/{}", acme.path, panel.quarantine(ANN, "Biopsy")),
-        format!("{}/settings", acme.path),
-    );
+    let item = format!("{}/quarantine/{}", acme.path, panel.quarantine(ANN, "Biopsy"));
+    let settings = format!("{}/settings", acme.path);
     let staff = [
         &["--support"][..],
         &["--superuser"],
@@ -91,7 +89,8 @@ fn staff_read_mail_only_with_the_mark_and_a_consent_that_they_cannot_give_themse
 #[test]
 fn a_server_that_staff_have_chosen_gets_them_no_earlier_mail() {
     let (panel, acme) = clinic(&["ann"]);
-    let (staff, admin) = (panel.api(), panel.key(&panel.administrator(&acme), &[]));
+    let staff = panel.api();
+    let admin = panel.key(&panel.administrator(&acme), &[]);
     let [first, second] = ["Biopsy", "Scan"]
         .map(|it| format!("{}/quarantine/{}/recover", acme.path, panel.quarantine(ANN, it)));
     panel.dns.set("other.example", "A", &["127.0.0.1"]);
@@ -99,7 +98,8 @@ fn a_server_that_staff_have_chosen_gets_them_no_earlier_mail() {
         |host| json!({ "hosts": [format!("{host}:{}", panel.server_port())], "tls": "opportunistic" });
     staff.put(&format!("{}/route", acme.domain_path), route("other.example")).assert_ok();
     staff.post(&first, Value::Null).assert_status(403).assert_text("who may read the message");
-    let (list, intruder) = (format!("{}/quarantine", acme.path), panel.mailbox_user(ANN));
+    let list = format!("{}/quarantine", acme.path);
+    let intruder = panel.mailbox_user(ANN);
     assert!(!intruder.open(&list).assert_ok().body.contains("Biopsy"));
     admin.put(&format!("{}/route", acme.domain_path), route("relay.example")).assert_ok();
     assert!(intruder.open(&list).path.starts_with("/login"));
@@ -116,8 +116,10 @@ fn where_routing_needs_consent_staff_have_no_way_to_a_customers_new_mail() {
         text.replace("[panel]\n", "[panel]\nrouting_needs_consent = true\n")
     });
     let [acme, rival] = ["acme", "rival"].map(|name| panel.customer(name, &format!("{name}.example")));
-    let (second, admin) = (panel.domain(&acme, "second.example"), panel.administrator(&acme));
-    let (staff, own) = (panel.api(), panel.key(&admin, &[]));
+    let second = panel.domain(&acme, "second.example");
+    let admin = panel.administrator(&acme);
+    let staff = panel.api();
+    let own = panel.key(&admin, &[]);
     let relay =
         json!({ "hosts": [format!("relay.example:{}", panel.server_port())], "tls": "opportunistic" });
     let set_relay = |api: &Api| api.put(&format!("{}/route", acme.domain_path), relay.clone());
@@ -170,7 +172,8 @@ fn a_login_at_a_domain_of_staff_gains_no_earlier_mail_when_that_becomes_an_alias
     let (panel, acme) = clinic(&["ann"]);
     panel.quarantine(ANN, "Biopsy");
     panel.dns.set("other.example", "A", &["127.0.0.1"]);
-    let (staff, admin) = (panel.api(), panel.key(&panel.administrator(&acme), &[]));
+    let staff = panel.api();
+    let admin = panel.key(&panel.administrator(&acme), &[]);
     let route = |hosts: &[&str]| {
         let hosts = Vec::from_iter(hosts.iter().map(|it| format!("{it}:{}", panel.server_port())));
         json!({ "hosts": hosts, "tls": "opportunistic" })
@@ -210,7 +213,8 @@ fn a_first_invitation_gives_staff_no_mail() {
         ("accept assign prove-another", false),
     ];
     for (n, (history, may_read)) in histories.into_iter().enumerate() {
-        let (tenant, mut first) = (panel.unproven_customer("Lab", &format!("lab{n}.example"), false), None);
+        let tenant = panel.unproven_customer("Lab", &format!("lab{n}.example"), false);
+        let mut first = None;
         for step in history.split(' ') {
             match step {
                 "accept" => {
@@ -267,7 +271,8 @@ fn staff_cannot_make_a_domain_of_their_own_confirm_accounts() {
 fn only_a_domain_that_the_customer_added_or_an_operator_named_becomes_the_confirming_one() {
     let (panel, acme) = clinic(&["ann"]);
     let admin = panel.administrator(&acme);
-    let (own, settings) = (panel.key(&admin, &[]), format!("{}/settings", acme.path));
+    let own = panel.key(&admin, &[]);
+    let settings = format!("{}/settings", acme.path);
     let confirms =
         |name: &str| drop(admin.browser.open(&settings).assert_text(&format!("DNS of {name} can")));
     panel.domain(&acme, "staff.example");
@@ -293,8 +298,11 @@ fn only_a_domain_that_the_customer_added_or_an_operator_named_becomes_the_confir
 #[test]
 fn staff_cannot_take_the_place_of_an_administrator_unseen() {
     let (panel, acme) = clinic(&["ann"]);
-    let (staff, admin, people) = (panel.api(), panel.administrator(&acme), format!("{}/people", acme.path));
-    let (address, item) = (format!("bob@{PEOPLE}"), panel.quarantine(ANN, "Biopsy"));
+    let staff = panel.api();
+    let admin = panel.administrator(&acme);
+    let people = format!("{}/people", acme.path);
+    let address = format!("bob@{PEOPLE}");
+    let item = panel.quarantine(ANN, "Biopsy");
     let accept = |link: String| Person::accept(panel.browser(), &link, &acme.path, &address);
     let invited = staff.post(&people, json!({ "address": address, "role": "customer_admin" })).assert_ok();
     let account = format!("{people}/{}", invited.string("/person/id"));
@@ -318,7 +326,8 @@ fn staff_cannot_take_the_place_of_an_administrator_unseen() {
 #[test]
 fn a_removed_administrator_has_no_way_back() {
     let (panel, acme) = clinic(&["ann"]);
-    let (admin, people) = (panel.administrator(&acme), format!("{}/people", acme.path));
+    let admin = panel.administrator(&acme);
+    let people = format!("{}/people", acme.path);
     panel.person(&acme, "other", "customer_admin", &[]);
     let invitee = json!({ "address": format!("private@{PEOPLE}"), "role": "customer_admin" });
     let link = panel.key(&admin, &[]).post(&people, invitee).string("/link");
@@ -339,7 +348,8 @@ fn a_virus_is_told_and_without_an_administrator_the_postmaster_hears() {
     let digest = panel.digest(acme, "postmaster@acme.example").body;
     assert!(digest.contains("1 new message") && !digest.contains(STRANGER), "{digest}");
     panel.quarantine(ANN, "Results");
-    let (browser, link) = (panel.browser(), panel.digest(acme, ANN).link());
+    let browser = panel.browser();
+    let link = panel.digest(acme, ANN).link();
     browser.submit(browser.open(&link).form("Request release")).assert_text("Nobody was asked");
 
     let admin = panel.administrator(acme);

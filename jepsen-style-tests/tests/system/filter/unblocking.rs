@@ -9,7 +9,8 @@ use super::people::{clinic, send};
 fn a_block_from_a_digest_is_listed_for_the_domain_and_can_be_taken_back() {
     let (panel, acme) = clinic(&["ann"]);
     panel.quarantine(ANN, "Offer");
-    let (browser, link) = (panel.browser(), panel.digest(&acme, ANN).link());
+    let browser = panel.browser();
+    let link = panel.digest(&acme, ANN).link();
     let page = browser.submit(browser.open(&link).form("Delete and block"));
     send(&panel, STRANGER, ANN, "Hello").unwrap_err();
     let admin = panel.administrator(&acme).browser;

@@ -34,7 +34,8 @@ fn nodes_of(names: &[String]) -> impl Iterator<Item = (&str, u64)> {
 fn start(setup: Setup, shipped: &str, customer: &Customer) -> Option<(Fleet, Balancer, Haproxy)> {
     // The shipped file changes the user, which only root can do.
     let (haproxy, ()) = program("haproxy").zip(root())?;
-    let (smtp, health) = (free_port(), free_port());
+    let smtp = free_port();
+    let health = free_port();
     let fleet = Fleet::start_with(setup.without_relays().with_edit(move |name, id, text| {
         let host = hosts(name, id).1;
         let public = host.replace(".0.", ".1.");
@@ -80,11 +81,13 @@ impl Balancer {
 
     /// Returns the nodes that are in use and have passed their last check, and counts those that are down.
     fn states(&self) -> std::io::Result<(Vec<String>, usize)> {
-        let (mut stream, mut table) = (TcpStream::connect(&self.stats)?, String::new());
+        let mut stream = TcpStream::connect(&self.stats)?;
+        let mut table = String::new();
         stream.write_all(b"show stat -1 4 -1\n")?;
         stream.read_to_string(&mut table)?;
         let head = table.lines().next().unwrap_or_default();
-        let (mut up, mut down) = (Vec::new(), 0);
+        let mut up = Vec::new();
+        let mut down = 0;
         for line in table.lines().skip(1).filter(|line| !line.is_empty()) {
             let row = BTreeMap::from_iter(head.split(',').zip(line.split(',')));
             if row["status"] == "UP" && row["check_status"].ends_with("L7OK") {
@@ -106,7 +109,8 @@ impl Balancer {
     #[track_caller]
     fn assert_mail_goes_to(&mut self, fleet: &Fleet, expected: &[&str]) {
         let clients = Vec::from_iter((0..12).map(|_| Client::connect(0, &self.smtp).expect("a node greets")));
-        let (mut takers, names) = (BTreeSet::new(), fleet.names());
+        let mut takers = BTreeSet::new();
+        let names = fleet.names();
         for mut client in clients {
             let name = format!("m{}", self.history.len());
             let sent = client.transact(&name, &["ann"], &message(&name, 500));
@@ -122,8 +126,10 @@ impl Balancer {
 
     /// Connects from `client`, and waits until the log of a node in `datacenters` names that address.
     fn assert_log_names(&self, fleet: &Fleet, client: [u8; 4], datacenters: &[&str]) {
-        let (from, to) = (SocketAddr::from((client, 0)), self.smtp.parse::<SocketAddr>().unwrap());
-        let (socket, mut greeting) = (Socket::new(Domain::IPV4, Type::STREAM, None).unwrap(), String::new());
+        let from = SocketAddr::from((client, 0));
+        let to = self.smtp.parse::<SocketAddr>().unwrap();
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        let mut greeting = String::new();
         socket.bind(&from.into()).and_then(|()| socket.connect(&to.into())).unwrap();
         BufReader::new(TcpStream::from(socket)).read_line(&mut greeting).unwrap();
         assert!(greeting.starts_with("220"), "{greeting}");
@@ -170,7 +176,8 @@ fn haproxy_spreads_mail_over_ready_nodes_and_falls_back_to_other_datacenters() {
 #[test]
 fn haproxy_and_the_listed_addresses_spread_mail_over_the_cells_that_can_take_it() {
     const SECOND: [&str; 3] = ["la2-1", "la2-2", "la2-3"];
-    let (customer, shipped) = (Customer::start(), SHIPPED.replace("#server", "server"));
+    let customer = Customer::start();
+    let shipped = SHIPPED.replace("#server", "server");
     let Some((mut fleet, mut balancer, _running)) =
         start(Setup::of_cells(&NAMES[..2], 2), &shipped, &customer)
     else {

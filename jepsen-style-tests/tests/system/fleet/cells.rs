@@ -24,7 +24,8 @@ const ANN: &str = "ann@acme.example";
 /// Starts two cells with panel, smarthost and filter, of which only the first is in the fleet.
 fn start_service() -> (Fleet, TempDir) {
     let dir = tempfile::tempdir().unwrap();
-    let (key_file, scanner) = (dir.path().join(KEY_FILE), dir.path().join(STAND_IN));
+    let key_file = dir.path().join(KEY_FILE);
+    let scanner = dir.path().join(STAND_IN);
     secret(&key_file, WRAPPING_KEY);
     OddScanner::start(&scanner, None);
     let edit = move |_: &str, _, text: String| {
@@ -70,9 +71,11 @@ fn p1_two_cells_have_one_quarantine_and_one_leaves_only_when_it_is_empty() {
     let mail = [("lv2", "First"), ("lv2", "Second"), ("lv", "Third"), ("la2", "Canary"), ("la2", "Fifth")];
     let ids = mail.map(|(at, subject)| quarantine_at(&fleet, at, subject));
     assert!(!files_contain(fleet.nodes("la").dir(), b"Canary"), "custody stays in the cell");
-    let (panel, list) = (fleet.panel(), format!("{}/quarantine", acme.path));
+    let panel = fleet.panel();
+    let list = format!("{}/quarantine", acme.path);
     let api = panel.api().on(fleet.number("lv2", 2));
-    let (mut subjects, mut query) = (Vec::new(), Some(String::new()));
+    let mut subjects = Vec::new();
+    let mut query = Some(String::new());
     while let Some(rest) = query {
         let page = api.get(&format!("{list}?limit=2{rest}")).assert_ok().json().clone();
         subjects.extend(page["items"].as_array().unwrap().iter().map(|it| it["subject"].clone()));
@@ -138,7 +141,8 @@ fn p5_nothing_takes_a_silent_cell_for_an_empty_one() {
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
     panel.turn_filter_on(&acme);
     fleet.wait_well();
-    let (api, domain) = (panel.api(), &acme.domain_path);
+    let api = panel.api();
+    let domain = &acme.domain_path;
     // The second cell's log runs ahead of the primary's.
     let mut client = Submitter(Client::connect(1, &fleet.nodes("la2").smtp(1)).unwrap());
     for _ in 0..150 {
@@ -173,8 +177,10 @@ fn p5_nothing_takes_a_silent_cell_for_an_empty_one() {
     // A node that has restarted remembers nothing of the cell, and the minute after a release has passed.
     fleet.kill("la");
     fleet.restart("la");
-    let (panel, route) = (fleet.panel(), format!("{domain}/route"));
-    let (contact, notices) = (format!("it@{PEOPLE}"), format!("{}/notices", acme.path));
+    let panel = fleet.panel();
+    let route = format!("{domain}/route");
+    let contact = format!("it@{PEOPLE}");
+    let notices = format!("{}/notices", acme.path);
     let contacts = json!({ "addresses": [contact], "after_minutes": 1 });
     wait_for("the panel", PATIENCE, || panel.api().get(&notices).status == 200);
     panel.api().patch(&notices, contacts).assert_ok();
@@ -242,7 +248,8 @@ fn a_backlog_in_one_cluster_gets_the_whole_rate_and_all_together_no_more(fleet: 
         };
         times.iter().map(within).max().unwrap()
     };
-    let (alone, together) = (drain(&["lv2"], 80), drain(&["la", "lv", "la2", "lv2"], 120));
+    let alone = drain(&["lv2"], 80);
+    let together = drain(&["la", "lv", "la2", "lv2"], 120);
     println!("in five seconds, one cluster delivered {alone} and all {together}");
     assert!(alone > 5 * RATE / 2, "an even share would be {}, and it had {alone}", 5 * RATE / 4);
     assert!(alone.max(together) <= 6 * RATE + 4, "{alone} and {together}");

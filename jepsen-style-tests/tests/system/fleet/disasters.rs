@@ -47,7 +47,8 @@ fn survive(lists: [Faults; 2]) {
 
 /// Lets each nemesis strike its datacenter under load, and judges all nodes.
 fn survive_in(fleet: Fleet, faults: impl Iterator<Item = (nemesis::Nemesis, &'static str)>) {
-    let (mut trial, mut names) = (Trial::start(fleet, RATE, suite_seed()), Vec::new());
+    let mut trial = Trial::start(fleet, RATE, suite_seed());
+    let mut names = Vec::new();
     for (nemesis, victim) in faults {
         assert!(trial.inflict(&nemesis, victim), "the fleet is unwell after {}", nemesis.name);
         names.push(nemesis.name.to_string());
@@ -102,7 +103,8 @@ fn wait_reply(fleet: &Fleet, at: &str, code: u16) {
 
 #[test]
 fn p1_an_heir_keeps_holds_and_sends_the_notices_of_a_burnt_datacenter() {
-    let (customer, senders) = (Customer::start(), Customer::start());
+    let customer = Customer::start();
+    let senders = Customer::start();
     senders.set_down(true);
     let mut fleet = Fleet::start(&NAMES);
     fleet.route("test.example", customer.address());

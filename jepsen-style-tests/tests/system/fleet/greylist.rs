@@ -47,10 +47,13 @@ impl Strangers {
     /// Waits until a client that `first` has deferred is taken at its only attempt at `second`, and
     /// returns it. Some retry too early, and none of those may be taken.
     fn wait_retry_taken(&self, first: (&str, u64), second: (&str, u64)) -> String {
-        let (mut early, mut patient, mut taken) = (VecDeque::new(), VecDeque::new(), None);
+        let mut early = VecDeque::new();
+        let mut patient = VecDeque::new();
+        let mut taken = None;
         wait_for(&format!("{second:?} to take a client of {first:?}"), PATIENCE, || {
             for waiting in [&mut early, &mut patient] {
-                let (began, client) = (Instant::now(), self.fresh());
+                let began = Instant::now();
+                let client = self.fresh();
                 assert_eq!(self.reply(first, &client, "a"), 450);
                 waiting.push_back((began, client));
             }
@@ -73,7 +76,8 @@ fn take_older(waiting: &mut VecDeque<(Instant, String)>, age: Duration) -> Optio
 
 #[test]
 fn a_sender_that_retries_in_another_datacenter_is_taken() {
-    let (customer, port) = (Customer::start(), free_port());
+    let customer = Customer::start();
+    let port = free_port();
     let fleet = Fleet::start_with(Setup::new(&["ams", "fra"]).with_edit(move |name, id, text| {
         let door = door(name, id, port);
         let listener = format!(

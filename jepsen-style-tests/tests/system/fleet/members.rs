@@ -42,7 +42,8 @@ pub(crate) fn reload(fleet: &Fleet, name: &str, from: &str, to: &str) {
     let nodes = fleet.nodes(name);
     for id in 1..=3 {
         let reloads = || nodes.stderr(id).matches("settings and certificates were read again").count();
-        let (before, text) = (reloads(), std::fs::read_to_string(nodes.config(id)).unwrap());
+        let before = reloads();
+        let text = std::fs::read_to_string(nodes.config(id)).unwrap();
         assert!(text.contains(from), "{from}");
         std::fs::write(nodes.config(id), text.replace(from, to)).unwrap();
         assert!(signal("HUP", nodes.pid(id).unwrap()));
@@ -310,7 +311,8 @@ fn a_cluster_with_other_settings_gets_no_mail_and_init_takes_the_right_ones() {
     fleet.run("la", "fleet add lv --force");
     assert!(fleet.run("la", "audit").contains("fleet add lv --force"));
 
-    let (new, model) = (fleet.dir().join("ny"), fleet.nodes("la").config(1));
+    let new = fleet.dir().join("ny");
+    let model = fleet.nodes("la").config(1);
     let init = format!(
         "init {} --fleet --datacenter ny --base-port {} --like {}",
         new.display(),

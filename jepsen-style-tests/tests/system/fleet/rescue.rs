@@ -38,7 +38,8 @@ fn p1_copies_are_rescued_apart_and_a_recovery_loses_nothing_that_a_keeper_has() 
     fleet.route("test.example", customer.address());
     fleet.run("ams", "fleet set --alone-after never");
     let operator = Operator::of(&fleet);
-    let (small, own) = (send(&fleet, "ams", "small", 900), send(&fleet, "fra", "own", 900));
+    let small = send(&fleet, "ams", "small", 900);
+    let own = send(&fleet, "fra", "own", 900);
     send(&fleet, "ams", "large", 600_000);
     send(&fleet, "fra", "last", 900);
     let data = fleet.nodes("fra").data(1);
@@ -47,7 +48,9 @@ fn p1_copies_are_rescued_apart_and_a_recovery_loses_nothing_that_a_keeper_has() 
     fleet.nodes_mut("fra").stop(1);
     fleet.kill("fra");
 
-    let (dir, scratch, relay) = (data.display(), fleet.scratch().to_owned(), Customer::start());
+    let dir = data.display();
+    let scratch = fleet.scratch().to_owned();
+    let relay = Customer::start();
     for id in [1, 2] {
         let listed = operator.json(&format!("store copies {}", fleet.nodes("fra").data(id).display()));
         assert_eq!(json!(Vec::from_iter(listed.iter().map(|copy| &copy["home"]))), json!(["ams", "ams"]));

@@ -13,8 +13,10 @@ use super::settings::{load, never_refuses, replies, wait_replies};
 #[test]
 fn p5_a_forced_survivor_undoes_nothing_that_two_datacenters_confirmed() {
     let mut fleet = Fleet::start_with(Setup::new(&["la", "lv", "ny"]).with_panel());
-    let (panel, ny) = (fleet.panel(), fleet.number("ny", 1));
-    let (acme, api) = (panel.customer("Acme", "acme.example"), panel.api().on(ny));
+    let panel = fleet.panel();
+    let ny = fleet.number("ny", 1);
+    let acme = panel.customer("Acme", "acme.example");
+    let api = panel.api().on(ny);
     let keys = format!("{}/keys", acme.path);
     let key = api.post(&keys, json!({ "name": "script", "permissions": ["domain_view"] })).assert_ok();
     let by_key = panel.api_with(&key.string("/secret")).on(ny);
@@ -89,7 +91,8 @@ fn send_alone(fleet: &Fleet, at: &str, name: &str, to: &str) {
 
 #[test]
 fn p4_a_removed_datacenter_delivers_only_what_it_alone_has() {
-    let (server, mut fleet) = (Customer::start(), Fleet::start(&["la", "lv"]));
+    let server = Customer::start();
+    let mut fleet = Fleet::start(&["la", "lv"]);
     server.set_down(true);
     fleet.route("test.example", server.address());
     fleet.run("la", "fleet set --alone-after 5s");

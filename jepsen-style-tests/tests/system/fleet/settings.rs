@@ -47,7 +47,8 @@ fn wait_primary(fleet: &Fleet, name: &str) {
 
 #[test]
 fn operators_change_and_remove_routes_through_a_replica() {
-    let (server, mut fleet) = (Customer::start(), Fleet::start(&["ams", "fra"]));
+    let server = Customer::start();
+    let mut fleet = Fleet::start(&["ams", "fra"]);
     server.set_down(true);
     fleet.run("fra", &format!("route set test.example --to {}", server.address()));
     assert!(fleet.run("fra", "route list").contains("test.example"));
@@ -100,7 +101,8 @@ fn operators_change_and_remove_routes_through_a_replica() {
 #[test]
 fn p5_a_primary_that_returns_old_refuses_no_known_mailbox() {
     let setup = Setup::new(&["ams", "fra"]);
-    let (server, mut fleet) = (Customer::start(), Fleet::start_with(setup));
+    let server = Customer::start();
+    let mut fleet = Fleet::start_with(setup);
     fleet.route("test.example", server.address());
     load(&fleet, "ams", &["ann"]);
     fleet.copy_disks("ams");
@@ -147,8 +149,10 @@ fn the_panel_answers_everywhere_and_outlives_the_primary() {
         )
     };
     let mut fleet = Fleet::start_with(Setup::new(&["ams", "fra", "osl"]).with_panel().with_edit(egress));
-    let (panel, [in_fra, in_osl]) = (fleet.panel(), ["fra", "osl"].map(|name| fleet.number(name, 2)));
-    let (acme, api) = (panel.customer("Acme", "acme.example"), panel.api().on(in_osl));
+    let panel = fleet.panel();
+    let [in_fra, in_osl] = ["fra", "osl"].map(|name| fleet.number(name, 2));
+    let acme = panel.customer("Acme", "acme.example");
+    let api = panel.api().on(in_osl);
     let [route, mailboxes, traffic] =
         ["route", "mailboxes", "traffic"].map(|it| format!("{}/{it}", acme.domain_path));
     let relay = |host: String| api.put(&route, json!({ "hosts": [host], "tls": "opportunistic" }));
@@ -200,8 +204,10 @@ fn the_panel_answers_everywhere_and_outlives_the_primary() {
 
     // Only the witness has the last login when the primary burns.
     let administrator = panel.administrator(&acme);
-    let (browser, code) = (panel.browser().on(in_osl), administrator.totp.code_at(Totp::step() + 1));
-    let (stranger, root) = (panel.browser().on(in_fra), panel.superuser().browser.on(in_osl));
+    let browser = panel.browser().on(in_osl);
+    let code = administrator.totp.code_at(Totp::step() + 1);
+    let stranger = panel.browser().on(in_fra);
+    let root = panel.superuser().browser.on(in_osl);
     fleet.cut("fra", "ams");
     fleet.cut("fra", "osl");
     assert_ne!(log_in(&administrator, &browser, &code).path, "/login");

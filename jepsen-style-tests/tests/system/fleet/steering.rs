@@ -37,7 +37,8 @@ fn with_few_sessions(_: &str, _: u64, text: String) -> String {
 }
 
 fn with_panel(name: &str, id: u64, text: String) -> String {
-    let (host, port) = (Hosts::address(number(name)), PANEL_PORT + id as u16);
+    let host = Hosts::address(number(name));
+    let port = PANEL_PORT + id as u16;
     format!(
         "{text}\n[panel]\nlisten = \"{host}:{port}\"\nurl = \"{ORIGIN}\"\nsender = \"panel@people.example\"\n"
     )
@@ -81,7 +82,8 @@ fn p5_no_message_is_deferred_when_the_primary_goes_dark() {
     }
     let mut world = World::start(apart().with_take_over_after(TAKE_OVER_AFTER), with_panel);
     assert!(ask(RESOLVER, MX, A).unwrap().is_proven);
-    let (away, browser) = (leave_waiting(&world.fleet), log_in(&world.fleet, "ny"));
+    let away = leave_waiting(&world.fleet);
+    let browser = log_in(&world.fleet, "ny");
     browser.open("/customers").assert_ok();
     assert_eq!(world.wait_agreed(&NAMES).len(), 9);
     let tiles = || browser.open("/cluster").assert_ok().text_of("datacenters");
@@ -98,7 +100,8 @@ fn p5_no_message_is_deferred_when_the_primary_goes_dark() {
             assert!(polled(PATIENCE, is_back), "{what} is not back");
             dark.elapsed()
         };
-        let (away, browser) = (&away, &browser);
+        let away = &away;
+        let browser = &browser;
         let mail = scope.spawn(move || time("waiting mail", &|| has_arrived(away, "la")));
         world.wait_problem("ny", &["la is silent"]);
         let panel = time("the panel", &|| browser.open("/customers").status == 200);
@@ -175,7 +178,8 @@ fn each_fault_is_named_and_senders_notice_only_the_loss_of_all_nodes() {
 
 /// One has a wrong key, one refuses updates, and one has a wrong clock.
 fn failing_name_servers_are_named(world: &mut World, library: &Path) {
-    let (secret, other_secret) = (world.zone.secret(), format!("{}=", "A".repeat(43)));
+    let secret = world.zone.secret();
+    let other_secret = format!("{}=", "A".repeat(43));
     for (name, [old, new], faketime, words) in [
         ("la", [secret.as_str(), &other_secret], None, "TSIG key"),
         ("lv", ["action: update", "action: notify"], None, "refuses updates"),
@@ -235,7 +239,8 @@ fn a_datacenter_whose_port_25_is_closed_is_unlisted(world: &World) {
 
 /// They are the only gap, so the earlier faults have caused none.
 fn thirty_seconds_without_any_node_are_reported(world: &mut World) {
-    let (stopped, stopped_unix) = (Instant::now(), std::time::UNIX_EPOCH.elapsed().unwrap());
+    let stopped = Instant::now();
+    let stopped_unix = std::time::UNIX_EPOCH.elapsed().unwrap();
     NAMES.iter().for_each(|name| world.fleet.kill(name));
     hold_until(stopped + Duration::from_secs(30));
     for (name, id) in NAMES.iter().flat_map(|name| [1, 2, 3].map(|id| (name, id))) {
@@ -314,8 +319,8 @@ fn a_datacenter_returns_after_a_healthy_minute(world: &World, mended: Instant) {
 
 /// The TLSA record `3 1 1` for the key that a node presents, in hexadecimal.
 fn presented(fleet: &Fleet, name: &str, id: u64) -> Option<String> {
-    let (address, file) =
-        (format!("{}:25", fleet.public_of(name, id)), fleet.scratch().join("presented.crt"));
+    let address = format!("{}:25", fleet.public_of(name, id));
+    let file = fleet.scratch().join("presented.crt");
     let words = ["s_client", "-starttls", "smtp", "-servername", MX, "-connect", &address];
     std::fs::write(&file, Command::new(program("openssl")?).args(words).output().unwrap().stdout).unwrap();
     Some(format!("030101{}", key_digest(&file)?))
@@ -323,7 +328,8 @@ fn presented(fleet: &Fleet, name: &str, id: u64) -> Option<String> {
 
 fn a_new_smtp_key_is_published_before_it_is_presented(world: &World) {
     let nodes = world.fleet.nodes("lv");
-    let (id, pki) = (nodes.wait_leader() % 3 + 1, nodes.dir().join("pki"));
+    let id = nodes.wait_leader() % 3 + 1;
+    let pki = nodes.dir().join("pki");
     certificate(&pki, "next", &[MX.into()]).unwrap();
     let new = format!("030101{}", key_digest(&pki.join("next.crt")).unwrap());
     let old = presented(&world.fleet, "lv", id).unwrap();
@@ -349,7 +355,8 @@ fn a_new_smtp_key_is_published_before_it_is_presented(world: &World) {
         assert!(if is_new { has_new } else { has_old }, "a presented key has no record; it is new: {is_new}");
         is_new
     });
-    let (published, switched) = (published.unwrap(), reloaded.elapsed());
+    let published = published.unwrap();
+    let switched = reloaded.elapsed();
     wait_for("the old record to go", PATIENCE, || {
         everywhere(&|all| all.len() == 9 && all.contains(&new) && !all.contains(&old), AT_RESOLVER)
     });

@@ -108,7 +108,8 @@ impl World {
     /// secondary on a set. Returns it.
     #[track_caller]
     pub fn wait_agreed(&self, names: &[&str]) -> Addresses {
-        let (mut views, theirs) = (Vec::new(), self.public(names));
+        let mut views = Vec::new();
+        let theirs = self.public(names);
         let mut claimed = Addresses::new();
         let is_agreed = polled(PATIENCE / 3, || {
             let status = NAMES.iter().flat_map(|name| self.fleet.listed(names[0], name)).collect();
@@ -134,7 +135,8 @@ impl World {
     /// Waits until one problem at a datacenter has all these words, and prints it.
     #[track_caller]
     pub fn wait_problem(&self, at: &str, words: &[&str]) {
-        let (began, mut problems) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let mut problems = Vec::new();
         let is_it = |line: &String| words.iter().all(|word| line.contains(word));
         polled(PATIENCE, || {
             problems = self.problems(at);
@@ -150,7 +152,8 @@ impl World {
     #[track_caller]
     pub fn wait_gauge(&self, at: &str, gauge: &str, datacenter: &str, min: f64) {
         let nodes = self.fleet.nodes(at);
-        let (pki, status) = (nodes.dir().join("pki"), nodes.status().unwrap());
+        let pki = nodes.dir().join("pki");
+        let status = nodes.status().unwrap();
         let mut curl = Command::new(program("curl").unwrap_or_default());
         curl.arg("--silent").arg("--cacert").arg(pki.join("ca.crt"));
         curl.arg("--cert").arg(pki.join("node-1.crt")).arg("--key").arg(pki.join("node-1.key"));
@@ -192,7 +195,8 @@ impl World {
     pub fn finish_after_return(self, at: &str, returned: &[&str]) {
         let availability = self.fleet.availability_until_now(at, self.began);
         assert_eq!(availability.unavailable_s, 0, "{availability:?}");
-        let (theirs, mut deferred) = (self.public(returned), self.finish().deferred);
+        let theirs = self.public(returned);
+        let mut deferred = self.finish().deferred;
         let is_theirs = |line: &str| theirs.iter().any(|ip| line.contains(&format!("[{ip}]")));
         deferred.retain(|line| !(is_theirs(line) && line.contains("no second datacenter")));
         assert!(deferred.is_empty(), "{deferred:#?}");

@@ -59,7 +59,8 @@ fn a_cleartext_hop_a_late_erasure_and_an_outage_show_with_and_without_a_store() 
     let down_s = began.elapsed().as_secs_f64();
     panel.nodes.wait_healthy();
     let check = |source: &str| {
-        let (evidence, other) = (evidence_of(&panel, &acme), evidence_of(&panel, &bolt));
+        let evidence = evidence_of(&panel, &acme);
+        let other = evidence_of(&panel, &bolt);
         assert_has(&evidence["sources"].to_string(), &[source]);
         for (title, list) in [("TLS from senders", "Hops in the clear"), ("Erasure", "Late erasures")] {
             println!("{source}: {title}: {}", answer(&evidence, title));
@@ -96,7 +97,8 @@ fn a_cleartext_hop_a_late_erasure_and_an_outage_show_with_and_without_a_store() 
 fn the_files_are_signed_and_strangers_text_stays_text() {
     let (panel, acme, _) = start(&|_, text| text);
     relay(&panel, &["ann@acme.example"]);
-    let (dir, browser) = (panel.nodes.dir(), panel.administrator(&acme).browser);
+    let dir = panel.nodes.dir();
+    let browser = panel.administrator(&acme).browser;
     let run = |words: &str| {
         shell(dir, &format!("HOLDFAST_CONFIG=node-1.toml {} {words} 2>&1 || echo failed", binary().display()))
     };

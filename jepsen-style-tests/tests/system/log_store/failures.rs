@@ -46,8 +46,8 @@ fn the_search_outlives_the_journals_and_names_gaps_and_a_silent_store() {
     let ids =
         [relay(&panel, &["ann@acme.example", "bob@bolt.example"]), relay(&panel, &["joann@acme.example"])];
     panel.stranger(2).send_as(STRANGER, "annie@acme.example").unwrap_err();
-    let (before, story) =
-        (search(&panel, &acme, "")["items"].clone(), format!("{}/logs/{}", acme.path, ids[0]));
+    let before = search(&panel, &acme, "")["items"].clone();
+    let story = format!("{}/logs/{}", acme.path, ids[0]);
     store.wait_working(&panel.nodes);
     let steps = panel.api().get(&story).json()["steps"].clone();
     store.kill();
@@ -74,7 +74,8 @@ fn the_search_outlives_the_journals_and_names_gaps_and_a_silent_store() {
         .assert_text("sender@client");
     assert!(!own.body.contains("joann") && !own.body.contains("annie"));
     assert_has(&answer(&evidence_of(&panel, &acme), "Completeness of the log"), &["not_met"]);
-    let (browser, day) = (&panel.superuser().browser, &before[0]["time"].as_str().unwrap()[..10]);
+    let browser = &panel.superuser().browser;
+    let day = &before[0]["time"].as_str().unwrap()[..10];
     assert_eq!(
         browser.open(&format!("{}/retention?day={day}", acme.path)).header("content-type"),
         Some("application/zstd")

@@ -56,8 +56,9 @@ fn send_under_kills(
     (count, customers): (usize, usize),
     owner: usize,
 ) -> Vec<(String, BTreeSet<usize>)> {
-    let (next, accepted, ports) =
-        (AtomicUsize::new(0), Mutex::new(Vec::new()), [1, 2, 3].map(|id| panel.nodes.smtp(id)));
+    let next = AtomicUsize::new(0);
+    let accepted = Mutex::new(Vec::new());
+    let ports = [1, 2, 3].map(|id| panel.nodes.smtp(id));
     let done = || accepted.lock().unwrap().len();
     let send = |node: usize| {
         while done() < count {
@@ -103,7 +104,8 @@ fn send_under_kills(
 #[test]
 fn each_line_is_stored_once_for_its_owners_and_for_nobody_else() {
     let mut panel = Panel::start_with(&|_, text| without_rate_limit(&text));
-    let (count, customers) = (number_in("HOLDFAST_MESSAGES", 6000), number_in("HOLDFAST_CUSTOMERS", 4));
+    let count = number_in("HOLDFAST_MESSAGES", 6000);
+    let customers = number_in("HOLDFAST_CUSTOMERS", 4);
     let Some(mut store) = LogStore::beside(&panel.nodes, &format!("buffer = \"{}MiB\"", 1 + count / 6000))
     else {
         return;
@@ -129,10 +131,13 @@ fn each_line_is_stored_once_for_its_owners_and_for_nobody_else() {
     // The lines of a message whose envelope fell into a gap wait for a minute.
     std::thread::sleep(Duration::from_secs(62));
     store.wait_working(&panel.nodes);
-    let (lines, mut owners, mut stored) = (journals(&panel), BTreeMap::<_, BTreeSet<usize>>::new(), 0);
+    let lines = journals(&panel);
+    let mut owners = BTreeMap::<_, BTreeSet<usize>>::new();
+    let mut stored = 0;
     lines.iter().for_each(|it| owners.entry(&it.1).or_default().extend(&it.3));
     for (n, tenant) in tenants.iter().enumerate() {
-        let (rows, mut balance) = (store.export(&panel.nodes, &tenant.id), BTreeMap::<_, i64>::new());
+        let rows = store.export(&panel.nodes, &tenant.id);
+        let mut balance = BTreeMap::<_, i64>::new();
         assert!(deliveries(&rows).len() > count / customers / 4 && rows.iter().any(|it| it["kind"] == "gap"));
         for row in rows.iter().filter(|it| it["kind"] == "mail") {
             let [id, line, layout] = ["id", "line", "layout"].map(|key| row[key].as_str().unwrap());

@@ -19,7 +19,8 @@ use crate::panel::notices::{restart_with_clocks, set_clocks};
 const SETTINGS: &str = "archive = \"s3:logs/holdfast\"\n[clickhouse]\nurl = \"http://127.0.0.1:8123\"\npassword_file = \"password\"";
 
 fn all_pages(panel: &Panel, tenant: &Tenant, query: &str) -> Vec<Value> {
-    let (mut items, mut after) = (Vec::new(), Some(String::new()));
+    let mut items = Vec::new();
+    let mut after = Some(String::new());
     while let Some(page) = after.map(|it| search(panel, tenant, &format!("limit=400&{query}{it}"))) {
         items.extend(page["items"].as_array().unwrap().clone());
         after = page["next"].as_str().map(|it| format!("&after={it}"));
@@ -162,8 +163,8 @@ fn clickhouse_and_s3_give_the_same_search_and_archives_and_may_be_away() {
     let files = store.shell(&format!("{rclone} lsf -R --files-only s3:logs/holdfast"));
     assert!(!files.contains(&bolt.id), "{files}");
     assert_has(&said(&panel, "logs verify"), &[" 0 faults"]);
-    let (file, key) =
-        (files.lines().find(|it| it.starts_with(&acme.id)).unwrap(), format!("keys/vault/{}.age", acme.id));
+    let file = files.lines().find(|it| it.starts_with(&acme.id)).unwrap();
+    let key = format!("keys/vault/{}.age", acme.id);
     store.shell(&format!(
         "{rclone} copyto password s3:logs/holdfast/{file}; {rclone} deletefile s3:logs/holdfast/{key}"
     ));

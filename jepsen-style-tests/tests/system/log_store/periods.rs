@@ -26,7 +26,8 @@ fn start_with_clocks() -> Option<(Panel, Tenant, Tenant, LogStore)> {
 #[test]
 fn each_period_ends_on_its_day_and_a_wrong_clock_deletes_nothing() {
     let Some((panel, acme, bolt, store)) = start_with_clocks() else { return };
-    let (page, browser) = (format!("{}/retention", acme.path), panel.administrator(&acme).browser);
+    let page = format!("{}/retention", acme.path);
+    let browser = panel.administrator(&acme).browser;
     browser
         .submit(browser.open(&page).form_with("days").set("days", "30"))
         .assert_text("we delete all logs older than 30 days");

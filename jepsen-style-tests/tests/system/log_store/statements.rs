@@ -123,7 +123,8 @@ fn a_message_under_one_power_label_is_not_on_two_machines() {
     let one = Vec::from_iter(labels.split('+').map(|_| labels.split('+').next().unwrap())).join("+");
     panel.nodes.kill_all();
     for file in std::fs::read_dir(panel.nodes.data(1).join("trace")).unwrap().map(|it| it.unwrap().path()) {
-        let (mut bytes, mut at) = (std::fs::read(&file).unwrap(), 0);
+        let mut bytes = std::fs::read(&file).unwrap();
+        let mut at = 0;
         while bytes[at..].starts_with(b"\xffHJ1") {
             let end = at + 25 + length_at(&bytes, at + 8);
             replace(&mut bytes[at..end], labels, &one);
@@ -147,7 +148,9 @@ fn an_audit_log_that_was_altered_in_a_backup_is_broken() {
         assert!(nodes.insist(command).status.success(), "{command:?}");
     }
     assert_has(&answer(&evidence_of_service(&nodes), "Audit log"), &["measured", "unbroken"]);
-    let (mut bytes, mut at, mut last) = (std::fs::read(&file).unwrap(), 16, vec![0; 32]);
+    let mut bytes = std::fs::read(&file).unwrap();
+    let mut at = 16;
+    let mut last = vec![0; 32];
     assert!(replace(&mut bytes, "arson", "drill"));
     while at < bytes.len() {
         let end = at + 8 + length_at(&bytes, at);

@@ -73,7 +73,8 @@ fn a_node_moves_and_is_relabelled_under_its_id() {
     let mut nodes = Nodes::start_all(customer.address());
     let status = nodes.wait_healthy();
     let leader = nodes.wait_leader();
-    let (moved, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let moved = leader % 3 + 1;
+    let third = (leader + 1) % 3 + 1;
     let field = |id: u64, path| status["nodes"][id as usize - 1].pointer(path).unwrap().as_str().unwrap();
     let address = format!("127.0.0.9:{}", free_port());
     let update = format!("cluster update {moved} --address {address}");

@@ -93,7 +93,8 @@ fn p1_the_runbook_replaces_a_node_as_it_stands() {
     let mut nodes = Nodes::prepare_at(BASE_PORT, |_, text| text + "\n[dns]\nservers = [\"127.0.0.1:1\"]\n");
     // The operator keeps the files as `init` wrote them.
     let machines = nodes.dir().join("machines");
-    let (operator, new) = (machines.join("operator"), machines.join("127.0.0.4"));
+    let operator = machines.join("operator");
+    let new = machines.join("127.0.0.4");
     [operator.join("pki"), new.clone()].iter().for_each(|dir| fs::create_dir_all(dir).unwrap());
     for file in ["node-1.toml", "pki/ca.crt", "pki/ca.key", "pki/operator.pem"] {
         fs::copy(nodes.dir().join(file), operator.join(file)).unwrap();

@@ -10,7 +10,8 @@ const NEW_PASSWORD: &str = " größere Straße 7 ";
 fn sessions_end_on_all_nodes_at_once() {
     let panel = Panel::start();
     let in_two_browsers = |name: &str| -> (Person, Browser) {
-        let (person, other) = (panel.staff(name, &["--superuser"]), panel.browser().on(2));
+        let person = panel.staff(name, &["--superuser"]);
+        let other = panel.browser().on(2);
         person.log_in(&other);
         assert!(is_logged_in(&other));
         (person, other)

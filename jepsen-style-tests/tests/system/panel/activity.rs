@@ -41,7 +41,8 @@ fn the_name_of_a_marked_key_stays_with_marked_staff() {
 fn routine_edits_are_kept_apart_from_changes_to_relay_people_and_keys() {
     let panel = Panel::start();
     let tenant = panel.customer("Harbour Clinic", "clinic.example");
-    let (api, domain) = (panel.api(), &tenant.domain_path);
+    let api = panel.api();
+    let domain = &tenant.domain_path;
     super::relay::set(&panel, &tenant, &super::relay::server(&panel), "opportunistic").assert_ok();
     api.put(&format!("{domain}/mailboxes"), json!({ "addresses": ["ann"] })).assert_ok();
     api.post(&format!("{domain}/route/test-mail"), json!({ "to": "ann" })).assert_ok();
@@ -55,7 +56,8 @@ fn routine_edits_are_kept_apart_from_changes_to_relay_people_and_keys() {
         ["access", "domains", "mailboxes"].map(verbs),
         ["Invited Set Proved Created", "Sent", "Changed Added"]
     );
-    let (browser, activity) = (&panel.superuser().browser, format!("{}/activity", tenant.path));
+    let browser = &panel.superuser().browser;
+    let activity = format!("{}/activity", tenant.path);
     assert_eq!(
         api.get(&activity).json()["reach"][0],
         json!({ "topic": "access", "entries_max": 2000, "complete_since": null })
@@ -68,7 +70,8 @@ fn routine_edits_are_kept_apart_from_changes_to_relay_people_and_keys() {
 
 /// Reads all pages of a customer's activity.
 fn entries(api: &Api, tenant: &Tenant, query: &str) -> Vec<Value> {
-    let (mut all, mut after) = (Vec::new(), Some(String::new()));
+    let mut all = Vec::new();
+    let mut after = Some(String::new());
     while let Some(cursor) = after {
         let page = api.get(&format!("{}/activity?{query}&after={cursor}", tenant.path)).assert_ok().json();
         all.extend_from_slice(page["items"].as_array().unwrap());
@@ -80,7 +83,8 @@ fn entries(api: &Api, tenant: &Tenant, query: &str) -> Vec<Value> {
 fn support_is_seen_and_needs_consent(panel: &Panel, tenant: &Tenant, admin: &Person) {
     let support = panel.staff("support", &["--support", "--us-person"]).browser;
     let unmarked = panel.staff("unmarked", &["--support"]).browser;
-    let (settings, activity) = (format!("{}/settings", tenant.path), format!("{}/activity", tenant.path));
+    let settings = format!("{}/settings", tenant.path);
+    let activity = format!("{}/activity", tenant.path);
     for node in 1..=3 {
         support.on(node).open(&settings).assert_ok();
     }

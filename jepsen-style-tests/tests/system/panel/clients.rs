@@ -46,7 +46,8 @@ fn haproxy_checks_health_with_either_proxy_header() {
     // AWS names no client but sends addresses and padding, which may hold line ends.
     let padded = [b"\r\n\r\n\0\r\nQUIT\n\x20\x11\x02\x58".as_slice(), &[b'\n'; 600]].concat();
     let request = format!("GET /live HTTP/1.1\r\nUser-Agent: {}\r\n\r\n", "x".repeat(3000));
-    let (mut stream, mut answer) = (TcpStream::connect(&health).unwrap(), String::new());
+    let mut stream = TcpStream::connect(&health).unwrap();
+    let mut answer = String::new();
     stream.set_nodelay(true).unwrap();
     padded.chunks(7).chain([request.as_bytes()]).for_each(|part| stream.write_all(part).unwrap());
     stream.read_to_string(&mut answer).unwrap();
@@ -90,7 +91,8 @@ fn python_gets_tls_and_the_answer_to_a_refused_upload() {
 #[test]
 fn chromium_reloads_pages_behind_a_proxy_that_hides_referrers() {
     let Some((haproxy, chromium)) = program("haproxy").zip(Chromium::find()) else { return };
-    let (mut panel, port) = (Panel::start(), free_port());
+    let mut panel = Panel::start();
+    let port = free_port();
     let read = |file: &str| std::fs::read_to_string(panel.nodes.dir().join(file)).unwrap();
     std::fs::write(panel.nodes.dir().join("proxy.pem"), read("pki/node-1.crt") + &read("pki/node-1.key"))
         .unwrap();

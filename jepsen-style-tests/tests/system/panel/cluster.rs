@@ -38,7 +38,8 @@ fn staff_see_what_waits_for_their_customers_on_any_node() {
     panel.restricted_customer("Aerospace", "aerospace.example");
     let claim = panel.unproven_customer("Claimant", "aerospace.example", false);
     let support = panel.staff("support", &["--superuser"]);
-    let (marked, unmarked) = (panel.api(), panel.key(&support, &[]));
+    let marked = panel.api();
+    let unmarked = panel.key(&support, &[]);
     let servers = ["clinic.example", "aerospace.example"].map(|domain| {
         let server = Customer::start();
         panel.nodes.route(domain, server.address());
@@ -59,8 +60,8 @@ fn staff_see_what_waits_for_their_customers_on_any_node() {
 
     send(&panel, &["a@clinic.example", "b@clinic.example", "d@aerospace.example"]);
     page_with(&support.browser, "Mail is accepted, but not delivered", "The server cannot be reached");
-    let (own, hidden) =
-        (json!(["clinic.example", 2, "unreachable"]), json!(["aerospace.example", 4, "unreachable"]));
+    let own = json!(["clinic.example", 2, "unreachable"]);
+    let hidden = json!(["aerospace.example", 4, "unreachable"]);
     for node in 1..=3 {
         assert_eq!(waiting(&unmarked.on(node).get("/cluster").json()["mail"]), json!([own]));
         assert_eq!(waiting(&marked.on(node).get("/cluster").json()["mail"]), json!([hidden, own]));

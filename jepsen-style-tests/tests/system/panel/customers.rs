@@ -40,7 +40,8 @@ fn one_form_creates_all_or_nothing(panel: &Panel) {
     let created = root.submit(form.clone()).assert_text(NAME);
     root.on(2).submit(form).assert_status(409).assert_text("already exists");
     assert!(!created.has_foreign_script());
-    let (link, mail) = (created.text_of("invitation-link"), panel.wait_mail("first@people.example", 0));
+    let link = created.text_of("invitation-link");
+    let mail = panel.wait_mail("first@people.example", 0);
     assert!(mail.link() == link && mail.body.contains(NAME), "{mail:?}");
     assert!(!panel.logs().contains(link.rsplit('/').next().unwrap()));
     let path = created.link("Open the customer");
@@ -69,7 +70,8 @@ fn the_list_has_pages_and_a_search(panel: &Panel) {
 
 fn the_second_editor_is_asked_again(panel: &Panel) {
     let tenant = panel.unproven_customer("Old name", "rename.example", false);
-    let (admin, api) = (panel.administrator(&tenant).browser.on(2), panel.api());
+    let admin = panel.administrator(&tenant).browser.on(2);
+    let api = panel.api();
     let form = admin.open(&format!("{}/settings", tenant.path)).form("Save").set("name", "Second name");
     let rename = Request::new("PATCH", &tenant.path).json(&json!({ "name": "First name" }));
     api.send(rename.clone()).assert_status(428);
@@ -117,7 +119,8 @@ fn assert_is_dead(panel: &Panel, invitation: &str) {
 
 fn removal_ends_sessions_keys_and_invitations(panel: &Panel) {
     let tenant = panel.customer("Leaving", "leaving.example");
-    let (admin, root) = (panel.administrator(&tenant), &panel.superuser().browser);
+    let admin = panel.administrator(&tenant);
+    let root = &panel.superuser().browser;
     let key = panel.key(&admin, &[]);
     let invitation = panel.invite(&tenant.path, "second", "customer_admin", &[]).string("/link");
     let question = root.click(&root.open(&format!("{}/settings", tenant.path)), "Remove customer");

@@ -46,8 +46,10 @@ fn visit(scanners: Option<std::path::PathBuf>) {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let (log, jar) = (dir.path().join("output"), dir.path().join("cookies"));
-    let (file, mut command) = (std::fs::File::create(&log).unwrap(), Command::new(binary()));
+    let log = dir.path().join("output");
+    let jar = dir.path().join("cookies");
+    let file = std::fs::File::create(&log).unwrap();
+    let mut command = Command::new(binary());
     command.args(["demo", "--messages", "30", "--keep-running", "--json"]).env("TMPDIR", dir.path());
     if let Some(scanners) = &scanners {
         command.env("PATH", format!("{}:{}", scanners.display(), std::env::var("PATH").unwrap()));
@@ -62,7 +64,8 @@ fn visit(scanners: Option<std::path::PathBuf>) {
         tour.is_object()
     });
     let text = |pointer: &str| tour.pointer(pointer).unwrap().as_str().unwrap();
-    let (panel, files) = (text("/panels/1"), std::path::Path::new(text("/config")).parent().unwrap());
+    let panel = text("/panels/1");
+    let files = std::path::Path::new(text("/config")).parent().unwrap();
     // Verifies the certificates that `init` wrote.
     let curl = |arguments: &[&str]| {
         let mut curl = Command::new("curl");

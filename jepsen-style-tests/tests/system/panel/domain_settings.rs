@@ -23,7 +23,8 @@ fn run(panel: &Panel, arguments: &[&str]) -> (Option<i32>, String) {
 fn an_operator_sets_the_subaddress_delimiter_by_option_and_by_file() {
     let mut panel = Panel::start();
     let path = panel.nodes.dir().join("cluster.toml");
-    let (file, to) = (path.display().to_string(), panel.server.address().to_string());
+    let file = path.display().to_string();
+    let to = panel.server.address().to_string();
     let route = format!("[routes.\"o.example\"]\nto = [\"{to}\"]\n");
     let apply = |panel: &Panel, line: &str| {
         std::fs::write(&path, format!("{route}{line}\n[mailboxes]\n\"o.example\" = [\"ann\"]\n")).unwrap();
@@ -53,8 +54,11 @@ fn an_operator_sets_the_subaddress_delimiter_by_option_and_by_file() {
 fn a_customer_sets_the_subaddress_delimiter_by_api_and_in_the_panel() {
     let panel = Panel::start();
     let tenant = panel.customer("Harbour Clinic", "d.example");
-    let (api, admin, path) = (panel.api(), panel.administrator(&tenant).browser, &tenant.domain_path);
-    let (hyphen, settings) = (json!({ "subaddress_delimiter": "-" }), format!("{path}/settings"));
+    let api = panel.api();
+    let admin = panel.administrator(&tenant).browser;
+    let path = &tenant.domain_path;
+    let hyphen = json!({ "subaddress_delimiter": "-" });
+    let settings = format!("{path}/settings");
     api.patch(path, hyphen.clone()).assert_status(409).assert_text("relay first");
     assert!(!admin.open(&settings).form("Save").has("subaddress_delimiter"));
 

@@ -85,12 +85,14 @@ impl World {
     /// Waits for `state` with `waiting` recipients, and holds every page and node against it.
     #[track_caller]
     fn expect(&self, state: &str, waiting: u64, words: &str) {
-        let (api, mut status) = (self.panel.api(), Value::Null);
+        let api = self.panel.api();
+        let mut status = Value::Null;
         wait_for(&format!("{state} with {waiting} waiting and `{words}`"), PATIENCE, || {
             status = api.get(&self.path("")).json()["status"].take();
             status["state"] == state && status["waiting"] == waiting && status.to_string().contains(words)
         });
-        let (label, domains) = (status["label"].as_str().unwrap(), format!("{}/domains", self.acme.path));
+        let label = status["label"].as_str().unwrap();
+        let domains = format!("{}/domains", self.acme.path);
         for (node, path, pointer) in [
             (2, self.path("/route"), "/status/label"),
             (3, self.path("/checks"), "/domain/status/label"),
@@ -114,7 +116,8 @@ impl World {
 #[test]
 fn every_page_and_node_shows_what_last_happened_to_the_mail() {
     let world = World::start("250ms");
-    let (panel, server) = (&world.panel, &world.panel.server);
+    let panel = &world.panel;
+    let server = &world.panel.server;
     world.expect("setup", 0, "has not been checked");
     world.check();
     world.expect("ok", 0, "accepts a recipient");
@@ -145,7 +148,8 @@ fn every_page_and_node_shows_what_last_happened_to_the_mail() {
 #[test]
 fn mail_waits_for_a_server_that_refuses_addresses_that_it_took() {
     let world = World::start("250ms");
-    let (panel, server) = (&world.panel, &world.panel.server);
+    let panel = &world.panel;
+    let server = &world.panel.server;
     lead(panel, 1);
     world.send(&["ann"]);
     world.expect("ok", 0, "takes your mail");
@@ -186,7 +190,8 @@ fn mail_waits_for_a_server_that_refuses_addresses_that_it_took() {
 #[test]
 fn a_repair_amid_a_transaction_or_its_probe_bounces_nothing() {
     let world = World::start("250ms");
-    let (panel, server) = (&world.panel, &world.panel.server);
+    let panel = &world.panel;
+    let server = &world.panel.server;
     world.send(&["ann"]);
     world.expect("ok", 0, "takes your mail");
     let steps = ["RCPT", "MAIL"].into_iter().flat_map(|command| (1..=2).map(move |step| (command, step)));
@@ -227,7 +232,8 @@ fn a_repair_amid_a_transaction_or_its_probe_bounces_nothing() {
 fn a_refusing_server_raises_an_alarm_for_customers_and_for_routes_that_ask() {
     let Some(curl) = program("curl") else { return };
     let world = World::start("250ms");
-    let (nodes, server) = (&world.panel.nodes, &world.other);
+    let nodes = &world.panel.nodes;
+    let server = &world.other;
     nodes.wait_level(13);
     nodes.route("plain.example", server.address());
     nodes.route(".asks.example", server.address());
@@ -257,7 +263,8 @@ fn a_refusing_server_raises_an_alarm_for_customers_and_for_routes_that_ask() {
 #[test]
 fn a_relay_that_refuses_is_saved_only_when_confirmed_while_mail_waits() {
     let world = World::start("250ms");
-    let (panel, route) = (&world.panel, world.path("/route"));
+    let panel = &world.panel;
+    let route = world.path("/route");
     let refusing = world.other.address().replace("127.0.0.1", "relay.example");
     world.other.set_refusal("RCPT", Some(DENIED));
     world.send(&["ann"]);
@@ -296,7 +303,8 @@ fn a_relay_that_refuses_is_saved_only_when_confirmed_while_mail_waits() {
 #[test]
 fn a_good_check_or_a_test_mail_releases_the_waiting_mail() {
     let world = World::start("1h");
-    let (panel, server) = (&world.panel, &world.panel.server);
+    let panel = &world.panel;
+    let server = &world.panel.server;
     lead(panel, 1);
     let by_check = || drop(panel.api().on(2).post(&world.path("/route/check"), Value::Null).assert_ok());
     let by_test_mail =

@@ -47,7 +47,8 @@ fn domains_are_claimed_proven_assigned_and_removed() {
 
 fn claims_take_what_people_type(panel: &Panel) {
     let tenant = panel.customer("Bookshop", "shop.example");
-    let (admin, list) = (panel.administrator(&tenant).browser, format!("{}/domains", tenant.path));
+    let admin = panel.administrator(&tenant).browser;
+    let list = format!("{}/domains", tenant.path);
     assert_eq!(admin.open(&tenant.path).path, tenant.domain_path);
     let add = |typed| admin.submit(admin.open(&list).form("Add domain").set("name", typed));
     for (typed, name) in [
@@ -74,8 +75,8 @@ fn claims_take_what_people_type(panel: &Panel) {
 }
 
 fn a_failed_proof_says_what_was_found(panel: &Panel) {
-    let (path, name) =
-        (panel.unproven_customer("Lab", "lab.example", false).domain_path, "_holdfast.lab.example");
+    let path = panel.unproven_customer("Lab", "lab.example", false).domain_path;
+    let name = "_holdfast.lab.example";
     let value = panel.api().get(&path).string("/proof_record/value");
     let prove = || panel.api().post(&format!("{path}/proof"), Value::Null);
     prove().assert_status(409).assert_text("no TXT record");
@@ -151,8 +152,10 @@ fn a_held_domain_needs_an_assignment(panel: &Panel) {
 }
 
 fn removal_loses_and_misdirects_no_mail(panel: &Panel) {
-    let (api, tenant) = (panel.api(), panel.customer("Leaving", "leaving.example"));
-    let (path, admin) = (&tenant.domain_path, panel.administrator(&tenant).browser);
+    let api = panel.api();
+    let tenant = panel.customer("Leaving", "leaving.example");
+    let path = &tenant.domain_path;
+    let admin = panel.administrator(&tenant).browser;
     api.put(&format!("{path}/mailboxes"), json!({ "addresses": ["early", "late"] })).assert_ok();
     panel.nodes.route(&tenant.domain, &format!("127.0.0.1:{}", free_port()));
     finish_mail(wait_rcpt(panel, "early@leaving.example", 250));
@@ -194,7 +197,8 @@ fn removal_loses_and_misdirects_no_mail(panel: &Panel) {
 fn a_proof_is_read_at_the_zones_own_server_if_the_guard_allows_it() {
     let Some(()) = root() else { return };
     let [high, low] = free_port().to_be_bytes();
-    let (allowed, inner) = (format!("127.{high}.{low}.53"), format!("127.{high}.{low}.54"));
+    let allowed = format!("127.{high}.{low}.53");
+    let inner = format!("127.{high}.{low}.54");
     if std::net::UdpSocket::bind((allowed.as_str(), 53)).is_err() {
         return skip("port 53 on loopback");
     }

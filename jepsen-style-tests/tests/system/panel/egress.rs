@@ -132,7 +132,8 @@ fn postfix_and_nftables_admit_our_addresses_alone() {
     let clients =
         [("127.0.1.2", true), ("127.0.1.9", false), ("2001:db8::3", true), ("2001:db8::3:9", false)];
 
-    let (create, restrict) = (lines("New-Inbound"), lines("Set-Inbound"));
+    let create = lines("New-Inbound");
+    let restrict = lines("Set-Inbound");
     assert!(create.contains("-EFSkipLastIP $true") && !create.contains("-Restrict"), "{create}");
     assert!(restrict.contains("-RestrictDomainsToIPAddresses $true"), "{restrict}");
     assert_eq!(panel.api_with("").get("/egress").json()["max_message_bytes"], 50 << 20);
@@ -148,7 +149,8 @@ fn postfix_and_nftables_admit_our_addresses_alone() {
         return;
     };
     for (from, is_ours) in clients {
-        let (mut stream, mut reply) = (connect("127.0.0.1", 2525).unwrap(), [0; 512]);
+        let mut stream = connect("127.0.0.1", 2525).unwrap();
+        let mut reply = [0; 512];
         let xclient = format!("XCLIENT ADDR={}{from}\r\n", if from.contains(':') { "IPV6:" } else { "" });
         let largest = format!("MAIL FROM:<> SIZE={}\r\n", (50 << 20) + 2000);
         for line in ["", &xclient, "HELO a.example\r\n", &largest, "RCPT TO:<a@clinic.example>\r\n"] {

@@ -108,7 +108,8 @@ fn the_log_has_directions_and_its_csv_no_formula() {
 fn a_reader_learns_of_a_restore() {
     let mut panel = Panel::start();
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
-    let (mut reader, dir) = (Reader::new(panel.api(), &acme, ""), tempfile::tempdir().unwrap());
+    let mut reader = Reader::new(panel.api(), &acme, "");
+    let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("backup").display().to_string();
     assert!(panel.nodes.insist(&["backup", &file]).status.success());
     assert_eq!(reader.read(1).count("kind", "gap"), 0);

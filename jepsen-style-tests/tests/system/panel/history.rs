@@ -19,7 +19,8 @@ fn activity_and_usage_read_the_same_once_they_are_packed_and_after_a_restart() {
     let mut panel = Panel::start();
     restart_with_clocks(&mut panel, library);
     panel.nodes.wait_level(PARTITIONS_LEVEL);
-    let (acme, api) = (panel.relayed_customer("Acme", "acme.example", &["ann"]), panel.api().clone());
+    let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
+    let api = panel.api().clone();
     for n in 0..60 {
         api.post(&format!("{}/mailboxes", acme.domain_path), json!({ "addresses": [format!("p{n}")] }))
             .assert_ok();
@@ -34,7 +35,8 @@ fn activity_and_usage_read_the_same_once_they_are_packed_and_after_a_restart() {
     };
     wait_for("the count", PATIENCE, || oldest_month() == 1);
     let changes = || api.get(&format!("{}/activity?kind=change&limit=50", acme.path)).assert_ok().json();
-    let (before, bytes) = (changes(), history_bytes(&panel));
+    let before = changes();
+    let bytes = history_bytes(&panel);
     assert_eq!(before["items"].as_array().unwrap().len(), 50);
 
     set_clocks(&panel, 32 * 24);

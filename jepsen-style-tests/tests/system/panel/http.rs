@@ -29,7 +29,8 @@ fn forged_and_malformed_requests_are_refused() {
 }
 
 fn forged_forms_change_nothing(panel: &Panel, acme: &Tenant) {
-    let (browser, stranger) = (&panel.superuser().browser, panel.browser());
+    let browser = &panel.superuser().browser;
+    let stranger = panel.browser();
     let path = format!("{}/settings", acme.path);
     let form = browser.open(&path).form_with("name").set("name", "Renamed");
     let login = stranger.open("/login").form_with("password");
@@ -58,7 +59,8 @@ fn forged_forms_change_nothing(panel: &Panel, acme: &Tenant) {
 }
 
 fn every_form_needs_origin_and_token(panel: &Panel) {
-    let (browser, routes) = (panel.superuser().browser.on(3), panel.browser().open("/routes.txt").body);
+    let browser = panel.superuser().browser.on(3);
+    let routes = panel.browser().open("/routes.txt").body;
     let form = browser.open("/customers/new").form_with("name");
     let token = format!("form_token={}", form.value("form_token").unwrap());
     let paths = routes.lines().filter_map(|line| line.strip_prefix("POST "));
@@ -143,7 +145,8 @@ fn slow_and_greedy_clients_are_dropped() {
     (1..=3).for_each(|node| wait_health(&endpoint(&panel, node, "127.0.9.9"), 200));
     let post =
         format!("POST /login HTTP/1.1\r\nHost: {HOST}\r\nOrigin: {ORIGIN}\r\nContent-Length: 999\r\n\r\n");
-    let (first, address) = (&panel.endpoint, panel.endpoint.address(1));
+    let first = &panel.endpoint;
+    let address = panel.endpoint.address(1);
     std::thread::scope(|scope| {
         scope.spawn(|| assert_eq!(answer_to(tcp(address), ""), ""));
         scope.spawn(|| assert_eq!(answer_to(tcp(address), "\x16\x03"), ""));
@@ -179,8 +182,8 @@ fn connections_are_bounded(panel: &Panel) {
 fn a_load_balancer_names_the_client(panel: &Panel) {
     let through_balancer = |node, header: &'static str, path| {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (front, back) =
-            (Endpoint::new(vec![listener.local_addr().unwrap()]), tcp(panel.endpoint.address(node)));
+        let front = Endpoint::new(vec![listener.local_addr().unwrap()]);
+        let back = tcp(panel.endpoint.address(node));
         std::thread::spawn(move || {
             let client = listener.accept().unwrap().0;
             (&back).write_all(header.as_bytes()).unwrap();
@@ -235,7 +238,8 @@ fn the_panel_follows_renewed_and_reloaded_certificates() {
 
 fn endpoint(panel: &Panel, node: u64, source: &str) -> Endpoint {
     let mut endpoint = panel.endpoint.clone();
-    (endpoint.node, endpoint.source) = (node, source.parse().unwrap());
+    endpoint.node = node;
+    endpoint.source = source.parse().unwrap();
     endpoint
 }
 

@@ -21,7 +21,8 @@ pub(super) fn send(panel: &Panel, node: u64, to: &str) -> Result<String, String>
 /// Waits until a search returns just these recipients with their outcomes, in any order. Returns the page.
 #[track_caller]
 pub(super) fn wait_lines(api: &Api, tenant: &Tenant, query: &str, expected: &[&str]) -> Value {
-    let (mut page, mut before) = (Value::Null, Vec::new());
+    let mut page = Value::Null;
+    let mut before = Vec::new();
     wait_for(&format!("{query}: {expected:?}"), PATIENCE, || {
         page = api.get(&format!("{}/logs?{query}", tenant.path)).assert_ok().json();
         let line = |it: &Value| format!("{} {}", it["to"].as_str().unwrap(), it["outcome"].as_str().unwrap());
@@ -53,7 +54,8 @@ fn a_customer_finds_messages_and_refusals_and_nothing_of_another() {
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann", "bounce"]);
     let other = panel.relayed_customer("Other", "other.example", &["secret"]);
     let person = panel.administrator(&acme);
-    let (api, browser) = (panel.key(&person, &["logs_view"]).on(3), person.browser);
+    let api = panel.key(&person, &["logs_view"]).on(3);
+    let browser = person.browser;
     let shared = send(&panel, 1, "ann@acme.example, secret@other.example").unwrap();
     let foreign = send(&panel, 2, "secret@other.example").unwrap();
     panel.stranger(2).send_as("billing@shop.example", "bounce@acme.example").unwrap();
@@ -164,7 +166,8 @@ fn a_mailbox_user_sees_only_their_own_mail_with_its_judgement() {
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann", "bob"]);
     panel.api().patch(&acme.domain_path, json!({ "mailbox_login": true })).assert_ok();
     panel.turn_filter_on(&acme);
-    let (browser, log) = (panel.mailbox_user("ann@acme.example"), format!("{}/logs", acme.path));
+    let browser = panel.mailbox_user("ann@acme.example");
+    let log = format!("{}/logs", acme.path);
     let held = panel.quarantine("ann@acme.example, bob@acme.example", "Offer").replace("-0", "");
     let of_bob = send(&panel, 1, "bob@acme.example").unwrap();
     let lines =
@@ -201,7 +204,8 @@ fn outgoing_mail_is_in_the_log_of_its_sender() {
 #[test]
 fn the_next_owner_of_a_domain_sees_nothing_of_its_past() {
     let panel = Panel::start();
-    let (first, api) = (panel.relayed_customer("First", "acme.example", &["ann"]), panel.api());
+    let first = panel.relayed_customer("First", "acme.example", &["ann"]);
+    let api = panel.api();
     let id = send(&panel, 1, "ann@acme.example").unwrap();
     send(&panel, 1, "typo@acme.example").unwrap_err();
     let past = ["ann@acme.example delivered", "typo@acme.example refused"];
@@ -220,17 +224,20 @@ fn the_next_owner_of_a_domain_sees_nothing_of_its_past() {
 #[test]
 fn pages_have_each_line_once_and_a_node_that_is_away_is_named() {
     let mut panel = Panel::start();
-    let (acme, api) = (panel.relayed_customer("Acme", "acme.example", &["ann"]), panel.api().clone());
+    let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
+    let api = panel.api().clone();
     let mut sent = Vec::new();
     for n in 0..45 {
-        let (node, typo) = (n % 3 + 1, format!("typo{n}@acme.example"));
+        let node = n % 3 + 1;
+        let typo = format!("typo{n}@acme.example");
         sent.push(send(&panel, node, "ann@acme.example").unwrap());
         sent.extend(send(&panel, node, &typo).err().map(|_| typo));
     }
     panel.nodes.wait_drained(PATIENCE);
     sent.sort();
     wait_for("all lines, each once", PATIENCE, || {
-        let (mut found, mut after) = (Vec::new(), Some(String::new()));
+        let mut found = Vec::new();
+        let mut after = Some(String::new());
         while let Some(cursor) = after {
             let page = api.get(&format!("{}/logs?limit=7{cursor}", acme.path)).assert_ok().json();
             let items = page["items"].as_array().unwrap().iter();
@@ -261,7 +268,8 @@ fn pages_have_each_line_once_and_a_node_that_is_away_is_named() {
 fn addresses_and_replies_stay_text() {
     let panel = Panel::start();
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
-    let (sly, browser) = (r#""<b>\"x\" to=<a@b.example>,"@far.example"#, panel.administrator(&acme).browser);
+    let sly = r#""<b>\"x\" to=<a@b.example>,"@far.example"#;
+    let browser = panel.administrator(&acme).browser;
     panel.server.set_refusal("RCPT", Some("450 4.2.0 <script>alert(1)</script>\t\"full\" (soon)"));
     let id = panel.stranger(1).send(sly, "ann@acme.example", &letter("ann@acme.example", "A", "B")).unwrap();
     panel.stranger(1).send_as(sly, r#""<i>'y'"@acme.example"#).unwrap_err();
@@ -304,7 +312,8 @@ fn a_flood_of_refusals_evicts_no_message() {
 fn the_log_the_counts_and_the_waiting_mail_cover_all_datacenters() {
     let mut fleet = Fleet::start_with(Setup::new(&["la", "lv", "ny"]).with_panel());
     let acme = fleet.panel().relayed_customer("Acme", "acme.example", &["ann", "bob"]);
-    let (api, away) = (fleet.panel().api().clone(), fleet.panel().api().on(fleet.number("lv", 2)));
+    let api = fleet.panel().api().clone();
+    let away = fleet.panel().api().on(fleet.number("lv", 2));
     fleet.wait_takes("lv", "bob@acme.example");
     std::thread::sleep(std::time::Duration::from_millis(300));
     fleet.panel().nodes.wait_drained(PATIENCE);

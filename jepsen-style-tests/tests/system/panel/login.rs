@@ -28,7 +28,8 @@ fn staff_get_in_by_invitation_password_and_code() {
 #[test]
 fn the_codes_of_oathtool_are_accepted() {
     let Some(oathtool) = program("oathtool") else { return };
-    let (panel, address) = (Panel::start(), "oncall@people.example");
+    let panel = Panel::start();
+    let address = "oncall@people.example";
     let browser = panel.browser();
     let page = browser.open(&panel.invite_staff(address, &["--support"]));
     let output = Command::new(oathtool).args(["--totp", "-b", "-w1", &page.text_of("totp-key")]).output();
@@ -40,7 +41,8 @@ fn the_codes_of_oathtool_are_accepted() {
 }
 
 fn an_invitation_survives_mistakes_and_works_once(panel: &Panel) {
-    let (link, browser) = (panel.invite_staff("First@People.example", &["--support"]), panel.browser());
+    let link = panel.invite_staff("First@People.example", &["--support"]);
+    let browser = panel.browser();
     let scanner = panel.browser().on(2).open(&link).assert_ok();
     let mut page = browser.open(&link).assert_text("first@people.example");
     assert_ne!(page.text_of("totp-key"), scanner.text_of("totp-key"), "the link reveals the second factor");
@@ -66,7 +68,8 @@ fn an_invitation_survives_mistakes_and_works_once(panel: &Panel) {
 
 fn a_code_works_once_on_all_nodes(panel: &Panel) {
     let person = panel.staff("racer", &["--support"]);
-    let (address, code) = (&person.address, &person.totp.next_code());
+    let address = &person.address;
+    let code = &person.totp.next_code();
     let mut statuses = std::thread::scope(|scope| {
         let browsers = [1, 2, 3].map(|node| panel.browser().on(node));
         let logins =
@@ -81,9 +84,10 @@ fn a_code_works_once_on_all_nodes(panel: &Panel) {
 }
 
 fn guessing_slows_one_name_and_network(panel: &Panel) {
-    let (victim, colleague) =
-        (panel.staff("victim", &["--support"]), panel.staff("colleague", &["--support"]));
-    let (guesser, code) = (panel.browser().from("127.0.9.1"), victim.totp.next_code());
+    let victim = panel.staff("victim", &["--support"]);
+    let colleague = panel.staff("colleague", &["--support"]);
+    let guesser = panel.browser().from("127.0.9.1");
+    let code = victim.totp.next_code();
     let refusal = |address: &str, password, code| {
         log_in(&guesser, address, password, code).assert_status(422).body.replace(address, "ADDRESS")
     };
@@ -107,7 +111,8 @@ fn guessing_slows_one_name_and_network(panel: &Panel) {
 }
 
 fn the_command_lets_the_last_superuser_back_in(panel: &Panel) {
-    let (root, key) = (panel.superuser(), panel.api());
+    let root = panel.superuser();
+    let key = panel.api();
     for (arguments, status, fault) in [
         (&["root@people.example", "--support"][..], 1, "is the last superuser"),
         (&["a@people.example\r\nBcc: b@people.example", "--support"], 1, "is not an address"),

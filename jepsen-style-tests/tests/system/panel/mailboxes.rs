@@ -21,7 +21,8 @@ impl Lists {
         let panel = Panel::start();
         let tenant = panel.customer("Harbour Clinic", "d.example");
         panel.nodes.route("d.example", panel.server.address());
-        let (api, admin) = (panel.api().clone(), panel.administrator(&tenant).browser);
+        let api = panel.api().clone();
+        let admin = panel.administrator(&tenant).browser;
         Lists { panel, api, admin, path: format!("{}/mailboxes", tenant.domain_path) }
     }
 
@@ -109,7 +110,8 @@ fn command_line_api_and_panel_read_a_file_alike() {
         ("valiases", "text/csv", "lists forwarders"),
         ("names", "text/plain", "without a domain"),
     ] {
-        let (path, file) = (dir.join(name).display().to_string(), std::fs::read(dir.join(name)).unwrap());
+        let path = dir.join(name).display().to_string();
+        let file = std::fs::read(dir.join(name)).unwrap();
         let plan = put(media_type, &file).assert_text(note).json();
         assert_eq!(plan["added"], json!(["a@d.example", "b@d.example", "c@d.example"]), "{name}");
         assert_eq!(plan["notes"] == json!([]), note.is_empty(), "{plan}");
@@ -209,7 +211,8 @@ fn a_file_that_is_cut_short_is_stopped(lists: &Lists) {
 
 fn the_second_of_two_administrators_is_asked_again(lists: &Lists) {
     let Lists { api, admin, path, .. } = lists;
-    let (preview, dry_run) = (lists.upload(users(0..11)), lists.put("?dry_run=true", users(0..11)));
+    let preview = lists.upload(users(0..11));
+    let dry_run = lists.put("?dry_run=true", users(0..11));
     api.put(&format!("{path}/new@d.example"), Value::Null).assert_ok();
     api.send(lists.csv("", users(0..11))).assert_status(428);
     api.send(lists.csv("", users(0..11)).header("If-Match", &dry_run.etag())).assert_status(412);
@@ -268,12 +271,14 @@ fn odd_addresses_stay_text(lists: &Lists) {
 #[test]
 fn a_list_of_100000_mailboxes_survives_the_death_of_its_node() {
     let mut lists = Lists::start();
-    let (file, path) = (users(0..100_000), lists.path.clone());
+    let file = users(0..100_000);
+    let path = lists.path.clone();
     let form = lists.upload(&file).assert_text("To add 100,000").form("Confirm");
     let request = Request::of_form(&form).header("Cookie", &lists.admin.cookies());
     let endpoint = lists.panel.endpoint.clone();
     let first = std::thread::spawn(move || endpoint.try_send(request).is_ok());
-    (lists.api, lists.admin) = (lists.api.on(2), lists.admin.on(3));
+    lists.api = lists.api.on(2);
+    lists.admin = lists.admin.on(3);
     wait_for("the import to begin", PATIENCE, || lists.total().as_u64() > Some(0));
     lists.panel.nodes.kill(1);
     first.join().unwrap();

@@ -30,7 +30,8 @@ pub(crate) fn set_clocks(panel: &Panel, hours: i64) {
 
 /// Creates a customer with a contact, and a server of its own for that contact's mail.
 fn with_contact(panel: &Panel) -> (Tenant, Customer) {
-    let (acme, outside) = (panel.relayed_customer("Acme", "acme.example", &["ann"]), Customer::start());
+    let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
+    let outside = Customer::start();
     panel.nodes.wait_drained(PATIENCE);
     panel.nodes.route("people.example", outside.address());
     panel.api().patch(&format!("{}/notices", acme.path), json!({ "addresses": [ONCALL] })).assert_ok();
@@ -39,8 +40,8 @@ fn with_contact(panel: &Panel) -> (Tenant, Customer) {
 
 /// Returns the notices. One that a dying leader has handed off twice counts once.
 fn notices(outside: &Customer) -> Vec<Mail> {
-    let (mut seen, taken) =
-        (BTreeSet::new(), outside.taken().into_iter().filter(|it| it.recipient == "oncall"));
+    let mut seen = BTreeSet::new();
+    let taken = outside.taken().into_iter().filter(|it| it.recipient == "oncall");
     let id =
         |mail: &Mail| mail.header.lines().find(|line| line.starts_with("Message-ID")).unwrap().to_string();
     taken.map(|it| Mail::parse(&it.octets)).filter(|mail| seen.insert(id(mail))).collect()
@@ -153,7 +154,8 @@ impl Drop for Receiver {
 fn a_webhook_passes_the_guard_is_repeated_and_verifies_with_standardwebhooks() {
     let python = unpacked("standardwebhooks", "HOLDFAST_PYTHON", "python/bin/python");
     let Some((python, openssl)) = python.zip(program("openssl")) else { return };
-    let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
+    let dir = tempfile::tempdir().unwrap();
+    let port = free_port();
     let words = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout hook.key -out hook.crt \
         -subj /CN=hook -addext subjectAltName=DNS:hooks.example -addext basicConstraints=CA:FALSE";
     assert!(
@@ -163,8 +165,10 @@ fn a_webhook_passes_the_guard_is_repeated_and_verifies_with_standardwebhooks() {
         text.replace("extra_ports = [", &format!("extra_ports = [{port}, "))
             .replace("[delivery]\n", &format!("[delivery]\nca = {:?}\n", dir.path().join("hook.crt")))
     });
-    let ((acme, outside), api) = (with_contact(&panel), panel.api());
-    let (path, url) = (format!("{}/notices", acme.path), format!("https://hooks.example:{port}/in?token=1"));
+    let (acme, outside) = with_contact(&panel);
+    let api = panel.api();
+    let path = format!("{}/notices", acme.path);
+    let url = format!("https://hooks.example:{port}/in?token=1");
     let six = Vec::from_iter((0..6).map(|n| format!("p{n}@people.example")));
     panel.dns.set("hooks.example", "A", &["127.0.0.2"]);
     for (change, fault) in [
@@ -226,8 +230,8 @@ fn mail_that_is_rejected_is_told_at_once() {
 fn chromium_walks_an_outage_with_the_keyboard_at_320_px() {
     let Some(chromium) = Chromium::find() else { return };
     let mut panel = Panel::start();
-    let (acme, own) =
-        (panel.relayed_customer("Example Clinic", "clinic.example", &["reception"]), Customer::start());
+    let acme = panel.relayed_customer("Example Clinic", "clinic.example", &["reception"]);
+    let own = Customer::start();
     panel.api().patch(&acme.domain_path, json!({ "locked_down": true })).assert_ok();
     let cookies = panel.administrator(&acme).browser.cookies();
     panel.nodes.route("people.example", own.address());

@@ -15,12 +15,14 @@ use serde_json::{Value, json};
 fn the_description_and_the_reference_list_exactly_the_routes() {
     let panel = Panel::start();
     let open = |path| panel.browser().open(path).assert_ok();
-    let (description, reference) = (open("/api/v1/openapi.json").json(), open("/api").text());
-    let (mut described, mut ids) =
-        (BTreeSet::from(["GET /api/v1/openapi.json".to_string()]), BTreeSet::new());
+    let description = open("/api/v1/openapi.json").json();
+    let reference = open("/api").text();
+    let mut described = BTreeSet::from(["GET /api/v1/openapi.json".to_string()]);
+    let mut ids = BTreeSet::new();
     for (path, item) in description["paths"].as_object().unwrap() {
         for (method, operation) in item.as_object().unwrap() {
-            let (method, summary) = (method.to_uppercase(), operation["summary"].as_str().unwrap());
+            let method = method.to_uppercase();
+            let summary = operation["summary"].as_str().unwrap();
             assert!(reference.contains(&format!("{method} {summary} {path}")), "/api lacks {method} {path}");
             assert!(ids.insert(operation["operationId"].as_str().unwrap()), "{summary} is there twice");
             described.insert(format!("{method} {path}"));
@@ -36,7 +38,8 @@ fn schemathesis_gets_no_answer_that_the_description_lacks() {
     if !network::is_own() {
         return;
     }
-    let (directory, issuer) = (OddDirectory::start(), OddIssuer::start());
+    let directory = OddDirectory::start();
+    let issuer = OddIssuer::start();
     directory.set(["it@examples.example", "it@generated.example"].map(String::from).to_vec());
     let panel =
         Panel::start_with_every_feature(&|_, text| issuer.admitted_in(&with_port(&text, directory.port)));

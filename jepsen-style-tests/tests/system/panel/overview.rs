@@ -26,7 +26,9 @@ pub(super) fn wait_figure(api: &Api, domain_path: &str, pointer: &str, figure: u
 fn a_domain_that_is_set_up_opens_on_its_state_and_counts() {
     let panel = Panel::start_with_every_feature(&|_, text| text);
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann", "bounce"]);
-    let (browser, api, path) = (panel.administrator(&acme).browser, panel.api(), &acme.domain_path);
+    let browser = panel.administrator(&acme).browser;
+    let api = panel.api();
+    let path = &acme.domain_path;
     browser.open(path).assert_text("of 5 steps").assert_text("Verify that the domain");
     api.patch(path, json!({ "locked_down": true })).assert_ok();
     panel.turn_filter_on(&acme);
@@ -81,7 +83,8 @@ fn a_domain_that_is_set_up_opens_on_its_state_and_counts() {
 #[test]
 fn counts_that_wait_are_neither_lost_nor_doubled_when_all_nodes_stop() {
     let mut panel = Panel::start();
-    let (acme, api) = (panel.relayed_customer("Acme", "acme.example", &["ann"]), panel.api().clone());
+    let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
+    let api = panel.api().clone();
     panel.nodes.wait_level(PACKED_SENDERS_LEVEL);
     for round in 1..=3 {
         // The first mail shows that the node counts, and the others come just after the leader has asked.

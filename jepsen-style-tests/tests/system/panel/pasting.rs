@@ -21,7 +21,8 @@ fn input_is_taken_as_people_and_programs_write_it() {
 }
 
 fn forms_take_what_is_pasted(panel: &Panel, shop: &Tenant) {
-    let (api, browser) = (panel.api(), &panel.superuser().browser);
+    let api = panel.api();
+    let browser = &panel.superuser().browser;
     let invite = |typed: &str| {
         let form = browser.open(&format!("{}/people/new", shop.path)).form("Send invitation");
         browser.submit(form.set("address", typed).set("role", "domain_admin").with("domains", DOMAIN))
@@ -30,8 +31,8 @@ fn forms_take_what_is_pasted(panel: &Panel, shop: &Tenant) {
     invite("mailto:owner@bücher.example.").assert_text("a link to owner@bücher.example.");
     invite("A <a@people.example>, B <b@people.example>").assert_status(422).assert_text("one email address");
 
-    let (route, relay) =
-        (format!("{}/route", shop.domain_path), format!("relay.example:{}", panel.server_port()));
+    let route = format!("{}/route", shop.domain_path);
+    let relay = format!("relay.example:{}", panel.server_port());
     panel.dns.set(&format!("mail.{DOMAIN}"), "A", &["127.0.0.1"]);
     let hosts = [&relay, "HTTPS://mail.bücher.example.:8443/owa/#inbox"];
     let saved = api.put(&route, json!({ "hosts": hosts, "tls": "opportunistic" })).assert_ok();
@@ -61,7 +62,8 @@ fn searches_take_what_is_pasted(panel: &Panel, shop: &Tenant) {
     let [people, keys, domains, activity] =
         ["people", "keys", "domains", "activity"].map(|list| format!("{}/{list}", shop.path));
     let id = |list: &str, text: &str| search(list, text)[0]["id"].as_str().unwrap().to_string();
-    let (person, key) = (id(&people, "desk"), id(&keys, "sync"));
+    let person = id(&people, "desk");
+    let key = id(&keys, "sync");
     let mailboxes = format!("{}/mailboxes", shop.domain_path);
     for (list, text, found) in [
         ("/customers", "BÜCHER", 1),
@@ -90,7 +92,9 @@ fn searches_take_what_is_pasted(panel: &Panel, shop: &Tenant) {
 
 /// Follows every link but to signed receipts. Only `code` may hold an A-label, for DNS editors.
 fn no_page_shows_an_a_label(panel: &Panel, shop: &Tenant) {
-    let (browser, mut paths, mut at) = (&panel.superuser().browser, vec!["/customers".to_string()], 0);
+    let browser = &panel.superuser().browser;
+    let mut paths = vec!["/customers".to_string()];
+    let mut at = 0;
     while let Some(path) = paths.get(at).cloned() {
         at += 1;
         let page = browser.open(&path).assert_ok();
@@ -112,7 +116,8 @@ fn no_page_shows_an_a_label(panel: &Panel, shop: &Tenant) {
 }
 
 fn the_api_takes_other_spellings_and_ignores_nothing(panel: &Panel, shop: &Tenant) {
-    let (api, list) = (panel.api(), format!("{}/mailboxes", shop.domain_path));
+    let api = panel.api();
+    let list = format!("{}/mailboxes", shop.domain_path);
     for (word, applied) in [("True", false), ("TRUE", false), ("1", false), ("False", true), ("0", true)] {
         let answer = api.put(&format!("{list}/sales?dry_run={word}"), json!(null)).assert_ok();
         assert_eq!(answer.json()["applied"], applied, "{word}");
@@ -154,7 +159,8 @@ fn the_api_takes_other_spellings_and_ignores_nothing(panel: &Panel, shop: &Tenan
 }
 
 fn a_form_that_is_sent_again_changes_nothing(panel: &Panel, shop: &Tenant) {
-    let (browser, keys) = (&panel.superuser().browser, format!("{}/keys", shop.path));
+    let browser = &panel.superuser().browser;
+    let keys = format!("{}/keys", shop.path);
     let fill =
         || browser.open(&format!("{keys}/new")).form("Create key").set("name", "Twin").set("access", "all");
     let hidden = |site| Request::of_form(&fill()).header("Origin", "null").header("Sec-Fetch-Site", site);
@@ -180,7 +186,8 @@ fn a_form_that_is_sent_again_changes_nothing(panel: &Panel, shop: &Tenant) {
 }
 
 fn no_login_outlives_its_mailbox(panel: &Panel, shop: &Tenant) {
-    let (api, list) = (panel.api(), format!("{}/mailboxes", shop.domain_path));
+    let api = panel.api();
+    let list = format!("{}/mailboxes", shop.domain_path);
     let allow =
         |is_on: bool| drop(api.patch(&shop.domain_path, json!({ "mailbox_login": is_on })).assert_ok());
     let run = |words: &[&str]| assert!(panel.nodes.insist(words).status.success(), "{words:?}");
@@ -188,7 +195,8 @@ fn no_login_outlives_its_mailbox(panel: &Panel, shop: &Tenant) {
     let colleague = panel.mailbox_user("info@bücher.example");
     let comes_back = |name: &str, leave_and_return: &dyn Fn(&str)| {
         let address = format!("{name}@{DOMAIN}");
-        let (holder, mails) = (panel.mailbox_user(&address), panel.mails(&address).len());
+        let holder = panel.mailbox_user(&address);
+        let mails = panel.mails(&address).len();
         holder.submit(holder.open("/login/link").form("Send").set("address", &format!("Me <{address}>")));
         let unused = panel.wait_mail(&address, mails).link();
         leave_and_return(&address);

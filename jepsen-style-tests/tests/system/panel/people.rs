@@ -18,8 +18,8 @@ fn people_are_invited_changed_reset_and_removed() {
 }
 
 fn an_administrator_manages_a_colleague(panel: &Panel) {
-    let (acme, address) =
-        (panel.unproven_customer("Acme Clinic", "acme.example", false), "it@people.example");
+    let acme = panel.unproven_customer("Acme Clinic", "acme.example", false);
+    let address = "it@people.example";
     let admin = panel.administrator(&acme).browser;
     let form =
         admin.open(&format!("{}/people/new", acme.path)).form("Send invitation").set("address", address);
@@ -85,7 +85,8 @@ fn one_address_has_accounts_at_two_customers(panel: &Panel) {
 }
 
 fn the_last_administrator_stays(panel: &Panel) {
-    let (api, tenant) = (panel.api(), panel.unproven_customer("Pair", "pair.example", false));
+    let api = panel.api();
+    let tenant = panel.unproven_customer("Pair", "pair.example", false);
     let pair = [panel.administrator(&tenant), panel.person(&tenant, "deputy", "customer_admin", &[])];
     panel.invite(&tenant.path, "pending", "customer_admin", &[]);
     let paths = pair.each_ref().map(|person| path_of(panel, person));
@@ -98,7 +99,8 @@ fn the_last_administrator_stays(panel: &Panel) {
     });
     assert!(matches!(statuses, [204, 409] | [409, 204]), "{statuses:?}");
     let last = usize::from(statuses[0] == 204);
-    let (own, reset) = (panel.key(&pair[last], &[]), format!("{}/reset", paths[last]));
+    let own = panel.key(&pair[last], &[]);
+    let reset = format!("{}/reset", paths[last]);
     own.patch(&paths[last], json!({ "role": "domain_admin", "domains": [tenant.domain] })).assert_status(409);
     own.post(&reset, json!({})).assert_status(409).assert_text("is the last administrator");
     api.post(&reset, json!({})).assert_ok();
@@ -106,9 +108,11 @@ fn the_last_administrator_stays(panel: &Panel) {
 }
 
 fn the_mark_needs_a_marked_superuser_and_a_fresh_code(panel: &Panel) {
-    let (root, abroad) = (panel.superuser(), panel.staff("abroad", &["--superuser"]));
-    let (unmarked, root_path, code) =
-        (panel.key(&abroad, &[]), path_of(panel, root), abroad.totp.next_code());
+    let root = panel.superuser();
+    let abroad = panel.staff("abroad", &["--superuser"]);
+    let unmarked = panel.key(&abroad, &[]);
+    let root_path = path_of(panel, root);
+    let code = abroad.totp.next_code();
     let new = |us_person| json!({ "address": "oncall@people.example", "role": "support", "us_person": us_person, "code": code });
     for answer in [
         unmarked.post("/staff/people", new(true)),
@@ -122,7 +126,8 @@ fn the_mark_needs_a_marked_superuser_and_a_fresh_code(panel: &Panel) {
     panel.api().post("/staff/people", new(true)).assert_status(422);
 
     let invited = unmarked.post("/staff/people", new(false)).assert_ok();
-    let (path, code) = (format!("/staff/people/{}", invited.string("/person/id")), root.totp.next_code());
+    let path = format!("/staff/people/{}", invited.string("/person/id"));
+    let code = root.totp.next_code();
     panel.wait_mail("oncall@people.example", 0);
     let form = root.browser.open(&path).form("Save").with("us_person", "on");
     let asked = root.browser.submit(form).assert_status(422).assert_text("Confirm this with a code");

@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 use super::relay::{lead, server, set};
 
 fn new_customer(name: &str) -> Value {
-    let (domain, administrator) = (format!("{name}.example"), format!("{name}@people.example"));
+    let domain = format!("{name}.example");
+    let administrator = format!("{name}@people.example");
     json!({ "name": format!("{name} Limited"), "domain": domain, "administrator": administrator })
 }
 
@@ -35,7 +36,8 @@ fn damage(dir: &Path, text: &str) {
 #[test]
 fn p9_records_and_a_waiting_invitation_survive_repair_and_rescue() {
     let mut panel = Panel::start();
-    let (api, acme) = (panel.api().clone(), panel.customer("Acme Aerospace", "acme.example"));
+    let api = panel.api().clone();
+    let acme = panel.customer("Acme Aerospace", "acme.example");
     panel.nodes.wait_drained(PATIENCE);
     panel.server.set_down(true);
     // Node 3 is the only follower, so it has all of the change on its disk.
@@ -93,7 +95,8 @@ fn p6_on_full_disks_people_log_in_revoke_and_change_routes() {
     let panel = Panel::start_with(&|_, text| {
         text.replace("data_dir = \"data/", &format!("data_dir = \"{}/", disk.path().display()))
     });
-    let (api, acme) = (panel.api(), panel.customer("Acme", "acme.example"));
+    let api = panel.api();
+    let acme = panel.customer("Acme", "acme.example");
     let admin = panel.administrator(&acme);
     let key = panel.key(&admin, &[]);
     key.get(&acme.path).assert_ok();

@@ -18,7 +18,9 @@ fn a_recovery_code_works_once_and_lets_its_owner_change_the_second_factor() {
     let panel = Panel::start();
     let person = panel.administrator(&panel.relayed_customer("Acme", "acme.example", &["ann"]));
     person.browser.open("/account").assert_text("No recovery codes");
-    let (codes, address, phone) = (person.recovery_codes(), &person.address, panel.browser().on(2));
+    let codes = person.recovery_codes();
+    let address = &person.address;
+    let phone = panel.browser().on(2);
     assert!(codes.len() == 10 && !files_contain(panel.nodes.dir(), codes[0].as_bytes()));
     assert!(log_in(&phone, address, "not the password", &codes[0]).status >= 400);
     log_in(&phone, address, PASSWORD, &format!(" {} {} ", &codes[0][..8], &codes[0][8..])).assert_ok();
@@ -45,7 +47,8 @@ fn a_recovery_code_works_once_and_lets_its_owner_change_the_second_factor() {
 fn a_forgotten_password_takes_the_link_and_the_second_factor() {
     let panel = Panel::start();
     let person = panel.administrator(&panel.relayed_customer("Acme", "acme.example", &["ann"]));
-    let (browser, address) = (panel.browser(), &person.address);
+    let browser = panel.browser();
+    let address = &person.address;
     let form = browser.click(&browser.open("/login"), "choose a new one").form_with("address");
     let [unknown, known] =
         ["nobody@people.example", address].map(|it| browser.submit(form.clone().set("address", it)));
@@ -70,10 +73,12 @@ fn a_forgotten_password_takes_the_link_and_the_second_factor() {
 fn a_customers_key_outlasts_a_reset_of_which_the_mail_says_who_did_it() {
     let panel = Panel::start();
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
-    let (person, keys) = (panel.administrator(&acme), format!("{}/keys", acme.path));
+    let person = panel.administrator(&acme);
+    let keys = format!("{}/keys", acme.path);
     let form = person.browser.open(&format!("{keys}/new")).form_with("access").set("name", "Mailbox sync");
     let page = person.browser.submit(form.set("access", "all").set("owner", "customer"));
-    let (sync, own) = (panel.api_with(&page.text_of("api-key")).from("127.0.9.1"), panel.key(&person, &[]));
+    let sync = panel.api_with(&page.text_of("api-key")).from("127.0.9.1");
+    let own = panel.key(&person, &[]);
     let terms = json!({ "name": "Lasting", "permissions": ["domain_view"], "owner": "customer" });
     for maker in [&own, panel.api()] {
         maker.post(&keys, terms.clone()).assert_status(422);

@@ -41,7 +41,8 @@ fn send(panel: &Panel, to: &str) {
 }
 
 fn wait_deferred(panel: &Panel, to: &str, status: &str) {
-    let (to, status) = (format!("to=<{to}>"), format!("status=deferred ({status}"));
+    let to = format!("to=<{to}>");
+    let status = format!("status=deferred ({status}");
     wait_for(&format!("{to} {status}"), PATIENCE, || {
         panel.logs().lines().any(|line| line.contains(&to) && line.contains(&status))
     });
@@ -67,7 +68,8 @@ fn hosts_that_customers_name_lead_nowhere_inside() {
     run(dir.path(), "ip address add 10.77.0.1/32 dev lo");
     let inside =
         ["127.0.0.2:25", "[::1]:25", "10.77.0.1:25", "127.0.0.1:22", "127.0.0.2:443"].map(Customer::start_at);
-    let (allowed, logins) = (Customer::start_at("127.0.0.1:25"), dir.path().join("logins"));
+    let allowed = Customer::start_at("127.0.0.1:25");
+    let logins = dir.path().join("logins");
     secret(&logins, "relay.example:25 operator:password\n");
     let panel = Panel::start_with(&|id, text| {
         let text = text.replace("private_networks = [", "private_networks = [\"10.77.0.0/16\", ");
@@ -120,7 +122,8 @@ fn hosts_that_customers_name_lead_nowhere_inside() {
         set(&panel, tenant, "relay.example", "opportunistic").assert_ok();
     }
     for to in ["one@acme.example", "two@other.example"] {
-        let (connections, count) = (allowed.connections(), allowed.count());
+        let connections = allowed.connections();
+        let count = allowed.count();
         send(&panel, to);
         wait_for(to, PATIENCE, || allowed.count() > count);
         assert!(allowed.connections() > connections, "{to} shared a connection");
@@ -172,9 +175,12 @@ fn administrators_set_and_check_the_relay_on_any_node() {
     let panel =
         Panel::start_with(&|_, text| text.replace("extra_ports = [", &format!("extra_ports = [{closed}, ")));
     let acme = panel.customer("Acme", "acme.example");
-    let (path, route) = (format!("{}/relay", acme.domain_path), format!("{}/route", acme.domain_path));
-    let (first, second) = (panel.administrator(&acme).browser.on(2), panel.superuser().browser.on(3));
-    let (form, stale) = (first.open(&path).form("Save"), second.open(&path).form("Save"));
+    let path = format!("{}/relay", acme.domain_path);
+    let route = format!("{}/route", acme.domain_path);
+    let first = panel.administrator(&acme).browser.on(2);
+    let second = panel.superuser().browser.on(3);
+    let form = first.open(&path).form("Save");
+    let stale = second.open(&path).form("Save");
 
     let typed = "mail..acme.example\n<script>";
     let page =
@@ -232,7 +238,8 @@ fn postfix_by_the_manual_takes_encrypted_mail_from_us_alone() {
     let manual = include_str!("../../../../docs/customer-server.md");
     let blocks =
         |kind: &str| -> String { manual.split("```").filter_map(|block| block.strip_prefix(kind)).collect() };
-    let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
+    let dir = tempfile::tempdir().unwrap();
+    let port = free_port();
     let new = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256";
     if program("openssl").is_none() {
         return;

@@ -20,8 +20,8 @@ const LOGO: &str =
 /// Starts a cluster with a reseller and its filtered customer.
 fn start() -> (Panel, Reseller, Tenant) {
     let panel = Panel::start_with_every_feature(&|_, text| text);
-    let (north, acme) =
-        (panel.reseller("North IT", "owner"), panel.relayed_customer("Acme", "acme.example", &["ann"]));
+    let north = panel.reseller("North IT", "owner");
+    let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
     panel.turn_filter_on(&acme);
     panel.resell(&acme, &north);
     (panel, north, acme)
@@ -75,8 +75,10 @@ fn a_reseller_and_each_technician_reach_only_their_own_customers() {
 #[test]
 fn p5_the_customer_decides_what_its_reseller_reads_and_leaves_it_nothing() {
     let (panel, north, acme) = start();
-    let (admin, south) = (panel.administrator(&acme), panel.reseller("South IT", "south"));
-    let (list, terms) = (format!("{}/quarantine", acme.path), format!("{}/reseller", acme.path));
+    let admin = panel.administrator(&acme);
+    let south = panel.reseller("South IT", "south");
+    let list = format!("{}/quarantine", acme.path);
+    let terms = format!("{}/reseller", acme.path);
     let text = format!("{list}/{}/text", panel.quarantine(ANN, "Biopsy"));
     let seen = |api: &Api| [&list, &text].map(|path| api.get(path).status);
     assert_eq!(seen(&north.api), [200, 403]);
@@ -169,7 +171,8 @@ fn p5_dns_confirms_none_of_a_resellers_people_and_the_first_administrator_is_tol
         let first =
             Person::accept(panel.browser(), &created.string("/link"), &scope, &address.to_lowercase());
         let domain = format!("{scope}/domains/{}", customer["domain"].as_str().unwrap());
-        let (record, key) = (north.api.get(&domain), panel.key(&first, &[]));
+        let record = north.api.get(&domain);
+        let key = panel.key(&first, &[]);
         panel.dns.set(&record.string("/proof_record/name"), "TXT", &[&record.string("/proof_record/value")]);
         key.post(&format!("{domain}/proof"), Value::Null).assert_ok();
         let account = panel.person_path(&first);
@@ -185,7 +188,8 @@ fn p5_dns_confirms_none_of_a_resellers_people_and_the_first_administrator_is_tol
 #[test]
 fn p5_a_resellers_accounts_stay_unconfirmed_while_the_owner_is_away() {
     let panel = Panel::start();
-    let (north, acme) = (panel.reseller("North IT", "owner"), panel.customer("Acme", "acme.example"));
+    let north = panel.reseller("North IT", "owner");
+    let acme = panel.customer("Acme", "acme.example");
     panel.resell(&acme, &north);
     let spares = [("a", "customer_admin", vec![]), ("b", "quarantine_manager", vec![&acme.domain])].map(
         |(name, role, domains)| {
@@ -292,8 +296,8 @@ fn p5_no_other_account_takes_the_place_of_the_first_administrator() {
     north.api.post(&format!("{second}/reset"), json!({})).assert_status(409);
 
     // An account that was accepted while its address was the reseller's never becomes the first.
-    let (created, people) =
-        (north.api.post("/customers", new_customer("Elm")), format!("{}/people", north.path));
+    let created = north.api.post("/customers", new_customer("Elm"));
+    let people = format!("{}/people", north.path);
     let twin = north.api.post(&people, json!({ "address": "elm@people.example", "role": "technician" }));
     let scope = format!("/customers/{}", created.string("/id"));
     let first = Person::accept(panel.browser(), &created.string("/link"), &scope, "elm@people.example");
@@ -305,9 +309,12 @@ fn p5_no_other_account_takes_the_place_of_the_first_administrator() {
 #[test]
 fn p5_a_customer_keeps_an_administrator_of_its_own() {
     let panel = Panel::start();
-    let (north, acme) = (panel.reseller("North IT", "owner"), panel.customer("Acme", "acme.example"));
-    let (first, people) = (panel.administrator(&acme), format!("{}/people", acme.path));
-    let (owner, key) = (panel.person_path(&first), panel.key(&first, &[]));
+    let north = panel.reseller("North IT", "owner");
+    let acme = panel.customer("Acme", "acme.example");
+    let first = panel.administrator(&acme);
+    let people = format!("{}/people", acme.path);
+    let owner = panel.person_path(&first);
+    let key = panel.key(&first, &[]);
     panel.resell(&acme, &north);
     let administrator =
         |name: &str| json!({ "address": format!("{name}@people.example"), "role": "customer_admin" });
@@ -335,7 +342,8 @@ fn p5_a_reseller_keeps_no_way_to_mail_that_it_may_no_longer_redirect() {
     let panel = Panel::start_with_every_feature(&|_, text| {
         text.replace("[panel]\n", "[panel]\nrouting_needs_consent = true\n")
     });
-    let (north, acme) = (panel.reseller("North IT", "owner"), panel.customer("Acme", "acme.example"));
+    let north = panel.reseller("North IT", "owner");
+    let acme = panel.customer("Acme", "acme.example");
     let admin = panel.administrator(&acme);
     let set_relay = |api: &Api, host: &str| {
         let relay = json!({ "hosts": [format!("{host}:{}", panel.server_port())], "tls": "opportunistic" });
@@ -361,8 +369,8 @@ fn p5_a_reseller_keeps_no_way_to_mail_that_it_may_no_longer_redirect() {
 #[test]
 fn p5_a_reseller_that_sees_no_mail_sees_no_suspended_sender() {
     let panel = Panel::start_with_every_feature(&|_, text| text);
-    let (north, acme) =
-        (panel.reseller("North IT", "owner"), panel.relayed_customer("Acme", "acme.example", &["ann"]));
+    let north = panel.reseller("North IT", "owner");
+    let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
     panel.resell(&acme, &north);
     panel.administrator(&acme).let_reseller_see("none").assert_ok();
     panel.dkim_key(&acme.domain_path);
@@ -381,7 +389,8 @@ fn p5_a_reseller_that_sees_no_mail_sees_no_suspended_sender() {
 #[test]
 fn p5_only_staff_mark_a_resellers_people_and_the_evidence_lists_them() {
     let (panel, north, acme) = start();
-    let (admin, people) = (panel.administrator(&acme), format!("{}/people", north.path));
+    let admin = panel.administrator(&acme);
+    let people = format!("{}/people", north.path);
     let marked = panel.colleague(&north, "marked", json!({ "role": "reseller_admin" }));
     panel.api().patch(&acme.path, json!({ "restricted": true })).assert_ok();
     marked.browser.open(&acme.path).assert_status(404);
@@ -487,8 +496,8 @@ fn an_outage_puts_a_customer_first_and_is_told_to_those_who_serve_it() {
     let Some(library) = faketime() else { return };
     let mut panel = Panel::start();
     restart_with_clocks(&mut panel, library);
-    let (north, zeta) =
-        (panel.reseller("North IT", "owner"), panel.relayed_customer("Zeta", "zeta.example", &["ann"]));
+    let north = panel.reseller("North IT", "owner");
+    let zeta = panel.relayed_customer("Zeta", "zeta.example", &["ann"]);
     panel.resell(&zeta, &north);
     let bay = north.api.post("/customers", new_customer("Bay")).string("/id");
     panel.colleague(&north, "elsewhere", json!({ "role": "technician", "customers": [bay] }));

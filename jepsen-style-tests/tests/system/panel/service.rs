@@ -18,7 +18,8 @@ fn pages_mails_and_the_manual_carry_the_name_of_the_service() {
     let panel = Panel::start_with(&|_, text| {
         format!("{text}name = \"Bay <Mail>\"\nlogo = {logo:?}\nsupport = \"help@bay.example\"\n")
     });
-    let (acme, browser) = (panel.customer("Acme", "acme.example"), panel.browser());
+    let acme = panel.customer("Acme", "acme.example");
+    let browser = panel.browser();
     let mail = panel.wait_mail("admin.acme.example", 0);
     assert_has(&mail.header, &["Your invitation to the Bay <Mail> control panel"]);
     assert_has(&mail.body, &["Support: help@bay.example"]);
@@ -47,7 +48,8 @@ fn a_suspended_customer_gets_no_new_mail_and_loses_none_that_waits() {
     let panel = Panel::start_with_every_feature(&|_, text| text);
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann", "bob"]);
     panel.relayed_customer("Other", "other.example", &["eve"]);
-    let (api, person) = (panel.api(), panel.administrator(&acme));
+    let api = panel.api();
+    let person = panel.administrator(&acme);
     panel.dkim_key(&acme.domain_path);
     let mut sender = panel.credential(&acme, json!({ "domains": ["acme.example"] })).connect(&panel.nodes, 1);
     panel.nodes.wait_drained(PATIENCE);
@@ -115,8 +117,8 @@ fn the_mail_of_a_suspended_customer_outlasts_its_lifetime() {
 #[test]
 fn usage_is_the_same_in_command_api_and_spreadsheet() {
     let panel = Panel::start();
-    let (acme, api) =
-        (panel.relayed_customer("=Acme, \"Inc\"", "acme.example", &["ann", "bob"]), panel.api());
+    let acme = panel.relayed_customer("=Acme, \"Inc\"", "acme.example", &["ann", "bob"]);
+    let api = panel.api();
     send(&panel, 1, "ann@acme.example, bob@acme.example").unwrap();
     send(&panel, 1, "typo@acme.example").unwrap_err();
     wait_figure(api, &acme.domain_path, "/total/delivered", 2);

@@ -18,10 +18,12 @@ use crate::filter::assert_has;
 #[test]
 fn a_backup_has_contacts_counts_suspensions_and_recovery_codes() {
     let mut panel = Panel::start();
-    let (acme, api) = (panel.relayed_customer("Acme", "acme.example", &["ann"]), panel.api().clone());
-    let (person, file) =
-        (panel.administrator(&acme), panel.nodes.dir().join("all.backup").display().to_string());
-    let (codes, notices) = (person.recovery_codes(), format!("{}/notices", acme.path));
+    let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
+    let api = panel.api().clone();
+    let person = panel.administrator(&acme);
+    let file = panel.nodes.dir().join("all.backup").display().to_string();
+    let codes = person.recovery_codes();
+    let notices = format!("{}/notices", acme.path);
     send(&panel, 1, "ann@acme.example").unwrap();
     wait_figure(&api, &acme.domain_path, "/total/delivered", 1);
     api.patch(&notices, json!({ "addresses": ["oncall@people.example"] })).assert_ok();

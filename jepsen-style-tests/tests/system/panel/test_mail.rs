@@ -19,7 +19,8 @@ fn wait_state(api: &Api, path: &str, state: &str) -> Value {
 #[test]
 fn start_names_a_server_that_rejects_all_mail() {
     let panel = Panel::start();
-    let (acme, api) = (panel.customer("Acme", "acme.example"), panel.api());
+    let acme = panel.customer("Acme", "acme.example");
+    let api = panel.api();
     let [mails, check, steps] =
         ["route/test-mail", "route/check", "checks"].map(|path| format!("{}/{path}", acme.domain_path));
     set(&panel, &acme, &server(&panel), "opportunistic").assert_ok();
@@ -35,9 +36,10 @@ fn start_names_a_server_that_rejects_all_mail() {
 fn the_way_of_a_test_mail_outlives_the_node_that_sent_it() {
     let mut panel = Panel::start();
     let acme = panel.customer("Acme", "acme.example");
-    let (browser, api) = (panel.administrator(&acme).browser, panel.api().on(2));
-    let (page, mails) =
-        (format!("{}/test-mail", acme.domain_path), format!("{}/route/test-mail", acme.domain_path));
+    let browser = panel.administrator(&acme).browser;
+    let api = panel.api().on(2);
+    let page = format!("{}/test-mail", acme.domain_path);
+    let mails = format!("{}/route/test-mail", acme.domain_path);
     let post = |to: &str| api.post(&mails, json!({ "to": to }));
     let send = |to: &str| format!("{mails}/{}", post(to).assert_status(201).string("/id"));
     post("it").assert_status(409);
@@ -55,7 +57,8 @@ fn the_way_of_a_test_mail_outlives_the_node_that_sent_it() {
     let way =
         browser.submit(browser.open(&page).form("Send").set("to", "it@ACME.example")).assert_text("Waiting");
     assert!(way.header("refresh").is_some());
-    let (first, second) = (way.path.replace(&page, &mails), send("bounce"));
+    let first = way.path.replace(&page, &mails);
+    let second = send("bounce");
     let failed = wait_state(&api, &first, "waiting")["attempts"][0].clone();
     assert!(wait_state(&api, &second, "waiting")["attempts"][0]["remedy"].is_string());
     browser.open(&way.path).assert_text("We keep trying");

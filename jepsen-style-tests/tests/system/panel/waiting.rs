@@ -14,7 +14,8 @@ fn waiting_mail_shows_its_reply_and_expiry_and_goes_at_a_press() {
     let panel = Panel::start();
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann", "bob"]);
     panel.relayed_customer("Other", "other.example", &["secret"]);
-    let (browser, queue) = (panel.administrator(&acme).browser, format!("{}/queue", acme.domain_path));
+    let browser = panel.administrator(&acme).browser;
+    let queue = format!("{}/queue", acme.domain_path);
     panel.nodes.wait_drained(PATIENCE);
     browser.open(&queue).assert_text("The queue is empty");
     panel.server.set_refusal("RCPT", Some("452 4.2.2 mailbox is full"));
@@ -35,8 +36,8 @@ fn waiting_mail_shows_its_reply_and_expiry_and_goes_at_a_press() {
     assert!(listed.contains(&ids[1]) && !listed.contains(&ids[0]), "{listed}");
     assert_has(&said(&panel, "queue list --to bob"), &["`bob` is no recipient"]);
 
-    let (page, attempts) =
-        (browser.open(&queue), || panel.logs().matches("to=<bob@acme.example>, relay").count());
+    let page = browser.open(&queue);
+    let attempts = || panel.logs().matches("to=<bob@acme.example>, relay").count();
     assert_has(&page.text(), &["452 4.2.2 mailbox is full", "Received Expires"]);
     let before = attempts();
     browser.submit(page.form("Deliver now")).assert_text("We are trying your server now");
@@ -52,7 +53,8 @@ fn a_pause_holds_mail_until_it_is_resumed_or_runs_out() {
     let mut panel = Panel::start();
     restart_with_clocks(&mut panel, library);
     let acme = panel.relayed_customer("Acme", "acme.example", &["ann"]);
-    let (browser, api) = (panel.administrator(&acme).browser, panel.api().clone());
+    let browser = panel.administrator(&acme).browser;
+    let api = panel.api().clone();
     let queue = format!("{}/queue", acme.domain_path);
     let post = |act: &str, body| api.post(&format!("{queue}/{act}"), body);
     post("pause", json!({ "hours": 73 })).assert_status(422);

@@ -18,7 +18,8 @@ fn damage(dir: &Path, records: &[Value], offset: u64) {
     for record in records {
         let path = dir.join(record["file"].as_str().unwrap());
         let file = fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
-        let (at, mut byte) = (record["offset"].as_u64().unwrap() + offset, [0]);
+        let at = record["offset"].as_u64().unwrap() + offset;
+        let mut byte = [0];
         file.read_exact_at(&mut byte, at).unwrap();
         file.write_all_at(&[!byte[0]], at).unwrap();
     }
@@ -35,7 +36,8 @@ fn p9_an_export_saves_what_is_whole_and_names_the_rest() {
     let customer = Customer::start();
     customer.set_down(true);
     let mut nodes = start(&customer);
-    let (dir, all) = (nodes.data(1), ["first", "large", "last"]);
+    let dir = nodes.data(1);
+    let all = ["first", "large", "last"];
     let ids = all.map(|name| send(&nodes, 1, name, &["r"]));
     wait_stored(&nodes, 1, "last");
     let unused = nodes.dir().join("unused");
@@ -57,7 +59,9 @@ fn p9_an_export_saves_what_is_whole_and_names_the_rest() {
     let entries = of("entry");
     let above =
         |bytes| vec![entries.iter().find(|e| e["body_bytes"].as_u64() > Some(bytes)).unwrap().clone()];
-    let (first, piece, ends) = (above(0), above(100_000), of("checkpointend"));
+    let first = above(0);
+    let piece = above(100_000);
+    let ends = of("checkpointend");
     let cases = [
         ("superblock", vec![], 0, None),
         ("rows", of("row"), HEADER, None),
@@ -77,7 +81,8 @@ fn p9_an_export_saves_what_is_whole_and_names_the_rest() {
             "superblock" => fs::write(dir.join(case), "").unwrap(),
             _ => damage(&dir, &records, offset),
         }
-        let (folder, before) = (nodes.dir().join(case), snapshot(&dir));
+        let folder = nodes.dir().join(case);
+        let before = snapshot(&dir);
         let said = expect(export_to(&dir, &folder, &[]), 1, "all whole messages were exported");
         let marker = fs::read_to_string(folder.join("INCOMPLETE-node-1")).unwrap();
         let saved = verified(exported(&folder));
@@ -128,7 +133,8 @@ fn p1_the_uncommitted_tail_of_an_encrypted_log_is_rescued() {
     });
     nodes.kill(leader);
 
-    let (dir, folder) = (nodes.data(leader), nodes.dir().join("export"));
+    let dir = nodes.data(leader);
+    let folder = nodes.dir().join("export");
     for (flags, why) in [
         (&[][..], "name its file with --key-file"),
         (&["--key-file", &wrong], "which --key-file lacks"),
@@ -151,8 +157,10 @@ fn p7_directories_of_earlier_versions_are_exported_with_their_options() {
         return;
     }
     for (feature, messages) in [("feature-2", kept::MESSAGES + 1), ("feature-8", kept::MESSAGES + 3)] {
-        let (scratch, relay) = (tempfile::tempdir().unwrap(), Customer::start());
-        let (dir, folder) = (unpack(feature, scratch.path()), scratch.path().join("export"));
+        let scratch = tempfile::tempdir().unwrap();
+        let relay = Customer::start();
+        let dir = unpack(feature, scratch.path());
+        let folder = scratch.path().join("export");
         let journal = scratch.path().join("journal");
         relay.set_offers(&["DSN", "SMTPUTF8"]);
         let flags = ["--send-to", relay.address(), "--journal", journal.to_str().unwrap()];
@@ -187,7 +195,8 @@ fn a_full_target_disk_holds_only_whole_messages() {
     }
     let Some(disk) = SmallDisk::new(16) else { return };
     let scratch = tempfile::tempdir().unwrap();
-    let (dir, folder) = (unpack("feature-2", scratch.path()), disk.path().join("export"));
+    let dir = unpack("feature-2", scratch.path());
+    let folder = disk.path().join("export");
     // Leaves room for the small messages before the large one.
     let room = disk.path().join("room");
     fs::write(&room, vec![1; 200_000]).unwrap();
@@ -236,7 +245,8 @@ fn p4_repeated_exports_give_a_relay_each_copy_once() {
 /// Nodes 2 and 3 serve as the relay, so their queue shows what arrived.
 #[test]
 fn requiretls_mail_is_exported_only_to_a_verified_relay() {
-    let (away, plain) = (Customer::start(), Customer::start());
+    let away = Customer::start();
+    let plain = Customer::start();
     away.set_down(true);
     let mut nodes = start(&away);
     let mut client = Client::connect_encrypted(1, &nodes.smtp(1)).unwrap();

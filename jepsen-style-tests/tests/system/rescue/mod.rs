@@ -86,7 +86,8 @@ fn json_file(path: &Path) -> Value {
 fn exported(folder: &Path) -> Vec<Taken> {
     let mut copies = Vec::new();
     for path in files(folder).iter().filter(|path| path.extension().is_some_and(|e| e == "eml")) {
-        let (envelope, octets) = (json_file(&path.with_extension("json")), fs::read(path).unwrap());
+        let envelope = json_file(&path.with_extension("json"));
+        let octets = fs::read(path).unwrap();
         assert_eq!(envelope["size"], octets.len());
         for recipient in envelope["recipients"].as_array().unwrap() {
             let local = recipient["address"].as_str().unwrap().split('@').next().unwrap();
@@ -121,7 +122,8 @@ fn expect(output: Output, status: i32, part: &str) -> String {
 fn under_load(nodes: &mut Nodes, enough: usize, disaster: impl FnOnce(&mut Nodes)) -> Vec<Sent> {
     let count = Arc::new(AtomicUsize::new(0));
     let clients = [1, 2, 3, 4, 5, 6].map(|number| {
-        let (id, count) = (number % 3 + 1, count.clone());
+        let id = number % 3 + 1;
+        let count = count.clone();
         let mut client = Client::connect(id, &nodes.smtp(id)).unwrap();
         std::thread::spawn(move || {
             let sends = (0..2000).map(|n| {
@@ -162,7 +164,8 @@ fn destroy_two_of_three(leader_survives: bool) {
     let folder = nodes.dir().join("export");
     let said = expect(export_to(&nodes.data(survivor), &folder, &["--json"]), 0, "cannot know");
     let summary: Value = serde_json::from_str(said.lines().next().unwrap()).unwrap();
-    let (saved, delivered) = (verified(exported(&folder)), verified(customer.taken()));
+    let saved = verified(exported(&folder));
+    let delivered = verified(customer.taken());
     assert!(!saved.is_empty());
 
     let logs = [1, 2, 3].map(|id| nodes.maillog(id)).concat();
@@ -237,7 +240,8 @@ fn start_new(nodes: &mut Nodes, id: u64, old: u64) {
 }
 
 fn add(nodes: &Nodes, id: u64, power: &str, network: &str) -> Output {
-    let ([peer, admin], id) = (addresses(nodes, id), id.to_string());
+    let [peer, admin] = addresses(nodes, id);
+    let id = id.to_string();
     nodes.insist(&[
         "cluster",
         "add",
@@ -264,7 +268,8 @@ fn expect_removed(nodes: &mut Nodes, id: u64, why: &str) {
 
 #[test]
 fn p1_a_survivor_goes_on_alone_grows_and_stops_former_members() {
-    let (customer, sender) = (Customer::start(), Customer::start());
+    let customer = Customer::start();
+    let sender = Customer::start();
     customer.set_down(true);
     let mut nodes = start(&customer);
     nodes.route("client.test.example", sender.address());
@@ -373,7 +378,8 @@ fn a_removed_node_stops_whether_it_ran_or_was_down() {
     let mut nodes = Nodes::start_five(customer.address());
     nodes.wait_healthy();
     let leader = nodes.wait_leader();
-    let (running, down) = (leader % 5 + 1, (leader + 1) % 5 + 1);
+    let running = leader % 5 + 1;
+    let down = (leader + 1) % 5 + 1;
     nodes.kill(down);
     for id in [down, running] {
         expect(nodes.insist(&["cluster", "remove", &id.to_string()]), 0, "");

@@ -12,18 +12,21 @@ fn ipv4_goes_first_and_a_refusal_counts_after_both_families() {
         return;
     }
     let Some(knot) = Knot::start_stripped(RECORDS) else { return };
-    let (four, six) = (Customer::start_at("127.0.0.2:25"), Customer::start_at("[::1]:25"));
+    let four = Customer::start_at("127.0.0.2:25");
+    let six = Customer::start_at("[::1]:25");
     let mute = TcpListener::bind("127.0.0.4:25").unwrap();
     let dns = format!("\n[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n", knot.address());
     let nodes = Nodes::start_with(|_, text| {
         text.replace("[delivery]\n", "[delivery]\nreply_timeout = \"6s\"\n") + &dns
     });
-    let (over_four, over_six) = ("[127.0.0.2]:25", "[::1]:25");
+    let over_four = "[127.0.0.2]:25";
+    let over_six = "[::1]:25";
     // Each case has its own limit, and so its own destination.
     let mut cases = (1..).map(|number: u32| number.to_string());
     let mut route = |host: &str, family: &str| {
         let number = cases.next().unwrap();
-        let (domain, host) = (format!("d{number}.example"), format!("{host}.plain.test"));
+        let domain = format!("d{number}.example");
+        let host = format!("{host}.plain.test");
         nodes.set_route(&domain, &["--to", &host, "--address-family", family, "--max-connections", &number]);
         domain
     };

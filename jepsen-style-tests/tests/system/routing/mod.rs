@@ -49,7 +49,8 @@ fn send_to(nodes: &Nodes, to: &str) {
 
 /// Waits for a line about `to` in a mail log that has `words`, and returns all lines about it.
 fn wait_logged(nodes: &Nodes, to: &str, words: &str) -> String {
-    let (about, began) = (format!("to=<{to}>"), std::time::Instant::now());
+    let about = format!("to=<{to}>");
+    let began = std::time::Instant::now();
     loop {
         let log = odd_host::log(nodes);
         let lines = Vec::from_iter(log.lines().filter(|line| line.contains(&about))).join("\n");
@@ -93,7 +94,8 @@ fn mail_goes_where_mx_records_say() {
         return;
     }
     let Some(knot) = Knot::start(RECORDS) else { return };
-    let (a, b) = (Customer::start_at("127.0.0.2:25"), Customer::start_at("127.0.0.3:25"));
+    let a = Customer::start_at("127.0.0.2:25");
+    let b = Customer::start_at("127.0.0.3:25");
     let front = in_front_of(knot.address(), without_ipv6);
     let dns = format!("\n[dns]\nservers = [\"{front}\"]\ndnssec = \"off\"\n");
     let six = Customer::start_at("[::1]:25");
@@ -112,7 +114,8 @@ fn mail_goes_where_mx_records_say() {
     }
     let log = || (1..=3).map(|id| nodes.maillog(id)).collect::<String>();
     let send = |domain: &str| {
-        let (name, to) = (domain.to_string(), format!("r@{domain}.test"));
+        let name = domain.to_string();
+        let to = format!("r@{domain}.test");
         let mut client = Client::connect(1, &nodes.smtp(1)).unwrap();
         assert_eq!(client.transact(&name, &[&to], &message(&name, 500)).outcome, Outcome::Ok);
     };

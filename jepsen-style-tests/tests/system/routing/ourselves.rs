@@ -17,7 +17,8 @@ fn a_backup_mx_knows_itself_by_name_and_address() {
         records += &format!("m-{host} MX 10 primary\nm-{host} MX 20 {host}\nm-{host} MX 30 isp\n");
     }
     let Some(knot) = Knot::start_stripped(&records) else { return };
-    let (isp, office) = (Customer::start_at("127.0.3.3:25"), Customer::start());
+    let isp = Customer::start_at("127.0.3.3:25");
+    let office = Customer::start();
     let dns = format!("\n[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n", knot.address());
     let nodes = Nodes::start_with(|id, text| {
         let named = |line: &str| match line.split(' ').next() {

@@ -11,7 +11,8 @@ use super::*;
 #[test]
 fn postfix_with_a_self_signed_certificate_knows_us_by_ours() {
     let Some(openssl) = program("openssl") else { return };
-    let (port, unlisted_port) = (free_port(), free_port());
+    let port = free_port();
+    let unlisted_port = free_port();
     let files = "[delivery]\nca = \"host.crt\"\nclient_cert = \"client.crt\"\nclient_key = \"client.key\"\n\
                  credentials = \"logins\"\n";
     let mut nodes = Nodes::prepare(|_, text| text.replace("[delivery]\n", files));

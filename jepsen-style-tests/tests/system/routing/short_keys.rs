@@ -10,7 +10,8 @@ use super::*;
 
 /// Signs a zone with new keys of these sizes: the KSK, the ZSK, and any that are only published.
 fn signed(dir: &Path, name: &str, bits: &[u32], more: &str) -> Option<SignedZone> {
-    let (keygen, signzone) = (program("ldns-keygen")?, program("ldns-signzone")?);
+    let keygen = program("ldns-keygen")?;
+    let signzone = program("ldns-signzone")?;
     let read = |file: String| std::fs::read_to_string(dir.join(file)).unwrap();
     let keys = Vec::from_iter(bits.iter().enumerate().map(|(n, bits)| {
         let mut command = Command::new(&keygen);
@@ -67,7 +68,8 @@ fn a_zone_with_unusable_keys_gets_mail_and_a_forged_one_does_not() {
         return;
     };
     let _host = Customer::start_at("127.0.0.2:25");
-    let (server, anchor) = (knot.address(), knot.anchor().display().to_string());
+    let server = knot.address();
+    let anchor = knot.anchor().display().to_string();
     let dns =
         format!("\n[dns]\nservers = [\"{server}\"]\ntrust_anchor = \"{anchor}\"\ndnssec = \"always\"\n");
     let nodes = Nodes::start_with(|_, text| text + &dns);

@@ -22,7 +22,8 @@ fn report(words: &str) -> Value {
 
 #[test]
 fn the_counts_agree_with_those_of_the_cluster_and_the_destination() {
-    let (customer, sink) = (Customer::start(), format!("127.0.0.1:{}", free_port()));
+    let customer = Customer::start();
+    let sink = format!("127.0.0.1:{}", free_port());
     let nodes = Nodes::start_all(customer.address());
     nodes.route("bench.test", &sink);
     let send = format!("send --to {} --connections 6", [1, 2, 3].map(|id| nodes.smtp(id)).join(","));

@@ -28,7 +28,8 @@ fn at_terminal(nodes: &Nodes, command: &str, answer: &str) -> Output {
 fn apply_asks_at_a_terminal_before_it_ends_a_colleagues_pause() {
     let Some(_) = program("script") else { return };
     let nodes = Nodes::start_all(NOWHERE);
-    let (file, pki) = (run(&nodes, "export"), nodes.dir().join("pki").display().to_string());
+    let file = run(&nodes, "export");
+    let pki = nodes.dir().join("pki").display().to_string();
     std::fs::write(nodes.dir().join("cluster.toml"), &file).unwrap();
     assert!(holdfast(&["pki", "operator", "ann", "--role", "queue", "--dir", &pki]).status.success());
     let pause = format!("route pause test.example --because migration --identity {pki}/operator-ann.pem");

@@ -18,7 +18,8 @@ fn an_export_applies_without_a_change_and_restores_everything() {
     run(&nodes, "route set .b.example --to 127.0.0.1:4 --lmtp --greylist");
     run(&nodes, "route pause a.example --because migration");
     assert!(pipe(&nodes, "mailbox load a.example -", "ann@a.example\nbüro@a.example\n").status.success());
-    let (file, routes) = (run(&nodes, "export"), run(&nodes, "route list"));
+    let file = run(&nodes, "export");
+    let routes = run(&nodes, "route list");
     let acts = run(&nodes, "audit");
     assert_eq!(said(&pipe(&nodes, "apply -", &file)), "nothing to change\n");
     assert!(pipe(&nodes, "diff -", &file).status.success());
@@ -72,13 +73,15 @@ fn a_host_in_the_hosts_file_needs_no_name_server() {
         return;
     }
     assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().unwrap().success());
-    let (silent, file) = (UdpSocket::bind("127.0.0.1:0").unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "127.0.0.1 localhost store.inside.example\n").unwrap();
     assert!(
         Command::new("mount").arg("--bind").arg(file.path()).arg("/etc/hosts").status().unwrap().success()
     );
     let dns = format!("\n[dns]\nservers = [\"{}\"]\n", silent.local_addr().unwrap());
-    let (nodes, customer) = (Nodes::start_with(|_, text| text + &dns), Customer::start());
+    let nodes = Nodes::start_with(|_, text| text + &dns);
+    let customer = Customer::start();
     nodes.route("test.example", &customer.address().replace("127.0.0.1", "store.inside.example"));
     send(&nodes, "app", "one", &["r"], 900);
     wait_for("the delivery", TIMEOUT, || customer.count() == 1);

@@ -33,7 +33,8 @@ impl Service {
 
     /// Returns all that the node reports up to `state`.
     fn wait(&self, state: &str) -> String {
-        let (mut all, mut message) = (String::new(), [0; 256]);
+        let mut all = String::new();
+        let mut message = [0; 256];
         wait_for(state, TIMEOUT, || {
             let length = self.1.recv(&mut message).unwrap();
             all += &String::from_utf8_lossy(&message[..length]);
@@ -112,7 +113,8 @@ fn bundles_make_a_cluster_that_reports_to_systemd() {
 #[test]
 fn the_kernel_is_told_not_to_dump_the_program() {
     let dir = tempfile::tempdir().unwrap();
-    let (program, is_root) = (dir.path().join("holdfast"), dir.path().metadata().unwrap().uid() == 0);
+    let program = dir.path().join("holdfast");
+    let is_root = dir.path().metadata().unwrap().uid() == 0;
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
     succeeded(Command::new("cp").arg(binary()).arg(&program).output().unwrap());
     for (dumpable, is_protected) in [("", true), ("1", false)] {
@@ -150,7 +152,8 @@ fn lintian_finds_no_error_in_the_package() {
 
 #[test]
 fn the_package_has_a_hardened_unit_and_the_programs_help() {
-    let (dir, tools) = (tempfile::tempdir().unwrap(), programs(&["systemd-analyze", "zcat", "perl"]));
+    let dir = tempfile::tempdir().unwrap();
+    let tools = programs(&["systemd-analyze", "zcat", "perl"]);
     let Some(package) = tools.and_then(|_| build_package(dir.path())) else { return };
     let in_root = |command: &str| {
         succeeded(Command::new("bash").args(["-ec", command]).current_dir(dir.path()).output().unwrap())

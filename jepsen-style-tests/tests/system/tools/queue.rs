@@ -24,7 +24,8 @@ fn restart_all(nodes: &mut Nodes) {
 
 #[test]
 fn p1_paused_and_held_mail_outlasts_its_lifetime_and_a_restart() {
-    let (customer, senders) = (Customer::start(), Customer::start());
+    let customer = Customer::start();
+    let senders = Customer::start();
     let mut nodes = Nodes::start_all(customer.address());
     nodes.route("client.test.example", senders.address());
     run(&nodes, "route pause test.example --because migration");

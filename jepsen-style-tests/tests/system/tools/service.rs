@@ -100,7 +100,8 @@ fn the_service_works_once_its_records_are_published_and_doctor_names_each_missin
     let _store = Background(store.spawn().unwrap());
     wait_for("the log store", TIMEOUT, || nodes.ask(&["logs", "status"]).status.success());
     let file = |name: &str| nodes.dir().join(name).display().to_string();
-    let (identity, key) = (file("pki/operator-backup.pem"), file("backup.key"));
+    let identity = file("pki/operator-backup.pem");
+    let key = file("backup.key");
     let backup = nodes.ask(&["backup", &file("first.backup"), "--key-file", &key, "--identity", &identity]);
     assert!(backup.status.success(), "{}", said(&backup));
 }

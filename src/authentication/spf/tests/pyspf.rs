@@ -71,7 +71,8 @@ fn the_rfc_7208_suite_passes() {
 #[test]
 fn every_difference_from_pyspf_is_explained() {
     let Some(cases) = judged(include_str!("generated.py"), "python3-spf") else { return };
-    let (mut same, mut different) = (BTreeMap::new(), BTreeMap::new());
+    let mut same = BTreeMap::new();
+    let mut different = BTreeMap::new();
     for judged @ (case, verdict) in &cases {
         if agrees(judged) {
             *same.entry(*verdict).or_insert(0) += 1;

@@ -81,8 +81,10 @@ impl From<&ActSummary<'_>> for AuditedAct {
             Stage::Started | Stage::Selected => "unfinished",
             Stage::Done | Stage::Failed | Stage::Interrupted => stage.word(),
         };
-        let (record, time) = (summary.record, time_text(summary.started_unix_ms));
-        let (action, changes) = (summary.first.action.clone(), summary.changes().map(String::from));
+        let record = summary.record;
+        let time = time_text(summary.started_unix_ms);
+        let action = summary.first.action.clone();
+        let changes = summary.changes().map(String::from);
         AuditedAct { record, time, operator, role, node, action, changes, outcome: outcome.into(), messages }
     }
 }

@@ -137,7 +137,8 @@ impl QueuedRecipient {
 
 impl From<ListedMessage> for QueuedMessage {
     fn from(listed: ListedMessage) -> QueuedMessage {
-        let (message, envelope) = (&listed.message, &listed.message.envelope);
+        let message = &listed.message;
+        let envelope = &listed.message.envelope;
         let submitter = envelope.extensions.submitter.as_ref();
         let recipients = envelope.recipients.iter().zip(listed.recipients);
         QueuedMessage {

@@ -117,8 +117,8 @@ impl CheckedDomain {
     /// Describes the result of checking `asked_domain`.
     pub fn new(asked_domain: &str, check: RouteCheck) -> CheckedDomain {
         let RouteCheck::Tried { domain, route, destination, pause, verdict, elsewhere } = check else {
-            let (domain, why) =
-                (asked_domain.into(), Some("its route was removed, and its mail is held".into()));
+            let domain = asked_domain.into();
+            let why = Some("its route was removed, and its mail is held".into());
             return CheckedDomain {
                 domain,
                 route: None,

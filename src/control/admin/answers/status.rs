@@ -254,7 +254,8 @@ impl From<&ClusterStatus> for Status {
 
 impl From<&MemberStatus> for Node {
     fn from(node: &MemberStatus) -> Node {
-        let (report, status) = (node.report.as_ref(), node.status.as_ref());
+        let report = node.report.as_ref();
+        let status = node.status.as_ref();
         let failing = node.failing.clone();
         Node {
             id: node.id,

@@ -52,7 +52,9 @@ fn pin_written<A: Serialize + DeserializeOwned>(call: &Call<A>, answer: impl Ser
 fn member() -> Member {
     let mut member = Member { address: "mx:2510".into(), admin: "mx:2511".into(), ..Member::default() };
     let labels = &mut member.placement;
-    (labels.datacenter, labels.power, labels.network) = ("fra".into(), "A".into(), "N".into());
+    labels.datacenter = "fra".into();
+    labels.power = "A".into();
+    labels.network = "N".into();
     member
 }
 
@@ -205,9 +207,11 @@ fn messages_and_their_changes_keep_their_json() {
     use QueueAction::{Bounce, Expire, Hold, Release, Remove, Retry};
     pin(&calls::queue_list(Selector::default()), &[message()]);
     let mut change = QueueChange { missing: 3, ..QueueChange::default() };
-    (change.affected.messages, change.affected.in_transit) = (1, 2);
+    change.affected.messages = 1;
+    change.affected.in_transit = 2;
     for action in [Hold, Release, Retry, Bounce(None), Expire, Remove] {
-        let (call, key) = (calls::queue_change(action.clone(), Selector::default(), false), action.words().1);
+        let call = calls::queue_change(action.clone(), Selector::default(), false);
+        let key = action.words().1;
         let done = json!({ key: 1, "in_transit": 2, "missing": 3, "dry_run": false });
         assert_eq!(read(&call, &done).messages(), 1);
         pin_written(&call, MessagesChanged::new(&action, change.clone(), false), done);
@@ -230,7 +234,8 @@ fn a_route_check_keeps_its_json() {
     let why = "its route was removed, and its mail is held";
     let held = json!({ "domain": "a.example", "verdict": "held", "why": why });
     pin_written(&call, CheckedDomain::new("a.example", RouteCheck::Held), held);
-    let (domain, destination) = ("a.example".into(), "mx".into());
+    let domain = "a.example".into();
+    let destination = "mx".into();
     let check = RouteCheck::Tried {
         elsewhere: Vec::new(),
         domain,

@@ -179,8 +179,13 @@ fn each_fault_shows_in_its_gauge_and_no_stale_count_is_served() {
     let text = |spoil: fn(&mut Datacenter)| {
         let mut datacenters = [("la", "lv"), ("lv", "la")].map(|(name, keeper)| {
             let keepers = vec![KeeperLine { name: keeper.into(), owed: 0, behind_ms: Some(0) }];
-            let (name, state, settings) = (name.into(), "open".into(), "current".into());
-            let (heard_ms, leader, uncopied, stranded) = (Some(0), Some(1), Some(0), Some(0));
+            let name = name.into();
+            let state = "open".into();
+            let settings = "current".into();
+            let heard_ms = Some(0);
+            let leader = Some(1);
+            let uncopied = Some(0);
+            let stranded = Some(0);
             let line = ClusterLine {
                 name,
                 state,

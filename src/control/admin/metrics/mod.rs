@@ -105,7 +105,8 @@ impl Sample {
     }
 
     fn add_node(&self, out: &mut Gauges) {
-        let (node, release) = (&self.node, env!("CARGO_PKG_VERSION"));
+        let node = &self.node;
+        let release = env!("CARGO_PKG_VERSION");
         let build =
             format!("{{version=\"{release}\",commit=\"{}\",node=\"{}\"}}", quoted(self.commit), node.id);
         out.family("build_info", "The program's version and commit, and the node's id.", vec![(build, 1.0)]);
@@ -203,7 +204,8 @@ impl Sample {
     }
 
     fn add_queue(&self, out: &mut Gauges) {
-        let (totals, held) = (&self.totals, self.status.held);
+        let totals = &self.totals;
+        let held = self.status.held;
         out.one("queue_messages", "Messages in the queue.", totals.messages as u64);
         out.one("queue_messages_max", "The setting messages_max.", self.messages_max as u64);
         out.one("queue_bytes", "Octets of the messages in the queue.", totals.bytes);
@@ -283,7 +285,8 @@ impl Sample {
     }
 
     fn add_storage(&self, out: &mut Gauges) {
-        let (node, scrub) = (&self.node, self.status.scrub.clone().unwrap_or_default());
+        let node = &self.node;
+        let scrub = self.status.scrub.clone().unwrap_or_default();
         out.one("disk_free_bytes", "Free octets on the disk of the data directory.", node.disk_free_bytes);
         out.one("disk_reserve_bytes", "The setting reserve_bytes.", self.reserve_bytes);
         out.one("log_bytes", "Octets of this node's segments.", node.held_bytes);

@@ -103,13 +103,19 @@ pub(crate) fn standing(view: &View<'_>, directory: &Directory) -> ServiceResult<
 impl DirectoryInfo {
     /// Describes a directory. Its version covers the settings, and no run.
     pub(super) fn of(view: &View<'_>, directory: &Directory) -> ServiceResult<Versioned<DirectoryInfo>> {
-        let (feeds, runs, (state, running)) =
-            (Feed::of(view, directory)?, Runs::load(view, directory)?, standing(view, directory)?);
-        let (mut ldap, mut microsoft_365, mut lists) = (None, None, Vec::new());
+        let feeds = Feed::of(view, directory)?;
+        let runs = Runs::load(view, directory)?;
+        let (state, running) = standing(view, directory)?;
+        let mut ldap = None;
+        let mut microsoft_365 = None;
+        let mut lists = Vec::new();
         match directory.source.clone() {
             Source::Ldap(it) => {
                 let attributes = it.attributes_to_read();
-                let (server, bind_dn, base_dn, filter) = (it.url(), it.bind_dn, it.base_dn, it.filter);
+                let server = it.url();
+                let bind_dn = it.bind_dn;
+                let base_dn = it.base_dn;
+                let filter = it.filter;
                 ldap = Some(LdapInfo {
                     server,
                     bind_dn,

@@ -110,7 +110,8 @@ fn is_guid(text: &str) -> bool {
 impl DirectorySettings {
     /// Returns `directory` with these settings.
     pub(super) fn applied_to(&self, mut directory: Directory) -> ServiceResult<Directory> {
-        let (mut faults, kind) = (Faults::default(), directory.source.kind());
+        let mut faults = Faults::default();
+        let kind = directory.source.kind();
         faults.unless(
             self.kind.is_none_or(|it| it == kind),
             "kind",
@@ -161,7 +162,9 @@ impl DirectorySettings {
                 // Whoever may edit the settings could otherwise have the password sent to themselves.
                 ldap.password.clear();
             }
-            (ldap.host, ldap.port, ldap.starts_tls) = (host, port, starts_tls);
+            ldap.host = host;
+            ldap.port = port;
+            ldap.starts_tls = starts_tls;
         }
         faults.unless(!ldap.host.is_empty(), "server", "Enter a server such as ldaps://dc.example.org.");
         faults.line("bind_dn", &self.bind_dn, &mut ldap.bind_dn);

@@ -56,7 +56,8 @@ fn blank(customer: CustomerId, kind: DirectoryKind) -> Directory {
             ..Ldap::default()
         }),
     };
-    let (id, changed_at) = (DirectoryId::from([0; _]), Default::default());
+    let id = DirectoryId::from([0; _]);
+    let changed_at = Default::default();
     Directory { customer, id, name: kind.label().into(), revision: 0, changed_at, runs_per_day: 24, source }
 }
 
@@ -94,7 +95,8 @@ fn store(
             tx.put(&key, feed)?;
         }
     }
-    (directory.revision, directory.changed_at) = (directory.revision + 1, tx.now());
+    directory.revision = directory.revision + 1;
+    directory.changed_at = tx.now();
     tx.put(&directory.key(), &directory)?;
     DirectoryInfo::of(tx, &directory)
 }
@@ -274,7 +276,8 @@ impl Caller {
     ) -> ServiceResult<DirectoryInfo> {
         let find = |view: &View<'_>| self.find_directory(view, place, Permission::MailboxesChange);
         let asked = self.change(|tx| {
-            let (directory, &SyncTerms { dry_run, force, .. }) = (find(tx)?, terms);
+            let directory = find(tx)?;
+            let &SyncTerms { dry_run, force, .. } = terms;
             let runs = Runs::load(tx, &directory)?;
             if terms.confirms.is_some() && terms.confirms.as_ref() != runs.last.as_ref().map(|last| &last.id)
             {

@@ -105,7 +105,8 @@ impl Job {
         site: &Site,
     ) -> ServiceResult<()> {
         self.require_current(tx)?;
-        let (name, mut runs) = (&self.directory.name, self.runs.clone());
+        let name = &self.directory.name;
+        let mut runs = self.runs.clone();
         let is_dry = runs.request.take().is_some_and(|request| request.dry_run);
         let (outcome, news) = match end {
             Ok(finished) => {
@@ -137,7 +138,8 @@ impl Job {
             }
         }
         runs.synced_at = (outcome == DirectoryState::Ok).then(|| tx.now()).or(runs.synced_at);
-        let (failure, read) = (end.as_ref().err().cloned(), end.as_ref().ok().map(|it| it.counts.clone()));
+        let failure = end.as_ref().err().cloned();
+        let read = end.as_ref().ok().map(|it| it.counts.clone());
         runs.last =
             Some(Run { id: tx.new_token()[..20].into(), at: tx.now(), seconds, outcome, failure, read });
         tx.put(&Runs::key(&self.directory), &Runs { revision: self.directory.revision, ..runs })
@@ -149,7 +151,9 @@ impl Job {
         tx: &mut Transaction<'_>,
         finished: &Finished,
     ) -> ServiceResult<(DirectoryState, Vec<String>)> {
-        let (mut state, mut news, mut directory) = (DirectoryState::Ok, Vec::new(), self.directory.clone());
+        let mut state = DirectoryState::Ok;
+        let mut news = Vec::new();
+        let mut directory = self.directory.clone();
         let has_changes =
             |it: &FeedResult| it.shown.added_count + it.shown.removed_count + it.shown.warnings.len() > 0;
         let share_bytes =
@@ -189,10 +193,8 @@ impl Job {
 
     /// Writes to the administrators. Contacts are outside the organization, so they get no address.
     fn tell(&self, tx: &mut Transaction<'_>, subject: &str, text: &str, site: &Site) -> ServiceResult<()> {
-        let (customer, path) = (
-            Customer::load(tx, &self.directory.customer)?.ok_or(ServiceError::Changed)?,
-            self.directory.path(),
-        );
+        let customer = Customer::load(tx, &self.directory.customer)?.ok_or(ServiceError::Changed)?;
+        let path = self.directory.path();
         outbox::tell_administrators(tx, &customer, "", subject, &format!("{text}\n{}{path}\n", site.url))?;
         match tx.get(&Contacts::key(&customer.id))?.filter(|contacts| !contacts.is_empty()) {
             Some(contacts) => {

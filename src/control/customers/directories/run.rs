@@ -42,7 +42,8 @@ fn list_version(view: &View<'_>, domain: &str) -> LogIndex {
 fn plan_of(result: &ListResult) -> MailboxPlan {
     let ListResult { before, added_count, added, removed, starts_refusing, .. } = result.clone();
     let removed_count = if result.outcome == ListOutcome::Applied { result.removed_count } else { 0 };
-    let (after, notes) = (before + added_count - removed_count, Vec::new());
+    let after = before + added_count - removed_count;
+    let notes = Vec::new();
     MailboxPlan {
         applied: true,
         before,
@@ -69,12 +70,14 @@ impl Service {
             Err(ServiceError::Refused(why)) => Err(why),
             other => Ok(other?),
         };
-        let (seconds, settings) = (clock::now().duration_since(began).as_secs(), self.settings());
+        let seconds = clock::now().duration_since(began).as_secs();
+        let settings = self.settings();
         self.commit(|tx| job.finish(tx, &end, seconds, &settings.site)).await.map(drop)
     }
 
     async fn read_and_apply(&self, job: &Job, readers: &Semaphore) -> ServiceResult<Finished> {
-        let (mut results, mut lacking) = (BTreeMap::new(), BTreeMap::new());
+        let mut results = BTreeMap::new();
+        let mut lacking = BTreeMap::new();
         let (mut reading, permit) = self.read_directory(job, job.runs.is_large(), readers).await?;
         for Feed { domain, .. } in self.read(|view| Feed::of(view, &job.directory))? {
             let (result, lacked) = self.apply_reading(job, &domain, &mut reading, None).await?;
@@ -85,7 +88,8 @@ impl Service {
         let is_large = permit.is_some();
         drop(permit);
         if !lacking.is_empty() {
-            let (first_s, latest) = (clock::unix_s(), clock::after(Duration::from_secs(SECOND_READING_S)));
+            let first_s = clock::unix_s();
+            let latest = clock::after(Duration::from_secs(SECOND_READING_S));
             while clock::unix_s() <= first_s + SECOND_READING_S && clock::now() < latest {
                 tokio::time::sleep(Duration::from_millis(250)).await;
             }
@@ -138,8 +142,10 @@ impl Service {
         reading: &mut Reading,
         lacked: Option<Names>,
     ) -> ServiceResult<(FeedResult, Names)> {
-        let (customer, found) = (&job.directory.customer, reading.names.remove(domain).unwrap_or_default());
-        let (names, addressees) = (found.clone(), reading.addressees.remove(domain).unwrap_or_default());
+        let customer = &job.directory.customer;
+        let found = reading.names.remove(domain).unwrap_or_default();
+        let names = found.clone();
+        let addressees = reading.addressees.remove(domain).unwrap_or_default();
         let (facts, version) = self.read(|view| {
             let feed = view.get(&Feed::key(customer, domain))?.ok_or(ServiceError::Changed)?;
             let seen = view.get(&FeedResult::key(customer, domain))?.filter(|_| job.shows_results());
@@ -152,8 +158,8 @@ impl Service {
         let feed = facts.feed.clone();
         let Decision { mut result, mut entries, lacked, previewed: mut changed } =
             in_background(move || decide_changes(facts)).await?;
-        let (outcome, holder) =
-            (result.shown.outcome, QuarantineOwner { customer: customer.to_string(), domain: domain.into() });
+        let outcome = result.shown.outcome;
+        let holder = QuarantineOwner { customer: customer.to_string(), domain: domain.into() };
         if outcome == ListOutcome::Empty {
             return Ok((result, lacked));
         }
@@ -203,7 +209,8 @@ impl Service {
         plan: &MailboxPlan,
         entries: &[Vec<ListChange>],
     ) -> ServiceResult<()> {
-        let (customer, domain) = (&job.directory.customer, &feed.domain);
+        let customer = &job.directory.customer;
+        let domain = &feed.domain;
         for (at, changes) in entries.iter().enumerate() {
             let stored = self.commit(|tx| {
                 job.require_current(tx)?;

@@ -113,7 +113,8 @@ impl Service {
     /// Runs directories whenever this node leads the primary. Never ends.
     pub(crate) async fn sync_directories(self: Arc<Self>, own: BackgroundJob) {
         let mut running = BTreeMap::<CustomerId, (Job, ChildTask)>::new();
-        let (readers, mut schedule) = (Arc::new(Semaphore::new(LARGE_READERS_MAX)), Schedule::default());
+        let readers = Arc::new(Semaphore::new(LARGE_READERS_MAX));
+        let mut schedule = Schedule::default();
         let mut watch = own.watch(&[Topic::Role, Topic::Settings], POLL_INTERVAL);
         loop {
             watch.rest(if running.is_empty() { IDLE_PAUSE } else { POLL_INTERVAL }).await;
@@ -128,7 +129,8 @@ impl Service {
                     running.remove(&customer);
                 }
             }
-            let (now, mut counts) = (Timestamp::from(clock::wall()), [0; 4]);
+            let now = Timestamp::from(clock::wall());
+            let mut counts = [0; 4];
             running.values().for_each(|(job, _)| counts[Class::of(&job.runs) as usize] += 1);
             for ((_, class), customer) in schedule.due(now) {
                 if class.has_room(counts)

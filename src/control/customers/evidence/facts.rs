@@ -73,16 +73,20 @@ impl<'a> Facts<'a> {
         customer: Option<Customer>,
         days: RangeInclusive<u64>,
     ) -> Facts<'a> {
-        let (operations, now) = (&service.operations, clock::wall().into());
-        let (stores, owner) =
-            (operations.log_stores(), customer.as_ref().map_or(SERVICE.into(), |it| it.id.to_string()));
-        let (question, mut stored, mut holdings, mut sources) =
-            (StoreQuestion::Figures(owner.clone(), days.clone()), BTreeMap::new(), Vec::new(), Vec::new());
+        let operations = &service.operations;
+        let now = clock::wall().into();
+        let stores = operations.log_stores();
+        let owner = customer.as_ref().map_or(SERVICE.into(), |it| it.id.to_string());
+        let question = StoreQuestion::Figures(owner.clone(), days.clone());
+        let mut stored = BTreeMap::new();
+        let mut holdings = Vec::new();
+        let mut sources = Vec::new();
         let answers: Asked<StoreStatus, (Measured, Holdings)> = ask_all(stores.stores.clone(), |it| {
             operations.stores.question_to(&it.store.name, &question, STORE_TIMEOUT)
         })
         .await;
-        let (present, mut former_gaps) = (operations.clusters_to_ask(), Vec::new());
+        let present = operations.clusters_to_ask();
+        let mut former_gaps = Vec::new();
         for (StoreStatus { store, datacenter, .. }, answer) in answers {
             let is_former = present.iter().all(|it| it.1.cluster != store.cluster);
             if is_former {
@@ -164,8 +168,8 @@ impl<'a> Facts<'a> {
 
     fn add(&mut self, name: &str, source: &str, measured: &Measured) {
         let (from, end) = self.span();
-        let (since, until) =
-            (measured.since.max(from), measured.read.values().copied().max().unwrap_or_default().min(end));
+        let since = measured.since.max(from);
+        let until = measured.read.values().copied().max().unwrap_or_default().min(end);
         let mail = if name.is_empty() { "Mail".into() } else { format!("Mail at {name}") };
         self.has_records |= since < until;
         self.sources.push(match since < until {
@@ -199,7 +203,8 @@ impl<'a> Facts<'a> {
 
     fn add_gap(&mut self, from: Time, to: Time, place: &str, cause: &str) {
         let created = self.customer.as_ref().map_or(Time(0), |it| time(it.created_at));
-        let (from, to) = (from.max(self.span().0).max(created), to.min(self.span().1));
+        let from = from.max(self.span().0).max(created);
+        let to = to.min(self.span().1);
         if from < to {
             self.gaps.add(&[&from, &to, &place, &cause]);
         }
@@ -230,7 +235,8 @@ impl<'a> Facts<'a> {
 
     /// Marks a setting that all nodes should have, and says how many have it. Silence is no proof.
     pub(super) fn of_all_nodes(&self, has_it: impl Fn(&NodeStatus) -> bool) -> (Mark, String) {
-        let (good, all) = (self.statuses().filter(|it| has_it(it.1)).count(), self.statuses().count());
+        let good = self.statuses().filter(|it| has_it(it.1)).count();
+        let all = self.statuses().count();
         let all_answer = self
             .censuses
             .values()

@@ -54,7 +54,8 @@ pub fn csv(list: &List) -> String {
 impl Caller {
     /// Answers an auditor's questions for a customer. Only an operator may ask for the whole service.
     pub async fn evidence(&self, customer: Option<&str>, days: &EvidenceDays) -> ServiceResult<Evidence> {
-        let (customer, days) = (customer.map(|it| self.auditable_customer(it)).transpose()?, days.parse()?);
+        let customer = customer.map(|it| self.auditable_customer(it)).transpose()?;
+        let days = days.parse()?;
         let [from, to] = [days.start(), days.end()].map(|day| Time::of_day(*day).date());
         match &customer {
             Some(it) => {
@@ -100,8 +101,8 @@ impl Caller {
     /// Returns `evidence.html` and `evidence.json`, signed by this node.
     pub async fn sign_evidence(&self, evidence: Evidence) -> ServiceResult<[String; 2]> {
         let operations = &self.service.operations;
-        let (signer, statement) =
-            (operations.signer.get(), operations.own_statement(Coverage::default(), Vec::new()));
+        let signer = operations.signer.get();
+        let statement = operations.own_statement(Coverage::default(), Vec::new());
         let signed = holdfast_cluster::blocking(move || signed::files(&evidence, &signer, &statement)).await;
         signed.map_err(anyhow::Error::from).flatten().map_err(|why| {
             tracing::warn!("evidence was not signed: {why:#}");

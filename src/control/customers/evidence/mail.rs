@@ -38,10 +38,8 @@ impl Facts<'_> {
             ("TLS from senders", "received", "received message|received messages", &self.figures.tls_in),
             ("TLS on delivery", "delivered", "delivery|deliveries", &self.figures.tls_out),
         ] {
-            let (all, [clear, unknown]) = (
-                counts.values().sum(),
-                [NO_TLS, UNKNOWN_TLS].map(|word| counts.get(word).copied().unwrap_or(0)),
-            );
+            let all = counts.values().sum();
+            let [clear, unknown] = [NO_TLS, UNKNOWN_TLS].map(|word| counts.get(word).copied().unwrap_or(0));
             let text = format!(
                 "Of {}, {} had TLS and {} traveled in the clear.",
                 number(all, nouns),
@@ -56,7 +54,9 @@ impl Facts<'_> {
             counts.iter().for_each(|(session, count)| sessions.add(&[&hop, session, count]));
         }
         let names = self.domains()?;
-        let (mut inbound, mut outbound, mut filtered) = (0, 0, 0);
+        let mut inbound = 0;
+        let mut outbound = 0;
+        let mut filtered = 0;
         for name in &names {
             let Some(route) =
                 self.read(|view| Ok(view.queue().routes().get(name).and_then(|it| it.route.clone())))?
@@ -101,8 +101,8 @@ impl Facts<'_> {
 
     pub(super) fn copies(&self) -> Section {
         let mut it = Section::new("Where did copies lie?", "HIPAA 164.308(a)(7)");
-        let ([mut places, mut nodes], [mut all, mut apart, mut kept, mut alone]) =
-            (<[Cases; 2]>::default(), [0; 4]);
+        let [mut places, mut nodes] = <[Cases; 2]>::default();
+        let [mut all, mut apart, mut kept, mut alone] = [0; 4];
         for (name, figures) in &self.by_cluster {
             for (key, count) in &figures.placements {
                 let mut parts = key.split('\t');
@@ -163,9 +163,10 @@ impl Facts<'_> {
     }
 
     pub(super) fn erasure(&self) -> ServiceResult<Section> {
-        let (mut it, figures) =
-            (Section::new("How soon was mail erased?", "HIPAA 164.310(d)(2); NIST 3.8.3"), &self.figures);
-        let (late, unconfirmed) = (figures.late.total, figures.unconfirmed.total);
+        let mut it = Section::new("How soon was mail erased?", "HIPAA 164.310(d)(2); NIST 3.8.3");
+        let figures = &self.figures;
+        let late = figures.late.total;
+        let unconfirmed = figures.unconfirmed.total;
         let allowed =
             duration_in_words(self.answering().map(|it| it.1.erase_within_ms / 1000).max().unwrap_or(0));
         let lines = self.statuses().flat_map(|it| it.1.settings.lines());
@@ -214,7 +215,8 @@ impl Facts<'_> {
     }
 
     fn longest_wait(&self) -> ServiceResult<String> {
-        let (tried, waiting) = (self.figures.longest_wait_s, self.present_wait_s()?);
+        let tried = self.figures.longest_wait_s;
+        let waiting = self.present_wait_s()?;
         let still = if waiting > 0 { " Some mail still waits." } else { "" };
         Ok(format!(
             "From arrival to delivery, return or the present: about {}.{still}",

@@ -61,10 +61,8 @@ impl Facts<'_> {
         for file in self.holdings.iter().flat_map(|it| &it.archives) {
             archives.add(&[&file.file.rsplit('/').next().unwrap_or_default(), &file.bytes, &file.sha256]);
         }
-        let (all_answer, overdue) = (
-            self.holdings.len() == self.stores.stores.len(),
-            self.holdings.iter().map(|it| it.overdue_days as u64).sum(),
-        );
+        let all_answer = self.holdings.len() == self.stores.stores.len();
+        let overdue = self.holdings.iter().map(|it| it.overdue_days as u64).sum();
         let deleted = self.holdings.iter().filter_map(|it| it.deleted_through).max().map(|day| {
             format!(" Those up to {} were deleted at the end of their retention.", Time::of_day(day).date())
         });
@@ -133,7 +131,8 @@ impl Facts<'_> {
 
     pub(super) fn drills(&self) -> Section {
         let mut it = Section::new("What if a machine or a site fails?", "HIPAA 164.308(a)(7)");
-        let (mut drills, mut verdicts) = (Cases::default(), [0; 3]);
+        let mut drills = Cases::default();
+        let mut verdicts = [0; 3];
         let records = self.answering().flat_map(|it| &it.1.drills).filter(|it| self.covers(it.started_at));
         for (at, title, verdict) in
             BTreeSet::from_iter(records.map(|it| (time(it.started_at), &it.title, it.verdict as usize)))
@@ -187,17 +186,17 @@ impl Facts<'_> {
     }
 
     pub(super) fn availability(&self) -> Section {
-        let (mut it, mut outages) = (
-            Section::new(
-                "Was the service available?",
-                "Against 99.999 %, which allows 26 seconds in 30 days",
-            ),
-            Cases::default(),
+        let mut it = Section::new(
+            "Was the service available?",
+            "Against 99.999 %, which allows 26 seconds in 30 days",
         );
+        let mut outages = Cases::default();
         // The nodes may not have recorded the last second yet.
-        let (from, end) = (self.span().0.0 / 1000, (self.span().1.0 / 1000).min(self.now.0 / 1000 - 1));
+        let from = self.span().0.0 / 1000;
+        let end = (self.span().1.0 / 1000).min(self.now.0 / 1000 - 1);
         let mut judge = |title: &str, (from, end): (u64, u64), gaps: Vec<(u64, u64)>, method: &str| {
-            let (all, down) = (end.saturating_sub(from), gaps.iter().map(|it| it.1 - it.0).sum::<u64>());
+            let all = end.saturating_sub(from);
+            let down = gaps.iter().map(|it| it.1 - it.0).sum::<u64>();
             let Some(parts) = ((all - down) * 1_000_000).checked_div(all) else {
                 return it.answer(title, NoData, "Nothing was measured in these days.");
             };
@@ -209,7 +208,8 @@ impl Facts<'_> {
                 number(all, "second|seconds"),
                 Time(from * 1000)
             );
-            let (put_off, is_met) = (self.figures.put_off.total, down * DOWN_ONE_IN <= all);
+            let put_off = self.figures.put_off.total;
+            let is_met = down * DOWN_ONE_IN <= all;
             let text = match put_off {
                 0 => text,
                 _ => format!(
@@ -231,7 +231,8 @@ impl Facts<'_> {
         if let Some(probed) =
             self.service.operations.steering.availability((self.now.0 / 1000).saturating_sub(from))
         {
-            let (from, end) = (probed.from_unix_s.max(from), probed.until_unix_s.min(end));
+            let from = probed.from_unix_s.max(from);
+            let end = probed.until_unix_s.min(end);
             let gaps = probed
                 .gaps
                 .iter()

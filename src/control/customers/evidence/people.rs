@@ -235,7 +235,9 @@ impl Facts<'_> {
 
     /// Lists those entries. Also returns the number by staff, and a word on their reach.
     fn activity(&self, of_changes: bool) -> ServiceResult<(Cases, u64, String)> {
-        let (from, mut cases, mut by_staff) = (self.span().0, Cases::default(), 0);
+        let from = self.span().0;
+        let mut cases = Cases::default();
+        let mut by_staff = 0;
         for it in &self.entries(of_changes)? {
             cases.add(&[&time(it.at), &it.actor.name, &yes(it.actor.is_staff), &what(it)]);
             by_staff += u64::from(it.actor.is_staff);
@@ -258,7 +260,8 @@ impl Facts<'_> {
 
     pub(super) fn looks(&self) -> ServiceResult<Section> {
         let mut it = Section::new("Who looked?", "HIPAA 164.312(b); NIST 3.3.1, 3.3.2");
-        let ((cases, by_staff, reach), looks) = (self.activity(false)?, &self.figures.looks);
+        let (cases, by_staff, reach) = self.activity(false)?;
+        let looks = &self.figures.looks;
         let rest = if self.customer.is_some() {
             format!(", {by_staff} of them by the service's staff")
         } else {
@@ -317,7 +320,8 @@ impl Facts<'_> {
 
     pub(super) fn changes(&self) -> ServiceResult<Section> {
         let mut it = Section::new("What was changed?", "HIPAA 164.312(b), (c); NIST 3.4.1, 3.4.3");
-        let ((cases, by_staff, reach), mut acts) = (self.activity(true)?, Cases::default());
+        let (cases, by_staff, reach) = self.activity(true)?;
+        let mut acts = Cases::default();
         it.answer(
             "Changes in the panel",
             if cases.total > 0 || self.has_records && reach.is_empty() { Measured } else { NoData },

@@ -81,7 +81,8 @@ impl Caller {
 
 pub(super) fn section(view: &View<'_>) -> ServiceResult<Section> {
     let references = "HIPAA 164.308(b). CMMC expects FedRAMP Moderate or its equivalent of a cloud service; no program supplies that";
-    let (mut section, mut missing) = (Section::new("What does the operator state?", references), Vec::new());
+    let mut section = Section::new("What does the operator state?", references);
+    let mut missing = Vec::new();
     for (topic, title) in TOPICS {
         match view.get(&key(topic))? {
             Some(Stated { text, author, date }) => {

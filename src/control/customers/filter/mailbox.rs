@@ -160,7 +160,8 @@ impl Caller {
         }
         let saved = self.commit(|tx| {
             let scope = authorise(tx)?;
-            let (name, domain) = (scope.name()?, Self::filter_of(tx, &scope.access.domain)?);
+            let name = scope.name()?;
+            let domain = Self::filter_of(tx, &scope.access.domain)?;
             let old = Exceptions::load(tx, &scope.holder, name)?;
             tx.version(&old)?.check(expected).and(scope.access.require_owner()).and(require_level(tx))?;
             let moves_thresholds = (new.quarantine_at, new.refuse_at) != (old.quarantine_at, old.refuse_at);

@@ -123,7 +123,8 @@ impl Service {
     pub(crate) async fn watch_corpus(self: Arc<Self>, job: BackgroundJob) {
         loop {
             job.rest(CONSENT_POLL_INTERVAL).await;
-            let (section, intake) = (self.filter_section(), &self.operations.readiness.intake);
+            let section = self.filter_section();
+            let intake = &self.operations.readiness.intake;
             if section.corpus().is_none()
                 || !intake.is_current()
                 || intake.awaits_restore()

@@ -168,7 +168,8 @@ impl Caller {
         };
         let to = Mailbox::parse_international(message.to).ok();
         let lifted = self.commit(|tx| {
-            let (here, mut staying) = (self.scope(tx, place, Permission::SendersChange)?, Vec::new());
+            let here = self.scope(tx, place, Permission::SendersChange)?;
+            let mut staying = Vec::new();
             let to = to.as_ref().filter(|it| it.domain() == here.holder.domain);
             let mailbox = here.mailbox.or(to.map(|it| tx.queue().mailbox_name(it))).unwrap_or_default();
             for Match { domain, is_of_mailbox, entry } in

@@ -160,8 +160,8 @@ impl Stored {
             (_, Some(true)) => self.route.with_protection(),
             _ => self.route.clone(),
         };
-        let (new, mut people) =
-            (Stored { route: start, ..self.clone() }.shown().with(update), self.people.clone());
+        let new = Stored { route: start, ..self.clone() }.shown().with(update);
+        let mut people = self.people.clone();
         let mut route = DomainSettings {
             filter: new.on,
             filter_profile: new.profile,
@@ -185,7 +185,8 @@ impl Stored {
             ServiceError::invalid("digest_zone", "Name a zone by region and city, such as America/Chicago.")
         };
         people.digest_zone = Zone::named(&new.digest_zone).ok_or_else(unknown)?.name().into();
-        (people.digest_hours, people.share_reports) = (digest_hours(&new.digest_hours)?, new.share_reports);
+        people.digest_hours = digest_hours(&new.digest_hours)?;
+        people.share_reports = new.share_reports;
         if new.users != people.rights(new.users.log_in) {
             people.set_rights(new.users);
         }

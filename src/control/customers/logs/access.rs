@@ -31,8 +31,8 @@ impl Caller {
             Some(name) => Some(me.covers(&name).then_some(name).into_iter().collect()),
             None => me.domains.clone(),
         };
-        let (mut event, mut names) =
-            (Event::customer(&id, text), me.mailbox.iter().flat_map(|user| user.names.clone()));
+        let mut event = Event::customer(&id, text);
+        let mut names = me.mailbox.iter().flat_map(|user| user.names.clone());
         if let Some(only) = domains.as_ref().filter(|all| all.len() == 1).and_then(|all| all.first()) {
             event = event.in_domain(only);
         }
@@ -108,7 +108,8 @@ impl Caller {
         purpose: Purpose,
         earlier: &[AskedCluster],
     ) -> (Receipt, Vec<AskedCluster>) {
-        let (operations, query) = (&self.service.operations, ids.first().cloned().unwrap_or_default());
+        let operations = &self.service.operations;
+        let query = ids.first().cloned().unwrap_or_default();
         let mut inquiry = Inquiry {
             query,
             ids,

@@ -109,15 +109,17 @@ impl Caller {
         self.look(look).await?;
         let (mut lines, has_more_mail) = Box::pin(self.mail_events(scope, &mut position, now)).await;
         // A second restore of the same backup shows only in the journals, which it lacks.
-        let (backup, has_gap) =
-            (self.service.view(restored_backup), lines.iter().any(|it| it["kind"] == "gap"));
-        let (term, from) = (self.service.view(primary_term), Time(position.activity_us.max(0) as u64 / 1000));
+        let backup = self.service.view(restored_backup);
+        let has_gap = lines.iter().any(|it| it["kind"] == "gap");
+        let term = self.service.view(primary_term);
+        let from = Time(position.activity_us.max(0) as u64 / 1000);
         if backup.is_some() && (backup != position.backup || has_gap && query.after.is_some()) {
             lines.push(gap("activity", from, now, "the service was restored from a backup"));
         } else if position.term.is_some() && position.term != term {
             lines.push(gap("activity", from, now, "another datacenter has taken over the settings"));
         }
-        (position.backup, position.term) = (backup, term);
+        position.backup = backup;
+        position.term = term;
         let has_more_activity = self.add_activity(&id, &mut position, now, &mut lines)?;
         lines.sort_by(|a, b| a["time"].as_str().cmp(&b["time"].as_str()));
         let next = self.read(|view| position.write(view, &id))?;
@@ -131,8 +133,10 @@ impl Caller {
         let question = Question::Events(scope, position.since, known);
         let Answers { clusters, items } =
             self.service.operations.ask_journals::<NodeEvents>(&question, &[]).await;
-        let (mut earlier, mut items) = (std::mem::take(&mut position.nodes), items.into_iter());
-        let (mut lines, mut has_more) = (Vec::new(), false);
+        let mut earlier = std::mem::take(&mut position.nodes);
+        let mut items = items.into_iter();
+        let mut lines = Vec::new();
+        let mut has_more = false;
         let delay = |of: &str| json!({ "kind": "delay", "time": now, "of": of, "cause": "it does not answer; its events follow later" });
         for cluster in &clusters {
             for (node, answer) in
@@ -182,7 +186,8 @@ impl Caller {
         now: Time,
         lines: &mut Vec<Value>,
     ) -> ServiceResult<bool> {
-        let (realm, after_us) = (Realm::Customer(id.clone()), position.activity_us);
+        let realm = Realm::Customer(id.clone());
+        let after_us = position.activity_us;
         let until_us = (now.0 as i64 * 1000 - SETTLED_US).max(after_us);
         let (copies, reach) = self.read(|view| {
             Ok((

@@ -209,7 +209,8 @@ impl LogQuery {
 }
 
 fn go_on(wanted: &mut Wanted, Cursor { before, is_slow }: Cursor) {
-    (wanted.read_above, wanted.before) = (is_slow.then_some(Time(before.time.0 + SLACK_MS)), before);
+    wanted.read_above = is_slow.then_some(Time(before.time.0 + SLACK_MS));
+    wanted.before = before;
 }
 
 fn timestamp(time: Time) -> Timestamp {
@@ -283,8 +284,9 @@ fn is_whole(story: &Story) -> bool {
 
 /// Lists the recipients of `story` that are wanted.
 fn items_of(story: Story, time: Time, wanted: &Wanted) -> Vec<LogItem> {
-    let (id, sender, header) =
-        (MessageId::parse(&story.id), story.sender.as_deref(), story.message_id.as_deref());
+    let id = MessageId::parse(&story.id);
+    let sender = story.sender.as_deref();
+    let header = story.message_id.as_deref();
     let query =
         Query::parse_leniently(&wanted.query).filter(|query| !query.matches_message(id, sender, header));
     let query = query.filter(|query| !story.author.as_ref().is_some_and(|it| query.matches_address(it)));
@@ -344,11 +346,13 @@ impl Caller {
         let created_at =
             self.read(|view| self.principal.customer(view, customer, Permission::LogsView))?.created_at;
         let domains = self.log_domains(customer)?;
-        let (deadline, mut page) = (clock::after(ROUNDS_TIME), LogPage::default());
+        let deadline = clock::after(ROUNDS_TIME);
+        let mut page = LogPage::default();
         loop {
             wanted.limit = (2 * (limit - page.items.len())).clamp(PLACES.0, PLACES.1);
             let (found, mut cursor) = self.search_round(&scope, &wanted, created_at, &mut page).await;
-            let (mut is_full, mut shown) = (false, wanted.before.clone());
+            let mut is_full = false;
+            let mut shown = wanted.before.clone();
             for (place, mut items) in found.into_iter().rev() {
                 items.iter_mut().for_each(|item| item.infer_direction(&domains));
                 items.retain(|item| query.direction.is_none_or(|it| it == item.direction));
@@ -375,8 +379,10 @@ impl Caller {
 
     /// Returns the result of a search as CSV. Its last rows name all that is missing.
     pub async fn export_logs(&self, customer: &str, query: LogQuery) -> ServiceResult<String> {
-        let (mut query, deadline) = (LogQuery { limit: Some(LIMIT_MAX), ..query }, clock::after(EXPORT_TIME));
-        let (mut all, mut count) = (LogPage::default(), 0);
+        let mut query = LogQuery { limit: Some(LIMIT_MAX), ..query };
+        let deadline = clock::after(EXPORT_TIME);
+        let mut all = LogPage::default();
+        let mut count = 0;
         let mut csv = String::from(
             "\u{feff}Time,Direction,Envelope sender,Recipient,Outcome,From,Detail,Client,Message-ID,Queue id\r\n",
         );
@@ -431,7 +437,8 @@ impl Caller {
         let lowest = floor.clone().unwrap_or(Place { time: wanted.since, name: String::new() });
         // A gap from before the customer's time hides nothing of its mail.
         let gaps_since = lowest.time.max(Time(created_at.0 * 1000));
-        let (mut found, mut messages) = (BTreeMap::new(), BTreeMap::new());
+        let mut found = BTreeMap::new();
+        let mut messages = BTreeMap::new();
         for (place, refusal) in places.split_off(&lowest) {
             match refusal {
                 Some(it) if !self.held_at([&*it.recipient, &it.sender].into_iter(), Some(it.time)) => {}
@@ -478,7 +485,8 @@ impl Caller {
 
     /// Finds matches in the queue, because mail that was never tried is only in its receiving node's journal.
     async fn waiting_places(&self, scope: &Scope, query: &str) -> Vec<Place> {
-        let (query, operations) = (Query::parse_leniently(query), &self.service.operations);
+        let query = Query::parse_leniently(query);
+        let operations = &self.service.operations;
         let mut domains = self.log_domains(&scope.customer).unwrap_or_default();
         domains.retain(|name| {
             let is_waited_for = |view: &View<'_>| {

@@ -62,7 +62,8 @@ pub struct RetentionUpdate {
 
 /// Keeps the retention of a customer that is being removed, if a store may have its logs.
 pub(in crate::customers) fn outlive(tx: &mut Transaction<'_>, customer: &CustomerId) -> ServiceResult<()> {
-    let (retention, key) = (Retention::load(tx, customer)?, Retention::key(customer));
+    let retention = Retention::load(tx, customer)?;
+    let key = Retention::key(customer);
     retention.require_no_hold()?;
     if tx.names(&LogStore::all()).is_empty() && retention == Retention::default() {
         return Ok(());
@@ -82,7 +83,9 @@ impl RetentionUpdate {
         let by = &caller.principal.actor.name;
         let pages = format!("{}/customers/{id}", caller.service.settings().site.url);
         require_level(tx, feature_level::LOG_STORES)?;
-        let (mut it, now, mut texts) = (Retention::load(tx, id)?, tx.now(), Vec::new());
+        let mut it = Retention::load(tx, id)?;
+        let now = tx.now();
+        let mut texts = Vec::new();
         if let Some(days) = self.days.filter(|days| *days != it.days) {
             if !DAYS.contains(&days) {
                 return Err(ServiceError::invalid(
@@ -132,7 +135,8 @@ impl RetentionUpdate {
                     domain.name
                 )));
             }
-            (it.left_at, it.exported_at) = (leaves.then_some(now), None);
+            it.left_at = leaves.then_some(now);
+            it.exported_at = None;
             texts.push(if leaves { "Chose to leave the service" } else { "Chose to stay" }.into());
             if leaves {
                 let text = format!(
@@ -209,7 +213,8 @@ impl Caller {
 
     /// Returns a clear day's rows from all stores, as zstd.
     pub async fn log_day(&self, customer: &str, date: &str) -> ServiceResult<Vec<u8>> {
-        let (id, today) = (self.auditable_customer(customer)?.id, Time::from(clock::wall()).day());
+        let id = self.auditable_customer(customer)?.id;
+        let today = Time::from(clock::wall()).day();
         let day = Time::parse_day(date).filter(|day| (today - CLEAR_DAYS..=today).contains(day));
         let day = day.ok_or_else(|| {
             ServiceError::invalid(
@@ -218,8 +223,9 @@ impl Caller {
             )
         })?;
         self.look(Event::customer(&id, format!("Asked for the log of {}", date.trim()))).await?;
-        let (_turn, operations, mut all) =
-            (self.service.turn_to_report().await?, &self.service.operations, Vec::new());
+        let _turn = self.service.turn_to_report().await?;
+        let operations = &self.service.operations;
+        let mut all = Vec::new();
         for it in operations.log_stores().stores {
             let part = operations
                 .stores

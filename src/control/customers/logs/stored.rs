@@ -49,7 +49,8 @@ impl<'a> StoreSearch<'a> {
     }
 
     async fn ask<T: DeserializeOwned>(&mut self, question: StoreQuestion) -> Vec<(StoreStatus, T)> {
-        let (stores, links) = (std::mem::take(&mut self.stores), &self.operations.stores);
+        let stores = std::mem::take(&mut self.stores);
+        let links = &self.operations.stores;
         let asked = ask_all(stores, |it| links.question_to(&it.store.name, &question, STORE_TIMEOUT)).await;
         let answers = asked.answers(|store, _| {
             let name = name_of(&store);
@@ -61,7 +62,8 @@ impl<'a> StoreSearch<'a> {
 
     /// Returns each store's places.
     pub(super) async fn list(&mut self, wanted: &Wanted) -> Vec<Listed> {
-        let (mut lists, scope) = (Vec::new(), self.scope);
+        let mut lists = Vec::new();
+        let scope = self.scope;
         for (store, StoredList { mut listed, since, gaps }) in
             self.ask(StoreQuestion::List(scope.clone(), wanted.clone())).await
         {
@@ -178,7 +180,8 @@ fn merge(own: &mut Account, stored: Account) {
     own.recipients.splice(..0, stored.recipients);
     own.author = own.author.take().or(stored.author);
     own.message_id = own.message_id.take().or(stored.message_id);
-    (own.sender, own.size) = (own.sender.take().or(stored.sender), own.size.or(stored.size));
+    own.sender = own.sender.take().or(stored.sender);
+    own.size = own.size.or(stored.size);
 }
 
 #[cfg(test)]

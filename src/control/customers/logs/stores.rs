@@ -157,7 +157,9 @@ impl Caller {
         id: &CustomerId,
         step: &RetentionStep,
     ) -> ServiceResult<Event> {
-        let (customer, it, key) = (Customer::load(tx, id)?, Retention::load(tx, id)?, Retention::key(id));
+        let customer = Customer::load(tx, id)?;
+        let it = Retention::load(tx, id)?;
+        let key = Retention::key(id);
         let text = match (step, it.destroyed_at) {
             (RetentionStep::Destroy(force), at) => {
                 self.check_destruction(&it, *force)?;

@@ -146,7 +146,8 @@ impl Caller {
         }
         let updated = self.commit(|tx| {
             let customer = authorise(tx)?;
-            let (id, old) = (&customer.id, load(tx, &customer.id)?);
+            let id = &customer.id;
+            let old = load(tx, &customer.id)?;
             tx.version(&old)?.check(expected)?;
             let new = self.changed_contacts(tx, &customer, &old, update)?;
             if new.is_empty() {

@@ -48,7 +48,8 @@ fn with_somebody_to_tell(view: &View<'_>, id: &CustomerId) -> ServiceResult<Opti
 impl Service {
     /// Sends the notices that are due, whenever this node leads the primary. Never ends.
     pub(crate) async fn watch_outages(self: Arc<Self>, job: BackgroundJob) {
-        let (mut seen, mut due) = (SeenChanges::default(), BTreeSet::new());
+        let mut seen = SeenChanges::default();
+        let mut due = BTreeSet::new();
         loop {
             job.rest(WATCH_INTERVAL).await;
             if !job.leads() {
@@ -76,7 +77,9 @@ impl Service {
 
     async fn look_after(&self, id: &CustomerId) -> ServiceResult<()> {
         let Some((_, contacts)) = self.read(|view| with_somebody_to_tell(view, id))? else { return Ok(()) };
-        let (settings, faults, mut sightings) = (self.settings(), self.faults(), Vec::new());
+        let settings = self.settings();
+        let faults = self.faults();
+        let mut sightings = Vec::new();
         for name in self.read(|view| outage::suspects(view, id, faults))? {
             // One lock for each domain, because Raft waits for the queue.
             sightings.extend(self.read(|view| Sighting::of(view, id, &name, contacts.wait_s(), faults))?);

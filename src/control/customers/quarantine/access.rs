@@ -122,7 +122,8 @@ pub(super) fn from_of(item: &Item, heading: &Heading) -> String {
 
 /// Describes an act on `item` for the activity, which names no subject because it is not erased.
 pub(super) fn event(customer: &CustomerId, item: &Item, verb: &str) -> Event {
-    let (domain, judged) = (&item.holder().domain, item.judged());
+    let domain = &item.holder().domain;
+    let judged = item.judged();
     let text = format!(
         "{verb} {} ({}) to {} from <{}>",
         item.id,
@@ -176,7 +177,9 @@ impl Caller {
 
     /// True if the caller's limits include an item of their customer.
     pub(super) fn sees_item(&self, view: &View<'_>, item: &Item) -> ServiceResult<bool> {
-        let (me, domain, judged) = (&self.principal, &item.holder().domain, item.judged());
+        let me = &self.principal;
+        let domain = &item.holder().domain;
+        let judged = item.judged();
         Ok(me.covers_mailbox(domain, Some(&judged.mailbox))
             && self.sees_class(judged.class)
             && !me.beginning(view, domain, &judged.mailbox)?.follows(view, &item.row))
@@ -197,7 +200,8 @@ impl Caller {
 
     /// Returns the caller's right to recover `item`.
     pub(super) fn right_to_recover(&self, view: &View<'_>, item: &Item) -> ServiceResult<RecoverRight> {
-        let (me, class) = (&self.principal, item.judged().class);
+        let me = &self.principal;
+        let class = item.judged().class;
         Ok(match &me.mailbox {
             _ if !me.has(Permission::QuarantineRecover) || place::is_lost(view, item.holder())? => {
                 RecoverRight::No
@@ -219,9 +223,10 @@ impl Caller {
         item: &Item,
         heading: &Heading,
     ) -> ServiceResult<QuarantineItem> {
-        let (judgement, class) = (item.judgement(), item.judged().class);
-        let (recover, delete) =
-            (self.right_to_recover(view, item)?, self.principal.has(Permission::QuarantineRecover));
+        let judgement = item.judgement();
+        let class = item.judged().class;
+        let recover = self.right_to_recover(view, item)?;
+        let delete = self.principal.has(Permission::QuarantineRecover);
         let of_former_domain = place::is_lost(view, item.holder())?;
         let for_former_holder =
             beginnings::before(view, item.holder(), &item.judged().mailbox, None)?.follows(view, &item.row);

@@ -107,7 +107,8 @@ impl From<QuarantineAct> for ItemState {
 impl Caller {
     /// Returns the caller's decision about `item`.
     pub(super) fn decision(&self, view: &View<'_>, item: &Item, act: QuarantineAct) -> (ItemId, Decision) {
-        let (domain, mailbox) = (item.holder().domain.clone(), item.judged().mailbox.clone());
+        let domain = item.holder().domain.clone();
+        let mailbox = item.judged().mailbox.clone();
         (
             item.id,
             Decision {
@@ -151,7 +152,8 @@ impl Caller {
                 Ok(id)
             }
         };
-        let (id, mut items) = (self.read(authorise)?, Vec::new());
+        let id = self.read(authorise)?;
+        let mut items = Vec::new();
         if !(1..=ITEMS_MAX).contains(&ids.len()) {
             return Err(ServiceError::invalid("ids", format!("Choose 1 to {ITEMS_MAX} messages.")));
         }
@@ -206,7 +208,9 @@ impl Caller {
         choice: Choice,
         Prepared { fetched, carried_out, headings, label }: &Prepared,
     ) -> ServiceResult<Vec<Acted>> {
-        let (mut results, mut decisions, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut results = Vec::new();
+        let mut decisions = Vec::new();
+        let mut seen = BTreeSet::new();
         let is_recovery = choice.act == QuarantineAct::Recover;
         for id in ids.iter().filter(|id| ItemId::parse(id).is_none_or(|id| seen.insert(id))) {
             let (state, changed, detail) = match self.find_item(tx, customer, (id, fetched))? {
@@ -268,8 +272,8 @@ impl Caller {
         decision: &mut Decision,
     ) -> ServiceResult<String> {
         let allows = decision.act == QuarantineAct::Recover;
-        let (choices, main) =
-            (self.describe_item(tx, item, heading)?.choices, place::followed(tx, item.holder()));
+        let choices = self.describe_item(tx, item, heading)?.choices;
+        let main = place::followed(tx, item.holder());
         // A person has one list, unless the caller's limits end at the alias.
         let holder = if self.principal.covers(&main.domain) { &main } else { item.holder() };
         let mailbox = &addresses::mailbox_of(tx, holder, &item.judged().mailbox)?;
@@ -285,8 +289,8 @@ impl Caller {
             .submitter
             .as_ref()
             .filter(|_| allows && !item.judgement().is_authenticated);
-        let (sender, network) =
-            (senders::spelling(author), client.map(|client| Network::around(client.address).cidr()));
+        let sender = senders::spelling(author);
+        let network = client.map(|client| Network::around(client.address).cidr());
         let place =
             network.as_ref().map(|it| format!(", for mail from the network {it}")).unwrap_or_default();
         let earlier = packed_senders::get(tx, &senders::list(holder, Some(mailbox)).key(&sender))?;
@@ -303,7 +307,8 @@ impl Caller {
             event(customer, item, &format!("{} {sender} because of", verb(action))),
         );
         if !allows && !earlier.as_ref().is_some_and(SenderEntry::blocks) {
-            let (domain, mailbox) = (holder.domain.clone(), mailbox.clone());
+            let domain = holder.domain.clone();
+            let mailbox = mailbox.clone();
             decision.block = Some(Box::new(Block { domain, mailbox, sender, replaced: earlier }));
         }
         let envelope = &item.row.envelope;
@@ -386,7 +391,8 @@ impl Caller {
             REQUESTS.spend(tx, &format!("{}/{}@{}", customer.id, item.judged().mailbox, holder.domain))?;
             Request::save(tx, holder, item.id, item.expires_at)?;
             self.record(tx, ActivityKind::Change, event(&customer.id, &item, "Requested the release of"));
-            let (name, url) = (readable(&self.principal.actor.name), &self.service.settings().site.url);
+            let name = readable(&self.principal.actor.name);
+            let url = &self.service.settings().site.url;
             let text = format!(
                 "{name} asks you to release a message that is in quarantine.\nThe reason: {}.\n\n\
                  Review it, and release or delete it:\n{url}/customers/{}/quarantine/{}\n\n\

@@ -71,7 +71,8 @@ fn has_mail(view: &View<'_>, main: &QuarantineOwner) -> bool {
 impl Service {
     /// Does that work whenever this node leads the primary. Never ends.
     pub(crate) async fn watch_quarantine(self: Arc<Self>, job: BackgroundJob) {
-        let (mut schedule, mut cleanup_due) = (Schedule::default(), clock::now());
+        let mut schedule = Schedule::default();
+        let mut cleanup_due = clock::now();
         loop {
             job.rest(POLL_INTERVAL).await;
             self.send_due_digests(&mut schedule, &job).await;
@@ -102,7 +103,9 @@ impl Service {
 
     /// Works until no domain waits, and takes up new orders meanwhile.
     async fn send_due_digests(&self, schedule: &mut Schedule, job: &BackgroundJob) {
-        let (mut running, mut work, mut update_at) = (BTreeSet::new(), FuturesUnordered::new(), clock::now());
+        let mut running = BTreeSet::new();
+        let mut work = FuturesUnordered::new();
+        let mut update_at = clock::now();
         loop {
             if job.leads() && update_at <= clock::now() {
                 self.update_digest_schedule(schedule, job);
@@ -130,10 +133,8 @@ impl Service {
 
     /// Adds the domains that have come due. Each takes a lock of its own, because Raft waits for the queue.
     fn update_digest_schedule(&self, schedule: &mut Schedule, job: &BackgroundJob) {
-        let (quarter, changed) = (
-            Some(clock::unix_s() / QUARTER_S),
-            self.view(|view| view.changed(&mut schedule.seen, &[Kind::Digest])),
-        );
+        let quarter = Some(clock::unix_s() / QUARTER_S);
+        let changed = self.view(|view| view.changed(&mut schedule.seen, &[Kind::Digest]));
         let mut candidates = BTreeSet::from_iter(changed.iter().flatten().filter_map(|name| {
             let mut parts = name.split('/').map(String::from);
             Some(QuarantineOwner { customer: parts.next()?, domain: parts.next()? })

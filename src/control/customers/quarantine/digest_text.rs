@@ -98,8 +98,8 @@ impl Digest<'_> {
     /// Words the messages that are neither listed nor behind a link.
     fn unlisted(&self) -> Option<String> {
         let more = Some(self.count - self.lines.len()).filter(|more| *more > 0 && self.list_url.is_none())?;
-        let (count, (verb, them)) =
-            (thousands(more as u64), if more == 1 { ("is", "it") } else { ("are", "them") });
+        let count = thousands(more as u64);
+        let (verb, them) = if more == 1 { ("is", "it") } else { ("are", "them") };
         Some(format!("{count} more {verb} not listed. Your administrator can find {them}."))
     }
 

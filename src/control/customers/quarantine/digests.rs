@@ -72,10 +72,8 @@ impl Service {
         let (settings, number) = self.read(|view| {
             Ok((DomainFilter::load(view, holder)?, view.queue().fleet().map_or(0, |it| it.own)))
         })?;
-        let (zone, cluster) = (
-            Zone::named(&settings.digest_zone).unwrap_or_default(),
-            format!("{}/{number}", self.operations.cluster_id),
-        );
+        let zone = Zone::named(&settings.digest_zone).unwrap_or_default();
+        let cluster = format!("{}/{number}", self.operations.cluster_id);
         let family = self.read(|view| Ok(place::family(view, holder)))?;
         let digests = Digests { service: self, holder, family, customer, settings, zone, cluster };
         digests.split_off_restored().await?;
@@ -94,7 +92,8 @@ impl Service {
 impl Digests<'_> {
     /// Gives cursors to the mailboxes with their own hours if the domain has never had a round. No backup has any.
     async fn split_off_restored(&self) -> ServiceResult<()> {
-        let (Digests { service, holder, .. }, list) = (self, Exceptions::prefix(self.holder));
+        let Digests { service, holder, .. } = self;
+        let list = Exceptions::prefix(self.holder);
         if service.read(|view| Cursor::of_domain(view, holder))?.checked_at > Timestamp(0) {
             return Ok(());
         }
@@ -134,7 +133,8 @@ impl Digests<'_> {
         let Round { mut until, served } = match cursor.round.clone() {
             Some(round) => round,
             None => {
-                (next.checked_at, next.orders_seen) = (now, orders);
+                next.checked_at = now;
+                next.orders_seen = orders;
                 Round { until: self.mark(&cursor.since, now).await, served: None }
             }
         };
@@ -145,7 +145,8 @@ impl Digests<'_> {
                 next.round = Some(Round { until: until.clone(), served: Some(reader.clone()) });
                 self.advance(&mut cursor, &next, Some((reader, news))).await?;
             }
-            (next.since, next.round) = (until, None);
+            next.since = until;
+            next.round = None;
         }
         self.advance(&mut cursor, &next, None).await.map(|()| true)
     }
@@ -161,7 +162,8 @@ impl Digests<'_> {
 
     /// Marks the present in each cell. A silent one stays at `since`, so a later digest names its mail.
     async fn mark(&self, since: &Mark, now: Timestamp) -> Mark {
-        let (operations, mut cells) = (&self.service.operations, since.cells.clone());
+        let operations = &self.service.operations;
+        let mut cells = since.cells.clone();
         let index = *operations.cluster.applied().borrow();
         for (source, index) in operations.applied_elsewhere().await {
             let (cell, cluster) = self.origin(Some(source));
@@ -172,7 +174,8 @@ impl Digests<'_> {
 
     /// Returns the mailbox that is told of `item`; `None` if the managers are.
     fn mailbox_told(&self, view: &View<'_>, item: &Item) -> ServiceResult<Option<String>> {
-        let (holder, judged) = (item.holder(), item.judged());
+        let holder = item.holder();
+        let judged = item.judged();
         let name = addresses::mailbox_of(view, holder, &judged.mailbox)?;
         let is_told = !judged.class.is_dangerous()
             && !mailbox_user::may_be_passed_on(&name)
@@ -243,7 +246,9 @@ impl Digests<'_> {
         let keep = |source, entry: &Entry| {
             entry.class != Class::Blocked && Some(entry.stored_at.0) >= first_indexes[&source]
         };
-        let (mut plan, mut managers, mut first) = (BTreeMap::<Reader, News>::new(), BTreeMap::new(), None);
+        let mut plan = BTreeMap::<Reader, News>::new();
+        let mut managers = BTreeMap::new();
+        let mut first = None;
         while walk.rest().is_some() {
             let items = service.operations.next_items(&mut walk, ROWS_PER_STEP, &keep).await?;
             let is_new = |item: &&Item| {
@@ -253,8 +258,8 @@ impl Digests<'_> {
                 !covers(&since[item.holder()]) && covers(until)
             };
             for item in items.iter().filter(is_new) {
-                let (mut readers, domain) =
-                    (service.read(|view| self.users_told(view, item))?, &item.holder().domain);
+                let mut readers = service.read(|view| self.users_told(view, item))?;
+                let domain = &item.holder().domain;
                 if readers.is_empty() && cursor.mailbox.is_none() {
                     if !managers.contains_key(domain) {
                         managers
@@ -283,8 +288,8 @@ impl Digests<'_> {
         next: &Cursor,
         to: Option<(&Reader, &News)>,
     ) -> ServiceResult<()> {
-        let (Digests { service, holder, .. }, news) =
-            (self, to.map(|(_, news)| news.clone()).unwrap_or_default());
+        let Digests { service, holder, .. } = self;
+        let news = to.map(|(_, news)| news.clone()).unwrap_or_default();
         let fetched = service.operations.fetch_items(&holder.customer, news.newest.clone()).await?;
         let items = service.read(|view| {
             Ok(Vec::from_iter(news.newest.iter().filter_map(|id| fetched.find(view.queue(), *id))))
@@ -329,7 +334,8 @@ impl Digests<'_> {
         count: usize,
         items: &[(Item, Heading)],
     ) -> ServiceResult<Option<Mail>> {
-        let (Digests { holder, zone, customer, .. }, url) = (self, &self.service.settings().site.url);
+        let Digests { holder, zone, customer, .. } = self;
+        let url = &self.service.settings().site.url;
         let is_for_manager = matches!(reader, Reader::Manager(_));
         let (address, about, list_url) = match reader {
             Reader::Mailbox(name) | Reader::Group(name, _) => {
@@ -354,8 +360,8 @@ impl Digests<'_> {
         let home = QuarantineOwner { customer: customer.to_string(), domain: to.domain().into() };
         let is_inside =
             place::is_owned(view, &home)? && !(is_for_manager && self.has_lost_address(view, &to)?);
-        let (record, mut lines) =
-            (Customer::load(view, customer)?.ok_or(ServiceError::NotFound)?, Vec::new());
+        let record = Customer::load(view, customer)?.ok_or(ServiceError::NotFound)?;
+        let mut lines = Vec::new();
         let mut manages = BTreeMap::new();
         let redirected = redirection::of(view, &home)?.unwrap_or_default();
         for line @ (item, _) in
@@ -375,7 +381,8 @@ impl Digests<'_> {
         if !is_for_manager && lines.is_empty() {
             return Ok(None);
         }
-        let (about, days) = (&about, view.queue().quarantine_days(holder).0);
+        let about = &about;
+        let days = view.queue().quarantine_days(holder).0;
         let digest = Digest { about, is_for_manager, count, lines, days, zone, list_url };
         Ok(Some(Mail {
             html: Some(digest.html()),

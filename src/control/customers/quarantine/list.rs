@@ -206,7 +206,8 @@ impl Caller {
             ) {
                 return Ok(());
             }
-            let (site, reader) = (&self.service.settings().site, &self.principal.actor.name);
+            let site = &self.service.settings().site;
+            let reader = &self.principal.actor.name;
             let text = format!(
                 "A message in your quarantine was read by {reader}, of the staff of {}:\n\
                  {url}/customers/{id}/quarantine/{}\n\n\
@@ -248,7 +249,10 @@ impl Caller {
                 && class.is_none_or(|class| class == entry.class)
                 && asked.as_ref().is_none_or(|asked| asked.contains(&entry.position.item))
         };
-        let (mut page, mut last, mut read, mut read_bytes) = (Vec::new(), None, 0, 0);
+        let mut page = Vec::new();
+        let mut last = None;
+        let mut read = 0;
+        let mut read_bytes = 0;
         for _ in 0..STEPS_MAX {
             if walk.rest().is_none() || read >= SCAN_MAX || read_bytes >= READ_BYTES_PER_REQUEST {
                 break;
@@ -284,10 +288,8 @@ impl Caller {
     pub fn quarantine_overview(&self, customer: &str) -> ServiceResult<Overview> {
         self.read(|view| {
             let customer = self.principal.customer(view, customer, Permission::QuarantineView)?.id;
-            let (holders, mut domains) = (
-                self.visible_among(view.queue().holders_of(customer.as_str())),
-                view.names(&Domain::prefix(&customer)),
-            );
+            let holders = self.visible_among(view.queue().holders_of(customer.as_str()));
+            let mut domains = view.names(&Domain::prefix(&customer));
             domains.retain(|name| {
                 let holder = QuarantineOwner { customer: customer.to_string(), domain: name.clone() };
                 let is_own = self.principal.covers(name)
@@ -312,7 +314,8 @@ impl Caller {
     ) -> ServiceResult<Vec<QuarantineItem>> {
         let (.., look) = self.read(|view| self.scope_of(view, customer, &QuarantineQuery::default()))?;
         self.look(look).await?;
-        let (customer, mut items) = (self.visible_customer(customer)?.id, Vec::new());
+        let customer = self.visible_customer(customer)?.id;
+        let mut items = Vec::new();
         let ids = &ids[..ids.len().min(ITEMS_MAX)];
         let fetched = self.fetch(&customer, ids).await?;
         for id in ids {

@@ -123,18 +123,18 @@ impl Caller {
     /// Does some of `work`. Needs a marked superuser, as which an operator acts.
     pub async fn work_on_quarantine(&self, selection: &Selection, work: Work) -> ServiceResult<Progress> {
         self.may_assign_domains().then_some(()).ok_or(ServiceError::NotFound)?;
-        let (operations, deadline) = (&self.service.operations, clock::after(REQUEST_TIME));
+        let operations = &self.service.operations;
+        let deadline = clock::after(REQUEST_TIME);
         let ids = selection.ids.iter().map(|id| parse_id(id)).collect::<ServiceResult<BTreeSet<_>>>()?;
-        let (to, class) = (
-            selection.to.as_deref().map(parse_to).transpose()?,
-            selection.class.as_deref().map(parse_class).transpose()?,
-        );
+        let to = selection.to.as_deref().map(parse_to).transpose()?;
+        let class = selection.class.as_deref().map(parse_class).transpose()?;
         let domain = selection.domain.as_deref().map(|typed| input::domain("domain", typed)).transpose()?;
         let domains = Vec::from_iter(domain.as_deref().into_iter().chain(to.as_ref().map(|to| to.domain())));
         let mut holders = operations.current_holders(domains.first().copied()).await?;
         holders.retain(|holder| self.read(|view| Ok(place::is_removed(view, holder))) == Ok(false));
         let mailbox = self.read(|view| Ok(to.as_ref().map(|to| view.queue().mailbox_name(to))))?;
-        let (age_ms_min, start) = (selection.older_than_ms.unwrap_or(0), start_of(selection.after.clone())?);
+        let age_ms_min = selection.older_than_ms.unwrap_or(0);
+        let start = start_of(selection.after.clone())?;
         let mut walk = operations.walk(holders, Vec::from_iter(mailbox), age_ms_min, start);
         let keep = |_, entry: &Entry| {
             let ItemId { message, recipient } = entry.position.item;

@@ -73,14 +73,16 @@ fn reseller_of(view: &View<'_>, access: &DomainAccess) -> ServiceResult<Option<R
 fn follow(tx: &mut Transaction<'_>, access: &DomainAccess, drops_own: bool) -> ServiceResult<Option<String>> {
     let Some(reseller) = reseller_of(tx, access)? else { return Ok(None) };
     let was = Stored::of(tx, &access.domain)?;
-    let (present, mut inheritance) = (json!(was.shown()), was.people.inheritance.clone());
+    let present = json!(was.shown());
+    let mut inheritance = was.people.inheritance.clone();
     let changes = inheritance.follow(&reseller.defaults, [&present, &json!(was.usual())], drops_own);
     let update: FilterUpdate =
         serde_json::from_value(Value::Object(changes)).or(Err(ServiceError::Unreadable))?;
     let mut now = was.with(tx, &update)?;
     // A default for one score may not fit the domain's own for the other. Both then stay.
     if now.route.filter_contradiction().is_some() {
-        (now.route.quarantine_at, now.route.refuse_at) = (was.route.quarantine_at, was.route.refuse_at);
+        now.route.quarantine_at = was.route.quarantine_at;
+        now.route.refuse_at = was.route.refuse_at;
         inheritance.own.extend(["quarantine_at".into(), "refuse_at".into()]);
     }
     now.people.inheritance = inheritance;
@@ -133,7 +135,8 @@ impl Service {
 
     /// Keeps all domains in line with their defaults, whenever this node leads the primary. Never ends.
     pub(crate) async fn spread_defaults(self: Arc<Self>, job: BackgroundJob) {
-        let (mut seen, mut next_pass) = (SeenChanges::default(), clock::now());
+        let mut seen = SeenChanges::default();
+        let mut next_pass = clock::now();
         loop {
             job.rest(POLL_INTERVAL).await;
             if !job.leads()
@@ -173,7 +176,8 @@ impl Caller {
             else {
                 return Ok(None);
             };
-            let (stored, defaults) = (Stored::of(view, &access.domain)?, json!(reseller.defaults));
+            let stored = Stored::of(view, &access.domain)?;
+            let defaults = json!(reseller.defaults);
             let present = json!(stored.shown());
             let names = defaults
                 .as_object()

@@ -174,18 +174,21 @@ impl Caller {
         let settings = self.service.settings();
         self.change(|tx| {
             self.principal.realm(tx, RealmName::Staff, Permission::CustomersManage)?;
-            let (name, address) =
-                (input::name("name", &new.name), input::address("administrator", &new.administrator));
+            let name = input::name("name", &new.name);
+            let address = input::address("administrator", &new.administrator);
             ServiceError::check_all(&[name.as_ref().err(), address.as_ref().err()])?;
-            let (name, address) = (name?, address?);
+            let name = name?;
+            let address = address?;
             require_level(tx, feature_level::RESELLERS)?;
             tx.reserve(&Reseller::prefix(), RESELLERS_MAX, "resellers")?;
             refuse_repeat(tx, &name, &address)?;
-            let (id, defaults) = (tx.new_id(), FilterDefaults::default());
+            let id = tx.new_id();
+            let defaults = FilterDefaults::default();
             let reseller =
                 Reseller { id, name, support: String::new(), logo: None, defaults, created_at: tx.now() };
             tx.put(&Reseller::key(&reseller.id), &reseller)?;
-            let (realm, role) = (reseller.realm(), Role::ResellerAdmin);
+            let realm = reseller.realm();
+            let role = Role::ResellerAdmin;
             let invitee =
                 Invitee { realm, address: address.clone(), role, domains: BTreeSet::new(), us_person: false };
             let invited = invitation::invite(tx, "administrator", invitee)?.by(tx, &self.principal)?;
@@ -194,7 +197,8 @@ impl Caller {
             invited.send(tx, &settings.site)?;
             let text = format!("Created the reseller \"{}\", and invited {address}", reseller.name);
             let event = Event::new(&reseller.realm(), text).about(&address);
-            let (link, link_expires_at) = (invited.link(&settings.site.url), invited.expires_at);
+            let link = invited.link(&settings.site.url);
+            let link_expires_at = invited.expires_at;
             Ok((
                 CreatedReseller { reseller: reseller.into(), administrator: address, link, link_expires_at },
                 event,
@@ -272,8 +276,9 @@ impl Caller {
 /// Returns a reseller's settings by name, for the activity.
 fn flat(reseller: &Reseller) -> serde_json::Value {
     let mut all = json!(reseller.defaults);
-    (all["name"], all["support"], all["logo"]) =
-        (json!(reseller.name), json!(reseller.support), json!(reseller.logo));
+    all["name"] = json!(reseller.name);
+    all["support"] = json!(reseller.support);
+    all["logo"] = json!(reseller.logo);
     for value in
         all.as_object_mut().into_iter().flat_map(|it| it.values_mut()).filter(|it| it.is_null() || **it == "")
     {

@@ -141,7 +141,8 @@ impl Caller {
         tx: &mut Transaction<'_>,
         typed: &str,
     ) -> ServiceResult<Terms> {
-        let (id, actor) = (self.named_reseller(tx, typed)?.id, &self.principal.actor);
+        let id = self.named_reseller(tx, typed)?.id;
+        let actor = &self.principal.actor;
         reseller::admit_customer(tx, &id, self.principal.us_person)?;
         // Staff can hold a reseller's account, and must gain nothing by it.
         let mail_access =

@@ -46,15 +46,18 @@ impl Service {
     /// Checks the records of a claim. One that is not proven has no keys, and nothing is written.
     pub(super) fn check_sending<'a>(&'a self, claim: &'a Domain) -> BoxFuture<'a, ServiceResult<Checked>> {
         Box::pin(async move {
-            let (name, record) = (&claim.name, DkimKeys::of_customer(&claim.customer, &claim.name));
+            let name = &claim.name;
+            let record = DkimKeys::of_customer(&claim.customer, &claim.name);
             let (offer, known) =
                 self.read(|view| Ok((self.offer(view)?, view.get(&record)?.unwrap_or_default())))?;
             // A resolver of its own remembers nothing from before the customer's last change.
             let resolver = SenderRecords::new(&offer.dns).map_err(|_| {
                 ServiceError::Unavailable("This node cannot ask DNS. Try again later.".into())
             })?;
-            let (config, addresses) = (self.operations.delivery.config(), self.sending_addresses()?);
-            let (zone, lookups) = (self.zone(config.resolver.dns_and_tls().0, name).await, resolver.begin());
+            let config = self.operations.delivery.config();
+            let addresses = self.sending_addresses()?;
+            let zone = self.zone(config.resolver.dns_and_tls().0, name).await;
+            let lookups = resolver.begin();
             let (found, published) = tokio::join!(
                 KeyReport::of_all(&zone, name, &known),
                 Published::look_up(&zone, name, &lookups)
@@ -97,7 +100,9 @@ impl Service {
         records: &[RecordCheck; 3],
     ) -> ServiceResult<()> {
         let before = tx.get(&LastCheck::key(claim))?.unwrap_or_default();
-        let (mut after, mut text, name) = (before, String::new(), &claim.name);
+        let mut after = before;
+        let mut text = String::new();
+        let name = &claim.name;
         for ((kind, check), last) in ["DKIM", "SPF", "DMARC"].iter().zip(records).zip(&mut after.passed) {
             let Some(passed) = check.passed().filter(|passed| *passed != last.unwrap_or(false)) else {
                 continue;

@@ -155,10 +155,10 @@ impl Caller {
             let owner = self.principal.customer(tx, customer, Permission::SendingChange)?;
             let customer = owner.id.clone();
             self.service.offer(tx)?;
-            let (name, domains) =
-                (input::name("name", &new.name), self.check_sending_domains(tx, &customer, &new.domains));
-            let (networks, tenant) =
-                (check_sending_networks(kind, &new.networks), check_tenant(kind, new.tenant.as_deref()));
+            let name = input::name("name", &new.name);
+            let domains = self.check_sending_domains(tx, &customer, &new.domains);
+            let networks = check_sending_networks(kind, &new.networks);
+            let tenant = check_tenant(kind, new.tenant.as_deref());
             let off = ServiceError::invalid(
                 "kind",
                 "This service takes no mail from that provider without a login. Ask support.",

@@ -30,8 +30,8 @@ impl Caller {
     /// Makes a key, unless one is pending already. Returns the pending one.
     pub async fn new_dkim_key(&self, customer: &str, domain: &str) -> ServiceResult<KeyReport> {
         let (access, keys) = self.read(|view| self.own_keys(view, customer, domain))?;
-        let (name, record) =
-            (&access.domain.name, DkimKeys::of_customer(&access.customer.id, &access.domain.name));
+        let name = &access.domain.name;
+        let record = DkimKeys::of_customer(&access.customer.id, &access.domain.name);
         if let Some(pending) = keys.find(KeyState::Pending) {
             return Ok(KeyReport::of(pending, name, None));
         }

@@ -122,7 +122,8 @@ impl Caller {
         let smarthost = self.smarthost(customer, domain, Permission::SendingView)?;
         let claim =
             self.look_at_domain(customer, domain, Permission::SendingView, "the outgoing mail").await?.domain;
-        let (id, name) = (&claim.customer, &claim.name);
+        let id = &claim.customer;
+        let name = &claim.name;
         let Checked { zone, keys, records: [dkim, spf, dmarc] } = self.service.check_sending(&claim).await?;
         let mut credentials = self.read(|view| self.visible_credentials(view, id))?;
         credentials.retain(|it| it.domains.is_empty() || it.domains.contains(name));
@@ -182,7 +183,8 @@ impl Caller {
             let access = self.principal.domain(tx, customer, domain, Permission::SendingChange)?;
             access.require_owner()?;
             let key = DomainSending::key(&access.customer.id, &access.domain.name);
-            let (before, after) = (tx.get(&key)?.unwrap_or_default(), DomainSending { require_tls });
+            let before = tx.get(&key)?.unwrap_or_default();
+            let after = DomainSending { require_tls };
             tx.version(&before)?.check(expected)?;
             if after != before {
                 tx.put(&key, &after)?;

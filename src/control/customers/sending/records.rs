@@ -126,7 +126,8 @@ impl<'a> Published<'a> {
                 "Our addresses are not known yet. Try again shortly.",
             );
         }
-        let (outcomes, most) = (self.spf_of(self.domain, addresses).await, spf::LOOKUPS_MAX);
+        let outcomes = self.spf_of(self.domain, addresses).await;
+        let most = spf::LOOKUPS_MAX;
         let missing = addresses.iter().zip(&outcomes).filter(|(_, it)| it.verdict != Verdict::Pass);
         let missing = Vec::from_iter(missing.map(|(address, _)| address));
         let lookups = spf::count_lookups(self, self.domain).await;
@@ -140,8 +141,8 @@ impl<'a> Published<'a> {
             return RecordCheck::new(Done, text);
         }
         let term = |address: &IpAddr| format!("{}:{address}", if address.is_ipv4() { "ip4" } else { "ip6" });
-        let (by_name, by_address) =
-            (vec![format!("include:{include}")], Vec::from_iter(addresses.iter().map(term)));
+        let by_name = vec![format!("include:{include}")];
+        let by_address = Vec::from_iter(addresses.iter().map(term));
         let is_complete = self.spf_of(include, addresses).await.iter().all(|it| it.verdict == Verdict::Pass);
         let choices = &[&by_name, &by_address][usize::from(!is_complete)..];
         let texts = self.texts[0].1.iter().flatten();

@@ -85,9 +85,12 @@ impl LimitsUpdate {
 fn info(suspension: Suspension, now: Timestamp, sees_senders: bool) -> SuspensionInfo {
     let id = suspension.id();
     let suspension = if sees_senders { suspension } else { suspension.without_sender() };
-    let (reason, in_force) = (suspension.reason(), suspension.is_in_force(now));
+    let reason = suspension.reason();
+    let in_force = suspension.is_in_force(now);
     let Suspension { excess, credential_name, since, until, .. } = suspension;
-    let (limit, sender, credential) = (excess.limit, excess.account.sender, excess.account.credential);
+    let limit = excess.limit;
+    let sender = excess.account.sender;
+    let credential = excess.account.credential;
     SuspensionInfo { id, limit, sender, credential, credential_name, reason, since, until, in_force }
 }
 
@@ -120,7 +123,8 @@ impl Caller {
             let id = self.principal.customer(tx, customer, Permission::CustomersManage)?.id;
             let before = tx.get(&SendingLimits::key(&id))?.unwrap_or_default();
             tx.version(&before)?.check(expected)?;
-            let (mut after, mut acts) = (before.values(), Vec::new());
+            let mut after = before.values();
+            let mut acts = Vec::new();
             for ((value, change), (field, label)) in after.iter_mut().zip(changes).zip(SendingLimits::NAMES) {
                 let Some(new) = change.filter(|new| new != value) else { continue };
                 if new > LIMIT_MAX {
@@ -157,7 +161,8 @@ impl Caller {
     /// Lists the suspensions in force of all customers, with each customer's name. Needs the mark.
     pub fn all_suspensions(&self) -> ServiceResult<Vec<(String, Suspension)>> {
         self.may_assign_domains().then_some(()).ok_or(ServiceError::NotFound)?;
-        let (mut all, mut request) = (Vec::new(), PageRequest::default());
+        let mut all = Vec::new();
+        let mut request = PageRequest::default();
         loop {
             let page = self
                 .read(|view| view.page(&Suspension::of_all(), &request, &|it| it.is_in_force(view.now())))?;

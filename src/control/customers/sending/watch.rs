@@ -70,7 +70,8 @@ impl Service {
     }
 
     async fn tell_refusals(&self, by_cause: BTreeMap<String, &Refusal>) -> ServiceResult<()> {
-        let (prefix, mut due) = (Kind::Credential.key(""), Vec::new());
+        let prefix = Kind::Credential.key("");
+        let mut due = Vec::new();
         // A refusal does not name its customer, but the key of its credential does.
         if !by_cause.is_empty() {
             for (key, _) in lock(&self.operations.queue).records().range(&prefix, None) {
@@ -87,7 +88,9 @@ impl Service {
 
     /// Checks DNS records likewise. It is a job apart, so that silent name servers delay no suspension.
     pub(crate) async fn watch_sending(self: Arc<Self>, job: BackgroundJob) {
-        let (mut schedule, mut after, mut addresses) = (Schedule::new(), None, None);
+        let mut schedule = Schedule::new();
+        let mut after = None;
+        let mut addresses = None;
         loop {
             let present = self.next_round(&job).await.then(|| self.sending_addresses());
             if std::mem::replace(&mut addresses, present) != addresses {
@@ -120,7 +123,8 @@ impl Service {
         after: Option<String>,
         job: &BackgroundJob,
     ) -> Option<String> {
-        let (prefix, now) = (Kind::Dkim.key(""), clock::now());
+        let prefix = Kind::Dkim.key("");
+        let now = clock::now();
         let mut page: Vec<(String, LogIndex)> = {
             let queue = lock(&self.operations.queue);
             let records = queue.records().range(&prefix, after.as_deref()).take(ROUND_DOMAINS);

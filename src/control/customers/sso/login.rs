@@ -204,16 +204,15 @@ impl Service {
     }
 
     async fn prove_identity(&self, visit: &Visit<'_>, answer: Result<&str, &str>) -> ServiceResult<Identity> {
-        let (attempt, guess) = (self.read(|view| visit.unused(view))?, Pair::new(visit.login, visit.client));
+        let attempt = self.read(|view| visit.unused(view))?;
+        let guess = Pair::new(visit.login, visit.client);
         let refusal = |why: String| {
             ServiceError::Forbidden(format!(
                 "Your identity provider has not logged you in: {why}. Begin again, or ask your administrator."
             ))
         };
-        let (code, back) = (
-            answer.map_err(|why| refusal(crate::directory::order::quoted(why)))?,
-            self.redirect_uri(visit.login),
-        );
+        let code = answer.map_err(|why| refusal(crate::directory::order::quoted(why)))?;
+        let back = self.redirect_uri(visit.login);
         let redeemed = self.logins.in_turn(visit.client, async {
             self.logins.attempt(guess)?;
             let token =
@@ -243,7 +242,8 @@ impl Service {
         let admitted = self.commit(|tx| {
             let (attempt, mut person) = visit.awaiting_code(tx)?;
             if let Some(key) = visit.new_key(tx, &person)?.map(|key| key.base32()) {
-                (person.totp_step, person.totp_secret) = (proven_step(tx, &key, code)?, Some(key));
+                person.totp_step = proven_step(tx, &key, code)?;
+                person.totp_secret = Some(key);
             } else {
                 let wrong = || {
                     ServiceError::invalid(

@@ -84,7 +84,8 @@ fn set_requirement(
     sso: &mut Sso,
     update: &SingleSignOnUpdate,
 ) -> ServiceResult<()> {
-    let (people, before) = (people(tx, customer)?, sso.password_keeper.take());
+    let people = people(tx, customer)?;
+    let before = sso.password_keeper.take();
     if !update.required.unwrap_or(before.is_some()) {
         return Ok(());
     }
@@ -127,8 +128,9 @@ impl Caller {
     }
 
     fn sso_of(&self, view: &View<'_>, customer: &CustomerId) -> ServiceResult<Versioned<SingleSignOn>> {
-        let (sso, mut people, login) =
-            (view.get(&Sso::key(customer))?, people(view, customer)?, Sso::login_of(view, customer)?);
+        let sso = view.get(&Sso::key(customer))?;
+        let mut people = people(view, customer)?;
+        let login = Sso::login_of(view, customer)?;
         people.sort_by(|a, b| a.address.cmp(&b.address));
         let addresses = |keep: &dyn Fn(&Person) -> bool| {
             Vec::from_iter(people.iter().filter(|it| keep(it)).map(|it| it.address.clone()))
@@ -163,7 +165,8 @@ impl Caller {
         update: &SingleSignOnUpdate,
         expected: Option<&Version>,
     ) -> ServiceResult<Versioned<SingleSignOn>> {
-        let (id, mut discovered) = (self.read(|view| self.for_sso_change(view, customer))?, None);
+        let id = self.read(|view| self.for_sso_change(view, customer))?;
+        let mut discovered = None;
         if let Some(typed) = &update.issuer {
             self.commit(|tx| DISCOVERIES.spend(tx, id.as_str())).await?;
             let is_known = self.read(|view| view.get(&Sso::key(&id)))?.is_some_and(|it| it.issuer == *typed);
@@ -184,7 +187,8 @@ impl Caller {
                 .clone()
                 .or(known)
                 .ok_or_else(|| ServiceError::invalid("issuer", "Enter the issuer's URL."))?;
-            let (mut sso, actor) = (old.unwrap_or_default(), &self.principal.actor);
+            let mut sso = old.unwrap_or_default();
+            let actor = &self.principal.actor;
             let client_id = text("client_id", &update.client_id, &sso.client_id)?;
             // Some issuers give each client other subjects.
             if (&issuer, &client_id) != (&sso.issuer, &sso.client_id) {

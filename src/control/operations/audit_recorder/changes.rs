@@ -171,7 +171,8 @@ mod tests {
     fn a_route_shows_what_differs_and_a_removed_one_all_that_it_had() {
         let old = DomainSettings { hosts: vec![("::1".into(), 25)], greylist: true, ..Default::default() };
         let new = DomainSettings { hosts: Vec::new(), lifetime_ms: Some(86_400_000), ..old.clone() };
-        let (old, new) = (RouteState::Set(&old), RouteState::Set(&new));
+        let old = RouteState::Set(&old);
+        let new = RouteState::Set(&new);
         assert_eq!(route("a", old, new).unwrap(), "route a: to [::1]:25 -> mx, lifetime default -> 1d");
         assert_eq!(route("a", old, RouteState::Held).unwrap(), "route a: to [::1]:25, greylist on -> held");
         assert_eq!(route("a", old, old), None);

@@ -100,7 +100,8 @@ impl AuditRecorder {
         }
         let started = started(self.cluster.id(), operator, action);
         let actor = Actor::new(&started.operator);
-        let (recorder, changes) = (self.clone(), Mutex::default());
+        let recorder = self.clone();
+        let changes = Mutex::default();
         let act = Act { recorder, started: started.clone(), actor, changes, is_finished: false };
         if scope == Scope::Node || !self.has_log() {
             self.record(started).await;
@@ -142,7 +143,8 @@ impl AuditRecorder {
             if events.is_empty() || !self.has_log() {
                 return false;
             }
-            let (command, deadline) = (Command::Audit { events }.encode().into(), clock::after(timeout));
+            let command = Command::Audit { events }.encode().into();
+            let deadline = clock::after(timeout);
             let proposed = self.cluster.propose(command, Bytes::new(), Fence::Any, false, deadline).await;
             let is_done =
                 proposed.is_ok_and(|done| CommandResult::decode(&done.outcome) == Some(CommandResult::Done));
@@ -198,7 +200,8 @@ impl Act {
 
     /// Records the closing event. Changes that it has no room for follow as acts of their own.
     fn close(&self, stage: Stage) -> BoxFuture<'static, ()> {
-        let (recorder, closing) = (self.recorder.clone(), self.event(stage));
+        let recorder = self.recorder.clone();
+        let closing = self.event(stage);
         let first = changes_prefix(&closing.action);
         let later = format!(
             "{} (continued){CHANGES_MARK}",

@@ -84,12 +84,14 @@ fn a_silent_cell_is_a_problem_and_a_closed_one_says_what_is_left() {
     };
     fn silence(line: &mut ClusterLine, is_meant: bool) {
         if is_meant {
-            (line.state, line.heard_ms) = ("silent".into(), None);
+            line.state = "silent".into();
+            line.heard_ms = None;
         }
     }
     fn close(line: &mut ClusterLine, quarantined: u64) {
         if !line.cell.is_first() {
-            (line.state, line.quarantined) = ("closed".into(), Some(quarantined));
+            line.state = "closed".into();
+            line.quarantined = Some(quarantined);
         }
     }
     assert_eq!(judged(|_| {}), "");

@@ -52,7 +52,9 @@ impl Operations {
     /// If it is in the first cell, or no other cell takes mail.
     pub async fn close_cluster(&self, name: &str, dry_run: bool) -> Result<Changed, OperationError> {
         let table = self.table_as(name)?;
-        let (own, state, cell) = (table.own, table.standing().state, table.cell());
+        let own = table.own;
+        let state = table.standing().state;
+        let cell = table.cell();
         let takes_mail = |it: &ClusterLine| it.cell != cell && it.state == "open" && it.is_working();
         if cell.is_first() {
             return Err(Refused("the first cell has the primary, and cannot be closed".into()));
@@ -93,7 +95,9 @@ impl Operations {
         cluster: ClusterNumber,
         force: bool,
     ) -> Result<bool, OperationError> {
-        let (cell, name, status) = (roster.cell_of(cluster), roster.name_of(cluster), self.fleet_status()?);
+        let cell = roster.cell_of(cluster);
+        let name = roster.name_of(cluster);
+        let status = self.fleet_status()?;
         let is_silent = !status.in_cell(cell).any(ClusterLine::is_heard);
         if force && (cell.is_first() || !is_silent) {
             return Err(Refused("--force is only for a further cell of which no cluster answers".into()));

@@ -67,7 +67,8 @@ impl Operations {
     /// If there is no such conflict, or its other value cannot be applied.
     pub async fn resolve_conflict(&self, id: &str, apply: bool) -> Result<String, OperationError> {
         self.fleet_table()?;
-        let (settings, mut failure) = (self.shared_settings(), String::new());
+        let settings = self.shared_settings();
+        let mut failure = String::new();
         settings.wait_as_primary(LEASE_TIMEOUT).await?;
         for _ in 0..ATTEMPTS_MAX {
             let (found, head, items) = {

@@ -177,7 +177,8 @@ impl ClusterFacts {
             region => format!("the region {region}"),
         };
         let foreign = self.regions.iter().filter(|own| *own != region).map(|own| {
-            let (own, region) = (in_words(own), in_words(region));
+            let own = in_words(own);
+let region = in_words(region);
             format!("{name} declares {own}, but the fleet has {region}, and stores no mail elsewhere; see [fleet] region")
         });
         deaf.chain(foreign).collect()

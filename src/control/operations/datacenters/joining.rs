@@ -81,7 +81,8 @@ pub struct Place {
 
 impl Place {
     fn of(roster: &Roster, number: ClusterNumber, unchanged: bool) -> Place {
-        let (name, region) = (roster.name_of(number).into(), roster.region.clone());
+        let name = roster.name_of(number).into();
+        let region = roster.region.clone();
         Place { name, number, region, unchanged, invitation: None }
     }
 }
@@ -252,7 +253,8 @@ impl Operations {
 
     /// Returns the datacenters in the node files of the first cell's clusters.
     async fn reported_datacenters(&self, roster: &Roster) -> BTreeMap<ClusterNumber, String> {
-        let (own, heard) = (self.cluster_facts().await, self.fleet().heard());
+        let own = self.cluster_facts().await;
+        let heard = self.fleet().heard();
         let of = |(number, member): (ClusterNumber, &FleetMember)| match heard.get(&number) {
             _ if member.cluster_id == self.cluster_id => Some((number, own.datacenter.clone())),
             heard => Some((number, ClusterFacts::in_notes(&heard?.report.notes)?.datacenter)),
@@ -331,7 +333,8 @@ impl Operations {
         let Some(Command::Fleet { change: FleetCommand::Join { own, roster, not_before } }) = command else {
             return Err(Invalid("the invitation is unreadable; run the same version on all clusters".into()));
         };
-        let (name, candidate) = (roster.name_of(own), self.candidacy().await?);
+        let name = roster.name_of(own);
+        let candidate = self.candidacy().await?;
         if roster.members.get(&own).is_none_or(|member| member.cluster_id != self.cluster_id) {
             return Err(Invalid(format!("the invitation is not for cluster {}", self.cluster_id)));
         } else if earlier_place(&roster, name, &candidate).map_err(Refused)?.is_some() {

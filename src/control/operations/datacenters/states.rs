@@ -88,7 +88,8 @@ impl Operations {
     /// If it is new, and lacks the settings or a keeper. Without `force`, also if servers refuse only it.
     pub async fn open_cluster(&self, name: &str, force: bool) -> Result<Changed, OperationError> {
         let table = self.table_as(name)?;
-        let (own, state) = (table.own, table.standing().state);
+        let own = table.own;
+        let state = table.standing().state;
         if !table.cell().is_first()
             && (state == ClusterState::Joined || state != ClusterState::Open && !force)
         {
@@ -158,7 +159,8 @@ impl Operations {
     pub async fn drain_cluster(&self, name: &str, dry_run: bool) -> Result<Changed, OperationError> {
         let _turn = if dry_run { None } else { Some(self.drain_lock.lock().await) };
         let table = self.table_as(name)?;
-        let (own, state) = (table.own, table.standing().state);
+        let own = table.own;
+        let state = table.standing().state;
         let waiting = lock(&self.queue).own_count() as u64;
         match (self.is_last_of_further_cell(&table), waiting) {
             (true, 0) => return self.close_cluster(name, dry_run).await,
@@ -338,7 +340,8 @@ impl Operations {
     }
 
     fn check_removal(&self, name: &str, number: ClusterNumber) -> Result<(), OperationError> {
-        let (status, state) = (self.fleet_status()?, self.fleet_table()?.roster.standing(number).state);
+        let status = self.fleet_status()?;
+        let state = self.fleet_table()?.roster.standing(number).state;
         let line = status.cluster(name).cloned().unwrap_or_default();
         let verb = if line.is_working() { "drain" } else { "take-over" };
         let remedy = format!("run `holdfast fleet {verb} {name}` first");

@@ -268,7 +268,8 @@ impl FleetStatus {
 
     /// Names the mail that a removed cluster still has. Only one without any is told to wipe its disks.
     fn problems_after_removal(&self) -> Vec<String> {
-        let (name, own) = (&self.asked, self.cluster(&self.asked).cloned().unwrap_or_default());
+        let name = &self.asked;
+        let own = self.cluster(&self.asked).cloned().unwrap_or_default();
         let [waiting, quarantined, copies] =
             [own.waiting, own.quarantined, own.copies].map(Option::unwrap_or_default);
         let removed = format!("{name} was removed from the fleet, and takes no mail");

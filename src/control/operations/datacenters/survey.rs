@@ -30,7 +30,9 @@ impl Operations {
     pub fn fleet_status(&self) -> Result<FleetStatus, OperationError> {
         let table = self.fleet_table()?;
         let FleetTable { own, roster, .. } = &table;
-        let (own_report, heard, now) = (self.fleet().report(), self.fleet().heard(), clock::now());
+        let own_report = self.fleet().report();
+        let heard = self.fleet().heard();
+        let now = clock::now();
         let last_report = |number: ClusterNumber| match heard.get(&number) {
             _ if number == *own => own_report.as_ref().map(|report| (0, report)),
             heard => heard.map(|it| (now.saturating_duration_since(it.at).as_millis() as u64, &*it.report)),
@@ -63,10 +65,8 @@ impl Operations {
                 let facts = ClusterFacts::in_notes(&report.notes).unwrap_or_default();
                 status.problems.extend(facts.faults(&line.name, &roster.region));
                 if age_ms < SILENT_MS {
-                    (line.problems, line.unable) = (
-                        facts.all_problems(&line.name, &report.notes, &status.awaited),
-                        facts.unable.clone(),
-                    );
+                    line.problems = facts.all_problems(&line.name, &report.notes, &status.awaited);
+                    line.unable = facts.unable.clone();
                     status.problems.extend(line.problems.clone());
                     status.notes.extend(facts.detours.iter().map(|it| format!("{}: {it}", line.name)));
                 }
@@ -87,7 +87,8 @@ impl Operations {
             }
             if !line.is_heard() {
                 line.still_calls = self.fleet().is_called_by(number);
-                (line.why_silent, line.settings) = (self.fleet().why_silent(number), "unknown".into());
+                line.why_silent = self.fleet().why_silent(number);
+                line.settings = "unknown".into();
                 match member.standing.state {
                     // Its last report predates the adoption of its mail.
                     ClusterState::Lost => (line.waiting, line.uncopied) = (Some(0), Some(0)),
@@ -122,7 +123,8 @@ impl Operations {
     /// # Errors
     /// If this cluster is in no fleet.
     pub async fn fleet_links(&self) -> Result<Links, OperationError> {
-        let (table, link) = (self.fleet_table()?, self.fleet().link());
+        let table = self.fleet_table()?;
+        let link = self.fleet().link();
         let nodes_of = |cluster: ClusterNumber| {
             table.roster.members[&cluster].contact.nodes.keys().map(move |node| (cluster, *node))
         };
@@ -181,9 +183,12 @@ fn roster_line(roster: &Roster, number: ClusterNumber) -> ClusterLine {
 }
 
 fn add_report(line: &mut ClusterLine, roster: &Roster, report: &Report, facts: ClusterFacts) {
-    (line.leader, line.alone) = (report.leader, report.is_alone);
-    (line.waiting, line.uncopied) = (Some(report.waiting), Some(report.uncopied));
-    (line.copies, line.stranded) = (Some(report.copies), Some(report.stranded));
+    line.leader = report.leader;
+    line.alone = report.is_alone;
+    line.waiting = Some(report.waiting);
+    line.uncopied = Some(report.uncopied);
+    line.copies = Some(report.copies);
+    line.stranded = Some(report.stranded);
     line.quarantined = Some(facts.quarantined);
     line.why_no_copies.clone_from(&report.why_no_copies);
     // A keeper of which the report says nothing has not been compared.
@@ -194,6 +199,8 @@ fn add_report(line: &mut ClusterLine, roster: &Roster, report: &Report, facts: C
         KeeperLine { name: roster.name_of(number).into(), owed, behind_ms }
     };
     line.keepers = keepers.map(keeper).collect();
-    (line.versions, line.unreachable_nodes) = (facts.versions, facts.unreachable);
-    (line.egress, line.public) = (facts.egress, facts.public);
+    line.versions = facts.versions;
+    line.unreachable_nodes = facts.unreachable;
+    line.egress = facts.egress;
+    line.public = facts.public;
 }

@@ -30,7 +30,8 @@ impl Operations {
         // A node that knows no leader may be the one that is cut off.
         let facts = move |_| cluster.leader().map(|_| shown.get().to_vec()).unwrap_or_default();
         self.fleet().add_note(NOTE, Box::new(facts));
-        let (background, id) = (self.background.clone(), self.cluster.id());
+        let background = self.background.clone();
+        let id = self.cluster.id();
         let own = move |_| serde_json::to_vec(&(id, background.problems())).unwrap_or_default();
         self.fleet().add_note(JOBS_NOTE, Box::new(own));
         loop {
@@ -93,7 +94,8 @@ impl Operations {
 
     fn facts_of(&self, report: &ClusterReport) -> ClusterFacts {
         let members = report.nodes.keys().map(|id| (*id, NodeStatus::of_member(report, *id))).collect();
-        let (mut facts, queue) = (ClusterFacts::of(members), lock(&self.queue));
+        let mut facts = ClusterFacts::of(members);
+        let queue = lock(&self.queue);
         facts.datacenter =
             self.facts.get().config.iter().map(|it| it.node.placement.datacenter.clone()).collect();
         facts.quarantined = queue.ledger().map_or(0, |ledger| ledger.quarantined);

@@ -29,11 +29,14 @@ const PAGE_MESSAGES: usize = 500;
 impl Operations {
     /// Cleans up after drills for as long as the node runs.
     pub(crate) async fn clean_up_drills(self: Arc<Self>, job: BackgroundJob) {
-        let (mut silent_ticks, mut scans_left, mut since) = (0, 0, ClusterTime(0));
+        let mut silent_ticks = 0;
+        let mut scans_left = 0;
+        let mut since = ClusterTime(0);
         loop {
             job.rest(TICK).await;
             let is_heard = self.drill.is_heard.swap(false, Ordering::Relaxed);
-            let (route, term) = (self.drill_routes().pop(), job.leading());
+            let route = self.drill_routes().pop();
+            let term = job.leading();
             silent_ticks = if is_heard || route.is_none() || term.is_none() { 0 } else { silent_ticks + 1 };
             if let Some((domain, began)) = route {
                 since = if scans_left > 0 { since.min(began) } else { began };

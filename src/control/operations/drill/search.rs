@@ -63,7 +63,8 @@ impl BodySearch<'_> {
     /// # Errors
     /// If a file cannot be read. One that is deleted meanwhile is skipped.
     pub fn run(&self, dir: &Path) -> io::Result<SearchResult> {
-        let (mut result, mut names) = (SearchResult::default(), BTreeSet::new());
+        let mut result = SearchResult::default();
+        let mut names = BTreeSet::new();
         // The trailing slash follows a link to the directory itself.
         let mut paths = vec![dir.join("")];
         while let Some(path) = paths.pop() {
@@ -98,7 +99,9 @@ impl BodySearch<'_> {
                 names.extend(name.filter(|_| names.len() < NAMES_MAX));
             }
         };
-        let (file, mut window, mut total) = (File::open(path)?, Vec::new(), 0);
+        let file = File::open(path)?;
+        let mut window = Vec::new();
+        let mut total = 0;
         loop {
             match (&file).take(READ_BYTES).read_to_end(&mut window)? {
                 0 => return Ok(total),
@@ -123,7 +126,8 @@ impl Operations {
             return Err(OperationError::NotFound("the drill has ended".into()));
         }
         let dir = self.drill.data_dir.clone().lock_owned().await;
-        let (cluster, canary) = (self.cluster.clone(), canary(id));
+        let cluster = self.cluster.clone();
+        let canary = canary(id);
         let search = holdfast_cluster::blocking(move || {
             let changed_within = age.saturating_add(CLOCK_MARGIN);
             BodySearch { canary: &canary, changed_within, decrypt: &|bytes| cluster.decrypt_found(bytes) }

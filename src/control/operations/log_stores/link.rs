@@ -67,7 +67,8 @@ impl StoreLinks {
         let began = clock::now();
         lock(&self.links).entry(store.into()).or_default().heard = Some((began, report));
         loop {
-            let (asked, mut questions) = (self.asked.notified(), Vec::new());
+            let asked = self.asked.notified();
+            let mut questions = Vec::new();
             // An older call may be that of a killed process.
             if let Some(link) = lock(&self.links)
                 .get_mut(store)
@@ -127,7 +128,8 @@ impl StoreLinks {
         timeout: Duration,
     ) -> Result<Bytes, Silence> {
         let away = || Silence::Unreachable(SILENT.into());
-        let ((asker, mut answered), deadline) = (oneshot::channel(), clock::after(timeout));
+        let (asker, mut answered) = oneshot::channel();
+        let deadline = clock::after(timeout);
         {
             let mut links = lock(&self.links);
             let link = links.get_mut(store).filter(|it| it.report().is_some()).ok_or_else(away)?;

@@ -72,8 +72,8 @@ impl Operations {
     /// Lists the stores with their state.
     pub fn log_stores(&self) -> Stores {
         let all = View::new(&lock(&self.queue), clock::wall()).all(&LogStore::all()).unwrap_or_default();
-        let (present, fleet) =
-            (Vec::from_iter(self.clusters_to_ask().into_iter().map(|it| it.1)), self.outline());
+        let present = Vec::from_iter(self.clusters_to_ask().into_iter().map(|it| it.1));
+        let fleet = self.outline();
         let without = present.iter().filter(|cluster| all.iter().all(|it| it.cluster != cluster.cluster));
         let without_store = without.map(|it| it.name.clone()).collect();
         let status = |store: LogStore| {

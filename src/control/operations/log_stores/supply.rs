@@ -72,11 +72,13 @@ pub struct ActRow {
 impl Operations {
     /// Records each second in which this node takes mail, for as long as it runs.
     pub(crate) async fn record_uptime(self: Arc<Self>, data_dir: PathBuf, job: BackgroundJob) {
-        let (path, mut is_whole) = (Arc::new(data_dir.join("uptime")), false);
+        let path = Arc::new(data_dir.join("uptime"));
+        let mut is_whole = false;
         let file = path.clone();
         let known = holdfast_cluster::blocking(move || Uptime::read(&file)).await;
         *lock(&self.uptime) = known.unwrap_or_default();
-        let (mut unconfirmed, began) = (Unconfirmed::default(), clock::now());
+        let mut unconfirmed = Unconfirmed::default();
+        let began = clock::now();
         loop {
             // A start, or a leader without a majority, counts as contact. Neither gives a complete state.
             let complete = self.cluster.complete_as_of().filter(|_| self.readiness.why_not().is_none());
@@ -114,7 +116,8 @@ impl Operations {
     /// # Errors
     /// If the journal is off or unreadable.
     pub async fn tail(&self, cursors: [Cursor; 2]) -> Result<Tail, OperationError> {
-        let (journal, node) = (self.journal.clone(), self.cluster.id());
+        let journal = self.journal.clone();
+        let node = self.cluster.id();
         let read = holdfast_cluster::blocking(move || journal.tail(node, cursors)).await.flatten();
         let (frames, has_more) = read.map_err(|why| OperationError::Refused(why.to_string()))?;
         let uptime = Uptime(
@@ -133,8 +136,9 @@ impl Operations {
         mut cursor: ActsCursor,
     ) -> Result<(ActsCursor, Vec<ActRow>), OperationError> {
         read_barrier(&self.cluster).await?;
-        let (records, (number, hash, last_ms), mut rows) =
-            (self.audit_trail().records, cursor.audit.clone(), Vec::new());
+        let records = self.audit_trail().records;
+        let (number, hash, last_ms) = cursor.audit.clone();
+        let mut rows = Vec::new();
         let known = records.iter().rposition(|it| it.hash == hash);
         // A restore renumbers the chain, and a flood displaces its beginning.
         let first = known
@@ -150,10 +154,12 @@ impl Operations {
         }
         for record in records[first..].iter().take(ACTS_MAX) {
             cursor.audit = (record.number, record.hash.clone(), record.event.unix_ms);
-            let (time, place) = (Time(record.event.unix_ms), format!("audit/{}", record.number));
+            let time = Time(record.event.unix_ms);
+            let place = format!("audit/{}", record.number);
             rows.push(ActRow { owner: SERVICE.into(), time, place, fields: json!({ "record": **record }) });
         }
-        let (now_us, is_replica) = (clock::wall().timestamp_micros(), lock(&self.queue).is_replica());
+        let now_us = clock::wall().timestamp_micros();
+        let is_replica = lock(&self.queue).is_replica();
         cursor.activity_us = match is_replica {
             // What the primary's store lacks is fetched from here if this cluster becomes the primary.
             true => {
@@ -161,7 +167,8 @@ impl Operations {
                 cursor.activity_us.max(fetched.unwrap_or(i64::MAX).min(now_us - SETTLED_US.1))
             }
             false => {
-                let (queue, after_us) = (self.queue.clone(), cursor.activity_us);
+                let queue = self.queue.clone();
+                let after_us = cursor.activity_us;
                 let read =
                     holdfast_cluster::blocking(move || activity(&queue, after_us, now_us - SETTLED_US.0));
                 let (last_us, more) = read.await.map_err(crate::operations::trace::interrupted)?;

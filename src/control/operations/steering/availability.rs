@@ -85,11 +85,12 @@ impl Record {
             self.0.iter().zip(next_firsts).map(|((_, end), next)| (from.max(*end), next.min(until)));
         let gap = |(first, end)| Gap { from_unix_s: first * INTERVAL_S, seconds: (end - first) * INTERVAL_S };
         let gaps = Vec::from_iter(between.filter(|(first, end)| first < end).map(gap));
-        let (measured_s, unavailable_s) =
-            ((until - from) * INTERVAL_S, gaps.iter().map(|it| it.seconds).sum());
+        let measured_s = (until - from) * INTERVAL_S;
+        let unavailable_s = gaps.iter().map(|it| it.seconds).sum();
         let percent =
             (measured_s > 0).then(|| 100.0 * (measured_s - unavailable_s) as f64 / measured_s as f64);
-        let (from_unix_s, until_unix_s) = (from * INTERVAL_S, until * INTERVAL_S);
+        let from_unix_s = from * INTERVAL_S;
+        let until_unix_s = until * INTERVAL_S;
         Availability { from_unix_s, until_unix_s, measured_s, unavailable_s, percent, gaps }
     }
 }

@@ -54,8 +54,8 @@ impl SteeringLine {
         let server = self.name_server.zip(self.name_server_trouble.as_ref());
         let server = server.map(|(address, why)| format!("the name server of {name} at {address} {why}"));
         let clocks = self.wrong_clocks.iter().map(|(id, ahead_s)| {
-            let (error, way) =
-                (short_duration(ahead_s.unsigned_abs()), if *ahead_s > 0 { "ahead" } else { "behind" });
+            let error = short_duration(ahead_s.unsigned_abs());
+            let way = if *ahead_s > 0 { "ahead" } else { "behind" };
             format!("the clock of node {id} of {name} is {error} {way}")
         });
         [flapping, probes, load, server].into_iter().flatten().chain(clocks).collect()
@@ -218,8 +218,8 @@ impl Outlook {
                 None => known.map(|(id, _)| (*id, silent(Health::Down))).collect(),
             };
             let is_closed = !matches!(state, ClusterState::Open | ClusterState::Lost);
-            let (server, datacenter) =
-                (note.and_then(|it| Some(it.server.as_ref()?.address)), roster.datacenter_of(number).into());
+            let server = note.and_then(|it| Some(it.server.as_ref()?.address));
+            let datacenter = roster.datacenter_of(number).into();
             ClusterView { is_closed, nodes, server, datacenter }
         };
         roster.present().map(|(number, member)| (number, view(number, member.standing.state))).collect()
@@ -255,12 +255,14 @@ impl Outlook {
 
     /// Describes a cluster for `fleet status`.
     pub(super) fn line(&self, number: ClusterNumber, listing: &Listing) -> SteeringLine {
-        let (cluster, note) = (listing.clusters.get(&number), self.0.get(&number).map(|it| &it.note));
+        let cluster = listing.clusters.get(&number);
+        let note = self.0.get(&number).map(|it| &it.note);
         let nodes =
             || note.into_iter().flat_map(|it| &it.nodes).filter_map(|(id, it)| Some((*id, it.as_ref()?)));
         let ready = nodes().filter(|(_, facts)| facts.why_not.is_none());
         let addresses = ready.flat_map(|(_, facts)| facts.identity.addresses.iter().copied());
-        let (server, correction_s) = (note.and_then(|it| it.server.as_ref()), self.clock_correction_s());
+        let server = note.and_then(|it| it.server.as_ref());
+        let correction_s = self.clock_correction_s();
         let clocks = self
             .clocks()
             .filter(|(of, ..)| *of == number)
@@ -315,8 +317,10 @@ mod tests {
     }
 
     fn health_of_first(outlook: &Outlook) -> Health {
-        let (roster, mut listing) = (Roster::example(&["la", "lv", "ny"]), Listing::default());
-        let (clusters, published_keys) = (&well().views(&roster, &listing), &BTreeSet::new());
+        let roster = Roster::example(&["la", "lv", "ny"]);
+        let mut listing = Listing::default();
+        let clusters = &well().views(&roster, &listing);
+        let published_keys = &BTreeSet::new();
         listing.step(&Step { elapsed_ms: 1000, witnesses: 3, clusters, published_keys, key_lead_ms: 0 });
         outlook.views(&roster, &listing)[&0].nodes[&1].health
     }
@@ -348,7 +352,8 @@ mod tests {
         for (number, health) in [(0, Health::Unready), (1, Health::Unready), (2, Health::Well)] {
             assert!(!outlook.defers_mail(address(number)));
             let facts = note(&mut outlook, number).nodes.get_mut(&1).unwrap().as_mut().unwrap();
-            (facts.is_impaired, facts.defers_mail) = (true, true);
+            facts.is_impaired = true;
+            facts.defers_mail = true;
             assert_eq!((health_of_first(&outlook), outlook.defers_mail(address(number))), (health, true));
             assert_eq!(outlook.defers_mail(address(9)), number == 2, "an address behind a cut link");
         }

@@ -41,7 +41,8 @@ impl Operations {
     }
 
     async fn probe_all(&self, table: &FleetTable, unix_s: u64) {
-        let (helo, mut targets) = (self.delivery.config().settings.hostname.clone(), Vec::new());
+        let helo = self.delivery.config().settings.hostname.clone();
+        let mut targets = Vec::new();
         {
             let mut state = self.steering.state();
             let is_open = |number: ClusterNumber| table.roster.standing(number).state == ClusterState::Open;
@@ -82,7 +83,8 @@ async fn probe(address: SocketAddr, helo: &str) -> Result<(), String> {
 
 async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, helo: &str) -> Result<(), String> {
     let (reader, mut writer) = tokio::io::split(stream);
-    let (mut reader, ehlo) = (BufReader::new(reader.take(REPLY_BYTES_MAX)), format!("EHLO {helo}\r\n"));
+    let mut reader = BufReader::new(reader.take(REPLY_BYTES_MAX));
+    let ehlo = format!("EHLO {helo}\r\n");
     for (command, code) in [("", "220"), (&ehlo, "250"), ("MAIL FROM:<>\r\n", "250")] {
         writer.write_all(command.as_bytes()).await.map_err(|why| plain(why.to_string()))?;
         let line = loop {

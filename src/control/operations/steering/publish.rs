@@ -34,7 +34,8 @@ impl Operations {
     /// Returns the records, if this node leads and has a current listing.
     fn wanted_records(&self) -> Option<(Wanted, FleetTable)> {
         let (fleet, table) = self.cluster.leading().and_then(|_| self.steered())?;
-        let (settings, state) = (fleet.dns?, self.steering.state());
+        let settings = fleet.dns?;
+        let state = self.steering.state();
         let listing = state.current_listing()?;
         let keys = settings.tlsa.then(|| (fleet.public_port.get(), listing.keys()));
         Some((Wanted { settings, records: Records { addresses: listing.addresses(), keys } }, table))
@@ -52,7 +53,8 @@ impl Operations {
         loop {
             watch.rest(self.steering_pause(POLL_INTERVAL)).await;
             let Some((wanted, _)) = self.wanted_records() else {
-                (last, self.steering.state().server) = (None, None);
+                last = None;
+                self.steering.state().server = None;
                 continue;
             };
             if last.as_ref().is_some_and(|(sent, due)| *sent == wanted && clock::now() < *due) {

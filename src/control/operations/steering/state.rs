@@ -159,7 +159,8 @@ impl Steering {
     }
 
     pub(super) async fn save(&self) -> Result<(), String> {
-        let (file, kept) = (self.file.clone(), self.state().kept.clone());
+        let file = self.file.clone();
+        let kept = self.state().kept.clone();
         let write = move || pem_file::replace(&file, &serde_json::to_string(&kept)?, FILE_MODE);
         let written = holdfast_cluster::blocking(write).await.map_err(|_| "the node is stopping")?;
         written.map_err(|why| format!("{why:#}"))

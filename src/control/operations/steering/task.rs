@@ -68,11 +68,13 @@ impl Operations {
     }
 
     async fn take_turns(self: Arc<Self>) {
-        let (mut began, mut last) = (clock::now(), clock::now());
+        let mut began = clock::now();
+        let mut last = clock::now();
         loop {
             let next = self.background.deadline(TURN_INTERVAL);
             if let Some((settings, table)) = self.steered() {
-                let (report, now) = (self.cluster.shared_report().await, clock::now());
+                let report = self.cluster.shared_report().await;
+                let now = clock::now();
                 let elapsed = (now >= began + LISTEN_FOR).then(|| STEP_MAX.min(now - last));
                 self.take_turn(&settings, &table, &report, elapsed).await;
                 last = now;
@@ -82,7 +84,9 @@ impl Operations {
                 }
             } else {
                 let mut state = self.steering.state();
-                (state.is_on, state.beacon, began) = (false, None, clock::now());
+                state.is_on = false;
+                state.beacon = None;
+                began = clock::now();
                 self.readiness.listed.set(Listed::Off);
             }
             tokio::time::sleep_until(next.into()).await;
@@ -98,7 +102,8 @@ impl Operations {
         elapsed: Option<Duration>,
     ) {
         let mut facts = self.own_facts(settings, report).await;
-        let (own_id, is_leader) = (self.cluster.id(), self.cluster.leading().is_some() && !report.stale);
+        let own_id = self.cluster.id();
+        let is_leader = self.cluster.leading().is_some() && !report.stale;
         let beacon = |id: u64| NodeStatus::of_member(report, id)?.steering.map(|it| *it);
         let mut notes = self.notes_of_others();
         let from_leader = report.leader.filter(|_| !is_leader).and_then(|leader| beacon(leader)?.note);
@@ -107,7 +112,8 @@ impl Operations {
             BTreeMap::from_iter(report.nodes.keys().map(|id| (*id, beacon(*id).map(|it| it.facts))));
 
         let mut state = self.steering.state();
-        (facts.identity.keys, facts.identity.next_keys) = (state.keys.clone(), state.next_keys.clone());
+        facts.identity.keys = state.keys.clone();
+        facts.identity.next_keys = state.next_keys.clone();
         nodes.insert(own_id, Some(facts.clone()));
         let before = state.kept.listing.addresses();
         take_in(&mut state, table, notes);
@@ -160,7 +166,8 @@ impl Operations {
             let queue = lock(&self.queue);
             queue.waiting_rows()
         };
-        let (sessions, intake) = (&self.readiness.sessions, &self.readiness.intake);
+        let sessions = &self.readiness.sessions;
+        let intake = &self.readiness.intake;
         let counts = [
             (sessions.sessions(), sessions.max()),
             intake.memory_in_use(),
@@ -212,7 +219,8 @@ fn take_in(state: &mut State, table: &FleetTable, notes: Vec<(ClusterNumber, Ins
     for HeardNote { note, .. } in state.outlook.0.values() {
         state.kept.record.merge(&note.record, now_unix_s);
         if note.listing.serial > state.kept.listing.serial {
-            (state.kept.listing, state.advanced_at) = (note.listing.clone(), Some(now));
+            state.kept.listing = note.listing.clone();
+            state.advanced_at = Some(now);
         }
     }
     state.is_on = true;
@@ -247,6 +255,7 @@ fn lead(
         state.kept.listing.step(&step);
         state.advanced_at = Some(clock::now());
     }
-    (note.listing, note.record) = (state.kept.listing.clone(), state.kept.record.tail());
+    note.listing = state.kept.listing.clone();
+    note.record = state.kept.record.tail();
     note
 }

@@ -16,7 +16,8 @@ fn golden_fleet() {
     let mut roster = Roster::example(&["la", "lv", "ny"]);
     roster.members.get_mut(&0).unwrap().standing.state = ClusterState::Invited;
     let contact = &mut roster.members.get_mut(&1).unwrap().contact;
-    (contact.authorities, contact.nodes) = (vec![vec![48, 0]], [(1, "lv1.example:2530".into())].into());
+    contact.authorities = vec![vec![48, 0]];
+    contact.nodes = [(1, "lv1.example:2530".into())].into();
     let mut closed = roster.clone();
     closed.close(2, 0, Some(0));
     let row = |n, home| {
@@ -73,7 +74,8 @@ fn golden_cells() {
     roster.members.get_mut(&2).unwrap().is_removed = true;
     let join = FleetCommand::Join { own: 1, roster: roster.clone(), not_before: ClusterTime(0) };
     (0..3).for_each(|_| roster.set_state(1, ClusterState::Closed));
-    let (mut world, mut log) = (World::new(), Vec::new());
+    let mut world = World::new();
+    let mut log = Vec::new();
     world.apply(Command::Allow { level: feature_level::CELLS - 1, tags: known_tags::all() }, 0);
     assert!(!world.queue.allows(&Command::Fleet { change: join.clone() }));
     world.apply(Command::Allow { level: feature_level::CELLS, tags: known_tags::all() }, 0);

@@ -114,7 +114,8 @@ impl Queue {
         let Some(custody) = row.custody().filter(|_| self.fleet().is_some()) else {
             return Ok(Verdict::Refused);
         };
-        let (id, fingerprint) = (row.id, row.fingerprint());
+        let id = row.id;
+        let fingerprint = row.fingerprint();
         let Some(old) = self.stored_row(id)? else {
             if self.has_had(id, fingerprint, &custody) {
                 self.fleet_notes.push(FleetChange::Settled(id, fingerprint));
@@ -145,7 +146,8 @@ impl Queue {
         if let Some(custody) =
             copy.envelope.extensions.tagged.custody.as_mut().filter(|_| old.has_quarantined())
         {
-            (custody.born_ms, copy.accepted.1) = (old.born().0, old.accepted.1);
+            custody.born_ms = old.born().0;
+            copy.accepted.1 = old.accepted.1;
         }
         self.insert_copy(copy);
         Ok(Verdict::Done)

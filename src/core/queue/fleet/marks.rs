@@ -148,7 +148,8 @@ impl Table for Marks {
     }
 
     fn delta(&mut self) -> RowChanges {
-        let ((mut rows, mut gone), (more_rows, more_gone)) = (self.adopted.delta(), self.subjects.delta());
+        let (mut rows, mut gone) = self.adopted.delta();
+        let (more_rows, more_gone) = self.subjects.delta();
         rows.extend(more_rows);
         gone.extend(more_gone);
         (rows, gone)

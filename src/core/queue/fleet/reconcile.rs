@@ -129,7 +129,8 @@ impl Queue {
         };
         let row = self.row(listed.id).filter(|row| Fingerprint::of(row) == listed.fingerprint);
         let own = row.as_ref().and_then(|row| row.custody().copied()).filter(|_| self.contains(listed.id));
-        let (stamp, revision) = (listed.custody.stamp, listed.custody.revision());
+        let stamp = listed.custody.stamp;
+        let revision = listed.custody.revision();
         let is_known = fleet.timelines.contains(stamp) || own.is_some_and(|own| own.stamp == stamp);
         match own {
             _ if !is_known => Finding::Forgotten,

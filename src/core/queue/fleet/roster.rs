@@ -193,7 +193,8 @@ impl Roster {
         if self.number_of(&member.name).is_some() {
             return Err(format!("the fleet already has a cluster named {}", member.name));
         }
-        let (cell, mates) = (member.cell, Vec::from_iter(self.in_cell(member.cell)));
+        let cell = member.cell;
+        let mates = Vec::from_iter(self.in_cell(member.cell));
         let is_beside = |it: &&(_, &FleetMember)| it.1.names_cell() && it.1.datacenter == member.datacenter;
         if !(Cell::FIRST..=Cell::LAST).contains(&cell) {
             return Err(format!("a fleet has at most {} cells", Cell::LAST));
@@ -210,7 +211,8 @@ impl Roster {
         }
         let number = self.members.last_key_value().map_or(Some(0), |(last, _)| last.checked_add(1));
         let number = number.ok_or("the fleet has used all 256 cluster numbers")?;
-        (member.standing, member.is_removed) = (Standing::default(), false);
+        member.standing = Standing::default();
+        member.is_removed = false;
         self.members.insert(number, member);
         Ok(number)
     }
@@ -265,7 +267,8 @@ impl Roster {
     /// Changes a cluster's state. Only that cluster may commit this.
     pub fn set_state(&mut self, number: ClusterNumber, state: ClusterState) {
         if let Some(FleetMember { standing, .. }) = self.members.get_mut(&number) {
-            (standing.turn, standing.state) = (standing.turn + 1, state);
+            standing.turn = standing.turn + 1;
+            standing.state = state;
         }
     }
 
@@ -301,7 +304,8 @@ impl Roster {
         if other.id != self.id {
             return;
         }
-        (self.policy, self.primary) = (self.policy.max(other.policy), self.primary.max(other.primary));
+        self.policy = self.policy.max(other.policy);
+        self.primary = self.primary.max(other.primary);
         for (number, theirs) in &other.members {
             let ours = match self.members.entry(*number) {
                 Entry::Vacant(free) => free.insert(theirs.clone()),
@@ -376,7 +380,8 @@ mod tests {
     fn a_cell_has_one_cluster_in_each_datacenter() {
         let mut roster = Roster::example(&["la", "lv", "ny", "la2"]);
         let mut invite = |name: &str, cell, datacenter: &str| {
-            let (name, datacenter) = (name.into(), datacenter.into());
+            let name = name.into();
+            let datacenter = datacenter.into();
             roster.invite(FleetMember { name, cell: Cell(cell), datacenter, ..FleetMember::default() })
         };
         assert!(invite("x", 2, "la").unwrap_err().contains("already has la2 in the datacenter la"));
@@ -409,7 +414,8 @@ mod tests {
 
     #[test]
     fn a_number_is_never_used_again() {
-        let (mut roster, ny) = (three(), FleetMember { name: "ny".into(), ..FleetMember::default() });
+        let mut roster = three();
+        let ny = FleetMember { name: "ny".into(), ..FleetMember::default() };
         assert!(roster.invite(ny.clone()).unwrap_err().contains("already has"));
         assert!(roster.invite(FleetMember::default()).unwrap_err().contains("at most 3"));
         roster.members.get_mut(&2).unwrap().is_removed = true;

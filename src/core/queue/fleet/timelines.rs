@@ -31,7 +31,8 @@ pub(crate) struct Timelines(Vec<Timeline>);
 impl Timelines {
     /// Returns the stamp of entry `at`. `seed` names a new timeline, and must differ after a restore.
     pub(super) fn stamp(&mut self, at: LogPosition, seed: (u128, u64)) -> Stamp {
-        let (term, index) = (at.term.0, at.index.0);
+        let term = at.term.0;
+        let index = at.index.0;
         if let Some(current) = self.0.last_mut().filter(|last| last.term == term) {
             current.last_index = index;
             return Stamp { timeline: current.name, index };

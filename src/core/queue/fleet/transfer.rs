@@ -82,8 +82,10 @@ impl Queue {
     /// Returns the custody of a message that entry `at` shares; `None` while nothing is shared.
     pub(crate) fn new_custody(&mut self, at: LogPosition, id: MessageId, nonce: u64) -> Option<Custody> {
         let fleet = self.tables.fleet.as_deref_mut().filter(|fleet| fleet.shares())?;
-        let (home, epoch) = (fleet.own, fleet.standing().epoch);
-        let (stamp, born_ms) = (fleet.timelines.stamp(at, (id.0, nonce)), id.created_at().0);
+        let home = fleet.own;
+        let epoch = fleet.standing().epoch;
+        let stamp = fleet.timelines.stamp(at, (id.0, nonce));
+        let born_ms = id.created_at().0;
         Some(Custody { home, epoch, stamp, born_ms, ..Custody::default() })
     }
 

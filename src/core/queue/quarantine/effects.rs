@@ -20,7 +20,8 @@ impl Queue {
             if !message.envelope.is_quarantined(recipient) {
                 continue;
             }
-            let (number, age_ms) = (usize::from(recipient), self.now().0.saturating_sub(message.born().0));
+            let number = usize::from(recipient);
+            let age_ms = self.now().0.saturating_sub(message.born().0);
             let message = self.messages.change(message, number, |message| {
                 message.count_change();
                 let (state, recovered_after_ms) = match act {

@@ -62,7 +62,8 @@ proptest! {
     ) {
         use RecipientState::{Delivered, Discarded, Pending, Quarantined};
         let mut rows = Checkpointed::default();
-        let (mut world, mut model) = (world(&rows), BTreeMap::<u16, [RecipientState; 3]>::new());
+        let mut world = world(&rows);
+let mut model = BTreeMap::<u16, [RecipientState; 3]>::new();
         for (kind, n, bits) in steps {
             let recipient = bits % 3;
             let mut expect = |from, to| {
@@ -157,8 +158,8 @@ fn a_judged_message_waits_for_the_feature_level() {
 #[test]
 fn only_the_mark_of_encryption_can_be_turned_off() {
     let field = |class, unchecked, marks_encrypted, recovered_after_ms| {
-        let (recipients, score) =
-            (vec![Judged { class, mailbox: String::new(), recovered_after_ms }], Some(Score(-3)));
+        let recipients = vec![Judged { class, mailbox: String::new(), recovered_after_ms }];
+        let score = Some(Score(-3));
         let field = Judgement { score, unchecked, marks_encrypted, recipients, ..Judgement::default() }
             .field(0, "ID");
         field.unwrap_or_default().replace("X-Holdfast-Filter: ", "").replace("; id=ID\r\n", "")

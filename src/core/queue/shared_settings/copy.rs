@@ -152,7 +152,8 @@ impl SettingsCopy {
 
     /// Returns the changes that turn the settings `own_items` into these. Each fits into a log entry.
     pub fn changes_from(mut self, own_items: StateItems) -> Vec<SettingsChange> {
-        let (mut own, mut changes) = (SettingsCopy::default(), Changes::default());
+        let mut own = SettingsCopy::default();
+        let mut changes = Changes::default();
         let mut senders = Vec::new();
         for item in own_items {
             match item {

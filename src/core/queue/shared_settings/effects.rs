@@ -107,7 +107,8 @@ impl Queue {
     /// Updates the journal after the command of entry `at`, which had the result `answer`.
     pub(crate) fn journal(&mut self, at: LogIndex, journalled: Option<Journalled>, answer: &CommandResult) {
         let Some(primacy) = self.own_primacy() else { return };
-        let (journal, now) = (&mut self.row_tables.settings_journal, self.tables.now);
+        let journal = &mut self.row_tables.settings_journal;
+        let now = self.tables.now;
         // An empty change marks the beginning of a primary's term.
         if journal.head().is_none_or(|head| head.primacy != primacy) {
             journal.append(primacy, now, SettingsChange::default());
@@ -176,7 +177,8 @@ impl Queue {
         if !self.is_replica() {
             return self.merge_step(at, step);
         }
-        let (is_restoring, now) = (self.is_restoring(), self.tables.now);
+        let is_restoring = self.is_restoring();
+        let now = self.tables.now;
         let journal = &mut self.row_tables.settings_journal;
         match step {
             SettingsStep::Follow(FollowedChange { after, position, age_ms, change })
@@ -211,7 +213,8 @@ impl Queue {
 
     /// Applies a change for which the primary has checked conditions and room.
     fn apply_settings(&mut self, at: LogPosition, change: SettingsChange, age_ms: u64) {
-        let (SettingsChange { mut records, lists, routes, pauses }, now) = (change, self.tables.now);
+        let SettingsChange { mut records, lists, routes, pauses } = change;
+        let now = self.tables.now;
         for write in &mut records {
             write.ttl_ms = write.ttl_ms.map(|ttl_ms| ttl_ms.saturating_sub(age_ms));
         }
@@ -223,7 +226,8 @@ impl Queue {
         for (domain, changes) in lists {
             for change in changes {
                 let list = self.mailbox_lists().get(&domain);
-                let (exists, version) = (list.is_some(), self.list_version(&domain));
+                let exists = list.is_some();
+                let version = self.list_version(&domain);
                 match change {
                     // Each list that one entry creates needs row keys of its own.
                     ListChange::Add(names) if !exists => {

@@ -39,7 +39,8 @@ fn to(port: u16) -> RouteChange {
 
 impl Site {
     fn new(own: u8) -> Site {
-        let (mut world, rows) = (World::new(), Checkpointed::default());
+        let mut world = World::new();
+        let rows = Checkpointed::default();
         world.queue.attach(Arc::new(rows.clone()));
         // Unequal log indexes show a version that has leaked from another cluster.
         world.index = u64::from(own) * 1000;
@@ -71,7 +72,8 @@ impl Site {
 
     /// Restarts from a checkpoint, which must hold what a snapshot holds.
     fn restart(&mut self) {
-        let (before, delta) = (self.settings(), self.world.queue.delta());
+        let before = self.settings();
+        let delta = self.world.queue.delta();
         self.rows.write(delta.rows, delta.gone);
         let mut restarted = Queue::default();
         restarted.attach(Arc::new(self.rows.clone()));
@@ -85,7 +87,8 @@ impl Site {
 
     /// Follows `source`. Returns false if that took a full copy; `check` then sees each state of it.
     fn catch_up(&mut self, source: &Site, check: &dyn Fn(&Queue)) -> bool {
-        let (journal, now) = (source.world.queue.settings_journal(), source.world.queue.now());
+        let journal = source.world.queue.settings_journal();
+        let now = source.world.queue.now();
         if let Some(changes) = self.head().and_then(|head| journal.after(head, now, usize::MAX)) {
             for change in changes {
                 assert_eq!(self.step(SettingsStep::Follow(change.clone())), CommandResult::Done);
@@ -100,7 +103,8 @@ impl Site {
             self.restart();
             check(&self.world.queue);
         }
-        let (head, ends) = (source.head().unwrap(), journal.history().ends().to_vec());
+        let head = source.head().unwrap();
+        let ends = journal.history().ends().to_vec();
         assert_eq!(self.step(SettingsStep::FinishCopy { copy, head, ends }), CommandResult::Done);
         false
     }
@@ -184,7 +188,8 @@ fn replicas_converge_under_random_changes_and_restarts() {
 
 #[test]
 fn a_replica_changes_only_what_stays_in_its_cluster() {
-    let (la, mut lv) = (Site::new(0), Site::new(1));
+    let la = Site::new(0);
+    let mut lv = Site::new(1);
     let record = |n, key| {
         records_entry(n, RecordChange { writes: vec![write(key, Some(1), None)], ..RecordChange::default() })
             .0
@@ -205,7 +210,8 @@ fn a_replica_changes_only_what_stays_in_its_cluster() {
 
 #[test]
 fn a_full_copy_never_refuses_a_known_mailbox_and_keeps_unchanged_routes() {
-    let (mut la, mut lv) = (Site::new(0), Site::new(1));
+    let mut la = Site::new(0);
+    let mut lv = Site::new(1);
     let names = |from: u32| ListChange::Add((from..from + 4000).map(|n| format!("{n:0>40}")).collect());
     let add_domain = |la: &mut Site, domain: &str| {
         for change in [names(0), names(4000), ListChange::Add(vec!["ann".into()]), ListChange::Enforce] {
@@ -333,7 +339,8 @@ fn golden_steps_and_rows() {
 #[test]
 fn golden_merge() {
     let mut la = Site::new(0);
-    let (after, names) = (la.head().unwrap(), ListChange::Add(vec!["m".into()]));
+    let after = la.head().unwrap();
+    let names = ListChange::Add(vec!["m".into()]);
     let change = SettingsChange {
         records: vec![write("k", Some(1), None)],
         lists: vec![("d".into(), vec![names, ListChange::Drop])],

@@ -130,7 +130,9 @@ impl AuditRecord {
 
     fn computed_hash(&self) -> String {
         let AuditEvent { act, stage, unix_ms, node, operator, role, action, messages } = &self.event;
-        let (number, previous, stage) = (self.number, &self.previous, stage.word());
+        let number = self.number;
+        let previous = &self.previous;
+        let stage = stage.word();
         let text = format!(
             "{number}\n{previous}\n{act}\n{stage}\n{unix_ms}\n{node}\n{operator}\n{role}\n{action}\n{messages}\n"
         );
@@ -301,7 +303,9 @@ impl Table for AuditLog {
 impl AuditEvent {
     /// Returns an event for tests.
     pub fn example(act: u64, stage: Stage) -> AuditEvent {
-        let (operator, role, action) = ("oncall".into(), "queue".into(), "queue remove --all".into());
+        let operator = "oncall".into();
+        let role = "queue".into();
+        let action = "queue remove --all".into();
         AuditEvent { act, stage, unix_ms: 1_790_000_000_000, node: 2, operator, role, action, messages: 3 }
     }
 }
@@ -315,7 +319,8 @@ mod tests {
     #[test]
     fn p8_old_audit_records_leave_memory_and_checkpoints() {
         for interval in [1, 3, 5, 12] {
-            let (mut log, mut stored) = (AuditLog::default(), BTreeMap::new());
+            let mut log = AuditLog::default();
+            let mut stored = BTreeMap::new();
             for act in 1..=60 {
                 log.append(AuditEvent::example(act, Stage::Done), 5);
                 log.append(AuditEvent::example(act, Stage::Done), 5);
@@ -333,7 +338,8 @@ mod tests {
 
     #[test]
     fn an_audit_log_is_flooded_only_by_recent_records() {
-        let (mut log, day_ms) = (AuditLog::default(), 86_400_000);
+        let mut log = AuditLog::default();
+        let day_ms = 86_400_000;
         for day in [0, 40, 41] {
             log.append(AuditEvent { unix_ms: day * day_ms, ..AuditEvent::example(day, Stage::Done) }, 5);
         }

@@ -45,7 +45,8 @@ pub(crate) struct CheckpointedMap<E: CheckpointedRow> {
 
 impl<E: CheckpointedRow> Default for CheckpointedMap<E> {
     fn default() -> Self {
-        let (dirty, gone) = (BTreeSet::new(), BTreeSet::new());
+        let dirty = BTreeSet::new();
+        let gone = BTreeSet::new();
         CheckpointedMap { entries: BTreeMap::new(), expiry: BTreeSet::new(), dirty, gone }
     }
 }

@@ -354,7 +354,8 @@ impl Mailboxes {
     ) -> bool {
         let begun_by = LogIndex(at.0 | u64::from(ordinal) << 48);
         let list = self.lists.entry(domain.clone()).or_insert_with(|| MailboxList::begin(begun_by));
-        (list.changed_by, list.is_enforced) = (at, is_enforced);
+        list.changed_by = at;
+        list.is_enforced = is_enforced;
         self.dirty.insert((domain.clone(), HEAD));
         self.change(at, domain, ListChange::Add(names), at) == CommandResult::Done
     }
@@ -384,7 +385,8 @@ impl Mailboxes {
         match row {
             Row::Head(domain, changed_by, is_enforced) => {
                 let list = self.lists.entry(domain).or_insert_with(|| MailboxList::begin(begun_by));
-                (list.changed_by, list.is_enforced) = (changed_by, is_enforced);
+                list.changed_by = changed_by;
+                list.is_enforced = is_enforced;
             }
             Row::Bucket(domain, names) => {
                 let number = u8::try_from(key as u16).map_err(|_| "a shelf under the key of a head")?;
@@ -429,7 +431,8 @@ impl Table for Mailboxes {
             Vec::from_iter(list.parts()).into_iter().filter_map(move |part| list.row(&domain, part))
         });
         std::iter::from_fn(move || {
-            let (mut chunk, mut bytes) = (Vec::new(), 0);
+            let mut chunk = Vec::new();
+            let mut bytes = 0;
             while bytes < CHUNK_BYTES
                 && let Some(row) = rows.next()
             {

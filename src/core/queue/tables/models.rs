@@ -79,7 +79,8 @@ impl Models {
                 let model = self.all.entry(id).or_default();
                 // The newer copy stays, so storing a model again mends a damaged part.
                 erase.extend(model.parts.insert(number, at));
-                (model.changed_by, model.changed_at) = (at, now);
+                model.changed_by = at;
+                model.changed_at = now;
             }
             ModelStep::Erase(id, seen) if self.all.get(&id).is_some_and(|it| it.changed_by <= seen) => {
                 erase.extend(self.all.remove(&id).into_iter().flat_map(|it| it.parts.into_values()));
@@ -150,7 +151,8 @@ impl Table for Models {
 #[cfg(test)]
 #[test]
 fn each_body_is_listed_or_erased() {
-    let (mut table, mut erased) = (Models::default(), Vec::new());
+    let mut table = Models::default();
+    let mut erased = Vec::new();
     let steps = [
         ModelStep::Store([1; 32], 0),
         ModelStep::Store([1; 32], 0),

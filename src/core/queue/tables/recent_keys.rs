@@ -44,7 +44,8 @@ impl RecentKeys {
 #[cfg(test)]
 #[test]
 fn a_reader_gets_each_change_once_or_learns_that_it_has_missed_some() {
-    let (mut recent, mut seen) = (RecentKeys::default(), SeenChanges::default());
+    let mut recent = RecentKeys::default();
+    let mut seen = SeenChanges::default();
     let mut read = |recent: &RecentKeys| recent.after(&mut seen).map(String::from_iter);
     assert_eq!([read(&recent), read(&recent)], [None, Some(String::new())]);
     ["a", "b"].into_iter().for_each(|key| recent.push(key.into()));

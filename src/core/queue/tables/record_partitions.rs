@@ -79,8 +79,10 @@ fn a_full_partition_refuses_only_its_own_growth_and_lets_deletions_through() {
     let deleted = Growth { removed_bytes: 300, deletes: true, ..Growth::default() };
     for (full, partition) in Partition::ALL.into_iter().enumerate() {
         let takes = |excess: usize, own: Growth, others: Growth| {
-            let (mut bytes, mut change) = ([1000; 4], [others; 4]);
-            (bytes[full], change[full]) = (partition.bytes_max(feature_level::NEWEST) + excess, own);
+            let mut bytes = [1000; 4];
+            let mut change = [others; 4];
+            bytes[full] = partition.bytes_max(feature_level::NEWEST) + excess;
+            change[full] = own;
             have_room(bytes, change, feature_level::NEWEST)
         };
         assert!(!takes(0, new, new) && takes(9 * HEADROOM_BYTES, Growth::default(), new));

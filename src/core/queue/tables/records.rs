@@ -135,7 +135,8 @@ impl Records {
     fn growth(&self, writes: &[RecordWrite]) -> [Growth; 4] {
         let mut all = [Growth::default(); 4];
         for (key, write) in BTreeMap::from_iter(writes.iter().map(|write| (&*write.key, write))) {
-            let (old, own) = (self.get(key), &mut all[Partition::of(key) as usize]);
+            let old = self.get(key);
+            let own = &mut all[Partition::of(key) as usize];
             own.removed_bytes += old.map_or(0, |record| size(key, &record.value));
             own.added_bytes += write.value.as_ref().map_or(0, |value| size(key, value));
             own.creates |= old.is_none() && write.value.is_some();
@@ -155,7 +156,8 @@ impl Records {
     /// True if `writes` keep the table within `bytes_max` and their headroom.
     pub(crate) fn has_room(&self, writes: &[RecordWrite], bytes_max: usize) -> bool {
         let last: BTreeMap<&str, &RecordWrite> = writes.iter().map(|write| (&*write.key, write)).collect();
-        let (mut bytes, mut headroom) = (self.bytes(), 0);
+        let mut bytes = self.bytes();
+        let mut headroom = 0;
         for (key, write) in last {
             let old = self.get(key).map_or(0, |record| size(key, &record.value));
             bytes = bytes - old + write.value.as_ref().map_or(0, |value| size(key, value));
@@ -201,7 +203,8 @@ impl Records {
     /// Applies the writes of log entry `at`, whose conditions the caller has checked.
     pub(crate) fn write(&mut self, at: LogIndex, now: ClusterTime, writes: Vec<RecordWrite>) {
         for (position, RecordWrite { key, value, ttl_ms }) in (0u128..).zip(writes) {
-            let (old_row, key) = (self.remove(&key), Arc::<str>::from(key));
+            let old_row = self.remove(&key);
+            let key = Arc::<str>::from(key);
             self.recent.push(key.clone());
             let Some(value) = value else {
                 self.gone.extend(old_row);
@@ -234,7 +237,8 @@ impl Records {
     /// Asserts the table's invariants.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn check(&self) {
-        let (mut rebuilt, mut rows) = (Records::default(), BTreeSet::from_iter(&self.gone));
+        let mut rebuilt = Records::default();
+        let mut rows = BTreeSet::from_iter(&self.gone);
         for (key, record) in &self.entries {
             assert!(rows.insert(&record.row_key), "the row of {key} is shared or deleted");
             rebuilt.insert(key.clone(), record.clone());

@@ -68,7 +68,8 @@ impl RestoreTable {
     }
 
     pub(crate) fn set(&mut self, state: RestoreState) {
-        (self.state, self.is_dirty) = (state, true);
+        self.state = state;
+        self.is_dirty = true;
     }
 
     /// Returns no row for the default, so that older versions can read the checkpoints.

@@ -74,7 +74,8 @@ impl Revocations {
 
     /// Adds a backup's revocation, unless a later one covers it. Returns false for want of room.
     pub(crate) fn merge(&mut self, new: Revocation) -> bool {
-        let (key, known) = (key(&new.name), self.0.entries());
+        let key = key(&new.name);
+        let known = self.0.entries();
         let has_room = known.len() < REVOCATIONS_MAX || known.contains_key(&key);
         if has_room && self.covering(&new.name, new.until_unix_ms).is_none() {
             self.0.insert(key, new);
@@ -100,7 +101,8 @@ impl Table for Revocations {
     }
 
     fn apply(&mut self, _: LogIndex, _: ClusterTime, (new,): Self::Command) -> CommandResult {
-        let (key, known) = (key(&new.name), self.0.entries());
+        let key = key(&new.name);
+        let known = self.0.entries();
         if self.covering(&new.name, new.until_unix_ms).is_some() {
             CommandResult::Done
         } else if new.by == new.name || self.covering(&new.by, new.by_issued_unix_ms).is_some() {

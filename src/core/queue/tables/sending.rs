@@ -277,8 +277,8 @@ impl Sending {
     /// Counts a recipient that was rejected.
     pub(crate) fn count_rejected(&mut self, now: ClusterTime, Outgoing { account, quota, .. }: &Outgoing) {
         let limit = Limit::RejectedPerHour;
-        let ((count, until), sent) =
-            (self.add(now, account, limit, 1), self.count(account, Limit::SenderPerHour));
+        let (count, until) = self.add(now, account, limit, 1);
+        let sent = self.count(account, Limit::SenderPerHour);
         if count >= quota[limit as usize] && u64::from(count) * 100 > u64::from(sent) * REJECTED_PERCENT_MAX {
             self.note_excess(now, Excess { account: account.clone(), limit, count }, until);
         }
@@ -286,7 +286,8 @@ impl Sending {
 
     /// Returns the new count, and the end of its period.
     fn add(&mut self, now: ClusterTime, account: &Account, limit: Limit, more: u32) -> (u32, ClusterTime) {
-        let (key, all) = (limit_key(account, limit), self.counts.entries());
+        let key = limit_key(account, limit);
+        let all = self.counts.entries();
         let (value, until) = match all.get(&key) {
             Some(row) => (row.value.saturating_add(more), row.until),
             None if limit.suspends() && all.len() >= COUNTS_MAX => return (more, now),

@@ -102,14 +102,18 @@ impl SettingsJournal {
         bytes_max: usize,
     ) -> Option<Vec<FollowedChange>> {
         let base = self.history.positions.front().filter(|_| self.history.place(position) == Place::Kept)?;
-        let (mut changes, mut after, mut bytes) = (Vec::new(), position, 0);
+        let mut changes = Vec::new();
+        let mut after = position;
+        let mut bytes = 0;
         for entry in self.entries.range((position.serial - base.serial) as usize..) {
             if bytes > bytes_max {
                 break;
             }
-            let (age_ms, change) = (now.0.saturating_sub(entry.at.0), entry.change.clone());
+            let age_ms = now.0.saturating_sub(entry.at.0);
+            let change = entry.change.clone();
             changes.push(FollowedChange { after, position: entry.position, age_ms, change });
-            (after, bytes) = (entry.position, bytes + entry.bytes);
+            after = entry.position;
+            bytes = bytes + entry.bytes;
         }
         Some(changes)
     }
@@ -170,21 +174,25 @@ impl SettingsJournal {
 
     pub(crate) fn begin_copy(&mut self, copy: u64, discarded: Vec<String>, now: ClusterTime) {
         self.forget_all();
-        (self.history, self.copy) = (History::default(), Some(copy));
+        self.history = History::default();
+        self.copy = Some(copy);
         if !discarded.is_empty() {
-            (self.discarded, self.discarded_at) = (discarded, now);
+            self.discarded = discarded;
+            self.discarded_at = now;
             self.discarded.truncate(DISCARDED_MAX);
         }
         self.dirty.insert(0);
     }
 
     pub(crate) fn finish_copy(&mut self, head: Position, ends: Vec<Position>) {
-        (self.history, self.copy) = (History { positions: [head].into(), ends }, None);
+        self.history = History { positions: [head].into(), ends };
+        self.copy = None;
         self.dirty.insert(0);
     }
 
     fn state_row(&self) -> Option<(u128, Vec<u8>)> {
-        let (base, ends) = (self.history.positions.front().copied(), self.history.ends.clone());
+        let base = self.history.positions.front().copied();
+        let ends = self.history.ends.clone();
         let row: StateRow = (STATE_MARK, base, ends, self.copy, self.discarded.clone(), self.discarded_at);
         (base.is_some() || self.copy.is_some()).then(|| (ROWS_FROM, encode_row(Self::LEVEL, &row)))
     }

@@ -186,7 +186,8 @@ mod tests {
     #[test]
     fn a_policy_is_known_until_its_end_or_the_next() {
         let mut policies = SharedStsPolicies::default();
-        let (first, second) = (fetched("a.example", 10, 100), fetched("a.example", 20, 300));
+        let first = fetched("a.example", 10, 100);
+        let second = fetched("a.example", 20, 300);
         assert!(policies.store(ClusterTime(200), first.clone()));
         assert_eq!(policies.get("a.example", ClusterTime(300)), Some(&first));
         assert_eq!(policies.get("b.example", ClusterTime(300)), None);

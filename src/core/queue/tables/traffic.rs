@@ -70,7 +70,8 @@ impl Series {
 
     fn change(&mut self, hour: u64, change: impl Fn(&mut Day)) {
         if hour != self.hour {
-            (self.day, self.hour) = (self.day_until(hour), hour);
+            self.day = self.day_until(hour);
+            self.hour = hour;
         }
         change(&mut self.day);
         self.is_dirty = true;
@@ -147,7 +148,8 @@ impl Traffic {
         if tables.level() < Self::LEVEL {
             return;
         }
-        let (domain, hour) = (envelope.recipients[number].address.domain(), tables.now.0 / HOUR_MS);
+        let domain = envelope.recipients[number].address.domain();
+        let hour = tables.now.0 / HOUR_MS;
         self.total.get_or_insert_default().change(hour, change);
         // A customer's mail to another counts for that domain when it comes in by the MX.
         if envelope.outgoing().is_some() {

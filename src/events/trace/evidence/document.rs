@@ -126,7 +126,8 @@ impl Section {
     pub fn list_as(&mut self, file: &str, title: &str, columns: &[&str], mut cases: Cases) {
         if cases.total > 0 {
             cases.rows.sort();
-            let (file, columns) = (file.into(), columns.iter().map(ToString::to_string).collect());
+            let file = file.into();
+            let columns = columns.iter().map(ToString::to_string).collect();
             self.lists.push(List { title: title.into(), file, sha256: String::new(), columns, cases });
         }
     }

@@ -15,7 +15,8 @@ fn badge(mark: Mark) -> Markup {
 }
 
 fn table(list: &List) -> Markup {
-    let (rows, total) = (&list.cases.rows, list.cases.total);
+    let rows = &list.cases.rows;
+    let total = list.cases.total;
     html! { div.list.short[rows.len() <= 8] {
         table {
             caption { (list.title) }

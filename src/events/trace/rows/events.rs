@@ -97,8 +97,8 @@ impl Journal {
         loop {
             let (frames, has_more) = self.tail(node, it.cursors)?;
             for frame in frames {
-                let (before, (number, begun)) =
-                    (it.cursors[usize::from(frame.of_refusals)], frame.cursor.file);
+                let before = it.cursors[usize::from(frame.of_refusals)];
+                let (number, begun) = frame.cursor.file;
                 if before.file.0 == 0 && number > 1 && begun > since.0 {
                     let cause = "its journal does not reach back so far".into();
                     it.gaps.push(NodeGap { from: since, to: Time(begun), node, cause });

@@ -74,7 +74,8 @@ impl Follower {
             if frame.of_refusals { self.next.frames.push(frame) } else { waiting.push_back(frame) }
         }
         self.next.uptime.merge(&tail.uptime);
-        (self.next.members, self.next.erase_within_ms) = (tail.members, tail.erase_within_ms);
+        self.next.members = tail.members;
+        self.next.erase_within_ms = tail.erase_within_ms;
         self.has_more |= tail.has_more.contains(&true);
     }
 

@@ -78,11 +78,13 @@ impl Sorted {
         if self.cluster.is_none() {
             return;
         }
-        let (mut lines, mut record) = (Lines::default(), String::new());
+        let mut lines = Lines::default();
+        let mut record = String::new();
         lines.push(event);
         let Some(line) = lines.iter().next() else { return };
         line.write_record("", &mut record);
-        let (mut fields, recipients) = (line.json(), event.recipients());
+        let mut fields = line.json();
+        let recipients = event.recipients();
         let mut put = |key: &str, value: Value| fields.insert(key.into(), value);
         put("node", node.into());
         put("layout", record.lines().nth(1).into());

@@ -118,7 +118,8 @@ impl Splitter {
 
     /// Sorts a round's records into `out`.
     pub fn apply(&mut self, round: &Round, out: &mut Sorted) {
-        (self.until, self.erase_within_ms) = (round.until, round.erase_within_ms);
+        self.until = round.until;
+        self.erase_within_ms = round.erase_within_ms;
         self.uptime.merge(&round.uptime);
         for frame in round.frames.iter().filter(|it| !it.of_refusals) {
             let (number, begun) = frame.cursor.file;
@@ -137,7 +138,8 @@ impl Splitter {
         }
         for (node, [cursor, _]) in self.cursors.clone() {
             if !round.members.contains(&node) && self.departed.insert(node) {
-                let (from, cause) = (Time(cursor.seen_ms), "it left the cluster".into());
+                let from = Time(cursor.seen_ms);
+                let cause = "it left the cluster".into();
                 self.add_gap(NodeGap { from, to: round.until.max(from), node, cause }, out);
             }
         }
@@ -216,15 +218,15 @@ impl Splitter {
     }
 
     fn sort(&mut self, frame: &Frame, out: &mut Sorted) {
-        let (records, mut tls) = (Vec::from_iter(Record::all(&frame.records)), None);
+        let records = Vec::from_iter(Record::all(&frame.records));
+        let mut tls = None;
         let mut from_panel = None;
-        let (node, (file, begun), part) =
-            (frame.node, frame.cursor.file, if frame.of_refusals { "refusals" } else { "trace" });
+        let node = frame.node;
+        let (file, begun) = frame.cursor.file;
+        let part = if frame.of_refusals { "refusals" } else { "trace" };
         for (at, (record, text)) in records.iter().enumerate() {
-            let (time, place) = (
-                Time(record.unix_ms),
-                format!("{node}/{part}/{file}-{begun}/{}.{at}", frame.cursor.frames.0),
-            );
+            let time = Time(record.unix_ms);
+            let place = format!("{node}/{part}/{file}-{begun}/{}.{at}", frame.cursor.frames.0);
             if let Some(look) = Look::parse(record.line) {
                 let owner = look.customer.as_deref().unwrap_or(SERVICE);
                 out.day(owner, time).figures.measure_look(time, &look);
@@ -261,7 +263,8 @@ impl Splitter {
         at: usize,
     ) -> Option<BTreeMap<&'a str, usize>> {
         let record = &records[at].0;
-        let (kind, open) = (record.kind(), record.id().and_then(|id| self.messages.get(id)));
+        let kind = record.kind();
+        let open = record.id().and_then(|id| self.messages.get(id));
         let shares = open.map_or(&[][..], |it| &it.shares);
         let only = if let [(only, _)] = shares { Some(only.as_str()) } else { None };
         let is_beside = |it: &&Record<'_>| it.id() == record.id();
@@ -386,8 +389,8 @@ fn emit(
         let mut event = whole.clone();
         if owner != SERVICE {
             out.day(owner, time).figures.measure(&whole, setting);
-            let (scope, assigned) =
-                (Scope { customer: owner.into(), ..Scope::default() }, format!("@{owner}"));
+            let scope = Scope { customer: owner.into(), ..Scope::default() };
+            let assigned = format!("@{owner}");
             let owners = if record.owners.0.is_empty() { Owners(&assigned) } else { record.owners };
             // Stories leave some kinds out. These have come here as the owner's alone.
             event = Sight { scope: &scope, mailbox_of: &|_| None }

@@ -66,7 +66,9 @@ pub struct Frame {
 impl Journal {
     /// Returns the frames after the cursors of messages and refusals, and whether each part has more. Blocks.
     pub fn tail(&self, node: u64, cursors: [Cursor; 2]) -> io::Result<(Vec<Frame>, [bool; 2])> {
-        let (mut frames, mut has_more, now) = (Vec::new(), [false; 2], clock::wall().into());
+        let mut frames = Vec::new();
+        let mut has_more = [false; 2];
+        let now = clock::wall().into();
         self.flush();
         for part in Part::ALL {
             let mut push = |cursor, records, gap| {
@@ -96,7 +98,8 @@ impl Journal {
         let known = files.iter().position(|it| (it.number, it.begun.0) == cursor.file);
         let later = files.iter().position(|it| it.begun.0 > cursor.file.1 && it.written.0 >= cursor.seen_ms);
         let first = known.or(later).unwrap_or(files.len() - 1);
-        let (mut bytes, mut is_lost) = (0, known.is_none() && cursor.file.0 > 0);
+        let mut bytes = 0;
+        let mut is_lost = known.is_none() && cursor.file.0 > 0;
         for (at, file) in files.iter().enumerate().skip(first) {
             if cursor.file != (file.number, file.begun.0) {
                 is_lost |= at > first && file.number != cursor.file.0 + 1;
@@ -120,7 +123,8 @@ impl Journal {
                     read = contents.iter().position(|it| time_of(it) > last_ms).unwrap_or(contents.len());
                 }
                 for (number, content) in contents.into_iter().enumerate().skip(read) {
-                    (cursor.frames, cursor.seen_ms) = ((number + 1, time_of(&content)), time_of(&content));
+                    cursor.frames = (number + 1, time_of(&content));
+                    cursor.seen_ms = time_of(&content);
                     match content {
                         Content::Records(_, records) => {
                             bytes += records.len() + FRAME_BYTES;

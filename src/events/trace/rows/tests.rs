@@ -60,8 +60,8 @@ fn frames(text: &str) -> Vec<Frame> {
 }
 
 fn split(rounds: impl Iterator<Item = Frame>) -> (Splitter, Sorted) {
-    let (mut splitter, mut out) =
-        (Splitter::default(), Sorted { cluster: Some("c".into()), ..Sorted::default() });
+    let mut splitter = Splitter::default();
+    let mut out = Sorted { cluster: Some("c".into()), ..Sorted::default() };
     for frames in rounds.map(|it| vec![it]).chain([Vec::new()]) {
         let until = crate::trace::statement::Time(30_000);
         splitter.apply(

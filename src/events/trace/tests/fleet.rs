@@ -25,7 +25,8 @@ fn kept() -> Step {
 
 /// Builds a receipt in which la has delivered and erased a message, and lv has these two nodes.
 fn receipt(lv: [Node; 2]) -> Receipt {
-    let (id, none) = (MessageId(1).to_string(), String::new);
+    let id = MessageId(1).to_string();
+    let none = String::new;
     let sent = Step::Attempt {
         recipient: "a@x".into(),
         status: "sent".into(),
@@ -134,14 +135,16 @@ fn a_receipt_needs_each_datacenters_own_authority() {
     let signed = |by: [usize; 2]| {
         let mut receipt = erased_in_both();
         for (at, answer) in receipt.answers.iter_mut().enumerate() {
-            let (by, name) = (by[at / 2], node_name(answer.statement.node));
+            let by = by[at / 2];
+            let name = node_name(answer.statement.node);
             let signer = signer(dirs[by].path(), &authorities[by].0, name, 30);
             *answer = signer.sign(&receipt.inquiry, answer.statement.clone()).unwrap();
         }
         receipt
     };
     let certificates = authorities.iter().flat_map(|(_, trust)| trust.certificates.clone()).collect();
-    let (good, both) = (signed([0, 1]), Trust { certificates, ..Trust::default() });
+    let good = signed([0, 1]);
+    let both = Trust { certificates, ..Trust::default() };
     for text in [good.to_json(), page::render(&good)] {
         let verified = verify(text.as_bytes(), &both).unwrap();
         assert_eq!(Vec::from_iter(verified.authorities.into_iter().filter_map(|it| it.datacenter)), NAMES);

@@ -26,7 +26,8 @@ fn open(dir: &Path, keys: &[u8]) -> Journal {
 
 /// Journals the event that older versions word as `text`.
 fn log(journal: &Journal, id: u128, text: &str) {
-    let (line, mut lines) = (format!("{}: {text}", MessageId(id)), Lines::default());
+    let line = format!("{}: {text}", MessageId(id));
+    let mut lines = Lines::default();
     lines
         .push(&Record { unix_ms: 0, line: &line, layout: None, owners: Default::default() }.event().unwrap());
     journal.feed().add(clock::wall().into(), lines.iter());
@@ -51,7 +52,8 @@ fn paths(data: &Path) -> Vec<PathBuf> {
 #[test]
 fn any_damaged_or_torn_frame_costs_only_itself_and_leaves_a_gap() {
     for keys in [keyring(&[]), keyring(&[1])] {
-        let (codec, mut bytes) = (Codec { keys: &keys, file: 1 }, Vec::new());
+        let codec = Codec { keys: &keys, file: 1 };
+        let mut bytes = Vec::new();
         (1..=3).for_each(|n| codec.put_records(Time(n), "1 line\n", &mut bytes));
         let size = bytes.len() / 3;
         let whole = |n| Content::Records(Time(n), "1 line\n".into());
@@ -232,7 +234,8 @@ fn a_long_story_keeps_its_ends_and_counts_what_it_leaves_out() {
 #[test]
 fn records_with_and_without_a_layout_make_one_account() {
     let dir = tempfile::tempdir().unwrap();
-    let (id, now) = (MessageId(1), Time::from(clock::wall()));
+    let id = MessageId(1);
+    let now = Time::from(clock::wall());
     let old = ["client=unknown[::1]", "envelope, helo=<h>, tls=none, to=<inbox@a.example>"];
     let mut files = Files::open(dir.path().join("trace"), keyring(&[]), TraceSection::default(), 0, now);
     files.append(&old.map(|text| format!("{} {id}: {text}\n", now.0)).concat(), now);
@@ -242,7 +245,9 @@ fn records_with_and_without_a_layout_make_one_account() {
     log(&journal, 1, "removed");
     assert_eq!(find(&journal, "inbox@a.example"), (vec![1], vec![]));
     let account = journal.accounts(&[id].into()).0.remove(0);
-    let (client, helo, tls) = ("unknown[::1]".into(), Some("h".into()), Some("none".into()));
+    let client = "unknown[::1]".into();
+    let helo = Some("h".into());
+    let tls = Some("none".into());
     let received = Step::Received { client, user: None, original_client: None, helo, tls };
     let note = Step::Note { text: "undeliverable notice discarded".into() };
     let steps: Vec<_> = account.events.into_iter().map(|event| event.step).collect();

@@ -143,7 +143,8 @@ fn a_receipt_with_any_octet_changed_does_not_verify() {
 
 #[test]
 fn a_statement_counts_only_from_its_node_and_in_its_receipt() {
-    let (dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let other_dir = tempfile::tempdir().unwrap();
     let ((authority, trust), (other_authority, _)) = (authority(dir.path()), authority(other_dir.path()));
     let unsigned = receipt(&[(&ARRIVAL, Custody::NoCopy), (&[SENT], Custody::NoCopy)]);
     let good = signed(unsigned.clone(), dir.path(), &authority, 30).unwrap();

@@ -39,7 +39,8 @@ pub fn mail() -> Vec<Lesson> {
 
 #[test]
 fn the_shipped_model_fits_the_features_of_this_version() {
-    let (model, mail) = (model(), mail());
+    let model = model();
+    let mail = mail();
     let right = mail.iter().filter(|it| (model.points(&it.0) > 0.0) == it.1).count();
     assert!(mail.len() > 1400 && right * 10 > mail.len() * 9, "{right} of {}", mail.len());
 }

@@ -102,7 +102,9 @@ pub(super) fn merge(ours: &Branch, theirs: &Branch) -> (SettingsCopy, Vec<Record
         changed: own.changes_beyond(other).into_keys().collect(),
     });
     let mut merge = Merge { sides, moved: BTreeMap::new(), removed: BTreeMap::new(), conflicts: Vec::new() };
-    let (a, b, mut merged) = (&ours.settings, &theirs.settings, SettingsCopy::default());
+    let a = &ours.settings;
+    let b = &theirs.settings;
+    let mut merged = SettingsCopy::default();
     let (customers, mut keys): (Vec<_>, Vec<_>) =
         names(&a.records, &b.records).partition(|key| Kind::of(key) == Some(Kind::Customer));
     merged.records.extend(customers.iter().filter_map(|key| Some((key.to_string(), merge.record(key)?))));
@@ -152,7 +154,8 @@ impl<'a> Merge<'a> {
         if values[OURS] == values[THEIRS] {
             return both[OURS].cloned();
         }
-        let (kind, domain) = (Kind::of(key), key.rsplit('/').next().unwrap_or_default());
+        let kind = Kind::of(key);
+        let domain = key.rsplit('/').next().unwrap_or_default();
         let author = self.only_author(&[Setting::Record(key)]);
         let by_owner = self.overruling_side(key, values);
         let (kept, other) = match (by_owner.or(author), values) {
@@ -237,7 +240,8 @@ impl<'a> Merge<'a> {
         if both[OURS] == both[THEIRS] || our_main.is_some() && our_main == their_main {
             return both[OURS].cloned();
         }
-        let (author, by_owner) = (self.only_author(&[Setting::Route(name)]), self.moved.get(name).copied());
+        let author = self.only_author(&[Setting::Route(name)]);
+        let by_owner = self.moved.get(name).copied();
         let rank = both.map(|route| {
             route
                 .map(|it| it.as_ref().map(|it| !matches!(it.tls, TlsPolicy::None | TlsPolicy::Opportunistic)))
@@ -303,7 +307,8 @@ impl<'a> Merge<'a> {
         let [Some(ours), Some(theirs)] = both else {
             return both[OURS].or(both[THEIRS]).map(|it| List { is_enforced: false, ..it.clone() });
         };
-        let (mut names, mut disputed) = (&ours.names | &theirs.names, Vec::new());
+        let mut names = &ours.names | &theirs.names;
+        let mut disputed = Vec::new();
         for name in ours.names.symmetric_difference(&theirs.names) {
             match self.only_author(&[Setting::Mailbox(domain, name), Setting::AllMailboxes(domain)]) {
                 Some(side) if ![ours, theirs][side].names.contains(name) => drop(names.remove(name)),

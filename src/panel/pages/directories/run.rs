@@ -51,10 +51,8 @@ fn synced(directory: &DirectoryInfo) -> Markup {
 }
 
 async fn list(cx: Context) -> PageResult {
-    let (page, path) = (
-        cx.caller()?.directories(cx.param("customer"), &cx.page_request()).await?,
-        realm::path(&cx, "directories"),
-    );
+    let page = cx.caller()?.directories(cx.param("customer"), &cx.page_request()).await?;
+    let path = realm::path(&cx, "directories");
     let row = |it: &DirectoryInfo| {
         let domains =
             if it.domains.len() > 3 { counted(it.domains.len(), "domain") } else { it.domains.join(", ") };
@@ -94,8 +92,8 @@ async fn script(_: Context) -> PageResult {
 }
 
 async fn show(cx: Context) -> PageResult {
-    let (directory, may_change) =
-        (cx.caller()?.directory(place(&cx)).await?.value, may(&cx, Permission::MailboxesChange));
+    let directory = cx.caller()?.directory(place(&cx)).await?.value;
+    let may_change = may(&cx, Permission::MailboxesChange);
     let mut facts = vec![("State", badge(directory.state)), ("Last in sync", synced(&directory))];
     facts.push((
         "Next run",
@@ -241,7 +239,8 @@ fn confirmation(cx: &Context, run: &Run, lists: &[ListResult]) -> Markup {
 }
 
 fn certificate_card(cx: &Context, graph: &GraphInfo, may_change: bool) -> Markup {
-    let (path, end) = (below(cx, "/certificate"), ui::date(graph.certificate_expires_at.0));
+    let path = below(cx, "/certificate");
+    let end = ui::date(graph.certificate_expires_at.0);
     html! {
         @if graph.renewing {
             (ui::callout(Tone::Warn, html! { "Microsoft has not accepted the new certificate yet. Upload it; the old one serves until " (end) "." }))
@@ -259,8 +258,9 @@ fn certificate_card(cx: &Context, graph: &GraphInfo, may_change: bool) -> Markup
 }
 
 async fn sync(cx: Context) -> PageResult {
-    let (dry_run, force, confirms) =
-        (cx.checked("dry_run"), cx.checked("force"), cx.fields("confirms").pop());
+    let dry_run = cx.checked("dry_run");
+    let force = cx.checked("force");
+    let confirms = cx.fields("confirms").pop();
     match cx
         .caller()?
         .sync_directory(place(&cx), &SyncTerms { dry_run, force, confirms, wait: Some(WAIT_S) })

@@ -40,7 +40,8 @@ fn kind_of(cx: &Context) -> DirectoryKind {
 }
 
 async fn new_form(cx: Context) -> PageResult {
-    let (kind, domains) = (kind_of(&cx), cx.caller()?.domains_for_directory(place(&cx)).await?);
+    let kind = kind_of(&cx);
+    let domains = cx.caller()?.domains_for_directory(place(&cx)).await?;
     let form = cx
         .form(cx.path())
         .with("name", kind.label())
@@ -57,7 +58,8 @@ async fn new_form(cx: Context) -> PageResult {
 async fn form(cx: Context) -> PageResult {
     let domains = cx.caller()?.domains_for_directory(place(&cx)).await?;
     let Versioned { value: directory, version } = cx.caller()?.directory(place(&cx)).await?;
-    let (ldap, graph) = (directory.ldap.unwrap_or_default(), directory.microsoft_365.unwrap_or_default());
+    let ldap = directory.ldap.unwrap_or_default();
+    let graph = directory.microsoft_365.unwrap_or_default();
     let values = [
         ("name", directory.name),
         ("runs_per_day", directory.runs_per_day.to_string()),

@@ -32,18 +32,17 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn show(cx: Context) -> PageResult {
-    let (caller, (customer, name)) = (cx.caller()?, place(&cx));
+    let caller = cx.caller()?;
+    let (customer, name) = place(&cx);
     let Versioned { value: filter, version } = caller.filter(customer, name).await?;
     let has_relay = caller.domain_for(customer, name, Permission::FilterView).await?.value.has_relay;
     let exceptions = caller.mailboxes_with_exceptions(customer, name, &cx.page_request()).await?;
-    let (offer, may_change) = (
-        caller.filter_offer(caller.visible_customer(customer)?.restricted),
-        may(&cx, Permission::FilterChange),
-    );
+    let offer = caller.filter_offer(caller.visible_customer(customer)?.restricted);
+    let may_change = may(&cx, Permission::FilterChange);
     let switch = cx.form(&below(&cx, "/filter/switch")).version(&version);
     let form = filled(cx.form(&below(&cx, "/filter")).version(&version), &json!(filter));
-    let (form, is_protectable) =
-        (protection::with_lists(form, &filter), filter.on && caller.knows_protection());
+    let form = protection::with_lists(form, &filter);
+    let is_protectable = filter.on && caller.knows_protection();
     let is_forgeable = is_protectable
         && may_change
         && !filter.protect_own_domains
@@ -186,7 +185,8 @@ fn people_card(form: &Form, asks_consent: bool) -> Markup {
 }
 
 fn mailboxes_card(cx: &Context, page: &Page<MailboxWithExceptions>) -> Markup {
-    let (form, (customer, domain)) = (cx.form(&below(cx, "/filter/mailboxes")), place(cx));
+    let form = cx.form(&below(cx, "/filter/mailboxes"));
+    let (customer, domain) = place(cx);
     let mut addresses = Vec::from_iter(page.items.iter().map(|it| mailboxes::address(&it.name, domain)));
     addresses.sort();
     let body = html! {
@@ -237,7 +237,8 @@ async fn answer(cx: Context, result: Result<(), impl Into<Failure>>, notice: &st
 }
 
 async fn save(cx: Context) -> PageResult {
-    let (caller, (customer, name)) = (cx.caller()?, place(&cx));
+    let caller = cx.caller()?;
+    let (customer, name) = place(&cx);
     let saved = match posted_update(&cx) {
         Ok(update) => caller
             .update_filter(customer, name, &update, cx.version().as_ref())

@@ -23,9 +23,10 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn show(cx: Context) -> PageResult {
     let MailboxFilter { address, own, has_lapsed_score, domain } =
         cx.caller()?.mailbox_filter(place(&cx)).await?;
-    let (is_own, sets_scores) =
-        (cx.caller()?.principal().mailbox.is_some(), may(&cx, Permission::MailboxFilterChange));
-    let (form, usual) = (filled(cx.form(cx.path()).version(&own.version), &json!(own.value)), json!(domain));
+    let is_own = cx.caller()?.principal().mailbox.is_some();
+    let sets_scores = may(&cx, Permission::MailboxFilterChange);
+    let form = filled(cx.form(cx.path()).version(&own.version), &json!(own.value));
+    let usual = json!(domain);
     let field = |name: &str, label: &str, hint: &str| {
         form.input(name, label).optional().hint(format!("{hint} If empty: {}.", typed(&usual[name])))
     };

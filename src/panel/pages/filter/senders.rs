@@ -43,12 +43,11 @@ fn of_mailboxes(cx: &Context, entries: &[(String, SenderEntry)]) -> Markup {
 }
 
 async fn show(cx: Context) -> PageResult {
-    let (page, me) = (cx.caller()?.senders(place(&cx), &cx.page_request()).await?, cx.caller()?.principal());
-    let (may_change, is_search, form) = (
-        may(&cx, Permission::SendersChange),
-        !cx.query("q").is_empty(),
-        cx.form(path(&cx)).with("sender", cx.query("sender")),
-    );
+    let page = cx.caller()?.senders(place(&cx), &cx.page_request()).await?;
+    let me = cx.caller()?.principal();
+    let may_change = may(&cx, Permission::SendersChange);
+    let is_search = !cx.query("q").is_empty();
+    let form = cx.form(path(&cx)).with("sender", cx.query("sender"));
     let entry = |entry: &SenderEntry| {
         let sender = html! {
             bdi { (entry.sender) }
@@ -63,8 +62,8 @@ async fn show(cx: Context) -> PageResult {
     let (mailboxes, inherited) = match place(&cx).mailbox {
         Some(_) => Default::default(),
         None => {
-            let (caller, search) =
-                (cx.caller()?, PageRequest { after: None, limit: Some(LIST_MAX), ..cx.page_request() });
+            let caller = cx.caller()?;
+            let search = PageRequest { after: None, limit: Some(LIST_MAX), ..cx.page_request() };
             (
                 caller.mailboxes_senders(place(&cx), &search)?,
                 caller.inherited_senders(cx.param("customer"), &search)?,
@@ -142,8 +141,8 @@ async fn add(cx: Context) -> PageResult {
                 client: cx.field("client"),
                 is_list: !cx.field("list").is_empty(),
             };
-            let (staying, reply) =
-                (cx.caller()?.lift_blocks(place(&cx), &message).await?, Reply::redirect(path(&cx)));
+            let staying = cx.caller()?.lift_blocks(place(&cx), &message).await?;
+            let reply = Reply::redirect(path(&cx));
             return match staying.is_empty() {
                 true => {
                     reply.notice(format!("Allowed {}. Ask them to send the message again.", added[0].sender))

@@ -50,7 +50,9 @@ async fn show(cx: Context) -> PageResult {
 
 async fn act(cx: Context) -> PageResult {
     let Found::Quarantined(link) = open(&cx).await? else {
-        let (service, token, reply) = (cx.service(), cx.param("token"), Reply::redirect(cx.path()));
+        let service = cx.service();
+        let token = cx.param("token");
+        let reply = Reply::redirect(cx.path());
         if cx.field("act") != "unblock" || !service.link_can_unblock(token, cx.client()) {
             return reply.ok();
         }

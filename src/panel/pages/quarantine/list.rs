@@ -32,7 +32,8 @@ fn here(cx: &Context) -> String {
 }
 
 async fn list(cx: Context) -> PageResult {
-    let (caller, customer) = (cx.caller()?, cx.param("customer"));
+    let caller = cx.caller()?;
+    let customer = cx.param("customer");
     let [q, to, from, class, domain, asked] =
         NARROWING.map(|name| Some(cx.query(name).to_owned()).filter(|it| !it.is_empty()));
     let query = QuarantineQuery {
@@ -49,7 +50,8 @@ async fn list(cx: Context) -> PageResult {
         Err(error @ ServiceError::Invalid(_)) => cx.reject(error).map(|()| Default::default())?,
         page => page?,
     };
-    let (overview, path) = (caller.quarantine_overview(customer)?, realm::path(&cx, "quarantine"));
+    let overview = caller.quarantine_overview(customer)?;
+    let path = realm::path(&cx, "quarantine");
     let is_narrowed = here(&cx) != path;
     let body = html! {
         @if overview.requests > 0 && !query.asked {
@@ -193,7 +195,8 @@ async fn act(cx: Context) -> PageResult {
 }
 
 async fn follow_button(cx: &Context) -> PageResult {
-    let (caller, customer) = (cx.caller()?, cx.param("customer"));
+    let caller = cx.caller()?;
+    let customer = cx.param("customer");
     let act_of =
         |name| if cx.field(name) == "deliver" { QuarantineAct::Recover } else { QuarantineAct::Discard };
     let notice = if cx.checked("deliver") {
@@ -210,7 +213,9 @@ async fn follow_button(cx: &Context) -> PageResult {
 }
 
 fn review(cx: &Context, mut items: Vec<QuarantineItem>, act: QuarantineAct) -> PageResult {
-    let (caller, chosen, is_recovery) = (cx.caller()?, items.len(), act == QuarantineAct::Recover);
+    let caller = cx.caller()?;
+    let chosen = items.len();
+    let is_recovery = act == QuarantineAct::Recover;
     items.retain(|item| {
         !is_recovery || item.recover == RecoverRight::Yes && !item.class.may_harm(&item.rules)
     });
@@ -222,7 +227,8 @@ fn review(cx: &Context, mut items: Vec<QuarantineItem>, act: QuarantineAct) -> P
         };
         return Err(Failure::invalid("ids", fault));
     }
-    let (verb, count) = (if is_recovery { "Release" } else { "Delete" }, counted(items.len(), "message"));
+    let verb = if is_recovery { "Release" } else { "Delete" };
+    let count = counted(items.len(), "message");
     let fields = html! {
         @if chosen > items.len() { (ui::callout(Tone::Warn, html! { "Left out: " (counted(chosen - items.len(), "message")) " that cannot be released from the list." })) }
         (ui::hidden("confirm", if is_recovery { "deliver" } else { "delete" }))

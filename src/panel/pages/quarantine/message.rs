@@ -64,7 +64,8 @@ pub(super) fn card(cx: &Context, item: &QuarantineItem) -> Markup {
         (sender(item))
         @if !item.authenticated { br; span.small.muted { "We cannot confirm that it comes from this address." } }
     };
-    let (form, choices) = (cx.form(cx.path()), item.choices);
+    let form = cx.form(cx.path());
+    let choices = item.choices;
     let is_posing = matches!(item.class, Class::Spoofed | Class::Impersonation);
     let is_risky = item.class.may_harm(&item.rules) || item.class == Class::Impersonation;
     let main = |value: &str, label: &str| {
@@ -216,7 +217,9 @@ async fn show(cx: Context) -> PageResult {
 }
 
 async fn act(cx: Context) -> PageResult {
-    let (caller, customer, id) = (cx.caller()?, cx.param("customer"), cx.param("item"));
+    let caller = cx.caller()?;
+    let customer = cx.param("customer");
+    let id = cx.param("item");
     caller.require(customer, Permission::QuarantineRecover)?;
     if cx.field("act") == "unblock" {
         return match caller.quarantined(customer, id, false).await? {

@@ -48,7 +48,8 @@ async fn show(cx: Context) -> PageResult {
 
 async fn save(cx: Context) -> PageResult {
     let saved = async {
-        let (caller, id) = (cx.caller()?, cx.param("reseller"));
+        let caller = cx.caller()?;
+        let id = cx.param("reseller");
         caller.reseller(id)?;
         let defaults = FilterDefaults {
             quarantine_at: posted(&cx, "quarantine_at")?,
@@ -74,7 +75,8 @@ async fn save(cx: Context) -> PageResult {
 
 async fn senders(cx: Context) -> PageResult {
     let page = cx.caller()?.resellers_senders(cx.param("reseller"), &cx.page_request())?;
-    let (form, may_change) = (cx.form(&path(&cx, "senders")), may_change(&cx));
+    let form = cx.form(&path(&cx, "senders"));
+    let may_change = may_change(&cx);
     let row = |entry: &SenderEntry| {
         let remove = html! { @if may_change {
             button type="submit" name="sender" value=(entry.sender) aria-label={ "Remove " (entry.sender) } { "Remove" }

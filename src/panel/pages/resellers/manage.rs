@@ -73,7 +73,8 @@ async fn create(cx: Context) -> PageResult {
 }
 
 async fn brand(cx: Context) -> PageResult {
-    let (caller, id) = (cx.caller()?, cx.param("reseller"));
+    let caller = cx.caller()?;
+    let id = cx.param("reseller");
     let Versioned { value: reseller, version } = caller.reseller(id)?;
     let may_change = caller.may_at_reseller(id, Permission::SettingsChange);
     let form = cx

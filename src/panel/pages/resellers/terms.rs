@@ -100,7 +100,8 @@ async fn apply(cx: Context, change: TermsChange, notice: &str) -> PageResult {
 
 /// Asks first, and then moves the customer.
 async fn change_reseller(cx: Context) -> PageResult {
-    let (caller, customer) = (cx.caller()?, cx.param("customer"));
+    let caller = cx.caller()?;
+    let customer = cx.param("customer");
     caller.require(customer, Permission::SettingsChange)?;
     let id = (cx.field("to") != "none").then(|| cx.field("reseller"));
     let name = match id.map(|id| caller.name_of_reseller(customer, id)).transpose() {

@@ -199,8 +199,8 @@ fn encryption(cx: &Context, sending: &Sending, version: &Version) -> Markup {
 }
 
 async fn save(cx: Context) -> PageResult {
-    let ((customer, name), settings) =
-        (place(&cx), SendingSettings { require_tls: cx.checked("require_tls") });
+    let (customer, name) = place(&cx);
+    let settings = SendingSettings { require_tls: cx.checked("require_tls") };
     match cx.caller()?.update_sending(customer, name, settings, cx.version().as_ref()).await {
         Ok(_) => return Reply::redirect(below(&cx, "/sending")).notice("The setting is saved.").ok(),
         Err(error) => cx.reject(error)?,

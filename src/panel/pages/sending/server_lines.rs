@@ -17,7 +17,8 @@ pub(super) fn ports(smarthost: &Smarthost) -> String {
 
 /// Renders the steps for `credential`. `password` is known only at its creation.
 pub(super) fn render(smarthost: &Smarthost, credential: &CredentialInfo, password: Option<&str>) -> Markup {
-    let (host, first) = (&smarthost.host, smarthost.ports[0]);
+    let host = &smarthost.host;
+    let first = smarthost.ports[0];
     let login = (credential.kind == CredentialKind::Login)
         .then(|| (credential.id.as_str(), password.unwrap_or("PASSWORD")));
     match credential.kind {

@@ -55,7 +55,8 @@ async fn callback(cx: Context) -> PageResult {
 }
 
 async fn code_form(cx: Context) -> PageResult {
-    let (request, form) = (cx.service().sso_code_request(&visit(&cx)).await?, cx.form(&code_path(&cx)));
+    let request = cx.service().sso_code_request(&visit(&cx)).await?;
+    let form = cx.form(&code_path(&cx));
     let (title, field) = match &request.new_key {
         Some(key) => (
             "Add a second factor",

@@ -16,7 +16,8 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn show(cx: Context) -> PageResult {
     let Versioned { value: sso, version } = cx.caller()?.sso(cx.param("customer")).await?;
-    let (is_on, or_empty) = (sso.issuer.is_some(), |it: &Option<String>| it.clone().unwrap_or_default());
+    let is_on = sso.issuer.is_some();
+    let or_empty = |it: &Option<String>| it.clone().unwrap_or_default();
     let form = cx
         .form(&realm::path(&cx, "sso"))
         .version(&version)

@@ -117,7 +117,8 @@ impl Callouts {
     }
 
     async fn answer(&self, mailbox: &Mailbox) -> Result<Answer, Trouble> {
-        let (server, now_ms) = (self.server(mailbox.domain())?, self.0.context.now_ms());
+        let server = self.server(mailbox.domain())?;
+        let now_ms = self.0.context.now_ms();
         let remembered = lock(&self.0.cache).get(&server.question(mailbox), now_ms);
         match remembered {
             Some(answer) => Ok(answer),
@@ -223,8 +224,8 @@ impl Callouts {
             let asked =
                 timeout(QUESTION_TIMEOUT, Box::pin(self.converse(&server, &mut dialogue, mailbox.as_ref())))
                     .await;
-            let (answer, now_ms) =
-                (asked.unwrap_or_else(|_| Err(away("no answer"))), self.0.context.now_ms());
+            let answer = asked.unwrap_or_else(|_| Err(away("no answer")));
+            let now_ms = self.0.context.now_ms();
             if let Some((mailbox, answer)) = mailbox.zip(answer.as_ref().ok()) {
                 lock(&self.0.cache).put(server.question(&mailbox), *answer, now_ms);
             }
@@ -274,7 +275,8 @@ impl Callouts {
         dialogue: &mut Dialogue,
         is_forced: bool,
     ) -> Result<Answer, Trouble> {
-        let (host, now_ms) = (dialogue.connection.host.name.clone(), self.0.context.now_ms());
+        let host = dialogue.connection.host.name.clone();
+        let now_ms = self.0.context.now_ms();
         let last = lock(&server.state).test.clone();
         let accepts_all =
             match last.filter(|(tested, end_ms, _)| !is_forced && *tested == host && now_ms < *end_ms) {

@@ -202,7 +202,8 @@ mod tests {
     fn what_is_beyond_ascii_goes_where_smtputf8_is_offered() {
         let plain = Extensions::default();
         let header = Extensions { utf8_header: true, ..Extensions::default() };
-        let (utf8, none) = (offered(&["SMTPUTF8"]), Capabilities::default());
+        let utf8 = offered(&["SMTPUTF8"]);
+        let none = Capabilities::default();
         let two = ["u@d.example", "\u{fc}@d.example"];
         let mixed = message("a@o.example", &two, plain.clone());
         assert_eq!(
@@ -227,12 +228,14 @@ mod tests {
 
     #[test]
     fn a_utf8_header_alone_needs_no_smtputf8() {
-        let (utf8, none) = (offered(&["SMTPUTF8"]), Capabilities::default());
+        let utf8 = offered(&["SMTPUTF8"]);
+        let none = Capabilities::default();
         let commands = |sender, other, offered| {
             let header = Extensions { utf8_header: true, ..Extensions::default() };
             envelope_commands(&message(sender, &["u@d.example", other], header), &[0], offered, Send, Send)
         };
-        let (ascii, wide) = ("a@o.example", "\u{fc}@o.example");
+        let ascii = "a@o.example";
+        let wide = "\u{fc}@o.example";
         let sent = commands(ascii, ascii, &none);
         assert_eq!((&*sent.mail, sent.rcpt.len()), ("MAIL FROM:<a@o.example>", 1));
         assert_eq!(commands(ascii, ascii, &utf8).mail, "MAIL FROM:<a@o.example> SMTPUTF8");
@@ -243,7 +246,8 @@ mod tests {
     #[test]
     fn eight_bit_content_goes_where_it_is_not_offered_unless_a_setting_says_no() {
         let message = message("a@o.example", &["u@d.example"], Extensions::default());
-        let (with, without) = (offered(&["8BITMIME"]), Capabilities::default());
+        let with = offered(&["8BITMIME"]);
+        let without = Capabilities::default();
         let impossible =
             |offered, eight_bit| envelope_commands(&message, &[0], offered, eight_bit, Bounce).impossible;
         assert_eq!(impossible(&without, EightBit::Bounce), [(0, CONTENT)]);

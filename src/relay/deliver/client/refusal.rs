@@ -127,7 +127,8 @@ impl Rejection<'_> {
     /// Probes the host of `connection`. A connection that is or becomes unusable is replaced once.
     pub(crate) async fn judge(&self, connection: &mut Connection, is_usable: bool) -> Verdict {
         let sender = &self.message.envelope.sender;
-        let (theirs, ours) = (sender.to_string(), self.config.settings.postmaster.as_str());
+        let theirs = sender.to_string();
+        let ours = self.config.settings.postmaster.as_str();
         let senders = [theirs.as_str(), ours, ""];
         let plan = |senders| ProbePlan { senders, recipients: self.recipients, postmaster: self.postmaster };
         let mut result = ProbeResult { is_cut: true, ..ProbeResult::default() };
@@ -201,7 +202,8 @@ fn a_host_that_refuses_on_and_off_gets_further_tries_after_pauses() {
         };
         Vec::from_iter(verdicts.iter().map(one_try)).join(" ")
     };
-    let (denied, unknown) = ("550 relay not permitted", "550 5.1.1 unknown at relay.example");
+    let denied = "550 relay not permitted";
+    let unknown = "550 5.1.1 unknown at relay.example";
     for reply in ["554 5.7.1 Access denied", denied] {
         assert_eq!(fates(&[reply], &[Outdated; 5]), "n l l l b");
         assert_eq!(fates(&[reply], &[Outdated, Refusing, Outdated, Unknown, Outdated]), "n l n l l");

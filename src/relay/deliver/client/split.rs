@@ -121,7 +121,8 @@ mod tests {
         let reply =
             |line: &str| ReceivedReply { code: line[..3].parse().unwrap(), lines: vec![line[4..].into()] };
         let all: Vec<u16> = (0..at_rcpt.len() as u16).collect();
-        let (mut split, mut accepted) = (Split::new(all.len()), Vec::new());
+        let mut split = Split::new(all.len());
+        let mut accepted = Vec::new();
         for (n, reply) in at_rcpt.iter().map(|line| reply(line)).enumerate() {
             split.on_reply(Stage::Rcpt, &reply, &all[n..=n]);
             accepted.extend((reply.code == 250).then_some(all[n]));

@@ -279,7 +279,8 @@ impl OutboundTransaction<'_> {
 
     /// Appends the next job's envelope to `end`, if that can go ahead.
     fn append_next_envelope(&self, end: &mut Vec<u8>) -> Option<Ahead> {
-        let (connection, TransactionContext { cluster, next, .. }) = (&*self.connection, self.context);
+        let connection = &*self.connection;
+        let TransactionContext { cluster, next, .. } = self.context;
         let is_able = connection.offered.pipelining && connection.has_delivered && !self.is_lmtp();
         if !is_able || !connection.hints.may_go_ahead(connection.host.address, clock::now()) {
             return None;
@@ -376,7 +377,8 @@ impl OutboundTransaction<'_> {
             });
         };
         if !self.record_reply(Stage::Mail, reply, &envelope.recipients) {
-            (self.connection.accepted_sender, self.findings.took_sender) = (true, true);
+            self.connection.accepted_sender = true;
+            self.findings.took_sender = true;
             (self.context.on_sender_accepted)();
             return Ok(true);
         }

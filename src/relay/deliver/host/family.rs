@@ -140,7 +140,8 @@ impl FamilyRefusals {
         other: OtherFamily,
         now: Instant,
     ) -> SecondChance {
-        let (key, own) = ((id, destination.to_owned()), usize::from(by.is_ipv6));
+        let key = (id, destination.to_owned());
+        let own = usize::from(by.is_ipv6);
         let mut all = lock(&self.counts);
         let mut counts = all.get(&key, now).unwrap_or_default();
         counts[own] = counts[own].saturating_add(1);
@@ -184,7 +185,8 @@ mod tests {
 
     #[test]
     fn each_message_gets_both_families_and_no_more() {
-        let (refusals, now) = (FamilyRefusals::default(), clock::now());
+        let refusals = FamilyRefusals::default();
+        let now = clock::now();
         let untried = OtherFamily::Untried(([192, 0, 2, 1], 25).into());
         let judge = |id, is_ipv6, other| {
             refusals.judge((MessageId(id), "d"), Refuser { is_ipv6, preference: 10 }, other, now)

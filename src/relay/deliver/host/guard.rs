@@ -174,7 +174,8 @@ mod tests {
             let last = first | u32::MAX >> length.parse::<u32>().unwrap();
             let outside = [first.checked_sub(1), last.checked_add(1)];
             for bits in outside.into_iter().flatten().chain([first, last]) {
-                let (v4, is_public) = (Ipv4Addr::from_bits(bits), !(first..=last).contains(&bits));
+                let v4 = Ipv4Addr::from_bits(bits);
+                let is_public = !(first..=last).contains(&bits);
                 for prefix in ["", "::ffff:", "64:ff9b::", "2a00::5efe:", "2a00::200:5efe:"] {
                     assert_eq!(allows(&format!("{prefix}{v4}")), is_public, "{prefix}{v4}");
                 }

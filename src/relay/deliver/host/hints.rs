@@ -264,7 +264,8 @@ mod tests {
     /// it forgotten that one message is tried with TLS.
     #[test]
     fn who_may_want_tls_is_asked_for_it_for_a_while() {
-        let (hints, now) = (HostHints::default(), clock::now());
+        let hints = HostHints::default();
+        let now = clock::now();
         let host = ("mx.example", SocketAddr::from(([192, 0, 2, 1], 25)));
         hints.note_failed_tls(host, now);
         assert!(hints.fails_tls(host, now));
@@ -279,7 +280,8 @@ mod tests {
 
     #[test]
     fn what_a_host_cannot_do_is_remembered_for_a_day() {
-        let (hints, now) = (HostHints::default(), clock::now());
+        let hints = HostHints::default();
+        let now = clock::now();
         let day = Duration::from_secs(24 * 3600);
         let host = |n: u16| SocketAddr::from(([192, 0, 2, 1], n));
         assert_eq!(hints.takes_chunks(host(25), now), None);

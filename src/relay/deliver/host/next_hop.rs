@@ -164,7 +164,8 @@ fn routed_hop(queue: &Queue, envelope: &Envelope, recipient: &Recipient) -> Opti
     };
     let mut target = next_hop_under(route, domain, envelope.tls_request());
     if matches!(target.source, HostSource::Mx(_)) {
-        (target.guarded, target.may_be_self) = (true, is_routed(queue, domain));
+        target.guarded = true;
+        target.may_be_self = is_routed(queue, domain);
         target.destination.extend([GUARDED_LABEL, if target.may_be_self { "/inward" } else { "" }]);
     }
     // Each customer has its own turn and connections, unless the operator bounds their sum.
@@ -338,7 +339,8 @@ mod tests {
     }
 
     fn to(host: &str) -> RouteChange {
-        let (tls, tls_min) = (TlsPolicy::Require, TlsMin::Tls13);
+        let tls = TlsPolicy::Require;
+        let tls_min = TlsMin::Tls13;
         let lifetime_ms = Some(1000);
         RouteChange::Set(DomainSettings {
             hosts: vec![(host.into(), 25)],
@@ -372,7 +374,8 @@ mod tests {
             next_hop_for(&changed(changes), &recipient(anywhere), TlsRequest::None)
                 .map(|target| target.destination)
         };
-        let (own, wide) = (("a.example", to("own")), ("*", to("wide")));
+        let own = ("a.example", to("own"));
+        let wide = ("*", to("wide"));
         let hold = ("a.example", RouteChange::Hold);
         let gone = ("a.example", RouteChange::Remove);
         for (changes, anywhere, expected) in [
@@ -462,7 +465,8 @@ mod tests {
             let Message { envelope, .. } = message(id, Some("a@o.example"), false);
             let mut after = |command: Command, now| {
                 queue.apply(LogPosition { term: Term(1), index: LogIndex(9) }, &command.encode(), 0).unwrap();
-                let (message, lifetimes) = (queue.message(id)?, Lifetimes { mail: 5000, notices: 2000 });
+                let message = queue.message(id)?;
+                let lifetimes = Lifetimes { mail: 5000, notices: 2000 };
                 Some((
                     is_held(&queue, &message),
                     is_too_old(&queue, &message, 0, lifetimes, ClusterTime(now)),

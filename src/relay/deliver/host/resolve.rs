@@ -95,7 +95,8 @@ struct DestinationFacts<'a> {
 impl DestinationFacts<'_> {
     /// Adds a host to `hosts`: once per address, or as rejected if the guard or TLS forbids it.
     fn add_host(&self, hosts: &mut Hosts, host: &ListedHost, mut addresses: Vec<IpAddr>, tlsa: &TlsaLookup) {
-        let (next_hop, &(preference, ref name, port)) = (self.next_hop, host);
+        let next_hop = self.next_hop;
+        let &(preference, ref name, port) = host;
         addresses.retain(|address| self.family.allows(*address));
         if addresses.is_empty() {
             let version = if self.family == AddressFamily::Ipv6 { 6 } else { 4 };
@@ -176,7 +177,8 @@ impl DestinationFacts<'_> {
 
     /// Returns the policy under which TLS reports count this host; `None` if they omit it.
     fn reported_policy(&self, name: &str, tlsa: &TlsaLookup) -> Option<Arc<AppliedTlsPolicy>> {
-        let (domain, sts) = (self.domain?, self.sts.policy());
+        let domain = self.domain?;
+        let sts = self.sts.policy();
         let enforced = sts.filter(|sts| sts.mode == Mode::Enforce);
         let domain_requires_tls =
             matches!(tlsa, TlsaLookup::Usable(_) | TlsaLookup::Unknown(_)) || enforced.is_some();
@@ -402,7 +404,9 @@ impl HostResolver {
         }
         let mut families: Vec<Vec<IpAddr>> = Vec::new();
         let mut names = Vec::new();
-        let (mut failed, mut is_secure, mut begins_secure) = (None, true, true);
+        let mut failed = None;
+        let mut is_secure = true;
+        let mut begins_secure = true;
         let (v6, v4) = tokio::join!(
             self.look_up(name, RecordType::AAAA, policy),
             self.look_up(name, RecordType::A, policy)

@@ -49,7 +49,9 @@ impl HostAttempts {
     /// Starts with the `rejected` hosts and their combined `error`.
     pub fn new(rejected: &[RejectedHost], error: Option<ResolveError>) -> HostAttempts {
         let rejected = rejected.iter().map(|host| (host.preference, !host.why.code.is_permanent()));
-        let (rejected, reachable, unreachable) = (rejected.collect(), Vec::new(), Vec::new());
+        let rejected = rejected.collect();
+        let reachable = Vec::new();
+        let unreachable = Vec::new();
         HostAttempts {
             own_preference: None,
             is_guessed: false,
@@ -75,7 +77,8 @@ impl HostAttempts {
         self.mark_reachable(host);
         // Another server answers at an address that seemed ours.
         if host.seems_own && self.is_guessed {
-            (self.own_preference, self.is_guessed) = (None, false);
+            self.own_preference = None;
+            self.is_guessed = false;
         }
         let is_better = self.own_preference != Some(host.preference);
         self.is_loop &= is_better;
@@ -104,7 +107,8 @@ impl HostAttempts {
         self.mark_reachable(host);
         let is_self = code.is_loop();
         if is_self {
-            (self.own_preference, self.is_guessed) = (Some(host.preference), false);
+            self.own_preference = Some(host.preference);
+            self.is_guessed = false;
         }
         // A backup MX waits because a better host has failed, not because it has found itself.
         if is_self && self.has_missed_better(host) {
@@ -121,9 +125,11 @@ impl HostAttempts {
     /// Takes `host` for this relay. The failure of a better host stays the reason to wait.
     fn guess_self(&mut self, host: &Host, why: &Diagnostic) {
         if self.own_preference.is_none() {
-            (self.own_preference, self.is_guessed) = (Some(host.preference), true);
+            self.own_preference = Some(host.preference);
+            self.is_guessed = true;
         }
-        (self.is_loop, self.has_temporary_failure) = (false, true);
+        self.is_loop = false;
+        self.has_temporary_failure = true;
         if !matches!(self.error, Some(ResolveError::Temporary(_))) {
             let text =
                 format!("{} has a name or address of this relay, and is silent: {}", host.name, why.text);
@@ -204,8 +210,8 @@ mod tests {
             is_own: false,
         };
         let ourselves = || ConnectionError(Diagnostic::parse("4.4.6 it is this relay itself".into()));
-        let (unreachable, no_name) =
-            (rejected(20, "4.4.3 no answer"), rejected(20, "4.4.3 it does not exist"));
+        let unreachable = rejected(20, "4.4.3 no answer");
+        let no_name = rejected(20, "4.4.3 it does not exist");
         for (rejected, own_preference, need, others, comes_back) in [
             (vec![], 10, TlsRequirement::Opportunistic, vec![], true),
             // A worse host that could not be found would not get the mail anyway.
@@ -269,10 +275,8 @@ mod tests {
         let target =
             crate::deliver::host::next_hop::next_hop_for(&Queue::default(), &recipient, TlsRequest::None)
                 .unwrap();
-        let (unreachable, lacks) = (
-            || ConnectionError(Diagnostic::parse("4.4.1 timed out".into())),
-            || ConnectionError(Diagnostic::parse("5.7.30 no REQUIRETLS".into())),
-        );
+        let unreachable = || ConnectionError(Diagnostic::parse("4.4.1 timed out".into()));
+        let lacks = || ConnectionError(Diagnostic::parse("5.7.30 no REQUIRETLS".into()));
         let v4 = host(10, TlsRequirement::Clear);
         let v6 = Host { address: "[2001:db8::1]:25".parse().unwrap(), ..v4.clone() };
         for (dead, is_there) in [(&v6, true), (&v4, false)] {

@@ -115,7 +115,9 @@ impl OperatorActions {
     ) -> Result<Affected, ProposeError> {
         let term = self.context.cluster.leading().ok_or(ProposeError::NotTaken)?;
         in_batches(ids, &|ids| {
-            let (this, domain, by) = (self.clone(), domain.map(str::to_owned), by.clone());
+            let this = self.clone();
+            let domain = domain.map(str::to_owned);
+            let by = by.clone();
             tokio::spawn(async move { this.remove_batch(term, &ids, domain.as_deref(), &by).await })
         })
         .await
@@ -138,7 +140,8 @@ impl OperatorActions {
             lines.write();
             let claimed: Vec<(MessageId, u16)> = outcomes.iter().map(|o| (o.id, o.recipient)).collect();
             let command = Command::Settle { outcomes, dsn: None }.encode().into();
-            let (fence, deadline) = (Fence::Term(term), clock::after(COMMIT_TIMEOUT));
+            let fence = Fence::Term(term);
+            let deadline = clock::after(COMMIT_TIMEOUT);
             let proposed = self.context.cluster.propose(command, Bytes::new(), fence, false, deadline).await;
             let mut queue = lock(&self.context.queue);
             let messages = || claimed.chunk_by(|one, next| one.0 == next.0);
@@ -149,7 +152,8 @@ impl OperatorActions {
             drop(queue);
             if let Err(error) = proposed {
                 for of_message in messages() {
-                    let (id, error) = (of_message[0].0, &error.to_string());
+                    let id = of_message[0].0;
+                    let error = &error.to_string();
                     self.context
                         .log
                         .write(NO_SESSION, &MailEvent::RemovalUnconfirmed { id, operator: &by.name, error });
@@ -170,7 +174,8 @@ impl OperatorActions {
         by: &Actor,
         removal: &mut Affected,
     ) -> (Vec<RecipientOutcome>, maillog::Batch<'_>) {
-        let (mut outcomes, mut lines) = (Vec::new(), self.context.log.batch(NO_SESSION));
+        let mut outcomes = Vec::new();
+        let mut lines = self.context.log.batch(NO_SESSION);
         let queue = lock(&self.context.queue);
         let mut claims = self.jobs.lock_claims();
         while outcomes.len() < REMOVALS_PER_ENTRY {
@@ -215,7 +220,9 @@ impl OperatorActions {
     ) -> Result<Affected, ProposeError> {
         let term = self.context.cluster.leading().ok_or(ProposeError::NotTaken)?;
         in_batches(ids, &|ids| {
-            let (this, domain, by) = (self.clone(), domain.map(str::to_owned), by.clone());
+            let this = self.clone();
+            let domain = domain.map(str::to_owned);
+            let by = by.clone();
             tokio::spawn(async move { this.hold_batch(term, &ids, domain.as_deref(), is_held, &by).await })
         })
         .await
@@ -238,16 +245,19 @@ impl OperatorActions {
         let selected: Vec<(Arc<Message>, Vec<u16>)> = ids.iter().filter_map(select).collect();
         let recipients = selected.iter().map(|(message, numbers)| (message.id, numbers.clone())).collect();
         let command = Command::Hold { recipients, is_held }.encode().into();
-        let (fence, deadline) = (Fence::Term(term), clock::after(COMMIT_TIMEOUT));
+        let fence = Fence::Term(term);
+        let deadline = clock::after(COMMIT_TIMEOUT);
         let proposed = self.context.cluster.propose(command, Bytes::new(), fence, false, deadline).await?;
         if CommandResult::decode(&proposed.outcome) != Some(CommandResult::Done) {
             return Err(ProposeError::NotTaken);
         }
-        let (mut affected, mut lines) = (Affected::default(), self.context.log.batch(NO_SESSION));
+        let mut affected = Affected::default();
+        let mut lines = self.context.log.batch(NO_SESSION);
         for (message, numbers) in &selected {
             // A transaction that began before the hold goes on, and may have ended by now.
             let queue = lock(&self.context.queue);
-            let (now, claims) = (queue.message(message.id), self.jobs.lock_claims());
+            let now = queue.message(message.id);
+            let claims = self.jobs.lock_claims();
             let waits = |n: &u16| {
                 claims.is_free(message.id, *n) && now.iter().any(|it| it.pending().any(|m| m == *n))
             };

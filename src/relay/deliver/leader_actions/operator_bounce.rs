@@ -55,8 +55,11 @@ impl OperatorBounces {
         by: &Actor,
     ) -> Result<Affected, ProposeError> {
         in_batches(ids, &|ids| {
-            let (this, leadership) = (self.clone(), leadership.clone());
-            let (domain, how, by) = (domain.map(str::to_owned), how.clone(), by.clone());
+            let this = self.clone();
+            let leadership = leadership.clone();
+            let domain = domain.map(str::to_owned);
+            let how = how.clone();
+            let by = by.clone();
             tokio::spawn(
                 async move { this.return_batch(&leadership, &ids, domain.as_deref(), &how, &by).await },
             )
@@ -79,7 +82,8 @@ impl OperatorBounces {
             Return::Bounce(why) => Diagnostic::local(EnhancedStatus::NOT_AUTHORIZED, why),
             Return::Expire => Diagnostic::local(EnhancedStatus::GIVEN_UP, "delivery time expired"),
         };
-        let (mut affected, mut open) = (Affected::default(), Vec::new());
+        let mut affected = Affected::default();
+        let mut open = Vec::new();
         for &id in ids {
             let claimed = self.claim_selected(leadership, id, domain, (how, &logged), &mut affected);
             if let Some(claimed) = claimed {
@@ -154,7 +158,9 @@ impl OperatorBounces {
             let claimed = self.claim_held(route, ids, &why);
             let returned = claimed.iter().filter(|(message, _)| message.envelope.sender.0.is_some());
             count += returned.map(|(_, failed)| failed.len()).sum::<usize>();
-            let (this, why, by) = (self.clone(), why.clone(), by.clone());
+            let this = self.clone();
+            let why = why.clone();
+            let by = by.clone();
             let task = tokio::spawn(async move {
                 for claimed in claimed {
                     this.settle(term, claimed, &why, &by).await;

@@ -24,7 +24,8 @@ const OTHER_OWNER: &str = "it was accepted for the domain's former owner; `queue
 
 /// Names what keeps a fleet's message from being delivered here, unless nothing does.
 pub(crate) fn custody_text(queue: &Queue, message: &Message) -> Option<String> {
-    let (roster, home) = (&queue.fleet()?.roster, message.custody()?.home);
+    let roster = &queue.fleet()?.roster;
+    let home = message.custody()?.home;
     if !queue.is_stranded(message) {
         return queue.awaits_lease(message).then(|| NO_LEASE.into());
     }

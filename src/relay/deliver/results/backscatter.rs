@@ -100,7 +100,8 @@ mod tests {
     /// P8: one domain with a stalling host leaves room for DSNs to others.
     #[test]
     fn p8_no_domain_has_all_notices() {
-        let (mut notices, max) = (Backscatter::default(), 100);
+        let mut notices = Backscatter::default();
+        let max = 100;
         let id = |n: usize| MessageId::new(ClusterTime(n as u64), 1, 1, 1);
         let mut made = 0;
         while notices.has_room("slow.example", max) && made < 1000 {

@@ -80,8 +80,11 @@ impl Notes {
                 self.by_name.retain(|name, _| self.unwritten.contains_key(name));
             }
             let view = View::new(queue, clock::wall());
-            let (last_results, check_key) = (watch.last_results(&view).ok()?, watch.check_key(&view).ok()?);
-            let (claim, routed_by, news_at) = (watch.claim, watch.routed_by, last_results.at);
+            let last_results = watch.last_results(&view).ok()?;
+            let check_key = watch.check_key(&view).ok()?;
+            let claim = watch.claim;
+            let routed_by = watch.routed_by;
+            let news_at = last_results.at;
             let note = Note {
                 last_results,
                 claim,
@@ -202,7 +205,8 @@ impl LastResultsWriter {
         let Some(note) = notes.of(queue, by.term, watch) else { return false };
         let gist =
             |it: &LastResults| (it.outcome, it.rejections, it.taken.len(), (!is_shared).then_some(it.node));
-        let (before, reply_before) = (gist(&note.last_results), std::mem::take(&mut note.last_results.reply));
+        let before = gist(&note.last_results);
+        let reply_before = std::mem::take(&mut note.last_results.reply);
         note.last_results.add(seen, now, by.node);
         let is_delivered = seen.outcome == Outcome::Delivered;
         let is_repaired = is_delivered && (is_test || before.0 == Some(Outcome::Refused));
@@ -239,7 +243,8 @@ impl LastResultsWriter {
             };
             let id = notifier.new_id();
             if let Some(change) = record_change::prepare(context, id, &mut |tx| self.save(tx, term, &batch)) {
-                let (fence, deadline) = (Fence::Term(term), clock::after(WRITE_TIMEOUT));
+                let fence = Fence::Term(term);
+                let deadline = clock::after(WRITE_TIMEOUT);
                 if record_change::commit(context, change, fence, deadline).await != Written::Done {
                     let mut notes = lock(&self.0);
                     for (name, retried) in batch {
@@ -259,7 +264,8 @@ impl LastResultsWriter {
         term: Term,
         batch: &[(String, Option<String>)],
     ) -> ServiceResult<()> {
-        let (queue, mut notes) = (tx.queue(), lock(&self.0));
+        let queue = tx.queue();
+        let mut notes = lock(&self.0);
         for (name, retried) in batch {
             let Some(watch) = Watch::of(queue, name) else { continue };
             if let Some(note) = notes.of(queue, term, &watch) {

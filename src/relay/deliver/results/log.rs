@@ -18,10 +18,12 @@ pub(crate) fn log_results(
     source: &AttemptSource,
     operator: Option<&str>,
 ) {
-    let (id, envelope, host) = (message.id, &message.envelope, source.host.as_ref());
+    let id = message.id;
+    let envelope = &message.envelope;
+    let host = source.host.as_ref();
     let age_s = clock::unix_s().saturating_sub(envelope.arrival_unix_s) as f64;
-    let (connect_s, transaction_s) =
-        (source.connect_time.as_secs_f64(), source.transaction_time.as_secs_f64());
+    let connect_s = source.connect_time.as_secs_f64();
+    let transaction_s = source.transaction_time.as_secs_f64();
     let queued_s = (age_s - connect_s - transaction_s).max(0.0);
     let delays = Delays { total_s: queued_s + connect_s + transaction_s, queued_s, connect_s, transaction_s };
     let mut batch = log.batch(source.session);

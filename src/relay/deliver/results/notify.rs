@@ -49,7 +49,8 @@ impl Notifier {
         results: &[AttemptResult],
         source: &AttemptSource,
     ) -> Option<(Dsn, Bytes)> {
-        let (id, envelope) = (message.id, &message.envelope);
+        let id = message.id;
+        let envelope = &message.envelope;
         let log = |event: MailEvent<'_>| self.context.log.write(source.session, &event);
         // A DSN is never answered with a DSN (RFC 5321 §4.5.5, §6.1).
         let Some(sender) = &envelope.sender.0 else {
@@ -183,7 +184,8 @@ impl Notifier {
         }
         let now = clock::unix_s();
         let id = self.new_id();
-        let (date, arrival) = (clock::rfc5322(now), clock::rfc5322(message.envelope.arrival_unix_s));
+        let date = clock::rfc5322(now);
+        let arrival = clock::rfc5322(message.envelope.arrival_unix_s);
         let config = self.context.config.get();
         let confidential = message.envelope.confidential
             || required_tls

@@ -47,7 +47,8 @@ pub(super) fn note<'a>(
         if !is_bounce && !exist_for(&lock(&context.queue), domain) {
             return;
         }
-        let (attempt, deadline) = (attempt(context.cluster.id(), result, source), clock::after(NOTE_TIMEOUT));
+        let attempt = attempt(context.cluster.id(), result, source);
+        let deadline = clock::after(NOTE_TIMEOUT);
         for _ in 0..PROPOSALS_MAX {
             let Some(change) = record_change::prepare(context, notifier.new_id(), &mut |tx| {
                 if is_bounce {
@@ -66,7 +67,8 @@ pub(super) fn note<'a>(
 }
 
 fn attempt(node: u64, result: &AttemptResult, source: &AttemptSource) -> Attempt {
-    let (at, host) = (clock::wall().into(), source.host.as_ref());
+    let at = clock::wall().into();
+    let host = source.host.as_ref();
     Attempt {
         at,
         last_at: at,

@@ -203,7 +203,8 @@ fn is_issued_by(
         return false;
     };
     let counts = |certificate: &X509Certificate<'_>| {
-        let (from, to) = (certificate.validity().not_before, certificate.validity().not_after);
+        let from = certificate.validity().not_before;
+        let to = certificate.validity().not_after;
         (from.timestamp()..=to.timestamp()).contains(&(now.as_secs() as i64))
     };
     let Ok(key) = key_of(authority) else { return false };
@@ -211,7 +212,8 @@ fn is_issued_by(
         && counts(&leaf)
         && counts(&issuer)
         && RawPublicKeyEntity::try_from(&key).is_ok_and(|key| {
-            let (signed, signature) = (leaf.tbs_certificate.as_ref(), &leaf.signature_value.data);
+            let signed = leaf.tbs_certificate.as_ref();
+            let signature = &leaf.signature_value.data;
             algorithms.iter().any(|one| key.verify_signature(*one, signed, signature).is_ok())
         })
 }
@@ -326,7 +328,8 @@ mod tests {
     #[test]
     fn each_usage_selector_and_matching_type_is_checked() {
         let good = chain("mx.example", 100);
-        let (stranger, old) = (chain("stranger.example", 100), chain("mx.example", -1));
+        let stranger = chain("stranger.example", 100);
+        let old = chain("mx.example", -1);
         let all = [good.authority.clone()];
         for (selector, matching) in [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1), (1, 2)] {
             let of = |usage, certificate| vec![record(usage, selector, matching, certificate)];
@@ -381,7 +384,9 @@ mod tests {
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             chain_of(params, days)
         };
-        let (good, old, stranger) = (own(100), own(-1), own(100));
+        let good = own(100);
+        let old = own(-1);
+        let stranger = own(100);
         let by = |chain: &Chain, authority: &Chain| {
             let others = std::slice::from_ref(&authority.authority);
             check(vec![record(2, 1, 1, &authority.authority)], &chain.leaf, others)
@@ -398,11 +403,13 @@ mod tests {
                 (2 + octets.len(), octets.iter().fold(0, |sum, octet| sum << 8 | usize::from(*octet)))
             }
         };
-        let (mut rest, mut parts) = (&der[size(der).0..], Vec::new());
+        let mut rest = &der[size(der).0..];
+        let mut parts = Vec::new();
         while !rest.is_empty() {
             let (header, content) = size(rest);
             let (part, more) = rest.split_at(header + content);
-            (rest, parts) = (more, [parts, vec![part]].concat());
+            rest = more;
+            parts = [parts, vec![part]].concat();
         }
         parts
     }
@@ -443,7 +450,8 @@ mod tests {
             let signature = in_der(3, &[&[0], signature.as_ref()]);
             CertificateDer::from(in_der(0x30, &[&older, algorithm, &signature]))
         };
-        let (good, forged) = (by(&older), by(b"another"));
+        let good = by(&older);
+        let forged = by(b"another");
         let (_, parsed) = X509Certificate::from_der(&good).unwrap();
         assert_eq!(parsed.version(), x509_parser::x509::X509Version::V1);
         let records = || vec![record(2, 1, 1, &authority)];
@@ -454,7 +462,8 @@ mod tests {
 
     #[test]
     fn a_pin_matches_only_its_key() {
-        let (good, stranger) = (chain("mx.example", 100), chain("mx.example", 100));
+        let good = chain("mx.example", 100);
+        let stranger = chain("mx.example", 100);
         let pin = |of| record(3, 1, 1, of).data.try_into().unwrap();
         let anchors = DaneAnchors::of_pins(&[[0; 32], pin(&good.leaf)], "mx.example").unwrap();
         let provider = rustls::crypto::aws_lc_rs::default_provider();

@@ -108,7 +108,8 @@ mod tests {
                 CertificateParams::new(Vec::from_iter(names.iter().map(|it| it.to_string()))).unwrap();
             params.distinguished_name.push(DnType::CommonName, "common.example");
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-            (params.not_before, params.not_after) = (date_time_ymd(from, 1, 1), date_time_ymd(to, 1, 1));
+            params.not_before = date_time_ymd(from, 1, 1);
+            params.not_after = date_time_ymd(to, 1, 1);
             params
                 .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
                 .unwrap()
@@ -124,7 +125,8 @@ mod tests {
             (&["mx.example"], (2000, 2001), "mx.example", false),
             (&["mx.example"], (2998, 2999), "mx.example", false),
         ] {
-            let (listed, name) = (make(names, years), host.try_into().unwrap());
+            let listed = make(names, years);
+            let name = host.try_into().unwrap();
             let tls = ClientTls::new(vec![listed.clone()]).unwrap();
             assert_eq!(tls.judge(&[listed], &name).is_ok(), is_good, "{names:?} {years:?} {host}");
             assert!(tls.judge(&[make(names, years)], &name).is_err(), "the same names with another key");

@@ -57,7 +57,10 @@ impl Policy {
     /// # Errors
     /// Names the field that is missing or invalid.
     pub fn parse(text: &str) -> Result<Policy, &'static str> {
-        let (mut version, mut mode, mut age, mut patterns) = (None, None, None, Vec::new());
+        let mut version = None;
+        let mut mode = None;
+        let mut age = None;
+        let mut patterns = Vec::new();
         for line in text.split('\n').map(|line| line.strip_suffix('\r').unwrap_or(line)) {
             let Some((key, value)) = line.split_once(':') else { continue };
             let value = value.trim_matches([' ', '\t']);
@@ -310,7 +313,8 @@ mod tests {
     fn the_most_recently_fetched_policy_wins() {
         let at = Duration::from_secs;
         let fetched = |id, when| CachedPolicy::after_fetch(id, Policy::parse(GOOD).unwrap(), at(when));
-        let (old, new) = (fetched("1", 100), fetched("2", 200));
+        let old = fetched("1", 100);
+        let new = fetched("2", 200);
         assert_eq!(CachedPolicy::newer(None, old.clone()), Some(old.clone()));
         assert_eq!(CachedPolicy::newer(Some(&old), new.clone()).map(|kept| kept.id).as_deref(), Some("2"));
         assert_eq!(CachedPolicy::newer(Some(&new), old.clone()), None);

@@ -51,7 +51,8 @@ struct PendingReport {
 async fn send(delivery: Weak<DeliveryEngine>, day: u64, counts: DailyCounts) {
     let known = delivery.upgrade().map(|delivery| (delivery.config(), delivery.node_id()));
     let Some((config, node)) = known else { return };
-    let (organization, contact) = (&config.settings.hostname, &config.settings.postmaster);
+    let organization = &config.settings.hostname;
+    let contact = &config.settings.postmaster;
     let reports = counts.reports(&ReportHeader { organization, contact, day, node }).into_iter();
     let pending =
         reports.map(|(domain, report)| PendingReport { domain, uri: None, report: report.to_string() });
@@ -128,7 +129,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_failed_upload_is_retried_for_a_day() {
-        let (began, tried) = (clock::now(), Mutex::new(Vec::new()));
+        let began = clock::now();
+        let tried = Mutex::new(Vec::new());
         let attempt = async |pending| {
             let hours = clock::now().duration_since(began).as_secs() / 3600;
             tried.lock().unwrap().push((pending, hours));

@@ -238,12 +238,14 @@ mod tests {
     /// The reason names the deciding facts, for each policy and request.
     #[test]
     fn the_reason_names_the_deciding_facts() {
-        let (none, anchors) =
-            (TlsaLookup::None("4.7.5 no records".into()), DaneAnchors::of_pins(&[[1; 32]], "mx").unwrap());
+        let none = TlsaLookup::None("4.7.5 no records".into());
+        let anchors = DaneAnchors::of_pins(&[[1; 32]], "mx").unwrap();
         let usable = TlsaLookup::Usable(Arc::new(anchors));
         let sts = Policy { mode: Mode::Enforce, mx: vec!["mx".into()], max_age_s: 60 };
         let of = |policy, request, tlsa, sts, is_sts_known, pins| {
-            let (name, domain, is_proven) = ("mx", Some("example"), true);
+            let name = "mx";
+            let domain = Some("example");
+            let is_proven = true;
             reason(policy, request, HostTlsFacts { name, domain, is_proven, tlsa, pins, sts, is_sts_known })
         };
         use TlsPolicy::{None as Clear, Opportunistic, Require, Verify};
@@ -404,7 +406,8 @@ mod tests {
     #[test]
     fn a_message_can_require_or_waive_tls() {
         let usable = TlsaLookup::Usable(Arc::new(DaneAnchors::of_pins(&[[1; 32]], "mx.example").unwrap()));
-        let (none, unknown) = (TlsaLookup::None("a".into()), TlsaLookup::Unknown("4.7.5 b".into()));
+        let none = TlsaLookup::None("a".into());
+        let unknown = TlsaLookup::Unknown("4.7.5 b".into());
         let listed = Policy { mode: Mode::Enforce, mx: vec!["mx.example".into()], max_age_s: 60 };
         let other = Policy { mx: vec!["other.example".into()], ..listed.clone() };
         let host = |tlsa, is_proven, sts| HostTlsFacts {
@@ -440,8 +443,8 @@ mod tests {
             // A listener's `outbound_tls` forbids plaintext, and leaves stricter requirements
             // unchanged.
             for policy in [TlsPolicy::None, TlsPolicy::Opportunistic, TlsPolicy::Require, TlsPolicy::Verify] {
-                let (own, never_clear) =
-                    (with(policy, TlsRequest::None), with(policy, TlsRequest::Encrypted));
+                let own = with(policy, TlsRequest::None);
+                let never_clear = with(policy, TlsRequest::Encrypted);
                 let is_clear = ["Clear", "Opportunistic"].contains(&&*own);
                 assert_eq!(never_clear, if is_clear { "Always(Any)".into() } else { own });
             }

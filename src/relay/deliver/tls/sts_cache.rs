@@ -99,7 +99,8 @@ impl StsCache {
     /// Returns the replicated policy of `domain`.
     fn shared(&self, domain: &str) -> Option<CachedPolicy> {
         let FetchedPolicy { id, text, at, .. } = lock(&self.queue).sts_policy(domain)?.clone();
-        let (policy, fetched) = (Policy::parse(&text).ok()?, Duration::from_millis(at.0));
+        let policy = Policy::parse(&text).ok()?;
+        let fetched = Duration::from_millis(at.0);
         Some(CachedPolicy { id, policy: Some(policy), fetched, not_before: fetched })
     }
 
@@ -115,7 +116,8 @@ impl StsCache {
 
     /// Replicates a policy that only this node has, at most once per [`SHARE_RETRY_PAUSE`].
     fn share(&self, domain: &str) {
-        let (now, shared) = (self.now(), self.shared(domain));
+        let now = self.now();
+        let shared = self.shared(domain);
         if lock(&self.queue).level() < feature_level::POLICIES {
             return; // an older leader does not know the command
         }
@@ -125,14 +127,18 @@ impl StsCache {
         let is_news = shared.map_or(cached.valid(now).is_some(), |shared| shared.fetched < cached.fetched);
         let Some(policy) = cached.policy.as_ref().filter(|_| is_news && now >= *share_after) else { return };
         *share_after = now + SHARE_RETRY_PAUSE;
-        let (mut text, mut max_age_ms) = (policy.texts().join("\n"), policy.max_age_s * 1000);
+        let mut text = policy.texts().join("\n");
+        let mut max_age_ms = policy.max_age_s * 1000;
         if text.len() > SHARED_BYTES_MAX {
-            (text, max_age_ms) = (String::new(), 0);
+            text = String::new();
+            max_age_ms = 0;
         }
-        let (domain, id, at) =
-            (domain.to_owned(), cached.id.clone(), ClusterTime(cached.fetched.as_millis() as u64));
+        let domain = domain.to_owned();
+        let id = cached.id.clone();
+        let at = ClusterTime(cached.fetched.as_millis() as u64);
         let fetched = FetchedPolicy { domain, id, text, max_age_ms, at };
-        let (cluster, command) = (self.cluster.clone(), Bytes::from(Command::Policy { fetched }.encode()));
+        let cluster = self.cluster.clone();
+        let command = Bytes::from(Command::Policy { fetched }.encode());
         tokio::spawn(async move {
             let proposed =
                 cluster.propose(command, Bytes::new(), Fence::Any, false, clock::after(SHARE_TIMEOUT)).await;

@@ -84,8 +84,8 @@ impl Workers {
             let span = tracing::info_span!("delivery", destination, term = leadership.term.0);
             let work = Box::pin(self.clone().run_one(leadership.clone(), destination).instrument(span));
             // After a panic, the worker's message and connection stay claimed until the term ends.
-            let (background, mut ended) =
-                (self.context.shared_settings.background(), leadership.ended.subscribe());
+            let background = self.context.shared_settings.background();
+            let mut ended = leadership.ended.subscribe();
             let term_ended = Box::pin(async move { drop(ended.wait_for(|has_ended| *has_ended).await) });
             tokio::spawn(background.contain("delivery_worker", work, term_ended));
         }
@@ -170,7 +170,8 @@ impl Worker<'_> {
 
     /// Delivers jobs until the connection ends.
     async fn serve(&self, next_hop: &NextHop, mut connection: Connection, mut connect_time: Duration) {
-        let (cluster, term) = (&self.context.cluster, self.leadership.term);
+        let cluster = &self.context.cluster;
+        let term = self.leadership.term;
         connection.log_tls(&self.context.log, self.session);
         let mut term_ended = self.leadership.ended.subscribe();
         loop {
@@ -216,7 +217,8 @@ impl Worker<'_> {
                 break;
             }
             let Some(next) = lock(&self.claimed_ahead).take() else { break };
-            ((message, job), connect_time) = (next, Duration::ZERO);
+            (message, job) = next;
+            connect_time = Duration::ZERO;
         }
         false
     }
@@ -361,7 +363,8 @@ impl Worker<'_> {
         if !results.iter().any(is_affected) {
             return false;
         }
-        let (by, other) = (Refuser::of(&connection.host), connection.other_family.if_routed());
+        let by = Refuser::of(&connection.host);
+        let other = connection.other_family.if_routed();
         let chance = self.context.families.judge((message.id, self.destination), by, other, clock::now());
         if chance == SecondChance::None {
             return false;
@@ -394,7 +397,8 @@ impl Worker<'_> {
         }
         connection.reports_system_failure = true;
         let why = format!("4.7.0 {} refuses all mail", connection.host.name);
-        let (now_ms, random) = (self.context.now_ms(), clock::random());
+        let now_ms = self.context.now_ms();
+        let random = clock::random();
         scheduler.failed_mid_transaction(self.destination, &why, SINGLE_MESSAGE_FAILURES_MAX, now_ms, random);
     }
 
@@ -412,7 +416,8 @@ impl Worker<'_> {
         end: &TransactionEnd,
         findings: &Findings,
     ) {
-        let (scheduler, destination) = (&self.leadership.scheduler, self.destination);
+        let scheduler = &self.leadership.scheduler;
+        let destination = self.destination;
         let (TransactionEnd::Done(results) | TransactionEnd::Lost(results, _)) = end else { return };
         let has_delivered = results.iter().any(AttemptResult::is_delivered);
         let report_up = || match has_delivered {
@@ -424,7 +429,8 @@ impl Worker<'_> {
             TransactionEnd::Done(_) if connection.reports_system_failure => {
                 // Probe the host instead of offering every message. The cap is for hosts that
                 // answer so to one sender or size only.
-                let (now_ms, random) = (self.context.now_ms(), clock::random());
+                let now_ms = self.context.now_ms();
+                let random = clock::random();
                 let why = format!("4.3.0 {} takes no mail now", connection.host.name);
                 let failures_max = job.attempts.min(SINGLE_MESSAGE_FAILURES_MAX);
                 lock(scheduler).failed_mid_transaction(destination, &why, failures_max, now_ms, random);
@@ -478,9 +484,11 @@ impl Worker<'_> {
             Throttling::Likely | Throttling::Stated => (config.settings.retry, "is throttling"),
         };
         // Senders of other mail may see this reason, so it has only the reply's codes.
-        let (host, status) = (&connection.host, EnhancedStatus::CONGESTION);
+        let host = &connection.host;
+        let status = EnhancedStatus::CONGESTION;
         let why = format!("{status} {} {habit} with {} {}", host.name, reply.code, reply.enhanced()).into();
-        let (may_be_outage, now_ms) = (*last_results == Throttling::Closing, self.context.now_ms());
+        let may_be_outage = *last_results == Throttling::Closing;
+        let now_ms = self.context.now_ms();
         let refusal = Refusal { parties: job.parties, backoff, may_be_outage, why };
         let pause =
             lock(&self.leadership.scheduler).throttled(self.destination, refusal, now_ms, clock::random());
@@ -499,8 +507,10 @@ impl Worker<'_> {
         job: &Job,
         stage: DisconnectStage,
     ) {
-        let (scheduler, destination) = (&self.leadership.scheduler, self.destination);
-        let (now_ms, random) = (self.context.now_ms(), clock::random());
+        let scheduler = &self.leadership.scheduler;
+        let destination = self.destination;
+        let now_ms = self.context.now_ms();
+        let random = clock::random();
         // Senders of other mail may see this reason, so it omits the host's reply.
         let why = format!("4.4.2 {} {stage}", connection.host.name);
         if connection.accepted_sender {

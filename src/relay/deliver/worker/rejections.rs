@@ -56,7 +56,8 @@ impl Worker<'_> {
             recipients.sort_by_key(|known| rejected.contains(&known));
             let postmaster =
                 Mailbox::parse(&format!("postmaster@{domain}")).ok().filter(|_| !recipients.is_empty());
-            let (config, postmaster) = (self.context.config.get(), postmaster.as_ref());
+            let config = self.context.config.get();
+            let postmaster = postmaster.as_ref();
             let own = Vec::from_iter(rejected.iter().copied().filter(|it| it.domain() == domain).cloned());
             let rejection = Rejection {
                 config: &config,
@@ -95,7 +96,8 @@ impl Worker<'_> {
                 )
         };
         if findings.took_recipient && results.iter().any(is_late_denial) {
-            let (config, through) = (self.context.config.get(), connection.through.as_deref());
+            let config = self.context.config.get();
+            let through = connection.through.as_deref();
             lock(&config.late_denials).note(&next_hop.destination, through, clock::now());
             connection.needs_new_connection = true;
         }

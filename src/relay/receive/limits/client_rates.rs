@@ -88,8 +88,8 @@ impl ClientRates {
 
     /// Counts a bounce for `sender`. False if this hour has had too many.
     pub(crate) fn takes_return(&self, sender: &Mailbox) -> bool {
-        let (hour, mut returns) =
-            (clock::now().saturating_duration_since(self.began).as_secs() / 3600, lock(&self.returns));
+        let hour = clock::now().saturating_duration_since(self.began).as_secs() / 3600;
+        let mut returns = lock(&self.returns);
         if returns.0 != hour {
             *returns = (hour, BTreeMap::new());
         }

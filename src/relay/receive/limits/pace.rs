@@ -84,7 +84,8 @@ impl ReceiveProgress {
     /// Discounts the time from `since` until now, during which the node kept the client waiting.
     pub(crate) fn exclude_wait(&mut self, since: Instant) {
         let waited = clock::now().saturating_duration_since(since);
-        (self.began, self.last.0) = (self.began + waited, self.last.0 + waited);
+        self.began = self.began + waited;
+        self.last.0 = self.last.0 + waited;
     }
 }
 
@@ -94,7 +95,8 @@ mod tests {
 
     #[test]
     fn a_message_has_a_minimum_rate_and_a_time_limit() {
-        let (now, silence) = (clock::now(), Duration::from_secs(300));
+        let now = clock::now();
+        let silence = Duration::from_secs(300);
         let limit = IdleLimit { silence, is_under_load: false };
         let ago =
             |seconds| now.checked_sub(Duration::from_secs(seconds)).expect("the clock goes so far back");

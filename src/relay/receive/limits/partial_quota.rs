@@ -69,7 +69,8 @@ impl PartialShare {
         if let Some(network) = self.network
             && let Some(own) = by_network.get_mut(&network)
         {
-            (*own, *all) = (*own - self.bytes, *all - self.bytes);
+            *own = *own - self.bytes;
+            *all = *all - self.bytes;
             self.bytes = 0;
             if *own == 0 {
                 by_network.remove(&network);
@@ -97,8 +98,10 @@ mod tests {
 
     #[test]
     fn p8_a_network_gets_only_its_share_of_space_for_unfinished_mail() {
-        let (all, client) = (Arc::new(PartialQuota::default()), |n| Some([192, 0, 2, n].into()));
-        let (mut one, mut two) = (all.begin(client(1)), all.begin(client(1)));
+        let all = Arc::new(PartialQuota::default());
+        let client = |n| Some([192, 0, 2, n].into());
+        let mut one = all.begin(client(1));
+        let mut two = all.begin(client(1));
         assert!(one.try_reserve(MIB) && greedy(&mut two) == NETWORK_BYTES_MAX - MIB && !one.try_reserve(MIB));
         assert!(all.begin(None).try_reserve(2 * UNTRUSTED_BYTES_MAX), "who may relay");
         drop(two);

@@ -135,7 +135,8 @@ mod tests {
 
     #[test]
     fn a_client_over_its_rate_is_slowed_and_then_rejected() {
-        let (mut rates, client) = (RateLimiter::default(), "192.0.2.1".parse().unwrap());
+        let mut rates = RateLimiter::default();
+        let client = "192.0.2.1".parse().unwrap();
         let mut charge = |now| rates.charge(client, 60, now);
         assert!((0..60).all(|_| charge(s(0)) == Throttle::Free));
         let slow: Vec<Throttle> = (0..60).map(|_| charge(s(0))).collect();
@@ -163,7 +164,8 @@ mod tests {
     /// Refused attempts cost nothing; otherwise a client that never stops would never get through.
     #[test]
     fn a_refused_attempt_is_not_charged() {
-        let (mut rates, client) = (RateLimiter::default(), "192.0.2.1".parse().unwrap());
+        let mut rates = RateLimiter::default();
+        let client = "192.0.2.1".parse().unwrap();
         let done = (0..600).filter(|n| rates.try_charge(client, 15, s(*n))).count();
         assert!((160..170).contains(&done), "{done} in ten minutes, of one each second");
     }
@@ -172,7 +174,8 @@ mod tests {
     /// whenever the debt shrinks.
     #[test]
     fn a_burst_lengthens_the_wait_up_to_a_bound() {
-        let (mut rates, client) = (RateLimiter::with_burst_penalty(), "192.0.2.1".parse().unwrap());
+        let mut rates = RateLimiter::with_burst_penalty();
+        let client = "192.0.2.1".parse().unwrap();
         for _ in 0..320 {
             rates.charge(client, 120, s(0));
         }

@@ -36,7 +36,8 @@ impl ReceiveMemory {
 
     /// Waits for a step.
     pub(crate) async fn take(&self, is_untrusted: bool) -> Option<OwnedSemaphorePermit> {
-        let (shared, reserved) = (self.shared.clone().acquire_owned(), self.reserved.clone().acquire_owned());
+        let shared = self.shared.clone().acquire_owned();
+        let reserved = self.reserved.clone().acquire_owned();
         let step = tokio::select! {
             biased;
             step = shared => step,

@@ -88,7 +88,8 @@ impl SessionLimits {
 
     /// Returns the most sessions that an untrusted network may hold and still get another.
     fn untrusted_share(&self) -> usize {
-        let (sessions, most) = (self.sessions(), self.max - self.max / 4);
+        let sessions = self.sessions();
+        let most = self.max - self.max / 4;
         if sessions > most { (self.max - self.max / 8 + 1).saturating_sub(sessions) } else { usize::MAX }
     }
 

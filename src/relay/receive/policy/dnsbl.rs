@@ -127,7 +127,8 @@ impl Dnsbl {
             let _permit = self.permits.acquire().await.ok()?;
             let mut asked = JoinSet::new();
             for zone in self.zones.iter().filter(|zone| zone.backoff().is_over(clock::now())) {
-                let (zone, dns) = (zone.clone(), self.dns.clone());
+                let zone = zone.clone();
+                let dns = self.dns.clone();
                 asked.spawn(async move { zone.reason(&dns, client).await });
             }
             while let Some(answer) = asked.join_next().await {
@@ -215,7 +216,8 @@ mod tests {
     /// Else all clients wait for it, and are asked about nowhere.
     #[test]
     fn a_silent_list_is_left_out_for_a_while() {
-        let (mut backoff, began) = (TimeoutBackoff::default(), clock::now());
+        let mut backoff = TimeoutBackoff::default();
+        let began = clock::now();
         let at = |s| began + Duration::from_secs(s);
         (0..100).for_each(|_| assert!(!backoff.note(false, at(0))));
         assert!(!backoff.note(false, at(2)) && backoff.is_over(at(3)), "an answer may be lost");

@@ -106,8 +106,8 @@ mod tests {
             users.verify(credentials(name, "wrong")).await;
             holdfast_base::clock::now().duration_since(began)
         };
-        let (known, unknown) =
-            (took("ann").await.min(took("ann").await), took("eve").await.max(took("eve").await));
+        let known = took("ann").await.min(took("ann").await);
+        let unknown = took("eve").await.max(took("eve").await);
         assert!(unknown > known / 2, "{known:?}, and {unknown:?} for nobody");
         let nobody = Users::parse("").unwrap();
         assert!(

@@ -178,7 +178,10 @@ impl Session {
 
     /// Forgets everything the client said before the TLS handshake (RFC 3207 §4.2).
     pub fn restart_encrypted(&mut self) {
-        (self.state, self.tls, self.user, self.forwarded_for) = (SessionState::Connected, true, None, None);
+        self.state = SessionState::Connected;
+        self.tls = true;
+        self.user = None;
+        self.forwarded_for = None;
     }
 
     /// Records a successful login.
@@ -369,7 +372,8 @@ impl Session {
             command,
             SmtpCommand::Rcpt(..) | SmtpCommand::Data | SmtpCommand::Bdat { .. } | SmtpCommand::Noop
         ) {
-            (self.deferral, self.chunks_in_flight) = (None, 0);
+            self.deferral = None;
+            self.chunks_in_flight = 0;
         }
         match command {
             SmtpCommand::Ehlo(name) => {
@@ -409,8 +413,9 @@ impl Session {
                 (self.out_of_order(), SessionAction::Continue)
             }
             SmtpCommand::Xclient(attributes) => {
-                (self.state, self.user, self.forwarded_for) =
-                    (SessionState::Connected, attributes.login.clone(), None);
+                self.state = SessionState::Connected;
+                self.user = attributes.login.clone();
+                self.forwarded_for = None;
                 (self.greeting(), SessionAction::ApplyXclient(attributes))
             }
             SmtpCommand::Xforward(attributes) => {
@@ -463,8 +468,10 @@ impl Session {
         recipients: Vec<AcceptedRecipient>,
         with: MailParameters,
     ) -> Transaction {
-        (self.idle_commands, self.rejected_recipients) = (0, 0);
-        let (user, forwarded_for) = (self.user.clone(), self.forwarded_for.take());
+        self.idle_commands = 0;
+        self.rejected_recipients = 0;
+        let user = self.user.clone();
+        let forwarded_for = self.forwarded_for.take();
         Transaction { helo, sender, recipients, parameters: with, user, forwarded_for }
     }
 
@@ -505,7 +512,8 @@ impl Session {
     fn bdat(&mut self, octets: u64, last: bool) -> (Reply, SessionAction) {
         let (helo, sender, transaction) = match std::mem::replace(&mut self.state, SessionState::Connected) {
             SessionState::Mail { helo, sender, recipients, with, .. } if !recipients.is_empty() => {
-                let (to, from) = (helo.clone(), sender.clone());
+                let to = helo.clone();
+                let from = sender.clone();
                 (to, from, Some(self.transaction(helo, sender, recipients, with)))
             }
             SessionState::Chunks { helo, sender } => (helo, sender, None),
@@ -619,7 +627,8 @@ impl Session {
         if recipients.len() >= *room || *recipient_bytes >= RECIPIENT_BYTES_MAX || is_much {
             return simple(452, "4.5.3", "Error: too many recipients");
         }
-        let (postmaster, hostname) = (&self.settings.postmaster, &self.settings.hostname);
+        let postmaster = &self.settings.postmaster;
+        let hostname = &self.settings.hostname;
         // Without a route, mail for our own name would loop and bounce to a sender that may be forged.
         let reaches_postmaster =
             || !postmaster.domain().eq_ignore_ascii_case(hostname) || policy.has_route(postmaster.domain());
@@ -665,7 +674,8 @@ impl Session {
             *recipient_bytes += mailbox.local().len() + mailbox.domain().len() + orcpt;
             // NOTIFY=NEVER puts a bounce under the bounds of our own notices.
             let notify = if right == RelayRight::Return { Some(Default::default()) } else { dsn.notify };
-            let (owner, dsn) = (policy.owner_of(mailbox.domain()), DsnRecipientOptions { notify, ..dsn });
+            let owner = policy.owner_of(mailbox.domain());
+            let dsn = DsnRecipientOptions { notify, ..dsn };
             recipients.push(AcceptedRecipient { mailbox, right, owner, dsn });
         }
         simple(250, "2.1.5", "Ok")

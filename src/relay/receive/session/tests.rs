@@ -85,7 +85,8 @@ fn recipients_have_a_bound() {
 #[test]
 fn who_may_relay_may_write_to_many_who_are_gone() {
     for (may_relay, free) in [(true, true), (false, false)] {
-        let (mut session, world) = (greeted(), Proxy { why_not: None, may_relay });
+        let mut session = greeted();
+        let world = Proxy { why_not: None, may_relay };
         for _ in 0..9 {
             session.line(b"MAIL FROM:<a@b.example>", &world);
             assert!(session.line(b"RCPT TO:<nobody@routed.example>", &world).0.code() >= 500);
@@ -160,8 +161,8 @@ fn chunks_on_their_way_when_one_was_refused_are_no_errors() {
 /// Who sends all at once hears of a passing want at each command, and is not blamed for it.
 #[test]
 fn what_is_sent_along_with_a_mail_that_has_to_wait_waits_too() {
-    let (mut session, full) =
-        (greeted(), Proxy { why_not: Some(Reply::new(452, "4.3.1", "no room")), ..Proxy::default() });
+    let mut session = greeted();
+    let full = Proxy { why_not: Some(Reply::new(452, "4.3.1", "no room")), ..Proxy::default() };
     let mut code = |line: &str| session.line(line.as_bytes(), &full).0.code();
     // Beyond ASCII too: that would be refused for good without SMTPUTF8, and nobody has said whether there is.
     for line in [
@@ -227,8 +228,8 @@ fn what_was_forwarded_for_somebody_else_is_over_with_its_message() {
 #[test]
 fn nobody_logs_in_within_a_message() {
     let settings = SessionSettings { logins: true, ..(*greeted().settings).clone() };
-    let (mut session, known) =
-        (Session::new(settings.into(), true).0, Proxy { may_relay: true, ..Proxy::default() });
+    let mut session = Session::new(settings.into(), true).0;
+    let known = Proxy { may_relay: true, ..Proxy::default() };
     let mut code = |line: &str| session.line(line.as_bytes(), &known).0.code();
     assert_eq!([code("EHLO c.example"), code("MAIL FROM:<a@b.example>")], [250, 250]);
     assert_eq!([code("AUTH PLAIN"), code("RSET"), code("AUTH PLAIN")], [503, 250, 334]);
@@ -356,7 +357,8 @@ fn the_table_of_transitions() {
         logins,
     };
     let mut table = String::new();
-    let (proxy, stranger) = (Proxy::default(), Open(true));
+    let proxy = Proxy::default();
+    let stranger = Open(true);
     let (proxy, stranger): (&dyn SessionPolicy, &dyn SessionPolicy) = (&proxy, &stranger);
     for (listener, settings, tls, user, world) in [
         ("a public listener", settings(false, false), false, None, stranger),
@@ -386,7 +388,8 @@ fn the_table_of_transitions() {
                 let action = format!("{action:?}");
                 let action = action.split([' ', '(']).next().unwrap_or_default();
                 let action = if action == "Continue" { String::new() } else { format!(", {action}") };
-                let (from, to) = (name(&begun.state), name(&session.state));
+                let from = name(&begun.state);
+                let to = name(&session.state);
                 table += &format!("{from}: {line}: {}{action}: {to}\n", reply.code());
             }
         }

@@ -126,7 +126,8 @@ impl Borrower {
         margin: u32,
     ) -> Vec<Want> {
         let queue = intake.queue();
-        let (sending, now) = (queue.sending(), queue.now());
+        let sending = queue.sending();
+        let now = queue.now();
         let want = |limit: Limit| {
             let left = sending.left(now, account, limit, quota[limit as usize]);
             let missing = (recipients + margin).checked_sub(left).filter(|it| *it > 0)?;
@@ -139,8 +140,8 @@ impl Borrower {
             {
                 return None;
             }
-            let (count, lasts_ms) =
-                (sending.count(account, limit), sending.period_left_ms(now, account, limit));
+            let count = sending.count(account, limit);
+            let lasts_ms = sending.period_left_ms(now, account, limit);
             let loan =
                 Loan { id: 0, limit, recipients: missing.saturating_add(count / GROWTH_DIVISOR), lasts_ms };
             Some(Want { loan, count, first_end_ms: lasts_ms, is_dry: left == 0, lacking })
@@ -150,8 +151,10 @@ impl Borrower {
 
     /// Asks more and more clusters at once, until all `wants` are met or none is left to ask.
     async fn borrow(&self, intake: &Intake, account: &Account, limits: Quota, mut wants: Vec<Want>) {
-        let (mut lenders, deadline) = (intake.fleet().lenders(), clock::after(ROUND_MAX));
-        let (mut steps, mut at_once) = (Vec::new(), 1);
+        let mut lenders = intake.fleet().lenders();
+        let deadline = clock::after(ROUND_MAX);
+        let mut steps = Vec::new();
+        let mut at_once = 1;
         while !wants.is_empty() && !lenders.is_empty() && clock::now() < deadline {
             let asked = Vec::from_iter(lenders.drain(..at_once.min(lenders.len())));
             let part = |want: &Want| Loan {

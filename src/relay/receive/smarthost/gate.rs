@@ -50,7 +50,8 @@ impl Smarthost {
         counters: Arc<Counters>,
         refusals: Arc<Refusals>,
     ) -> anyhow::Result<Smarthost> {
-        let (records, clouds) = (SenderRecords::new(&config.dns)?, config.authentication.clouds.clone());
+        let records = SenderRecords::new(&config.dns)?;
+        let clouds = config.authentication.clouds.clone();
         Ok(Smarthost {
             signing,
             records,
@@ -65,7 +66,8 @@ impl Smarthost {
 
     /// Finds the enabled cloud that lists `client`.
     pub(crate) async fn cloud_of(&self, client: IpAddr) -> Result<Option<Cloud>, Denial> {
-        let (dns, mut found) = (self.records.begin(), Ok(None));
+        let dns = self.records.begin();
+        let mut found = Ok(None);
         for cloud in &self.clouds {
             for helo in cloud.spf_domains() {
                 match spf::check(&dns, spf::Query { client, helo, sender: "" }).await.verdict {
@@ -84,8 +86,8 @@ impl Smarthost {
         Credentials { name, password }: &Credentials,
         address: Option<IpAddr>,
     ) -> Option<bool> {
-        let (applicant, hash) =
-            (Applicant { user: Some(name), address, cloud: None, tenant: None }, secret::hash(password));
+        let applicant = Applicant { user: Some(name), address, cloud: None, tenant: None };
+        let hash = secret::hash(password);
         let is_right = |rights: &Rights<'_>| {
             rights.credential.secret_hash.as_ref().is_some_and(|it| secret::equal(it, &hash))
         };
@@ -133,8 +135,10 @@ impl Smarthost {
         rule: impl FnOnce(&Rights<'_>) -> Result<T, Denial>,
     ) -> Result<T, Denial> {
         // Read before the records and checked after them, because the process may pause in between.
-        let (complete, lease) = (self.intake.complete_as_of(), self.intake.shared_settings().lease());
-        let (is_current, queue) = (self.intake.is_current(), self.intake.queue());
+        let complete = self.intake.complete_as_of();
+        let lease = self.intake.shared_settings().lease();
+        let is_current = self.intake.is_current();
+        let queue = self.intake.queue();
         let view = &View::new(&queue, clock::wall());
         let credential = match is_current && queue.level() >= feature_level::SENDING && !queue.is_restoring()
         {

@@ -33,7 +33,8 @@ pub struct Defaults<'a> {
 /// Returns the length of the fields with which `message` begins, and the bytes that replace them.
 pub fn repair(message: &[u8], defaults: &Defaults<'_>) -> (usize, Vec<u8>) {
     let start = if message.starts_with("\u{feff}".as_bytes()) { 3 } else { 0 };
-    let (mut fields, mut length) = (Vec::<Vec<u8>>::new(), start);
+    let mut fields = Vec::<Vec<u8>>::new();
+    let mut length = start;
     for line in message[start..].split_inclusive(|byte| *byte == b'\n') {
         match fields.last_mut() {
             Some(field) if matches!(line[0], b' ' | b'\t') => field.extend(line),
@@ -106,7 +107,8 @@ fn without_marks(text: &[u8]) -> Vec<u8> {
 /// Returns the rest of `value`, if `address` is its only one, or stands in brackets behind what is no list.
 fn name_beside(value: &[u8], address: &str) -> Option<Vec<u8>> {
     let at = memmem::rfind(&value.to_ascii_lowercase(), address.to_ascii_lowercase().as_bytes())?;
-    let (before, after) = (&value[..at], &value[at + address.len()..]);
+    let before = &value[..at];
+    let after = &value[at + address.len()..];
     let is_list = author::addresses(before).next().is_some() && before.iter().any(|it| b",;".contains(it));
     let is_last = before.ends_with(b"<") && after.trim_ascii() == b">" && !is_list;
     (is_last || author::addresses(value).all(|it| it.eq_ignore_ascii_case(address)))
@@ -125,7 +127,8 @@ fn fold(mut line: &[u8], out: &mut Vec<u8>) {
             .unwrap_or(room);
         let indent = (!matches!(line[at], b' ' | b'\t')).then_some(&b' ');
         out.extend(line[..at].iter().chain(b"\r\n").chain(indent));
-        (line, room) = (&line[at..], LINE_BYTES_MAX - usize::from(indent.is_some()));
+        line = &line[at..];
+        room = LINE_BYTES_MAX - usize::from(indent.is_some());
     }
     out.extend(line.iter().chain(b"\r\n"));
 }
@@ -135,7 +138,8 @@ mod tests {
     use super::*;
 
     fn repaired(message: &str) -> String {
-        let (message, sender) = (message.replace('\n', "\r\n"), Mailbox::parse("ups@a.example").ok());
+        let message = message.replace('\n', "\r\n");
+        let sender = Mailbox::parse("ups@a.example").ok();
         let (length, fields) =
             repair(message.as_bytes(), &Defaults { sender: sender.as_ref(), date: "D", message_id: "M" });
         (String::from_utf8(fields).unwrap() + &message[length..])

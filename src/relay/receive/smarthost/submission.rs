@@ -105,9 +105,12 @@ impl Submission {
             [TENANT_FIELD, "Date"].map(|name| applicant.cloud.and_then(|_| only_value(&header, name)));
         let applicant = Applicant { tenant: tenant.as_deref(), ..applicant };
         let sender = transaction.sender.0.as_ref().map(ToString::to_string);
-        let (sender, author, ours) = (sender.as_deref(), author.as_deref(), &smarthost.signing.domain);
+        let sender = sender.as_deref();
+        let author = author.as_deref();
+        let ours = &smarthost.signing.domain;
         let signers = || signatures.iter().filter(|it| it.verdict == Verdict::Pass).map(|it| &*it.domain);
-        let (telling, helo) = (provenance::telling_domains(&header), transaction.helo.0.to_ascii_lowercase());
+        let telling = provenance::telling_domains(&header);
+        let helo = transaction.helo.0.to_ascii_lowercase();
         let named = sender.or(author);
         let domains = named.map(domain_of).into_iter().chain(telling.iter().map(String::as_str));
         let domains = &Vec::from_iter(domains.chain(signers()).chain([&*helo]));
@@ -171,7 +174,8 @@ impl Submission {
         })?;
         let unsigned = Submitted { outgoing, field: Vec::new(), requires_tls, rewritten, _under_way };
         let Some((domain, key)) = key else { return Ok(unsigned) };
-        let (keeper, owner) = (smarthost.clone(), DkimKeys::of_customer(&credential.customer, &domain));
+        let keeper = smarthost.clone();
+        let owner = DkimKeys::of_customer(&credential.customer, &domain);
         let sign = move || {
             let signer = Signer {
                 key: &*keeper.signing.open(&owner, &key)?,

@@ -66,7 +66,8 @@ pub fn acceptor(
 
 /// Whether a certificate is for a host of this name.
 pub fn is_for(leaf: &CertificateDer<'_>, name: &str) -> bool {
-    let (leaf, name) = (webpki::EndEntityCert::try_from(leaf), ServerName::try_from(name));
+    let leaf = webpki::EndEntityCert::try_from(leaf);
+    let name = ServerName::try_from(name);
     matches!((leaf, name), (Ok(leaf), Ok(name)) if leaf.verify_is_valid_for_subject_name(&name).is_ok())
 }
 

@@ -37,7 +37,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
         buf.put_slice(&ahead[*used..end]);
         *used = end;
         if end == ahead.len() {
-            (*ahead, *used) = (Vec::new(), 0);
+            *ahead = Vec::new();
+            *used = 0;
         }
         Poll::Ready(Ok(()))
     }
@@ -81,7 +82,9 @@ mod tests {
         let sent = Vec::from_iter((0..3 * READ_BYTES).map(|n| (n % 251) as u8));
         for (room, step) in [(7, 4096), (1 << 20, 4096), (1 << 20, 7), (1 << 20, 1 << 20)] {
             let (mut writer, reader) = tokio::io::duplex(room);
-            let (mut reader, mut part, mut found) = (ReadAhead::new(reader), vec![0; step], Vec::new());
+            let mut reader = ReadAhead::new(reader);
+            let mut part = vec![0; step];
+            let mut found = Vec::new();
             let write = async { writer.write_all(&sent).await.and(writer.shutdown().await) };
             let read = async {
                 while let count @ 1.. = reader.read(&mut part).await.unwrap() {

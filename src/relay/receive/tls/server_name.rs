@@ -67,7 +67,8 @@ where
     if let Some(at) = found {
         hello[at..at + 2].copy_from_slice(&HIDDEN);
     }
-    let (mut rest, mut processed) = (input.as_slice(), Ok(()));
+    let mut rest = input.as_slice();
+    let mut processed = Ok(());
     while processed.is_ok() && !rest.is_empty() && session.read_tls(&mut rest)? > 0 {
         processed = session.process_new_packets().map(drop);
     }

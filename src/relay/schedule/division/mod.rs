@@ -99,7 +99,9 @@ impl Step<'_> {
         wanted: u32,
         used: u32,
     ) -> Claim {
-        let (mut wants, mut reserved, mut claimed) = (vec![(wanted, self.own)], None, 0_u32);
+        let mut wants = vec![(wanted, self.own)];
+        let mut reserved = None;
+        let mut claimed = 0_u32;
         for other in self.others {
             match other.claims.as_ref().filter(|_| other.age_ms < RESERVED_AFTER_MS) {
                 Some(Claims(claims)) => {
@@ -137,8 +139,10 @@ impl Division {
         now_ms: u64,
         turn: u64,
     ) -> (BTreeMap<DestinationId, Allowance>, Option<Claims>) {
-        let (step, mut before) = (Step { own, others, now_ms, turn }, std::mem::take(&mut self.0));
-        let (mut allowances, mut claims) = (BTreeMap::new(), Claims::default());
+        let step = Step { own, others, now_ms, turn };
+        let mut before = std::mem::take(&mut self.0);
+        let mut allowances = BTreeMap::new();
+        let mut claims = Claims::default();
         if !may_lend || demands.len() > CLAIMS_MAX {
             let share = step.even_share(own);
             let even = |(key, _)| {
@@ -148,7 +152,8 @@ impl Division {
             return (demands.into_iter().map(even).collect(), None);
         }
         for (key, Demand { ready, open }) in demands {
-            let (whole, hash) = (Allowance::whole(&key), crc32fast::hash(key.as_bytes()));
+            let whole = Allowance::whole(&key);
+            let hash = crc32fast::hash(key.as_bytes());
             let [mut connections, mut rate] = before.remove(&key).unwrap_or_default();
             let wanted = ready.saturating_add(open).min(whole.connections);
             let new = [

@@ -51,7 +51,8 @@ impl Fleet {
     }
 
     fn step(&mut self, own: usize) {
-        let (site, now_ms) = (&mut self.sites[own], self.now_ms);
+        let site = &mut self.sites[own];
+        let now_ms = self.now_ms;
         let other = |(number, (at_ms, claims)): (&usize, &(u64, Claims))| Other {
             number: *number as u8,
             age_ms: now_ms - at_ms,
@@ -63,8 +64,8 @@ impl Fleet {
             Vec::from_iter((site.demand != Demand::default()).then(|| (self.key.clone(), site.demand)));
         let (allowances, claims) =
             site.division.step((own as u8, &others, true), demands, now_ms, now_ms / 10_000);
-        (site.allowance, site.claims) =
-            (allowances.get(&self.key).copied().unwrap_or_default(), claims.unwrap());
+        site.allowance = allowances.get(&self.key).copied().unwrap_or_default();
+        site.claims = claims.unwrap();
     }
 
     fn connections(&self) -> Vec<u32> {
@@ -98,14 +99,16 @@ fn a_cluster_that_is_cut_off_keeps_its_even_share_and_the_others_go_on() {
     let mut fleet = Fleet::new(3, 9);
     fleet.sites[0].demand.ready = 500;
     fleet.go_on(3000, |_| ());
-    (fleet.sites[2].is_cut_off, fleet.sites[2].demand.ready) = (true, 500);
+    fleet.sites[2].is_cut_off = true;
+    fleet.sites[2].demand.ready = 500;
     fleet.go_on(9000, |it| it.assert_within(9));
     assert_eq!(fleet.connections(), [6, 0, 3]);
 }
 
 #[test]
 fn clusters_take_turns_with_a_single_connection() {
-    let (mut fleet, mut served) = (Fleet::new(3, 1), [0; 3]);
+    let mut fleet = Fleet::new(3, 1);
+    let mut served = [0; 3];
     fleet.sites.iter_mut().for_each(|site| site.demand.ready = 500);
     fleet.go_on(31_000, |it| {
         it.assert_within(1);

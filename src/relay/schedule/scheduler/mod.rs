@@ -291,7 +291,8 @@ impl Scheduler {
             if let Some(throttle) = &mut destination.throttle {
                 throttle.parked.clear();
             }
-            (destination.is_in_ready_ring, destination.due) = (false, None);
+            destination.is_in_ready_ring = false;
+            destination.due = None;
         }
     }
 
@@ -320,15 +321,13 @@ impl Scheduler {
     /// Returns the next destination to connect to. The connection counts as open, and as idle until
     /// [`Scheduler::idle`] says otherwise.
     pub fn open_next(&mut self, now_ms: u64) -> Option<DestinationId> {
-        let (last_class, all) = (
-            self.last_class,
-            [
-                DestinationClass::Route,
-                DestinationClass::Domain,
-                DestinationClass::Unresponsive,
-                DestinationClass::Backscatter,
-            ],
-        );
+        let last_class = self.last_class;
+        let all = [
+            DestinationClass::Route,
+            DestinationClass::Domain,
+            DestinationClass::Unresponsive,
+            DestinationClass::Backscatter,
+        ];
         for class in (1..=CLASSES).map(|n| all[(last_class + n) % CLASSES]) {
             if !self.has_room(class) {
                 continue;
@@ -339,7 +338,8 @@ impl Scheduler {
             for is_probe in [!last_was_probe, last_was_probe] {
                 let next = if is_probe { self.next_probe(class, now_ms) } else { self.next_ready(class) };
                 if let Some(key) = next {
-                    (self.last_class, self.last_was_probe[class as usize]) = (class as usize, is_probe);
+                    self.last_class = class as usize;
+                    self.last_was_probe[class as usize] = is_probe;
                     return Some(self.open(key));
                 }
             }

@@ -23,7 +23,8 @@ fn job(n: u16) -> Job {
 #[test]
 fn a_release_ends_all_waits_of_one_destination_page_by_page() {
     let mut s = scheduler();
-    let (repaired, other) = ("repaired".to_string(), "other".to_string());
+    let repaired = "repaired".to_string();
+    let other = "other".to_string();
     for n in 0..12_000 {
         s.add_later(if n % 2 == 0 { &repaired } else { &other }, job(n), 600_000);
     }
@@ -41,7 +42,8 @@ fn a_release_ends_all_waits_of_one_destination_page_by_page() {
 #[test]
 fn a_dead_destination_is_one_probe_per_interval_and_delays_nobody() {
     let mut s = scheduler();
-    let (dead, alive) = ("dead".to_string(), "alive".to_string());
+    let dead = "dead".to_string();
+    let alive = "alive".to_string();
     for n in 0..1000 {
         s.add(&dead, job(n));
     }
@@ -81,7 +83,8 @@ fn connections_that_fail_together_fail_once() {
 #[test]
 fn a_host_that_refuses_extra_connections_is_rarely_offered_more() {
     let mut s = scheduler();
-    let (key, mut refused) = ("small".to_string(), 0);
+    let key = "small".to_string();
+    let mut refused = 0;
     (0..20_000).for_each(|n| s.add(&key, job(n)));
     let mut open = 0;
     for now in 0..10_000 {
@@ -160,7 +163,8 @@ fn p8_domains_that_never_answer_leave_connections_to_others() {
 /// not wait behind them.
 #[test]
 fn p8_dead_domains_leave_connections_to_living_ones() {
-    let (mut s, mut now) = (scheduler(), 0);
+    let mut s = scheduler();
+    let mut now = 0;
     (0..100).for_each(|n| s.add(&format!("mx:d{n}.example/opportunistic"), job(1)));
     for _ in 0..100 {
         while let Some(key) = s.open_next(now) {
@@ -181,7 +185,8 @@ fn p8_dead_domains_leave_connections_to_living_ones() {
 /// due.
 #[test]
 fn p10_dead_hosts_do_not_starve_a_notice_to_a_working_one() {
-    let (mut s, mut now) = (scheduler(), 0);
+    let mut s = scheduler();
+    let mut now = 0;
     (0..1000).for_each(|n| s.add(&format!("mx:d{n}.example/opportunistic/notices"), job(1)));
     let mut open: VecDeque<DestinationId> = std::iter::from_fn(|| s.open_next(now)).collect();
     let good = "mx:good.example/opportunistic/notices".to_string();
@@ -242,7 +247,8 @@ fn p8_a_host_that_breaks_off_is_tried_once_in_a_while() {
     let mut s = scheduler();
     let key = "d".to_string();
     (0..1000).for_each(|n| s.add(&key, job(n)));
-    let (mut tried, mut open) = (0, 0);
+    let mut tried = 0;
+    let mut open = 0;
     for now in (0..60_000).step_by(10) {
         open += std::iter::from_fn(|| s.open_next(now)).count();
         if open > 0 {
@@ -252,7 +258,8 @@ fn p8_a_host_that_breaks_off_is_tried_once_in_a_while() {
             open += std::iter::from_fn(|| s.open_next(now)).count();
             s.failed_mid_transaction(&key, "4.4.2 lost connection", 0, now, 0);
             s.closed(&key, now);
-            (tried, open) = (tried + 1, open - 1);
+            tried = tried + 1;
+            open = open - 1;
         }
     }
     assert!((40..90).contains(&tried), "{tried} tried in a minute");
@@ -269,7 +276,8 @@ fn p8_a_host_that_breaks_off_is_tried_once_in_a_while() {
 /// for that.
 #[test]
 fn a_rescan_keeps_retry_times_unless_the_destination_changes() {
-    let (mut s, [here, there]) = (scheduler(), ["here", "there"].map(String::from));
+    let mut s = scheduler();
+    let [here, there] = ["here", "there"].map(String::from);
     for n in 1..=3 {
         s.add_later(&here, Job { attempts: 5, ..job(n) }, 1000);
     }
@@ -309,9 +317,11 @@ fn the_reason_for_an_outage_is_kept_until_the_destination_is_back() {
 /// Mail to ever new domains must not fill the memory with destinations.
 #[test]
 fn p8_destinations_that_nothing_waits_for_are_forgotten() {
-    let (mut s, mut about) = (scheduler(), BTreeMap::new());
+    let mut s = scheduler();
+    let mut about = BTreeMap::new();
     for n in 0..50_000 {
-        let (key, now) = (format!("d{n}"), n * 1000);
+        let key = format!("d{n}");
+        let now = n * 1000;
         about.insert(key.clone(), ());
         s.add(&key, job(1));
         if n == 8 {
@@ -345,7 +355,8 @@ fn destinations_are_served_in_turn() {
 #[test]
 fn an_operators_retry_puts_only_the_selected_jobs_first() {
     let mut s = scheduler();
-    let (down, slow) = ("down".to_string(), "slow".to_string());
+    let down = "down".to_string();
+    let slow = "slow".to_string();
     s.add(&down, job(1));
     s.add(&down, job(2));
     assert!(s.open_next(0).is_some());
@@ -409,7 +420,8 @@ fn an_idle_connection_makes_room_only_if_another_destination_waits() {
 
 #[test]
 fn a_shared_limit_waits_for_its_allowance_and_follows_it() {
-    let (mut s, key) = (scheduler(), "host:25/may/connections=4".to_string());
+    let mut s = scheduler();
+    let key = "host:25/may/connections=4".to_string();
     let allow = |s: &mut Scheduler, connections| {
         s.set_allowances(Some([(key.clone(), Allowance { connections, per_hour: 0 })].into()));
     };

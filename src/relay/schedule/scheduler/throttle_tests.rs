@@ -33,7 +33,9 @@ impl Bench {
 
     /// Runs all transactions that may start now, and returns their jobs.
     fn round(&mut self, accepts: fn(&Job) -> bool) -> Vec<Job> {
-        let (s, key, now_ms) = (&mut self.scheduler, &self.key, self.now_ms);
+        let s = &mut self.scheduler;
+        let key = &self.key;
+        let now_ms = self.now_ms;
         s.advance(now_ms);
         let mut jobs = Vec::new();
         while s.open_next(now_ms).is_some() {
@@ -47,7 +49,8 @@ impl Bench {
                 s.delivered(key, job.parties, now_ms);
             } else {
                 s.answered(key);
-                let (parties, may_be_outage) = (job.parties, self.may_be_outage);
+                let parties = job.parties;
+                let may_be_outage = self.may_be_outage;
                 let refusal = Refusal { parties, backoff: BACKOFF, may_be_outage, why: "".into() };
                 s.throttled(key, refusal, now_ms, 0);
             }

@@ -54,10 +54,12 @@ fn key_and_message() -> String {
 
 /// Serves one connection of the customer's server, and counts the messages that show [`RESULTS`].
 async fn receive(connection: Stream, delivered: Arc<AtomicU64>) -> std::io::Result<()> {
-    let (mut connection, mut reply) = (BufReader::new(connection), "220 one.test\r\n");
+    let mut connection = BufReader::new(connection);
+    let mut reply = "220 one.test\r\n";
     loop {
         connection.write_all(reply.as_bytes()).await?;
-        let (is_data, mut text) = (reply.starts_with("354"), String::new());
+        let is_data = reply.starts_with("354");
+        let mut text = String::new();
         while text.is_empty() || is_data && !text.ends_with("\r\n.\r\n") {
             if connection.read_line(&mut text).await? == 0 {
                 return Ok(());
@@ -86,7 +88,8 @@ fn customer(queue: &Queue) -> ServiceResult<RecordChange> {
     };
     customer.save(&mut tx)?;
     tx.put(&Owner::key(DOMAIN), &Owner { customer: customer.id })?;
-    let (effects, change) = (tx.finish(), ListChange::Add(vec!["ann".into()]));
+    let effects = tx.finish();
+    let change = ListChange::Add(vec!["ann".into()]);
     let mailboxes = vec![ListWrite { domain: DOMAIN.into(), change, only_if: LogIndex(0) }];
     Ok(RecordChange { seen: effects.seen, writes: effects.writes, route: None, mailboxes, notice: None })
 }
@@ -134,9 +137,11 @@ fn relay_all(messages: u64, input: &str) -> Result<(), String> {
     });
     let seed = number("HOLDFAST_SEED").unwrap_or(1);
     holdfast_seeded::follow(seed);
-    let (mut world, delivered) = (fleet(seed)?, Arc::new(AtomicU64::new(0)));
+    let mut world = fleet(seed)?;
+    let delivered = Arc::new(AtomicU64::new(0));
 
-    let (server, counter) = (world.others.get_mut(&sites::address(2)).ok_or("no server")?, delivered.clone());
+    let server = world.others.get_mut(&sites::address(2)).ok_or("no server")?;
+    let counter = delivered.clone();
     server.kill(true);
     server.start(1, |_| async move {
         let listener = Listener::bind(&format!("{}:25", sites::address(2))).await.expect("a free port");
@@ -144,9 +149,11 @@ fn relay_all(messages: u64, input: &str) -> Result<(), String> {
             tokio::spawn(receive(connection, counter.clone()));
         }
     });
-    let (rcpt, text) = (format!("RCPT TO:<{}>", sites::anybody()), format!("{message}."));
+    let rcpt = format!("RCPT TO:<{}>", sites::anybody());
+    let text = format!("{message}.");
     let client = move |n: u64| {
-        let (rcpt, text) = (rcpt.clone(), text.clone());
+        let rcpt = rcpt.clone();
+        let text = text.clone();
         async move {
             let address = relay::address(1 + n % (CLUSTERS * relay::NODES));
             let mut session = greet((address, 25).into()).await.expect("a greeting");

@@ -137,7 +137,8 @@ fn p5_a_message_that_is_settled_before_its_copy_gets_its_250() {
 #[test]
 fn p5_a_message_that_meets_the_first_keeper_gets_its_250() {
     let script = || {
-        let (mut world, second) = (unformed(1, 3)?, Duration::from_secs(1));
+        let mut world = unformed(1, 3)?;
+        let second = Duration::from_secs(1);
         lock(&world.ledger).datacenters.iter_mut().for_each(|it| it.alone_until = Duration::MAX);
         clients::start(&mut world);
         world.go_on(2 * second)?;

@@ -9,7 +9,8 @@ use holdfast_tenancy::sso::token;
 
 /// No value yields a catch-all, a name that a list would refuse, or one for another domain.
 pub(super) fn directory_values(input: &[u8]) -> u64 {
-    let (mut reading, text) = (Reading::default(), String::from_utf8_lossy(input));
+    let mut reading = Reading::default();
+    let text = String::from_utf8_lossy(input);
     reading
         .add(&[("a.example".into(), "a.example".into())].into(), text.split('|').map(String::from), false)
         .unwrap();

@@ -16,7 +16,8 @@ pub(super) fn filtered_mail(input: &[u8]) -> u64 {
         detector.finish()
     });
     assert_eq!(whole, in_pieces);
-    let (heading, reading) = (Heading::of(input), Reading::of(input));
+    let heading = Heading::of(input);
+    let reading = Reading::of(input);
     let is_hostile =
         |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     for line in

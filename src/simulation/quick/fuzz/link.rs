@@ -8,7 +8,8 @@ const PAYLOAD_BYTES_MAX: usize = 300;
 /// The frames are the same however the bytes arrive, and writing them gives these bytes again.
 pub(super) fn link_frames(input: &[u8]) -> u64 {
     let read = |step: usize| {
-        let (mut reader, mut frames) = (FrameReader::default(), Vec::new());
+        let mut reader = FrameReader::default();
+        let mut frames = Vec::new();
         let mut all = || {
             for part in input.chunks(step) {
                 reader.input.extend_from_slice(part);
@@ -23,7 +24,8 @@ pub(super) fn link_frames(input: &[u8]) -> u64 {
     };
     let (end, frames) = read(input.len() + 1);
     assert_eq!(read(1 + input.len() % 23), (end.clone(), frames.clone()));
-    let (mut writer, mut written) = (FrameWriter::default(), BytesMut::new());
+    let mut writer = FrameWriter::default();
+    let mut written = BytesMut::new();
     for frame in &frames {
         writer.put_header(frame, &mut written);
         written.extend_from_slice(&frame.payload);

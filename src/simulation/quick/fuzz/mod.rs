@@ -154,7 +154,8 @@ fn note_panics() {
 fn fuzz(reader: Reader, corpus: Vec<Vec<u8>>, inputs: u64, seed: u64) -> Result<Vec<Vec<u8>>, Vec<u8>> {
     let mut chance = Chance(seed);
     // Inputs to go on from, and the shortest of which the same came: the first may have more in them that counts later.
-    let (mut kept, mut shortest) = (Vec::new(), BTreeMap::<u64, Vec<u8>>::new());
+    let mut kept = Vec::new();
+    let mut shortest = BTreeMap::<u64, Vec<u8>>::new();
     let mut given = corpus.into_iter();
     note_panics();
     for _ in 0..inputs {

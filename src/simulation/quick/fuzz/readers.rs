@@ -65,7 +65,8 @@ fn is_printable(text: &str) -> bool {
 /// Command lines are the same wherever what comes is cut, and none is kept that has no end.
 pub(super) fn lines(input: &[u8]) -> u64 {
     let read = |parts: &[&[u8]]| {
-        let (mut buffer, mut lines) = (BytesMut::new(), Vec::new());
+        let mut buffer = BytesMut::new();
+        let mut lines = Vec::new();
         for part in parts {
             buffer.extend_from_slice(part);
             while let Some(line) = line::take(&mut buffer) {
@@ -116,7 +117,8 @@ pub(super) fn session(input: &[u8]) -> u64 {
         _ => &Proxy { why_not: None, may_relay: false },
     };
     let (mut session, _) = Session::new(settings[length % 4].clone(), length % 2 == 1);
-    let (mut rest, mut came) = (BytesMut::from(input), DefaultHasher::new());
+    let mut rest = BytesMut::from(input);
+    let mut came = DefaultHasher::new();
     while let Some(line) = line::take(&mut rest) {
         let is_to_greeting = has_verb(line.bytes(), &["EHLO", "HELO"]);
         let logged = RefusedCommand::new(line.bytes(), 500, false).text.unwrap();
@@ -172,7 +174,9 @@ pub(super) fn session(input: &[u8]) -> u64 {
 /// Behind DATA: only CR LF dot CR LF ends it, wherever the input is cut; and what was taken goes out and comes in again as the same octets.
 pub(super) fn data(input: &[u8]) -> u64 {
     let read = |parts: &[&[u8]]| {
-        let (mut decoder, mut out, mut all) = (data::Decoder::default(), Vec::new(), 0);
+        let mut decoder = data::Decoder::default();
+        let mut out = Vec::new();
+        let mut all = 0;
         for part in parts {
             let (is_over, used) = decoder.read(part, &mut out);
             all += used;
@@ -193,7 +197,8 @@ pub(super) fn data(input: &[u8]) -> u64 {
     assert_eq!(is_over.then_some(used), end);
     if is_over {
         Normalizer::default().rewrite(&mut out, 0, has_bare);
-        let (mut encoder, mut wire) = (data::Encoder::default(), Vec::new());
+        let mut encoder = data::Encoder::default();
+        let mut wire = Vec::new();
         encoder.write(&out, &mut wire);
         wire.extend_from_slice(encoder.end());
         wire.extend_from_slice(b".\r\n");
@@ -205,7 +210,10 @@ pub(super) fn data(input: &[u8]) -> u64 {
 
 /// In chunks: each octet belongs to the message, and a bare line end is noticed wherever chunks meet.
 pub(super) fn chunks(input: &[u8]) -> u64 {
-    let (mut reader, mut out, mut rest, mut count) = (chunk::Reader::default(), Vec::new(), input, 0);
+    let mut reader = chunk::Reader::default();
+    let mut out = Vec::new();
+    let mut rest = input;
+    let mut count = 0;
     while let Some((length, after)) = rest.split_first() {
         let length = (*length as usize).min(after.len());
         reader.begin(length as u64);
@@ -304,12 +312,14 @@ pub(super) fn proxy_headers(input: &[u8]) -> u64 {
 
 /// Reads the input as each part of an HTTP request: query, JSON body, headers and return path.
 pub(super) fn http_fields(input: &[u8]) -> u64 {
-    let (text, fields) = (String::from_utf8_lossy(input), Fields::parse(input).unwrap_or_default());
+    let text = String::from_utf8_lossy(input);
+    let fields = Fields::parse(input).unwrap_or_default();
     let query = fields.to_query();
     assert!(is_printable(&query) && Fields::parse(query.as_bytes()).unwrap().0 == fields.0);
     let pages = [fields.typed::<PageRequest>(), http::json(input)];
     let pages = pages.map(|page| page.ok().map(|page| (page.limit().is_ok(), page.position().is_ok())));
-    let (cookie, path) = (http::cookie(input, "id"), http::local_path(fields.get("next")));
+    let cookie = http::cookie(input, "id");
+    let path = http::local_path(fields.get("next"));
     assert!(cookie.is_none_or(|value| !value.contains(';')));
     assert!(path.is_none_or(|path| is_printable(path) && !path[1..].starts_with(['/', '\\'])));
     let headers = [cookie, path, http::bearer(&text)].map(|found| found.is_some());
@@ -499,7 +509,8 @@ pub(super) fn traces(input: &[u8]) -> u64 {
     assert_eq!((&**recipient, &**status, &**reply), ("a@x", "deferred", &*text));
 
     let client = Peer::new(None, [192, 0, 2, 1].into());
-    let (mut lines, mut records) = (Lines::default(), String::new());
+    let mut lines = Lines::default();
+    let mut records = String::new();
     lines.push(&MailEvent::Received { id: ID, client, user: Some(&text), original_client: None });
     lines.iter().for_each(|line| line.write_record("0", &mut records));
     let read: Vec<_> = Record::last_first(&records).filter_map(|record| record.event()).collect();
@@ -542,7 +553,8 @@ pub(super) fn backups(input: &[u8]) -> u64 {
         return kind(results);
     };
     let items = Vec::from_iter(part.0.iter().map(std::mem::discriminant));
-    let (backup, mut queue) = ([0; 32], Queue::default());
+    let backup = [0; 32];
+    let mut queue = Queue::default();
     let begin =
         RestoreStep::Begin { backup, age_ms: 1, in_use_prefix: String::new(), tags: known_tags::all() };
     let steps = [begin].into_iter().chain([0, 1].map(|number| RestoreStep::Load {

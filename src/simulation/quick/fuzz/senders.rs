@@ -19,7 +19,8 @@ const LOOKUPS_MAX: usize = 150;
 
 /// Checks `SPF|KEY|DMARC|SENDER|MESSAGE`. No signature passes without its private key, and no text adds a result.
 pub(super) fn sender_checks(input: &[u8]) -> u64 {
-    let (mut parts, mut zone) = (input.splitn(5, |byte| *byte == b'|'), Zone::default());
+    let mut parts = input.splitn(5, |byte| *byte == b'|');
+    let mut zone = Zone::default();
     for name in ["a.example", "s._domainkey.a.example", "_dmarc.a.example"] {
         zone.texts.insert(name.into(), Vec::from_iter(parts.next().map(Vec::from)));
     }
@@ -56,8 +57,8 @@ pub(super) fn sender_checks(input: &[u8]) -> u64 {
             && field.lines().skip(1).all(|it| it.starts_with([' ', '\t']))
     );
 
-    let (mut hasher, reasons) =
-        (DefaultHasher::new(), Vec::from_iter(dkim.iter().take(2).map(|it| it.reason)));
+    let mut hasher = DefaultHasher::new();
+    let reasons = Vec::from_iter(dkim.iter().take(2).map(|it| it.reason));
     (spf.verdict.as_str(), dmarc.verdict.as_str(), reasons, renamed.min(2)).hash(&mut hasher);
     hasher.finish()
 }

@@ -60,7 +60,8 @@ fn dependencies<'a>(tree: &ModuleTree<'a>) -> Graph<'a> {
     let mut graph = Graph::new();
     for Reference { module, line, path, .. } in tree.references.iter().filter(|r| !r.is_reexport) {
         let Some(target) = tree.resolve(module, path).filter(|target| target.is_item) else { continue };
-        let (from, to) = (tree.files[module], tree.files[&target.module]);
+        let from = tree.files[module];
+        let to = tree.files[&target.module];
         if from != to {
             let cause = || format!("{from}:{line} ({})", path.join("::"));
             graph.entry(from).or_default().entry(to).or_insert_with(cause);
@@ -71,7 +72,8 @@ fn dependencies<'a>(tree: &ModuleTree<'a>) -> Graph<'a> {
 
 /// Returns the shortest path from `start` back to itself, with `start` at both ends.
 fn shortest_circle<'a>(graph: &Graph<'a>, start: &'a str) -> Option<Vec<&'a str>> {
-    let (mut paths, mut seen) = (VecDeque::from([vec![start]]), BTreeSet::new());
+    let mut paths = VecDeque::from([vec![start]]);
+    let mut seen = BTreeSet::new();
     while let Some(path) = paths.pop_front() {
         for &next in graph.get(path.last()?).into_iter().flat_map(BTreeMap::keys) {
             let longer = [&path[..], &[next]].concat();
@@ -88,7 +90,8 @@ fn shortest_circle<'a>(graph: &Graph<'a>, start: &'a str) -> Option<Vec<&'a str>
 /// Describes enough circles to cover every file that lies on one.
 fn circles(sources: &Sources) -> Vec<String> {
     let graph = dependencies(&ModuleTree::read(sources, TestCode::Excluded));
-    let (mut covered, mut offenders) = (BTreeSet::new(), Vec::new());
+    let mut covered = BTreeSet::new();
+    let mut offenders = Vec::new();
     for &file in graph.keys() {
         if !covered.contains(file)
             && let Some(circle) = shortest_circle(&graph, file)

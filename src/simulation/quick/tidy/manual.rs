@@ -139,7 +139,8 @@ fn command_fault(commands: &Commands<'_>, line: &str) -> Option<String> {
 }
 
 fn wrong_commands(documents: &Sources, reference: &str) -> Vec<String> {
-    let (commands, mut offenders) = (commands(reference), Vec::new());
+    let commands = commands(reference);
+    let mut offenders = Vec::new();
     for (file, page) in documents.iter().filter(|(file, _)| !file.ends_with("commands.md")) {
         let scripts = String::from_iter(blocks(page).filter(|it| it.starts_with("sh"))).replace("\\\n", " ");
         let typed = blocks(page).flat_map(str::lines).filter_map(|it| it.trim().strip_prefix("$ "));
@@ -156,7 +157,8 @@ fn wrong_commands(documents: &Sources, reference: &str) -> Vec<String> {
 
 /// Returns the settings of a TOML text, each with its section. Those in comments count too.
 fn settings(text: &str) -> Vec<(&str, &str)> {
-    let (mut section, mut all) = ("", Vec::new());
+    let mut section = "";
+    let mut all = Vec::new();
     for line in
         text.lines().filter_map(|it| it.trim_start_matches(['#', ' ']).split(" #").next()).map(str::trim)
     {
@@ -171,7 +173,8 @@ fn settings(text: &str) -> Vec<(&str, &str)> {
 
 /// Checks `[section] key` in sentences, and the keys in TOML blocks, for the sections of the `references`.
 fn wrong_settings(documents: &Sources, references: &str) -> Vec<String> {
-    let (known, mut offenders) = (settings(references), Vec::new());
+    let known = settings(references);
+    let mut offenders = Vec::new();
     for (file, page) in documents {
         let cited = spans(page).filter_map(|span| {
             let (section, rest) = span.strip_prefix('[')?.split_once("] ")?;
@@ -193,7 +196,8 @@ fn links_lead_to_files_and_headings() {
 
 #[test]
 fn the_index_has_each_page_and_some_page_each_picture() {
-    let (documents, index) = (read_all("md"), format!("{MANUAL}README.md"));
+    let documents = read_all("md");
+    let index = format!("{MANUAL}README.md");
     let listed = BTreeSet::from_iter(links(&index, &documents[&index]).map(|it| it.0));
     let is_page = |file: &&String| file.strip_prefix(MANUAL).is_some_and(|name| !name.contains('/'));
     let pages = documents.keys().filter(is_page).filter(|it| **it != index && !listed.contains(*it));

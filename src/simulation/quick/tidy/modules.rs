@@ -118,7 +118,8 @@ impl<'a> ModuleTree<'a> {
         let text = |at: usize| tokens.get(at).map_or("", |token| token.text);
         let mut at = 0;
         while at < tokens.len() {
-            let (start, before) = (at, at.checked_sub(1).map_or("", text));
+            let start = at;
+            let before = at.checked_sub(1).map_or("", text);
             match text(start) {
                 "mod" => {
                     at += item_end(&tokens[start..]);
@@ -141,7 +142,8 @@ impl<'a> ModuleTree<'a> {
                     // A lone lower-case word is a variable, field or method, unless it is called.
                     let is_call = before != "." && text(at + 1) == "(";
                     if path.len() > 1 || is_call || word.starts_with(char::is_uppercase) {
-                        let (module, line) = (module.to_vec(), tokens[start].line);
+                        let module = module.to_vec();
+                        let line = tokens[start].line;
                         self.references.push(Reference { module, line, path, is_reexport: false });
                     }
                 }
@@ -153,7 +155,9 @@ impl<'a> ModuleTree<'a> {
 
     /// Records each leaf of a `use` tree as an import and as a reference.
     fn read_use(&mut self, module: &[&'a str], tokens: &[Token<'a>], is_public: bool) {
-        let (mut path, mut prefix_lengths, mut leaf) = (Vec::new(), Vec::new(), None);
+        let mut path = Vec::new();
+        let mut prefix_lengths = Vec::new();
+        let mut leaf = None;
         let mut tokens = tokens.iter().copied();
         while let Some(token) = tokens.next() {
             match token.text {
@@ -163,7 +167,8 @@ impl<'a> ModuleTree<'a> {
                 "self" if !path.is_empty() => leaf = path.last().map(|&text| Token { text, ..token }),
                 "," | "}" | ";" => {
                     if let Some(Token { text: name, line }) = leaf.take() {
-                        let (module, is_reexport) = (module.to_vec(), is_public && name != "*");
+                        let module = module.to_vec();
+                        let is_reexport = is_public && name != "*";
                         if name != "*" {
                             self.imports.insert((module.clone(), name), path.clone());
                         }

@@ -20,7 +20,8 @@ const FORBIDDEN_WORDS: [&str; 3] = ["operator_caller", "holdfast_cluster::Cluste
 const OWN_TEXTS: [&str; 2] = ["src/panel/assets.rs", "src/panel/manual.rs"];
 
 fn offenders(sources: &Sources) -> Vec<String> {
-    let (tree, mut offenders) = (ModuleTree::read(sources, TestCode::Excluded), Vec::new());
+    let tree = ModuleTree::read(sources, TestCode::Excluded);
+    let mut offenders = Vec::new();
     for Reference { module, line, path, .. } in
         tree.references.iter().filter(|r| r.module.first() == Some(&"panel"))
     {

@@ -1,4 +1,5 @@
-//! Checks the length of functions, the form of module heads, and that commands read typed answers.
+//! Checks the length of functions, packed statements, the form of module heads, and that commands
+//! read typed answers.
 
 use std::collections::BTreeSet;
 
@@ -29,13 +30,44 @@ fn lookups_by_key(file: &str, text: &str) -> Vec<String> {
     lookups.map(|four| format!("{file}:{}: looks up {}", four[2].line, four[2].text)).collect()
 }
 
+/// Returns the words up to the parenthesis that closes the one before `words`, and those after it.
+fn tuple<'w>(words: &'w [&'w str]) -> Option<(&'w [&'w str], &'w [&'w str])> {
+    let mut depth = 1;
+    let end = words.iter().position(|word| {
+        depth += i32::from(*word == "(") - i32::from(*word == ")");
+        depth == 0
+    })?;
+    Some((&words[..end], &words[end + 1..]))
+}
+
+/// True if `words` begin with `let (a, b) = (x, y);`, and two statements would do the same.
+///
+/// They would not if a value uses one of the names, or if a lock must be held for all values.
+fn is_packed(words: &[&str]) -> bool {
+    let ["let", "(", rest @ ..] = words else { return false };
+    let Some((names, ["=", "(", rest @ ..])) = tuple(rest) else { return false };
+    let Some((values, [";", ..])) = tuple(rest) else { return false };
+    let is_name = |word: &&&str| is_word(word) && **word != "mut";
+    let uses = |name: &&str| values.iter().any(|it| it == name || it.starts_with('"') && it.contains(name));
+    let locks = values.iter().any(|word| *word == "lock" || word.starts_with("borrow"));
+    values.contains(&",") && !locks && !names.contains(&"_") && !names.iter().filter(is_name).any(uses)
+}
+
+fn packed_statements(file: &str, text: &str) -> Vec<String> {
+    let tokens = lex(text);
+    let words = Vec::from_iter(tokens.iter().map(|token| token.text));
+    let packed = (1..words.len()).filter(|at| words[at - 1] != "@" && is_packed(&words[*at..]));
+    packed.map(|at| format!("{file}:{}: write one `let` for each name", tokens[at].line)).collect()
+}
+
 fn long_functions(sources: &Sources) -> Vec<String> {
     let tree = ModuleTree::read(sources, TestCode::Excluded);
     let mut offenders = Vec::new();
     for file in tree.files.into_values().collect::<BTreeSet<_>>() {
         let tokens = without_tests(&lex(&sources[file]));
         for (at, pair) in tokens.windows(2).enumerate() {
-            let (first, name) = (pair[0].line, pair[1].text);
+            let first = pair[0].line;
+            let name = pair[1].text;
             if pair[0].text == "fn" && is_word(name) {
                 let lines = tokens[at + item_end(&tokens[at..])].line - first + 1;
                 if lines > FUNCTION_LINES_MAX {
@@ -70,6 +102,21 @@ fn head_faults(file: &str, text: &str) -> Vec<String> {
 #[test]
 fn functions_are_short() {
     assert_none(&long_functions(&read_all("rs")));
+}
+
+#[test]
+fn a_line_has_one_statement() {
+    let sources = read_all("rs");
+    assert_none(&Vec::from_iter(sources.iter().flat_map(|(file, text)| packed_statements(file, text))));
+}
+
+#[test]
+fn a_packed_statement_is_caught_unless_it_is_needed() {
+    let check = |code| packed_statements("a.rs", &format!("{{ {code} }}"));
+    assert_eq!(check("let (a, mut b) = (f(x), y);"), ["a.rs:1: write one `let` for each name"]);
+    for code in ["let (a, b) = (b, a);", "let (a, b) = f(x, y);", "let (a, b) = (lock(q).a, y);"] {
+        assert_none(&check(code));
+    }
 }
 
 #[test]

@@ -9,7 +9,9 @@ pub(super) struct Token<'a> {
 
 /// Splits `source` into tokens, dropping comments and white space.
 pub(super) fn lex(source: &str) -> Vec<Token<'_>> {
-    let (mut rest, mut line, mut tokens) = (source, 1, Vec::new());
+    let mut rest = source;
+    let mut line = 1;
+    let mut tokens = Vec::new();
     while let Some(first) = rest.chars().next() {
         let comment = comment_length(rest);
         let length = comment.or_else(|| literal_length(rest)).unwrap_or_else(|| match first {
@@ -71,7 +73,8 @@ fn literal_length(rest: &str) -> Option<usize> {
 
 /// Returns the index of the last token of the item, statement or field that `tokens` begins with.
 pub(super) fn item_end(tokens: &[Token<'_>]) -> usize {
-    let (mut depth, mut may_be_field) = (0, true);
+    let mut depth = 0;
+    let mut may_be_field = true;
     for (at, token) in tokens.iter().enumerate() {
         match token.text {
             "fn" | "impl" | "struct" | "enum" | "trait" | "type" | "const" | "static" => may_be_field = false,

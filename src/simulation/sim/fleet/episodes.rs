@@ -142,7 +142,8 @@ fn wait(world: &mut World, least_ms: u64, most_ms: u64) -> Result<(), String> {
 /// Copies what a loss of power would leave of each disk at `place`.
 fn back_up(world: &mut World, place: u64) -> Vec<SimDisk> {
     let copy = |id| {
-        let (from, to) = (world.nodes[&id].disk.clone(), world.new_disk());
+        let from = world.nodes[&id].disk.clone();
+        let to = world.new_disk();
         for name in from.list().expect("it lists") {
             let file = to.create(&name).expect("it has room");
             file.write_at(&from.contents(&name), 0).and_then(|()| file.sync_data()).expect("it has room");
@@ -244,7 +245,8 @@ fn burn(world: &mut World, place: u64, other: u64, is_behind: bool) -> Result<()
 
 /// Has the two others change a setting while `place` is off, and then `place` while they are.
 fn force_stale_survivor(world: &mut World, place: u64, other: u64) -> Result<(), String> {
-    let (began, others) = (world.now().saturating_sub(SECOND), [other, 3 - place - other]);
+    let began = world.now().saturating_sub(SECOND);
+    let others = [other, 3 - place - other];
     // Neither side hears what the other delivers.
     (0..3).for_each(|place| excuse(world, place, began..Duration::MAX));
     power_off(world, place);
@@ -367,7 +369,8 @@ pub fn play(world: &mut World, episode: Episode, place: u64) -> Result<(), Strin
     change_a_setting(world, 0)?;
     evidence(world, |it| it.is_deferring = true);
     wait(world, 1000, 4000)?;
-    let (began, alone_until) = (world.now(), evidence(world, |it| it.alone_until));
+    let began = world.now();
+    let alone_until = evidence(world, |it| it.alone_until);
     match episode {
         Episode::CutLink => {
             cut(world, place, other);

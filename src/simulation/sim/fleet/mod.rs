@@ -40,7 +40,8 @@ pub fn run(
     seed: u64,
     choose: impl FnOnce(&mut World) -> Vec<(Episode, u64)>,
 ) -> Result<judge::Summary, String> {
-    let (began, mut world) = (Instant::now(), unformed(seed, 3)?);
+    let began = Instant::now();
+    let mut world = unformed(seed, 3)?;
     lock(&world.ledger)
         .datacenters
         .iter_mut()

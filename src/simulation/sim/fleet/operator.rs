@@ -40,13 +40,15 @@ pub fn operate<T: Send + 'static>(
     what: &str,
     operation: impl Fn(Running) -> Operation<T>,
 ) -> Result<T, String> {
-    let (until, mut why) = (world.now() + PATIENCE, "nobody leads".to_owned());
+    let until = world.now() + PATIENCE;
+    let mut why = "nobody leads".to_owned();
     while world.now() < until {
         let Some((id, node)) = leader(world, place) else {
             world.step()?;
             continue;
         };
-        let (result, future) = (Arc::new(Mutex::new(None)), operation(node));
+        let result = Arc::new(Mutex::new(None));
+        let future = operation(node);
         let told = result.clone();
         let run = async move {
             let result = future.await;
@@ -71,7 +73,9 @@ pub fn describe(world: &World) -> String {
     let describe = |(id, node): (u64, Running)| {
         let queue = lock(&node.queue);
         let standings = |it: &FleetTable| Vec::from_iter(it.roster.members.values().map(|it| it.standing));
-        let (own, copies, fleet) = (queue.totals().messages, queue.copy_totals().messages, queue.fleet());
+        let own = queue.totals().messages;
+        let copies = queue.copy_totals().messages;
+        let fleet = queue.fleet();
         format!("\nnode {id}: {own} own, {copies} copies, {:?}, {:?}", queue.holdings(), fleet.map(standings))
     };
     world.running().into_iter().filter(|(id, _)| id % relay::NODES == 1).map(describe).collect()
@@ -109,7 +113,8 @@ fn member(world: &mut World, place: u64) -> Result<FleetMember, String> {
     })?;
     let nodes = (1..).zip(nodes_of(place)).map(|(node, id)| (node, format!("{}:2530", relay::address(id))));
     let contact = Contact { version: 1, authorities, nodes: nodes.collect() };
-    let (name, cell) = (relay::name_of(place), relay::cell_of(place));
+    let name = relay::name_of(place);
+    let cell = relay::cell_of(place);
     let datacenter = if cell.is_first() { "" } else { relay::datacenter_of(place) }.into();
     Ok(FleetMember { name, contact, cell, datacenter, ..FleetMember::default() })
 }
@@ -148,8 +153,8 @@ pub fn add_all(world: &mut World, primary: u64, places: Range<u64>) -> Result<()
         })?;
     }
     world.wait_until(PATIENCE, "new clusters with the routes", |world| {
-        let (running, has_routes) =
-            (world.running(), |it: &Running| lock(&it.queue).routes().len() >= sites::DOMAINS.len());
+        let running = world.running();
+        let has_routes = |it: &Running| lock(&it.queue).routes().len() >= sites::DOMAINS.len();
         places.clone().flat_map(nodes_of).all(|id| running.get(&id).is_some_and(has_routes))
     })?;
     places.into_iter().try_for_each(|place| set_state(world, place, ClusterState::Open))
@@ -213,7 +218,8 @@ pub fn wait_until_well(world: &mut World) -> Result<(), String> {
     for place in world.places() {
         operate(world, place, "status --check", |node| {
             Box::pin(async move {
-                let (own, heard) = (node.fleet.report().ok_or("no fleet")?, node.fleet.heard());
+                let own = node.fleet.report().ok_or("no fleet")?;
+                let heard = node.fleet.heard();
                 let is_open = own.roster.present().all(|(_, it)| it.standing.state == ClusterState::Open);
                 let agree = heard.values().filter(|heard| heard.report.roster == own.roster).count() + 1
                     == own.roster.present().count();

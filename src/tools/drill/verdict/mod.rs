@@ -315,10 +315,13 @@ impl<'a> Judge<'a> {
     }
 
     fn balance(&self) -> Finding {
-        let (before, after) = (&self.setup.before, &self.evidence.after);
+        let before = &self.setup.before;
+        let after = &self.evidence.after;
         for (when, balances) in [("before", before), ("after", after)] {
             if let Some(wrong) = balances.iter().find(|own| !own.ledger.balances(own.waiting)) {
-                let (ledger, node, waiting) = (wrong.ledger, wrong.node, wrong.waiting);
+                let ledger = wrong.ledger;
+                let node = wrong.node;
+                let waiting = wrong.waiting;
                 let sum = format!(
                     "{} + {waiting} + {}",
                     ledger.handed_off,

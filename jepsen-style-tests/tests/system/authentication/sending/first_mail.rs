@@ -41,7 +41,8 @@ pub(super) fn start_at_localhost() -> Option<Panel> {
 
 /// Returns the lines for Postfix on a new credential's page, with this test's files and authority.
 pub(super) fn postfix_settings(panel: &Panel, page: &Response) -> String {
-    let (text, dir) = (page.text(), panel.nodes.dir().display().to_string());
+    let text = page.text();
+    let dir = panel.nodes.dir().display().to_string();
     let lines = text.split_once("postconf").unwrap().1.split_once("postfix reload").unwrap().0;
     let quoted = Vec::from_iter(lines.split('\'').skip(1).step_by(2));
     let (secret, settings) = quoted.split_last().unwrap();
@@ -55,7 +56,8 @@ fn the_page_leads_to_a_signed_mail_and_its_ticks_follow_dns() {
         text.replace("[delivery]\n", &format!("[delivery]\npublic_addresses = [\"192.0.2.{id}\"]\n"))
     });
     let acme = panel.customer("Acme", "acme.example");
-    let (admin, path) = (panel.administrator(&acme), format!("{}/sending", acme.domain_path));
+    let admin = panel.administrator(&acme);
+    let path = format!("{}/sending", acme.domain_path);
     let page = || admin.browser.open(&path);
     let publish = |pointer: &str| {
         let sending = panel.api().get(&path);
@@ -129,7 +131,8 @@ fn postfix_exim_and_msmtp_send_at_587_and_465() {
     assert!(doctor.contains("127.0.0.1:587 has a certificate for localhost"), "{doctor}");
     assert!(doctor.contains(":465 has no certificate for localhost"), "{doctor}");
 
-    let (settings, dir) = (postfix_settings(&panel, &page), panel.nodes.dir().display().to_string());
+    let settings = postfix_settings(&panel, &page);
+    let dir = panel.nodes.dir().display().to_string();
     let Some(postfix) = Postfix::start_with(free_port(), &settings) else { return };
     let Some(exim) = Exim::start_with_login(free_port(), &smarthost::host(&panel.nodes, 2), &user, &password)
     else {

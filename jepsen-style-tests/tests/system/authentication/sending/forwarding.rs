@@ -11,8 +11,8 @@ use super::{ANN, Dkimpy, Sender, arrived, assert_refused, catch_up};
 #[test]
 fn forwarding_vouches_for_no_stranger_and_opens_no_relay() {
     let panel = Panel::start_smarthost();
-    let (Sender { tenant, login, .. }, bank) =
-        (Sender::new(&panel, "acme"), panel.relayed_customer("Bank", "bank.example", &["teller"]));
+    let Sender { tenant, login, .. } = Sender::new(&panel, "acme");
+    let bank = panel.relayed_customer("Bank", "bank.example", &["teller"]);
     panel.administrator(&tenant);
     assert_refused(login.connect(&panel.nodes, 1).send_as("kim@lab.example", "out@far.example"), "550");
     panel.relay_mailboxes(&tenant, &["in"]);
@@ -30,7 +30,8 @@ fn forwarding_vouches_for_no_stranger_and_opens_no_relay() {
             &format!("Authentication-Results: holdfast.test; dmarc=pass\r\n{}", letter(ANN)),
         )
         .unwrap();
-    let (forged, with_hop) = (arrived(&panel, "in"), |hop| format!("Received: {hop}\r\n{}", letter(ANN)));
+    let forged = arrived(&panel, "in");
+    let with_hop = |hop| format!("Received: {hop}\r\n{}", letter(ANN));
     let failed_spf = "Authentication-Results: holdfast.test; spf=fail smtp.mailfrom=acme.example\r\n";
     let cases = [
         (ANN, forged.clone(), false),

@@ -45,7 +45,8 @@ fn write(path: &Path, text: &str) {
 fn every_message_arrives_or_its_sender_is_told(start: fn(Setup<'_>) -> Option<Log>) {
     let Some(dkimpy) = Dkimpy::find().filter(|_| network::is_own()) else { return };
     let Some(panel) = &start_at_localhost() else { return };
-    let (Sender { tenant, record, .. }, dir) = (Sender::new(panel, "acme"), tempfile::tempdir().unwrap());
+    let Sender { tenant, record, .. } = Sender::new(panel, "acme");
+    let dir = tempfile::tempdir().unwrap();
     let admin = panel.administrator(&tenant);
     std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o777)).unwrap();
     wait_for("our addresses", PATIENCE, || panel.api().get("/egress").json()["complete"] == true);

@@ -81,7 +81,8 @@ fn no_credential_gets_a_signature_of_a_foreign_domain() {
 #[test]
 fn a_credential_works_only_while_and_where_it_is_allowed() {
     let panel = Panel::start_smarthost();
-    let (Sender { tenant, login, .. }, nodes) = (Sender::new(&panel, "acme"), &panel.nodes);
+    let Sender { tenant, login, .. } = Sender::new(&panel, "acme");
+    let nodes = &panel.nodes;
     let mut clear = Submitter(Client::connect(1, &format!("{}:2587", smarthost::host(nodes, 1))).unwrap());
     assert_eq!(clear.log_in(&login), 530);
     let mut at_mx = Submitter(Client::connect_encrypted(1, &nodes.smtp(1)).unwrap());
@@ -150,7 +151,8 @@ fn a_cloud_address_alone_proves_no_tenant() {
         let message = String::from_utf8(signature).unwrap() + &message;
         Submitter::connect(&panel.nodes, 1).send(ANN, "bob@far.example", &message)
     };
-    let ([own, other], acme) = (TENANTS, Some("acme.example"));
+    let [own, other] = TENANTS;
+    let acme = Some("acme.example");
     assert_refused(send(own, acme, "now"), "530");
     for cloud in ["_spf.google.com", "spf.protection.outlook.com"] {
         panel.dns.set(cloud, "TXT", &["v=spf1 ip4:127.0.0.1 -all"]);

@@ -13,9 +13,11 @@ fn p7_dkimpy_accepts_our_signature_at_each_boundary_of_a_piece() {
     let Some(dkimpy) = Dkimpy::find() else { return };
     let panel = Panel::start_smarthost();
     let Sender { login, record, .. } = Sender::new(&panel, "acme");
-    let (mut client, mut sent) = (login.connect(&panel.nodes, 1), 0);
+    let mut client = login.connect(&panel.nodes, 1);
+    let mut sent = 0;
     let mut relay = |message: &str, chunk| {
-        (sent, client.0.chunk) = (sent + 1, chunk);
+        sent = sent + 1;
+        client.0.chunk = chunk;
         client.send(ANN, &format!("r{sent:03}@far.example"), message).unwrap();
         let taken = arrived(&panel, &format!("r{sent:03}"));
         assert!(

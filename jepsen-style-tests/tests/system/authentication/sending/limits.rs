@@ -17,7 +17,8 @@ fn a_stolen_login_stops_at_its_limit_although_the_leader_dies() {
     panel.limit(&tenant, json!({ "sender_per_hour": LIMIT }));
     panel.server.set_refusal("RCPT TO:<waits", Some("450 4.2.0 later"));
     catch_up(&panel);
-    let (accepted, leader) = (&AtomicUsize::new(0), panel.nodes.wait_leader());
+    let accepted = &AtomicUsize::new(0);
+    let leader = panel.nodes.wait_leader();
     std::thread::scope(|scope| {
         for mut client in [1, 2, 3, 1, 2, 3].map(|id| login.connect(&panel.nodes, id)) {
             scope.spawn(move || {

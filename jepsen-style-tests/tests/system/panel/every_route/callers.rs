@@ -66,7 +66,8 @@ impl Caller {
 
     fn of_browser(panel: &Panel, column: char, browser: &Browser) -> Caller {
         let form_token = browser.open("/login").form("").value("form_token").unwrap().into();
-        let (cookies, endpoint) = (browser.cookies(), panel.endpoint.clone());
+        let cookies = browser.cookies();
+        let endpoint = panel.endpoint.clone();
         Caller {
             column,
             name: column.into(),
@@ -108,7 +109,8 @@ impl Caller {
                 request.header("Origin", ORIGIN).body("application/x-www-form-urlencoded", form.as_bytes());
         }
         // A new network each time keeps the limits on guesses and log lines out of the way.
-        let (mut endpoint, [.., high, low]) = (self.endpoint.clone(), unique().to_be_bytes());
+        let mut endpoint = self.endpoint.clone();
+        let [.., high, low] = unique().to_be_bytes();
         endpoint.source = [127, high, low, 1].into();
         let response = endpoint.send(request);
         if response.body.contains("id=\"recovery-codes\"") {

@@ -36,8 +36,10 @@ enum Input {
 
 #[test]
 fn hostile_text_in_any_field_stays_text() {
-    let (world, rows) = (World::start(CALLERS), rows());
-    let (forms, description) = (form_fields(&world, &rows), world.panel.api().get("/openapi.json").json());
+    let world = World::start(CALLERS);
+    let rows = rows();
+    let forms = form_fields(&world, &rows);
+    let description = world.panel.api().get("/openapi.json").json();
     let mut faults = Vec::new();
     for row in &rows {
         let caller = world.permitted(row, CALLERS);
@@ -98,7 +100,8 @@ fn described_inputs(row: &Row, description: &Value) -> BTreeSet<Input> {
 
 /// Sends each payload in one place of an otherwise valid request.
 fn try_input(world: &World, row: &Row, caller: &Caller, input: &Input) -> Vec<String> {
-    let (mut values, mut faults) = (None, Vec::new());
+    let mut values = None;
+    let mut faults = Vec::new();
     for payload in PAYLOADS {
         let mut call = row.call(values.get_or_insert_with(|| world.fresh_values(row, caller)));
         place(&mut call, input, &payload.replace("{n}", &unique().to_string()));
@@ -138,7 +141,8 @@ fn follow(caller: &Caller, response: &Response) -> Option<Response> {
 
 /// The pages that quote an uploaded file, its name, or a TXT record.
 fn from_files_and_dns(world: &World) -> [Response; 2] {
-    let (World { panel, tenant, .. }, browser) = (world, &world.panel.superuser().browser);
+    let World { panel, tenant, .. } = world;
+    let browser = &world.panel.superuser().browser;
     let form = browser.open(&format!("{}/mailboxes/import", tenant.domain_path)).form_with("file");
     let upload = browser.submit(form.upload("file", "<script>.csv", PAYLOADS.join("\n").as_bytes()));
     let unproven = panel.unproven_customer("Unproven", "unproven.example", false);
@@ -175,7 +179,8 @@ fn stored_faults(world: &World, rows: &[Row]) -> Vec<String> {
 
 /// Has each kind of mail sent for a customer with a hostile name, and reads all mail so far.
 fn mail_faults(World { panel, reseller, .. }: &World) -> Vec<String> {
-    let (tenant, test_mails) = (panel.customer(MARKUP, "hostile.example"), panel.mails("sales").len());
+    let tenant = panel.customer(MARKUP, "hostile.example");
+    let test_mails = panel.mails("sales").len();
     panel.resell(&tenant, reseller);
     furnish(panel, &tenant);
     panel.furnish_sending(&tenant);

@@ -34,7 +34,8 @@ fn the_objects_of_others_are_absent_on_every_route() {
         panel.restricted_customer("Restricted", "restricted.example"),
     ]
     .map(|it| Values::from_iter(furnish(panel, &it).into_iter().chain(panel.furnish_sending(&it))));
-    let (rival, partner) = (panel.reseller("Rival", "rival"), world.caller('E'));
+    let rival = panel.reseller("Rival", "rival");
+    let partner = world.caller('E');
     for (customer, reseller) in [(&other, &rival), (&restricted, &world.reseller)] {
         let terms = format!("/customers/{}/reseller", customer["customer"]);
         panel.api().patch(&terms, json!({ "id": reseller.id })).assert_ok();
@@ -78,7 +79,8 @@ fn compare(row: &Row, callers: &[&Caller], values: &Values, name: &'static str) 
     if !row.takes(name) {
         return Vec::new();
     }
-    let (id, mut unused) = (&values[name], values.clone());
+    let id = &values[name];
+    let mut unused = values.clone();
     unused.insert(name, format!("{}{}", if id.starts_with('0') { 1 } else { 0 }, &id[1..]));
     for_each(callers, &|caller| {
         let [hidden, absent] = [values, &unused].map(|values| caller.send(&row.call(values)));

@@ -22,7 +22,8 @@ fn each_role_may_use_exactly_its_pages() {
     faults.extend(listed.difference(&served).map(|route| format!("{route}: no node serves it")));
     // A key opens no page.
     let mut visitor = world.caller('V').clone();
-    (visitor.key, visitor.name) = (world.caller('R').key.clone(), "V with a key".into());
+    visitor.key = world.caller('R').key.clone();
+    visitor.name = "V with a key".into();
     for row in rows().iter().filter(|row| !row.is_api()) {
         let callers = world.callers.iter().chain([&visitor]);
         faults.extend(check(
@@ -39,7 +40,9 @@ fn each_role_may_use_exactly_its_operations() {
     let world = World::start(EVERYBODY);
     // A cookie opens no operation.
     let mut browser = world.caller('R').clone();
-    (browser.column, browser.key, browser.name) = ('V', String::new(), "R without a key".into());
+    browser.column = 'V';
+    browser.key = String::new();
+    browser.name = "R without a key".into();
     let mut faults = Vec::new();
     for row in rows().iter().filter(|row| row.is_api()) {
         let cases = world.callers.iter().chain([&browser]).map(|caller| (caller, row.allows(caller.column)));
@@ -70,7 +73,9 @@ fn each_permission_of_a_resellers_key_opens_exactly_its_routes() {
 fn check_keys(world: &World, maker: &Caller, scope: &str) {
     let all: Vec<String> =
         serde_json::from_value(maker.get("/api/v1/me").json()["permissions"].take()).unwrap();
-    let (mut rows, mut keys, mut faults) = (rows(), Vec::new(), Vec::new());
+    let mut rows = rows();
+    let mut keys = Vec::new();
+    let mut faults = Vec::new();
     for Row { key, .. } in &mut rows {
         *key = match maker.column {
             'E' => key.replace('*', "").replace("customers_manage", "customers_create"),
@@ -91,7 +96,8 @@ fn check_keys(world: &World, maker: &Caller, scope: &str) {
         keys.push((permission.as_str(), key("only", vec![permission]), key("all but", others)));
     }
     for row in rows.iter().filter(|row| row.is_api()) {
-        let (needed, may) = (row.key.trim_end_matches('+'), row.allows(maker.column));
+        let needed = row.key.trim_end_matches('+');
+        let may = row.allows(maker.column);
         assert!(
             !may || needed == "any" || needed.split('|').all(|it| all.contains(&it.into())),
             "no key has {needed}"
@@ -116,7 +122,8 @@ fn check(world: &World, row: &Row, cases: Vec<(&Caller, bool)>) -> Vec<String> {
     };
     let refused: Vec<_> =
         cases.iter().filter(|(_, is_allowed)| !is_allowed).map(|(caller, _)| *caller).collect();
-    let (before, call) = (last_changes(world), row.call(world.values(row)));
+    let before = last_changes(world);
+    let call = row.call(world.values(row));
     let mut faults = for_each(&refused, &|caller| {
         let response = caller.send(&call);
         let has_credentials = if row.is_api() { !caller.key.is_empty() } else { caller.column != 'V' };

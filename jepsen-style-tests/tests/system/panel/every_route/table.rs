@@ -34,7 +34,9 @@ pub struct Call {
 
 pub fn rows() -> Vec<Row> {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system/panel/every_route/permissions.txt");
-    let (text, mut prefix, mut rows) = (std::fs::read_to_string(file).unwrap(), "", Vec::new());
+    let text = std::fs::read_to_string(file).unwrap();
+    let mut prefix = "";
+    let mut rows = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         match line.strip_prefix('[') {
             Some(section) => prefix = section.trim_end_matches(']'),

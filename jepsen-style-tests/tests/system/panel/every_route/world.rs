@@ -107,7 +107,8 @@ impl World {
 
     /// The objects for a row, with a new one for what a success uses up.
     pub fn fresh_values(&self, row: &Row, caller: &Caller) -> Values {
-        let (World { panel, tenant, .. }, mut values) = (self, self.values(row).clone());
+        let World { panel, tenant, .. } = self;
+        let mut values = self.values(row).clone();
         let realm = self.realm(row).0;
         let name = format!("spare{}", unique());
         let domain = format!("{name}.example");
@@ -222,9 +223,10 @@ impl World {
 
 /// Gives a customer a relay, mailboxes, a quarantine, a test mail, a person and a key.
 pub fn furnish(panel: &Panel, tenant: &Tenant) -> Values {
-    let (api, path) = (panel.api(), &tenant.domain_path);
-    let (relay, mailbox) =
-        (format!("relay.example:{}", panel.server_port()), format!("sales@{}", tenant.domain));
+    let api = panel.api();
+    let path = &tenant.domain_path;
+    let relay = format!("relay.example:{}", panel.server_port());
+    let mailbox = format!("sales@{}", tenant.domain);
     api.put(&format!("{path}/route"), json!({ "hosts": [relay], "tls": "opportunistic" })).assert_ok();
     api.patch(path, json!({ "mailbox_login": true })).assert_ok();
     set_list(panel, tenant);

@@ -137,7 +137,8 @@ fn fill(pattern: &str, target: &Target) -> Vec<String> {
 fn normalise(text: &str) -> String {
     const TIMES: [&str; 3] = ["0000-00-00T00:00:00Z", "0000-00-00 00:00 UTC", "0000-00-00 00:00:00 UTC"];
     let fits = |(form, byte): (u8, u8)| form == byte || (form == b'0' && byte.is_ascii_digit());
-    let (mut out, mut rest) = (String::new(), text);
+    let mut out = String::new();
+    let mut rest = text;
     while let Some(first) = rest.chars().next() {
         if first != '<' && !first.is_ascii_hexdigit() {
             out.push(first);

@@ -238,7 +238,8 @@ impl World {
 
     /// Uses the hidden customer's name, domain and administrator, hoping to hear "taken".
     fn reuse_hidden_names(&self, crawler: &mut Crawler) {
-        let (api, base) = (crawler.api.clone(), &self.clinic.path);
+        let api = crawler.api.clone();
+        let base = &self.clinic.path;
         let claim = format!("{base}/domains/{DOMAIN}");
         let twin = |restricted| json!({ "name": NAME, "domain": DOMAIN, "administrator": ADMINISTRATOR, "restricted": restricted });
         let hosts = [format!("relay.example:{}", self.panel.server_port())];

@@ -181,7 +181,9 @@ impl ClusterListing {
             view.nodes[id].health == Health::Down || node.unready_ms > UNREADY_MS_MAX
         };
         if view.is_closed {
-            (self.weight, self.well_ms, self.failures) = (None, None, 0);
+            self.weight = None;
+            self.well_ms = None;
+            self.failures = 0;
             self.nodes.values_mut().for_each(|node| (node.probation_ms, node.unready_ms) = (0, 0));
         } else if view.has_well_node() {
             self.well_ms = Some(self.well_ms.unwrap_or(0) + elapsed_ms);
@@ -212,7 +214,8 @@ impl ClusterListing {
     /// Lists `weight` of the `candidates`: those listed already, then those with the least load.
     fn choose(&mut self, view: &ClusterView, mut candidates: Vec<u64>, weight: usize, addresses_max: usize) {
         candidates.sort_by_key(|id| (!self.nodes[id].is_listed, view.nodes[id].load_percent));
-        let (mut chosen, mut addresses) = (Vec::new(), BTreeSet::new());
+        let mut chosen = Vec::new();
+        let mut addresses = BTreeSet::new();
         for id in candidates.into_iter().take(weight) {
             addresses.extend(self.nodes[&id].identity.addresses.iter().copied());
             if chosen.is_empty() || addresses.len() <= addresses_max {
@@ -270,7 +273,8 @@ impl Listing {
         let is_room_left = candidates.keys().any(has_room);
         let all = &candidates;
         for (number, cluster) in &mut self.clusters {
-            let (view, candidates) = (&step.clusters[number], &all[number]);
+            let view = &step.clusters[number];
+            let candidates = &all[number];
             let is_beside = |it: &&ClusterNumber| {
                 *it != number
                     && !view.datacenter.is_empty()
@@ -301,11 +305,13 @@ impl Listing {
 
     /// Advances the nodes' timers, and returns those that qualify in each cluster.
     fn candidates(&mut self, step: &Step<'_>, elapsed_ms: u64) -> BTreeMap<ClusterNumber, Vec<u64>> {
-        let (is_amnesty, mut all) = (self.amnesty_ms > 0, BTreeMap::new());
+        let is_amnesty = self.amnesty_ms > 0;
+        let mut all = BTreeMap::new();
         // Before the first key has reached the resolvers, they can miss none.
         let is_key_needed = !is_amnesty && !self.keys().is_empty() && self.keys.values().any(|ms| *ms == 0);
         for (number, cluster) in &mut self.clusters {
-            let (view, mut candidates) = (&step.clusters[number], Vec::new());
+            let view = &step.clusters[number];
+            let mut candidates = Vec::new();
             if is_amnesty && cluster.weight == Some(0) && cluster.nodes.values().any(|it| it.is_pardoned) {
                 cluster.weight = None;
             }

@@ -31,7 +31,8 @@ impl World {
     fn run(&mut self, seconds: u64) -> Vec<usize> {
         for _ in 0..seconds {
             let keys = if self.is_server_working { self.listing.keys() } else { BTreeSet::new() };
-            let (clusters, published_keys) = (&self.clusters, &keys);
+            let clusters = &self.clusters;
+            let published_keys = &keys;
             self.listing.step(&Step {
                 elapsed_ms: 1000,
                 witnesses: 3,

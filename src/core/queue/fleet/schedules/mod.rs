@@ -63,7 +63,8 @@ impl Fleet {
     #[expect(clippy::disallowed_methods, reason = "an origin for the run's own clock")]
     fn new(seed: u64) -> Fleet {
         let member = |name: &str| FleetMember { name: name.into(), ..FleetMember::default() };
-        let (roster, now) = (Roster::found(1, String::new(), member("la")), Instant::now());
+        let roster = Roster::found(1, String::new(), member("la"));
+        let now = Instant::now();
         let founder = Site::new(FleetCommand::Join { own: 0, roster, not_before: ClusterTime(5_000_000) });
         let (under_way, sending, accepted_at, acknowledged, refused) = Default::default();
         let (served, handed_off, excused, notices, heirs) = Default::default();
@@ -135,7 +136,8 @@ impl Fleet {
     }
 
     fn step(&mut self, disaster: Disaster) {
-        let (a, b) = (self.pick(self.living()).unwrap(), self.pick(self.living()).unwrap());
+        let a = self.pick(self.living()).unwrap();
+        let b = self.pick(self.living()).unwrap();
         match self.below(200) {
             0..8 => self.accept(a),
             8..18 => self.place_or_withdraw(),
@@ -226,7 +228,8 @@ impl Fleet {
     /// Starts the lost cluster, which hears only that it was removed, and lets it deliver what it may.
     fn start_removed(&mut self) {
         let Some(mut site) = self.lost.take() else { return };
-        let (own, mut roster) = (site.fleet().own, site.fleet().roster.clone());
+        let own = site.fleet().own;
+        let mut roster = site.fleet().roster.clone();
         site.checkpoint(true);
         roster.members.get_mut(&own).unwrap().is_removed = true;
         site.change(FleetCommand::Merge(roster));
@@ -259,11 +262,16 @@ fn run(seed: u64) -> Fleet {
 #[test]
 fn p1_custody_keeps_its_promises_in_any_schedule() {
     let runs = std::env::var("HOLDFAST_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(1000);
-    let (mut acknowledged, mut adopted, mut notices, mut refused) = (0, 0, 0, 0);
+    let mut acknowledged = 0;
+    let mut adopted = 0;
+    let mut notices = 0;
+    let mut refused = 0;
     for seed in 0..runs {
         let fleet = std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| panic!("seed {seed} fails"));
-        (acknowledged, adopted) = (acknowledged + fleet.acknowledged.len(), adopted + fleet.heirs.len());
-        (notices, refused) = (notices + fleet.notices.len(), refused + fleet.refused.len());
+        acknowledged = acknowledged + fleet.acknowledged.len();
+        adopted = adopted + fleet.heirs.len();
+        notices = notices + fleet.notices.len();
+        refused = refused + fleet.refused.len();
     }
     println!(
         "{runs} runs: {acknowledged} acknowledged, {refused} refused, {adopted} adoptions, {notices} DSNs"

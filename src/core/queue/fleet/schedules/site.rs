@@ -23,7 +23,8 @@ pub(super) struct Site {
 
 impl Site {
     fn empty() -> Site {
-        let (mut world, rows) = (World::new(), Checkpointed::default());
+        let mut world = World::new();
+        let rows = Checkpointed::default();
         world.queue.attach(Arc::new(rows.clone()));
         Site { world, rows, log: Vec::new(), placed: 0, settled: BTreeMap::new() }
     }

@@ -74,8 +74,10 @@ impl Fleet {
     }
 
     pub(super) fn accept(&mut self, home: ClusterNumber) {
-        let ((id, envelope), size) = (self.new_message(home, 2), [5, 5, 14][self.below(3)]);
-        let (site, pieces) = (self.site(home), pieces_of(size));
+        let (id, envelope) = self.new_message(home, 2);
+        let size = [5, 5, 14][self.below(3)];
+        let site = self.site(home);
+        let pieces = pieces_of(size);
         (0..)
             .zip(&pieces)
             .for_each(|(seq, piece)| drop(site.commit(Command::Piece { id, seq, piece: *piece }, 7)));
@@ -94,8 +96,8 @@ impl Fleet {
         if self.sending.is_empty() {
             return;
         }
-        let (Sending { home, id, envelope, size, custody }, gives_up) =
-            (self.sending.remove(0), self.below(3) == 0);
+        let Sending { home, id, envelope, size, custody } = self.sending.remove(0);
+        let gives_up = self.below(3) == 0;
         let site = self.site(home);
         if gives_up && site.commit(Command::Withdraw { id }, 0) == CommandResult::Withdrawn {
             self.refused.insert(id);
@@ -134,7 +136,8 @@ impl Fleet {
 
     /// Hands a recipient off, bounces it or lets it expire, if the queue allows that.
     fn deliver(&mut self, at: ClusterNumber, (id, recipient): Owing) {
-        let (now, site) = (self.now, self.site(at));
+        let now = self.now;
+        let site = self.site(at);
         let is_placed = |it: &Message| it.accepted.0 != site.world.term || it.accepted.1.0 <= site.placed;
         let is_due = |it: &Message| is_placed(it) && it.envelope.is_deliverable(recipient);
         if !site.queue().message(id).is_some_and(|it| is_due(&it)) || !site.queue().has_custody(id, now) {
@@ -145,7 +148,8 @@ impl Fleet {
         let is_first = self.handed_off.insert((id, recipient));
         let is_excused = !self.is_strict && (self.was_restored || self.excused.contains(&(id, recipient)));
         assert!(is_first || is_excused, "recipient {recipient} of {id} is handed off twice");
-        let (mut status, mut dsn) = (DeliveryStatus::Delivered, None);
+        let mut status = DeliveryStatus::Delivered;
+        let mut dsn = None;
         match self.notices.get(&id).copied() {
             None if self.below(3) == 0 => {
                 let (notice, envelope) = self.new_message(at, 1);
@@ -155,10 +159,8 @@ impl Fleet {
             }
             reported => drop(self.served.insert(reported.unwrap_or((id, recipient)))),
         }
-        let (outcomes, body_bytes) = (
-            vec![RecipientOutcome { id, recipient, status, reply: String::new() }],
-            dsn.as_ref().map_or(0, |_| 5),
-        );
+        let outcomes = vec![RecipientOutcome { id, recipient, status, reply: String::new() }];
+        let body_bytes = dsn.as_ref().map_or(0, |_| 5);
         self.site(at).commit(Command::Settle { outcomes, dsn }, body_bytes);
     }
 
@@ -175,7 +177,8 @@ impl Fleet {
 
     pub(super) fn tell(&mut self, from: ClusterNumber, to: ClusterNumber, id: MessageId) {
         let site = self.site(from);
-        let (settled, placed) = (site.settled.get(&id).copied(), site.placed());
+        let settled = site.settled.get(&id).copied();
+        let placed = site.placed();
         if from != to
             && let Owed::Update(update) = site.world.queue.owed_to(to, id, settled, placed)
         {
@@ -187,7 +190,8 @@ impl Fleet {
         let Some(site) = self.sites.get_mut(&from) else { return };
         let placed = site.placed();
         if let Some(row) = site.world.queue.release_row(id, placed) {
-            let (row, notices) = (SharedRow::of(&row, site.queue().now()), site.queue().waiting_notices(id));
+            let row = SharedRow::of(&row, site.queue().now());
+            let notices = site.queue().waiting_notices(id);
             self.under_way.push((to, Request::Copy { row, notices, from, client_at: None }));
         }
     }
@@ -232,7 +236,8 @@ impl Fleet {
     pub(super) fn compare(&mut self, home: ClusterNumber, keeper: ClusterNumber) {
         let copies = self.sites[&keeper].queue().copy_page(None, 999).read();
         for listed in copies.iter().filter_map(|it| Listed::of(it)).filter(|_| home != keeper) {
-            let (was_restored, site) = (self.was_restored, self.site(home));
+            let was_restored = self.was_restored;
+            let site = self.site(home);
             match site.queue().check_listed(&listed) {
                 Finding::Settled => drop(site.settled.insert(listed.id, listed.fingerprint)),
                 Finding::Forgotten if listed.custody.epoch >= site.fleet().standing().epoch => {
@@ -248,7 +253,8 @@ impl Fleet {
     }
 
     pub(super) fn ask_for_lease(&mut self, home: ClusterNumber, keeper: ClusterNumber) {
-        let (epoch, end) = (self.sites[&home].fleet().standing().epoch, self.now + LEASE);
+        let epoch = self.sites[&home].fleet().standing().epoch;
+        let end = self.now + LEASE;
         if home != keeper && self.sites[&keeper].fleet().roster.standing(home).epoch <= epoch {
             self.site(home).world.queue.note_lease(epoch, end);
         }
@@ -279,7 +285,8 @@ impl Fleet {
 
     /// Raises the watermarks of `keeper`, if it has all that `home` owes it.
     pub(super) fn vouch(&mut self, home: ClusterNumber, keeper: ClusterNumber) {
-        let (queue, kept) = (self.sites[&home].queue(), self.sites[&keeper].queue());
+        let queue = self.sites[&home].queue();
+        let kept = self.sites[&keeper].queue();
         let is_owed = |row: &Message| row.custody().is_some() && !queue.is_stranded(row);
         let has_all =
             queue.own_page(None, 999).read().iter().all(|row| !is_owed(row) || kept.has_row(row.id));
@@ -322,7 +329,8 @@ impl Fleet {
             }
         }
         let waiting = self.correct(at);
-        let (nonce, site) = (self.below(1 << 30) as u64, self.site(at));
+        let nonce = self.below(1 << 30) as u64;
+        let site = self.site(at);
         let ids = Vec::from_iter(site.rows().iter().map(|row| row.id).filter(|id| !waiting.contains(id)));
         site.change(FleetCommand::Share { ids: ids.clone(), nonce });
         site.change(FleetCommand::Adopt { ids, nonce });

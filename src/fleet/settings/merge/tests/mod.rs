@@ -91,15 +91,17 @@ impl Site {
     }
 
     fn branch(&self) -> Branch {
-        let (settings, history) =
-            (SettingsCopy::of(self.queue.shared_settings()), self.queue.settings_journal().history().clone());
+        let settings = SettingsCopy::of(self.queue.shared_settings());
+        let history = self.queue.settings_journal().history().clone();
         Branch { settings, history, last_changes: self.queue.last_changes() }
     }
 
     /// Has this primary merge the changes of `other`, which then catches up. Returns the conflicts.
     fn meet(&mut self, other: &mut Site) -> Vec<Conflict> {
         other.hear(self.primacy());
-        let (ours, theirs, mut conflicts) = (self.branch(), other.branch(), Vec::new());
+        let ours = self.branch();
+        let theirs = other.branch();
+        let mut conflicts = Vec::new();
         if other.head().is_some_and(|head| !ours.history.includes(head)) {
             let (merged, new) = merge(&ours, &theirs);
             merged.changes_from(self.queue.shared_settings()).into_iter().for_each(|it| self.change(it));
@@ -210,16 +212,19 @@ fn check(item: Item, before: [u16; 2], news: [bool; 2], after: u16, conflicts: &
 
 #[test]
 fn no_confirmed_change_is_undone_unseen_in_any_schedule() {
-    let (mut taken, mut listed) = (0, 0);
+    let mut taken = 0;
+    let mut listed = 0;
     for seed in 0..1000_u64 {
         let mut state = seed;
         let mut roll = |sides: usize| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) as usize % sides
         };
-        let (mut sites, mut seen) = (fleet(), [0; 3].map(|_| BTreeSet::<(Item, u64)>::new()));
+        let mut sites = fleet();
+        let mut seen = [0; 3].map(|_| BTreeSet::<(Item, u64)>::new());
         for step in 1..30 {
-            let (a, b) = (roll(3), roll(3));
+            let a = roll(3);
+            let b = roll(3);
             if sites[a].queue.is_replica() {
                 sites[a].force();
             }
@@ -233,7 +238,8 @@ fn no_confirmed_change_is_undone_unseen_in_any_schedule() {
             } else if sites[a].primacy() >= sites[b].primacy() {
                 if roll(10) == 0 {
                     // It is removed, with the changes that only it has, and an empty one is added.
-                    (sites[b], seen[b]) = (Site::new(b as u8), BTreeSet::new());
+                    sites[b] = Site::new(b as u8);
+                    seen[b] = BTreeSet::new();
                     let [primary, new] = sites.get_disjoint_mut([a, b]).unwrap();
                     assert!(primary.meet(new).is_empty());
                 }
@@ -534,7 +540,8 @@ fn a_change_of_a_sender_outlives_its_packing_on_the_other_side() {
 
 #[test]
 fn a_list_of_senders_is_written_after_its_new_entries_and_before_the_old_ones_go() {
-    let ([mut la, mut lv, _], key) = (fleet(), |name| format!("sender/c/a.example/-/{name}"));
+    let [mut la, mut lv, _] = fleet();
+    let key = |name| format!("sender/c/a.example/-/{name}");
     la.change(record(&key("a-packed"), Some(json!(1))));
     lv.force();
     ["", "b-new"].into_iter().for_each(|name| lv.change(record(&key(name), Some(json!(1)))));
@@ -545,7 +552,8 @@ fn a_list_of_senders_is_written_after_its_new_entries_and_before_the_old_ones_go
 
 #[test]
 fn a_block_of_the_activity_that_one_side_has_added_to_outlives_its_deletion() {
-    let ([mut la, mut lv, _], key) = (fleet(), "activity-block/c/login/1");
+    let [mut la, mut lv, _] = fleet();
+    let key = "activity-block/c/login/1";
     la.change(record(key, Some(json!("old"))));
     la.meet(&mut lv);
     lv.force();

@@ -158,7 +158,8 @@ impl Fleet {
 
     fn hear(&mut self, at: usize, other: usize) {
         if self.reaches(at, other) {
-            let (theirs, forcings) = (self.view(other).roster.clone(), self.clusters[other].forcings.clone());
+            let theirs = self.view(other).roster.clone();
+            let forcings = self.clusters[other].forcings.clone();
             self.edit_roster(at, |roster| roster.merge(&theirs));
             self.clusters[at].forcings.extend(forcings);
             if self.view(at).is_forced && self.view(at).roster == theirs {
@@ -170,7 +171,8 @@ impl Fleet {
     /// Brings `at` to the settings of `source`, unless that would undo a change.
     fn follow(&mut self, at: usize, source: usize) {
         let (own, Some(head)) = (self.head(at), self.head(source)) else { return };
-        let (journal, now) = (self.queue(source).settings_journal(), self.queue(source).now());
+        let journal = self.queue(source).settings_journal();
+        let now = self.queue(source).now();
         if let Some(changes) = own.and_then(|own| journal.after(own, now, usize::MAX)) {
             changes.into_iter().for_each(|it| self.commit(at, SettingsStep::Follow(it)));
         } else if own.is_none_or(|own| own < head && journal.history().includes(own)) {
@@ -213,7 +215,8 @@ impl Fleet {
     }
 
     fn succeed(&mut self, at: usize) {
-        let (former, epoch) = (self.view(at).roster.primary, self.view(at).standing().epoch);
+        let former = self.view(at).roster.primary;
+        let epoch = self.view(at).standing().epoch;
         for other in self.partners(at) {
             if self.reaches(at, other) && roles::ruling(self.view(other)) != Some(former) {
                 self.follow(at, other);
@@ -268,7 +271,8 @@ impl Fleet {
             is_confirmed: false,
         };
         seen.insert(self.changes.len());
-        let (head, mut is_confirmed) = (self.head(at), roles::confirms_alone(self.view(at)));
+        let head = self.head(at);
+        let mut is_confirmed = roles::confirms_alone(self.view(at));
         let witness = self
             .partners(at)
             .into_iter()
@@ -284,7 +288,8 @@ impl Fleet {
 
     /// Gives [`TRADED`] to `customer` with a server and a feed, or removes it with 0. Then takes a message.
     fn trade(&mut self, at: usize, customer: u16, server: u16) {
-        let (former, mut change) = (owner_in(self.queue(at)), SettingsChange::default());
+        let former = owner_in(self.queue(at));
+        let mut change = SettingsChange::default();
         let mut put = |key: String, value| change.records.extend(record(&key, value).records);
         if former != Some(customer) {
             put(
@@ -293,7 +298,8 @@ impl Fleet {
             );
         }
         for other in 1..=2 {
-            let (key, wanted) = (format!("feed/{other}/{TRADED}"), other == customer && server > 0);
+            let key = format!("feed/{other}/{TRADED}");
+            let wanted = other == customer && server > 0;
             if wanted != self.queue(at).records().get(&key).is_some() {
                 put(key, wanted.then(|| json!({})));
             }
@@ -365,12 +371,13 @@ impl Fleet {
 
     /// `fleet add` and `fleet open`.
     fn add(&mut self, at: usize) {
-        let (mut roster, new) = (self.view(at).roster.clone(), self.clusters.len());
+        let mut roster = self.view(at).roster.clone();
+        let new = self.clusters.len();
         let member = FleetMember { name: format!("dc{new}"), ..FleetMember::default() };
         if self.all_answer(at) && roster.invite(member) == Ok(new as u8) {
             self.note("add", [at, new]);
-            let (site, forcings) =
-                (Site::joining(new as u8, roster.clone()), self.clusters[at].forcings.clone());
+            let site = Site::joining(new as u8, roster.clone());
+            let forcings = self.clusters[at].forcings.clone();
             self.clusters.push(Cluster { site, is_on: true, is_removed: false, seen: [].into(), forcings });
             self.edit_roster(at, |own| own.merge(&roster));
             self.partners(at).into_iter().for_each(|it| self.hear(it, at));
@@ -405,10 +412,14 @@ impl Fleet {
     }
 
     fn step(&mut self) {
-        let (members, all) = (self.members(), self.clusters.len());
-        let (a, b, action) = (members[self.below(members.len())], self.below(all), self.below(40));
-        let (item, value, server) =
-            (ITEMS[self.below(ITEMS.len())], self.below(3) as u16, self.below(2) as u16);
+        let members = self.members();
+        let all = self.clusters.len();
+        let a = members[self.below(members.len())];
+        let b = self.below(all);
+        let action = self.below(40);
+        let item = ITEMS[self.below(ITEMS.len())];
+        let value = self.below(3) as u16;
+        let server = self.below(2) as u16;
         match action {
             0..5 => {
                 self.clusters[b].is_on ^= true;
@@ -478,7 +489,8 @@ const FOUND: [u64; 4] = [68, 135, 237, 529];
 #[test]
 fn p5_a_divided_fleet_keeps_changes_mailboxes_and_customers_in_any_schedule() {
     let runs = std::env::var("HOLDFAST_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(100);
-    let (mut counts, mut failed) = (BTreeMap::<&str, usize>::new(), Vec::new());
+    let mut counts = BTreeMap::<&str, usize>::new();
+    let mut failed = Vec::new();
     for seed in BTreeSet::from_iter((0..runs).chain(FOUND)) {
         let mut fleet = Fleet::new(seed);
         let play = std::panic::AssertUnwindSafe(|| {

@@ -43,7 +43,8 @@ pub(super) async fn send_data(
     message: &Message,
     recipients: &[u16],
 ) -> Result<BodySent, TransactionError> {
-    let (content, mut encoder) = (Content::of(message, recipients), Encoder::default());
+    let content = Content::of(message, recipients);
+    let mut encoder = Encoder::default();
     let mut out = Vec::with_capacity(CHUNK_BYTES.min(content.size() as usize) + 256);
     for bytes in content.parts(|index| read_piece(read, message, index)) {
         for part in bytes?.chunks(CHUNK_BYTES) {
@@ -77,8 +78,10 @@ pub(super) async fn send_chunks(
 ) -> Result<BodySent, TransactionError> {
     let content = Content::of(message, recipients);
     let knows_bdat = connection.takes_chunks() == Some(true);
-    let (mut lengths, mut probe_bytes) = (VecDeque::new(), 0);
-    let (mut left, mut rest) = (0, Vec::new());
+    let mut lengths = VecDeque::new();
+    let mut probe_bytes = 0;
+    let mut left = 0;
+    let mut rest = Vec::new();
     for (n, bytes) in content.parts(|index| read_piece(read, message, index)).enumerate() {
         let mut bytes = bytes?;
         if n == 0 {

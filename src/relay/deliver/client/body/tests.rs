@@ -21,10 +21,12 @@ const PREFIX: &str = "X-First: a\r\nX-Second: b\r\n";
 
 /// Takes one message. Returns its chunks; DATA counts as one.
 async fn receive(listener: TcpListener) -> Vec<Vec<u8>> {
-    let (mut stream, mut chunks) = (BufReader::new(listener.accept().await.unwrap().0), Vec::new());
+    let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+    let mut chunks = Vec::new();
     stream.write_all(b"220 host.test\r\n").await.unwrap();
     loop {
-        let (mut line, mut chunk) = (String::new(), Vec::new());
+        let mut line = String::new();
+        let mut chunk = Vec::new();
         stream.read_line(&mut line).await.unwrap();
         match Vec::from_iter(line.split_whitespace())[..] {
             ["EHLO", _] => {}
@@ -88,11 +90,13 @@ async fn send(pieces: &[String], is_chunked: bool) -> Vec<Vec<u8>> {
     let (sender, recipients) = Default::default();
     let envelope =
         Envelope { sender, recipients, eight_bit: false, arrival_unix_s: 0, confidential: false, extensions };
-    let (size, bodies) = (pieces.concat().len() as u64, (0..pieces.len() as u64).map(LogIndex).collect());
+    let size = pieces.concat().len() as u64;
+    let bodies = (0..pieces.len() as u64).map(LogIndex).collect();
     let message = Message { id: MessageId(1), envelope, size, accepted: (1, LogIndex(1)), bodies };
     let read = |index: LogIndex| Ok(Bytes::from(pieces[index.0 as usize].clone()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (connecting, host) = (connect(&listener), tokio::spawn(receive(listener)));
+    let connecting = connect(&listener);
+    let host = tokio::spawn(receive(listener));
     let mut connection = connecting.await;
     let sent = if is_chunked {
         send_chunks(&read, &mut connection, &message, &[0], PATIENCE).await

@@ -394,7 +394,9 @@ impl Connection {
             let reply = self.reply(time_limit).await?;
             if reply.code != if n == last { 235 } else { 334 } {
                 // Senders may see the error, so it omits the login name and the host's reply.
-                let (host, name, reply) = (&self.host.name, &credentials.name, reply.one_line());
+                let host = &self.host.name;
+                let name = &credentials.name;
+                let reply = reply.one_line();
                 tracing::warn!(host, name, reply, "a host does not let us in");
                 return Err(broken(EnhancedStatus::LOGIN_FAILED, format!("{host} does not let us in")));
             }

@@ -107,7 +107,8 @@ impl Connection {
         // still reject the handshake until it sends data (RFC 8446 §2).
         let is_tls_confirmed =
             stream.get_ref().1.protocol_version() != Some(rustls::ProtocolVersion::TLSv1_3);
-        let (stream, buffer) = (Box::new(stream), BytesMut::new());
+        let stream = Box::new(stream);
+        let buffer = BytesMut::new();
         Ok(Connection { stream, buffer, tls, is_tls_confirmed, ..self })
     }
 }

@@ -240,16 +240,19 @@ impl Connection {
 
     async fn read_reply(&mut self) -> Result<ReceivedReply, ConnectionError> {
         // Offsets of the first unscanned byte and of the last line's start.
-        let (mut scanned, mut line) = (0, 0);
+        let mut scanned = 0;
+        let mut line = 0;
         loop {
             let end = memchr::memrchr(b'\n', &self.buffer[scanned..]).map(|at| scanned + at + 1);
-            (scanned, line) = (self.buffer.len(), end.unwrap_or(line));
+            scanned = self.buffer.len();
+            line = end.unwrap_or(line);
             // Parse only at line ends, so a reply sent byte by byte costs no more than others.
             if end.is_some() || scanned - line > REPLY_LINE_BYTES_MAX {
                 match ReceivedReply::take(&self.buffer) {
                     Ok(Some((reply, used))) => {
                         self.buffer.advance(used);
-                        (self.is_tls_confirmed, self.awaits_command) = (true, true);
+                        self.is_tls_confirmed = true;
+                        self.awaits_command = true;
                         return Ok(reply);
                     }
                     Ok(None) => {}
@@ -294,7 +297,8 @@ impl Connection {
             Some(session) => HostTls::Established { trust: trust_word(need, *is_proven), session },
             None => HostTls::Absent { offer, error: self.why_clear.as_deref() },
         };
-        let (relay, wanted) = (Relay { name, address: *address }, &need.to_string());
+        let relay = Relay { name, address: *address };
+        let wanted = &need.to_string();
         log.write(session, &MailEvent::HostConnected { protocol: *protocol, relay, tls, wanted, grounds });
     }
 

@@ -37,7 +37,8 @@ fn p1_mail_leaves_a_firewalled_datacenter_through_another() {
     };
     let fleet = Fleet::unformed(Setup::new(&["la", "lv"]).with_panel().with_edit(edit));
     fleet.panel().nodes.route(PEOPLE, fleet.panel().server.address());
-    let (clinic, api) = (fleet.panel().customer("Clinic", "clinic.example"), fleet.panel().api());
+    let clinic = fleet.panel().customer("Clinic", "clinic.example");
+    let api = fleet.panel().api();
     let route = format!("{}/route", clinic.domain_path);
     // No check has seen an address accepted, so only the evidence from before the fleet has one.
     fleet.run("la", &format!("route set clinic.example --to 127.0.0.1:{}", site.port));
@@ -81,7 +82,8 @@ fn p1_mail_leaves_a_firewalled_datacenter_through_another() {
 fn no_light_of_a_fleet_stays_green_without_scanners() {
     let dirs = [0; 2].map(|_| tempfile::tempdir().unwrap());
     let [Some(mut most), Some(mut last)] = dirs.each_ref().map(|it| Rspamd::start(it.path())) else { return };
-    let (sockets, health) = ([&most, &last].map(|it| it.socket().to_owned()), [0; 6].map(|_| free_port()));
+    let sockets = [&most, &last].map(|it| it.socket().to_owned());
+    let health = [0; 6].map(|_| free_port());
     let edit = move |name: &str, id, text| {
         let at = number(name, id) as usize - 1;
         let text = probed(name, id, text)
@@ -134,7 +136,9 @@ fn no_light_of_a_fleet_stays_green_without_scanners() {
 
 #[test]
 fn p1_an_operators_route_gets_a_detour_before_its_denial_bounces_mail() {
-    let (site, upstream, dir) = (Site::start(), Site::start(), tempfile::tempdir().unwrap());
+    let site = Site::start();
+    let upstream = Site::start();
+    let dir = tempfile::tempdir().unwrap();
     let key_file = dir.path().join(KEY_FILE);
     secret(&key_file, WRAPPING_KEY);
     let edit = move |name: &str, id, text: String| {

@@ -35,7 +35,8 @@ fn the_check_names_the_denied_nodes_and_waiting_mail_finds_the_admitted_one() {
     nodes.wait_drained(PATIENCE);
 
     let leader = nodes.wait_leader();
-    let (admitted, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let admitted = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     site.turn_away(&[leader, other]);
     let check = nodes.ask(&["route", "check", "plain.example"]);
     let text = said(&check);

@@ -37,7 +37,8 @@ impl Site {
         let port = listener.local_addr().unwrap().port();
         let site = Site { server: Customer::start(), port, doorman: Customer::start(), rule: Arc::default() };
         site.doorman.set_refusal("RCPT", Some("550 5.7.1 Relay access denied"));
-        let (server, rule) = (site.server.address().to_owned(), site.rule.clone());
+        let server = site.server.address().to_owned();
+        let rule = site.rule.clone();
         std::thread::spawn(move || {
             while let Ok((outside, from)) = listener.accept() {
                 let mut rule = rule.lock().unwrap();
@@ -46,7 +47,8 @@ impl Site {
                 let Some(Ok(inside)) = target.map(TcpStream::connect) else { continue };
                 rule.open.push(outside.try_clone().unwrap());
                 for (from, to) in [(&outside, &inside), (&inside, &outside)] {
-                    let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+                    let mut from = from.try_clone().unwrap();
+                    let mut to = to.try_clone().unwrap();
                     std::thread::spawn(move || {
                         drop((io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)))
                     });
@@ -80,7 +82,8 @@ impl Site {
 
     fn set_rule(&self, nodes: &[u64], detour: Option<String>) {
         let mut rule = self.rule.lock().unwrap();
-        (rule.sources, rule.detour) = (nodes.iter().copied().map(source_of).collect(), detour);
+        rule.sources = nodes.iter().copied().map(source_of).collect();
+        rule.detour = detour;
         for stream in rule.open.drain(..).filter(|_| !nodes.is_empty()) {
             drop(stream.shutdown(Shutdown::Both));
         }

@@ -59,8 +59,8 @@ impl World {
     /// Returns `None` if a program is missing.
     pub(super) fn start() -> Option<World> {
         programs(&["prometheus", "promtool", "curl", "bash", "strace", "mkfifo"])?;
-        let (clinic, health) =
-            (Site::start(), Vec::from_iter((0..3).map(|_| format!("127.0.0.1:{}", free_port()))));
+        let clinic = Site::start();
+        let health = Vec::from_iter((0..3).map(|_| format!("127.0.0.1:{}", free_port())));
         let panel = Panel::start_with(&|id, text| {
             bind_to_source(id, &text)
                 .replace("[smtp]\n", &format!("[smtp]\nhealth = \"{}\"\n", health[id as usize - 1]))
@@ -83,8 +83,8 @@ impl World {
         prometheus.wait("sum(holdfast_accepting) == 3");
         let leader = panel.nodes.wait_leader();
         let witness = leader % 3 + 1;
-        let (staff, administrator) =
-            (panel.superuser().browser.on(witness), panel.administrator(&tenant).browser.on(witness));
+        let staff = panel.superuser().browser.on(witness);
+        let administrator = panel.administrator(&tenant).browser.on(witness);
         Some(World {
             tracer: None,
             drill: Vec::new(),
@@ -219,7 +219,8 @@ impl World {
 
     /// Moves the leader's mail log to a pipe that is full.
     pub(super) fn block_log(&mut self) {
-        let (nodes, id) = (&self.panel.nodes, self.leader);
+        let nodes = &self.panel.nodes;
+        let id = self.leader;
         let path = nodes.dir().join("pipe");
         assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
         let pipe = File::options().read(true).write(true).open(path).unwrap();
@@ -261,7 +262,8 @@ impl World {
 
     /// Firewalls the customer's server for the leader. `route check` and `doctor` must name that node.
     pub(super) fn shut_leader_out(&mut self) {
-        let (leader, witness) = (self.leader, self.witness);
+        let leader = self.leader;
+        let witness = self.witness;
         for (blocked, words) in
             [(witness, format!("if node {witness} led, it would wait")), (leader, "would wait".into())]
         {
@@ -323,7 +325,8 @@ impl World {
 }
 
 pub(super) fn is_ready(health: &str) -> io::Result<bool> {
-    let (mut stream, mut answer) = (TcpStream::connect(health)?, String::new());
+    let mut stream = TcpStream::connect(health)?;
+    let mut answer = String::new();
     stream.set_read_timeout(Some(Duration::from_secs(2)))?;
     stream.write_all(b"GET /ready HTTP/1.0\r\n\r\n")?;
     stream.read_to_string(&mut answer)?;
