@@ -132,13 +132,16 @@ fn files_and_tests_that_rules_name_are_there() {
     assert!(tests > 50, "standards.md names only {tests} tests");
 }
 
-/// Each row of "Where is it decided?" names a file and functions in that file.
+/// Each row of "Where is it decided?", on the architecture's page or a crate's, names a file and functions in it.
 #[test]
-fn decisions_are_where_the_architecture_page_says() {
-    let page = std::fs::read_to_string(root().join("docs/architecture.md")).unwrap();
-    let table = page.split("\n## ").find(|section| section.starts_with("Where is it decided?")).unwrap();
-    let rows: Vec<&str> = table.lines().filter(|line| line.contains('`')).collect();
-    assert!(rows.len() > 10, "{table}");
+fn decisions_are_where_the_pages_say() {
+    let pages = read_all("md");
+    let sections = pages.values().flat_map(|page| page.split("\n## "));
+    let tables = sections.filter(|section| section.starts_with("Where is it decided?"));
+    let rows = Vec::from_iter(
+        tables.flat_map(str::lines).filter(|line| line.starts_with('|') && line.contains('`')),
+    );
+    assert!(rows.len() > 100, "only {} decisions", rows.len());
     for row in rows {
         let mut names = row.split('`').skip(1).step_by(2);
         let code = std::fs::read_to_string(root().join(names.next().unwrap())).expect(row);
