@@ -124,10 +124,7 @@ pub(crate) fn state(cluster: &Cluster) -> FormationState {
         };
         return FormationState::Formed(members.into_keys().collect());
     }
-    match *lock(&inner.prepared) {
-        true => FormationState::Prepared,
-        false => FormationState::Pristine,
-    }
+    if *lock(&inner.prepared) { FormationState::Prepared } else { FormationState::Pristine }
 }
 
 /// Agrees durably to join, so that the directory is never mistaken for a wiped one.

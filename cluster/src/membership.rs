@@ -147,9 +147,10 @@ impl Cluster {
     async fn answering_but(&self, new: u64) -> BTreeSet<u64> {
         let mut answering = self.answering().await;
         // A sole voter can only grow by a node that it needs at once.
-        match self.has_one_voter() {
-            true => answering.insert(new),
-            false => answering.remove(&new),
+        if self.has_one_voter() {
+            answering.insert(new)
+        } else {
+            answering.remove(&new)
         };
         answering
     }
@@ -421,10 +422,7 @@ impl Cluster {
         let gone = BTreeSet::from([id]);
         self.change(&mut change, ChangeMembers::RemoveVoters(gone), false).await?;
         // And what was acknowledged until then.
-        match self.wait_placed_without(&staying).await {
-            true => Ok(()),
-            false => Err(ChangeError::KeepDisk { id }),
-        }
+        if self.wait_placed_without(&staying).await { Ok(()) } else { Err(ChangeError::KeepDisk { id }) }
     }
 
     /// Waits a while for the nodes that stay to hold, with a placement, all that is committed now.

@@ -41,9 +41,10 @@ impl Zone {
     fn find<T: Clone>(&self, records: &BTreeMap<String, Vec<T>>, name: &str) -> Result<Vec<T>, LookupFailed> {
         self.lookups.fetch_add(1, Ordering::Relaxed);
         let name = name.to_ascii_lowercase();
-        match self.silent.contains(&name) {
-            true => Err(LookupFailed),
-            false => Ok(records.get(&name).cloned().unwrap_or_default()),
+        if self.silent.contains(&name) {
+            Err(LookupFailed)
+        } else {
+            Ok(records.get(&name).cloned().unwrap_or_default())
         }
     }
 }

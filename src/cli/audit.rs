@@ -89,11 +89,10 @@ fn verify_clusters(reach: &Reach, access: &Access, noted: Option<&Head>) -> anyh
             .flat_map(|(site, it)| it.faults.iter().map(|fault| format!("{}: {fault}", site.name())));
         let faults = Vec::from_iter(faults.chain(silent));
         let mut clusters = Vec::from_iter(reports.map(item));
-        match reach.is_fleet() {
-            true => {
-                println!("{}", json!({ "verified": is_verified, "faults": faults, "clusters": clusters }))
-            }
-            false => println!("{}", clusters.remove(0)),
+        if reach.is_fleet() {
+            println!("{}", json!({ "verified": is_verified, "faults": faults, "clusters": clusters }))
+        } else {
+            println!("{}", clusters.remove(0))
         }
         return Ok(is_verified);
     }
@@ -112,9 +111,10 @@ pub(super) fn with_datacenter<T>(site: &Site, mut item: Item<T>) -> Item<T> {
 }
 
 pub(super) fn explain_older_version(error: anyhow::Error) -> anyhow::Error {
-    match reason_of(&error).lacks("audit") {
-        true => OperationError::LevelTooLow("the audit log and revocations").into(),
-        false => error,
+    if reason_of(&error).lacks("audit") {
+        OperationError::LevelTooLow("the audit log and revocations").into()
+    } else {
+        error
     }
 }
 
@@ -151,20 +151,20 @@ fn list(reach: &Reach, access: &Access, since_unix_ms: u64, records: bool) -> an
     let mut acts = Vec::new();
     let mut ends = Vec::new();
     for site in &reach.sites {
-        ends.push(match records {
-            true => read_log(site, Target::Leader, &archive, &mut |record| println!("{}", record.json))?,
-            false => {
-                read_log(site, Target::Leader, &call, &mut |act| acts.push((site.name.as_deref(), act)))?
-            }
+        ends.push(if records {
+            read_log(site, Target::Leader, &archive, &mut |record| println!("{}", record.json))?
+        } else {
+            read_log(site, Target::Leader, &call, &mut |act| acts.push((site.name.as_deref(), act)))?
         });
     }
     if reach.is_fleet() {
         acts.sort_by(|(_, a), (_, b)| a.time.cmp(&b.time));
     }
     let is_table = !records && !access.json;
-    match is_table {
-        true => print_acts(reach, &acts),
-        false => acts.iter().for_each(|(_, act)| println!("{}", act.json)),
+    if is_table {
+        print_acts(reach, &acts)
+    } else {
+        acts.iter().for_each(|(_, act)| println!("{}", act.json))
     }
     for (site, AuditEnd { head, spooled, node }) in reach.sites.iter().zip(ends) {
         let of = site.name.as_ref().map(|name| format!(" of {name}")).unwrap_or_default();

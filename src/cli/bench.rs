@@ -186,9 +186,10 @@ async fn measure(
     if let Some(sink) = sink {
         report.delivered = Some(sink.delivery(report.accepted.messages, PATIENCE).await);
     }
-    match json {
-        true => println!("{}", serde_json::to_string(&report)?),
-        false => print(&report, messages, rate.is_some()),
+    if json {
+        println!("{}", serde_json::to_string(&report)?)
+    } else {
+        print(&report, messages, rate.is_some())
     }
     let arrived = report.delivered.as_ref().map_or(report.accepted.messages, |delivery| delivery.messages);
     Ok(ExitCode::from(u8::from(arrived.min(report.accepted.messages) < messages)))

@@ -58,11 +58,12 @@ fn print_copy(copy: &Message, home: &str, as_json: bool) {
     let sender = copy.envelope.sender.to_string();
     let address = |number: u16| copy.envelope.recipients[usize::from(number)].address.to_string();
     let recipients = Vec::from_iter(copy.unsettled().map(address));
-    match as_json {
-        true => println!(
+    if as_json {
+        println!(
             "{}",
             json!({"type": "copy", "id": id, "home": home, "size": size, "sender": sender, "recipients": recipients})
-        ),
-        false => println!("{id}  {size} bytes  of {home}  from <{sender}> to <{}>", recipients.join(">, <")),
+        )
+    } else {
+        println!("{id}  {size} bytes  of {home}  from <{sender}> to <{}>", recipients.join(">, <"))
     }
 }

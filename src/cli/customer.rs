@@ -100,9 +100,10 @@ pub(super) fn run(command: CustomerCommand) -> anyhow::Result<()> {
         }
         CustomerCommand::Usage { month, reseller, csv, access } => {
             access.show(&access.call(Target::Any, &calls::customer_usage(month, reseller))?, |all| {
-                match csv {
-                    true => print!("{}", Usage::csv(all)),
-                    false => print_usage(all),
+                if csv {
+                    print!("{}", Usage::csv(all))
+                } else {
+                    print_usage(all)
                 }
                 if let missing @ [_, ..] = Usage::missing(all) {
                     eprintln!(

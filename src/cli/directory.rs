@@ -50,10 +50,7 @@ pub(super) fn run(command: DirectoryCommand) -> anyhow::Result<()> {
         DirectoryCommand::Read => process::serve(),
         DirectoryCommand::List { customer, access } => {
             access.show(&access.call(Target::Any, &calls::directories(customer))?, |all| {
-                match all.is_empty() {
-                    true => println!("There is no directory."),
-                    false => all.iter().for_each(print),
-                }
+                if all.is_empty() { println!("There is no directory.") } else { all.iter().for_each(print) }
             });
             Ok(())
         }

@@ -141,9 +141,12 @@ pub(super) fn added(line: &ClusterLine, needed: u64, status: &FleetStatus) -> St
     let new = || status.in_cell(line.cell).filter(|it| is_new_cell || it.name == *name);
     let egress = &new().flat_map(|it| it.egress.clone()).collect();
     let public = &new().flat_map(|it| it.public.clone()).collect();
-    let list = |addresses: &BTreeSet<IpAddr>, otherwise: &str| match addresses.is_empty() {
-        true => otherwise.into(),
-        false => Vec::from_iter(addresses.iter().map(IpAddr::to_string)).join(", "),
+    let list = |addresses: &BTreeSet<IpAddr>, otherwise: &str| {
+        if addresses.is_empty() {
+            otherwise.into()
+        } else {
+            Vec::from_iter(addresses.iter().map(IpAddr::to_string)).join(", ")
+        }
     };
     let egress = list(egress, "its source addresses");
     let public = list(public, "its nodes");

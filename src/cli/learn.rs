@@ -297,9 +297,10 @@ fn choose(access: &Access, learned: Option<Learned>) -> anyhow::Result<Item<Mode
     }
     if !access.json {
         let count = report.nodes.iter().flat_map(|it| &it.model).count();
-        let rest = match count < report.nodes.len() || !report.silent.is_empty() {
-            true => " The others get it when they return.",
-            false => "",
+        let rest = if count < report.nodes.len() || !report.silent.is_empty() {
+            " The others get it when they return."
+        } else {
+            ""
         };
         let name = if wanted == choice::SEED { "the seed".into() } else { format!("the model {wanted}") };
         println!("{count} nodes use {name}.{rest}");

@@ -98,17 +98,18 @@ pub(super) fn run(options: &Options) -> anyhow::Result<()> {
     scratch.iter().for_each(|file| drop(fs::remove_file(file)));
     let sha256 = written?;
     let Export { gateway, id, archives, left_out, .. } = export;
-    match options.access.json {
-        true => println!(
+    if options.access.json {
+        println!(
             "{}",
             serde_json::json!({ "file": out, "archives": archives, "sha256": sha256, "left_out": left_out })
-        ),
-        false => println!(
+        )
+    } else {
+        println!(
             "wrote {}: {}\n  SHA-256 {sha256}{}",
             out.display(),
             counted(archives, "archive"),
             String::from_iter(left_out.iter().map(|it| format!("\n  left out: {it}")))
-        ),
+        )
     }
     if left_out.is_empty() {
         gateway.step(id.as_str(), RetentionStep::Exported(sha256)).map(drop)

@@ -290,9 +290,10 @@ pub(super) fn run(command: MailboxCommand) -> anyhow::Result<()> {
             let present = listed_domain(&access, &domain)?;
             for name in &present.names {
                 let address = address(name, &present.domain);
-                match access.json {
-                    true => println!("{}", json!({ "address": address })),
-                    false => println!("{address}"),
+                if access.json {
+                    println!("{}", json!({ "address": address }))
+                } else {
+                    println!("{address}")
                 }
             }
             Ok(())

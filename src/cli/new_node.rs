@@ -236,9 +236,10 @@ fn join_commands(own: &PeerSection, replaced: Option<u64>, leader: Option<u64>) 
 }
 
 fn shell_word(text: &str) -> String {
-    match text.chars().all(|c| c.is_alphanumeric() || "-_.:/".contains(c)) {
-        true => text.into(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+    if text.chars().all(|c| c.is_alphanumeric() || "-_.:/".contains(c)) {
+        text.into()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }
 

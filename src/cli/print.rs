@@ -30,30 +30,34 @@ pub(super) fn record(out: &mut impl Write, line: &DumpLine, as_json: bool) -> st
         DumpLine::Record { segment: (segment, file), offset, kind, at, bytes: (head, body_bytes), body } => {
             let kind = format!("{kind:?}");
             let body = format!("{body:?}").to_lowercase();
-            match as_json {
-                true => writeln!(
+            if as_json {
+                writeln!(
                     out,
                     "{}",
                     json!({
                         "segment": segment.0, "file": file, "offset": offset, "kind": kind, "term": at.term.0,
                         "index": at.index.0, "head_bytes": head, "body_bytes": body_bytes, "body": body,
                     })
-                ),
-                false => writeln!(
+                )
+            } else {
+                writeln!(
                     out,
                     "{:>6} {offset:>10} {kind:<13} term {:<4} index {:<9} head {head:<7} body {body_bytes:<7} {body}",
                     segment.0, at.term.0, at.index.0
-                ),
+                )
             }
         }
-        DumpLine::Hole { segment: (segment, file), from, to, why } => match as_json {
-            true => writeln!(
-                out,
-                "{}",
-                json!({ "segment": segment.0, "file": file, "offset": from, "kind": "Hole", "to": to, "why": why })
-            ),
-            false => writeln!(out, "{:>6} {from:>10} HOLE          to {to}: {why}", segment.0),
-        },
+        DumpLine::Hole { segment: (segment, file), from, to, why } => {
+            if as_json {
+                writeln!(
+                    out,
+                    "{}",
+                    json!({ "segment": segment.0, "file": file, "offset": from, "kind": "Hole", "to": to, "why": why })
+                )
+            } else {
+                writeln!(out, "{:>6} {from:>10} HOLE          to {to}: {why}", segment.0)
+            }
+        }
     }
 }
 
@@ -62,9 +66,12 @@ pub(super) fn record(out: &mut impl Write, line: &DumpLine, as_json: bool) -> st
 pub(super) fn confirm(question: &str, stdin_is_used: bool) -> bool {
     eprint!("{question} [y/N] ");
     let mut answer = String::new();
-    let read = std::io::stderr().flush().and_then(|()| match stdin_is_used {
-        true => BufReader::new(File::open("/dev/tty")?).read_line(&mut answer),
-        false => std::io::stdin().read_line(&mut answer),
+    let read = std::io::stderr().flush().and_then(|()| {
+        if stdin_is_used {
+            BufReader::new(File::open("/dev/tty")?).read_line(&mut answer)
+        } else {
+            std::io::stdin().read_line(&mut answer)
+        }
     });
     if !answer.ends_with('\n') {
         eprintln!();

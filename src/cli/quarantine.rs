@@ -199,14 +199,15 @@ fn change(ActOptions { yes, dry_run, options }: &ActOptions, act: QuarantineAct)
         );
         done = options.work(Work::Act(act), done.start, &mut |_| true)?;
     }
-    match options.access.json {
-        true => println!("{}", json!({ act.word(): done.count, "dry_run": dry_run })),
-        false => println!(
+    if options.access.json {
+        println!("{}", json!({ act.word(): done.count, "dry_run": dry_run }))
+    } else {
+        println!(
             "{}{} {}",
             counted(done.count, "recipient"),
             if *dry_run { " would be" } else { "" },
             act.word()
-        ),
+        )
     }
     require_all_cells(&done)
 }

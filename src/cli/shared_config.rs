@@ -66,9 +66,10 @@ pub(super) fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
     match command {
         ConfigCommand::Export { access } => {
             let lines = fetch(&access)?.file.lines();
-            match access.json {
-                true => println!("{}", json!(toml::from_str::<toml::Table>(&lines.join("\n"))?)),
-                false => println!("{}", lines.join("\n")),
+            if access.json {
+                println!("{}", json!(toml::from_str::<toml::Table>(&lines.join("\n"))?))
+            } else {
+                println!("{}", lines.join("\n"))
             }
         }
         ConfigCommand::Diff { file, access } => {

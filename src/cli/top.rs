@@ -65,9 +65,10 @@ pub(super) fn run(options: &Options) -> anyhow::Result<()> {
             Err(error) if access.json => return Err(error),
             Err(error) => Screen::of_failure(&format!("{error:#}"), &time),
         };
-        match is_terminal && !access.json {
-            true => draw(&screen, columns, rows)?,
-            false => screen.lines.iter().for_each(|(_, line)| println!("{line}")),
+        if is_terminal && !access.json {
+            draw(&screen, columns, rows)?
+        } else {
+            screen.lines.iter().for_each(|(_, line)| println!("{line}"))
         }
         if print::STDOUT_CLOSED.load(Ordering::Relaxed) {
             break;

@@ -159,10 +159,10 @@ fn present(receipt: &Receipt, refusals: &[Refusal], files: &[PathBuf], json: boo
         ensure!(files.is_empty(), "no message was accepted, and a refusal has no receipt");
     } else if stories.is_empty() {
         let since = inquiry.since.map(|time| format!(" since {time}")).unwrap_or_default();
-        let absent = match inquiry.absent.is_empty() && inquiry.clusters.iter().all(|it| it.absent.is_empty())
-        {
-            true => "",
-            false => "; only the node that received a message knows its Message-ID, so try its recipient",
+        let absent = if inquiry.absent.is_empty() && inquiry.clusters.iter().all(|it| it.absent.is_empty()) {
+            ""
+        } else {
+            "; only the node that received a message knows its Message-ID, so try its recipient"
         };
         bail!("no record of {}{since} on {}{absent}", inquiry.query, wording::answering(inquiry));
     }

@@ -136,8 +136,9 @@ pub async fn probe(socket: &Path) -> Result<Signatures, ScanError> {
         .nth(2)
         .and_then(|it| NaiveDateTime::parse_from_str(it.trim(), "%a %b %e %T %Y").ok());
     let published_unix_s = date.and_then(|date| date.and_utc().timestamp().try_into().ok());
-    match published_unix_s.is_some() && !find_sample {
-        true => Err(ScanError::Nonsense("takes the standard test virus, EICAR, for clean")),
-        false => Ok(Signatures { published_unix_s, find_sample, opens_rar }),
+    if published_unix_s.is_some() && !find_sample {
+        Err(ScanError::Nonsense("takes the standard test virus, EICAR, for clean"))
+    } else {
+        Ok(Signatures { published_unix_s, find_sample, opens_rar })
     }
 }

@@ -53,9 +53,10 @@ fn visible(text: &str) -> impl Iterator<Item = char> {
 /// Returns `text` as one line of at most `chars_max` characters.
 pub fn one_line(text: &str, chars_max: usize) -> String {
     let line = Vec::from_iter(String::from_iter(visible(text)).split_whitespace()).join(" ");
-    match line.chars().count() > chars_max {
-        true => line.chars().take(chars_max - 1).chain(['…']).collect(),
-        false => line,
+    if line.chars().count() > chars_max {
+        line.chars().take(chars_max - 1).chain(['…']).collect()
+    } else {
+        line
     }
 }
 

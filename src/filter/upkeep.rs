@@ -143,7 +143,7 @@ impl Upkeep {
             let mut count = 0;
             while let Some((term, next)) = self.term(&job).zip(self.next_holder(&holder)) {
                 holder = next;
-                count = count + 1;
+                count += 1;
                 if let Some((items, by)) = self.due(&holder) {
                     is_busy |= self.take_out(&job, term, &items, QuarantineAct::Discard, by).await;
                 }

@@ -90,10 +90,11 @@ fn gather(
                 .pending_updates(keeper, |pending_updates| pending_updates.put_off(id, next_round, false)),
             Owed::Update(update) => {
                 bytes += codec::encode(&update).len();
-                match bytes <= BYTES_MAX || updates.is_empty() {
-                    true => updates.push(update),
-                    false => leader_state
-                        .pending_updates(keeper, |pending_updates| pending_updates.put_off(id, now, false)),
+                if bytes <= BYTES_MAX || updates.is_empty() {
+                    updates.push(update)
+                } else {
+                    leader_state
+                        .pending_updates(keeper, |pending_updates| pending_updates.put_off(id, now, false))
                 }
             }
         }
@@ -114,7 +115,7 @@ async fn exchange(
     let request = Request::Sync { updates: updates.clone(), seen: *seen }.encode(&[]);
     let count = updates.len();
     let mut updates = updates;
-    // Leftovers come last, and pay no pending update.
+    // Leftovers come last, and end no pending update.
     updates.retain(|update| !matches!(update, Update::DropPieces { .. }));
     let (stored, position) = match context.ask((keeper, 0), Service::Sync, request, CALL_TIMEOUT).await {
         Ok(Answer::Synced { verdicts, stored, seen, unfinished }) if verdicts.len() == count => {

@@ -50,7 +50,7 @@ impl Window {
     }
 }
 
-/// Pays the pending updates that need content, for as long as the task runs.
+/// Sends the pending updates that need content, for as long as the task runs.
 pub(super) async fn run(context: Arc<FleetContext>, leader_state: Arc<LeaderState>, keeper: ClusterNumber) {
     let mut sends = JoinSet::new();
     let memory = Arc::new(Semaphore::new(KIB_MAX));

@@ -101,7 +101,7 @@ impl Comparison<'_> {
         loop {
             let (through, copies) = self.compare_page(after).await?;
             after = through;
-            count = count + copies;
+            count += copies;
             if after.is_none() {
                 break;
             }

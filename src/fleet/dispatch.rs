@@ -1,4 +1,5 @@
-//! Turns the queue's changes of custody into pending updates, entries of the feeds for homes, and log lines.
+//! Turns the queue's changes of custody into pending updates, entries of the feeds for homes, and
+//! log lines.
 
 use std::time::Duration;
 

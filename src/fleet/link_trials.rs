@@ -20,11 +20,8 @@ use holdfast_storage::codec;
 use super::context::FleetContext;
 use super::link::Service;
 use super::peers::AWAY_AFTER;
-use super::reports::TIMEOUT;
+use super::reports::{TIMEOUT, UNREACHED_NOTE};
 use super::wire::Request;
-
-/// The name of the note that lists the reader's nodes which a leader cannot call.
-pub(super) const UNREACHED_NOTE: &str = "unreached";
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two trials of nodes that all answer.

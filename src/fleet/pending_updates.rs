@@ -1,6 +1,6 @@
 //! Pure. The messages whose latest state one keeper has not confirmed to its home.
 //!
-//! A pending update names a message and no change: what is sent is decided from the queue at that time.
+//! Each names a message and no change: what is sent is decided from the queue at that time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -132,7 +132,7 @@ impl PendingUpdates {
         }
     }
 
-    /// Takes up to `max` due pending updates with or without content, results first. Each must be paid or put off.
+    /// Takes up to `max` due updates with or without content, results first. Each must be paid or put off.
     pub(super) fn take(
         &mut self,
         with_content: bool,
@@ -182,7 +182,7 @@ impl PendingUpdates {
 
     /// Asks for a new comparison of all rows.
     pub(super) fn compare_again(&mut self) {
-        self.round = self.round + 1;
+        self.round += 1;
         self.is_compared = false;
     }
 

@@ -13,9 +13,11 @@ use holdfast_storage::codec;
 
 use super::context::{FleetContext, Reader};
 use super::link::{LinkError, Service};
-use super::link_trials::UNREACHED_NOTE;
 use super::peers::Peer;
 use super::wire::{Answer, Known, Report, Request};
+
+/// The name of the note that lists the reader's nodes which a leader cannot call.
+pub(super) const UNREACHED_NOTE: &str = "unreached";
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while a cluster of this cell has no leader or does not answer.

@@ -251,9 +251,10 @@ async fn wait_for_adoption(
             deadline = clock::after(STALL_TIMEOUT);
         } else if clock::now() > deadline {
             let is_own = context.view(|fleet| fleet.own) == Some(home);
-            let remedy = match !is_own && is_witness_gone(context, home) {
-                true => "add --force if a keeper is gone",
-                false => "run the command again",
+            let remedy = if !is_own && is_witness_gone(context, home) {
+                "add --force if a keeper is gone"
+            } else {
+                "run the command again"
             };
             return Err(format!(
                 "the epoch is closed, but {heir} has not adopted all mail ({} left); \

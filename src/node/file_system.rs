@@ -26,9 +26,10 @@ pub fn check(config: &Config) -> anyhow::Result<()> {
     let dir = std::path::absolute(&config.node.data_dir)?;
     let Some(name) = dir.ancestors().find(|dir| dir.exists()).and_then(keeps_old_data) else { return Ok(()) };
     let finding = format!("{} is on {name}, which keeps erased mail in old blocks", dir.display());
-    let advice = match config.storage.key_file.as_os_str().is_empty() {
-        true => "set [storage] key_file there: destroying that key erases every copy",
-        false => "those blocks stay readable until the at-rest key is rotated and destroyed",
+    let advice = if config.storage.key_file.as_os_str().is_empty() {
+        "set [storage] key_file there: destroying that key erases every copy"
+    } else {
+        "those blocks stay readable until the at-rest key is rotated and destroyed"
     };
     ensure!(
         config.storage.accept_copy_on_write,

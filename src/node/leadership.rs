@@ -99,9 +99,10 @@ impl StepDown {
         let Unfitness { refuses_mail, is_behind, is_outdone, is_drained } = unfitness;
         let term = cluster.leading();
         self.last_attempt = Some(clock::now());
-        let why = match is_outdone && !is_behind {
-            true => "work fails here that another node can do",
-            false => "too little room here, drained, or a disk that is behind",
+        let why = if is_outdone && !is_behind {
+            "work fails here that another node can do"
+        } else {
+            "too little room here, drained, or a disk that is behind"
         };
         tracing::warn!(to, is_behind, "{why}: handing leadership over");
         // The next leader would repeat an unfinished transaction, so prefer a later attempt.

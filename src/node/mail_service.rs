@@ -167,9 +167,10 @@ impl MailService {
         self.readiness.intake.fleet().link().open(config).await?;
         let mut bound = Vec::new();
         for (address, context) in self.listeners.contexts(config)? {
-            let listener = match config.is_ipv6_only(address) {
-                true => listener::bind_ipv6_only(address),
-                false => listener::bind(address).await,
+            let listener = if config.is_ipv6_only(address) {
+                listener::bind_ipv6_only(address)
+            } else {
+                listener::bind(address).await
             };
             bound.push((address, listener.map_err(anyhow::Error::msg)?, context));
         }

@@ -123,10 +123,11 @@ impl Probes {
         }
         let is_overdue =
             |last: Option<Instant>| now >= self.cut_off_at.max(last.unwrap_or(self.cut_off_at)) + SILENCE_MAX;
-        match is_overdue(Some(self.applied.1)) {
-            true => Some("it applies no commits"),
-            false => is_overdue(self.cluster.lease_confirmed_at())
-                .then_some("its cluster's leader keeps losing its lease"),
+        if is_overdue(Some(self.applied.1)) {
+            Some("it applies no commits")
+        } else {
+            is_overdue(self.cluster.lease_confirmed_at())
+                .then_some("its cluster's leader keeps losing its lease")
         }
     }
 }

@@ -216,9 +216,10 @@ impl Dispatcher {
         if !is_api(&parts.path) {
             parts.caller = self.by_session(parts, true).await.ok();
         }
-        match is_unknown_path {
-            true => Failure::not_found(),
-            false => Failure::new(Kind::WrongMethod, "This address does not take this kind of request."),
+        if is_unknown_path {
+            Failure::not_found()
+        } else {
+            Failure::new(Kind::WrongMethod, "This address does not take this kind of request.")
         }
     }
 
@@ -234,9 +235,10 @@ impl Dispatcher {
 
     async fn by_session(&self, parts: &RequestParts, needs_quorum: bool) -> Result<Caller, ServiceError> {
         let cookie = cookies::get(&parts.headers, cookies::SESSION).ok_or(ServiceError::Unauthenticated)?;
-        match needs_quorum {
-            true => self.service.session_caller(cookie, parts.client).await,
-            false => self.service.session_caller_without_quorum(cookie, parts.client).await,
+        if needs_quorum {
+            self.service.session_caller(cookie, parts.client).await
+        } else {
+            self.service.session_caller_without_quorum(cookie, parts.client).await
         }
     }
 

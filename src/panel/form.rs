@@ -354,9 +354,10 @@ impl Field<'_> {
     /// Notes the field for the summary, and returns an id that is unique on the page.
     fn register(&self, values: &[String]) -> String {
         let mut rendered = lock(&self.form.state.rendered);
-        let id = match rendered.ids.contains(&self.name) {
-            true => format!("{}-{}", self.name, rendered.ids.len()),
-            false => self.name.clone(),
+        let id = if rendered.ids.contains(&self.name) {
+            format!("{}-{}", self.name, rendered.ids.len())
+        } else {
+            self.name.clone()
         };
         rendered.ids.insert(id.clone());
         if self.form.was_posted() {

@@ -62,11 +62,10 @@ pub fn json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
     let value = serde_path_to_error::deserialize(&mut reader).map_err(|error| {
         let path = error.path().to_string();
         // serde_json takes any other value in the place of an enum for a fault of syntax.
-        match error.inner().is_syntax() && serde_json::from_slice::<IgnoredAny>(&bytes).is_ok() {
-            true => {
-                Failure::invalid(path.trim_start_matches('.'), "Write one of this field's words, in quotes.")
-            }
-            false => json_failure(&path, error.inner()),
+        if error.inner().is_syntax() && serde_json::from_slice::<IgnoredAny>(&bytes).is_ok() {
+            Failure::invalid(path.trim_start_matches('.'), "Write one of this field's words, in quotes.")
+        } else {
+            json_failure(&path, error.inner())
         }
     })?;
     reader.end().map_err(|error| json_failure("", &error))?;

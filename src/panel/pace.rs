@@ -26,9 +26,10 @@ impl Pace {
 
     /// Counts a request and waits for its turn. Pipelined requests let other connections go first.
     pub(super) async fn wait(&self, client: IpAddr) {
-        match self.is_free(client, clock::now()) {
-            true => tokio::task::yield_now().await,
-            false => tokio::time::sleep(DELAY).await,
+        if self.is_free(client, clock::now()) {
+            tokio::task::yield_now().await
+        } else {
+            tokio::time::sleep(DELAY).await
         }
     }
 

@@ -71,9 +71,10 @@ fn flag(name: &str, value: &str) -> Result<bool, Failure> {
 
 fn unknown_parameter(name: &str, known: &[&str]) -> Failure {
     let names = if known.is_empty() { "none".into() } else { known.join(", ") };
-    let paging = match known.contains(&"after") {
-        true => " For the next page, pass `next` of the answer as `after`.",
-        false => "",
+    let paging = if known.contains(&"after") {
+        " For the next page, pass `next` of the answer as `after`."
+    } else {
+        ""
     };
     Failure::invalid(name, format!("This operation has no such parameter. It takes {names}.{paging}"))
 }

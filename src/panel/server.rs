@@ -158,13 +158,14 @@ impl Server {
     /// Identifies the client, checks its limit, and serves it after the handshake.
     async fn admit(self: Arc<Self>, mut stream: Stream, peer: IpAddr, _permit: OwnedSemaphorePermit) {
         let settings = self.settings.get();
-        let (client, class) = match settings.proxy_from.iter().any(|network| network.contains(peer)) {
-            false => (peer, ClientClass::Untrusted),
-            true => match proxy::read(&mut stream).await {
+        let (client, class) = if !settings.proxy_from.iter().any(|network| network.contains(peer)) {
+            (peer, ClientClass::Untrusted)
+        } else {
+            match proxy::read(&mut stream).await {
                 Ok(Some(client)) => (client.ip(), ClientClass::Untrusted),
                 Ok(None) => (peer, ClientClass::Trusted),
                 Err(why) => return self.refuse(peer, &why),
-            },
+            }
         };
         let Some(_slot) = self.limits.acquire_slot(client, class) else {
             return self.refuse(client, "too many connections");

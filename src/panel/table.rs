@@ -40,9 +40,10 @@ pub(super) fn routes() -> Routes {
 fn add_health(routes: &mut Routes) {
     let handler = Handler::Plain(Box::new(|cx| {
         Box::pin(async move {
-            Ok(match cx.service().is_ready().await {
-                true => response::build(200, TEXT, "ready\n"),
-                false => response::build(503, TEXT, "not ready\n"),
+            Ok(if cx.service().is_ready().await {
+                response::build(200, TEXT, "ready\n")
+            } else {
+                response::build(503, TEXT, "not ready\n")
             })
         })
     }));

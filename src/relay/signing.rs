@@ -129,9 +129,10 @@ impl ActiveKey {
     /// Adds a signature before the `Date` field, with which all our mail begins after its `Received`.
     pub fn sign(&self, message: &mut Vec<u8>) {
         let signer = Signer { key: &self.key, domain: &self.domain, selector: &self.selector };
-        let at = match message.starts_with(b"Date: ") {
-            true => 0,
-            false => memchr::memmem::find(message, b"\nDate: ").map_or(0, |end| end + 1),
+        let at = if message.starts_with(b"Date: ") {
+            0
+        } else {
+            memchr::memmem::find(message, b"\nDate: ").map_or(0, |end| end + 1)
         };
         match signer.sign_message(message, clock::unix_s()) {
             Ok(field) => drop(message.splice(at..at, field)),

@@ -178,7 +178,7 @@ impl RingId {
         let mut count = 0;
         let mut since = None;
         for (name, _) in view.scan(&single, None).take(self.entries_max()) {
-            count = count + 1;
+            count += 1;
             since = time_of(name).and_then(time);
         }
         let mut heads =

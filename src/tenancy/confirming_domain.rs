@@ -80,9 +80,10 @@ pub(super) fn keep(tx: &mut Transaction<'_>, claim: &Domain) -> ServiceResult<()
 pub fn follow_proof(tx: &mut Transaction<'_>, claim: &Domain) -> ServiceResult<()> {
     let name = of(tx, &claim.customer)?.map(|it| it.name);
     let is_owned = proven(tx, &claim.customer, |_| true)?.iter().any(|it| Some(&it.1) == name.as_ref());
-    match claim.added_by_customer && !is_owned {
-        true => set(tx, &claim.customer, Some(claim.name.clone())),
-        false => Ok(()),
+    if claim.added_by_customer && !is_owned {
+        set(tx, &claim.customer, Some(claim.name.clone()))
+    } else {
+        Ok(())
     }
 }
 

@@ -56,16 +56,13 @@ impl DnsRecord {
     pub fn describe_absence(&self, texts: &[String]) -> String {
         let wrong = texts.iter().filter(|text| !self.is_other_proof(unquoted(text)));
         let wrong: Vec<String> = wrong.take(VALUES_SHOWN).map(|text| shown(text)).collect();
-        match wrong.is_empty() {
-            true => format!(
+        if wrong.is_empty() {
+            format!(
                 "We see no TXT record with your verification code at `{}` yet. A new one can take some minutes to appear.",
                 self.name
-            ),
-            false => format!(
-                "Found {} at `{}` instead. Copy the whole value exactly.",
-                wrong.join(", "),
-                self.name
-            ),
+            )
+        } else {
+            format!("Found {} at `{}` instead. Copy the whole value exactly.", wrong.join(", "), self.name)
         }
     }
 
@@ -146,9 +143,10 @@ pub fn judge_mx(domain: &str, found: &[PublishedMx], ours: &[String], is_ready: 
             [only] if only.host.is_empty() => "The domain has a null MX, which refuses all mail.".into(),
             _ => format!("Your mail now goes to {others}."),
         };
-        return match is_ready {
-            true => StepCheck::new(Open, now),
-            false => StepCheck::new(Blocked, format!("{now} Leave it so until steps 1 and 2 are done.")),
+        return if is_ready {
+            StepCheck::new(Open, now)
+        } else {
+            StepCheck::new(Blocked, format!("{now} Leave it so until steps 1 and 2 are done."))
         };
     };
     if !elsewhere.is_empty() && !is_ready {
@@ -158,11 +156,10 @@ pub fn judge_mx(domain: &str, found: &[PublishedMx], ours: &[String], is_ready: 
         );
     }
     if !elsewhere.is_empty() {
-        let text = match elsewhere.iter().any(|mx| mx.preference <= first) {
-            true => format!("Mail bypasses us: senders try {others} before us, or just as often."),
-            false => {
-                format!("Mail can bypass us through the backup {others}, which spammers choose on purpose.")
-            }
+        let text = if elsewhere.iter().any(|mx| mx.preference <= first) {
+            format!("Mail bypasses us: senders try {others} before us, or just as often.")
+        } else {
+            format!("Mail can bypass us through the backup {others}, which spammers choose on purpose.")
         };
         return StepCheck::new(Problem, format!("{text} Remove every MX record that is not ours."));
     }

@@ -265,13 +265,16 @@ fn judge(facts: &Facts) -> DomainStatus {
         .is_some_and(|check| server.agrees_with_check || check.good && server.state == MailState::Ok);
     let mut status = match (on_our_side(facts), facts.oldest_at) {
         (Some(ours), _) => ours,
-        (None, Some(oldest)) if !server.is_trouble() && facts.is_overdue() => match facts.is_tried {
-            true => DomainStatus {
-                reply: facts.overdue_reply.clone(),
-                ..delayed(format!("Some mail has been deferred since {oldest}. We keep trying."))
-            },
-            false => delayed(format!("Mail has waited for its turn with us since {oldest}.")),
-        },
+        (None, Some(oldest)) if !server.is_trouble() && facts.is_overdue() => {
+            if facts.is_tried {
+                DomainStatus {
+                    reply: facts.overdue_reply.clone(),
+                    ..delayed(format!("Some mail has been deferred since {oldest}. We keep trying."))
+                }
+            } else {
+                delayed(format!("Mail has waited for its turn with us since {oldest}."))
+            }
+        }
         (None, _) if facts.has_silent_cell && server.state == MailState::Ok => {
             DomainStatus::new(MailState::Delayed, "Mail may be delayed", "New mail is delivered.")
         }

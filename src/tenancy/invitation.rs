@@ -227,9 +227,10 @@ pub fn note_bounce(tx: &mut Transaction<'_>, message: &Message) -> ServiceResult
     for reference in tx.all(&PersonRef::by_address(&to.address.to_string()))? {
         let Some(open) = tx.get(&reference.key())?.and_then(|person| person.invitation) else { continue };
         // An heir has adopted the message in another log entry, and knows it by its time.
-        let is_it = match message.custody().is_some_and(|custody| custody.adoptions > 0) {
-            true => open.expires_at.0.abs_diff(message.envelope.arrival_unix_s + INVITATION_S) <= 1,
-            false => tx.queue().records().version(key(&open.token_hash).as_str()) == message.accepted.1,
+        let is_it = if message.custody().is_some_and(|custody| custody.adoptions > 0) {
+            open.expires_at.0.abs_diff(message.envelope.arrival_unix_s + INVITATION_S) <= 1
+        } else {
+            tx.queue().records().version(key(&open.token_hash).as_str()) == message.accepted.1
         };
         if is_it {
             tx.put_until(&bounce_key(&open), &tx.now(), open.expires_at)?;

@@ -370,17 +370,19 @@ impl MailboxPlan {
         // Mail to a new colleague is refused until the list has the address.
         let is_small =
             self.after - self.before <= SMALL_GROWTH_MAX && all <= max / 100 * SMALL_GROWTH_PERCENT;
-        let (limit, preface) = match view.would_be_crowded((all, max)) && !is_small {
-            true => (CROWDED_MAILBOXES_MAX, "The service is short of room for now. "),
-            false => (CUSTOMER_MAILBOXES_MAX, ""),
+        let (limit, preface) = if view.would_be_crowded((all, max)) && !is_small {
+            (CROWDED_MAILBOXES_MAX, "The service is short of room for now. ")
+        } else {
+            (CUSTOMER_MAILBOXES_MAX, "")
         };
-        match total <= limit {
-            true => Ok(()),
-            false => Err(ServiceError::Refused(format!(
+        if total <= limit {
+            Ok(())
+        } else {
+            Err(ServiceError::Refused(format!(
                 "{preface}Your domains would have {} together, and the limit is {}. Remove some, or ask support to load the list.",
                 mailboxes(total),
                 thousands(limit as u64)
-            ))),
+            )))
         }
     }
 }

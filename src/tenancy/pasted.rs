@@ -24,9 +24,10 @@ pub fn address(text: &str) -> Cow<'_, str> {
     if !found.contains('@') || !is_alone || one.contains(char::is_control) {
         return whole.into();
     }
-    match one.to_ascii_lowercase().contains("mailto:") {
-        true => percent_decode_str(found).decode_utf8_lossy(),
-        false => found.into(),
+    if one.to_ascii_lowercase().contains("mailto:") {
+        percent_decode_str(found).decode_utf8_lossy()
+    } else {
+        found.into()
     }
 }
 

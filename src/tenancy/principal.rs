@@ -212,15 +212,17 @@ impl Principal {
             role = if role == Role::Superuser || role.is_of_reseller() { Role::CustomerAdmin } else { role };
         }
         // Unmarked colleagues read some acts of such a key, and its name may be that of a restricted customer.
-        let name = match maker.us_person && key.realm.customer().is_none() {
-            true => format!("key {} of {}", key.id, maker.actor.name),
-            false => format!("key \"{}\" of {}", key.name, maker.actor.name),
+        let name = if maker.us_person && key.realm.customer().is_none() {
+            format!("key {} of {}", key.id, maker.actor.name)
+        } else {
+            format!("key \"{}\" of {}", key.name, maker.actor.name)
         };
         let actor = Actor { kind: ActorKind::Key, name, ..maker.actor.clone() };
         let mut principal = Self::with_role(view, actor, key.realm.clone(), role)?;
-        let domains = match key.domains.is_empty() {
-            true => maker.domains.clone(),
-            false => Some(key.domains.iter().filter(|name| maker.covers(name)).cloned().collect()),
+        let domains = if key.domains.is_empty() {
+            maker.domains.clone()
+        } else {
+            Some(key.domains.iter().filter(|name| maker.covers(name)).cloned().collect())
         };
         let ceiling =
             if key.realm.customer().is_some() { Role::CustomerAdmin } else { maker.role }.permissions();

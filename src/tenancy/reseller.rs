@@ -104,10 +104,9 @@ impl Reseller {
 /// Checks that a reseller has room for another customer. It counts only those that the caller may know of.
 pub fn admit_customer(tx: &mut Transaction<'_>, id: &ResellerId, with_restricted: bool) -> ServiceResult<()> {
     tx.guard(&Customer::index(Some(id), true));
-    match tx.names(&Customer::index(Some(id), with_restricted)).len() < CUSTOMERS_MAX {
-        true => Ok(()),
-        false => {
-            Err(ServiceError::Refused(format!("A reseller can have {CUSTOMERS_MAX} customers. Ask support.")))
-        }
+    if tx.names(&Customer::index(Some(id), with_restricted)).len() < CUSTOMERS_MAX {
+        Ok(())
+    } else {
+        Err(ServiceError::Refused(format!("A reseller can have {CUSTOMERS_MAX} customers. Ask support.")))
     }
 }

@@ -47,13 +47,14 @@ pub fn require_other_owner(tx: &mut Transaction<'_>, person: &Person) -> Service
     tx.guard(&people);
     let replaces =
         |it: &Person| it.id != person.id && is_owner(it) && (it.is_active() || !person.is_active());
-    match tx.all(&people)?.iter().any(replaces) {
-        true => Ok(()),
-        false => Err(ServiceError::Refused(format!(
+    if tx.all(&people)?.iter().any(replaces) {
+        Ok(())
+    } else {
+        Err(ServiceError::Refused(format!(
             "{} is the last of the organization's own administrators. First confirm another, or invite \
-             one and wait until the invitation is accepted.",
+         one and wait until the invitation is accepted.",
             person.address
-        ))),
+        )))
     }
 }
 
@@ -81,13 +82,14 @@ pub fn appoint_owner(tx: &mut Transaction<'_>, realm: &Realm) -> ServiceResult<(
 pub fn require_no_owner(view: &View<'_>, person: &Person) -> ServiceResult<()> {
     let Some(reseller) = reseller_of(view, person)? else { return Ok(()) };
     let first = DnsRule::of(view, &person.realm, &reseller)?.first;
-    match is_owner(person) || first.is_some_and(|it| it.id == person.id && it.is_active()) {
-        true => Err(ServiceError::Refused(format!(
+    if is_owner(person) || first.is_some_and(|it| it.id == person.id && it.is_active()) {
+        Err(ServiceError::Refused(format!(
             "{} is one of the customer's own administrators. Only another of them, or our support, can change, \
-             reset or remove that account.",
+         reset or remove that account.",
             person.address
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 
@@ -98,16 +100,18 @@ pub fn require_no_wider_rights(
     role: Role,
     domains: &BTreeSet<String>,
 ) -> ServiceResult<()> {
-    let widens = match role > person.role {
+    let widens = if role > person.role {
         // An open invitation is issued again for the higher role, and then counts as the reseller's.
-        true => person.invitation.is_none(),
-        false => !domains.is_subset(&person.domains) && person.role.is_per_domain(),
+        person.invitation.is_none()
+    } else {
+        !domains.is_subset(&person.domains) && person.role.is_per_domain()
     };
-    match widens && !may_be_resellers(person) && reseller_of(view, person)?.is_some() {
-        true => Err(ServiceError::Refused(
+    if widens && !may_be_resellers(person) && reseller_of(view, person)?.is_some() {
+        Err(ServiceError::Refused(
             "Only a confirmed administrator of the organization can give this account more rights.".into(),
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

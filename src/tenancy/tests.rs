@@ -276,7 +276,7 @@ fn the_search_follows_each_change_of_a_customer_even_after_it_has_missed_many() 
         let mut found = 0;
         loop {
             let page = search.find(&request, us_person).unwrap();
-            found = found + page.items.len();
+            found += page.items.len();
             request.after = page.next;
             if request.after.is_none() {
                 return found;

@@ -24,9 +24,12 @@ impl TotpKey {
 
     /// Returns the `otpauth` URI for a QR code. `account` becomes the entry's name in the app.
     pub fn uri(&self, issuer: &str, account: &str) -> String {
-        let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._@".contains(&byte) {
-            true => char::from(byte).to_string(),
-            false => format!("%{byte:02X}"),
+        let encode = |byte: u8| {
+            if byte.is_ascii_alphanumeric() || b"-._@".contains(&byte) {
+                char::from(byte).to_string()
+            } else {
+                format!("%{byte:02X}")
+            }
         };
         // Apps split the label at a colon, even an encoded one.
         let [issuer, account] =

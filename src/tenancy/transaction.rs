@@ -160,9 +160,10 @@ impl<'a> Transaction<'a> {
     /// Guards a list and checks that it has room for one more of at most `max` `items`.
     pub fn reserve<T>(&mut self, prefix: &Prefix<T>, max: usize, items: &str) -> ServiceResult<()> {
         self.guard(prefix);
-        match self.names(prefix).len() < max {
-            true => Ok(()),
-            false => Err(ServiceError::Refused(format!("The limit is {max} {items}. Remove one first."))),
+        if self.names(prefix).len() < max {
+            Ok(())
+        } else {
+            Err(ServiceError::Refused(format!("The limit is {max} {items}. Remove one first.")))
         }
     }
 

@@ -224,14 +224,15 @@ pub fn of_new_alias(view: &View<'_>, holder: &QuarantineOwner, main: &str) -> Se
     );
     let has_list = view.queue().list_for(&holder.domain).is_some();
     let earlier = quarantined(view, holder);
-    let shared = match view.queue().mailbox_lists().contains_key(&holder.domain) {
-        true => format!(
+    let shared = if view.queue().mailbox_lists().contains_key(&holder.domain) {
+        format!(
             "Each user of {} will see the log and the quarantine ({}) of the same name in this domain's list. First \
-             check that no name is another person's here.",
+         check that no name is another person's here.",
             main.domain,
             number(earlier, "message|messages")
-        ),
-        false => format!("Only administrators will see the earlier log and {}.", messages(earlier)),
+        )
+    } else {
+        format!("Only administrators will see the earlier log and {}.", messages(earlier))
     };
     let has_own_names =
         ![Protected::default(), Protected::load(view, &main)?].contains(&Protected::load(view, holder)?);

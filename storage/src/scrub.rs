@@ -72,9 +72,10 @@ impl Scrubber {
     }
 
     fn rest(&self, how_long: Duration) -> Result<(), LogClosed> {
-        match self.inner.pause(how_long) || self.inner.state().failed.is_some() {
-            true => Err(LogClosed),
-            false => Ok(()),
+        if self.inner.pause(how_long) || self.inner.state().failed.is_some() {
+            Err(LogClosed)
+        } else {
+            Ok(())
         }
     }
 

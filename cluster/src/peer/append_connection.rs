@@ -66,9 +66,10 @@ impl AppendConnection {
             self.waiting_since = now;
         }
         self.unanswered.push(SentAppend { term: vote.term, at: now });
-        let omitted = match self.may_omit_bodies {
-            true => self.local.forwarders.omit_bodies(self.target, &mut request.entries),
-            false => Vec::new(),
+        let omitted = if self.may_omit_bodies {
+            self.local.forwarders.omit_bodies(self.target, &mut request.entries)
+        } else {
+            Vec::new()
         };
         let entries: Vec<_> = request.entries.into_iter().map(entry_to_stored).collect();
         let previous = request.prev_log_id.as_ref().map(position);
@@ -77,9 +78,10 @@ impl AppendConnection {
             lock(&self.local.elections).committed(commit.term);
         }
         let (head, raw) = frame::append(vote, previous, commit, entries);
-        match omitted.is_empty() {
-            true => self.out.put(0, &head, raw),
-            false => self.out.put(OMITS_BODIES, &(head, omitted), raw),
+        if omitted.is_empty() {
+            self.out.put(0, &head, raw)
+        } else {
+            self.out.put(OMITS_BODIES, &(head, omitted), raw)
         }
         self.out.send(&mut self.writer, APPEND_TIMEOUT).await
     }

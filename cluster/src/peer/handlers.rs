@@ -73,9 +73,10 @@ pub(super) async fn respond(cluster: &Cluster, request: PeerRequest, raw: Bytes,
             Box::pin(vote(cluster, raft, request, Ballot::Early)).await
         }
         (PeerRequest::EarlyPreVote(request), Some(_)) => {
-            match early_election::would_vote(cluster, &request) {
-                true => plain(PeerResponse::Done),
-                false => failed(&"it would not vote early"),
+            if early_election::would_vote(cluster, &request) {
+                plain(PeerResponse::Done)
+            } else {
+                failed(&"it would not vote early")
             }
         }
         (PeerRequest::TransferLeader { from, to, last }, Some(raft)) => {

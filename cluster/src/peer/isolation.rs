@@ -66,9 +66,10 @@ impl AsyncRead for PeerStream {
 
 impl AsyncWrite for PeerStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        match self.discards()? {
-            true => Poll::Ready(Ok(buf.len())),
-            false => Pin::new(&mut self.stream).poll_write(cx, buf),
+        if self.discards()? {
+            Poll::Ready(Ok(buf.len()))
+        } else {
+            Pin::new(&mut self.stream).poll_write(cx, buf)
         }
     }
 
@@ -77,9 +78,10 @@ impl AsyncWrite for PeerStream {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match self.discards()? {
-            true => Poll::Ready(Ok(bufs.iter().map(|buf| buf.len()).sum())),
-            false => Pin::new(&mut self.stream).poll_write_vectored(cx, bufs),
+        if self.discards()? {
+            Poll::Ready(Ok(bufs.iter().map(|buf| buf.len()).sum()))
+        } else {
+            Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
         }
     }
 

@@ -61,8 +61,9 @@ pub(crate) fn stored_vote(vote: &Vote) -> StoredVote {
 }
 
 pub(crate) fn raft_vote(vote: &StoredVote) -> Vote {
-    match vote.committed {
-        true => Vote::new_committed(vote.term.0, vote.node),
-        false => Vote::new(vote.term.0, vote.node),
+    if vote.committed {
+        Vote::new_committed(vote.term.0, vote.node)
+    } else {
+        Vote::new(vote.term.0, vote.node)
     }
 }

@@ -126,9 +126,10 @@ pub(crate) async fn reset(mut others: RecoveryPeers, damage: &Damage) -> Salvage
         let waits_for =
             what_is_missing(ends_well, answers.len() == others.count(), (damage.last, void_but), &answers);
         let Some(waits_for) = waits_for else {
-            return match ends_well {
-                true => SalvageReset { vote: damage.vote, last: damage.last, void_but },
-                false => all_heard(own, &answers, damage.vote, damage.last, void_but),
+            return if ends_well {
+                SalvageReset { vote: damage.vote, last: damage.last, void_but }
+            } else {
+                all_heard(own, &answers, damage.vote, damage.last, void_but)
             };
         };
         if logged.is_none_or(|(before, at)| before != waits_for || clock::now() >= at + LOG_REPEAT_INTERVAL) {
@@ -190,15 +191,16 @@ pub(crate) async fn detect_lost_writes(
     if !ambiguous && !peer_remembers_more(own, &answers, log.vote(), known) {
         return Ok(());
     }
-    match ambiguous {
-        true => tracing::warn!(
+    if ambiguous {
+        tracing::warn!(
             "the log's tail is ambiguous: hearing all other nodes, as this one may have promised more"
-        ),
-        false => tracing::error!(
+        )
+    } else {
+        tracing::error!(
             acknowledged = ?acknowledged(&answers),
             found = ?log.last(),
             "the log is shorter than what this node acknowledged: an old copy, or damage; hearing all other nodes"
-        ),
+        )
     }
     while answers.len() < others.count() {
         tokio::time::sleep(RETRY_PAUSE).await;

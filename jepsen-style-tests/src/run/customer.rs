@@ -338,7 +338,7 @@ impl BufRead for Slowed<'_> {
     fn fill_buf(&mut self) -> std::io::Result<&[u8]> {
         if self.until_pause == 0 && self.pauses > 0 {
             self.until_pause = SIP;
-            self.pauses = self.pauses - 1;
+            self.pauses -= 1;
             std::thread::sleep(PAUSE);
         }
         let came = self.reader.fill_buf()?;

@@ -127,9 +127,10 @@ impl BodyHasher {
             self.digest.update(&self.batch);
             self.batch.clear();
         }
-        match bytes.len() > BATCH_BYTES_MAX {
-            true => self.digest.update(bytes),
-            false => self.batch.extend_from_slice(bytes),
+        if bytes.len() > BATCH_BYTES_MAX {
+            self.digest.update(bytes)
+        } else {
+            self.batch.extend_from_slice(bytes)
         }
     }
 }

@@ -132,9 +132,10 @@ fn tampered(message: &[u8]) -> Vec<Vec<u8>> {
 /// Returns what a program prints, or its complaint if it fails.
 fn run(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|why| why.to_string())?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into()),
-        false => Err(String::from_utf8_lossy(&output.stderr).into()),
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).into())
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).into())
     }
 }
 

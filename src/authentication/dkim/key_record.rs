@@ -85,8 +85,5 @@ impl KeyRecord {
 fn rsa_key(der: &[u8]) -> Result<Vec<u8>, Flaw> {
     let key = rsa::PublicKey::from_der(der).map_err(|_| Flaw::MalformedKey)?;
     let bits = RsaParameters::public_modulus_len(key.as_ref()).map_err(|_| Flaw::MalformedKey)?;
-    match RSA_BITS.contains(&bits) {
-        true => Ok(key.as_ref().to_vec()),
-        false => Err(Flaw::KeySize),
-    }
+    if RSA_BITS.contains(&bits) { Ok(key.as_ref().to_vec()) } else { Err(Flaw::KeySize) }
 }

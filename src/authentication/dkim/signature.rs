@@ -112,9 +112,10 @@ fn signed_names(list: &[u8]) -> Result<Vec<&[u8]>, Flaw> {
     if names.len() > SIGNED_NAMES_MAX || names.iter().any(|name| name.is_empty()) {
         return Err(Flaw::Malformed);
     }
-    match names.iter().any(|name| name.eq_ignore_ascii_case(b"from")) {
-        true => Ok(names),
-        false => Err(Flaw::FromUnsigned),
+    if names.iter().any(|name| name.eq_ignore_ascii_case(b"from")) {
+        Ok(names)
+    } else {
+        Err(Flaw::FromUnsigned)
     }
 }
 

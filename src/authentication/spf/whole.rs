@@ -41,8 +41,8 @@ pub async fn count_lookups(resolver: &dyn Resolver, domain: &str) -> Result<usiz
                 None => Ok(1),
             };
             let found = found.or(Err(Verdict::TempError))?;
-            lookups = lookups + 1;
-            void = void + usize::from(found == 0);
+            lookups += 1;
+            void += usize::from(found == 0);
             if lookups > LOOKUPS_MAX || void > VOID_LOOKUPS_MAX || is_mx && found > MAIL_HOSTS_MAX {
                 return Err(Verdict::PermError);
             }

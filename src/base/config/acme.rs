@@ -44,9 +44,10 @@ impl AcmeSection {
 
     /// Returns the address for challenges. By default it takes IPv6 if one of the `smtp` listeners does.
     pub(super) fn address(&self, smtp: &[SocketAddr]) -> Option<SocketAddr> {
-        let all: IpAddr = match smtp.iter().any(SocketAddr::is_ipv6) {
-            true => Ipv6Addr::UNSPECIFIED.into(),
-            false => Ipv4Addr::UNSPECIFIED.into(),
+        let all: IpAddr = if smtp.iter().any(SocketAddr::is_ipv6) {
+            Ipv6Addr::UNSPECIFIED.into()
+        } else {
+            Ipv4Addr::UNSPECIFIED.into()
         };
         self.is_on().then(|| self.listen.unwrap_or((all, CHALLENGE_PORT).into()))
     }

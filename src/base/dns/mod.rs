@@ -483,12 +483,13 @@ async fn lookup_by_ad_bit(
     let is_itself = found.owner == name.trim_end_matches('.').to_ascii_lowercase();
     // The AD bit covers the whole chain, so the first alias of an insecure answer may still be
     // secure.
-    let begins_secure = match secure || is_itself {
-        true => secure,
-        false => match ask(resolver, name, RecordType::CNAME).await {
+    let begins_secure = if secure || is_itself {
+        secure
+    } else {
+        match ask(resolver, name, RecordType::CNAME).await {
             Err(LookupFailure::Failed(why)) => return Err(LookupFailure::Failed(why)),
             own => own.is_ok_and(|own| own.metadata.authentic_data),
-        },
+        }
     };
     Ok(Records { secure, begins_secure, ..found })
 }

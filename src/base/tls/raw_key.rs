@@ -44,9 +44,10 @@ impl RawKeyVerifier {
         // Which curve a key is of the scheme does not say before TLS 1.3: there may be several.
         let known = self.provider.signature_verification_algorithms.mapping.iter();
         let mut algorithms = known.filter(|(scheme, _)| *scheme == dss.scheme).flat_map(|(_, each)| *each);
-        match algorithms.any(|one| key.verify_signature(*one, message, dss.signature()).is_ok()) {
-            true => Ok(HandshakeSignatureValid::assertion()),
-            false => Err(CertificateError::BadSignature.into()),
+        if algorithms.any(|one| key.verify_signature(*one, message, dss.signature()).is_ok()) {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
         }
     }
 

@@ -61,9 +61,10 @@ impl PanelUrl {
 
 impl std::fmt::Display for PanelUrl {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.host.contains(':') {
-            true => write!(f, "https://[{}]", self.host)?,
-            false => write!(f, "https://{}", self.host)?,
+        if self.host.contains(':') {
+            write!(f, "https://[{}]", self.host)?
+        } else {
+            write!(f, "https://{}", self.host)?
         }
         if self.port == 443 { Ok(()) } else { write!(f, ":{}", self.port) }
     }

@@ -26,11 +26,10 @@ pub(super) struct Planned {
 /// Returns the name in DNS of a machine of the service. `role` is a node's id, or `store`.
 pub(super) fn service_hostname(options: &Options, domain: &str, host: &str, role: &str) -> String {
     let host = host.to_ascii_lowercase();
-    match !options.node.is_empty() && host.ends_with(&format!(".{domain}")) {
-        true => host,
-        false => {
-            format!("{}-{role}.{domain}", options.name().to_ascii_lowercase().replace(['.', '_'], "-"))
-        }
+    if !options.node.is_empty() && host.ends_with(&format!(".{domain}")) {
+        host
+    } else {
+        format!("{}-{role}.{domain}", options.name().to_ascii_lowercase().replace(['.', '_'], "-"))
     }
 }
 

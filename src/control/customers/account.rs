@@ -174,9 +174,10 @@ impl Caller {
             let session = self.open_sessions(tx)?.into_iter().find(|session| public_id(session) == id);
             let session = session.ok_or(ServiceError::NotFound)?;
             tx.delete(&session.key());
-            let text = match self.principal.session.as_ref() == Some(&session) {
-                true => "Logged out".into(),
-                false => format!("Ended the session from {}", session.client),
+            let text = if self.principal.session.as_ref() == Some(&session) {
+                "Logged out".into()
+            } else {
+                format!("Ended the session from {}", session.client)
             };
             self.record(tx, ActivityKind::Login, own_event(&self.principal, &text));
             Ok(())

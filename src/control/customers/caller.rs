@@ -69,9 +69,10 @@ impl Service {
             let service = self.clone();
             let note = async move {
                 let noted = service.commit(|tx| {
-                    match is_due(tx, &key)? && tx.get(&ApiKey::key(&key.realm, &key.id))?.is_some() {
-                        true => tx.put(&key.use_key(), &KeyUse { at: tx.now(), client }),
-                        false => Ok(()),
+                    if is_due(tx, &key)? && tx.get(&ApiKey::key(&key.realm, &key.id))?.is_some() {
+                        tx.put(&key.use_key(), &KeyUse { at: tx.now(), client })
+                    } else {
+                        Ok(())
                     }
                 });
                 // The next request tries again.
@@ -178,9 +179,10 @@ impl Caller {
     fn confirm_rights(&self, view: &View<'_>) -> ServiceResult<()> {
         let customer_name = self.principal.customer_name.clone();
         let present = Principal { customer_name, ..Principal::resolve(view, &self.credential)? };
-        match present == *self.principal {
-            true => Ok(()),
-            false => Err(ServiceError::Forbidden("Your rights have just changed. Try again.".into())),
+        if present == *self.principal {
+            Ok(())
+        } else {
+            Err(ServiceError::Forbidden("Your rights have just changed. Try again.".into()))
         }
     }
 

@@ -395,11 +395,10 @@ fn differences(old: &Customer, new: &Customer) -> Vec<String> {
         texts.push(format!("Renamed the customer from \"{}\" to \"{}\"", old.name, new.name));
     }
     if old.restricted != new.restricted {
-        texts.push(match new.restricted {
-            true => {
-                "Restricted the customer to staff who are US persons, which ended open invitations".into()
-            }
-            false => "Lifted the restriction to staff who are US persons".into(),
+        texts.push(if new.restricted {
+            "Restricted the customer to staff who are US persons, which ended open invitations".into()
+        } else {
+            "Lifted the restriction to staff who are US persons".into()
         });
     }
     if old.support_access_until != new.support_access_until {

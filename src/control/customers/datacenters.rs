@@ -139,11 +139,10 @@ impl Service {
         let heard = fleet.heard();
         let status = self.operations.fleet_status().unwrap_or_default();
         let describe = |number: ClusterNumber| {
-            let report = match number == table.own {
-                true => own_report.as_ref(),
-                false => {
-                    heard.get(&number).filter(|_| fleet.why_silent(number).is_none()).map(|it| &*it.report)
-                }
+            let report = if number == table.own {
+                own_report.as_ref()
+            } else {
+                heard.get(&number).filter(|_| fleet.why_silent(number).is_none()).map(|it| &*it.report)
             };
             let (takes_mail, needs_attention, remark) =
                 condition(number, table.roster.standing(number).state, report);

@@ -341,9 +341,10 @@ impl Caller {
                 self.service.end_lapsed_logins(&access.domain.name).await?;
             }
         }
-        let warnings = match update.settings.0.contains_key("alias_of") {
-            true => self.prepare_alias((customer, domain), main.as_deref(), expected).await?,
-            false => Vec::new(),
+        let warnings = if update.settings.0.contains_key("alias_of") {
+            self.prepare_alias((customer, domain), main.as_deref(), expected).await?
+        } else {
+            Vec::new()
         };
         let claim =
             self.read(|view| self.principal.domain(view, customer, domain, Permission::DomainChange))?.domain;
@@ -364,9 +365,10 @@ impl Caller {
             if let Some(is_locked) = update.locked_down.filter(|is| *is != claim.locked_down_at.is_some()) {
                 access.require_owner()?;
                 claim.locked_down_at = is_locked.then(|| tx.now());
-                acts.push(match is_locked {
-                    true => "Confirmed that the server takes mail from this service alone",
-                    false => "Noted that the server takes mail from others too",
+                acts.push(if is_locked {
+                    "Confirmed that the server takes mail from this service alone"
+                } else {
+                    "Noted that the server takes mail from others too"
                 });
             }
             let (settings, changes) = self.write_settings(tx, &access, &update.settings)?;

@@ -58,9 +58,12 @@ impl Service {
         // Another node may have recorded a newer poll, which an older one must not undo.
         self.catch_up().await?;
         let reported = self.addresses_in(&self.operations.cluster.report().await);
-        let update = self.commit(|tx| match tx.get(&EgressRecord::key())?.unwrap_or_default() == known {
-            true => EgressRecord::update(tx, &reported),
-            false => Ok(()),
+        let update = self.commit(|tx| {
+            if tx.get(&EgressRecord::key())?.unwrap_or_default() == known {
+                EgressRecord::update(tx, &reported)
+            } else {
+                Ok(())
+            }
         });
         update.await.map(drop)
     }

@@ -161,9 +161,10 @@ impl Caller {
 
     /// Refuses staff the keys of a reseller, whose rights would not be theirs.
     pub fn require_may_make_keys(&self, place: RealmName<'_>) -> ServiceResult<()> {
-        match matches!(place, RealmName::Reseller(_)) && self.principal.is_staff() {
-            true => Err(ServiceError::Forbidden("Only the reseller makes its keys.".into())),
-            false => Ok(()),
+        if matches!(place, RealmName::Reseller(_)) && self.principal.is_staff() {
+            Err(ServiceError::Forbidden("Only the reseller makes its keys.".into()))
+        } else {
+            Ok(())
         }
     }
 

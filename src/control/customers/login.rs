@@ -54,11 +54,10 @@ pub struct NewPassword<'a> {
 impl NewPassword<'_> {
     pub(super) fn check(&self, address: &str) -> ServiceResult<()> {
         password::check(self.password, address).map_err(|fault| ServiceError::invalid("password", fault))?;
-        match self.password == self.password_again {
-            true => Ok(()),
-            false => {
-                Err(ServiceError::invalid("password_again", "The two passwords differ. Enter both again."))
-            }
+        if self.password == self.password_again {
+            Ok(())
+        } else {
+            Err(ServiceError::invalid("password_again", "The two passwords differ. Enter both again."))
         }
     }
 }

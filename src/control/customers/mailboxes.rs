@@ -336,9 +336,10 @@ impl Caller {
                     tx.change_list(ListWrite { domain: claim.name.clone(), change: change.clone(), only_if });
                 }
                 let complete = at + 1 == entries.len();
-                let text = match complete {
-                    true => plan.summary(),
-                    false => format!("Began to change {}", mailboxes(plan.added_count + plan.removed_count)),
+                let text = if complete {
+                    plan.summary()
+                } else {
+                    format!("Began to change {}", mailboxes(plan.added_count + plan.removed_count))
                 };
                 if at == 0 || complete {
                     self.record(

@@ -278,9 +278,10 @@ impl Caller {
     pub(super) async fn after_servers(&self, claim: &Domain, before: &[(String, u16)]) -> ServiceResult<()> {
         let now = self.service.servers_of(&claim.name)?;
         let has_dropped = claim.proven_at.is_some() && before.iter().any(|it| !now.contains(it));
-        match has_dropped && self.speaks_for_customer() {
-            true => self.service.end_all_logins(&holder_of(claim)).await,
-            false => Ok(()),
+        if has_dropped && self.speaks_for_customer() {
+            self.service.end_all_logins(&holder_of(claim)).await
+        } else {
+            Ok(())
         }
     }
 

@@ -44,9 +44,12 @@ impl Capacity {
 
     /// Words the count and the bound.
     pub fn amounts(&self) -> [String; 2] {
-        [self.used, self.max].map(|amount| match self.name.ends_with(BYTES) {
-            true => format!("{} MiB", thousands(amount.div_ceil(1 << 20))),
-            false => thousands(amount),
+        [self.used, self.max].map(|amount| {
+            if self.name.ends_with(BYTES) {
+                format!("{} MiB", thousands(amount.div_ceil(1 << 20)))
+            } else {
+                thousands(amount)
+            }
         })
     }
 

@@ -12,6 +12,7 @@ use holdfast_cluster::{Bytes, Cluster, Fence, LogIndex, ProposeError};
 use holdfast_core::queue::Queue;
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_core::queue::command::Command;
+use holdfast_core::queue::message::{Recipient, TlsRequest};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_events::trace::journal::Journal;
 use holdfast_events::trace::signature::Signer;
@@ -19,6 +20,7 @@ use holdfast_fleet::Fleet;
 use holdfast_fleet::settings::SharedSettings;
 use holdfast_fleet::settings::confirm::NotPrimary;
 use holdfast_relay::deliver::engine::DeliveryEngine;
+use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_for};
 use holdfast_relay::receive::not_accepting::Readiness;
 
 use super::audit_recorder::AuditRecorder;
@@ -151,6 +153,11 @@ pub(super) async fn confirm(
 /// Returns the refusal of anything that an unfinished restore forbids.
 pub(super) fn restoring() -> OperationError {
     OperationError::Refused("a restore is unfinished; wait for it, or run `holdfast restore` again".into())
+}
+
+/// Returns the next hop of ordinary mail to `domain`.
+pub(super) fn next_hop(queue: &Queue, domain: &str) -> Option<NextHop> {
+    next_hop_for(queue, &Recipient::new(postmaster_of(domain).ok()?, true), TlsRequest::None)
 }
 
 /// Returns the postmaster of `domain`, which has the domain in the queue's normal form.

@@ -217,9 +217,8 @@ impl Operations {
         };
         let key = read().map_err(|why| format!("{why:#}")).inspect_err(|why| job.fail(why));
         let key = DkimKey { since: clock::wall().into(), ..key.map_err(OperationError::Unavailable)? };
-        self.change_service_keys(&|keys| match is_new() {
-            true => keys.add(key.clone()).map_err(OperationError::Refused),
-            false => Ok(()),
+        self.change_service_keys(&|keys| {
+            if is_new() { keys.add(key.clone()).map_err(OperationError::Refused) } else { Ok(()) }
         })
         .await
     }

@@ -147,9 +147,10 @@ impl Operations {
     /// # Errors
     /// If the node is stopping.
     pub fn resume(&self) -> Result<(), OperationError> {
-        match self.readiness.admission.reopen() {
-            true => Ok(()),
-            false => Err(OperationError::Refused(format!("node {} stops", self.cluster.id()))),
+        if self.readiness.admission.reopen() {
+            Ok(())
+        } else {
+            Err(OperationError::Refused(format!("node {} stops", self.cluster.id())))
         }
     }
 

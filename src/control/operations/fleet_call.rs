@@ -104,9 +104,10 @@ fn frame(kind: u8, id: u64, bytes: &[u8]) -> Bytes {
 }
 
 fn unframe(mut bytes: Bytes) -> Result<(u8, u64, Bytes), String> {
-    match bytes.len() >= PREFIX_BYTES {
-        true => Ok((bytes.get_u8(), bytes.get_u64(), bytes)),
-        false => Err("a frame is cut short".into()),
+    if bytes.len() >= PREFIX_BYTES {
+        Ok((bytes.get_u8(), bytes.get_u64(), bytes))
+    } else {
+        Err("a frame is cut short".into())
     }
 }
 

@@ -61,18 +61,16 @@ impl Operations {
             self.shared_settings().wait_as_primary(LEASE_TIMEOUT).await?;
             read_barrier(&self.cluster).await?;
             // Half of the records may lack what restricts the other half.
-            match self.readiness.intake.queue().is_restoring() {
-                true => Err(OperationError::Restoring),
-                false => Ok(()),
-            }
+            if self.readiness.intake.queue().is_restoring() { Err(OperationError::Restoring) } else { Ok(()) }
         })
     }
 }
 
 pub(super) async fn read_barrier(cluster: &Cluster) -> Result<(), OperationError> {
-    match cluster.read_barrier(CATCH_UP_TIMEOUT).await {
-        true => Ok(()),
-        false => Err(OperationError::Unavailable("this node cannot confirm that it is up to date".into())),
+    if cluster.read_barrier(CATCH_UP_TIMEOUT).await {
+        Ok(())
+    } else {
+        Err(OperationError::Unavailable("this node cannot confirm that it is up to date".into()))
     }
 }
 

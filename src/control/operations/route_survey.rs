@@ -6,16 +6,14 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use holdfast_base::sync::lock;
-use holdfast_core::queue::message::{Recipient, TlsRequest};
 use holdfast_core::queue::{Queue, drill_domain};
 use holdfast_relay::deliver::client::recipient_probe::Doubt;
 use holdfast_relay::deliver::host::candidate::ResolveError;
-use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_for};
 use holdfast_relay::schedule::DestinationId;
 use holdfast_tenancy::flow::recent_deliveries;
 use serde::{Deserialize, Serialize};
 
-use super::context::{Operations, postmaster_of};
+use super::context::{Operations, next_hop};
 use super::route_check::{Purpose, Way, has_exact_route};
 
 /// Destinations that one survey tries, and those that it tries at the same time.
@@ -58,11 +56,6 @@ impl RouteSurvey {
         }
         self.routes.insert(route, result.err());
     }
-}
-
-/// Returns the next hop of ordinary mail to `domain`.
-pub(super) fn next_hop(queue: &Queue, domain: &str) -> Option<NextHop> {
-    next_hop_for(queue, &Recipient::new(postmaster_of(domain).ok()?, true), TlsRequest::None)
 }
 
 /// Counts the recipients of `domain` that wait or were recently delivered.

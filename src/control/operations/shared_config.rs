@@ -53,12 +53,13 @@ pub struct PauseSet {
 
 /// Returns the refusal for a name that is not the operators' to configure.
 fn foreign(queue: &Queue, name: &str) -> Option<OperationError> {
-    let owner = match drill_domain::is_reserved(name) {
-        true => "is reserved for `holdfast drill`",
-        false => queue
+    let owner = if drill_domain::is_reserved(name) {
+        "is reserved for `holdfast drill`"
+    } else {
+        queue
             .records()
             .get(Owner::key(name).as_str())
-            .map(|_| "belongs to a customer, who sets it up in the panel")?,
+            .map(|_| "belongs to a customer, who sets it up in the panel")?
     };
     Some(OperationError::Refused(format!("{name} {owner}: take it out of the file")))
 }

@@ -13,9 +13,9 @@ use holdfast_relay::deliver::shape::{DomainShape, DomainState};
 use holdfast_relay::schedule::DestinationId;
 use tokio::time::timeout;
 
-use super::context::Operations;
+use super::context::{Operations, next_hop};
 use super::route_check::STEERING_CONNECT_TIMEOUT;
-use super::route_survey::{CONCURRENCY, next_hop};
+use super::route_survey::CONCURRENCY;
 
 /// Time without an answer after which a destination is tried, and the pause before it is tried again.
 const TRIED_AFTER: Duration = Duration::from_secs(5);

@@ -23,11 +23,11 @@ use holdfast_relay::deliver::shape::{DomainShape, DomainState};
 use holdfast_tenancy::View;
 use holdfast_tenancy::last_results::is_refused;
 
-use super::context::Operations;
+use super::context::{Operations, next_hop};
 use super::detours::Detours;
 use super::node_status::NodeStatus;
 use super::route_check::{Purpose, Way};
-use super::route_survey::{amount_of_mail, domain_under, next_hop};
+use super::route_survey::{amount_of_mail, domain_under};
 use super::silent_ways::SilentWays;
 use super::succession::is_as_fit;
 use super::unresolved::Unresolved;

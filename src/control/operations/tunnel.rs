@@ -20,10 +20,9 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::timeout;
 
-use super::context::Operations;
+use super::context::{Operations, next_hop};
 use super::datacenters::facts::ClusterFacts;
 use super::fleet_call::{Parcel, Topic};
-use super::route_survey::next_hop;
 
 /// Most connections that a node holds for other clusters. A further one is refused.
 const CONNECTIONS_MAX: usize = 500;

@@ -208,9 +208,10 @@ impl Backlog {
             for (number, recipient) in pending(message, None) {
                 arrivals.add(message, number);
                 let name = recipient.address.domain();
-                match self.domains.get(name).is_some_and(|domain| domain.counts(message)) {
-                    true => recounted.entry(name).or_default().add(message, (number, recipient)),
-                    false => assert!(Some(message.accepted.1) <= self.overflowed_at, "{name} is missing"),
+                if self.domains.get(name).is_some_and(|domain| domain.counts(message)) {
+                    recounted.entry(name).or_default().add(message, (number, recipient))
+                } else {
+                    assert!(Some(message.accepted.1) <= self.overflowed_at, "{name} is missing")
                 }
             }
         }

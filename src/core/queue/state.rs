@@ -226,9 +226,10 @@ impl Queue {
 
     /// Decides whether an attempt passes greylisting: it must follow the first by `delay_ms`.
     pub fn check_greylist(&self, attempt: GreylistKeys, delay_ms: u64) -> GreylistDecision {
-        match self.level() < feature_level::GREYLIST {
-            true => GreylistDecision::Pass,
-            false => self.row_tables.greylist.check(self.tables.now, attempt, delay_ms),
+        if self.level() < feature_level::GREYLIST {
+            GreylistDecision::Pass
+        } else {
+            self.row_tables.greylist.check(self.tables.now, attempt, delay_ms)
         }
     }
 

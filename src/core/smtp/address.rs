@@ -57,10 +57,7 @@ impl Mailbox {
     /// # Errors
     /// [`BadAddress`].
     pub fn parse(text: &str) -> Result<Mailbox, BadAddress> {
-        match text.is_ascii() {
-            true => Mailbox::parse_international(text),
-            false => Err(BadAddress::NotAscii),
-        }
+        if text.is_ascii() { Mailbox::parse_international(text) } else { Err(BadAddress::NotAscii) }
     }
 
     /// Parses `local@domain`, each of which may be beyond ASCII (RFC 6531 §3.3).
@@ -92,9 +89,10 @@ impl Mailbox {
         if domain.len() > DOMAIN_BYTES_MAX || text.len() > PATH_BYTES_MAX {
             return Err(BadAddress::TooLong);
         }
-        let domain = match domain.is_ascii() {
-            true => domain.to_ascii_lowercase(),
-            false => idna::domain_to_ascii(domain).map_err(|_| BadAddress::Syntax)?,
+        let domain = if domain.is_ascii() {
+            domain.to_ascii_lowercase()
+        } else {
+            idna::domain_to_ascii(domain).map_err(|_| BadAddress::Syntax)?
         };
         if !is_domain(&domain) {
             return Err(BadAddress::Syntax);

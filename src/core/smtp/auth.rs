@@ -91,9 +91,10 @@ impl Exchange {
             },
             Exchange::Name => return AuthStep::Bad("Error: not a name"),
         };
-        match is_part(&name) && is_part(&password) {
-            true => AuthStep::Done(Credentials { name, password }),
-            false => AuthStep::Bad("Error: not a name and a password"),
+        if is_part(&name) && is_part(&password) {
+            AuthStep::Done(Credentials { name, password })
+        } else {
+            AuthStep::Bad("Error: not a name and a password")
         }
     }
 }

@@ -111,9 +111,12 @@ pub fn parse(line: &[u8], own_domain: &str) -> Result<SmtpCommand, BadCommand> {
     else {
         return Err(BadCommand::Syntax("octets in a command that are neither ASCII nor UTF-8"));
     };
-    let bare = |command| match argument.is_empty() {
-        true => Ok(command),
-        false => Err(BadCommand::Syntax("this command takes no argument")),
+    let bare = |command| {
+        if argument.is_empty() {
+            Ok(command)
+        } else {
+            Err(BadCommand::Syntax("this command takes no argument"))
+        }
     };
     match verb.to_ascii_uppercase().as_str() {
         "MAIL" => mail(argument, own_domain),
@@ -154,9 +157,10 @@ fn original(offered: &str, argument: &str) -> Result<XclientAttributes, BadComma
 
 /// Accepts any HELO name that is short enough, even an empty one: the name decides nothing.
 fn name(argument: &[u8]) -> Result<String, BadCommand> {
-    match argument.len() <= DOMAIN_BYTES_MAX {
-        true => Ok(lenient::helo_name(argument)),
-        false => Err(BadCommand::Syntax("a host name is required")),
+    if argument.len() <= DOMAIN_BYTES_MAX {
+        Ok(lenient::helo_name(argument))
+    } else {
+        Err(BadCommand::Syntax("a host name is required"))
     }
 }
 

@@ -101,9 +101,10 @@ impl DsnRecipientOptions {
         if kind.is_empty() || !kind.bytes().all(is_atom) || address.is_empty() {
             return None;
         }
-        let written = match kind.eq_ignore_ascii_case("utf-8") {
-            true => format!("{kind};{}", in_ascii(address)),
-            false => value.to_string(),
+        let written = if kind.eq_ignore_ascii_case("utf-8") {
+            format!("{kind};{}", in_ascii(address))
+        } else {
+            value.to_string()
         };
         let (_, address) = written.split_once(';')?;
         (written.len() <= ORCPT_BYTES_MAX && is_xtext(address)).then_some(written)
@@ -206,22 +207,20 @@ fn plain(xtext: &str) -> String {
 
 /// An address with what is beyond ASCII as `\x{...}`, in xtext (RFC 6533 §3).
 fn in_ascii(address: &str) -> String {
-    let each = address.chars().map(|c| match c.is_ascii() {
-        true => c.to_string(),
-        false => format!("\\x{{{:X}}}", u32::from(c)),
-    });
+    let each = address
+        .chars()
+        .map(|c| if c.is_ascii() { c.to_string() } else { format!("\\x{{{:X}}}", u32::from(c)) });
     each.collect()
 }
 
 /// A mailbox as a report writes it (RFC 3464 §2.3.2, RFC 6533 §3): with its type, and ASCII whatever it is of.
 pub fn typed(address: &str) -> String {
-    match address.is_ascii() {
-        true => format!("rfc822; {address}"),
+    if address.is_ascii() {
+        format!("rfc822; {address}")
+    } else {
         // What stands for something there is written as what is beyond ASCII.
-        false => {
-            let escaped = address.replace('\\', "\\x{5C}").replace('+', "\\x{2B}").replace('=', "\\x{3D}");
-            format!("utf-8; {}", in_ascii(&escaped))
-        }
+        let escaped = address.replace('\\', "\\x{5C}").replace('+', "\\x{2B}").replace('=', "\\x{3D}");
+        format!("utf-8; {}", in_ascii(&escaped))
     }
 }
 

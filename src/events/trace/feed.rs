@@ -72,9 +72,10 @@ impl Feed {
     /// Adds a line that is no mail event. Its writer bounds their rate.
     pub(super) fn add_note(&self, time: Time, line: &str) {
         let pending = &mut lock(&self.parts)[Part::Messages as usize];
-        match pending.records.len() > BUFFER_BYTES_MAX {
-            true => _ = pending.dropped_from.get_or_insert(time),
-            false => pending.records.extend([&time.0.to_string(), " ", line, "\n"]),
+        if pending.records.len() > BUFFER_BYTES_MAX {
+            pending.dropped_from.get_or_insert(time);
+        } else {
+            pending.records.extend([&time.0.to_string(), " ", line, "\n"])
         }
         self.wake();
     }

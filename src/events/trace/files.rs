@@ -301,7 +301,7 @@ impl Files {
             }
             // Writes at an offset, so that the next write covers the remains of a failed one.
             open.write_all_at(&bytes, file.bytes)?;
-            file.bytes = file.bytes + bytes.len() as u64;
+            file.bytes += bytes.len() as u64;
             file.written = now;
             self.unwritten_gaps.clear();
             self.unsynced_since.get_or_insert(now);

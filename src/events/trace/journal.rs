@@ -107,10 +107,7 @@ impl Journal {
                 journal.flush();
                 journal.tally_file().save_if_due(&journal.tally);
                 drop(journal);
-                match is_busy {
-                    true => std::thread::sleep(WRITE_INTERVAL),
-                    false => feed.wait(IDLE_PAUSE),
-                }
+                if is_busy { std::thread::sleep(WRITE_INTERVAL) } else { feed.wait(IDLE_PAUSE) }
             }
         })?;
         Ok(journal)

@@ -223,7 +223,7 @@ mod tests {
                 }
                 if saves && let Some(json) = tally.take_changes() {
                     file = json;
-                    saved = saved + unsaved;
+                    saved += unsaved;
                     unsaved = 0;
                 }
                 if let Some(offer) = tally.offer().filter(|it| random % 8 > 5 && serials != [it.serial]) {

@@ -225,9 +225,10 @@ pub fn delivery(story: &Story) -> String {
     story.recipients.iter().for_each(|each| *counts.entry(each.state).or_default() += 1);
     let part =
         |(state, count): (Outcome, usize)| format!("{} for {}", outcome(state), counted(count, "recipient"));
-    match counts.is_empty() {
-        true => "Outcome unknown.".into(),
-        false => sentence(counts.into_iter().map(part).collect()),
+    if counts.is_empty() {
+        "Outcome unknown.".into()
+    } else {
+        sentence(counts.into_iter().map(part).collect())
     }
 }
 

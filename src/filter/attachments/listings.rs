@@ -87,9 +87,10 @@ fn unpack_header(search: &mut Search<'_>, mut info: Reader<'_>, streams: &[u8]) 
         info.take(4)?;
     }
     // One folder with one coder. LZMA has five bytes of properties, and LZMA2 one.
-    let properties = match info.skips(b"\0\x07\x0b\x01\0\x01").then(|| info.skips(b"\x23\x03\x01\x01\x05"))? {
-        true => info.take(5)?,
-        false => info.skips(b"\x21\x21\x01").then(|| info.take(1))??,
+    let properties = if info.skips(b"\0\x07\x0b\x01\0\x01").then(|| info.skips(b"\x23\x03\x01\x01\x05"))? {
+        info.take(5)?
+    } else {
+        info.skips(b"\x21\x21\x01").then(|| info.take(1))??
     };
     let unpacked = info.skips(&[0x0c]).then(|| info.packed())?.filter(|it| *it <= HEADER_BYTES_MAX)?;
     search.spend((unpacked + size.min(HEADER_BYTES_MAX)) as usize)?;

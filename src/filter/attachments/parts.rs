@@ -36,8 +36,8 @@ impl Description {
     /// Fails beyond [`FIELDS_MAX`].
     fn of(fields: &[u8], is_in_digest: bool) -> Option<Description> {
         let header = Header::parse(fields);
-        let mut all = Description::default();
-        all.is_message = is_in_digest && !header.has("Content-Type");
+        let is_message = is_in_digest && !header.has("Content-Type");
+        let mut all = Description { is_message, ..Description::default() };
         for name in ["Content-Type", "Content-Disposition"] {
             for (number, value) in header.values(name).enumerate() {
                 (value.len() <= FIELDS_MAX.0 && number < FIELDS_MAX.1).then_some(())?;
@@ -98,7 +98,7 @@ fn base64(text: &[u8], bytes: usize) -> Vec<u8> {
             _ => continue,
         };
         bits = bits << 6 | u32::from(value);
-        count = count + 6;
+        count += 6;
         if count >= 8 {
             count -= 8;
             out.push((bits >> count) as u8);

@@ -79,7 +79,7 @@ fn ranges(path: &Path) -> io::Result<Vec<Range<u64>>> {
             ranges.last_mut().into_iter().for_each(|last| last.end = at);
             ranges.push(size.min(at + line.len() as u64)..size);
         }
-        at = at + line.len() as u64;
+        at += line.len() as u64;
         follows_blank = line.trim_ascii().is_empty();
         line.clear();
     }

@@ -69,17 +69,19 @@ impl SharedSettings {
         let queue = lock(&self.queue);
         let journal = queue.settings_journal();
         let changes = journal.after(after, queue.now(), CHANGES_BYTES);
-        match queue.is_restoring() {
-            true => Err(RESTORING.into()),
-            false => Ok(changes.map_or(Answer::Head(journal.head()), Answer::Changes)),
+        if queue.is_restoring() {
+            Err(RESTORING.into())
+        } else {
+            Ok(changes.map_or(Answer::Head(journal.head()), Answer::Changes))
         }
     }
 
     async fn final_head(&self, former: Primacy) -> Result<Answer, String> {
         let is_closed = |queue: &Queue| queue.fleet().and_then(roles::ruling) != Some(former);
-        match self.wait_for_queue(clock::after(HOLD_MAX), &is_closed).await {
-            true => Ok(Answer::Head(lock(&self.queue).settings_journal().head())),
-            false => Err("it has not closed the primary's epoch yet".into()),
+        if self.wait_for_queue(clock::after(HOLD_MAX), &is_closed).await {
+            Ok(Answer::Head(lock(&self.queue).settings_journal().head()))
+        } else {
+            Err("it has not closed the primary's epoch yet".into())
         }
     }
 

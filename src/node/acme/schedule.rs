@@ -90,7 +90,7 @@ mod tests {
         while now < NOW + span_s {
             outcome(&mut schedule, now);
             now = schedule.waits_until(now).unwrap();
-            count = count + 1;
+            count += 1;
         }
         count
     }

@@ -49,9 +49,10 @@ impl Settings {
         let acme = &config.acme;
         let file = config.acme_certificate_file();
         let names = config.public_names();
-        let (setting, key_file) = match acme.key_file.as_os_str().is_empty() {
-            true => ("[authentication] key_file", &config.authentication.key_file),
-            false => ("[acme] key_file", &acme.key_file),
+        let (setting, key_file) = if acme.key_file.as_os_str().is_empty() {
+            ("[authentication] key_file", &config.authentication.key_file)
+        } else {
+            ("[acme] key_file", &acme.key_file)
         };
         let keyring = secret_file::read(setting, key_file)?;
         let account = Keyring::parse(&keyring).map_err(anyhow::Error::from);

@@ -35,9 +35,10 @@ impl Lifeline {
             let mut stream = TcpStream::connect(sink).await?;
             let mut greeting = String::new();
             BufReader::new((&mut stream).take(GREETING_BYTES_MAX)).read_line(&mut greeting).await?;
-            match greeting.starts_with("220 ") {
-                true => Ok(Lifeline(stream)),
-                false => Err(io::Error::other("no greeting")),
+            if greeting.starts_with("220 ") {
+                Ok(Lifeline(stream))
+            } else {
+                Err(io::Error::other("no greeting"))
             }
         };
         timeout(SILENCE_MAX, open).await?

@@ -117,9 +117,10 @@ fn sessions(cx: &Context) -> Result<Markup, Failure> {
     let open = cx.caller()?.sessions(&PageRequest::default())?.items;
     let form = cx.form("/account/sessions/end");
     let row = |session: &SessionInfo| {
-        let action = match session.is_current {
-            true => ui::badge(Tone::Good, "This browser"),
-            false => form.post(ui::submit_as("session", &session.id, "End")),
+        let action = if session.is_current {
+            ui::badge(Tone::Good, "This browser")
+        } else {
+            form.post(ui::submit_as("session", &session.id, "End"))
         };
         vec![
             ui::time(session.created_at.0),
@@ -163,13 +164,10 @@ async fn end_sessions(cx: Context) -> PageResult {
 
 async fn mailbox(cx: Context) -> PageResult {
     let mailbox = cx.caller()?.own_mailbox()?;
-    let delivery = match mailbox.is_routed {
-        true => {
-            html! { "We pass your mail on to your organization's server, and retry while it is down." }
-        }
-        false => {
-            html! { (ui::badge(Tone::Warn, "Not set up")) " Your administrator has not named a server." }
-        }
+    let delivery = if mailbox.is_routed {
+        html! { "We pass your mail on to your organization's server, and retry while it is down." }
+    } else {
+        html! { (ui::badge(Tone::Warn, "Not set up")) " Your administrator has not named a server." }
     };
     let filtering = match (mailbox.is_filtered, cx.caller()?.principal().has(Permission::QuarantineView)) {
         (false, _) => "None. We do not scan the content of your mail, and nothing is quarantined.",

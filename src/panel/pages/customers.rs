@@ -68,9 +68,10 @@ async fn list(cx: Context) -> PageResult {
     let is_by_urgency = reseller(&cx).is_some() || caller.principal().reseller.is_some();
     let screen = if is_by_urgency { screen.lead("Those that need attention come first.") } else { screen };
     let target = reseller(&cx).map(|id| format!("?reseller={}", encode(id))).unwrap_or_default();
-    match caller.require_may_create().is_ok() {
-        true => screen.actions(ui::primary_link(&format!("/customers/new{target}"), "New customer")).ok(),
-        false => screen.ok(),
+    if caller.require_may_create().is_ok() {
+        screen.actions(ui::primary_link(&format!("/customers/new{target}"), "New customer")).ok()
+    } else {
+        screen.ok()
     }
 }
 
@@ -104,9 +105,10 @@ async fn new_form(cx: Context) -> PageResult {
         @if me.us_person { (form.checkbox("restricted", RESTRICTED).hint(RESTRICTED_HINT)) }
         (ui::actions(html! { (ui::submit("Create customer")) (ui::link_button("/customers", "Cancel")) }))
     };
-    let lead = match me.is_staff() {
-        true => "The administrator sets up the rest: relay, mailboxes and MX.",
-        false => "Next, you or the customer's administrator set up relay, mailboxes and MX.",
+    let lead = if me.is_staff() {
+        "The administrator sets up the rest: relay, mailboxes and MX."
+    } else {
+        "Next, you or the customer's administrator set up relay, mailboxes and MX."
     };
     Screen::new("New customer", ui::card("", form.post(fields))).lead(lead).ok()
 }
@@ -297,9 +299,10 @@ async fn save(cx: Context) -> PageResult {
     let caller = cx.caller()?;
     let restricted = (caller.may_restrict() || cx.checked("restricted")).then(|| cx.checked("restricted"));
     let was_restricted = caller.visible_customer(cx.param("customer"))?.restricted;
-    let notice = match restricted == Some(true) && !was_restricted {
-        true => "The customer is now restricted, and its open invitations have ended. Review its people.",
-        false => "The settings were saved.",
+    let notice = if restricted == Some(true) && !was_restricted {
+        "The customer is now restricted, and its open invitations have ended. Review its people."
+    } else {
+        "The settings were saved."
     };
     let change =
         CustomerChange { name: Some(cx.field("name").into()), restricted, ..CustomerChange::default() };

@@ -29,11 +29,10 @@ async fn show(cx: Context) -> PageResult {
     let form = form
         .with_flag("is_group", holder.managers.is_some())
         .with("managers", holder.managers.clone().unwrap_or_default().join("\n"));
-    let hint = match holder.is_from_directory {
-        true => "Your directory decides these.",
-        false => {
-            "One on each line, from the list of mailboxes. All share one quarantine, digest, log and list of senders."
-        }
+    let hint = if holder.is_from_directory {
+        "Your directory decides these."
+    } else {
+        "One on each line, from the list of mailboxes. All share one quarantine, digest, log and list of senders."
     };
     let addresses = html! { fieldset.bare disabled[!may_change] {
         (form.textarea("aliases", "Aliases").hint(hint).rows(3).optional())

@@ -24,9 +24,10 @@ pub(super) fn routes(routes: &mut Routes) {
 pub(super) async fn start(cx: Context) -> PageResult {
     let (customer, name) = place(&cx);
     let Versioned { value: checks, version } = cx.caller()?.domain_checks(customer, name).await?;
-    let traffic = match checks.domain.has_relay {
-        true => Some(flow::domain_card(&cx.caller()?.domain_traffic(customer, name).await?)),
-        false => None,
+    let traffic = if checks.domain.has_relay {
+        Some(flow::domain_card(&cx.caller()?.domain_traffic(customer, name).await?))
+    } else {
+        None
     };
     let mail = &checks.domain.status;
     let is_unconfirmed = cx.caller()?.principal().withheld.is_some();
@@ -234,10 +235,7 @@ fn lockdown(cx: &Context, checks: &DomainChecks, version: &Version) -> Markup {
             }
         }
         @if checks.domain.proven && may(cx, Permission::DomainChange) {
-            (form.post(ui::actions(match is_done {
-                true => ui::submit_as("locked_down", "", "Mark as not done"),
-                false => ui::submit_as("locked_down", "on", "Mark as done"),
-            })))
+            (form.post(ui::actions(if is_done { ui::submit_as("locked_down", "", "Mark as not done") } else { ui::submit_as("locked_down", "on", "Mark as done") })))
         }
     }
 }

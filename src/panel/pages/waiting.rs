@@ -32,13 +32,15 @@ async fn show(cx: Context) -> PageResult {
     let (customer, name) = place(&cx);
     let domain = caller.domain_for(customer, name, Permission::DomainView).await?.value;
     let query = WaitingQuery { after: cx.page_request().after, limit: Some(PAGE_SIZE) };
-    let page = match may(&cx, Permission::LogsView) {
-        true => Some(caller.waiting_mail(customer, name, &query).await?),
-        false => None,
+    let page = if may(&cx, Permission::LogsView) {
+        Some(caller.waiting_mail(customer, name, &query).await?)
+    } else {
+        None
     };
-    let outgoing = match page.is_some() && caller.sends_mail(customer) {
-        true => Some(caller.logs(customer, &outgoing_query(name)).await?),
-        false => None,
+    let outgoing = if page.is_some() && caller.sends_mail(customer) {
+        Some(caller.logs(customer, &outgoing_query(name)).await?)
+    } else {
+        None
     };
     let may_steer = domain.has_relay && may(&cx, Permission::RouteChange);
     let is_paused = page.as_ref().is_some_and(|page| page.paused_until.is_some());

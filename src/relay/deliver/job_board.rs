@@ -439,9 +439,10 @@ impl JobBoard {
                 let job = Job::new(message, recipients.to_vec(), 0);
                 let to = &message.envelope.recipients[0];
                 // Somebody watches a test mail, and may just have repaired the server.
-                match to.attempts == 0 && is_test_mail(queue, to.address.domain(), message) {
-                    true => scheduler.add_first(&destination, job, now_ms),
-                    false => scheduler.add_from_scan(&destination, job),
+                if to.attempts == 0 && is_test_mail(queue, to.address.domain(), message) {
+                    scheduler.add_first(&destination, job, now_ms)
+                } else {
+                    scheduler.add_from_scan(&destination, job)
                 }
             }
             leadership.job_signal.notify(&destination);

@@ -172,9 +172,10 @@ impl Client {
 
     /// Returns the current idle limit, which is stricter for untrusted clients under load.
     pub(crate) fn idle_limit(&self, context: &ListenerContext) -> IdleLimit {
-        match context.is_under_load() && self.is_untrusted(context) {
-            true => IdleLimit { silence: context.idle_timeout.min(IDLE_MAX_UNDER_LOAD), is_under_load: true },
-            false => IdleLimit { silence: context.idle_timeout, is_under_load: false },
+        if context.is_under_load() && self.is_untrusted(context) {
+            IdleLimit { silence: context.idle_timeout.min(IDLE_MAX_UNDER_LOAD), is_under_load: true }
+        } else {
+            IdleLimit { silence: context.idle_timeout, is_under_load: false }
         }
     }
 

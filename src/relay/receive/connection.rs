@@ -232,10 +232,11 @@ impl<'a> SessionLoop<'a> {
         last: bool,
         chunk_ok: Reply,
     ) -> SessionResult<Flow> {
-        match last {
+        if last {
             // The reply to an earlier message must not wait for this one to be replicated.
-            true => self.flush().await?,
-            false => self.flush_before_chunk(bytes).await?,
+            self.flush().await?
+        } else {
+            self.flush_before_chunk(bytes).await?
         }
         if let Some(transaction) = transaction {
             self.message = Some(IncomingMessage::chunks(self.context, &self.client, transaction));

@@ -30,9 +30,10 @@ const BACKLOG: u32 = 1024;
 /// The system's error, with the setting that names the address.
 pub async fn bind(address: SocketAddr) -> Result<Listener, String> {
     Listener::bind(&address.to_string()).await.map_err(|e| {
-        let hint = match address.ip().is_unspecified() {
-            true => "is another process listening there? [::] takes IPv4 as well",
-            false => "is another process listening there?",
+        let hint = if address.ip().is_unspecified() {
+            "is another process listening there? [::] takes IPv4 as well"
+        } else {
+            "is another process listening there?"
         };
         format!("[smtp] listener {address}: {e}; {hint}")
     })
@@ -93,9 +94,10 @@ async fn admit(
     permit: Option<OwnedSemaphorePermit>,
 ) {
     // Read the header even without a permit: unread input causes a reset, which loses the reply.
-    let source = match context.proxy_from.iter().any(|network| network.contains(peer.ip())) {
-        false => Ok(Some(peer)),
-        true => proxy::read(&mut stream).await,
+    let source = if !context.proxy_from.iter().any(|network| network.contains(peer.ip())) {
+        Ok(Some(peer))
+    } else {
+        proxy::read(&mut stream).await
     };
     let (client, address_counts) = match source {
         Ok(Some(client)) => (client, true),

@@ -471,10 +471,7 @@ impl IncomingMessage {
             tokio::select! {
                 biased;
                 Some(sent) = in_flight.next(), if !in_flight.is_empty() => self.on_piece_done(sent),
-                more = client.read_more(context) => match more? {
-                    true => {}
-                    false => return Err(client.time_out(context, "silent within data").await),
-                },
+                more = client.read_more(context) => if !more? { return Err(client.time_out(context, "silent within data").await) },
             }
         }
         if last {
@@ -660,9 +657,10 @@ impl IncomingMessage {
             }
             self.progress.exclude_wait(since);
             // A replicated piece is progress and restarts the timeout.
-            self.held.waited = match in_flight.len() < before {
-                true => Duration::ZERO,
-                false => self.held.waited + clock::now().duration_since(since),
+            self.held.waited = if in_flight.len() < before {
+                Duration::ZERO
+            } else {
+                self.held.waited + clock::now().duration_since(since)
             };
         }
     }

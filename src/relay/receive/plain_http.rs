@@ -63,8 +63,9 @@ async fn request_line(stream: &mut (impl AsyncBufRead + Unpin)) -> std::io::Resu
 async fn read_line(stream: &mut (impl AsyncBufRead + Unpin)) -> std::io::Result<Vec<u8>> {
     let mut line = Vec::new();
     stream.take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line).await?;
-    match line.ends_with(b"\n") || line.len() == LINE_BYTES_MAX {
-        true => Ok(line),
-        false => Err(std::io::ErrorKind::UnexpectedEof.into()),
+    if line.ends_with(b"\n") || line.len() == LINE_BYTES_MAX {
+        Ok(line)
+    } else {
+        Err(std::io::ErrorKind::UnexpectedEof.into())
     }
 }

@@ -68,9 +68,10 @@ pub(super) fn repeats_rejection(reply: &Reply) -> bool {
 }
 
 fn all_rejected(is_temporary: bool) -> Reply {
-    match is_temporary {
-        false => Reply::new(554, "5.5.1", "Error: no valid recipients"),
-        true => Reply::new(451, "4.3.0", "Error: no valid recipients, try again later"),
+    if !is_temporary {
+        Reply::new(554, "5.5.1", "Error: no valid recipients")
+    } else {
+        Reply::new(451, "4.3.0", "Error: no valid recipients, try again later")
     }
 }
 

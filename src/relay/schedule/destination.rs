@@ -235,9 +235,10 @@ impl Destination {
             return None;
         }
         let allowed_at_ms = self.rate.as_ref().map(RateLimit::next_at_ms);
-        match self.is_down() {
-            true => self.probe_at_ms.max(allowed_at_ms).filter(|_| !self.is_probed),
-            false => allowed_at_ms.filter(|_| self.idle == 0 && self.open < self.limit),
+        if self.is_down() {
+            self.probe_at_ms.max(allowed_at_ms).filter(|_| !self.is_probed)
+        } else {
+            allowed_at_ms.filter(|_| self.idle == 0 && self.open < self.limit)
         }
     }
 
@@ -298,7 +299,7 @@ impl Destination {
         self.successes += 1;
         if self.successes >= self.rises_after && (self.successes >= RAMP_STEP || !self.has_paused()) {
             self.successes = 0;
-            self.limit = self.limit + 1;
+            self.limit += 1;
             if !std::mem::take(&mut self.has_refused) {
                 self.rises_after = (self.rises_after / 10).max(1);
             }
@@ -482,7 +483,7 @@ mod tests {
             while now < 3_600_000 {
                 host.closed_before_sender(sender(asked), failures_max, "421", now, 0, policy);
                 now = host.probe_at_ms.unwrap();
-                asked = asked + 1;
+                asked += 1;
             }
             asked
         };

@@ -242,9 +242,10 @@ fn p4_a_leader_that_can_record_nothing_stops_delivering() {
                 world.step()?;
             }
             for id in (1..=NODES).filter(|id| *id != old) {
-                match disks_hang {
-                    true => world.nodes[&id].disk.set_sync_time(seconds(8), seconds(8)),
-                    false => cut(world, old, id),
+                if disks_hang {
+                    world.nodes[&id].disk.set_sync_time(seconds(8), seconds(8))
+                } else {
+                    cut(world, old, id)
                 }
             }
             let before = lock(&world.ledger).repeated.len();

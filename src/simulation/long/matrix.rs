@@ -155,8 +155,8 @@ const FLEET: Cell = Cell { part: Part::Disk, failure: Failure::Hung, place: Plac
 
 fn fleet_status(world: &mut World, place: u64) -> Result<FleetStatus, String> {
     operator::operate(world, place, "status", |node| {
-        let status = node.operations.expect("this world has them").fleet_status();
-        Box::pin(async move { status.map_err(|why| why.to_string()) })
+        let operations = node.operations.expect("this world has them");
+        Box::pin(async move { operations.fleet_status().map_err(|why| why.to_string()) })
     })
 }
 
@@ -190,8 +190,9 @@ fn a_datacenter_that_cannot_be_called_is_neither_drained_nor_taken_for_dead() {
             nodes_of(0).for_each(|id| world.net.drop_calls(address(caller), (address(id), 0).into()));
         }
         world.go_on(15 * episodes::SECOND)?;
-        let advice = fleet_status(&mut world, 1)?.notes.concat();
-        assert!(advice.contains("cannot be called") && !advice.contains("take-over"), "{advice}");
+        let status = fleet_status(&mut world, 1)?;
+        let advice = status.notes.concat();
+        assert!(advice.contains("cannot be called") && !advice.contains("take-over"), "{status:?}");
         operator::operate(&mut world, 0, "drain", |node| {
             let operations = node.operations.expect("this world has them");
             Box::pin(async move {

@@ -125,12 +125,11 @@ async fn serve(
                 let before = chunks.len();
                 chunks.resize(before + length, 0);
                 c.read_exact(&mut chunks[before..]).await.ok()?;
-                match is_last {
-                    false => say(&mut c, "250 2.0.0 more").await?,
-                    true => {
-                        let octets = std::mem::take(&mut chunks);
-                        told = conclude(&mut c, peer, &recipients, &octets, &mut chance, ledger).await?;
-                    }
+                if !is_last {
+                    say(&mut c, "250 2.0.0 more").await?
+                } else {
+                    let octets = std::mem::take(&mut chunks);
+                    told = conclude(&mut c, peer, &recipients, &octets, &mut chance, ledger).await?;
                 }
             }
             "QUIT" => {

@@ -253,10 +253,8 @@ impl Files {
             if let Err(e) = relay.open(&config).await {
                 return lock(&shown).ended = Some(e.to_string());
             }
-            let operations = match has_operations {
-                true => Some(start_operations(&relay, &config, facts).await),
-                false => None,
-            };
+            let operations =
+                if has_operations { Some(start_operations(&relay, &config, facts).await) } else { None };
             // A cluster of a fleet has its routes from the founder's first start.
             // A script with operations sets routes of its own, which a restart must not undo.
             let is_first_start = lock(&ledger).mails.is_empty();

@@ -35,9 +35,10 @@ pub fn start(world: &mut World) {
 async fn serve(address: SocketAddr) {
     let listener = Listener::bind(&address.to_string()).await.expect("a free port");
     while let Ok((connection, _)) = listener.accept().await {
-        match address == SCANNER {
-            true => tokio::spawn(scan(connection)),
-            false => tokio::spawn(resolve(connection)),
+        if address == SCANNER {
+            tokio::spawn(scan(connection))
+        } else {
+            tokio::spawn(resolve(connection))
         };
     }
 }

@@ -51,9 +51,12 @@ pub struct Decision {
 fn objection(difference: &Difference) -> Option<String> {
     let removed = thousands(difference.removed.len() as u64);
     let before = mailboxes(difference.before);
-    difference.is_drastic().then(|| match difference.removes_catch_all() {
-        true => "The catch-all would be removed, and mail to every unlisted address refused.".into(),
-        false => format!("{removed} of {before} would be removed, more than a fifth."),
+    difference.is_drastic().then(|| {
+        if difference.removes_catch_all() {
+            "The catch-all would be removed, and mail to every unlisted address refused.".into()
+        } else {
+            format!("{removed} of {before} would be removed, more than a fifth.")
+        }
     })
 }
 

@@ -43,9 +43,10 @@ impl Mark {
 
     /// True if `message` came before the mark. A later primary rather names a message twice than never.
     pub fn covers(&self, own_cluster: &str, message: &Message) -> bool {
-        match self.cluster == own_cluster {
-            true => message.accepted.1.0 < self.index,
-            false => message.envelope.arrival_unix_s + COPY_LAG_S < self.at.0,
+        if self.cluster == own_cluster {
+            message.accepted.1.0 < self.index
+        } else {
+            message.envelope.arrival_unix_s + COPY_LAG_S < self.at.0
         }
     }
 }

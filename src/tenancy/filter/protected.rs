@@ -92,12 +92,13 @@ impl Protected {
                 mailbox.map(|it| senders::spelling(&it)).map_err(|it| ServiceError::invalid(NAMES, fault(it)))
             };
             let addresses = typed.addresses.iter().map(address).collect::<ServiceResult<_>>()?;
-            match name.chars().filter(|it| it.is_alphabetic()).count() > 1 && !name.contains('@') {
-                true => Ok(ProtectedName { name, addresses }),
-                false => Err(ServiceError::invalid(
+            if name.chars().filter(|it| it.is_alphabetic()).count() > 1 && !name.contains('@') {
+                Ok(ProtectedName { name, addresses })
+            } else {
+                Err(ServiceError::invalid(
                     NAMES,
                     format!("\"{name}\" is no name. Write the name first, then any addresses."),
-                )),
+                ))
             }
         };
         let partner = |typed: &String| {
@@ -107,12 +108,13 @@ impl Protected {
             protected_names: names.iter().map(person).collect::<ServiceResult<_>>()?,
             partner_domains: partners.iter().map(partner).collect::<ServiceResult<_>>()?,
         };
-        match encode_new(&all).len() <= VALUE_BYTES_MAX {
-            true => Ok(all),
-            false => Err(ServiceError::invalid(
+        if encode_new(&all).len() <= VALUE_BYTES_MAX {
+            Ok(all)
+        } else {
+            Err(ServiceError::invalid(
                 NAMES,
                 "Names, addresses and partners take more than 64 KiB. Leave out the addresses in your own domains, which always count.",
-            )),
+            ))
         }
     }
 }

@@ -319,10 +319,9 @@ impl Exceptions {
 
 /// Checks and sorts the hours of digests.
 pub fn digest_hours(hours: &[u8]) -> ServiceResult<Vec<u8>> {
-    match hours.iter().all(|hour| *hour < 24) {
-        true => Ok((0..24).filter(|hour| hours.contains(hour)).collect()),
-        false => {
-            Err(ServiceError::invalid("digest_hours", "Enter whole hours from 0 to 23, such as 8, 12, 16."))
-        }
+    if hours.iter().all(|hour| *hour < 24) {
+        Ok((0..24).filter(|hour| hours.contains(hour)).collect())
+    } else {
+        Err(ServiceError::invalid("digest_hours", "Enter whole hours from 0 to 23, such as 8, 12, 16."))
     }
 }

@@ -114,9 +114,10 @@ pub fn claimed_domain(text: &str) -> anyhow::Result<String> {
 /// # Errors
 /// If `text` is neither.
 pub fn name_in(text: &str, domain: &str) -> anyhow::Result<String> {
-    let entry = match text.contains('@') {
-        true => ListEntry::parse(text)?,
-        false => ListEntry::parse(&format!("{}@{domain}", trim(text)))?,
+    let entry = if text.contains('@') {
+        ListEntry::parse(text)?
+    } else {
+        ListEntry::parse(&format!("{}@{domain}", trim(text)))?
     };
     // An empty item must not become the catch-all.
     ensure!(
@@ -147,9 +148,10 @@ impl ListEntry {
     /// # Errors
     /// If `text` is no address, or hides a character that no sender would type.
     pub fn parse(text: &str) -> anyhow::Result<ListEntry> {
-        let address = &match text.to_ascii_lowercase().contains("mailto:") {
-            true => percent_encoding::percent_decode_str(bare(text)).decode_utf8_lossy(),
-            false => bare(text).into(),
+        let address = &if text.to_ascii_lowercase().contains("mailto:") {
+            percent_encoding::percent_decode_str(bare(text)).decode_utf8_lossy()
+        } else {
+            bare(text).into()
         };
         if let Some((c, name)) = address.chars().find_map(|c| Some((c, invisible(c)?))) {
             bail!(

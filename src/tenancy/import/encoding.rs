@@ -17,12 +17,13 @@ pub fn decode(bytes: &[u8]) -> anyhow::Result<String> {
         [0, 1..=255, ..] => (UTF_16BE, 0),
         _ => (UTF_8, 0),
     });
-    let text = match encoding == UTF_8 {
-        true => utf8_or_windows_1252(&bytes[mark..]),
-        false => encoding
+    let text = if encoding == UTF_8 {
+        utf8_or_windows_1252(&bytes[mark..])
+    } else {
+        encoding
             .decode_without_bom_handling_and_without_replacement(&bytes[mark..])
             .with_context(|| format!("it is UTF-16, but damaged or cut short; {REMEDY}"))?
-            .into_owned(),
+            .into_owned()
     };
     ensure!(
         text.matches('\0').count() <= text.len() / 4,

@@ -37,9 +37,10 @@ pub fn read(bytes: &[u8], domain: &str, options: &ImportOptions) -> anyhow::Resu
         "it is a workbook in the old .xls format, or has a password; save it as .xlsx without one, or as CSV UTF-8"
     );
     let mut reading = Reading::new(domain, options);
-    match workbook::is_archive(bytes) {
-        true => read_workbook(bytes, &mut reading)?,
-        false => read_text(&decode(bytes)?, &mut reading)?,
+    if workbook::is_archive(bytes) {
+        read_workbook(bytes, &mut reading)?
+    } else {
+        read_text(&decode(bytes)?, &mut reading)?
     }
     reading.finish()
 }

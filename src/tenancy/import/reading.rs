@@ -141,11 +141,10 @@ impl<'a> Reading<'a> {
         names.sort_by_key(|(_, is_main)| !is_main);
         let is_one = is_one && names.iter().all(|(name, is_main)| !is_main || *name == names[0].0);
         let names = names.into_iter().map(|(name, _)| name);
-        match is_one {
-            true => self.list.addressees.extend(Addressee::new(names, is_group)),
-            false => {
-                self.list.addressees.extend(names.filter_map(|it| Addressee::new([it].into_iter(), false)))
-            }
+        if is_one {
+            self.list.addressees.extend(Addressee::new(names, is_group))
+        } else {
+            self.list.addressees.extend(names.filter_map(|it| Addressee::new([it].into_iter(), false)))
         }
     }
 

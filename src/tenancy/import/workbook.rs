@@ -122,9 +122,10 @@ pub fn pack(strings: &str, rows: &str) -> Vec<u8> {
             let (mut entry, config) = archive.new_file(path).compression_method(method).start()?;
             let mut counter = config.wrap(std::io::sink());
             counter.write_all(xml.as_bytes())?;
-            match is_long {
-                true => entry.write_all(&miniz_oxide::deflate::compress_to_vec(xml.as_bytes(), 1))?,
-                false => entry.write_all(xml.as_bytes())?,
+            if is_long {
+                entry.write_all(&miniz_oxide::deflate::compress_to_vec(xml.as_bytes(), 1))?
+            } else {
+                entry.write_all(xml.as_bytes())?
             }
             entry.finish(counter.finish()?.1)?;
         }
@@ -237,18 +238,17 @@ impl Workbook<'_> {
 
     /// Adds a cell to its row, unless it is empty.
     fn push(&mut self, cell: &Cell, cells: &mut csv::StringRecord) -> anyhow::Result<()> {
-        let text = match cell.is_shared && !cell.text.is_empty() {
-            true => {
-                let ends = cell
-                    .text
-                    .trim()
-                    .parse()
-                    .ok()
-                    .and_then(|index: usize| self.string_ends.get(index..)?.first_chunk());
-                let [start, end] = *ends.context(DAMAGED)?;
-                &self.strings[start..end]
-            }
-            false => &*cell.text,
+        let text = if cell.is_shared && !cell.text.is_empty() {
+            let ends = cell
+                .text
+                .trim()
+                .parse()
+                .ok()
+                .and_then(|index: usize| self.string_ends.get(index..)?.first_chunk());
+            let [start, end] = *ends.context(DAMAGED)?;
+            &self.strings[start..end]
+        } else {
+            &*cell.text
         };
         if !text.is_empty() {
             ensure!(text.len() <= CELL_BYTES_MAX, "the workbook has too long a cell; {TOO_LARGE}");

@@ -101,11 +101,10 @@ pub fn note_result(
     let now = tx.now();
     let Some(call) = tx.get(&key)? else { return Ok(()) };
     let due_at = now.plus((PAUSES_S.0 << call.failures.min(16)).min(PAUSES_S.1));
-    match failure.is_some() && due_at < call.ends_at {
-        true => {
-            tx.put_until(&key, &Call { failures: call.failures + 1, due_at, ..call.clone() }, call.ends_at)?
-        }
-        false => tx.delete(&key),
+    if failure.is_some() && due_at < call.ends_at {
+        tx.put_until(&key, &Call { failures: call.failures + 1, due_at, ..call.clone() }, call.ends_at)?
+    } else {
+        tx.delete(&key)
     }
     let failure = failure.map(|why| why.chars().take(REASON_CHARS_MAX).collect());
     tx.put(&LastCall::key(customer), &LastCall { at: now, failure })

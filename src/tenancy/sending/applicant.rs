@@ -76,9 +76,10 @@ impl Applicant<'_> {
         let tenant = self.tenant.filter(|_| self.cloud == Some(Cloud::Microsoft));
         let all = near.chain(tenant.into_iter().flat_map(|it| SendingCredential::of_tenant(view, it)));
         let all = all.take(CANDIDATES_MAX + 1).collect::<ServiceResult<Vec<_>>>()?;
-        match all.len() > CANDIDATES_MAX {
-            true => Err(Denial::SharedAddress),
-            false => Ok(all.into_iter().filter(|it| it.admits(self.address)).collect()),
+        if all.len() > CANDIDATES_MAX {
+            Err(Denial::SharedAddress)
+        } else {
+            Ok(all.into_iter().filter(|it| it.admits(self.address)).collect())
         }
     }
 

@@ -153,9 +153,12 @@ impl Rights<'_> {
                 limits[limit as usize] = u32::MAX;
             }
         }
-        let at_best = |limit: Limit| match may_borrow && !queue.sending().is_reached(&account, limit) {
-            true => limits[limit as usize].saturating_sub(queue.sending().count(&account, limit)),
-            false => queue.sending().left(queue.now(), &account, limit, quota[limit as usize]),
+        let at_best = |limit: Limit| {
+            if may_borrow && !queue.sending().is_reached(&account, limit) {
+                limits[limit as usize].saturating_sub(queue.sending().count(&account, limit))
+            } else {
+                queue.sending().left(queue.now(), &account, limit, quota[limit as usize])
+            }
         };
         let nearest = Limit::OF_ACCEPTED.into_iter().map(|it| (at_best(it), it)).min_by_key(|it| it.0);
         let nearest = nearest.filter(|_| !queue.sending().is_suspended(&account));

@@ -49,13 +49,12 @@ pub fn tell(
     if MAILS.spend(tx, &cause(refusal)).is_err() {
         return Ok(());
     }
-    let advice = match !credential.forwarding
+    let advice = if !credential.forwarding
         && [Denial::ForeignSender, Denial::ForeignAuthor].map(Denial::words).contains(&refusal.reply)
     {
-        true => {
-            "If this server forwards other people's mail, give it a new credential\nthat allows forwarded mail.\n\n"
-        }
-        false => "",
+        "If this server forwards other people's mail, give it a new credential\nthat allows forwarded mail.\n\n"
+    } else {
+        ""
     };
     let text = format!(
         "We did not take mail that was sent with one of your credentials.\n\n\

@@ -197,11 +197,13 @@ impl Suspension {
         );
         // Some of the administrators may be the reseller's.
         let is_hidden = customer.reseller.as_ref().is_some_and(|it| it.mail_access == MailAccess::None);
-        let [subject, text] = [subject, text].map(|it| match is_hidden && !account.sender.is_empty() {
-            true => it
-                .replace(&account.sender, activity::HIDDEN_SENDER)
-                .replace(&format!("/suspensions/{}", new.id()), ""),
-            false => it,
+        let [subject, text] = [subject, text].map(|it| {
+            if is_hidden && !account.sender.is_empty() {
+                it.replace(&account.sender, activity::HIDDEN_SENDER)
+                    .replace(&format!("/suspensions/{}", new.id()), "")
+            } else {
+                it
+            }
         });
         outbox::tell_administrators(tx, &customer, domain, &subject, &text)
     }

@@ -220,7 +220,7 @@ impl Clients<'_> {
             let sent = sent.unwrap_or_else(|late| Err(late.into())).inspect_err(|_| tally.failed += 1)?;
             tally.replies.add(now - due.unwrap_or(sent));
             tally.longest_gap = tally.longest_gap.max(now - self.run.began - tally.last);
-            tally.accepted = tally.accepted + 1;
+            tally.accepted += 1;
             tally.last = now - self.run.began;
         }
         client.write(b"QUIT\r\n").await

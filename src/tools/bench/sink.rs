@@ -149,7 +149,7 @@ impl Inbox for Sink {
         }
         let now = self.run.began.elapsed();
         arrivals.seen[word] |= bit;
-        arrivals.delivered = arrivals.delivered + 1;
+        arrivals.delivered += 1;
         arrivals.last = now;
         arrivals.ways.add(now.saturating_sub(Duration::from_micros(stamp.sent_us)));
     }

@@ -108,9 +108,10 @@ impl Demo<'_> {
             never = self.show_progress() => match never {},
         };
         let summary = Summary::new(&Box::pin(self.observe(living, fire)).await?);
-        match self.options.json {
-            true => println!("{}", json!(summary)),
-            false => println!("\n{}", summary.text(self.began.elapsed())),
+        if self.options.json {
+            println!("{}", json!(summary))
+        } else {
+            println!("\n{}", summary.text(self.began.elapsed()))
         }
         Ok(summary.is_good())
     }

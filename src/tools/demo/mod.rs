@@ -199,9 +199,10 @@ async fn relay_and_judge(options: &Options, nodes: &mut Nodes, customer: &Custom
     let got = customer.received();
     let result = summarize(&history, &accepted, &got, readable, victim, killed_at);
     let good = result.lost == 0 && result.bodies_readable_after_erasure == 0 && result.altered == 0;
-    match options.json {
-        true => println!("{}", json!(result)),
-        false => print_table(&result, good, began.elapsed()),
+    if options.json {
+        println!("{}", json!(result))
+    } else {
+        print_table(&result, good, began.elapsed())
     }
     Ok(good)
 }

@@ -153,9 +153,10 @@ fn check_connections(config: &Config, answers: &Answers, findings: &mut Findings
             ));
         }
     }
-    findings.else_ok(match is_running(&own) {
-        true => format!("all {} nodes reach each other, both ways", answers.0.len()),
-        false => "all peers answer; the way back is checked once this node runs".into(),
+    findings.else_ok(if is_running(&own) {
+        format!("all {} nodes reach each other, both ways", answers.0.len())
+    } else {
+        "all peers answer; the way back is checked once this node runs".into()
     });
 }
 

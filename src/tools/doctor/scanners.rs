@@ -65,14 +65,16 @@ async fn probe(scanner: Scanner, socket: &Path, findings: &mut Findings) -> Resu
             .map(|()| findings.ok(format!("the scanner `{}` finds the sample of spam", scanner.word())));
     }
     let signatures = clamd::probe(socket).await?;
-    match signatures.find_sample {
-        true => findings.ok("the scanner `clamd` finds the test virus"),
-        false => findings.warn("the scanner `clamd` misses the test virus, EICAR"),
+    if signatures.find_sample {
+        findings.ok("the scanner `clamd` finds the test virus")
+    } else {
+        findings.warn("the scanner `clamd` misses the test virus, EICAR")
     }
-    match signatures.opens_rar {
-true => findings.ok("clamd looks into RAR archives"),
-false => findings.warn("clamd cannot open RAR archives, so they arrive UNCHECKED; install libclamunrar from Debian's non-free, and restart holdfast-clamd"),
-}
+    if signatures.opens_rar {
+        findings.ok("clamd looks into RAR archives")
+    } else {
+        findings.warn("clamd cannot open RAR archives, so they arrive UNCHECKED; install libclamunrar from Debian's non-free, and restart holdfast-clamd")
+    }
     match signatures.published_unix_s.map(|at| clock::unix_s().saturating_sub(at)) {
         Some(age_s @ ..=SIGNATURES_AGE_MAX_S) => {
             findings.ok(format!("the virus signatures are {} old", short_duration(age_s)))

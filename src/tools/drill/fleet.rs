@@ -270,9 +270,10 @@ async fn take_over_cells(
     let within = |cell| async move {
         let names = names_of(&Vec::from_iter(lost.iter().copied().filter(|it| cell_of(it) == cell)));
         let link = &living.iter().find(|it| cell_of(it) == cell).context("a cell has no cluster left")?.link;
-        match by_force {
-            true => Box::pin(alone::take_over(link, &names)).await,
-            false => Ok(link.call_leader(&calls::drill_take_over(&link.secret, names[0])).await?.typed),
+        if by_force {
+            Box::pin(alone::take_over(link, &names)).await
+        } else {
+            Ok(link.call_leader(&calls::drill_take_over(&link.secret, names[0])).await?.typed)
         }
     };
     let done =

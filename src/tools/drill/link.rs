@@ -137,8 +137,9 @@ fn explain_at(id: u64, error: anyhow::Error) -> anyhow::Error {
 
 /// Rewords the answer of a version that knows no drills.
 fn explain(error: anyhow::Error) -> anyhow::Error {
-    match reason_of(&error).is_not_understood() {
-        true => anyhow!("a node runs a version without drills: upgrade all nodes first"),
-        false => error,
+    if reason_of(&error).is_not_understood() {
+        anyhow!("a node runs a version without drills: upgrade all nodes first")
+    } else {
+        error
     }
 }

@@ -153,9 +153,10 @@ impl Store {
         let (head, last) = self.layout.head(&self.layout.dir)?;
         let staging = self.layout.dir.join("staging");
         let generation = new.generation.max(last.generation);
-        let (open_day, left_out) = match new.added.is_empty() {
-            true => (last.open_day, last.left_out),
-            false => (new.open_day, new.left_out.clone()),
+        let (open_day, left_out) = if new.added.is_empty() {
+            (last.open_day, last.left_out)
+        } else {
+            (new.open_day, new.left_out.clone())
         };
         let manifest = Manifest {
             format: FORMAT,

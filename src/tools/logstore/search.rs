@@ -58,7 +58,7 @@ fn newest_first(newest: Time, rows: &str, each: Each<'_>) {
                 id = None;
             }
         }
-        end = end + row.len();
+        end += row.len();
         latest = latest.max(Row::time_in(row));
     }
     pieces.push((newest, &rows[start..]));

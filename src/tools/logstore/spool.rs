@@ -56,9 +56,10 @@ pub(super) struct State {
 impl State {
     /// Returns the time up to which it has the journals and the activity.
     pub(super) fn fetched_until(&self) -> Time {
-        match self.lacks_activity {
-            true => self.splitter.until.min(self.acts.activity_until()),
-            false => self.splitter.until,
+        if self.lacks_activity {
+            self.splitter.until.min(self.acts.activity_until())
+        } else {
+            self.splitter.until
         }
     }
 }

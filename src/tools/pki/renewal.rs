@@ -120,9 +120,10 @@ impl Renewal<'_> {
             "its certificate names {reserved:?}, not only {}",
             node_name(id)
         );
-        let key = match self.terms.new_keys {
-            true => self.members.ask(id, PkiRequest::NewKey)?.new_key.context("it made no key")?,
-            false => old.public_key(),
+        let key = if self.terms.new_keys {
+            self.members.ask(id, PkiRequest::NewKey)?.new_key.context("it made no key")?
+        } else {
+            old.public_key()
         };
         let lifetime_s = spread(self.terms.lifetime_s, id);
         let first = Validity::starting(clock::unix_s() as i64, lifetime_s);

@@ -158,9 +158,10 @@ impl<'a> Rotation<'a> {
             let before = X509::parse_all(&pem_file::read_optional(path)?.unwrap_or_default())?;
             let others = before.iter().filter(|other| **other != self.old && !wanted.contains(other));
             let after: Vec<X509> = wanted.iter().chain(others).cloned().collect();
-            match before.contains(&self.old) && after != before {
-                true => pem_file::replace(path, &bundle(&after), 0o644),
-                false => Ok(()),
+            if before.contains(&self.old) && after != before {
+                pem_file::replace(path, &bundle(&after), 0o644)
+            } else {
+                Ok(())
             }
         };
         let own = self.directory.path.join("ca.crt");
@@ -284,11 +285,12 @@ impl<'a> Rotation<'a> {
             ensure!(!is_old && !self.lacks_trust(node), "it still needs the old authority");
             Ok(())
         })?;
-        self.on_all(&survey, &|id, node| match node.ports.iter().any(|port| port.trusts(&self.old)) {
-            true => {
+        self.on_all(&survey, &|id, node| {
+            if node.ports.iter().any(|port| port.trusts(&self.old)) {
                 self.report_trust(id, &members.ask(id, PkiRequest::Retire { authority: self.old.clone() })?)
+            } else {
+                self.report_trust(id, node)
             }
-            false => self.report_trust(id, node),
         })?;
         self.replace_locally(std::slice::from_ref(self.next.certificate()))
     }

@@ -99,8 +99,9 @@ impl Members {
 
 /// Words the failure of node `id` for a line that already names it.
 fn explain(id: u64, error: &anyhow::Error) -> String {
-    match reason_of(error).lacks("pki") {
-        true => "it runs an older version; upgrade it".into(),
-        false => format!("{error:#}").replacen(&format!("node {id} at "), "", 1),
+    if reason_of(error).lacks("pki") {
+        "it runs an older version; upgrade it".into()
+    } else {
+        format!("{error:#}").replacen(&format!("node {id} at "), "", 1)
     }
 }

@@ -124,9 +124,10 @@ impl Survivor {
             }
         }
         // Other tables may not load with rows missing, and an export does not need them.
-        self.queue.attach(match self.is_damaged() {
-            true => Arc::new(MailRows(self.log.clone())),
-            false => self.log.clone(),
+        self.queue.attach(if self.is_damaged() {
+            Arc::new(MailRows(self.log.clone()))
+        } else {
+            self.log.clone()
         });
         let state = self.queue.loader()(&tables);
         self.queue.restore(state.map_err(anyhow::Error::msg)?);
@@ -190,9 +191,10 @@ impl Survivor {
     /// Returns the cluster whose mail `row` is a copy of; `None` for this cluster's own mail.
     pub(super) fn home_of_copy(&self, row: &Message) -> Option<ClusterNumber> {
         let home = row.custody()?.home;
-        let is_own = match self.queue.has_row(row.id) {
-            true => self.queue.contains(row.id),
-            false => self.queue.fleet().is_some_and(|fleet| fleet.own == home),
+        let is_own = if self.queue.has_row(row.id) {
+            self.queue.contains(row.id)
+        } else {
+            self.queue.fleet().is_some_and(|fleet| fleet.own == home)
         };
         (!is_own).then_some(home)
     }

@@ -233,9 +233,10 @@ impl SimDisk {
 
     /// A change by the process that opened this.
     fn change(&self) -> io::Result<MutexGuard<'_, DiskState>> {
-        match self.is_alive.load(Ordering::SeqCst) {
-            true => Ok(self.state()),
-            false => Err(io::Error::other("the process was killed")),
+        if self.is_alive.load(Ordering::SeqCst) {
+            Ok(self.state())
+        } else {
+            Err(io::Error::other("the process was killed"))
         }
     }
 
@@ -513,7 +514,7 @@ impl DiskFile for SimFile {
             Some((0, lie)) => {
                 let lie = *lie;
                 s.lie_in = None;
-                s.lies = s.lies + 1;
+                s.lies += 1;
                 if lie == WriteLie::Lost {
                     return result;
                 }
@@ -586,9 +587,10 @@ impl DiskFile for SimFile {
                 s.bring(self.id, block, &octets);
             }
         }
-        match self.told.swap(errors, Ordering::SeqCst) < errors {
-            true => Err(io::Error::other("Input/output error")),
-            false => Ok(()),
+        if self.told.swap(errors, Ordering::SeqCst) < errors {
+            Err(io::Error::other("Input/output error"))
+        } else {
+            Ok(())
         }
     }
 }

@@ -89,9 +89,10 @@ impl Eraser {
             // A nearly full disk gets no delay, and nothing announces the room that others make.
             let has_room = self.inner.has_spare_room();
             let delay = if has_room { self.inner.erase_delay() } else { Duration::ZERO };
-            let upkeep_at = match has_more || !has_room {
-                true => clock::now() + ROUND_PAUSE,
-                false => end_stored_at + self.synced_end_interval(),
+            let upkeep_at = if has_more || !has_room {
+                clock::now() + ROUND_PAUSE
+            } else {
+                end_stored_at + self.synced_end_interval()
             };
             let wake = self.inner.wait_for_work(delay, erase_from, upkeep_at);
             match wake {
@@ -174,9 +175,10 @@ impl Eraser {
     }
 
     fn synced_end_interval(&self) -> Duration {
-        match self.inner.is_degraded.load(Ordering::Relaxed) {
-            true => DEGRADED_SYNCED_END_INTERVAL,
-            false => SYNCED_END_INTERVAL,
+        if self.inner.is_degraded.load(Ordering::Relaxed) {
+            DEGRADED_SYNCED_END_INTERVAL
+        } else {
+            SYNCED_END_INTERVAL
         }
     }
 

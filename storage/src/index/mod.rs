@@ -346,9 +346,10 @@ impl IndexMaintainer {
         *lock(&self.shared.state) = IndexState::Ready;
         let mut spilled = VecDeque::new();
         loop {
-            let event = match spilled.is_empty() && !self.shared.behind.load(Ordering::SeqCst) {
-                true => events.recv().map_err(|_| RecvTimeoutError::Disconnected),
-                false => events.recv_timeout(BUSY_RETRY_INTERVAL),
+            let event = if spilled.is_empty() && !self.shared.behind.load(Ordering::SeqCst) {
+                events.recv().map_err(|_| RecvTimeoutError::Disconnected)
+            } else {
+                events.recv_timeout(BUSY_RETRY_INTERVAL)
             };
             match event {
                 Ok(IndexEvent::Spilled(keys)) => spilled.extend(keys),

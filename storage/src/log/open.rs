@@ -169,9 +169,10 @@ fn zero_torn_tail(
 fn resync_tail(state: &LogState, scanned: &Scanned, segment_bytes: u64) -> Result<(), OpenError> {
     for (id, segment) in state.segments.range(scanned.mark.0..) {
         let from = if *id == scanned.mark.0 { scanned.mark.1 as u64 / BLOCK_BYTES * BLOCK_BYTES } else { 0 };
-        let end = match *id == scanned.end.0 {
-            true => (scanned.end.1 as u64 + BATCH_BYTES_MAX as u64).min(segment_bytes),
-            false => segment.end as u64,
+        let end = if *id == scanned.end.0 {
+            (scanned.end.1 as u64 + BATCH_BYTES_MAX as u64).min(segment_bytes)
+        } else {
+            segment.end as u64
         };
         if from < end {
             let again = rewrite(&*segment.file, from, end).and_then(|()| segment.file.sync_data());

@@ -130,9 +130,10 @@ fn restore_rows(runs: Vec<SortedRows>, counts: &dyn Fn(u64) -> bool, state: &mut
     {
         next.extend(runs[n].peek().map(|(key, _)| Reverse((*key, n))));
         let rank = |place: RowPlace| (place.checkpoint, place.location);
-        match counts(place.checkpoint) && state.rows.get(&key).is_none_or(|known| rank(known) < rank(place)) {
-            true => state.set_row(key, place),
-            false => state.add_other_copy(key),
+        if counts(place.checkpoint) && state.rows.get(&key).is_none_or(|known| rank(known) < rank(place)) {
+            state.set_row(key, place)
+        } else {
+            state.add_other_copy(key)
         }
     }
 }

@@ -194,10 +194,7 @@ impl LogShared {
     /// Writes both copies of the superblock again if one of them is not what was written; whether that was so.
     pub(crate) fn mend_superblock(&self) -> std::io::Result<bool> {
         let mut superblock = self.superblock();
-        match superblock.is_whole() {
-            true => Ok(false),
-            false => superblock.store().map(|()| true),
-        }
+        if superblock.is_whole() { Ok(false) } else { superblock.store().map(|()| true) }
     }
 
     /// Writes to the superblock how far the log is synced, if that is further than it says.

@@ -106,8 +106,8 @@ impl<T: Columns> Page<T> {
         while done < P::COUNT {
             let (lowest, mask, width) = column(done);
             row[done] = lowest.wrapping_add(number_at(&self.bytes, at) & mask);
-            at = at + width;
-            done = done + 1;
+            at += width;
+            done += 1;
         }
         P::read(&row)
     }
@@ -126,7 +126,7 @@ impl<T: Columns> Page<T> {
         let at = Self::HEAD_BYTES + n * stride;
         bytes.drain(at..at + stride);
         self.bytes = bytes.into();
-        self.len = self.len - 1;
+        self.len -= 1;
     }
 
     /// Lists the items.

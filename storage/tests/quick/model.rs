@@ -89,10 +89,7 @@ fn operation(lies: bool) -> BoxedStrategy<Operation> {
         (0usize..9, 0.0..1.0f64, 0u8..8).prop_map(|(file, at, bit)| Operation::Rot { file, at, bit }),
         (0u64..12, lie).prop_map(|(after, lie)| Operation::Deceive { after, lie }),
     ];
-    match lies {
-        true => prop_oneof![18 => sound_operation(), 1 => lying].boxed(),
-        false => sound_operation().boxed(),
-    }
+    if lies { prop_oneof![18 => sound_operation(), 1 => lying].boxed() } else { sound_operation().boxed() }
 }
 
 fn sound_operation() -> impl Strategy<Value = Operation> {

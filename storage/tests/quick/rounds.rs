@@ -249,9 +249,10 @@ fn p9_zeros_in_the_last_batch_are_damage_after_the_idle_mark_or_a_recorded_end()
         let disk = SimulatedTime::run(|time| {
             let (disk, log) = open(time, defaults());
             append(time, &log, MAIL_BYTES);
-            match is_recorded {
-                true => time.wait(|done| log.record_end(done)),
-                false => _ = time.pass(2 * SECOND),
+            if is_recorded {
+                time.wait(|done| log.record_end(done))
+            } else {
+                _ = time.pass(2 * SECOND)
             }
             disk.power_off_in(0);
             disk

@@ -169,7 +169,7 @@ impl Queue {
                 (0..count).for_each(|_| _ = self.append(BODY / 2));
                 self.log().truncate_from(LogIndex(from));
                 self.next = from;
-                self.term = self.term + 1;
+                self.term += 1;
                 self.accept(1);
             }
             Step::Replace { ends } => {

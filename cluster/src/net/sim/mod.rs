@@ -285,9 +285,10 @@ impl Net {
     pub fn down(&self, host: IpAddr, is_there: bool) {
         let mut world = self.world();
         world.doors.retain(|door, _| door.ip() != host);
-        match is_there {
-            true => world.dark.remove(&host),
-            false => world.dark.insert(host),
+        if is_there {
+            world.dark.remove(&host)
+        } else {
+            world.dark.insert(host)
         };
         let ids: Vec<u64> = world.connections.keys().copied().collect();
         for id in ids {

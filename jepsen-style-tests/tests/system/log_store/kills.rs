@@ -71,7 +71,7 @@ fn send_under_kills(
                 let mut to = Vec::from_iter(
                     [n, n / 5]
                         .iter()
-                        .take(1 + usize::from(n % 5 == 0))
+                        .take(1 + usize::from(n.is_multiple_of(5)))
                         .map(|it| format!("own{0}.{it}@c{0}.example", it % customers)),
                 );
                 to.extend((n % 10 == 3).then(|| format!("own{owner}.{n}@moved.example")));

@@ -95,7 +95,7 @@ fn store(
             tx.put(&key, feed)?;
         }
     }
-    directory.revision = directory.revision + 1;
+    directory.revision += 1;
     directory.changed_at = tx.now();
     tx.put(&directory.key(), &directory)?;
     DirectoryInfo::of(tx, &directory)

@@ -172,9 +172,10 @@ impl<'a> Facts<'a> {
         let until = measured.read.values().copied().max().unwrap_or_default().min(end);
         let mail = if name.is_empty() { "Mail".into() } else { format!("Mail at {name}") };
         self.has_records |= since < until;
-        self.sources.push(match since < until {
-            true => format!("{mail}: {source}, from {since} to {until}."),
-            false => format!("{mail}: nothing of these days is in {source}."),
+        self.sources.push(if since < until {
+            format!("{mail}: {source}, from {since} to {until}.")
+        } else {
+            format!("{mail}: nothing of these days is in {source}.")
         });
         let census = self.censuses.get(name).and_then(Option::as_ref);
         let began = census.and_then(|it| it.uptime.0.first()).map_or(since, |run| Time(run.0 * 1000));

@@ -172,10 +172,7 @@ impl Facts<'_> {
         let lines = self.statuses().flat_map(|it| it.1.settings.lines());
         let is_common =
             BTreeSet::from_iter(lines.filter(|it| it.starts_with("queue.erase_within "))).len() <= 1;
-        it.answer("Time allowed", self.of_all_nodes(|_| true).0.if_met(is_common), match is_common {
-            true => format!("Each running node overwrites its copy within {allowed} of the last recipient's result. A stopped node does so when it returns."),
-            false => "The nodes allow different times for erasure.".into(),
-        });
+        it.answer("Time allowed", self.of_all_nodes(|_| true).0.if_met(is_common), if is_common { format!("Each running node overwrites its copy within {allowed} of the last recipient's result. A stopped node does so when it returns.") } else { "The nodes allow different times for erasure.".into() });
         if figures.erasures + unconfirmed == 0 {
             it.answer("Erasure", NoData, NO_MAIL);
             if figures.longest_wait_s.max(self.present_wait_s()?) > 0 {

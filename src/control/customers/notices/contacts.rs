@@ -79,11 +79,10 @@ fn words(contacts: &Contacts) -> String {
     let all = Vec::from_iter(
         contacts.addresses.iter().cloned().chain(contacts.webhook.iter().map(|it| origin(&it.url))),
     );
-    match all.is_empty() {
-        true => "Removed all contacts for notices".into(),
-        false => {
-            format!("Set the contacts for notices after {} min to {}", contacts.after_minutes, all.join(", "))
-        }
+    if all.is_empty() {
+        "Removed all contacts for notices".into()
+    } else {
+        format!("Set the contacts for notices after {} min to {}", contacts.after_minutes, all.join(", "))
     }
 }
 

@@ -107,10 +107,10 @@ pub fn decided(decision: &Decision) -> String {
 
 /// Returns a decision as the mailbox's user reads it. A link gets forwarded, so it names nobody else.
 pub(super) fn for_user(decision: Decision, own: Option<&str>) -> Decision {
-    match Some(&*decision.by) == own || decision.by == mailboxes::address(&decision.mailbox, &decision.domain)
-    {
-        true => decision,
-        false => Decision { by: "somebody who looks after your mail".into(), ..decision },
+    if Some(&*decision.by) == own || decision.by == mailboxes::address(&decision.mailbox, &decision.domain) {
+        decision
+    } else {
+        Decision { by: "somebody who looks after your mail".into(), ..decision }
     }
 }
 

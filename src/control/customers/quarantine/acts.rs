@@ -191,12 +191,13 @@ impl Caller {
     async fn content_to_report(&self, item: &Item) -> ServiceResult<Option<Vec<u8>>> {
         let fits = item.row.size <= REPORT_BYTES_MAX as u64 && !item.judged().class.is_dangerous();
         // Staff read reports, so they must not make one.
-        match fits
+        if fits
             && self.speaks_for_customer()
             && self.read(|view| self.service.takes_reports(view, item.holder()))?
         {
-            true => Ok(self.service.operations.content_of(item, REPORT_BYTES_MAX).await.ok()),
-            false => Ok(None),
+            Ok(self.service.operations.content_of(item, REPORT_BYTES_MAX).await.ok())
+        } else {
+            Ok(None)
         }
     }
 
@@ -381,9 +382,10 @@ impl Caller {
             if tx.get(&Request::key(holder, item.id))?.is_some() {
                 return Ok(());
             }
-            let managers = match item.has_banned_file() {
-                true => outbox::administrators(tx, &customer, &holder.domain)?,
-                false => outbox::managers(tx, &customer, &holder.domain)?,
+            let managers = if item.has_banned_file() {
+                outbox::administrators(tx, &customer, &holder.domain)?
+            } else {
+                outbox::managers(tx, &customer, &holder.domain)?
             };
             if managers.is_empty() {
                 return Err(ServiceError::Refused(NOBODY_TO_ASK.into()));

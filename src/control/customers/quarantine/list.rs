@@ -159,16 +159,15 @@ impl Caller {
             // Only the owner's search may depend on a domain's list.
             let here = QuarantineOwner { customer: customer.to_string(), domain: to.domain().into() };
             let is_owned = self.principal.covers(&here.domain) && place::is_owned(view, &here)?;
-            let (family, name) = match is_owned {
-                true => (
-                    place::family(view, &place::followed(view, &here)),
-                    addresses::untagged(view.queue(), to),
-                ),
-                false => (vec![here.clone()], mailboxes::name(to.local())),
+            let (family, name) = if is_owned {
+                (place::family(view, &place::followed(view, &here)), addresses::untagged(view.queue(), to))
+            } else {
+                (vec![here.clone()], mailboxes::name(to.local()))
             };
-            names = match is_owned {
-                true => addresses::names_of(view, &here, &addresses::mailbox_of(view, &here, &name)?)?,
-                false => vec![name],
+            names = if is_owned {
+                addresses::names_of(view, &here, &addresses::mailbox_of(view, &here, &name)?)?
+            } else {
+                vec![name]
             };
             holders.retain(|it| {
                 family.contains(it) && self.principal.covers_mailbox(&it.domain, Some(&names[0]))

@@ -101,13 +101,14 @@ impl Caller {
 
     /// Refuses unless the caller may end terms together with an unconfirmed `issuer`.
     pub fn require_may_end_issuer(&self, issuer: &str) -> ServiceResult<()> {
-        match self.principal.actor.is_staff {
-            true => Ok(()),
-            false => Err(ServiceError::Refused(format!(
+        if self.principal.actor.is_staff {
+            Ok(())
+        } else {
+            Err(ServiceError::Refused(format!(
                 "The organization has not confirmed {issuer} for single sign-on, so the reseller might keep access \
-                 through it. A confirmed administrator must first save the single sign-on settings, or turn single \
-                 sign-on off. Otherwise ask our support."
-            ))),
+             through it. A confirmed administrator must first save the single sign-on settings, or turn single \
+             sign-on off. Otherwise ask our support."
+            )))
         }
     }
 

@@ -123,9 +123,10 @@ impl Service {
         let Some(customer) = Customer::load(tx, &claim.customer)?.filter(|_| !text.is_empty()) else {
             return Ok(());
         };
-        let subject = match after.passed.contains(&Some(false)) {
-            true => format!("Mail from {name} may be refused: check its DNS records"),
-            false => format!("The DNS records of {name} are in order again"),
+        let subject = if after.passed.contains(&Some(false)) {
+            format!("Mail from {name} may be refused: check its DNS records")
+        } else {
+            format!("The DNS records of {name} are in order again")
         };
         text += &format!(
             "See the present state:\n\n{}/customers/{}/domains/{name}/sending\n",

@@ -248,9 +248,10 @@ impl Caller {
     ///
     /// The id of a sender's suspension follows from the address, so it would confirm a guess.
     fn sees_suspension(&self, suspension: &Suspension, sees_senders: bool) -> bool {
-        match suspension.excess.limit.suspends() {
-            true => sees_senders && self.principal.covers(suspension.domain()),
-            false => self.principal.domains.is_none(),
+        if suspension.excess.limit.suspends() {
+            sees_senders && self.principal.covers(suspension.domain())
+        } else {
+            self.principal.domains.is_none()
         }
     }
 

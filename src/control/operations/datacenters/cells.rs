@@ -79,9 +79,10 @@ impl Operations {
     /// Counts this cluster's messages and copies. The state machine adds none once it is closed or drained.
     pub(in crate::operations) fn remaining_here(&self) -> Result<u64, String> {
         let queue = lock(&self.queue);
-        match queue.fleet().is_some_and(|fleet| takes_no_mail(fleet.standing().state)) {
-            true => Ok((queue.own_count() + queue.copy_totals().messages) as u64),
-            false => Err("it takes mail".into()),
+        if queue.fleet().is_some_and(|fleet| takes_no_mail(fleet.standing().state)) {
+            Ok((queue.own_count() + queue.copy_totals().messages) as u64)
+        } else {
+            Err("it takes mail".into())
         }
     }
 
@@ -117,8 +118,8 @@ impl Operations {
         // Without its heir, a lost cluster that returns would deliver its mail again.
         let lost = roster.in_cell(cell).find(|(_, it)| it.standing.state == ClusterState::Lost);
         let is_closed = living.iter().all(|(_, it)| takes_no_mail(it.standing.state));
-        let why = match is_closed {
-            true => match self.count_remaining(Vec::from_iter(living.iter().map(|it| it.0)), roster).await {
+        let why = if is_closed {
+            match self.count_remaining(Vec::from_iter(living.iter().map(|it| it.0)), roster).await {
                 Ok(0) => match lost {
                     Some((_, it)) => {
                         format!("has the lost cluster {0}; first run `holdfast fleet remove {0}`", it.name)
@@ -127,14 +128,14 @@ impl Operations {
                 },
                 Ok(count) => format!("still has {}, waiting or in quarantine", counted(count, "message")),
                 Err(why) => format!("cannot be counted ({why})"),
-            },
-            false => {
-                format!("takes mail; to remove all of it, first run `holdfast fleet drain --cell {cell}`")
             }
+        } else {
+            format!("takes mail; to remove all of it, first run `holdfast fleet drain --cell {cell}`")
         };
-        match living.len() > 2 && roster.standing(cluster).state != ClusterState::Closed {
-            true => Ok(false),
-            false => Err(Refused(format!("{name} cannot be removed yet, because cell {cell} {why}"))),
+        if living.len() > 2 && roster.standing(cluster).state != ClusterState::Closed {
+            Ok(false)
+        } else {
+            Err(Refused(format!("{name} cannot be removed yet, because cell {cell} {why}")))
         }
     }
 

@@ -139,9 +139,10 @@ impl ClusterFacts {
 
     /// Lists the addresses from which the nodes deliver.
     pub(crate) fn egress_in_words(&self) -> String {
-        match self.egress.is_empty() {
-            true => "unknown addresses".into(),
-            false => Vec::from_iter(self.egress.iter().map(IpAddr::to_string)).join(", "),
+        if self.egress.is_empty() {
+            "unknown addresses".into()
+        } else {
+            Vec::from_iter(self.egress.iter().map(IpAddr::to_string)).join(", ")
         }
     }
 

@@ -123,9 +123,10 @@ impl Operations {
         parse_name(name).map_err(Invalid)?;
         if let Ok(table) = self.fleet_table() {
             let own = table.own_member();
-            return match own.name == name && table.own == 0 && !own.is_removed {
-                true => Ok(Place::of(&table.roster, 0, true)),
-                false => Err(Refused(format!("this cluster is already in a fleet, as {}", own.name))),
+            return if own.name == name && table.own == 0 && !own.is_removed {
+                Ok(Place::of(&table.roster, 0, true))
+            } else {
+                Err(Refused(format!("this cluster is already in a fleet, as {}", own.name)))
             };
         }
         let facts = self.candidacy().await?.facts;

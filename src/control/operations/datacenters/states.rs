@@ -246,11 +246,10 @@ impl Operations {
             )));
         }
         let within = if status.has_cells() { " in its cell" } else { "" };
-        match open().next().is_some() {
-            true => Ok(()),
-            false => {
-                Err(Refused(format!("no cluster but {name} takes mail{within}; open another one first")))
-            }
+        if open().next().is_some() {
+            Ok(())
+        } else {
+            Err(Refused(format!("no cluster but {name} takes mail{within}; open another one first")))
         }
     }
 
@@ -365,11 +364,10 @@ impl Operations {
         if left > 0 {
             return Err(Refused(format!("no heir has adopted {} yet; {remedy}", counted(left, "message"))));
         }
-        match status.all_others(name).any(|other| other.primary) {
-            true => Ok(()),
-            false => Err(Refused(
-                "no other cluster has become the primary yet; see `holdfast fleet status`".into(),
-            )),
+        if status.all_others(name).any(|other| other.primary) {
+            Ok(())
+        } else {
+            Err(Refused("no other cluster has become the primary yet; see `holdfast fleet status`".into()))
         }
     }
 

@@ -80,9 +80,10 @@ impl Operations {
             trend.note(heir.is_some());
             if health.is_aside() != trend.is_lasting() {
                 health.set_aside(trend.is_lasting());
-                match trend.is_lasting() {
-                    true => tracing::warn!("fleet: no name server answers; other datacenters take the mail"),
-                    false => tracing::info!("fleet: this datacenter takes mail again"),
+                if trend.is_lasting() {
+                    tracing::warn!("fleet: no name server answers; other datacenters take the mail")
+                } else {
+                    tracing::info!("fleet: this datacenter takes mail again")
                 }
             }
             let is_due = trend.is_lasting() && clock::now() >= next_hand_over;

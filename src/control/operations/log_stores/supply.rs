@@ -160,21 +160,17 @@ impl Operations {
         }
         let now_us = clock::wall().timestamp_micros();
         let is_replica = lock(&self.queue).is_replica();
-        cursor.activity_us = match is_replica {
+        cursor.activity_us = if is_replica {
             // What the primary's store lacks is fetched from here if this cluster becomes the primary.
-            true => {
-                let fetched = archiving::fetched_until(&View::new(&lock(&self.queue), clock::wall()));
-                cursor.activity_us.max(fetched.unwrap_or(i64::MAX).min(now_us - SETTLED_US.1))
-            }
-            false => {
-                let queue = self.queue.clone();
-                let after_us = cursor.activity_us;
-                let read =
-                    holdfast_cluster::blocking(move || activity(&queue, after_us, now_us - SETTLED_US.0));
-                let (last_us, more) = read.await.map_err(crate::operations::trace::interrupted)?;
-                rows.extend(more);
-                last_us
-            }
+            let fetched = archiving::fetched_until(&View::new(&lock(&self.queue), clock::wall()));
+            cursor.activity_us.max(fetched.unwrap_or(i64::MAX).min(now_us - SETTLED_US.1))
+        } else {
+            let queue = self.queue.clone();
+            let after_us = cursor.activity_us;
+            let read = holdfast_cluster::blocking(move || activity(&queue, after_us, now_us - SETTLED_US.0));
+            let (last_us, more) = read.await.map_err(crate::operations::trace::interrupted)?;
+            rows.extend(more);
+            last_us
         };
         Ok((cursor, rows))
     }

@@ -267,7 +267,7 @@ impl Roster {
     /// Changes a cluster's state. Only that cluster may commit this.
     pub fn set_state(&mut self, number: ClusterNumber, state: ClusterState) {
         if let Some(FleetMember { standing, .. }) = self.members.get_mut(&number) {
-            standing.turn = standing.turn + 1;
+            standing.turn += 1;
             standing.state = state;
         }
     }

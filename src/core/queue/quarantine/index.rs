@@ -136,18 +136,20 @@ impl QuarantineIndex {
             let mailbox = crc32fast::hash(judged.mailbox.as_bytes());
             for (lists, hash) in [(&mut self.by_holder, 0), (&mut self.by_mailbox, mailbox)] {
                 let key = ((*number, hash), position);
-                match is_added {
-                    true => lists.insert(key, (judged.class as u16, message.accepted.1)),
-                    false => lists.remove(&key),
+                if is_added {
+                    lists.insert(key, (judged.class as u16, message.accepted.1))
+                } else {
+                    lists.remove(&key)
                 };
             }
             items += 1;
         }
         let bytes = charge(message.size, message.envelope.recipients.len());
         for sum in [&mut *usage, &mut self.total] {
-            *sum = match is_added {
-                true => *sum + Usage { items, bytes },
-                false => Usage { items: sum.items - items, bytes: sum.bytes - bytes },
+            *sum = if is_added {
+                *sum + Usage { items, bytes }
+            } else {
+                Usage { items: sum.items - items, bytes: sum.bytes - bytes }
             };
         }
         if *usage == Usage::default() {

@@ -76,9 +76,10 @@ impl BannedExtensions {
             }
             all.insert(bare);
         }
-        match all.len() <= EXTENSIONS_MAX {
-            true => Ok(BannedExtensions(Vec::from_iter(all).join(" "))),
-            false => Err(format!("name at most {EXTENSIONS_MAX} extensions")),
+        if all.len() <= EXTENSIONS_MAX {
+            Ok(BannedExtensions(Vec::from_iter(all).join(" ")))
+        } else {
+            Err(format!("name at most {EXTENSIONS_MAX} extensions"))
         }
     }
 

@@ -143,9 +143,10 @@ pub fn name(local: &str) -> String {
 /// Turns a normalized name back into an address; the catch-all becomes `@domain`.
 pub fn address(name: &str, domain: &str) -> String {
     let plain = format!("{name}@{domain}");
-    match name.is_empty() || !name.starts_with('"') && Mailbox::parse_international(&plain).is_ok() {
-        true => plain,
-        false => format!("\"{}\"@{domain}", name.replace('\\', "\\\\").replace('"', "\\\"")),
+    if name.is_empty() || !name.starts_with('"') && Mailbox::parse_international(&plain).is_ok() {
+        plain
+    } else {
+        format!("\"{}\"@{domain}", name.replace('\\', "\\\\").replace('"', "\\\""))
     }
 }
 

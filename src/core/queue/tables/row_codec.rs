@@ -15,9 +15,10 @@ pub(crate) fn encode_row<T: Encode>(level: u8, value: &T) -> Vec<u8> {
 /// Returns a row's feature level, or an error if this version does not know it.
 pub(crate) fn row_level(what: &'static str, bytes: &[u8]) -> Result<u8, String> {
     let level = bytes.first().copied().unwrap_or(0);
-    match feature_level::is_known(level) {
-        true => Ok(level),
-        false => Err(format!("{what}: unknown feature level {level}; run the version that wrote it")),
+    if feature_level::is_known(level) {
+        Ok(level)
+    } else {
+        Err(format!("{what}: unknown feature level {level}; run the version that wrote it"))
     }
 }
 

@@ -113,7 +113,7 @@ impl SettingsJournal {
             let change = entry.change.clone();
             changes.push(FollowedChange { after, position: entry.position, age_ms, change });
             after = entry.position;
-            bytes = bytes + entry.bytes;
+            bytes += entry.bytes;
         }
         Some(changes)
     }

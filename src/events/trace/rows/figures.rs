@@ -133,7 +133,7 @@ impl Figures {
             MailEvent::Erased { id, lag_s } => {
                 let Some((since_ms, allowed_ms)) = erasure_ms else { return };
                 let lag_ms = since_ms.max((lag_s * 1000.0) as u64);
-                self.erasures = self.erasures + 1;
+                self.erasures += 1;
                 self.longest_erasure_ms = self.longest_erasure_ms.max(lag_ms);
                 if lag_ms > allowed_ms {
                     self.late.add(&[&time, id, &node, &format_args!("{:.1}", lag_ms as f64 / 1000.0)]);

@@ -124,9 +124,10 @@ async fn add(cx: Context) -> PageResult {
     let pasted = Pasted::of(cx.field("sender"));
     // The log's button names one address. A stranger chose it, so it must not be read as a list.
     let are_exact = !cx.field("to").is_empty();
-    let typed = &match are_exact {
-        true => vec![cx.field("sender")],
-        false => Vec::from_iter(pasted.entries.iter().map(String::as_str)),
+    let typed = &if are_exact {
+        vec![cx.field("sender")]
+    } else {
+        Vec::from_iter(pasted.entries.iter().map(String::as_str))
     };
     match cx
         .caller()?
@@ -143,12 +144,10 @@ async fn add(cx: Context) -> PageResult {
             };
             let staying = cx.caller()?.lift_blocks(place(&cx), &message).await?;
             let reply = Reply::redirect(path(&cx));
-            return match staying.is_empty() {
-                true => {
-                    reply.notice(format!("Allowed {}. Ask them to send the message again.", added[0].sender))
-                }
-                false => reply
-                    .warning(format!("This sender stays blocked by another entry. {}", staying.join(" "))),
+            return if staying.is_empty() {
+                reply.notice(format!("Allowed {}. Ask them to send the message again.", added[0].sender))
+            } else {
+                reply.warning(format!("This sender stays blocked by another entry. {}", staying.join(" ")))
             }
             .ok();
         }

@@ -156,15 +156,14 @@ fn refusals(sending: &Sending) -> Markup {
             html! { (ui::number(it.times.into())) },
         ]
     };
-    match sending.refusals.is_empty() {
-        true => {
-            html! { p.muted { "None. A client that matches none of your credentials does not appear here." } }
-        }
-        false => ui::table(
+    if sending.refusals.is_empty() {
+        html! { p.muted { "None. A client that matches none of your credentials does not appear here." } }
+    } else {
+        ui::table(
             "Refusals",
             &["Last", "Credential", "Sender", "Reason", "#Times"],
             sending.refusals.iter().map(row).collect(),
-        ),
+        )
     }
 }
 

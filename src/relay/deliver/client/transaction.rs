@@ -232,9 +232,10 @@ impl OutboundTransaction<'_> {
         }
         for (recipient, MissingExtension { subject, detail, keyword }) in impossible {
             // A host that is unavailable now may offer the extension.
-            let (class, status) = match self.connection.is_fallback_host {
-                true => (4, DeliveryStatus::Deferred),
-                false => (5, DeliveryStatus::Failed),
+            let (class, status) = if self.connection.is_fallback_host {
+                (4, DeliveryStatus::Deferred)
+            } else {
+                (5, DeliveryStatus::Failed)
             };
             let why = format!("{keyword} is required, and {} does not offer it", self.connection.host.name);
             self.record(
@@ -317,9 +318,10 @@ impl OutboundTransaction<'_> {
         }
         let mut replies = Vec::with_capacity(commands.len());
         let is_pipelined = self.connection.offered.pipelining && !self.seeks_culprit(&recipients);
-        let sent = match is_pipelined {
-            true => self.send_pipelined(&commands, &mut replies).await,
-            false => self.send_one_by_one(&commands, &mut replies).await,
+        let sent = if is_pipelined {
+            self.send_pipelined(&commands, &mut replies).await
+        } else {
+            self.send_one_by_one(&commands, &mut replies).await
         };
         if is_pipelined && replies.is_empty() {
             self.split.on_break_without_reply(&recipients);

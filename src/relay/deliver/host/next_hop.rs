@@ -283,10 +283,7 @@ pub fn lifetime_ms(queue: &Queue, envelope: &Envelope, number: u16, lifetimes: L
     let domain = envelope.recipients[number as usize].address.domain();
     let route = route_of(queue, envelope, domain).and_then(|(_, entry)| entry.route.as_ref());
     let lifetime = route.and_then(|route| route.lifetime_ms).unwrap_or(lifetimes.mail);
-    match is_backscatter(queue, envelope, number) {
-        true => lifetime.min(lifetimes.notices),
-        false => lifetime,
-    }
+    if is_backscatter(queue, envelope, number) { lifetime.min(lifetimes.notices) } else { lifetime }
 }
 
 /// Whether a message has waited too long for one of its recipients. One that is held has not (P10).

@@ -60,9 +60,10 @@ impl ServerCertVerifier for WebPkiOrListed {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match self.is_listed(leaf) {
-            true => check_listed(leaf, name, now).map(|()| ServerCertVerified::assertion()),
-            false => self.web_pki.verify_server_cert(leaf, others, name, ocsp_response, now),
+        if self.is_listed(leaf) {
+            check_listed(leaf, name, now).map(|()| ServerCertVerified::assertion())
+        } else {
+            self.web_pki.verify_server_cert(leaf, others, name, ocsp_response, now)
         }
     }
 
@@ -72,9 +73,10 @@ impl ServerCertVerifier for WebPkiOrListed {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match self.is_listed(cert) {
-            true => self.signatures.verify_tls12(message, cert, dss),
-            false => self.web_pki.verify_tls12_signature(message, cert, dss),
+        if self.is_listed(cert) {
+            self.signatures.verify_tls12(message, cert, dss)
+        } else {
+            self.web_pki.verify_tls12_signature(message, cert, dss)
         }
     }
 
@@ -84,9 +86,10 @@ impl ServerCertVerifier for WebPkiOrListed {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match self.is_listed(cert) {
-            true => self.signatures.verify_tls13(message, cert, dss),
-            false => self.web_pki.verify_tls13_signature(message, cert, dss),
+        if self.is_listed(cert) {
+            self.signatures.verify_tls13(message, cert, dss)
+        } else {
+            self.web_pki.verify_tls13_signature(message, cert, dss)
         }
     }
 

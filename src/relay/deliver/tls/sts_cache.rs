@@ -161,9 +161,8 @@ impl StsCache {
         // A domain without a record is not asked for a policy (RFC 8461 §3.1). A failed lookup does
         // not prove that the record is absent.
         let is_none = found == Some(StsRecord::Nothing);
-        let due = |known: &Option<CachedPolicy>| match is_none {
-            true => None,
-            false => fetch(known.as_ref(), &announced, self.now()),
+        let due = |known: &Option<CachedPolicy>| {
+            if is_none { None } else { fetch(known.as_ref(), &announced, self.now()) }
         };
         let mut known = self.known(domain);
         if due(&known).is_some() {

@@ -420,9 +420,12 @@ impl Worker<'_> {
         let destination = self.destination;
         let (TransactionEnd::Done(results) | TransactionEnd::Lost(results, _)) = end else { return };
         let has_delivered = results.iter().any(AttemptResult::is_delivered);
-        let report_up = || match has_delivered {
-            true => lock(scheduler).delivered(destination, job.parties, self.context.now_ms()),
-            false => lock(scheduler).answered(destination),
+        let report_up = || {
+            if has_delivered {
+                lock(scheduler).delivered(destination, job.parties, self.context.now_ms())
+            } else {
+                lock(scheduler).answered(destination)
+            }
         };
         match end {
             TransactionEnd::NotAttempted | TransactionEnd::Stale => {}

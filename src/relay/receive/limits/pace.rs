@@ -41,12 +41,11 @@ pub(crate) fn drain_time_left(
     last_input: Instant,
 ) -> Duration {
     let since = |then: Instant| clock::now().saturating_duration_since(then);
-    match admission.is_drained() {
-        true => {
-            let silence = DRAIN_MESSAGE_MAX.saturating_sub(since(closed_since.max(last_input)));
-            silence.min(DRAIN_TOTAL_MAX.saturating_sub(since(closed_since)))
-        }
-        false => DRAIN_MESSAGE_MAX.saturating_sub(since(closed_since)),
+    if admission.is_drained() {
+        let silence = DRAIN_MESSAGE_MAX.saturating_sub(since(closed_since.max(last_input)));
+        silence.min(DRAIN_TOTAL_MAX.saturating_sub(since(closed_since)))
+    } else {
+        DRAIN_MESSAGE_MAX.saturating_sub(since(closed_since))
     }
 }
 
@@ -84,8 +83,8 @@ impl ReceiveProgress {
     /// Discounts the time from `since` until now, during which the node kept the client waiting.
     pub(crate) fn exclude_wait(&mut self, since: Instant) {
         let waited = clock::now().saturating_duration_since(since);
-        self.began = self.began + waited;
-        self.last.0 = self.last.0 + waited;
+        self.began += waited;
+        self.last.0 += waited;
     }
 }
 

@@ -69,8 +69,8 @@ impl PartialShare {
         if let Some(network) = self.network
             && let Some(own) = by_network.get_mut(&network)
         {
-            *own = *own - self.bytes;
-            *all = *all - self.bytes;
+            *own -= self.bytes;
+            *all -= self.bytes;
             self.bytes = 0;
             if *own == 0 {
                 by_network.remove(&network);

@@ -48,9 +48,12 @@ mod tests {
     fn a_tag_opens_no_mailbox_but_the_one_within_it() {
         let is_found = |from: Option<&str>, local: &str| {
             let sender = ReversePath(from.map(|from| Mailbox::parse(from).unwrap()));
-            let list = |to: &Mailbox| match ["ann", "a=b", "front desk"].contains(&&*name(to.local())) {
-                true => MailboxLookup::Found,
-                false => MailboxLookup::Missing,
+            let list = |to: &Mailbox| {
+                if ["ann", "a=b", "front desk"].contains(&&*name(to.local())) {
+                    MailboxLookup::Found
+                } else {
+                    MailboxLookup::Missing
+                }
             };
             let to = Mailbox::parse(&format!("{local}@d.example")).unwrap();
             look_up(&sender, &to, list) == MailboxLookup::Found

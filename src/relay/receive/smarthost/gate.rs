@@ -140,10 +140,10 @@ impl Smarthost {
         let is_current = self.intake.is_current();
         let queue = self.intake.queue();
         let view = &View::new(&queue, clock::wall());
-        let credential = match is_current && queue.level() >= feature_level::SENDING && !queue.is_restoring()
-        {
-            true => applicant.credential(view, claim.domains),
-            false => Err(Denial::Unsure),
+        let credential = if is_current && queue.level() >= feature_level::SENDING && !queue.is_restoring() {
+            applicant.credential(view, claim.domains)
+        } else {
+            Err(Denial::Unsure)
         };
         let result = credential.as_ref().map_err(|denial| *denial).and_then(|credential| {
             applicant.check(view, credential)?;

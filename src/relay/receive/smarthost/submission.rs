@@ -119,10 +119,13 @@ impl Submission {
         let arrival = Arrival::of(&fields, ours);
         let (credential, grant, rewritten) = smarthost.decide(applicant, claim, |rights| {
             let is_own = author.map_or(Ok(None), |it| rights.proven(domain_of(it)))?.is_some();
-            let mut is_unproven = arrival.as_ref().is_some_and(|arrival| match is_own {
-                true => author.is_some_and(|it| arrival.doubts_author(domain_of(it))),
-                // A forged sender would pass SPF from here on, and use up the limits of the real one.
-                false => sender.is_some_and(|it| arrival.doubts_sender(domain_of(it))),
+            let mut is_unproven = arrival.as_ref().is_some_and(|arrival| {
+                if is_own {
+                    author.is_some_and(|it| arrival.doubts_author(domain_of(it)))
+                } else {
+                    // A forged sender would pass SPF from here on, and use up the limits of the real one.
+                    sender.is_some_and(|it| arrival.doubts_sender(domain_of(it)))
+                }
             });
             if let Some(sender) = sender.filter(|_| is_own && !provenance::is_first_hand(&header)) {
                 is_unproven |= rights.proven(domain_of(sender))?.is_none();

@@ -48,12 +48,13 @@ pub fn acceptor(
         own.map(Arc::new).with_context(files)
     };
     let own = certificates.iter().map(own).collect::<anyhow::Result<_>>()?;
-    let clients: Arc<dyn ClientCertVerifier> = match asks_clients {
-        true => Arc::new(ClientKeyVerifier(RawKeyVerifier {
+    let clients: Arc<dyn ClientCertVerifier> = if asks_clients {
+        Arc::new(ClientKeyVerifier(RawKeyVerifier {
             provider: provider.clone(),
             accepts_short_rsa_keys: true,
-        })),
-        false => Arc::new(NoClientAuth),
+        }))
+    } else {
+        Arc::new(NoClientAuth)
     };
     let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(certificate::versions(oldest))?

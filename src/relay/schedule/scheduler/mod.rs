@@ -608,10 +608,7 @@ impl Scheduler {
         self.open_backscatter = self
             .open_backscatter
             .saturating_sub(usize::from(destination.class() == DestinationClass::Backscatter));
-        match destination.is_idle(now_ms) {
-            true => drop(self.destinations.remove(key)),
-            false => self.enqueue(key),
-        }
+        if destination.is_idle(now_ms) { drop(self.destinations.remove(key)) } else { self.enqueue(key) }
     }
 
     /// Makes the deferred jobs of message `id` ready, and forgets its remembered retry times.

@@ -258,8 +258,8 @@ fn p8_a_host_that_breaks_off_is_tried_once_in_a_while() {
             open += std::iter::from_fn(|| s.open_next(now)).count();
             s.failed_mid_transaction(&key, "4.4.2 lost connection", 0, now, 0);
             s.closed(&key, now);
-            tried = tried + 1;
-            open = open - 1;
+            tried += 1;
+            open -= 1;
         }
     }
     assert!((40..90).contains(&tried), "{tried} tried in a minute");

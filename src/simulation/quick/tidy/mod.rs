@@ -98,9 +98,12 @@ fn cited_names(page: &str) -> impl Iterator<Item = &str> {
 }
 
 fn missing_names(page: &str, sources: &Sources) -> Vec<String> {
-    let exists = |name: &str| match name.contains('/') {
-        true => root().join(name).exists(),
-        false => sources.values().any(|text| text.contains(&format!("fn {name}("))),
+    let exists = |name: &str| {
+        if name.contains('/') {
+            root().join(name).exists()
+        } else {
+            sources.values().any(|text| text.contains(&format!("fn {name}(")))
+        }
     };
     cited_names(page).filter(|name| !exists(name)).map(|name| format!("there is no {name}")).collect()
 }

@@ -476,8 +476,9 @@ pub fn play(world: &mut World, episode: Episode, place: u64) -> Result<(), Strin
             | Episode::StaleKeeper
             | Episode::BothReturnFirst
     );
-    match may_be_alone || evidence(world, |it| it.alone_until) == alone_until {
-        true => Ok(()),
-        false => Err("a cluster stood alone although it had a keeper".into()),
+    if may_be_alone || evidence(world, |it| it.alone_until) == alone_until {
+        Ok(())
+    } else {
+        Err("a cluster stood alone although it had a keeper".into())
     }
 }

@@ -16,7 +16,7 @@ fn p7_dkimpy_accepts_our_signature_at_each_boundary_of_a_piece() {
     let mut client = login.connect(&panel.nodes, 1);
     let mut sent = 0;
     let mut relay = |message: &str, chunk| {
-        sent = sent + 1;
+        sent += 1;
         client.0.chunk = chunk;
         client.send(ANN, &format!("r{sent:03}@far.example"), message).unwrap();
         let taken = arrived(&panel, &format!("r{sent:03}"));

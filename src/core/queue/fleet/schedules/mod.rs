@@ -268,10 +268,10 @@ fn p1_custody_keeps_its_promises_in_any_schedule() {
     let mut refused = 0;
     for seed in 0..runs {
         let fleet = std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| panic!("seed {seed} fails"));
-        acknowledged = acknowledged + fleet.acknowledged.len();
-        adopted = adopted + fleet.heirs.len();
-        notices = notices + fleet.notices.len();
-        refused = refused + fleet.refused.len();
+        acknowledged += fleet.acknowledged.len();
+        adopted += fleet.heirs.len();
+        notices += fleet.notices.len();
+        refused += fleet.refused.len();
     }
     println!(
         "{runs} runs: {acknowledged} acknowledged, {refused} refused, {adopted} adoptions, {notices} DSNs"

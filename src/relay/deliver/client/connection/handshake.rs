@@ -91,9 +91,10 @@ impl Connection {
             .map_err(|e| {
                 let error = e.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
                 note_failure(TlsFailure::of(error), may_be_due_to_hello(error));
-                let status = match self.host.must_require_tls && is_of_certificate(&e) {
-                    true => EnhancedStatus::REQUIRETLS_UNMET,
-                    false => EnhancedStatus::TLS_FAILED,
+                let status = if self.host.must_require_tls && is_of_certificate(&e) {
+                    EnhancedStatus::REQUIRETLS_UNMET
+                } else {
+                    EnhancedStatus::TLS_FAILED
                 };
                 broken(status, format!("TLS handshake: {}", explained(&e)))
             })?;
