@@ -244,7 +244,10 @@ fn a_takeover_advises_force_only_if_the_witness_stays_away() {
             world.go_on(14 * episodes::SECOND)?;
             let now = world.now();
             nodes_of(2).for_each(|id| world.nodes.get_mut(&id).expect("a node").stop_for(now, away));
-            operator::take_over(&mut world, 1, 0, false)
+            // An inner error ends the operation, which an outer one would repeat.
+            operator::operate(&mut world, 1, "take-over", |node| {
+                Box::pin(async move { Ok(node.fleet.take_over(0, false).await.map(drop)) })
+            })?
         })
     };
     assert_eq!(take_over(12 * episodes::SECOND), Ok(()));
