@@ -1,28 +1,33 @@
 //! An incoming message, from its first byte after DATA or BDAT to its final reply.
 //!
-//! `read` takes the data off the connection within the limits on size, rate and memory. A long
-//! message is cut into pieces, which are replicated while more arrives. `finish` submits the
-//! message to [`Intake::accept`] and logs the result.
+//! `read` takes the data off the connection within the limits on size, rate and memory. `finish`
+//! has it judged, submits it to the cluster, and logs the result.
+//!
+//! | stage | its bytes are | it ends when |
+//! | --- | --- | --- |
+//! | `Buffering` | all in memory | the data ends, or no longer fits one log entry |
+//! | `Identified` | behind our `Received` header; cut into pieces if they are many | the data has ended, and all pieces are committed |
+//! | `Refused`, after either | read and dropped, because SMTP allows no reply before their end | the data or chunk ends |
+//!
+//! The id comes as late as possible, because the queue refuses old ones. It must precede the first
+//! piece, because our header names it and a committed piece cannot be changed.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use holdfast_authentication::header::Header;
 use holdfast_base::clock;
 use holdfast_core::queue::message::MessageId;
 use holdfast_core::queue::outgoing::Outgoing;
-use holdfast_core::queue::pieces::PieceRef;
-use holdfast_core::smtp::line_ends::Normalizer;
 use holdfast_core::smtp::reply::Reply;
 use holdfast_core::smtp::{chunk, data};
 use holdfast_filter::source::Source;
-use holdfast_fleet::FirstCopy;
 use holdfast_tenancy::filter::senders::Remedy;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::Instrument;
 
@@ -32,21 +37,19 @@ use super::content_checks::{CheckedContent, ContentChecks};
 use super::context::ListenerContext;
 use super::envelope::envelope;
 use super::filtering::{Filtered, Filtering};
-use super::intake::{AcceptOutcome, Intake, reply};
+use super::framing::Framing;
+use super::intake::{AcceptOutcome, reply};
 use super::limits::pace::{IdleLimit, ReceiveProgress};
-use super::limits::partial_quota::PartialShare;
 use super::limits::receive_memory::STEP_BYTES;
-use super::received_header::{self, MessageHeader, Trace};
+use super::message_buffer::{MessageBuffer, PIECE_BYTES};
+use super::pieces::{PieceInFlight, Pieces};
+use super::received_header::{self, Trace};
 use super::refused_mail::RefusedMail;
 use super::reject_replies::filter_away;
 use super::smarthost::provenance::poses_as;
-use super::smarthost::repair::{Defaults, repair};
+use super::smarthost::repair::Defaults;
 use super::transaction::Transaction;
 
-/// Most message bytes in one log entry. A longer message is cut into pieces.
-const PIECE_BYTES: usize = holdfast_cluster::BODY_BYTES_MAX;
-/// Room that a buffer keeps for the trace header.
-const TRACE_BYTES: usize = 256;
 /// Pieces of one message that are being replicated at the same time.
 const PIECES_IN_FLIGHT_MAX: usize = 4;
 /// Total wait for memory without progress, before 452. A timeout per step would let messages that
@@ -57,11 +60,8 @@ const HOPS_MAX: usize = 100;
 /// Chunks allowed per message, plus one per KiB, because each costs a reply.
 const CHUNKS_FREE: u64 = 1000;
 
-/// The task that replicates a piece. It keeps running, and holds its memory, if the client leaves.
-type PieceInFlight = JoinHandle<(Result<PieceRef, AcceptOutcome>, Vec<OwnedSemaphorePermit>)>;
-
-/// Builds the `Received` header from the message id and the host name of the client.
-type TraceHeader = Box<dyn Fn(MessageId, Option<&str>) -> String + Send>;
+/// The pieces that are being replicated. Their results come in their order.
+type InFlight = FuturesOrdered<PieceInFlight>;
 
 /// Memory permits for a message's buffered bytes, one per [`STEP_BYTES`].
 #[derive(Default)]
@@ -87,49 +87,6 @@ impl HeldMemory {
     }
 }
 
-/// The way the end of the data is marked.
-enum Framing {
-    /// DATA: a line with a single dot.
-    Dot(data::Decoder),
-    /// BDAT: a byte count.
-    Chunks(chunk::Reader),
-}
-
-impl Framing {
-    fn command(&self) -> &'static str {
-        match self {
-            Framing::Dot(_) => "DATA",
-            Framing::Chunks(_) => "BDAT",
-        }
-    }
-
-    fn read(&mut self, buffer: &mut BytesMut, out: &mut Vec<u8>) -> bool {
-        if out.is_empty() && !buffer.is_empty() {
-            out.reserve(buffer.len() + TRACE_BYTES);
-        }
-        let (is_over, used) = match self {
-            Framing::Dot(decoder) => decoder.read(buffer, out),
-            Framing::Chunks(reader) => reader.read(buffer, out),
-        };
-        buffer.advance(used);
-        is_over
-    }
-
-    fn has_bare_line_end(&self) -> bool {
-        match self {
-            Framing::Dot(decoder) => decoder.has_bare_line_end(),
-            Framing::Chunks(reader) => reader.has_bare_line_end(),
-        }
-    }
-
-    fn has_nul(&self) -> bool {
-        match self {
-            Framing::Dot(decoder) => decoder.has_nul(),
-            Framing::Chunks(reader) => reader.has_nul(),
-        }
-    }
-}
-
 /// The result of reading a BDAT chunk.
 pub(crate) enum ChunkOutcome {
     /// The message continues in another chunk.
@@ -138,45 +95,54 @@ pub(crate) enum ChunkOutcome {
     Ended(Option<Reply>),
 }
 
-/// A message being received. Dropping it before it is submitted withdraws its pieces.
-pub(crate) struct IncomingMessage {
-    intake: Arc<Intake>,
-    transaction: Transaction,
-    progress: ReceiveProgress,
-    framing: Framing,
-    /// Repairs bare CR and LF; `None` if they are rejected for this client.
-    normalizer: Option<Normalizer>,
-    /// Chunks received so far.
-    chunks: u64,
-    /// Assigned just before the first proposal, because the queue refuses old ids.
-    id: Option<MessageId>,
-    trace_header: TraceHeader,
-    /// The client's host name; set just before the id.
+enum Stage {
+    Buffering,
+    Identified(Identified),
+    /// Entering this stage drops the pieces, which frees their room while the data may go on for long.
+    Refused(Reply),
+}
+
+/// A message that has its id.
+struct Identified {
+    id: MessageId,
     client_host: Option<Arc<str>>,
-    /// Bytes that are not yet in a piece.
-    buffer: Vec<u8>,
-    /// Bytes of the message so far, including `trace_bytes`.
-    size: u64,
-    trace_bytes: u64,
-    /// Growth of the header by its repair, which does not count against the client's limit.
-    repair_bytes: i64,
-    /// True if the client sent a non-ASCII byte.
-    eight_bit: bool,
-    /// Pieces proposed so far; reset to 0 once they need no withdrawal.
-    seq: u32,
-    pieces: Vec<PieceRef>,
-    /// Set from the first piece on, if the pieces also go to the keepers of a fleet.
-    copy: Option<FirstCopy>,
-    refused: Option<Reply>,
+    /// Set if the message is to be checked or signed.
+    content_checks: Option<ContentChecks>,
+    /// Set from the first cut on.
+    pieces: Option<Pieces>,
+}
+
+/// The reply to a message that is not submitted.
+struct Refusal {
+    reply: Reply,
     /// Set if the filter has refused the message.
     remedy: Option<Remedy>,
+}
+
+impl From<Reply> for Refusal {
+    fn from(reply: Reply) -> Refusal {
+        Refusal { reply, remedy: None }
+    }
+}
+
+/// A complete message that may be submitted.
+struct Judged {
+    /// Empty if the message is in pieces.
+    body: Bytes,
+    content: Option<CheckedContent>,
+    filtered: Option<Box<Filtered>>,
+}
+
+/// A message being received. Dropping it before it is submitted withdraws its pieces.
+pub(crate) struct IncomingMessage {
+    transaction: Transaction,
+    /// The client's address, if its use of memory and room is limited.
+    untrusted: Option<IpAddr>,
+    progress: ReceiveProgress,
+    framing: Framing,
+    buffer: MessageBuffer,
     held: HeldMemory,
-    is_untrusted: bool,
-    quota: PartialShare,
-    /// The client's header, once parsed.
-    header: Option<MessageHeader>,
-    /// Set with the id, if the message is to be checked or signed.
-    content_checks: Option<ContentChecks>,
+    stage: Stage,
 }
 
 impl IncomingMessage {
@@ -195,7 +161,7 @@ impl IncomingMessage {
         client: &Client,
         transaction: Transaction,
     ) -> IncomingMessage {
-        IncomingMessage::new(context, client, transaction, Framing::Chunks(chunk::Reader::default()))
+        IncomingMessage::new(context, client, transaction, Framing::Chunks(chunk::Reader::default(), 0))
     }
 
     fn new(
@@ -204,185 +170,21 @@ impl IncomingMessage {
         transaction: Transaction,
         framing: Framing,
     ) -> IncomingMessage {
-        let only = match &transaction.recipients[..] {
-            // The trace header must keep an ASCII message ASCII.
-            [one] if one.mailbox.is_ascii() => Some(one.mailbox.to_string()),
-            _ => None,
-        };
-        let settings = context.settings.clone();
-        let tls = client.tls.clone();
-        let address = client.peer.ip();
-        let counted = client.is_untrusted(context).then_some(address);
-        let helo = transaction.helo.clone();
-        let utf8 = transaction.parameters.utf8;
-        let authenticated = transaction.user.is_some();
-        let trace_header = move |id, client_host: Option<&str>| {
-            received_header::received(&Trace {
-                helo: &helo.0,
-                client: address,
-                client_host,
-                hostname: &settings.hostname,
-                extended: helo.1,
-                utf8,
-                authenticated,
-                tls: tls.as_deref(),
-                id,
-                recipient: only.as_deref(),
-                date: &clock::rfc5322(clock::unix_s()),
-            })
-        };
         let normalizes = context.normalizes_line_ends || client.is_in_relay_networks(context);
-        let declared = transaction.parameters.size.unwrap_or(0).min(PIECE_BYTES as u64) as usize;
         IncomingMessage {
-            intake: context.intake.clone(),
-            transaction,
+            untrusted: client.is_untrusted(context).then_some(client.peer.ip()),
             progress: ReceiveProgress::new(),
             framing,
-            normalizer: normalizes.then(Normalizer::default),
-            chunks: 0,
-            id: None,
-            trace_header: Box::new(trace_header),
-            client_host: None,
-            buffer: Vec::with_capacity(if declared > 0 { declared + TRACE_BYTES } else { 0 }),
-            size: 0,
-            trace_bytes: 0,
-            repair_bytes: 0,
-            eight_bit: false,
-            seq: 0,
-            pieces: Vec::new(),
-            copy: None,
-            refused: None,
-            remedy: None,
+            buffer: MessageBuffer::new(transaction.parameters.size, normalizes),
             held: HeldMemory::default(),
-            is_untrusted: counted.is_some(),
-            quota: context.intake.partial_quota().begin(counted),
-            header: None,
-            content_checks: None,
+            stage: Stage::Buffering,
+            transaction,
         }
-    }
-
-    /// Returns the message's id. The first call assigns it and prepends the trace header.
-    fn ensure_id(&mut self, context: &ListenerContext) -> MessageId {
-        if let Some(id) = self.id {
-            return id;
-        }
-        let id = context.intake.new_id();
-        let mut header = (self.trace_header)(id, self.client_host.as_deref());
-        if context.smarthost.is_none() && received_header::begins_with_body(&self.buffer) {
-            header.push_str("\r\n"); // An indented first line would otherwise continue our field.
-        }
-        self.add_fields(&header);
-        self.id = Some(id);
-        id
-    }
-
-    /// Puts fields of ours before the client's first byte.
-    fn add_fields(&mut self, fields: &str) {
-        let at = self.trace_bytes as usize;
-        let added = fields.len();
-        let before = self.buffer.len();
-        self.buffer.extend_from_slice(fields.as_bytes());
-        self.buffer.copy_within(at..before, at + added);
-        self.buffer[at..at + added].copy_from_slice(fields.as_bytes());
-        self.trace_bytes += added as u64;
-        self.size += added as u64;
-    }
-
-    /// Repairs the header of a customer's outgoing message.
-    fn repair_header(&mut self, message_id: &str) {
-        let start = self.trace_bytes as usize;
-        let date = &clock::rfc5322(clock::unix_s());
-        let defaults = Defaults { sender: self.transaction.sender.0.as_ref(), date, message_id };
-        let (length, fields) = repair(&self.buffer[start..], &defaults);
-        self.repair_bytes = fields.len() as i64 - length as i64;
-        self.size = self.size.saturating_add_signed(self.repair_bytes);
-        self.eight_bit |= !fields.is_ascii();
-        self.header = Some(MessageHeader::of(&fields));
-        self.buffer.splice(start..start + length, fields);
-    }
-
-    /// Screens and completes the header before any of it leaves memory, and begins the checks of the content.
-    fn begin_content_checks(&mut self, context: &ListenerContext, client: &Client, id: MessageId) {
-        let Some(sender_checker) = context.sender_checker.as_ref().filter(|_| self.refused.is_none()) else {
-            return;
-        };
-        if context.smarthost.is_some() {
-            self.repair_header(&format!("<{id}@{}>", context.settings.hostname));
-        }
-        let start = self.trace_bytes as usize;
-        let end = match sender_checker.screen(&mut self.buffer[start..]) {
-            Ok(end) => end,
-            Err(refusal) => return self.refused = Some(refusal),
-        };
-        let fields = &self.buffer[start..][..end.fields_bytes];
-        if self.transaction.is_return()
-            && context.smarthost.is_none()
-            && poses_as(&Header::parse(fields), &[sender_checker.domain()])
-        {
-            return self.refuse(550, "5.7.1", "Error: the address in From is ours");
-        }
-        self.content_checks =
-            ContentChecks::begin(context, client, &self.transaction, fields, start + end.body_offset);
-    }
-
-    /// Ends the checks of the content, if there are any. They may refuse the message.
-    async fn end_content_checks(
-        &mut self,
-        context: &ListenerContext,
-        client: &mut Client,
-    ) -> Option<CheckedContent> {
-        let mut content_checks = self.content_checks.take().filter(|_| self.refused.is_none())?;
-        content_checks.absorb(&self.buffer);
-        let result = Box::pin(content_checks.finish(context, client, &self.transaction)).await;
-        result.map_err(|refusal| self.refused = Some(refusal)).ok()
-    }
-
-    /// Has the filter judge the message, if its domain wants that. `body` is empty if there are pieces.
-    ///
-    /// # Errors
-    /// The refusal or deferral.
-    async fn filter(
-        &mut self,
-        context: &ListenerContext,
-        client: &mut Client,
-        content: Option<&CheckedContent>,
-        body: &Bytes,
-    ) -> Result<Option<Box<Filtered>>, Reply> {
-        let id = self.ensure_id(context);
-        let Some(filtering) = Filtering::begin(context, client, &self.transaction, content)? else {
-            return content.and_then(CheckedContent::refusal).map_or(Ok(None), Err);
-        };
-        let source = match self.pieces.len() {
-            0 => Source::Whole(body.clone()),
-            count => {
-                Box::pin(self.intake.stored_pieces(id, count, self.size)).await.ok_or_else(filter_away)?
-            }
-        };
-        let filtered = Box::pin(filtering.finish(id, self.client_host.as_deref(), &source)).await?;
-        let Some(refusal) = filtered.refusal.clone() else { return Ok(Some(filtered.into())) };
-        self.remedy = Some(filtered.remedy);
-        if let Some((smarthost, Outgoing { account, .. })) =
-            context.smarthost.as_ref().zip(content.and_then(CheckedContent::outgoing))
-        {
-            let reply = "550 5.7.1 Refused by the content filter; the log has the reason".into();
-            smarthost.show(
-                [&account.customer, &account.credential],
-                client.applicant(None),
-                &account.sender,
-                reply,
-            );
-        }
-        let message_id = self.parse_header().message_id;
-        let mut batch = context.log.batch(client.number);
-        batch.sent_by(content.and_then(CheckedContent::outgoing));
-        filtered.log(context, &mut batch, &self.transaction, (id, &message_id, self.size));
-        batch.write();
-        Err(refusal)
     }
 
     /// True if the message arrives below the minimum rate.
     pub(crate) fn is_too_slow(&self, limit: IdleLimit) -> bool {
-        self.progress.is_too_slow(self.size, limit)
+        self.progress.is_too_slow(self.buffer.size(), limit)
     }
 
     /// Reads up to the final dot and submits the message. Returns the reply, or `None` to hang up.
@@ -410,78 +212,57 @@ impl IncomingMessage {
         last: bool,
     ) -> SessionResult<ChunkOutcome> {
         client.check_chunk_size(length, context).await?;
-        if let Framing::Chunks(reader) = &mut self.framing {
-            reader.begin(length);
-        }
-        self.chunks += 1;
-        if self.chunks > CHUNKS_FREE + self.size / 1024 {
-            self.refuse(552, "5.3.4", "Error: message in too many chunks");
+        if self.framing.begin_chunk(length) > CHUNKS_FREE + self.buffer.size() / 1024 {
+            self.refuse(Reply::new(552, "5.3.4", "Error: message in too many chunks"));
         }
         self.read(context, client, last).await?;
-        if last || self.refused.is_some() {
+        if last || self.refusal().is_some() {
             return Ok(ChunkOutcome::Ended(self.finish(context, client).await));
         }
-        self.held.shrink_to(self.buffer.len()); // The next chunk may take long.
+        self.held.shrink_to(self.buffer.bytes().len()); // The next chunk may take long.
         Ok(ChunkOutcome::More)
     }
 
     /// Reads to the end of the data or chunk, and waits until its pieces are replicated.
     async fn read(&mut self, context: &ListenerContext, client: &mut Client, last: bool) -> SessionResult {
-        let mut in_flight: FuturesOrdered<PieceInFlight> = FuturesOrdered::new();
+        let mut in_flight = InFlight::new();
         loop {
             if self.is_too_slow(client.idle_limit(context)) {
                 return Err(client.time_out(context, "data comes too slowly").await);
             }
-            if self.size > context.refused_bytes_max() {
-                let refusal = self.refused.take();
-                self.log_refused(context, client, self.framing.command(), refusal.as_ref()).await;
+            if self.buffer.size() > context.refused_bytes_max() {
+                let refusal = self.refusal().cloned();
+                self.log_refused(context, client, self.framing.command(), refusal.as_ref(), None).await;
                 return Err(client.reject_and_close(refusal.as_slice(), context).await);
             }
-            let before = self.buffer.len();
-            let is_over = self.framing.read(&mut client.buffer, &mut self.buffer);
-            if let Some(normalizer) = &mut self.normalizer {
-                normalizer.rewrite(&mut self.buffer, before, self.framing.has_bare_line_end());
-                if is_over && last {
-                    normalizer.finish(&mut self.buffer);
-                }
-            }
-            self.size += (self.buffer.len() - before) as u64;
-            self.eight_bit |= !self.buffer[before..].is_ascii();
+            let (used, is_over) = self.buffer.read(&mut self.framing, &client.buffer, last);
+            client.buffer.advance(used);
             self.enforce_limits(context, &mut in_flight).await;
-            if is_over && last || self.buffer.len() > PIECE_BYTES {
-                self.parse_header();
-                let since = clock::now();
-                self.client_host = client.wait_for_name().await.host();
-                if self.id.is_none() && !context.intake.wait_until_current().await {
-                    self.refuse(451, "4.3.0", "Error: catching up, try again later");
-                }
-                self.progress.exclude_wait(since);
-                if self.id.is_none() {
-                    let id = self.ensure_id(context); // The trace header must precede the cutting.
-                    self.begin_content_checks(context, client, id);
-                }
+            if is_over && last || self.buffer.needs_cut() {
+                self.identify(context, client).await;
             }
             self.replicate_full_pieces(context, &mut in_flight).await;
-            if self.refused.is_some() {
-                self.withdraw(); // Free the room now: the rest of the data may take long.
-            }
             if is_over {
                 break;
             }
             tokio::select! {
                 biased;
                 Some(sent) = in_flight.next(), if !in_flight.is_empty() => self.on_piece_done(sent),
-                more = client.read_more(context) => if !more? { return Err(client.time_out(context, "silent within data").await) },
+                more = client.read_more(context) => if !more? {
+                    return Err(client.time_out(context, "silent within data").await);
+                },
             }
         }
         if last {
-            self.check_content();
-            self.ensure_id(context);
-            if self.refused.is_none() && self.seq > 0 {
-                let rest = std::mem::take(&mut self.buffer);
-                in_flight.push_back(self.replicate(context, rest));
+            self.check_form();
+            // A message is one body or only pieces, so its rest is a piece too.
+            if let Stage::Identified(Identified { pieces: Some(pieces), content_checks, .. }) =
+                &mut self.stage
+            {
+                in_flight.push_back(replicate(self.buffer.take(), pieces, content_checks, &mut self.held));
             }
         }
+        // The time that the cluster takes is not the client's slowness.
         let since = clock::now();
         while let Some(sent) = in_flight.next().await {
             self.on_piece_done(sent);
@@ -490,159 +271,21 @@ impl IncomingMessage {
         Ok(())
     }
 
-    /// Ends the transaction: submits the message unless it was refused, and logs the result.
-    async fn finish(&mut self, context: &ListenerContext, client: &mut Client) -> Option<Reply> {
-        let content = self.end_content_checks(context, client).await;
-        // The body outlives this session, and SIZE may have reserved far more than arrived.
-        self.buffer.shrink_to_fit();
-        let header = self.parse_header();
-        let body = Bytes::from(std::mem::take(&mut self.buffer));
-        let filtered = match self.refused.take() {
-            Some(refusal) => Err(refusal),
-            None => self.filter(context, client, content.as_ref(), &body).await,
-        };
-        let filtered = match filtered {
-            Ok(filtered) => filtered,
-            Err(refusal) => {
-                self.log_refused(context, client, "END-OF-MESSAGE", Some(&refusal)).await;
-                return Some(refusal);
-            }
-        };
-        let id = self.ensure_id(context);
-        let pieces = (std::mem::take(&mut self.pieces), self.copy.take());
-        let mut envelope = envelope(context, client, &self.transaction, &header, self.eight_bit);
-        content.iter().for_each(|content| content.mark(&mut envelope));
-        filtered.iter().for_each(|filtered| filtered.mark(&mut envelope));
-        let arrived_at = clock::wall();
-        let began = clock::now();
-        let span = tracing::debug_span!("accept", %id);
-        let outcome = context.intake.accept(id, envelope, self.size, body, pieces).instrument(span).await;
-        // The queue now decides about the pieces. After `NoRoom`, `drop` withdraws them.
-        if outcome != AcceptOutcome::NoRoom {
-            self.seq = 0;
-        }
-        let reply = reply(&outcome, id);
-        if let (AcceptOutcome::Accepted(proof, copies), Some(reply)) = (&outcome, &reply) {
-            let counters = &context.counters;
-            counters.accept_seconds.observe(clock::now().duration_since(began).as_secs_f64());
-            counters.accepted_messages.inc();
-            if context.smarthost.is_some() {
-                counters.outgoing_messages.inc();
-            }
-            counters.accepted_recipients.inc_by(self.transaction.recipients.len() as u64);
-            counters.accepted_bytes.inc_by(self.size);
-            // The leader may have delivered it by now, and log summaries need the arrival first.
-            let mut batch = context.log.batch(client.number);
-            batch.sent_by(content.as_ref().and_then(CheckedContent::outgoing));
-            add_arrival(&mut batch, client, &self.transaction, id, &header.message_id, self.size);
-            content.iter().for_each(|content| batch.add(&content.event(id)));
-            if let Some(filtered) = filtered {
-                filtered.log(context, &mut batch, &self.transaction, (id, &header.message_id, self.size));
-            }
-            batch.happened_at(arrived_at);
-            add_acknowledgement(
-                &mut batch,
-                client,
-                &self.transaction,
-                (id, header.author.as_deref()),
-                (proof, copies.as_deref()),
-                reply,
-            );
-            batch.write_shared().await;
-        } else {
-            self.log_refused(context, client, "END-OF-MESSAGE", reply.as_ref()).await;
-        }
-        reply
-    }
-
-    /// Cuts pieces off the buffer and starts replicating them, until the rest fits in one.
-    async fn replicate_full_pieces(
-        &mut self,
-        context: &ListenerContext,
-        in_flight: &mut FuturesOrdered<PieceInFlight>,
-    ) {
-        while self.buffer.len() > PIECE_BYTES && self.refused.is_none() {
-            if in_flight.len() >= PIECES_IN_FLIGHT_MAX {
-                let since = clock::now();
-                let sent = in_flight.next().await.expect("not empty");
-                self.progress.exclude_wait(since);
-                self.on_piece_done(sent);
-                continue;
-            }
-            if !self.quota.try_reserve(PIECE_BYTES as u64) {
-                self.refuse(452, "4.3.1", "Error: too much of yours is under way, try again later");
-                break;
-            }
-            let rest = self.buffer.split_off(PIECE_BYTES);
-            let piece = std::mem::replace(&mut self.buffer, rest);
-            in_flight.push_back(self.replicate(context, piece));
-            self.progress.advance(self.size);
-        }
-    }
-
-    /// Starts replicating `bytes` as the next piece.
-    fn replicate(&mut self, context: &ListenerContext, bytes: Vec<u8>) -> PieceInFlight {
-        let id = self.ensure_id(context);
-        let seq = self.seq;
-        let held = self.held.split_off(bytes.len());
-        self.seq += 1;
-        self.content_checks.iter_mut().for_each(|content_checks| content_checks.absorb(&bytes));
-        if seq == 0 {
-            self.copy = self.intake.first_copy();
-        }
-        let intake = self.intake.clone();
-        let copy = self.copy.clone();
-        tokio::spawn(async move { (intake.replicate_piece(id, seq, bytes.into(), copy).await, held) })
-    }
-
-    /// Returns the quota and withdraws the pieces proposed so far.
-    fn withdraw(&mut self) {
-        self.quota.clear();
-        if let Some(id) = self.id.filter(|_| self.seq > 0) {
-            self.seq = 0;
-            let intake = self.intake.clone();
-            tokio::spawn(async move { intake.abandon(id).await });
-        }
-    }
-
-    fn on_piece_done(&mut self, sent: <PieceInFlight as Future>::Output) {
-        let (sent, held) = sent.unwrap_or((Err(AcceptOutcome::NotAccepted), Vec::new()));
-        self.held.permits.extend(held);
-        match sent {
-            Ok(piece) => self.pieces.push(piece),
-            Err(outcome) => {
-                self.refused = self.refused.take().or(reply(&outcome, self.id.unwrap_or(MessageId(0))))
-            }
-        }
-    }
-
-    /// Returns the parsed header. The first call must come before any piece leaves the buffer.
-    fn parse_header(&mut self) -> MessageHeader {
-        let window = &self.buffer[..self.buffer.len().min(PIECE_BYTES)];
-        self.header.get_or_insert_with(|| MessageHeader::of(window)).clone()
-    }
-
-    /// Refuses a message that is too big or gets no memory. Its remaining data is read and dropped.
-    async fn enforce_limits(
-        &mut self,
-        context: &ListenerContext,
-        in_flight: &mut FuturesOrdered<PieceInFlight>,
-    ) {
-        if (self.size - self.trace_bytes).saturating_add_signed(-self.repair_bytes)
-            > context.settings.message_bytes_max
-        {
-            self.refuse(552, "5.3.4", "Error: message too big");
+    /// Refuses a message that is too big or gets no memory.
+    async fn enforce_limits(&mut self, context: &ListenerContext, in_flight: &mut InFlight) {
+        if self.buffer.clients_size() > context.settings.message_bytes_max {
+            self.refuse(Reply::new(552, "5.3.4", "Error: message too big"));
         }
         loop {
-            if self.refused.is_some() {
-                self.buffer = Vec::new(); // Frees the memory whose permits are returned below.
+            if self.refusal().is_some() {
+                drop(self.buffer.take()); // Frees the memory whose permits are returned below.
             }
-            let needed = self.buffer.len().min(2 * PIECE_BYTES);
+            let needed = self.buffer.bytes().len().min(2 * PIECE_BYTES);
             self.held.shrink_to(needed);
-            if self.held.bytes() >= needed || self.refused.is_some() {
+            if self.held.bytes() >= needed {
                 return;
             }
-            let step = context.intake.memory().take(self.is_untrusted);
+            let step = context.intake.memory().take(self.untrusted.is_some());
             let since = clock::now();
             let limit = MEMORY_TIMEOUT.saturating_sub(self.held.waited);
             let before = in_flight.len();
@@ -652,7 +295,7 @@ impl IncomingMessage {
                 Some(sent) = in_flight.next(), if !in_flight.is_empty() => self.on_piece_done(sent),
                 step = timeout(limit, step) => match step {
                     Ok(Some(step)) => self.held.permits.push(step),
-                    _ => self.refuse(452, "4.3.1", "Error: no room, try again later"),
+                    _ => self.refuse(Reply::new(452, "4.3.1", "Error: no room, try again later")),
                 },
             }
             self.progress.exclude_wait(since);
@@ -665,27 +308,293 @@ impl IncomingMessage {
         }
     }
 
-    fn refuse(&mut self, code: u16, enhanced: &str, text: &str) {
-        self.refused.get_or_insert(Reply::new(code, enhanced, text));
+    /// Gives a message that is still buffering its id and our header, and begins the checks of its content.
+    async fn identify(&mut self, context: &ListenerContext, client: &mut Client) {
+        // Ours must not be among the fields that are counted and logged.
+        self.buffer.parse_header();
+        let since = clock::now();
+        // The log of a refusal needs the client's name too.
+        let client_host = client.wait_for_name().await.host();
+        if matches!(self.stage, Stage::Buffering) && !context.intake.wait_until_current().await {
+            self.refuse(Reply::new(451, "4.3.0", "Error: catching up, try again later"));
+        }
+        self.progress.exclude_wait(since);
+        if !matches!(self.stage, Stage::Buffering) {
+            return;
+        }
+        let id = context.intake.new_id();
+        self.add_received_header(context, client, id, client_host.as_deref());
+        self.stage = match self.begin_content_checks(context, client, id) {
+            Ok(content_checks) => {
+                Stage::Identified(Identified { id, client_host, content_checks, pieces: None })
+            }
+            Err(refusal) => Stage::Refused(refusal),
+        };
     }
 
-    fn check_content(&mut self) {
-        let header = self.parse_header();
-        if self.framing.has_bare_line_end() && self.normalizer.is_none() {
-            self.refuse(550, "5.6.0", "Error: a bare CR or LF in the message");
-        } else if self.framing.has_nul() {
-            self.refuse(550, "5.6.0", "Error: a NUL in the message");
-        } else if header.hops > HOPS_MAX {
-            self.refuse(554, "5.4.6", "Error: too many hops");
+    fn add_received_header(
+        &mut self,
+        context: &ListenerContext,
+        client: &Client,
+        id: MessageId,
+        client_host: Option<&str>,
+    ) {
+        let Transaction { recipients, helo, parameters, user, .. } = &self.transaction;
+        let only = match &recipients[..] {
+            // The trace header must keep an ASCII message ASCII.
+            [one] if one.mailbox.is_ascii() => Some(one.mailbox.to_string()),
+            _ => None,
+        };
+        let mut header = received_header::received(&Trace {
+            helo: &helo.0,
+            client: client.peer.ip(),
+            client_host,
+            hostname: &context.settings.hostname,
+            extended: helo.1,
+            utf8: parameters.utf8,
+            authenticated: user.is_some(),
+            tls: client.tls.as_deref(),
+            id,
+            recipient: only.as_deref(),
+            date: &clock::rfc5322(clock::unix_s()),
+        });
+        if context.smarthost.is_none() && received_header::begins_with_body(self.buffer.bytes()) {
+            header.push_str("\r\n"); // An indented first line would otherwise continue our field.
+        }
+        self.buffer.add_fields(&header);
+    }
+
+    /// Screens and completes the header before any of it leaves memory. Returns the checks of the body.
+    ///
+    /// # Errors
+    /// The refusal of the header.
+    fn begin_content_checks(
+        &mut self,
+        context: &ListenerContext,
+        client: &Client,
+        id: MessageId,
+    ) -> Result<Option<ContentChecks>, Reply> {
+        let Some(sender_checker) = &context.sender_checker else { return Ok(None) };
+        // The repair comes first, because the signature must cover it.
+        if context.smarthost.is_some() {
+            self.buffer.repair_header(&Defaults {
+                sender: self.transaction.sender.0.as_ref(),
+                date: &clock::rfc5322(clock::unix_s()),
+                message_id: &format!("<{id}@{}>", context.settings.hostname),
+            });
+        }
+        let (bytes, start) = self.buffer.clients_bytes();
+        let end = sender_checker.screen(bytes)?;
+        let fields = &bytes[..end.fields_bytes];
+        if self.transaction.is_return()
+            && context.smarthost.is_none()
+            && poses_as(&Header::parse(fields), &[sender_checker.domain()])
+        {
+            return Err(Reply::new(550, "5.7.1", "Error: the address in From is ours"));
+        }
+        Ok(ContentChecks::begin(context, client, &self.transaction, fields, start + end.body_offset))
+    }
+
+    /// Cuts pieces off the buffer and starts replicating them, until the rest fits in one.
+    async fn replicate_full_pieces(&mut self, context: &ListenerContext, in_flight: &mut InFlight) {
+        while self.buffer.needs_cut()
+            && let Stage::Identified(Identified { id, pieces, content_checks, .. }) = &mut self.stage
+        {
+            if in_flight.len() >= PIECES_IN_FLIGHT_MAX {
+                let since = clock::now();
+                let sent = in_flight.next().await.expect("not empty");
+                self.progress.exclude_wait(since);
+                self.on_piece_done(sent);
+                continue;
+            }
+            let pieces = pieces.get_or_insert_with(|| Pieces::new(&context.intake, *id, self.untrusted));
+            if !pieces.try_reserve(PIECE_BYTES) {
+                return self.refuse(Reply::new(
+                    452,
+                    "4.3.1",
+                    "Error: too much of yours is under way, try again later",
+                ));
+            }
+            in_flight.push_back(replicate(self.buffer.cut_piece(), pieces, content_checks, &mut self.held));
+            self.progress.advance(self.buffer.size());
         }
     }
 
-    async fn log_refused(
+    fn on_piece_done(&mut self, sent: <PieceInFlight as Future>::Output) {
+        let (sent, held) = sent.unwrap_or((Err(AcceptOutcome::NotAccepted), Vec::new()));
+        self.held.permits.extend(held);
+        let Stage::Identified(Identified { id, pieces: Some(pieces), .. }) = &mut self.stage else { return };
+        match sent {
+            Ok(piece) => pieces.note_stored(piece),
+            Err(outcome) => {
+                let refusal =
+                    reply(&outcome, *id).expect("a piece alone is never accepted, so its failure is certain");
+                self.refuse(refusal);
+            }
+        }
+    }
+
+    /// Refuses a complete message that must not be relayed as it is.
+    fn check_form(&mut self) {
+        if self.framing.has_bare_line_end() && !self.buffer.normalizes_line_ends() {
+            self.refuse(Reply::new(550, "5.6.0", "Error: a bare CR or LF in the message"));
+        } else if self.framing.has_nul() {
+            self.refuse(Reply::new(550, "5.6.0", "Error: a NUL in the message"));
+        } else if self.buffer.parse_header().hops > HOPS_MAX {
+            self.refuse(Reply::new(554, "5.4.6", "Error: too many hops"));
+        }
+    }
+
+    /// Refuses the message, unless it is refused already: the client hears the first reason.
+    fn refuse(&mut self, reply: Reply) {
+        if self.refusal().is_none() {
+            self.stage = Stage::Refused(reply);
+        }
+    }
+
+    fn refusal(&self) -> Option<&Reply> {
+        if let Stage::Refused(reply) = &self.stage { Some(reply) } else { None }
+    }
+
+    /// Ends the transaction: submits the message unless it is refused, and logs the result.
+    async fn finish(&mut self, context: &ListenerContext, client: &mut Client) -> Option<Reply> {
+        let refusal = match std::mem::replace(&mut self.stage, Stage::Buffering) {
+            Stage::Buffering => unreachable!("`read` identifies a message whose data has ended"),
+            Stage::Refused(reply) => reply.into(),
+            Stage::Identified(mut message) => match self.judge(context, client, &mut message).await {
+                Ok(judged) => return self.submit(context, client, message, judged).await,
+                Err(refusal) => refusal,
+            },
+        };
+        self.log_refused(context, client, "END-OF-MESSAGE", Some(&refusal.reply), refusal.remedy).await;
+        Some(refusal.reply)
+    }
+
+    /// Ends the checks of the content, and then has the filter judge the message, if its domain wants that.
+    ///
+    /// # Errors
+    /// The refusal or deferral.
+    async fn judge(
         &mut self,
+        context: &ListenerContext,
+        client: &mut Client,
+        message: &mut Identified,
+    ) -> Result<Judged, Refusal> {
+        let mut content = None;
+        if let Some(mut checks) = message.content_checks.take() {
+            checks.absorb(self.buffer.bytes());
+            content = Some(Box::pin(checks.finish(context, client, &self.transaction)).await?);
+        }
+        // The body outlives this session, and SIZE may have reserved far more than arrived.
+        let mut body = self.buffer.take();
+        body.shrink_to_fit();
+        let body = Bytes::from(body);
+        // The filter weighs the checks' results, so these refuse a message only where there is none.
+        let Some(filtering) = Filtering::begin(context, client, &self.transaction, content.as_ref())? else {
+            return match content.as_ref().and_then(CheckedContent::refusal) {
+                Some(reply) => Err(reply.into()),
+                None => Ok(Judged { body, content, filtered: None }),
+            };
+        };
+        let id = message.id;
+        let size = self.buffer.size();
+        let source = match &message.pieces {
+            None => Source::Whole(body.clone()),
+            Some(pieces) => Box::pin(context.intake.stored_pieces(id, pieces.count(), size))
+                .await
+                .ok_or_else(filter_away)?,
+        };
+        let filtered = Box::pin(filtering.finish(id, message.client_host.as_deref(), &source)).await?;
+        let Some(reply) = filtered.refusal.clone() else {
+            return Ok(Judged { body, content, filtered: Some(filtered.into()) });
+        };
+        let outgoing = content.as_ref().and_then(CheckedContent::outgoing);
+        if let Some((smarthost, Outgoing { account, .. })) = context.smarthost.as_ref().zip(outgoing) {
+            let shown = "550 5.7.1 Refused by the content filter; the log has the reason".into();
+            smarthost.show(
+                [&account.customer, &account.credential],
+                client.applicant(None),
+                &account.sender,
+                shown,
+            );
+        }
+        let mut batch = context.log.batch(client.number);
+        batch.sent_by(outgoing);
+        filtered.log(
+            context,
+            &mut batch,
+            &self.transaction,
+            (id, &self.buffer.parse_header().message_id, size),
+        );
+        batch.write();
+        Err(Refusal { reply, remedy: Some(filtered.remedy) })
+    }
+
+    /// Proposes the message to the cluster, and logs the outcome. Returns the reply, or `None` to hang up.
+    async fn submit(
+        &mut self,
+        context: &ListenerContext,
+        client: &mut Client,
+        Identified { id, mut pieces, .. }: Identified,
+        Judged { body, content, filtered }: Judged,
+    ) -> Option<Reply> {
+        let size = self.buffer.size();
+        let is_eight_bit = self.buffer.is_eight_bit();
+        let header = self.buffer.parse_header();
+        let mut envelope = envelope(context, client, &self.transaction, header, is_eight_bit);
+        content.iter().for_each(|content| content.mark(&mut envelope));
+        filtered.iter().for_each(|filtered| filtered.mark(&mut envelope));
+        let arrived_at = clock::wall();
+        let began = clock::now();
+        let span = tracing::debug_span!("accept", %id);
+        let stored = pieces.as_mut().map(Pieces::take).unwrap_or_default();
+        let outcome = context.intake.accept(id, envelope, size, body, stored).instrument(span).await;
+        // The queue now decides about the pieces. After `NoRoom` it has not seen them.
+        match pieces {
+            Some(pieces) if outcome != AcceptOutcome::NoRoom => pieces.leave_to_queue(),
+            unseen => drop(unseen),
+        }
+        let reply = reply(&outcome, id);
+        let (AcceptOutcome::Accepted(proof, copies), Some(accepted)) = (&outcome, &reply) else {
+            self.log_refused(context, client, "END-OF-MESSAGE", reply.as_ref(), None).await;
+            return reply;
+        };
+        let counters = &context.counters;
+        counters.accept_seconds.observe(clock::now().duration_since(began).as_secs_f64());
+        counters.accepted_messages.inc();
+        if context.smarthost.is_some() {
+            counters.outgoing_messages.inc();
+        }
+        counters.accepted_recipients.inc_by(self.transaction.recipients.len() as u64);
+        counters.accepted_bytes.inc_by(size);
+        // The leader may have delivered it by now, and log summaries need the arrival first.
+        let mut batch = context.log.batch(client.number);
+        batch.sent_by(content.as_ref().and_then(CheckedContent::outgoing));
+        add_arrival(&mut batch, client, &self.transaction, id, &header.message_id, size);
+        content.iter().for_each(|content| batch.add(&content.event(id)));
+        if let Some(filtered) = filtered {
+            filtered.log(context, &mut batch, &self.transaction, (id, &header.message_id, size));
+        }
+        batch.happened_at(arrived_at);
+        add_acknowledgement(
+            &mut batch,
+            client,
+            &self.transaction,
+            (id, header.author.as_deref()),
+            (proof, copies.as_deref()),
+            accepted,
+        );
+        batch.write_shared().await;
+        reply
+    }
+
+    async fn log_refused(
+        &self,
         context: &ListenerContext,
         client: &mut Client,
         stage: &str,
         reply: Option<&Reply>,
+        remedy: Option<Remedy>,
     ) {
         let Transaction { sender, helo, .. } = &self.transaction;
         let envelope = client.refused_envelope(Some(sender.into()), None, &helo.0);
@@ -693,8 +602,8 @@ impl IncomingMessage {
         let Transaction { sender, recipients, user, .. } = &self.transaction;
         let sender = &sender.to_string();
         let user = user.as_deref();
-        let message_id = self.header.as_ref().map(|it| &*it.message_id);
-        let author = self.header.as_ref().and_then(|it| it.author.as_deref());
+        let message_id = self.buffer.header().map(|it| &*it.message_id);
+        let author = self.buffer.header().and_then(|it| it.author.as_deref());
         // Size, loops and content. The smarthost and the filter show their own refusals.
         let is_of_form =
             |it: &&Reply| ["5.3.", "5.4.", "5.6."].iter().any(|kind| it.status().starts_with(kind));
@@ -705,7 +614,7 @@ impl IncomingMessage {
                 format!("{} {}", reply.code(), reply.text()),
             );
         }
-        let refused = RefusedMail { sender, user, message_id, author, remedy: self.remedy };
+        let refused = RefusedMail { sender, user, message_id, author, remedy };
         reply.inspect(|reply| {
             refused.journal(
                 context,
@@ -717,8 +626,14 @@ impl IncomingMessage {
     }
 }
 
-impl Drop for IncomingMessage {
-    fn drop(&mut self) {
-        self.withdraw();
-    }
+/// Starts replicating `bytes` as the next of `pieces`. The checks see them first, because they then leave memory.
+fn replicate(
+    bytes: Vec<u8>,
+    pieces: &mut Pieces,
+    checks: &mut Option<ContentChecks>,
+    held: &mut HeldMemory,
+) -> PieceInFlight {
+    checks.iter_mut().for_each(|checks| checks.absorb(&bytes));
+    let permits = held.split_off(bytes.len());
+    pieces.replicate(bytes, permits)
 }

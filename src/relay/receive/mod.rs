@@ -16,7 +16,9 @@
 //! | `listener`, `proxy`, `tls` | sockets, the PROXY header, server certificates |
 //! | `connection` | the loop of one connection |
 //! | `session`, `session_policy`, `transaction`, `reject_replies` | the protocol state machine and its output (pure) |
-//! | `message_reader`, `received_header`, `envelope` | message data and its pieces; the `Received` header; the envelope |
+//! | `message_reader` | the stages of a message, from its first byte to its reply |
+//! | `framing`, `message_buffer`, `pieces` | the end of its data; its bytes in memory; those that have left |
+//! | `received_header`, `envelope` | the `Received` header; the envelope |
 //! | `content_checks` | the choice between checking a message and signing it |
 //! | `sender_checks`, `findings` | SPF, DKIM and DMARC; their field and their refusals |
 //! | `filtering` | the content filter's part at RCPT and before the 250 |
@@ -39,12 +41,15 @@ pub mod context;
 mod envelope;
 mod filtering;
 mod findings;
+mod framing;
 pub mod health;
 pub mod intake;
 pub mod limits;
 pub mod listener;
+mod message_buffer;
 mod message_reader;
 pub mod not_accepting;
+mod pieces;
 pub mod plain_http;
 pub mod policy;
 pub mod proxy;

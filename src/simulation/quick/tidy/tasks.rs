@@ -40,7 +40,7 @@ const PLAIN_SPAWNS: &[(&str, usize)] = &[
     ("relay/receive/client_name.rs", 1),
     ("relay/receive/limits/admission.rs", 1),
     ("relay/receive/listener.rs", 1),
-    ("relay/receive/message_reader.rs", 2),
+    ("relay/receive/pieces.rs", 2),
     ("relay/receive/plain_http.rs", 1),
     ("relay/receive/policy/dnsbl.rs", 1),
 ];
