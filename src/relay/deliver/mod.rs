@@ -4,11 +4,11 @@
 //! | --- | --- |
 //! | How does a node find out that it may deliver? | `wait_for_permit` in `leadership.rs` |
 //! | How does a destination's concurrency grow? | `reached` in `schedule/destination.rs` |
-//! | Which transactions count for or against that? | `Worker::update_destination` in `worker.rs` |
+//! | Which transactions count for or against that? | `Worker::update_destination` in `worker/` |
 //! | When is a destination paused? | `client/throttling.rs`, then `schedule/throttle.rs` |
 //! | Which host gets the mail? | `host/next_hop.rs`, then `Connector::connect` in `connector.rs` |
 //! | What does a reply mean for a recipient? | the table in `client/reply_policy.rs` |
-//! | When is a deferred recipient retried? | `Worker::retry_pause_ms` in `worker.rs` |
+//! | When is a deferred recipient retried? | `Worker::retry_pause_ms` in `worker/` |
 //! | When does the sender get a DSN? | `dsn_action` in `results/record.rs` |
 //!
 //! The parts call only downwards in this table, except that `leadership.rs` stores next hops.
@@ -21,7 +21,7 @@
 //! | `shape.rs` | what waits for whom, and why |
 //! | `leader_loop.rs` | one term's loop: follows the queue, starts workers, advances cluster time |
 //! | `route_shares.rs` | this cluster's part of the routes' limits |
-//! | `worker.rs` | one connection and the jobs sent over it |
+//! | `worker/` | one connection and the jobs sent over it |
 //! | `leader_actions/` | results without an attempt: expiry, delay DSNs, operator commands |
 //! | `connector.rs` | connects to the first usable host of a destination |
 //! | `hand_over.rs` | the hand-offs that are open when leadership moves |

@@ -6,7 +6,7 @@
 //! | who may relay | `policy/client_policy.rs`: `may_relay` |
 //! | whether a recipient is accepted | `policy/client_policy.rs`: `recipient` |
 //! | whether a connection is served | `listener.rs`: `admit` |
-//! | the reply to each command | `session.rs`: `Session::line` |
+//! | the reply to each command | `session/`: `Session::line` |
 //!
 //! A message passes three files from DATA to 250: `SessionLoop::data` in `connection.rs` calls
 //! `IncomingMessage::receive_data` in `message_reader.rs`, which calls `Intake::accept`.

@@ -6,10 +6,10 @@
 //! | file | responsibility |
 //! | --- | --- |
 //! | `destination.rs` | a destination's concurrency: `reached` raises it, `not_reached` lowers it |
-//! | `scheduler.rs` | fair turns among destinations (`open_next`); overall limits (`has_room`) |
+//! | `scheduler/` | fair turns among destinations (`open_next`); overall limits (`has_room`) |
 //! | `throttle.rs` | pauses of a destination that throttles |
 //! | `rate.rs` | a route's limit on messages per second |
-//! | `allowance.rs`, `division.rs` | a cluster's part of a route's limits; how clusters agree on it |
+//! | `allowance.rs`, `division/` | a cluster's part of a route's limits; how clusters agree on it |
 //! | `deferred.rs` | jobs that wait for their retry time |
 //! | `job_list.rs` | jobs that wait for their turn |
 //! | `job.rs` | jobs and destination names |
