@@ -73,7 +73,7 @@ pub(super) enum MailboxCommand {
         access: Access,
     },
     /// Show who is behind a customer's mailbox, or say that it has changed hands
-    QuarantineOwner {
+    Holder {
         /// Any of the mailbox's addresses
         address: String,
         /// Somebody new has it, and sees nothing from before
@@ -298,7 +298,7 @@ pub(super) fn run(command: MailboxCommand) -> anyhow::Result<()> {
             }
             Ok(())
         }
-        MailboxCommand::QuarantineOwner { address, new, same, hide, access } => {
+        MailboxCommand::Holder { address, new, same, hide, access } => {
             let changes = [(new, HolderChange::New), (same, HolderChange::Same), (hide, HolderChange::Hide)];
             holder(address, changes.into_iter().find_map(|(is_chosen, it)| is_chosen.then_some(it)), &access)
         }

@@ -342,7 +342,7 @@ pub fn customer_confirming_domain(domain: String) -> Call<ConfirmingDomain> {
 
 /// Tells who is behind a customer's mailbox, after any `change`.
 pub fn mailbox_holder(address: String, change: Option<HolderChange>) -> Call<MailboxHolder> {
-    call(Request::Customer(CustomerRequest::QuarantineOwner { address, change }))
+    call(Request::Customer(CustomerRequest::Holder { address, change }))
 }
 
 /// Reads a customer's single sign-on, after lifting its requirement if `allows_passwords`.

@@ -54,7 +54,7 @@ pub enum CustomerRequest {
         allows_passwords: bool,
     },
     /// Shows or changes who is behind a mailbox.
-    QuarantineOwner {
+    Holder {
         /// Any of its addresses.
         address: String,
         /// The change.
@@ -141,7 +141,7 @@ impl CustomerRequest {
             CustomerRequest::Sso { customer, allows_passwords: true } => {
                 ("customer sso --allow-passwords", customer)
             }
-            CustomerRequest::QuarantineOwner { address, change } => match change.as_ref()? {
+            CustomerRequest::Holder { address, change } => match change.as_ref()? {
                 HolderChange::New => ("mailbox holder --new", address),
                 HolderChange::Same => ("mailbox holder --same", address),
                 HolderChange::Hide => ("mailbox holder --hide", address),
@@ -211,7 +211,7 @@ async fn carry_out(caller: &Caller, request: &CustomerRequest) -> ServiceResult<
             }
             Ok(json!(sso.value))
         }
-        CustomerRequest::QuarantineOwner { address, change } => {
+        CustomerRequest::Holder { address, change } => {
             let domain = address.rsplit('@').next().unwrap_or_default();
             let customer = caller.customer_named(domain)?;
             let place = Place { customer: customer.as_str(), domain, mailbox: Some(address) };

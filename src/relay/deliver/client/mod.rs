@@ -2,12 +2,12 @@
 //!
 //! | file | responsibility |
 //! | --- | --- |
-//! | `connection.rs` | a connection to a host; `connection/dialer.rs` opens it |
+//! | `connection/` | a connection to a host; `connection/dialer.rs` opens it |
 //! | `credentials.rs` | passwords for relay hosts |
 //! | `transaction.rs` | one message, from MAIL to the final reply |
 //! | `envelope.rs` | EHLO capabilities; the MAIL and RCPT commands |
 //! | `ahead.rs` | the next envelope, in one write with a final dot |
-//! | `body.rs` | the content, after DATA or in BDAT chunks |
+//! | `body/` | the content, after DATA or in BDAT chunks |
 //! | `reply_policy.rs` | the meaning of a reply for a recipient |
 //! | `recipient_probe.rs` | asks a host for recipients without sending mail |
 //! | `refusal.rs` | whether a rejection concerns one mail, or the host refuses all |
