@@ -39,6 +39,19 @@ impl Cluster {
         })
     }
 
+    /// Like [`Cluster::resign`], but sends no entries either. Returns true if another node then leads.
+    ///
+    /// This is for a leader that still commits, and whose entries would count as heartbeats.
+    #[inline(never)]
+    pub fn fall_silent(&self, time: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            self.inner.local.outbound.set(true);
+            self.resign(time).await;
+            self.inner.local.outbound.set(false);
+            self.leading().is_none()
+        })
+    }
+
     async fn transfer_leadership(&self, wanted: Option<u64>, time_limit: Duration) -> bool {
         let own = self.inner.id;
         let Some(term) = self.leading() else { return true };

@@ -11,6 +11,7 @@
 //! | holds `[queue] messages_max` | | 452 |
 //! | is drained | one such is not drained | the leader steps down |
 //! | fails at some work | one such has been fitter for 5 s | the leader steps down |
+//! | gets no status | they follow it | the leader steps down |
 //!
 //! A follower without room refuses bodies and keeps running. Settlements still reach it, because
 //! the entries of settled messages carry no body (`cluster/src/peer/room.rs`).
@@ -27,7 +28,7 @@ use holdfast_cluster::Cluster;
 use holdfast_cluster::placement::is_placed;
 use holdfast_control::operations::node_status::NodeStatus;
 use holdfast_control::operations::route_check::note_egress;
-use holdfast_control::operations::succession::{self, Voter};
+use holdfast_control::operations::succession::{self, QUORUM_AGE_MAX, Voter};
 use holdfast_core::queue::Queue;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 
@@ -78,7 +79,9 @@ pub(super) async fn run(
             continue;
         }
         let voters = succession::voters(&report, cluster.id());
-        let fitter = succession::fitter(cluster.id(), &voters, reserve);
+        let is_followed = cluster.quorum_age() < QUORUM_AGE_MAX;
+        let unheard = succession::unheard_successor(&report, cluster.id()).filter(|_| is_followed);
+        let fitter = succession::fitter(cluster.id(), &voters, reserve).or(unheard);
         rival.note(fitter.is_some());
         let fitter = fitter.filter(|_| rival.is_lasting());
         let CapacityDecision { takes_mail, hand_over_to } = decide(cluster.id(), &voters, reserve);
@@ -94,8 +97,13 @@ pub(super) async fn run(
                 voters.get(&cluster.id()).is_some_and(|own| own.should_not_lead && fitter.is_none());
             let is_behind =
                 NodeStatus::of_member(&report, cluster.id()).is_some_and(|it| it.has_symptom(Work::Sync));
-            let unfitness =
-                Unfitness { refuses_mail: !takes_mail, is_behind, is_outdone: fitter.is_some(), is_drained };
+            let unfitness = Unfitness {
+                refuses_mail: !takes_mail,
+                is_behind,
+                is_outdone: fitter.is_some(),
+                is_unheard: unheard.is_some(),
+                is_drained,
+            };
             step_down.attempt(&cluster, &delivery, to, unfitness).await;
         }
     }

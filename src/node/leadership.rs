@@ -13,6 +13,8 @@ use holdfast_relay::deliver::engine::DeliveryEngine;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for the next leader to take over.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time without a word from the leader that suffices for an election.
+const SILENCE_TIME: Duration = Duration::from_secs(5);
 /// Time for a removed leader's transactions: enough for a slow host, but other changes are waiting.
 const LEAVING_DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time for an unfit leader's transactions, while delivery is paused. Each failure doubles it.
@@ -58,6 +60,8 @@ pub(super) struct Unfitness {
     pub(super) is_behind: bool,
     /// Another node succeeds at work at which the leader fails.
     pub(super) is_outdone: bool,
+    /// The others follow the leader, but its requests to them get no answer. Nor would a transfer.
+    pub(super) is_unheard: bool,
     /// The leader is drained or stopping, and otherwise fit.
     pub(super) is_drained: bool,
 }
@@ -96,7 +100,7 @@ impl StepDown {
         to: u64,
         unfitness: Unfitness,
     ) {
-        let Unfitness { refuses_mail, is_behind, is_outdone, is_drained } = unfitness;
+        let Unfitness { refuses_mail, is_behind, is_outdone, is_unheard, is_drained } = unfitness;
         let term = cluster.leading();
         self.last_attempt = Some(clock::now());
         let why = if is_outdone && !is_behind {
@@ -109,7 +113,14 @@ impl StepDown {
         let is_prepared = delivery.prepare_hand_over(self.drain_timeout()).await;
         // A duplicate is the lesser harm once one slow host keeps all mail refused or stalled.
         let must_go = (refuses_mail || is_outdone) && self.failures == DOUBLINGS_MAX;
-        if (is_prepared || must_go) && cluster.hand_over(Some(to), HAND_OVER_TIMEOUT).await {
+        let step_down = || {
+            if is_unheard {
+                cluster.fall_silent(SILENCE_TIME)
+            } else {
+                cluster.hand_over(Some(to), HAND_OVER_TIMEOUT)
+            }
+        };
+        if (is_prepared || must_go) && step_down().await {
             self.failures = 0;
             self.quick_retries = 0;
             // A drained node is elected again only if no other could lead: it needs no pause.

@@ -1,4 +1,4 @@
-//! The drills' switches that cut a node off from its peers.
+//! The switches with which a drill, or a leader that resigns, cuts a node off from its peers.
 //!
 //! A cut connection discards all bytes in both directions, so the peer sees silence and no reset.
 //! A connection that lost bytes fails when it is next used after the isolation.

@@ -7,6 +7,7 @@
 //! | leader below its disk reserve | [`replacement`] | drained nodes last, fewest flaws, most free space |
 //! | leader drained | [`replacement`] | not drained, fewest flaws, most free space |
 //! | leader fails at some work | [`fitter`] | the same, if it is fitter (`fitness.rs`) |
+//! | leader gets no voter's status | [`unheard_successor`] | longest log |
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -145,4 +146,16 @@ pub fn replacement(leader: u64, voters: &BTreeMap<u64, Voter>, reserve: u64) -> 
 pub fn fitter(leader: u64, voters: &BTreeMap<u64, Voter>, reserve: u64) -> Option<u64> {
     let fitter = able(leader, voters, reserve).filter(|(_, it)| it.is_fitter && !it.should_not_lead);
     fitter.max_by_key(rank).map(|(id, _)| *id)
+}
+
+/// Returns the voter with the longest log, if `leader` gets the status of no other voter.
+///
+/// If they follow it all the same, its links pass only small packets, and no mail comes in from them.
+pub fn unheard_successor(report: &ClusterReport, leader: u64) -> Option<u64> {
+    let others = || report.voters.iter().copied().filter(|id| *id != leader);
+    let is_heard = |id: u64| report.nodes.get(&id).is_some_and(|(_, node)| node.is_some());
+    if others().any(is_heard) {
+        return None;
+    }
+    others().max_by_key(|id| matched(report, *id))
 }

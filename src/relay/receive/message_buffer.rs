@@ -1,4 +1,4 @@
-//! Pure. The bytes of an incoming message that have not left memory, and the counts of all its bytes.
+//! Pure. The bytes of an incoming message that are still in memory, and its size.
 //!
 //! Our own fields go before the client's first byte, so they must be added before a piece is cut.
 

@@ -36,6 +36,8 @@ pub enum Failure {
     NoCallsOut,
     /// Only small packets get out.
     DropsLarge,
+    /// Only small packets get in.
+    DropsLargeIn,
     Refused,
     /// Hung for four seconds of every eight.
     Flapping,
@@ -69,7 +71,7 @@ pub fn all() -> Vec<Cell> {
         (Part::Disk, &[Slow, Hung, Full, Flapping], everywhere),
         (Part::Disk, &[Slow, Hung, Low], &[LeaderInPair]),
         (Part::PeerLink, &[Slow, Hung, Narrow, Flapping], everywhere),
-        (Part::PeerLink, &[NoCallsIn, NoCallsOut, DropsLarge], nodes),
+        (Part::PeerLink, &[NoCallsIn, NoCallsOut, DropsLarge, DropsLargeIn], nodes),
         (Part::PeerLink, &[Hung, NoCallsIn], &[LeaderInPair]),
         (Part::FleetLink, &[Slow, Hung, Narrow, NoCallsIn, NoCallsOut, Flapping], everywhere),
         (Part::FleetLink, &[DropsLarge], &[Datacenter]),

@@ -130,6 +130,7 @@ fn break_links(world: &World, own: IpAddr, others: &[IpAddr], failure: Failure, 
                 Failure::NoCallsOut if to == own => {}
                 Failure::NoCallsIn | Failure::NoCallsOut => net.drop_calls(from, SocketAddr::new(to, 0)),
                 Failure::DropsLarge => net.drop_large(own, other),
+                Failure::DropsLargeIn => net.drop_large(other, own),
                 Failure::Refused => {
                     net.refuse(from, to);
                     net.reset_between(from, to);

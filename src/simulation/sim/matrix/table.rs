@@ -57,6 +57,7 @@ fn predicate(failure: Failure) -> &'static str {
         Failure::NoCallsIn => "lets no calls in",
         Failure::NoCallsOut => "lets no calls out",
         Failure::DropsLarge => "drops large packets",
+        Failure::DropsLargeIn => "lets no large packets in",
         Failure::Refused => "refuses connections",
         Failure::Flapping => "flaps",
     }
