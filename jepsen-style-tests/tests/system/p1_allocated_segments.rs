@@ -40,12 +40,12 @@ fn unwrite_spare(data: &Path) -> PathBuf {
     spare
 }
 
-fn survives_a_power_cut(mkfs: &[&str]) {
+fn survives_a_power_cut(mkfs: &[&str], options: &'static str) {
     let (Some(()), Some(filefrag)) = (programs(&[mkfs[0], "fallocate"]), program("filefrag")) else { return };
     let mounts = tempfile::tempdir().unwrap();
     let mount = |id: u64| mounts.path().join(id.to_string());
     let disks: Option<Vec<_>> =
-        (1..=3).map(|id| SmallDisk::formatted(400, &mount(id), mkfs, "loop")).collect();
+        (1..=3).map(|id| SmallDisk::formatted(400, &mount(id), mkfs, options)).collect();
     let Some(mut disks) = disks else { return skip(&format!("root, loop devices and {}", mkfs[0])) };
     let data = |id: u64| mount(id).join("data");
     let mut nodes =
@@ -77,10 +77,11 @@ fn survives_a_power_cut(mkfs: &[&str]) {
 
 #[test]
 fn p1_p3_allocated_segments_survive_a_power_cut_on_ext4() {
-    survives_a_power_cut(&["mkfs.ext4", "-q", "-F"]);
+    survives_a_power_cut(&["mkfs.ext4", "-q", "-F"], "loop");
 }
 
 #[test]
 fn p1_p3_allocated_segments_survive_a_power_cut_on_xfs() {
-    survives_a_power_cut(&["mkfs.xfs", "-q", "-f"]);
+    // Another test's mount namespace may keep the disk from before the cut mounted, under the same UUID.
+    survives_a_power_cut(&["mkfs.xfs", "-q", "-f"], "loop,nouuid");
 }
