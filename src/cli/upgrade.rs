@@ -8,9 +8,7 @@ use clap::Subcommand;
 use holdfast_control::admin::answers::status::{Node, Status};
 use holdfast_control::admin::calls;
 use holdfast_control::admin::client::Target;
-use holdfast_control::operations::capability::Capability;
 use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus};
-use holdfast_control::operations::problems::is_catching_up;
 use holdfast_core::queue::feature_level::NEWEST;
 use holdfast_core::text::Table;
 use holdfast_node::version::version;
@@ -49,26 +47,13 @@ impl Plan {
         // A drained node is halfway there. The leader comes last, so that it moves only once.
         remaining.sort_by_key(|node| (!node.is_drained(), Some(node.id) == status.leader));
         let remaining = Vec::from_iter(remaining.iter().map(|node| node.id));
-        let newest = status.newest_index();
-        let obstacle = |node: &Node| {
-            let why = match node.why_not.as_deref() {
-                _ if node.is_drained() && remaining.first() == Some(&node.id) => return None,
-                Some(why) => why,
-                None if !node.healthy => node.failing.first().map_or("not healthy", String::as_str),
-                None if is_catching_up(node.last_index.unwrap_or(0), newest) => "still catching up",
-                None => {
-                    // `why_not` has covered accepting.
-                    let (lost, why) = node.unable.iter().find(|(it, _)| **it != Capability::Accept)?;
-                    return Some(format!("node {} cannot {}: {why}", node.id, lost.words()));
-                }
-            };
-            Some(format!("node {}: {why}", node.id))
-        };
+        let ready_to_stop =
+            remaining.first().copied().filter(|id| status.node(*id).is_some_and(Node::is_drained));
         let cluster_level = status.feature_level;
         let too_old = (level < cluster_level)
             .then(|| format!("this program cannot read feature level {cluster_level}; use a newer one"));
         Plan {
-            wait_for: too_old.or_else(|| status.nodes.iter().find_map(obstacle)),
+            wait_for: too_old.or_else(|| status.why_no_stop(ready_to_stop)),
             remaining,
             raises_level: level > cluster_level,
             other_clusters: Vec::new(),

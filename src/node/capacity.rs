@@ -9,7 +9,7 @@
 //! | is below its reserve | one has caught up and has 5/4 of the reserve | the leader steps down |
 //! | is below its reserve | none such | 452 |
 //! | holds `[queue] messages_max` | | 452 |
-//! | is drained | one such is not drained | the leader steps down |
+//! | is drained | one such is in service, and as fit | the leader steps down |
 //! | fails at some work | one such has been fitter for 5 s | the leader steps down |
 //! | gets no status | they follow it | the leader steps down |
 //!
@@ -130,6 +130,7 @@ mod tests {
                         should_not_lead: false,
                         flaws: 0,
                         is_fitter: false,
+                        is_as_fit: true,
                     },
                 )
             })
@@ -178,6 +179,19 @@ mod tests {
         assert_eq!(decide(&[1], [Some(500), Some(10), None]), None, "mail is taken for the others");
         assert_eq!(decide(&[2], [Some(10), Some(500), Some(10)]), Some(2), "room comes first");
         assert_eq!(decide(&[2], [Some(10), Some(900), Some(500)]), Some(3));
+    }
+
+    #[test]
+    fn a_drained_node_relieves_a_sick_leader_and_does_not_hand_back() {
+        let mut voters = disks([Some(500), None, Some(500)]);
+        let drained = voters.get_mut(&3).unwrap();
+        drained.should_not_lead = true;
+        drained.is_fitter = true;
+        assert_eq!(succession::fitter(1, &voters, 100), Some(3));
+        voters.get_mut(&1).unwrap().is_as_fit = false;
+        assert_eq!(decide(3, &voters, 100).hand_over_to, None);
+        voters.get_mut(&1).unwrap().is_as_fit = true;
+        assert_eq!(decide(3, &voters, 100).hand_over_to, Some(1), "it has recovered");
     }
 
     /// P2: room on nodes that share a power feed is no room.

@@ -55,7 +55,11 @@ fn view_of(report: &ClusterReport, own: u64) -> ClusterView {
     let all = problems::list(&members);
     let statuses = || members.iter().filter_map(|(_, status)| status.as_ref());
     let leader = members.iter().find(|(id, _)| Some(*id) == report.leader);
+    let last_index = |id: u64| report.nodes.get(&id)?.1.as_ref()?.last_index;
+    let ends = last_index(own).zip(report.leader.and_then(last_index));
     ClusterView {
+        is_catching_up: report.voters.contains(&own)
+            && ends.is_some_and(|(last, newest)| problems::is_catching_up(last, newest)),
         has_problems: !all.is_empty(),
         blamed: all.iter().filter(|it| it.node == own).filter_map(|it| it.work()).collect(),
         needs_names: statuses().any(|it| it.looks_up_names),

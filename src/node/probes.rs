@@ -2,7 +2,7 @@
 //!
 //! | work | fails while | when the node is idle |
 //! | --- | --- | --- |
-//! | `Sync` | a sync takes over 500 ms, or a committed entry waits 5 s for the disk | the leader's tick |
+//! | `Sync` | a sync takes over 500 ms, or the log is 5 s or 10,000 entries behind | the leader's tick |
 //! | `Commit` | it hears a quorum, but for 3 s has applied nothing, or found no leased leader | the same |
 //! | `Forward` | it hears its leader, which has answered no request for 3 s | a poll for the status |
 //! | `Call` | a member does not answer within a lease | a trial each second |
@@ -106,8 +106,13 @@ impl Probes {
             time if time > SYNC_TIME_MAX => {
                 Some(format!("its disk takes over {} ms to sync", SYNC_TIME_MAX.as_millis()))
             }
-            _ => (lag >= WRITE_LAG_MAX)
-                .then(|| format!("its disk is {} behind", short_duration(lag.as_secs()))),
+            _ if lag >= WRITE_LAG_MAX => {
+                Some(format!("its disk is {} behind", short_duration(lag.as_secs())))
+            }
+            _ if self.intake.health().cluster_view().is_catching_up => {
+                Some("its log is still catching up with the leader's".into())
+            }
+            _ => None,
         }
     }
 

@@ -69,6 +69,8 @@ pub struct ClusterView {
     pub has_problems: bool,
     /// The work for which the list of problems blames this node.
     pub blamed: BTreeSet<Work>,
+    /// True if this node votes, and its log is too far behind the leader's to store new mail soon.
+    pub is_catching_up: bool,
     /// True if some member has lately needed name servers.
     pub needs_names: bool,
     /// True if the name servers of some member fail. This node may use the same.
@@ -107,7 +109,6 @@ pub struct Health {
     /// One bit for each kind of work whose failure lasts, and one if it is also current. Each MAIL reads them.
     lasting: AtomicU32,
     stopped: AtomicU32,
-    /// The work for which the cluster's list of problems blames this node.
     is_aside: AtomicBool,
     cluster_view: Mutex<ClusterView>,
 }

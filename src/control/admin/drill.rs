@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::answers::drill::DrillsEnded;
+use super::answers::status::Status;
 use super::items::{Items, send};
 use crate::operations::Operations;
 use crate::operations::audit_recorder::Act;
@@ -108,7 +109,7 @@ async fn result_of(
     let done = |()| Value::Null;
     match request.action {
         DrillAction::Survey => Ok(json!(operations.survey().await)),
-        DrillAction::CheckCluster(losses) => operations.check_drill(&losses).await.map(done),
+        DrillAction::CheckCluster(losses) => check_cluster(operations, &losses).await.map(done),
         DrillAction::Begin(_, sink) => operations.begin_drill(secret, sink).await.map(done),
         DrillAction::Poll => Ok(json!(operations.poll_drill(secret))),
         DrillAction::CheckNode(fault) => {
@@ -137,4 +138,19 @@ async fn result_of(
             Ok(json!(DrillsEnded { drills, removed }))
         }
     }
+}
+
+/// Checks that all members are well, and that the cluster can bear each of `losses` in turn.
+async fn check_cluster(operations: &Operations, losses: &[BTreeSet<u64>]) -> Result<(), OperationError> {
+    operations.require_no_drill()?;
+    let status = Status::from(&operations.status().await);
+    // A drill may wipe the disk that has the only good copy.
+    let damaged = status.nodes.iter().find(|node| node.scrub.as_ref().is_some_and(|it| it.to_mend > 0));
+    let damage = damaged.map(|node| format!("node {} has damaged data to repair", node.id));
+    if let Some(why) = status.why_no_stop(None).or(damage) {
+        return Err(OperationError::Refused(format!(
+            "{why}; a drill needs every node: see `holdfast status`"
+        )));
+    }
+    operations.check_losses(losses).await
 }

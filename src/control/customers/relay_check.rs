@@ -259,7 +259,7 @@ impl PlannedCheck {
         let mut check =
             FinishedCheck { route, node, good: false, hosts: Vec::new(), taken: None, refusal: None };
         note_egress(&operations.delivery, &operations.cluster.report().await);
-        let Hosts { hosts, rejected, error } = match operations.delivery.hosts(&self.next_hop).await {
+        let Hosts { hosts, rejected, error } = match operations.delivery.hosts(&self.next_hop, None).await {
             Ok(hosts) => hosts,
             Err(ResolveError::Temporary(why) | ResolveError::Failed(why)) => {
                 return FinishedCheck { hosts: vec![failed("MX".into(), &why.text)], ..check };

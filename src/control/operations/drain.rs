@@ -1,7 +1,7 @@
 //! Takes a node out of service for maintenance, and back. A restart also ends the drain.
 //!
-//! A drained node admits no clients and leads only if no other node can (`succession.rs`). It still
-//! votes and keeps its replicas.
+//! A drained node admits no clients and leads only if no other node is as fit (`succession.rs`).
+//! It still votes and keeps its replicas.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -123,7 +123,7 @@ impl Operations {
                 if now > *deadline.get_or_insert(now + IDLE_TIMEOUT) {
                     let still = match leads {
                         true => {
-                            "still leads: no other node can, or a delivery under way does not end. It goes on trying"
+                            "still leads: no other node is as fit, or a delivery under way does not end. It goes on trying"
                         }
                         false if sessions > 0 => "still has sessions that do not end",
                         false => "still waits for a server's reply to a message that it has sent",

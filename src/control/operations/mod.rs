@@ -9,7 +9,6 @@
 //! | `route_check`, `route_survey` | try a domain's hosts, or all routes, without sending mail |
 //! | `silent_ways`, `stranded` | find dead ways to hosts, and mail that waits only because of the leader |
 //! | `tunnel`, `tunnel_state`, `detours` | reach a server through another datacenter |
-//! | `unresolved` | names that only other datacenters resolve |
 //! | `capability` | what a node can do now |
 //! | `route_end` | end the route of a domain that a customer gives up |
 //! | `mailboxes` | read and change the lists of valid recipients |
@@ -96,7 +95,6 @@ pub mod succession;
 pub mod trace;
 pub mod tunnel;
 pub mod tunnel_state;
-mod unresolved;
 pub mod waiting;
 
 pub use context::{Operations, Sink};

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_base::health::Work;
 use holdfast_base::tls::certificate::Expiry;
 use holdfast_cluster::ClusterReport;
-use holdfast_core::text::counted;
 use holdfast_relay::deliver::reach::Stranded;
 use holdfast_relay::receive::not_accepting::NotAccepting;
 
@@ -100,14 +99,6 @@ fn of_node(status: &NodeStatus) -> Vec<(Kind, String)> {
     all.extend(
         stranded.map(|it| (Kind::Stranded(it.clone()), format!("mail for {} is stranded", it.domain))),
     );
-    if let Some(other) = status.reach.unresolved.values().next() {
-        let domains = counted(status.reach.unresolved.len(), "domain");
-        let text = format!(
-            "its name servers fail for the hosts of {domains} with waiting mail, which {other} resolves; \
-             see `holdfast queue shape`, and mend them or drain this datacenter"
-        );
-        all.push((Kind::Other, text));
-    }
     let expired = status.certificates.iter().filter(|it| it.expiry() == Expiry::Expired);
     all.extend(expired.map(|it| (Kind::Expired, format!("its certificate {} has expired", it.setting))));
     all

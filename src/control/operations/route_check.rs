@@ -225,32 +225,22 @@ impl Operations {
     /// On the leader, tries a domain through each other datacenter.
     async fn check_elsewhere(&self, domain: &str) -> Vec<DatacenterCheck> {
         let (exits, silent) = self.cluster.leading().map(|_| self.exits()).unwrap_or_default();
-        let is_unresolved = !exits.is_empty() && self.fails_to_resolve(domain).await;
-        let checks = join_all(exits.iter().map(|exit| self.check_through(exit, domain, is_unresolved))).await;
+        let checks = join_all(exits.iter().map(|exit| self.check_through(exit, domain))).await;
         let unasked =
             silent.into_iter().map(|datacenter| DatacenterCheck { datacenter, ..Default::default() });
         checks.into_iter().chain(unasked).collect()
     }
 
-    /// Tries `domain` through `exit`. If it `is_unresolved` here, that needs an address which we lack.
-    async fn check_through(&self, exit: &Exit, domain: &str, is_unresolved: bool) -> DatacenterCheck {
-        let untried = DatacenterCheck {
-            datacenter: exit.name.clone(),
-            addresses: exit.addresses.clone(),
-            ..Default::default()
-        };
-        if is_unresolved && self.resolves_at(exit, domain).await == Some(true) {
-            let why = "it resolves the hosts, which this datacenter's name servers do not";
-            return DatacenterCheck { why: Some(why.into()), ..untried };
-        }
+    async fn check_through(&self, exit: &Exit, domain: &str) -> DatacenterCheck {
         let mut tried =
             self.try_domains(vec![domain.into()], Way::Through(&exit.tunnel), Purpose::NamedDomain).await;
         let result = tried.remove(domain).unwrap_or_else(|| Err("no answer in time".into()));
         DatacenterCheck {
+            datacenter: exit.name.clone(),
+            addresses: exit.addresses.clone(),
             good: Some(result.is_ok()).filter(|good| *good || !exit.has_failed()),
             why: result.as_ref().err().cloned(),
             why_unconfirmed: result.ok().flatten().and_then(Doubt::into_reply),
-            ..untried
         }
     }
 
@@ -267,7 +257,7 @@ impl Operations {
         let questions = self.questions(domain, way, purpose);
         let tunnel = if let Way::Through(tunnel) = way { Some(tunnel) } else { None };
         let report = |check| sink.map_or_else(|| ready(Ok(())).boxed(), |sink| sink.send(check));
-        let found = self.delivery.hosts(target).await;
+        let found = self.delivery.hosts(target, tunnel).await;
         let Hosts { hosts, rejected: refused, error: last } =
             found.unwrap_or_else(|why| Hosts { hosts: Vec::new(), rejected: Vec::new(), error: Some(why) });
         let mut tried = HostAttempts::new(&refused, last);

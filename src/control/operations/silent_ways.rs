@@ -75,7 +75,7 @@ impl SilentWays {
 /// True if `domain` has hosts, and each neither takes nor refuses a connection.
 async fn takes_no_call(operations: &Operations, domain: &str) -> bool {
     let Some(hop) = next_hop(&lock(&operations.queue), domain) else { return false };
-    let Ok(Ok(found)) = timeout(STEERING_CONNECT_TIMEOUT, operations.delivery.hosts(&hop)).await else {
+    let Ok(Ok(found)) = timeout(STEERING_CONNECT_TIMEOUT, operations.delivery.hosts(&hop, None)).await else {
         return false;
     };
     let dialer = &operations.delivery.config().dialer;

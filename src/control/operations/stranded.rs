@@ -7,7 +7,7 @@
 //! | 3 | leader | tries those that a follower reached; if it still fails, they are stranded |
 //! | 4 | leader | asks also about the busiest domains that it serves |
 //! | 5 | leader | hands over if [`best_trade`] finds a better leader |
-//! | 6 | leader | in a fleet, seeks [`Detours`] for the routed domains that stay down, unless they are [`Unresolved`] |
+//! | 6 | leader | in a fleet, seeks [`Detours`] for the routed domains that stay down |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,6 @@ use super::route_check::{Purpose, Way};
 use super::route_survey::{amount_of_mail, domain_under};
 use super::silent_ways::SilentWays;
 use super::succession::is_as_fit;
-use super::unresolved::Unresolved;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Time for one round, which may try destinations three times over.
@@ -68,7 +67,6 @@ struct Watch {
     stuck_since: BTreeMap<String, Instant>,
     silent_ways: SilentWays,
     detours: Detours,
-    unresolved: Unresolved,
 }
 
 impl Operations {
@@ -99,11 +97,7 @@ impl Operations {
                 let Stranded { domain, why, reached_by, .. } = it;
                 tracing::warn!(domain, why, ?reached_by, "only other nodes reach this destination");
             }
-            self.delivery.set_reach(Reach {
-                detours: watch.detours.names(),
-                unresolved: watch.unresolved.domains(),
-                ..reach
-            });
+            self.delivery.set_reach(Reach { detours: watch.detours.names(), ..reach });
             let is_settled = clock::now() >= watch.since + TENURE_MIN;
             if let Some(Trade { node, helps, harms }) = trade
                 && (harms == 0 || is_settled)
@@ -134,7 +128,6 @@ impl Watch {
             stuck_since: BTreeMap::new(),
             silent_ways: SilentWays::default(),
             detours: Detours::default(),
-            unresolved: Unresolved::default(),
         }
     }
 
@@ -142,10 +135,7 @@ impl Watch {
         let down = self.stuck_since.iter().filter(|(_, since)| clock::now() >= **since + DOUBT_AFTER);
         // A stranger's server may compare our address with our name.
         let chosen = down.map(|it| it.0.clone()).filter(|it| has_chosen_server(&lock(&operations.queue), it));
-        let mut chosen = Vec::from_iter(chosen);
-        self.unresolved.renew(operations, &chosen).await;
-        let unresolved = self.unresolved.domains();
-        chosen.retain(|domain| !unresolved.contains_key(domain));
+        let chosen = Vec::from_iter(chosen);
         self.detours.renew(operations, &chosen).await;
     }
 

@@ -4,9 +4,9 @@
 //! | --- | --- | --- |
 //! | stop, stall, removal, `cluster transfer` | [`successor`] | not drained, fewest flaws, longest log |
 //! | `cluster transfer --to` | `check_successor` | the named node, unless drained |
-//! | leader below its disk reserve | [`replacement`] | drained nodes last, fewest flaws, most free space |
-//! | leader drained | [`replacement`] | not drained, fewest flaws, most free space |
-//! | leader fails at some work | [`fitter`] | the same, if it is fitter (`fitness.rs`) |
+//! | leader below its disk reserve | [`replacement`] | fewest flaws, not drained, most free space |
+//! | leader drained | [`replacement`] | the same, if it is in service and as fit |
+//! | leader fails at some work | [`fitter`] | the same, if it is fitter (`fitness.rs`), even a drained one |
 //! | leader gets no voter's status | [`unheard_successor`] | longest log |
 
 use std::cmp::Reverse;
@@ -41,6 +41,8 @@ pub struct Voter {
     pub flaws: usize,
     /// True if it has fewer flaws than the leader, and none that the leader lacks.
     pub is_fitter: bool,
+    /// True if it has no symptom that the leader lacks, so that it would not hand back.
+    pub is_as_fit: bool,
 }
 
 impl Voter {
@@ -105,6 +107,7 @@ pub(crate) fn check_successor(report: &ClusterReport, id: u64) -> Result<(), Ope
 pub fn voters(report: &ClusterReport, leader: u64) -> BTreeMap<u64, Voter> {
     let members = statuses(report);
     let leaders_flaws = Flaws::of_leader(&members, leader);
+    let leaders_symptoms = Flaws::of_rival(&members, leader);
     let mut voters = BTreeMap::new();
     for (&id, (member, node)) in report.nodes.iter().filter(|(id, _)| report.voters.contains(id)) {
         let flaws = Flaws::of_rival(&members, id);
@@ -118,6 +121,7 @@ pub fn voters(report: &ClusterReport, leader: u64) -> BTreeMap<u64, Voter> {
             should_not_lead: NodeStatus::is_drained(report, id),
             flaws: flaws.count(),
             is_fitter: flaws.are_within(&leaders_flaws) && flaws.count() < leaders_flaws.count(),
+            is_as_fit: flaws.are_within(&leaders_symptoms),
         };
         voters.insert(id, voter);
     }
@@ -131,20 +135,20 @@ fn able(leader: u64, voters: &BTreeMap<u64, Voter>, reserve: u64) -> impl Iterat
 }
 
 fn rank((_, voter): &(&u64, &Voter)) -> impl Ord + use<> {
-    (!voter.should_not_lead, Reverse(voter.flaws), voter.free)
+    (Reverse(voter.flaws), !voter.should_not_lead, voter.free)
 }
 
 /// Returns the voter that should replace a leader that is full or drained.
 pub fn replacement(leader: u64, voters: &BTreeMap<u64, Voter>, reserve: u64) -> Option<u64> {
-    let (id, best) = able(leader, voters, reserve).max_by_key(rank)?;
     let has_room = voters.get(&leader).is_some_and(|leader| leader.has_free(reserve));
     let should_go = voters.get(&leader).is_some_and(|leader| leader.should_not_lead);
-    (!has_room || should_go && !best.should_not_lead).then_some(*id)
+    let is_gain = |it: &Voter| !has_room || should_go && !it.should_not_lead && it.is_as_fit;
+    able(leader, voters, reserve).filter(|(_, it)| is_gain(it)).max_by_key(rank).map(|(id, _)| *id)
 }
 
 /// Returns a voter that succeeds at work at which `leader` fails.
 pub fn fitter(leader: u64, voters: &BTreeMap<u64, Voter>, reserve: u64) -> Option<u64> {
-    let fitter = able(leader, voters, reserve).filter(|(_, it)| it.is_fitter && !it.should_not_lead);
+    let fitter = able(leader, voters, reserve).filter(|(_, it)| it.is_fitter);
     fitter.max_by_key(rank).map(|(id, _)| *id)
 }
 

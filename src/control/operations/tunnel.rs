@@ -1,7 +1,8 @@
 //! Carries a TCP connection through another cluster, which connects from its own address.
 //!
-//! Lookups, SMTP, TLS, the guard and the custody of the mail all stay with the caller. No call is
-//! repeated, so any failure ends the connection, and delivery treats that as any lost connection.
+//! SMTP, TLS and the custody of the mail stay with the caller, and so do the lookups that succeed
+//! there. No call is repeated, so any failure ends the connection, and delivery treats that as any
+//! lost connection.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,11 +17,13 @@ use holdfast_core::queue::feature_level;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState};
 use holdfast_relay::deliver::client::connection::Tunnel;
 use holdfast_relay::deliver::client::remedy::explained;
+use holdfast_relay::deliver::host::candidate::Hosts;
+use holdfast_relay::deliver::host::next_hop::NextHop;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::timeout;
 
-use super::context::{Operations, next_hop};
+use super::context::Operations;
 use super::datacenters::facts::ClusterFacts;
 use super::fleet_call::{Parcel, Topic};
 
@@ -35,9 +38,6 @@ const READ_BYTES_MAX: usize = 16 << 10;
 /// Time for a connection, and for which a read waits. The caller always has a read under way.
 const WAIT: Duration = Duration::from_secs(12);
 
-/// Time for name servers that work.
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// Time for a host to take one call's bytes (RFC 5321 §4.5.3.2.5).
 const WRITE_TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -49,7 +49,7 @@ enum Step {
     Write,
     Read,
     Close,
-    /// Resolves the hosts of the domain in the call's body. It belongs to no connection.
+    /// Resolves the next hop in the call's body. It belongs to no connection.
     Resolve,
 }
 
@@ -65,7 +65,6 @@ pub(crate) struct Exit {
     /// True if it takes mail.
     pub(crate) is_open: bool,
     pub(crate) tunnel: Tunnel,
-    cluster: ClusterNumber,
     has_failed: Arc<AtomicBool>,
 }
 
@@ -92,7 +91,6 @@ impl Operations {
         others.sort_by_key(|it| !table.is_in_cell(*it));
         for cluster in others {
             let name = table.roster.name_of(cluster).to_owned();
-            let own = own.clone();
             let serves = level >= feature_level::MERGES && self.fleet().why_silent(cluster).is_none();
             let facts = heard
                 .get(&cluster)
@@ -104,14 +102,8 @@ impl Operations {
                     name: name.clone(),
                     addresses: facts.egress_in_words(),
                     is_open: table.roster.standing(cluster).state == ClusterState::Open,
-                    cluster,
-                    has_failed: has_failed.clone(),
-                    tunnel: Tunnel {
-                        through: name,
-                        open: Arc::new(move |address| {
-                            Box::pin(open(own.clone(), cluster, has_failed.clone(), address))
-                        }),
-                    },
+                    tunnel: tunnel(own, (cluster, name), &has_failed),
+                    has_failed,
                 }),
                 None => silent.push(name),
             }
@@ -131,23 +123,6 @@ impl Operations {
         let read = self.take_step(id, step, &call.body).await;
         let outcome: Outcome = read.as_ref().map(|_| self.cluster.id()).map_err(explained);
         Ok(Parcel::new(&outcome, read.unwrap_or_default()))
-    }
-
-    /// True if the name servers give no usable answer about the hosts of `domain`.
-    pub(super) async fn fails_to_resolve(&self, domain: &str) -> bool {
-        let Some(hop) = next_hop(&lock(&self.queue), domain) else { return false };
-        match timeout(RESOLVE_TIMEOUT, self.delivery.hosts(&hop)).await {
-            Ok(Ok(found)) => found.hosts.is_empty() && found.error.is_some_and(|it| it.is_dns_failure()),
-            Ok(Err(why)) => why.is_dns_failure(),
-            Err(_) => true,
-        }
-    }
-
-    /// True if the name servers of `exit` answer about the hosts of `domain`; `None` if it does not say.
-    pub(super) async fn resolves_at(&self, exit: &Exit, domain: &str) -> Option<bool> {
-        let call = Parcel::new(&(0, Step::Resolve), Bytes::copy_from_slice(domain.as_bytes()));
-        let answer = self.call_node((exit.cluster, None), Topic::Tunnel, &call, WAIT).await.ok()?;
-        Some(answer.head::<Outcome>().ok()?.is_ok())
     }
 
     /// Allows only mail servers at addresses that mean the same host in every datacenter.
@@ -193,10 +168,10 @@ impl Operations {
                     return (count? > 0).then(|| buffer.freeze()).ok_or(io::ErrorKind::UnexpectedEof.into());
                 }
             }
-            Step::Resolve if self.fails_to_resolve(&String::from_utf8_lossy(bytes)).await => {
-                return Err(io::Error::other("its name servers fail too"));
+            Step::Resolve => {
+                let found = self.delivery.resolve_for_detour(&serde_json::from_slice(bytes)?).await;
+                return Ok(serde_json::to_vec(&found)?.into());
             }
-            Step::Resolve => {}
             Step::Close => {
                 let halves = tunnels.get(id)?;
                 lock(&tunnels.held).remove(&id);
@@ -205,6 +180,29 @@ impl Operations {
         }
         Ok(Bytes::new())
     }
+}
+
+/// Returns the way through `cluster`.
+fn tunnel(
+    own: &Weak<Operations>,
+    (cluster, name): (ClusterNumber, String),
+    has_failed: &Arc<AtomicBool>,
+) -> Tunnel {
+    let opener = own.clone();
+    let resolver = own.clone();
+    let has_failed = has_failed.clone();
+    Tunnel {
+        through: name,
+        open: Arc::new(move |address| Box::pin(open(opener.clone(), cluster, has_failed.clone(), address))),
+        resolve: Arc::new(move |next_hop| Box::pin(resolve(resolver.clone(), cluster, next_hop))),
+    }
+}
+
+/// Has `cluster` resolve `next_hop`, with its own DNSSEC validation, MTA-STS policies and guard.
+async fn resolve(operations: Weak<Operations>, cluster: ClusterNumber, next_hop: NextHop) -> Option<Hosts> {
+    let call = Parcel::new(&(0, Step::Resolve), serde_json::to_vec(&next_hop).ok()?.into());
+    let answer = operations.upgrade()?.call_node((cluster, None), Topic::Tunnel, &call, WAIT).await.ok()?;
+    serde_json::from_slice(&answer.body).ok()?
 }
 
 /// A connection that another cluster holds.

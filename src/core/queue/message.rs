@@ -25,6 +25,7 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use holdfast_cluster::LogIndex;
+use serde::{Deserialize, Serialize};
 
 use super::feature_level;
 use super::fleet::Custody;
@@ -164,7 +165,7 @@ impl Recipient {
 }
 
 /// A message's TLS requirement, from its sender (RFC 8689) or its listener.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize)]
 pub enum TlsRequest {
     /// No requirement.
     #[default]

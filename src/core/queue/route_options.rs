@@ -93,7 +93,7 @@ impl Protocol {
 }
 
 /// TLS policy for delivery.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize)]
 pub enum TlsPolicy {
     /// Never.
     None,

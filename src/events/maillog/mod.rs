@@ -36,6 +36,10 @@ use crate::trace::feed::Feed;
 /// Time for opening an output again. A frozen disk, or a pipe without a reader, would take for ever.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A write to a simulated output.
+#[cfg(feature = "sim")]
+pub type SimulatedWrite = std::pin::Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
+
 /// The log of a node.
 pub struct MailLog {
     style: Mutex<Style>,
@@ -58,6 +62,12 @@ impl MailLog {
     pub fn discarding(node: &str) -> MailLog {
         let style = Style::new(node, "holdfast", LogFormat::Postfix, &LogOutput::Stderr);
         MailLog { style: Mutex::new(style), spool: Spool::default(), journal: None }
+    }
+
+    /// Sends the lines of a [`MailLog::discarding`] to `write`, as the thread of a real output would.
+    #[cfg(feature = "sim")]
+    pub async fn simulate_output(self: Arc<Self>, write: fn(String) -> SimulatedWrite) {
+        self.spool.simulate_thread(write).await;
     }
 
     /// Copies the events about messages to a trace journal.

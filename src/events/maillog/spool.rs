@@ -70,6 +70,27 @@ struct State {
     failure: Option<String>,
 }
 
+/// The lines that a writer has taken from the buffer.
+#[derive(Default)]
+struct Taken {
+    lines: String,
+    /// The calls of [`Spool::append`] that they complete.
+    appended: u64,
+    /// Lines that failed writes have lost before them, and that were dropped behind them.
+    unreported: u64,
+    gap_lines: u64,
+}
+
+impl Taken {
+    /// Takes all that waits, and unlocks the buffer for the time of the write.
+    fn take(&mut self, mut state: MutexGuard<'_, State>) {
+        std::mem::swap(&mut self.lines, &mut state.waiting);
+        self.appended = state.appended;
+        self.gap_lines = std::mem::take(&mut state.gap_lines);
+        state.writing_since = Some(clock::now());
+    }
+}
+
 impl Spool {
     /// Sends all further lines to `output`. The thread of an earlier output ends after its write.
     pub(super) fn switch_to(&self, output: Output) -> io::Result<()> {
@@ -87,6 +108,33 @@ impl Spool {
         state.failure = None;
         self.0.has_work.notify_all();
         Ok(())
+    }
+
+    /// Does the work of the thread by the simulated clock, with `write` as the output.
+    #[cfg(feature = "sim")]
+    pub(super) async fn simulate_thread(&self, write: fn(String) -> super::SimulatedWrite) {
+        /// The end of a simulated node must not wait for a thread that it never had.
+        struct Ended<'a>(&'a Shared);
+        impl Drop for Ended<'_> {
+            fn drop(&mut self) {
+                lock(&self.0.state).slow_writes = SLOW_WRITES_MAX;
+            }
+        }
+        let _ended = Ended(&self.0);
+        lock(&self.0.state).writer = 1;
+        let mut batch = Taken::default();
+        loop {
+            tokio::time::sleep(if batch.unreported > 0 { RETRY_PAUSE } else { SLOW_WRITE }).await;
+            {
+                let state = lock(&self.0.state);
+                if state.finished == state.appended && batch.unreported == 0 {
+                    continue;
+                }
+                batch.take(state);
+            }
+            let result = write(batch.lines.clone()).await;
+            self.0.finish(1, &mut batch, result);
+        }
     }
 
     /// Adds the whole lines that `write` appends. They wait for [`Spool::wake`].
@@ -163,47 +211,43 @@ impl Drop for Spool {
 impl Shared {
     /// Writes for as long as thread number `writer` serves the present output.
     fn serve(&self, writer: u64, mut output: Output) {
-        // `unreported` counts the lines that failed writes have lost.
-        let mut batch = String::new();
-        let mut unreported = 0;
+        let mut batch = Taken::default();
         loop {
-            let mut state = self.wait_for_work(writer, unreported > 0);
+            let mut state = self.wait_for_work(writer, batch.unreported > 0);
             if state.writer != writer {
                 // The next output reports them.
-                state.gap_lines += unreported;
+                state.gap_lines += batch.unreported;
                 return self.has_work.notify_all();
             }
-            std::mem::swap(&mut batch, &mut state.waiting);
-            let appended = state.appended;
-            let gap_lines = std::mem::take(&mut state.gap_lines);
-            let began = clock::now();
-            state.writing_since = Some(began);
-            drop(state);
-
-            let result = write(&mut output, unreported, &batch, gap_lines);
-            let lost = if result.is_err() { count_lines(&batch) } else { 0 };
-            unreported = if result.is_err() { unreported + lost + gap_lines } else { 0 };
-            batch.clear();
-            batch.shrink_to(BUFFER_BYTES_KEPT);
-
-            let mut state = lock(&self.state);
-            state.dropped_lines += lost;
-            if state.writer != writer {
-                continue;
-            }
-            let is_slow = clock::now().duration_since(began) >= SLOW_WRITE;
-            state.slow_writes = if is_slow { SLOW_WRITES_MAX.min(state.slow_writes + 1) } else { 0 };
-            state.finished = appended;
-            state.writing_since = None;
-            let earlier =
-                std::mem::replace(&mut state.failure, result.as_ref().err().map(ToString::to_string));
-            drop(state);
-            self.finished.send_replace(appended);
-            self.has_written.notify_all();
-            if let (Err(error), None) = (&result, earlier) {
-                (output.on_failure)(error);
+            batch.take(state);
+            let result = write(&mut output, batch.unreported, &batch.lines, batch.gap_lines);
+            if let Some(error) = self.finish(writer, &mut batch, result) {
+                (output.on_failure)(&error);
             }
         }
+    }
+
+    /// Notes the `result` of writing `batch`. Returns it if it is the first of consecutive failures.
+    fn finish(&self, writer: u64, batch: &mut Taken, result: io::Result<()>) -> Option<io::Error> {
+        let error = result.err();
+        let lost = if error.is_some() { count_lines(&batch.lines) } else { 0 };
+        batch.unreported = if error.is_some() { batch.unreported + lost + batch.gap_lines } else { 0 };
+        batch.lines.clear();
+        batch.lines.shrink_to(BUFFER_BYTES_KEPT);
+
+        let mut state = lock(&self.state);
+        state.dropped_lines += lost;
+        if state.writer != writer {
+            return None;
+        }
+        let is_slow = state.writing_since.take().is_some_and(|since| clock::now() >= since + SLOW_WRITE);
+        state.slow_writes = if is_slow { SLOW_WRITES_MAX.min(state.slow_writes + 1) } else { 0 };
+        state.finished = batch.appended;
+        let earlier = std::mem::replace(&mut state.failure, error.as_ref().map(ToString::to_string));
+        drop(state);
+        self.finished.send_replace(batch.appended);
+        self.has_written.notify_all();
+        if earlier.is_none() { error } else { None }
     }
 
     /// Returns once there are lines, another thread has taken over, or it is time to retry.

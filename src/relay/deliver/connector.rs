@@ -46,7 +46,7 @@ impl Connector {
     pub(crate) async fn connect(&self, next_hop: &NextHop, session: u64) -> Result<Connection, ResolveError> {
         let config = self.context.config.get();
         let dialer = config.dialer_for(next_hop);
-        let found = self.context.hosts(next_hop).await;
+        let found = self.context.hosts(next_hop, dialer.tunnel.as_ref()).await;
         if found.as_ref().map_or_else(Some, |it| it.error.as_ref()).is_some_and(ResolveError::is_dns_failure)
         {
             config.resolver.trials().note_failed();
@@ -149,7 +149,8 @@ impl Connector {
     ) -> Option<Connection> {
         let config = self.context.config.get();
         let dialer = config.dialer_for(next_hop);
-        let Hosts { hosts, rejected, error } = self.context.hosts(next_hop).await.ok()?;
+        let Hosts { hosts, rejected, error } =
+            self.context.hosts(next_hop, dialer.tunnel.as_ref()).await.ok()?;
         let first_preference = tried.first()?.preference;
         let mut attempts = HostAttempts::new(&rejected, error);
         let now = clock::now();

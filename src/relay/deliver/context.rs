@@ -13,10 +13,12 @@ use holdfast_events::counters::Counters;
 use holdfast_events::maillog::MailLog;
 use holdfast_fleet::settings::SharedSettings;
 
+use super::client::connection::Tunnel;
 use super::client::refusal::Repeated;
 use super::config::DeliveryConfig;
 use super::diagnostic::{Diagnostic, EnhancedStatus};
 use super::host::candidate::{Hosts, ResolveError};
+use super::host::elsewhere::here_or_there;
 use super::host::family::FamilyRefusals;
 use super::host::guard::Guard;
 use super::host::next_hop::{HostSource, NextHop};
@@ -51,19 +53,24 @@ impl DeliveryContext {
     }
 
     /// Resolves `next_hop` to the addresses to dial. Every connection and check begins here.
-    pub(crate) fn hosts<'a>(&'a self, next_hop: &'a NextHop) -> BoxFuture<'a, Result<Hosts, ResolveError>> {
+    ///
+    /// The hosts must be dialed through the same `tunnel`, because they may be its datacenter's answer.
+    pub(crate) fn hosts<'a>(
+        &'a self,
+        next_hop: &'a NextHop,
+        tunnel: Option<&'a Tunnel>,
+    ) -> BoxFuture<'a, Result<Hosts, ResolveError>> {
         Box::pin(async move {
             let config = self.config.get();
             if next_hop.client_certificate && config.tls_with_certificate.is_none() {
                 let why = "the route needs a client certificate: set [delivery] client_cert and client_key";
                 return Err(ResolveError::Temporary(Diagnostic::local(EnhancedStatus::LOGIN_FAILED, why)));
             }
-            let guard = if next_hop.guarded {
-                Some(self.guard().await.admitting_own(next_hop.may_be_self))
-            } else {
-                None
+            let here = self.resolve(next_hop);
+            let mut found = match tunnel {
+                Some(tunnel) => here_or_there(here, (tunnel.resolve)(next_hop.clone())).await?,
+                None => here.await?,
             };
-            let mut found = config.resolver.hosts(next_hop, guard.as_ref()).await?;
             let has_choice = found.hosts.iter().any(|host| host.name != found.hosts[0].name);
             if matches!(next_hop.source, HostSource::Mx(_))
                 && !next_hop.may_be_self
@@ -73,6 +80,18 @@ impl DeliveryContext {
                 put_self_in_place(&mut found.hosts);
             }
             Ok(found)
+        })
+    }
+
+    /// Resolves `next_hop` with this node's name servers and guard.
+    pub(crate) fn resolve<'a>(&'a self, next_hop: &'a NextHop) -> BoxFuture<'a, Result<Hosts, ResolveError>> {
+        Box::pin(async move {
+            let guard = if next_hop.guarded {
+                Some(self.guard().await.admitting_own(next_hop.may_be_self))
+            } else {
+                None
+            };
+            self.config.get().resolver.hosts(next_hop, guard.as_ref()).await
         })
     }
 

@@ -10,9 +10,10 @@
 use std::fmt;
 
 use holdfast_core::smtp::reply::ReceivedReply;
+use serde::{Deserialize, Serialize};
 
 /// An enhanced status code: class, subject and detail (RFC 3463 §2).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct EnhancedStatus(pub(crate) u16, pub(crate) u16, pub(crate) u16);
 
 impl EnhancedStatus {
@@ -68,7 +69,7 @@ impl fmt::Display for EnhancedStatus {
 }
 
 /// The part of a diagnostic on which delivery decides.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum DiagnosticCode {
     /// A host sent this reply code.
     Reply(u16),
@@ -130,7 +131,7 @@ impl DiagnosticCode {
 }
 
 /// A host's reply or this relay's own explanation.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Diagnostic {
     pub(crate) code: DiagnosticCode,
     /// The text for the mail log, DSNs and the queue. Begins with the code.

@@ -17,6 +17,7 @@ use holdfast_fleet::settings::SharedSettings;
 use tokio::sync::watch;
 
 use super::callout::Callouts;
+use super::client::connection::Tunnel;
 use super::config::DeliveryConfig;
 use super::context::DeliveryContext;
 use super::hand_over::OpenHandOffs;
@@ -189,9 +190,14 @@ impl DeliveryEngine {
         self.context.own_addresses.note_egress(node, addresses);
     }
 
-    /// Resolves `next_hop` as a delivery would.
-    pub async fn hosts(&self, next_hop: &NextHop) -> Result<Hosts, ResolveError> {
-        self.context.hosts(next_hop).await
+    /// Resolves `next_hop` as a delivery would, directly or through `tunnel`.
+    pub async fn hosts(&self, next_hop: &NextHop, tunnel: Option<&Tunnel>) -> Result<Hosts, ResolveError> {
+        self.context.hosts(next_hop, tunnel).await
+    }
+
+    /// Resolves the `next_hop` of another datacenter's detour. `None` unless there is a host to try.
+    pub async fn resolve_for_detour(&self, next_hop: &NextHop) -> Option<Hosts> {
+        self.context.resolve(next_hop).await.ok().filter(|found| !found.hosts.is_empty())
     }
 
     /// Pauses delivery. Open transactions get a third of `timeout` to send their final dot.

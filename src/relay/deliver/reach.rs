@@ -19,9 +19,6 @@ pub struct Reach {
     /// On the leader: the domains whose mail leaves through another datacenter, with its name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub detours: BTreeMap<String, String>,
-    /// On the leader: the domains whose hosts only another datacenter resolves, with its name.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub unresolved: BTreeMap<String, String>,
 }
 
 /// A domain whose mail waits only because of the node that leads.

@@ -5,15 +5,15 @@
 
 use std::time::Duration;
 
-use holdfast_base::stand_ins::HOSTS_ZONE;
 use holdfast_base::sync::lock;
 use holdfast_control::operations::datacenters::status::FleetStatus;
 use holdfast_core::queue::fleet::ClusterState;
 use holdfast_simulation::fleet::{episodes, operator};
-use holdfast_simulation::mail::is_long;
+use holdfast_simulation::mail::{Told, is_long};
 use holdfast_simulation::matrix::cell::{self, Cell, Failure, Part, Place};
+use holdfast_simulation::matrix::checker::SERVED_WITHIN;
 use holdfast_simulation::matrix::{run, start, table};
-use holdfast_simulation::relay::{address, nodes_of};
+use holdfast_simulation::relay::{RESERVE_BYTES, address, nodes_of};
 use holdfast_simulation::world::World;
 use holdfast_simulation::{clients, judge, profile, seeded, single_seed, sites};
 
@@ -145,6 +145,16 @@ fn a_datacenters_way_to_a_destination() {
 }
 
 #[test]
+fn a_nodes_log_reader() {
+    check(Part::LogReader, NODE);
+}
+
+#[test]
+fn a_datacenters_log_readers() {
+    check(Part::LogReader, DATACENTER);
+}
+
+#[test]
 fn load_and_dead_customers_alarm_nobody() {
     check(Part::Load, NODE);
     check(Part::CustomersServer, NODE);
@@ -160,24 +170,33 @@ fn fleet_status(world: &mut World, place: u64) -> Result<FleetStatus, String> {
     })
 }
 
+/// The other datacenter of the pair has no other keeper, and defers mail while this one keeps no copies.
 #[test]
-fn a_name_that_only_other_datacenters_resolve_is_a_problem() {
+fn a_drained_node_leads_while_the_others_fail_at_some_work() {
     let seed = single_seed();
     let run = move || {
-        let mut world = start(seed, FLEET)?;
-        nodes_of(0).for_each(|id| world.net.drop_calls(address(id), HOSTS_ZONE));
-        for _ in 0..10 {
-            clients::send_chosen(&world, 1, sites::anybody(), |it| !is_long(it))?;
+        let mut world = start(seed, Cell { place: Place::LeaderInPair, ..FLEET })?;
+        let leader = operator::leader(&world, 0).ok_or("nobody leads")?.0;
+        let drained = 1 + leader % 3;
+        let operations = world.running()[&drained].operations.clone().ok_or("no operations")?;
+        world.nodes[&drained].within(world.now(), || operations.readiness.admission.drain());
+        for id in nodes_of(0).filter(|id| *id != drained) {
+            let disk = &world.nodes[&id].disk;
+            disk.set_capacity(disk.used_bytes() + RESERVE_BYTES * 3 / 2);
         }
-        world.go_on(FLEET.limit())?;
-        let problems = fleet_status(&mut world, 1)?.problems.concat();
-        assert!(problems.contains("its name servers fail for the hosts of 1 domain"), "{problems}");
-        world.net.mend();
-        world.wait_until(200 * episodes::SECOND, "an empty queue everywhere", judge::is_settled)?;
-        world.go_on(8 * episodes::SECOND)?;
-        fleet_status(&mut world, 1).map(|it| it.problems)
+        world.go_on(SERVED_WITHIN)?;
+        let relieved = operator::leader(&world, 0).ok_or("nobody leads")?;
+        let number = clients::send_chosen(&world, 4, sites::anybody(), |it| !is_long(it))?;
+        world.go_on(2 * SERVED_WITHIN)?;
+        assert_eq!(relieved.0, drained);
+        assert_eq!(operator::leader(&world, 0).map(|it| it.0), Some(drained), "it has handed back too early");
+        assert_eq!(lock(&world.ledger).mails[&number].told, Told::Accepted);
+        nodes_of(0).for_each(|id| world.nodes[&id].disk.set_capacity(u64::MAX));
+        world.wait_until(SERVED_WITHIN, "a leader that is in service", |world| {
+            operator::leader(world, 0).is_some_and(|it| it.0 != drained)
+        })
     };
-    assert_eq!(seeded(seed, run), Ok(Vec::new()));
+    seeded(seed, run).unwrap();
 }
 
 /// The others would not learn of its closed epoch, and its mail would wait for an heir.

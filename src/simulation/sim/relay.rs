@@ -123,6 +123,8 @@ pub struct Files {
     keys: Keyring,
     has_journals: bool,
     has_operations: bool,
+    /// True if the mail log goes to a simulated host, instead of nowhere.
+    pub has_log_reader: bool,
     _dir: tempfile::TempDir,
 }
 
@@ -131,7 +133,14 @@ impl Files {
         let dir = tempfile::tempdir().unwrap();
         let of = |place: u64| Files::of_cluster(&dir.path().join(place.to_string()), place, clusters > 1);
         let configs = (0..clusters).flat_map(of).collect();
-        Files { configs, keys: Keyring::default(), has_journals: false, has_operations: false, _dir: dir }
+        Files {
+            configs,
+            keys: Keyring::default(),
+            has_journals: false,
+            has_operations: false,
+            has_log_reader: false,
+            _dir: dir,
+        }
     }
 
     /// Turns on what customers' mail passes: the checks, a scanner, the journal and encryption at rest.
@@ -209,6 +218,7 @@ impl Files {
         let keys = self.keys.clone();
         let has_journal = self.has_journals;
         let has_operations = self.has_operations;
+        let has_log_reader = self.has_log_reader;
         async move {
             let queue = Arc::new(Mutex::new(Queue::default()));
             let journal = has_journal
@@ -218,6 +228,9 @@ impl Files {
                 Some(journal) => log.with_journal(journal.feed()),
                 None => log,
             });
+            if has_log_reader {
+                tokio::spawn(log.clone().simulate_output(crate::services::write_log));
+            }
             let end = {
                 let shown = shown.clone();
                 move |why: &str| lock(&shown).ended = Some(why.to_owned())

@@ -1,4 +1,4 @@
-//! The name server and the scanner, as hosts of the simulated network, whose links can fail.
+//! The name server, the scanner and the mail log's reader, as simulated hosts whose links can fail.
 
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use holdfast_authentication::zone::Zone;
 use holdfast_base::stand_ins::{self, HOSTS_ZONE, NAME_SERVER, TOP_LEVEL_ZONE};
 use holdfast_cluster::net::{Listener, Stream, connect_from};
+use holdfast_events::maillog::SimulatedWrite;
 use holdfast_storage::disk::sim::SimDisk;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
@@ -15,14 +16,17 @@ use crate::world::World;
 /// Where the scanner listens.
 pub const SCANNER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 3, 2)), 11333);
 
+/// Where the mail log's reader listens.
+pub const LOG_READER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 3, 3)), 514);
+
 /// Returns the name that resolves to `address`.
 pub fn name_of(address: IpAddr) -> String {
     format!("{}.hosts.test", address.to_string().replace('.', "-"))
 }
 
-/// Adds both hosts to `world`.
+/// Adds these hosts to `world`.
 pub fn start(world: &mut World) {
-    for addresses in [&[NAME_SERVER, TOP_LEVEL_ZONE, HOSTS_ZONE][..], &[SCANNER]] {
+    for addresses in [&[NAME_SERVER, TOP_LEVEL_ZONE, HOSTS_ZONE][..], &[SCANNER], &[LOG_READER]] {
         let mut host = Host::new(addresses[0].ip(), &world.net, SimDisk::new(0));
         let addresses = addresses.to_vec();
         host.start(0, |_| async move {
@@ -35,10 +39,10 @@ pub fn start(world: &mut World) {
 async fn serve(address: SocketAddr) {
     let listener = Listener::bind(&address.to_string()).await.expect("a free port");
     while let Ok((connection, _)) = listener.accept().await {
-        if address == SCANNER {
-            tokio::spawn(scan(connection))
-        } else {
-            tokio::spawn(resolve(connection))
+        match address {
+            SCANNER => tokio::spawn(scan(connection)),
+            LOG_READER => tokio::spawn(read_log(connection)),
+            _ => tokio::spawn(resolve(connection)),
         };
     }
 }
@@ -53,6 +57,21 @@ pub fn use_scanner_host() {
             });
         }
     });
+}
+
+/// Writes `lines` to [`LOG_READER`], and waits for it as for a pipe that is full.
+pub fn write_log(lines: String) -> SimulatedWrite {
+    Box::pin(async move {
+        let mut connection = connect_from(None, LOG_READER).await?;
+        connection.write_all(format!("{lines}\0").as_bytes()).await?;
+        connection.read_u8().await.map(drop)
+    })
+}
+
+async fn read_log(connection: Stream) -> std::io::Result<()> {
+    let mut connection = BufReader::new(connection);
+    connection.read_until(0, &mut Vec::new()).await?;
+    connection.write_u8(0).await
 }
 
 async fn resolve(connection: Stream) -> std::io::Result<()> {

@@ -13,11 +13,12 @@ use serde::{Deserialize, Serialize};
 
 use super::pause::Pause;
 use super::shape::WaitingDomain;
-use crate::operations::capability::Inabilities;
+use crate::operations::capability::{Capability, Inabilities};
 use crate::operations::capacity::Capacity;
 use crate::operations::cluster_status::{ClusterStatus, MemberStatus};
 use crate::operations::fleet_health::FleetHealth;
 use crate::operations::node_status::{AtRest, FilterStatus, NodeActivity, Scrub};
+use crate::operations::problems::is_catching_up;
 
 /// The role of a member that sent no report.
 const UNREACHABLE: &str = "unreachable";
@@ -203,6 +204,28 @@ impl Status {
     /// Returns the highest last index of any member's log.
     pub fn newest_index(&self) -> u64 {
         self.nodes.iter().filter_map(|node| node.last_index).max().unwrap_or(0)
+    }
+
+    /// Returns why no node but `ready_to_stop` should be stopped now, for an upgrade or a drill.
+    ///
+    /// It reads the members' parts of the list of problems, as any version reports them. A lag counts
+    /// at once, because a node that has just started has had no time to show a lasting symptom.
+    /// The Ansible role looks for the words `node N cannot`.
+    pub fn why_no_stop(&self, ready_to_stop: Option<u64>) -> Option<String> {
+        let newest = self.newest_index();
+        self.nodes.iter().filter(|node| Some(node.id) != ready_to_stop).find_map(|node| {
+            let why = match node.why_not.as_deref() {
+                Some(why) => why,
+                None if !node.healthy => node.failing.first().map_or("not healthy", String::as_str),
+                None if is_catching_up(node.last_index.unwrap_or(0), newest) => "still catching up",
+                None => {
+                    // `why_not` has covered accepting.
+                    let (lost, why) = node.unable.iter().find(|(it, _)| **it != Capability::Accept)?;
+                    return Some(format!("node {} cannot {}: {why}", node.id, lost.words()));
+                }
+            };
+            Some(format!("node {}: {why}", node.id))
+        })
     }
 }
 

@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::operations::context::Operations;
 use crate::operations::error::OperationError;
-use crate::operations::problems::is_catching_up;
 pub use crate::operations::problems::name_nodes;
 use crate::operations::succession::QUORUM_AGE_MAX;
 
@@ -131,37 +130,12 @@ impl Operations {
         }
     }
 
-    /// Checks that all members are well, and that the cluster can bear each of `losses` in turn.
+    /// Checks that the cluster can bear each of `losses` in turn.
     ///
     /// # Errors
-    /// The first reason against a drill.
-    pub async fn check_drill(&self, losses: &[BTreeSet<u64>]) -> Result<(), OperationError> {
-        self.require_no_drill()?;
-        let status = self.status().await;
-        let newest = status.members.iter().filter_map(|member| member.report.as_ref()?.last_index).max();
-        for member in &status.members {
-            let why = match (&member.report, &member.why_not) {
-                (None, _) => "does not answer".into(),
-                (_, Some(why)) => format!("takes no mail ({})", why.text()),
-                _ if !member.is_healthy => "knows no leader".into(),
-                _ if let Some(why) = member.failing.first() => format!("is not healthy ({why})"),
-                (Some(report), _) if is_catching_up(report.last_index.unwrap_or(0), newest.unwrap_or(0)) => {
-                    "is still catching up".into()
-                }
-                _ if member.status.as_ref().and_then(|s| s.scrub.as_ref()).is_some_and(|s| s.to_mend > 0) => {
-                    "has damaged data to repair".into()
-                }
-                _ => match member.status.as_ref().and_then(|it| it.inabilities().pop_first()) {
-                    Some((lost, why)) => format!("cannot {} ({why})", lost.words()),
-                    None => continue,
-                },
-            };
-            return Err(OperationError::Refused(format!(
-                "node {} {why}; a drill needs every node: see `holdfast status`",
-                member.id
-            )));
-        }
-        for gone in losses.iter().take(status.members.len()) {
+    /// The first loss that it cannot.
+    pub async fn check_losses(&self, losses: &[BTreeSet<u64>]) -> Result<(), OperationError> {
+        for gone in losses.iter().take(self.cluster.members().len()) {
             let refuse = |why| OperationError::Refused(format!("without {}, {why}", name_nodes(gone)));
             self.cluster.can_do_without(gone).await.map_err(refuse)?;
         }

@@ -92,7 +92,7 @@ impl Operations {
         self.catch_up(clock::after(READ_TIMEOUT)).await?.ok_or(OperationError::NotLeader)
     }
 
-    pub(super) fn require_no_drill(&self) -> Result<(), OperationError> {
+    pub(crate) fn require_no_drill(&self) -> Result<(), OperationError> {
         let Some((domain, since)) = self.drill_routes().pop() else { return Ok(()) };
         let age_s = lock(&self.queue).now().0.saturating_sub(since.0) / 1000;
         Err(OperationError::Refused(format!(

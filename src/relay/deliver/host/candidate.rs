@@ -1,17 +1,21 @@
 //! Pure. The results of resolving a next hop: hosts to try, rejected hosts, or an error.
+//!
+//! On a detour, [`Hosts`] may come from another datacenter as JSON. A version that cannot read them
+//! keeps the mail waiting, so no field may get a default that weakens TLS.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use holdfast_base::own_hosts::Identity;
 use holdfast_core::queue::tables::routes::Protocol;
+use serde::{Deserialize, Serialize};
 
 use crate::deliver::diagnostic::Diagnostic;
 use crate::deliver::tls::report::{AppliedTlsPolicy, TlsFailure};
 use crate::deliver::tls::requirement::TlsRequirement;
 
 /// A host to try, by its name and one address.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Host {
     /// The host's name.
     pub name: String,
@@ -40,7 +44,7 @@ pub struct Host {
 }
 
 /// The reason that no host is usable.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ResolveError {
     /// A later attempt may succeed.
     Temporary(Diagnostic),
@@ -70,7 +74,7 @@ impl ResolveError {
 }
 
 /// A host that may not be tried.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RejectedHost {
     /// The host's name.
     pub name: String,
@@ -85,7 +89,7 @@ pub struct RejectedHost {
 }
 
 /// The hosts of a destination.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Hosts {
     /// The hosts to try, in order.
     pub hosts: Vec<Host>,
@@ -93,6 +97,14 @@ pub struct Hosts {
     pub rejected: Vec<RejectedHost>,
     /// The combined error of the rejected hosts, if there are any.
     pub error: Option<ResolveError>,
+}
+
+/// True if the name servers gave no usable answer about any host.
+pub(crate) fn is_unresolved(found: &Result<Hosts, ResolveError>) -> bool {
+    match found {
+        Ok(found) => found.hosts.is_empty() && found.error.as_ref().is_some_and(ResolveError::is_dns_failure),
+        Err(why) => why.is_dns_failure(),
+    }
 }
 
 impl Hosts {

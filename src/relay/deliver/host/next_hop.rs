@@ -21,6 +21,7 @@ use holdfast_core::queue::{Message, Queue, RouteEntry};
 use holdfast_core::text::hex;
 use holdfast_tenancy::domain::Owner;
 use holdfast_tenancy::suspension;
+use serde::{Deserialize, Serialize};
 
 use crate::schedule::{BACKSCATTER_SUFFIX, DestinationId, append_limits};
 
@@ -40,7 +41,7 @@ pub struct Lifetimes {
 }
 
 /// Where mail goes next.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NextHop {
     /// What it is called in the scheduler.
     pub destination: DestinationId,
@@ -68,7 +69,7 @@ pub struct NextHop {
 }
 
 /// How hosts are found.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum HostSource {
     /// Configured hosts with ports, in order.
     Hosts(Vec<(String, u16)>),

@@ -14,6 +14,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use serde::{Deserialize, Serialize};
 
 use super::dane::{DaneAnchors, Verifier};
 use super::listed::WebPkiOrListed;
@@ -62,7 +63,7 @@ impl ServerCertVerifier for AnyCertificate {
 }
 
 /// The check that a host's certificate must pass.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum CertificateCheck {
     /// Any certificate passes.
     Any,

@@ -15,6 +15,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime};
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
+use serde::{Deserialize, Serialize};
 use webpki::{EndEntityCert, KeyUsage, RawPublicKeyEntity};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -30,7 +31,7 @@ const TRUST_ANCHOR: u8 = 2;
 const END_ENTITY: u8 = 3;
 
 /// A TLSA record (RFC 6698 §2.1).
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Tlsa {
     /// Certificate usage.
     pub usage: u8,
@@ -71,12 +72,12 @@ impl Tlsa {
 }
 
 /// The usable records of a server, and the names that a certificate under an authority may carry.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DaneAnchors {
     records: Vec<Tlsa>,
     names: Vec<String>,
-    /// The word for the records in messages: "TLSA record" or "pinned key".
-    what: &'static str,
+    /// True if the records stand for a route's pinned keys.
+    are_pins: bool,
 }
 
 impl DaneAnchors {
@@ -85,7 +86,7 @@ impl DaneAnchors {
         let pinned =
             |pin: &[u8; 32]| Tlsa { usage: END_ENTITY, selector: 1, matching: 1, data: pin.to_vec() };
         let anchors = DaneAnchors::new(pins.iter().map(pinned).collect(), vec![name.to_owned()])?;
-        Some(DaneAnchors { what: "pinned key", ..anchors })
+        Some(DaneAnchors { are_pins: true, ..anchors })
     }
 
     /// Keeps the usable records; `None` if there are none. Only the strongest digest counts for
@@ -96,7 +97,7 @@ impl DaneAnchors {
         let strong: Vec<(u8, u8)> =
             usable.iter().filter(|r| r.matching == 2).map(|r| (r.usage, r.selector)).collect();
         usable.retain(|r| r.matching != 1 || !strong.contains(&(r.usage, r.selector)));
-        (!usable.is_empty()).then_some(DaneAnchors { records: usable, names, what: "TLSA record" })
+        (!usable.is_empty()).then_some(DaneAnchors { records: usable, names, are_pins: false })
     }
 
     /// True if a record matches a certificate of `chain`. Names, dates and signatures are not
@@ -121,7 +122,7 @@ impl DaneAnchors {
 
     /// Returns "TLSA record" or "pinned key", for messages.
     pub fn what(&self) -> &'static str {
-        self.what
+        if self.are_pins { "pinned key" } else { "TLSA record" }
     }
 
     /// Returns the name to send as SNI (RFC 7672 §8.1).
@@ -152,7 +153,7 @@ impl DaneAnchors {
         let trusted: Vec<_> =
             sent.clone().chain(&published).filter_map(|c| webpki::anchor_from_trusted_cert(c).ok()).collect();
         if trusted.is_empty() {
-            return Err(Error::General(format!("no {} matches the certificate", self.what)));
+            return Err(Error::General(format!("no {} matches the certificate", self.what())));
         }
         let refused = |e: webpki::Error| match e {
             webpki::Error::CertExpired { .. } => CertificateError::Expired.into(),

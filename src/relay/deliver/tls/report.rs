@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::mta_sts::{Mode, Policy};
@@ -18,7 +19,7 @@ const FAILURES_MAX: usize = 100;
 const COLLECTORS_MAX: usize = 4;
 
 /// The kind of TLS policy that a domain publishes (RFC 8460 §4.4, policy-type).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum PolicyKind {
     /// TLSA records (DANE).
     Tlsa,
@@ -29,7 +30,7 @@ pub enum PolicyKind {
 }
 
 /// The reason why a session failed or fell short of the policy (RFC 8460 §4.3).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum TlsFailure {
     /// The host does not offer STARTTLS.
     StarttlsNotSupported,
@@ -83,7 +84,7 @@ impl TlsFailure {
 }
 
 /// The published policy that applies to one MX host of a domain.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AppliedTlsPolicy {
     domain: String,
     kind: PolicyKind,

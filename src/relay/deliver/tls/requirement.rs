@@ -32,6 +32,7 @@ use std::sync::Arc;
 
 use holdfast_core::queue::message::TlsRequest;
 use holdfast_core::queue::tables::routes::TlsPolicy;
+use serde::{Deserialize, Serialize};
 
 use super::client::CertificateCheck;
 use super::dane::DaneAnchors;
@@ -70,7 +71,7 @@ pub struct HostTlsFacts<'a> {
 }
 
 /// The TLS that a session with a host must have.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum TlsRequirement {
     /// Plaintext only.
     Clear,

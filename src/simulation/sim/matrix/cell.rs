@@ -15,6 +15,7 @@ pub enum Part {
     Clock,
     Scanner,
     Destination,
+    LogReader,
     Load,
     CustomersServer,
     /// A name server that knows only the destinations.
@@ -39,6 +40,8 @@ pub enum Failure {
     /// Only small packets get in.
     DropsLargeIn,
     Refused,
+    /// Hung for the zone of the destination alone.
+    LacksZone,
     /// Hung for four seconds of every eight.
     Flapping,
 }
@@ -67,7 +70,7 @@ pub fn all() -> Vec<Cell> {
     use Place::*;
     let everywhere = &[Leader, Follower, Datacenter][..];
     let nodes = &[Leader, Follower][..];
-    let rows: [(Part, &[Failure], &[Place]); 15] = [
+    let rows: [(Part, &[Failure], &[Place]); 16] = [
         (Part::Disk, &[Slow, Hung, Full, Flapping], everywhere),
         (Part::Disk, &[Slow, Hung, Low], &[LeaderInPair]),
         (Part::PeerLink, &[Slow, Hung, Narrow, Flapping], everywhere),
@@ -76,10 +79,11 @@ pub fn all() -> Vec<Cell> {
         (Part::FleetLink, &[Slow, Hung, Narrow, NoCallsIn, NoCallsOut, Flapping], everywhere),
         (Part::FleetLink, &[DropsLarge], &[Datacenter]),
         (Part::FleetLink, &[NoCallsIn], &[LeaderInPair]),
-        (Part::Resolver, &[Slow, Hung, NoCallsOut, Flapping], everywhere),
+        (Part::Resolver, &[Slow, Hung, NoCallsOut, LacksZone, Flapping], everywhere),
         (Part::Clock, &[Slow, Hung, Flapping], everywhere),
         (Part::Scanner, &[Slow, Hung, Refused, Flapping], everywhere),
         (Part::Destination, &[Slow, Hung, Refused, Flapping], everywhere),
+        (Part::LogReader, &[Slow, Hung, Full, Flapping], everywhere),
         (Part::Load, &[Full], &[Leader]),
         (Part::CustomersServer, &[Hung, Refused], &[Leader]),
         (Part::InternalResolver, &[Hung], &[Follower]),
@@ -141,6 +145,7 @@ impl Cell {
             (Part::Clock, Flapping, Place::Datacenter) => &[],
             (Part::Clock, Hung | Flapping, _) => &["cannot call", "does not answer", "silent"],
             (Part::Scanner, Hung | Refused, _) => &["scanner"],
+            (Part::LogReader, Hung | Full, _) => &["mail log"],
             _ => &[],
         }
     }

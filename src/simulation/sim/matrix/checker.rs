@@ -186,7 +186,7 @@ impl History {
 
     fn faults_of_leadership(&self) -> Vec<String> {
         let most = match self.cell {
-            cell if cell.is_control() || cell.place == Place::Follower => 0,
+            cell if cell.is_control() || cell.place == Place::Follower || cell.part == Part::LogReader => 0,
             // Each outage of all its nodes ends with an election.
             Cell { place: Place::Datacenter, part: Part::PeerLink | Part::Clock, .. } => return Vec::new(),
             _ => LEADER_CHANGES_MAX,

@@ -68,6 +68,7 @@ impl Fault {
                     world.net.drop_calls(own, TOP_LEVEL_ZONE);
                     world.net.drop_calls(own, HOSTS_ZONE);
                 }
+                Part::Resolver if failure == Failure::LacksZone => world.net.drop_calls(own, HOSTS_ZONE),
                 Part::InternalResolver => {
                     world.net.drop_calls(own, NAME_SERVER);
                     world.net.drop_calls(own, TOP_LEVEL_ZONE);
@@ -75,6 +76,7 @@ impl Fault {
                 Part::Resolver => break_links(world, own, &[NAME_SERVER.ip()], failure, 4000),
                 Part::Scanner => break_links(world, own, &[services::SCANNER.ip()], failure, 500),
                 Part::Destination => break_links(world, own, &[customer], failure, 200),
+                Part::LogReader => break_links(world, own, &[services::LOG_READER.ip()], failure, 250),
                 Part::CustomersServer => {
                     for node in nodes_of(SICK) {
                         break_links(world, relay::address(node), &[customer], failure, 0);
@@ -131,7 +133,7 @@ fn break_links(world: &World, own: IpAddr, others: &[IpAddr], failure: Failure, 
                 Failure::NoCallsIn | Failure::NoCallsOut => net.drop_calls(from, SocketAddr::new(to, 0)),
                 Failure::DropsLarge => net.drop_large(own, other),
                 Failure::DropsLargeIn => net.drop_large(other, own),
-                Failure::Refused => {
+                Failure::Refused | Failure::Full => {
                     net.refuse(from, to);
                     net.reset_between(from, to);
                 }

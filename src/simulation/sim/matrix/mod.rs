@@ -93,6 +93,7 @@ pub fn start(seed: u64, cell: Cell) -> Result<World, String> {
         world.files.scan_mail();
         services::use_scanner_host();
     }
+    world.files.has_log_reader = cell.part == Part::LogReader;
     services::start(&mut world);
     {
         let mut ledger = lock(&world.ledger);

@@ -43,6 +43,7 @@ fn subject(part: Part) -> &'static str {
         Part::Clock => "A clock",
         Part::Scanner => "The scanner",
         Part::Destination => "The way to a destination",
+        Part::LogReader => "The mail log's reader",
         Part::Load => "The load",
         Part::CustomersServer => "A customer's own server",
     }
@@ -59,6 +60,7 @@ fn predicate(failure: Failure) -> &'static str {
         Failure::DropsLarge => "drops large packets",
         Failure::DropsLargeIn => "lets no large packets in",
         Failure::Refused => "refuses connections",
+        Failure::LacksZone => "hangs for one zone",
         Failure::Flapping => "flaps",
     }
 }

@@ -24,9 +24,10 @@ use crate::deliver::client::credentials::HostCredentials;
 use crate::deliver::client::envelope::Capabilities;
 use crate::deliver::client::remedy::explained;
 use crate::deliver::diagnostic::EnhancedStatus;
-use crate::deliver::host::candidate::Host;
+use crate::deliver::host::candidate::{Host, Hosts};
 use crate::deliver::host::family::OtherFamily;
 use crate::deliver::host::hints::HostHints;
+use crate::deliver::host::next_hop::NextHop;
 use crate::deliver::tls::client::{CertificateCheck, ClientTls};
 use crate::deliver::tls::report::TlsFailure;
 use crate::deliver::tls::report_counts::TlsReportCounts;
@@ -71,6 +72,8 @@ pub struct Tunnel {
     pub through: String,
     /// Has it connect to an address, and returns this end of the connection.
     pub open: Arc<dyn Fn(SocketAddr) -> BoxFuture<'static, std::io::Result<DuplexStream>> + Send + Sync>,
+    /// Has it resolve a next hop. `None` unless it finds a host.
+    pub resolve: Arc<dyn Fn(NextHop) -> BoxFuture<'static, Option<Hosts>> + Send + Sync>,
 }
 
 impl Dialer {
