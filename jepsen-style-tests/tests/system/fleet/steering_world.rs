@@ -45,8 +45,10 @@ pub fn number(name: &str) -> u64 {
 }
 
 /// The setup of three datacenters on machines of their own.
+///
+/// They need their own disks too, because the share of a disk that is in use counts as load.
 pub fn apart() -> Setup {
-    Setup::new(&NAMES).apart(ROUND_TRIPS_MS).with_public_addresses()
+    Setup::new(&NAMES).apart(ROUND_TRIPS_MS).with_public_addresses().with_small_disks()
 }
 
 /// Whether the calling test can run, and is in the process that does so.
