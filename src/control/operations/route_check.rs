@@ -36,7 +36,7 @@ const HOST_TIMEOUT: Duration = Duration::from_secs(50);
 const RECIPIENTS_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time for one host when many domains are tried.
 const QUICK_HOST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Time for a TCP connection or an optional handshake, if the result steers mail.
+/// Time for a lookup, a TCP connection or an optional handshake, if the result steers mail.
 pub(super) const STEERING_CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The reason to skip an MX that is not preferred to this relay (RFC 5321 §5.1).
@@ -257,7 +257,10 @@ impl Operations {
         let questions = self.questions(domain, way, purpose);
         let tunnel = if let Way::Through(tunnel) = way { Some(tunnel) } else { None };
         let report = |check| sink.map_or_else(|| ready(Ok(())).boxed(), |sink| sink.send(check));
-        let found = self.delivery.hosts(target, tunnel).await;
+        let is_hurried = purpose == Purpose::Steering && tunnel.is_none();
+        let lookup_limit = if is_hurried { STEERING_CONNECT_TIMEOUT } else { Duration::MAX };
+        let found = timeout(lookup_limit, self.delivery.hosts(target, tunnel)).await;
+        let found = found.unwrap_or_else(|_| Err(ResolveError::late_lookup()));
         let Hosts { hosts, rejected: refused, error: last } =
             found.unwrap_or_else(|why| Hosts { hosts: Vec::new(), rejected: Vec::new(), error: Some(why) });
         let mut tried = HostAttempts::new(&refused, last);

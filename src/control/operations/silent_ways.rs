@@ -1,7 +1,7 @@
 //! Finds destinations whose packets are dropped, long before delivery's own timeouts do.
 //!
 //! A slow server looks the same as a dead way: mail waits, and no transaction ends. But a slow
-//! server still takes a TCP connection, so that is the trial.
+//! server still has a name and takes a TCP connection, so that is the trial.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -72,11 +72,13 @@ impl SilentWays {
     }
 }
 
-/// True if `domain` has hosts, and each neither takes nor refuses a connection.
+/// True if the lookup of `domain` hangs, or it has hosts and each neither takes nor refuses a connection.
 async fn takes_no_call(operations: &Operations, domain: &str) -> bool {
     let Some(hop) = next_hop(&lock(&operations.queue), domain) else { return false };
-    let Ok(Ok(found)) = timeout(STEERING_CONNECT_TIMEOUT, operations.delivery.hosts(&hop, None)).await else {
-        return false;
+    let found = match timeout(STEERING_CONNECT_TIMEOUT, operations.delivery.hosts(&hop, None)).await {
+        Ok(Ok(found)) => found,
+        Ok(Err(_)) => return false,
+        Err(_) => return true,
     };
     let dialer = &operations.delivery.config().dialer;
     let calls = found.hosts.iter().take(ADDRESSES_MAX).map(|host| async {

@@ -25,6 +25,8 @@ use holdfast_core::queue::message::{Envelope, MessageId};
 use holdfast_core::queue::outgoing::Outgoing;
 
 use self::sink::Style;
+#[cfg(feature = "sim")]
+pub use self::spool::SimulatedWrite;
 use self::spool::{Output, Spool};
 use crate::mail_event::{Lines, MailEvent};
 pub use crate::mail_event::{address_for_log, sanitize};
@@ -35,10 +37,6 @@ use crate::trace::feed::Feed;
 
 /// Time for opening an output again. A frozen disk, or a pipe without a reader, would take for ever.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A write to a simulated output.
-#[cfg(feature = "sim")]
-pub type SimulatedWrite = std::pin::Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
 
 /// The log of a node.
 pub struct MailLog {

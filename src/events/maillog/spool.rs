@@ -40,6 +40,10 @@ pub(super) struct Output {
     pub(super) on_failure: fn(&io::Error),
 }
 
+/// A write to a simulated output.
+#[cfg(feature = "sim")]
+pub type SimulatedWrite = std::pin::Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
+
 /// Lines on their way to an [`Output`]. Without one they are discarded.
 #[derive(Default)]
 pub(super) struct Spool(Arc<Shared>);
@@ -112,7 +116,7 @@ impl Spool {
 
     /// Does the work of the thread by the simulated clock, with `write` as the output.
     #[cfg(feature = "sim")]
-    pub(super) async fn simulate_thread(&self, write: fn(String) -> super::SimulatedWrite) {
+    pub(super) async fn simulate_thread(&self, write: fn(String) -> SimulatedWrite) {
         /// The end of a simulated node must not wait for a thread that it never had.
         struct Ended<'a>(&'a Shared);
         impl Drop for Ended<'_> {

@@ -10,7 +10,7 @@ use holdfast_base::own_hosts::Identity;
 use holdfast_core::queue::tables::routes::Protocol;
 use serde::{Deserialize, Serialize};
 
-use crate::deliver::diagnostic::Diagnostic;
+use crate::deliver::diagnostic::{Diagnostic, EnhancedStatus};
 use crate::deliver::tls::report::{AppliedTlsPolicy, TlsFailure};
 use crate::deliver::tls::requirement::TlsRequirement;
 
@@ -53,6 +53,14 @@ pub enum ResolveError {
 }
 
 impl ResolveError {
+    /// Returns the error of a check that has not waited for the name servers.
+    pub fn late_lookup() -> ResolveError {
+        ResolveError::Temporary(Diagnostic::local(
+            EnhancedStatus::DNS_FAILURE,
+            "the name servers give no answer in time",
+        ))
+    }
+
     /// True if a lookup got no usable answer.
     pub fn is_dns_failure(&self) -> bool {
         matches!(self, ResolveError::Temporary(why) if why.code.is_dns_failure())

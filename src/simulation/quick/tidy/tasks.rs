@@ -66,6 +66,7 @@ const PLAIN_SLEEPS: &[(&str, usize)] = &[
     ("control/operations/steering/publish.rs", 2),
     ("control/operations/steering/task.rs", 1),
     ("control/operations/trace.rs", 1),
+    ("events/maillog/spool.rs", 1),
     ("events/trace/journal.rs", 1),
     ("fleet/batches.rs", 2),
     ("fleet/comparison.rs", 3),
