@@ -50,23 +50,39 @@ impl Access {
         self.config.as_os_str() == INSTALLED_NODE_FILE
     }
 
-    /// Makes a call, and returns the last item of its answer.
-    pub(super) fn call<A: DeserializeOwned>(
-        &self,
-        to: Target<'_>,
-        call: &Call<A>,
-    ) -> anyhow::Result<Item<A>> {
-        block_on(Box::pin(client(self)?.call(to, call)))
+    /// Makes a call at the node that its operation states, and returns the last item of its answer.
+    pub(super) fn call<A: DeserializeOwned>(&self, call: impl Into<Call<A>>) -> anyhow::Result<Item<A>> {
+        let call = call.into();
+        self.call_at(Target::of(&call), call)
     }
 
-    /// Makes a call, and passes each item to `each` as it arrives.
+    /// Makes such a call, and passes each item to `each` as it arrives.
     pub(super) fn call_each<A: DeserializeOwned>(
         &self,
-        to: Target<'_>,
-        call: &Call<A>,
+        call: impl Into<Call<A>>,
         each: &mut dyn FnMut(Item<A>),
     ) -> anyhow::Result<()> {
-        block_on(Box::pin(client(self)?.call_each(to, call, each)))
+        let call = call.into();
+        self.call_each_at(Target::of(&call), call, each)
+    }
+
+    /// As [`Self::call`], at the node that the command has chosen.
+    pub(super) fn call_at<A: DeserializeOwned>(
+        &self,
+        to: Target<'_>,
+        call: impl Into<Call<A>>,
+    ) -> anyhow::Result<Item<A>> {
+        block_on(Box::pin(client(self)?.call(to, &call.into())))
+    }
+
+    /// As [`Self::call_each`], at the node that the command has chosen.
+    pub(super) fn call_each_at<A: DeserializeOwned>(
+        &self,
+        to: Target<'_>,
+        call: impl Into<Call<A>>,
+        each: &mut dyn FnMut(Item<A>),
+    ) -> anyhow::Result<()> {
+        block_on(Box::pin(client(self)?.call_each(to, &call.into(), each)))
     }
 
     /// Prints an item with `as_text`, or with `--json` as the node sent it.

@@ -8,6 +8,7 @@ use clap::Subcommand;
 use holdfast_control::admin::answers::audit::{AuditEnd, AuditItem, AuditedAct};
 use holdfast_control::admin::calls::{self, Call, Item};
 use holdfast_control::admin::client::{Target, reason_of};
+use holdfast_control::admin::node::ShowStatus;
 use holdfast_control::operations::audit_chain::{ChainVerifier, Head};
 use holdfast_control::operations::audit_recorder::unix_ms;
 use holdfast_control::operations::error::OperationError;
@@ -141,7 +142,7 @@ fn read_log<T: DeserializeOwned>(
         AuditItem::End(end) => last = Some(end),
         AuditItem::Entry(typed) => each(with_datacenter(site, Item { typed, json })),
     };
-    site.call_each(from, call, &mut take).map_err(explain_older_version)?;
+    site.call_each_at(from, call, &mut take).map_err(explain_older_version)?;
     last.context("the node's audit log has no readable end; use the version of Holdfast that the nodes run")
 }
 
@@ -215,7 +216,7 @@ fn print_acts(reach: &Reach, acts: &[(Option<&str>, Item<AuditedAct>)]) {
 
 /// Recomputes the hashes here, so that no node vouches for itself.
 fn verify_nodes(site: &Site, noted: Option<&Head>) -> anyhow::Result<Verification> {
-    let status = site.call(Target::Any, &calls::status())?;
+    let status = site.call_at(Target::Any, ShowStatus {})?;
     let mut verifier = ChainVerifier::default();
     let mut nodes = Vec::new();
     let mut faults = Vec::new();

@@ -1,8 +1,9 @@
 //! Commands for customers' accounts.
 
 use clap::{ArgGroup, Subcommand};
-use holdfast_control::admin::calls;
-use holdfast_control::admin::client::Target;
+use holdfast_control::admin::customer::{
+    ListUsage, MoveCustomer, SetConfirmingDomain, ShowSso, SuspendCustomer,
+};
 use holdfast_control::customers::sso::settings::SingleSignOn;
 use holdfast_control::customers::usage::Usage;
 use holdfast_core::text::thousands;
@@ -77,29 +78,26 @@ pub(super) fn run(command: CustomerCommand) -> anyhow::Result<()> {
         CustomerCommand::Suspend { customer, access } => suspend(customer, true, &access),
         CustomerCommand::Resume { customer, access } => suspend(customer, false, &access),
         CustomerCommand::ConfirmingDomain { domain, access } => {
-            access.show(&access.call(Target::Any, &calls::customer_confirming_domain(domain))?, |it| {
+            access.show(&access.call(SetConfirmingDomain { domain })?, |it| {
                 println!("A TXT record in {} now confirms the accounts of its customer.", it.domain);
             });
             Ok(())
         }
         CustomerCommand::Sso { customer, allow_passwords, access } => {
-            access
-                .show(&access.call(Target::Any, &calls::customer_sso(customer, allow_passwords))?, print_sso);
+            access.show(&access.call(ShowSso { customer, allows_passwords: allow_passwords })?, print_sso);
             Ok(())
         }
         CustomerCommand::Move { customer, reseller, direct: _, access } => {
-            access.show(&access.call(Target::Any, &calls::customer_move(customer, reseller))?, |it| match it
-                .name
-                .as_ref()
-                .zip(it.mail_access)
-            {
-                Some((name, sees)) => println!("{name} manages the customer, and sees {}.", sees.label()),
-                None => println!("The customer has no reseller."),
+            access.show(&access.call(MoveCustomer { customer, reseller })?, |it| {
+                match it.name.as_ref().zip(it.mail_access) {
+                    Some((name, sees)) => println!("{name} manages the customer, and sees {}.", sees.label()),
+                    None => println!("The customer has no reseller."),
+                }
             });
             Ok(())
         }
         CustomerCommand::Usage { month, reseller, csv, access } => {
-            access.show(&access.call(Target::Any, &calls::customer_usage(month, reseller))?, |all| {
+            access.show(&access.call(ListUsage { month, reseller })?, |all| {
                 if csv {
                     print!("{}", Usage::csv(all))
                 } else {
@@ -118,7 +116,7 @@ pub(super) fn run(command: CustomerCommand) -> anyhow::Result<()> {
 }
 
 fn suspend(customer: String, suspends: bool, access: &Access) -> anyhow::Result<()> {
-    let standing = access.call(Target::Any, &calls::customer_suspend(customer, suspends))?;
+    let standing = access.call(SuspendCustomer { customer, suspends })?;
     access.show(&standing, |it| match it.suspended_since {
         Some(since) => println!(
             "{} is suspended since {since}: its new mail is deferred.\n  to resume:  holdfast customer resume {}",

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;
-use holdfast_control::admin::calls;
-use holdfast_control::admin::client::Target;
-use holdfast_control::admin::customer::ListedDirectory;
+use holdfast_control::admin::customer::{ListDirectories, ListedDirectory, SyncDirectory};
 use holdfast_control::customers::directories::manage::SyncTerms;
 use holdfast_control::directory::process;
 use holdfast_tenancy::directory::result::ListOutcome;
@@ -49,7 +47,7 @@ pub(super) fn run(command: DirectoryCommand) -> anyhow::Result<()> {
     match command {
         DirectoryCommand::Read => process::serve(),
         DirectoryCommand::List { customer, access } => {
-            access.show(&access.call(Target::Any, &calls::directories(customer))?, |all| {
+            access.show(&access.call(ListDirectories { customer })?, |all| {
                 if all.is_empty() { println!("There is no directory.") } else { all.iter().for_each(print) }
             });
             Ok(())
@@ -64,14 +62,18 @@ pub(super) fn run(command: DirectoryCommand) -> anyhow::Result<()> {
 
 fn sync(domain: String, terms: SyncTerms, access: &Access) -> anyhow::Result<()> {
     let find = || {
-        let all = access.call(Target::Any, &calls::directories(Some(domain.clone())))?;
+        let all = access.call(ListDirectories { customer: Some(domain.clone()) })?;
         all.iter()
             .find(|it| it.directory.domains.contains(&domain))
             .cloned()
             .with_context(|| format!("no directory feeds {domain}"))
     };
     let mut listed = find()?;
-    access.call(Target::Any, &calls::directory_sync(&listed, terms))?;
+    access.call(SyncDirectory {
+        customer: listed.customer.clone(),
+        directory: listed.directory.id.to_string(),
+        terms,
+    })?;
     let before = listed.directory.last_run.clone();
     listed = find()?;
     while listed.directory.last_run == before && listed.directory.state != DirectoryState::Overdue {

@@ -1,8 +1,8 @@
 //! Commands for the DKIM key that signs the service's own mail.
 
 use clap::Subcommand;
-use holdfast_control::admin::calls;
-use holdfast_control::admin::client::Target;
+use holdfast_control::admin::calls::Call;
+use holdfast_control::admin::dkim::{AddKey, RevokeKey, ShowKeys};
 use holdfast_control::operations::dkim::{KeyReport, ServiceKeys};
 use holdfast_tenancy::dkim_keys::KeyState;
 
@@ -32,11 +32,11 @@ pub(super) enum DkimCommand {
 
 pub(super) fn run(command: DkimCommand) -> anyhow::Result<()> {
     let (access, call) = match command {
-        DkimCommand::New { access } => (access, calls::dkim_new()),
-        DkimCommand::Show { access } => (access, calls::dkim_show()),
-        DkimCommand::Revoke { selector, access } => (access, calls::dkim_revoke(selector)),
+        DkimCommand::New { access } => (access, Call::from(AddKey {})),
+        DkimCommand::Show { access } => (access, Call::from(ShowKeys {})),
+        DkimCommand::Revoke { selector, access } => (access, Call::from(RevokeKey { selector })),
     };
-    access.show(&access.call(Target::Any, &call)?, print);
+    access.show(&access.call(&call)?, print);
     Ok(())
 }
 

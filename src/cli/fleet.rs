@@ -7,7 +7,11 @@ use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
 use holdfast_base::clock;
 use holdfast_base::config::fleet::parse_name;
-use holdfast_control::admin::calls::{self, Item};
+use holdfast_control::admin::calls::Item;
+use holdfast_control::admin::fleet::{
+    FoundFleet, InviteCluster, JoinFleet, ListConflicts, ResolveConflict, SetTimers, ShowAvailability,
+    ShowCandidacy, ShowFleet,
+};
 use holdfast_control::operations::datacenters::states::Timer;
 use holdfast_control::operations::datacenters::status::{FleetStatus, KeeperLine};
 use holdfast_core::queue::fleet::Cell;
@@ -203,11 +207,11 @@ pub(super) fn run(command: FleetCommand) -> anyhow::Result<ExitCode> {
         }
         FleetCommand::Conflicts { apply, dismiss, access } => {
             let (at, _) = any_cluster(&access, None)?;
-            let mut open = ask(&at, &calls::fleet_conflicts())?;
+            let mut open = ask(&at, ListConflicts {})?;
             for (id, apply) in
                 apply.into_iter().map(|id| (id, true)).chain(dismiss.into_iter().map(|id| (id, false)))
             {
-                open = ask(&at, &calls::fleet_resolve(id.clone(), apply))?;
+                open = ask(&at, ResolveConflict { id: id.clone(), apply })?;
                 eprintln!("{id} is {}", if apply { "applied" } else { "dismissed" });
             }
             access.show(&open, text::print_conflicts);
@@ -225,8 +229,10 @@ pub(super) fn run(command: FleetCommand) -> anyhow::Result<ExitCode> {
         }
         FleetCommand::Availability { since, access } => {
             let (at, _) = any_cluster(&access, None)?;
-            access
-                .show(&ask(&at, &calls::fleet_availability(since.div_ceil(1000)))?, text::print_availability);
+            access.show(
+                &ask(&at, ShowAvailability { span_s: since.div_ceil(1000) })?,
+                text::print_availability,
+            );
         }
         FleetCommand::KnotConfig(options) => knot_config::print(&options)?,
         FleetCommand::Set { alone_after, take_over_after, access } => {
@@ -236,7 +242,7 @@ pub(super) fn run(command: FleetCommand) -> anyhow::Result<ExitCode> {
                 access.show(&timers, |timers| text::print_timers(timers, &status));
                 return Ok(ExitCode::SUCCESS);
             }
-            let set = ask(&at, &calls::fleet_set(alone_after, take_over_after))?;
+            let set = ask(&at, SetTimers { alone_after, take_over_after })?;
             access.show(&set, |set| text::print_timers(&set.timers, &status));
             text::note_unaware(&set.unaware);
         }
@@ -255,7 +261,7 @@ fn init(name: String, access: &Access) -> anyhow::Result<()> {
     let listed = cluster_id(&cluster_named(access, &name)?)?;
     let own = cluster_id(access)?;
     ensure!(listed == own, "--config names cluster {own}, but {name} in {VARIABLE} is cluster {listed}");
-    let place = ask(access, &calls::fleet_init(name))?;
+    let place = ask(access, FoundFleet { name })?;
     access.show(&place, |place| println!("{}", text::founded(place)));
     Ok(())
 }
@@ -270,15 +276,18 @@ fn add((name, cell): (&str, Cell), dry_run: bool, force: bool, given: &Access) -
     let primary = primary.context("the fleet has no primary now; see `holdfast fleet status`")?;
     ensure!(primary.is_working(), "{}. A cluster is added only while all others answer", primary.absence());
     let primary = cluster_named(given, &primary.name)?;
-    let candidate = ask(candidate_access, &calls::fleet_candidacy()).context(name.to_string())?.typed;
-    let place = ask(&primary, &calls::fleet_invite((name.into(), cell), candidate, dry_run, force))?;
+    let candidate = ask(candidate_access, ShowCandidacy {}).context(name.to_string())?.typed;
+    let place = ask(
+        &primary,
+        InviteCluster { name: name.into(), cell, candidate: Box::new(candidate), force, dry_run },
+    )?;
     if dry_run {
         let verb = if place.unchanged { "is already" } else { "can be added as" };
         given.show(&place, |place| println!("{name} {verb} cluster {}; nothing was changed", place.number));
         return Ok(());
     }
     if let Some(invitation) = place.invitation.clone() {
-        ask(candidate_access, &calls::fleet_join(name.into(), invitation))?;
+        ask(candidate_access, JoinFleet { name: name.into(), invitation })?;
     }
     let (status, needed) = wait_for_copies(&primary, name)?;
     let line = status.cluster(name).context("the cluster was removed meanwhile")?;
@@ -297,7 +306,7 @@ fn wait_for_copies(primary: &Access, name: &str) -> anyhow::Result<(FleetStatus,
     let settings_deadline = clock::after(SETTINGS_TIMEOUT);
     loop {
         // A change of leader fails one look.
-        let status = ask(primary, &calls::fleet_status()).map(|item| item.typed).unwrap_or_default();
+        let status = ask(primary, ShowFleet {}).map(|item| item.typed).unwrap_or_default();
         let line = status.cluster(name).cloned().unwrap_or_default();
         let homes = || status.others(name).filter(|it| it.state != "lost");
         let needed = homes().flat_map(|it| [it.waiting, it.quarantined]).flatten().sum();

@@ -6,8 +6,9 @@ use std::time::Duration;
 use anyhow::Context;
 use holdfast_base::clock;
 use holdfast_base::config::Config;
-use holdfast_control::admin::calls::{self, Call, Item};
+use holdfast_control::admin::calls::{Call, Item};
 use holdfast_control::admin::client::{NoNodeAnswered, RequestFailed, Target, reason_of};
+use holdfast_control::admin::fleet::ShowFleet;
 use holdfast_control::admin::reason::Reason;
 use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus};
 use holdfast_control::operations::error::OperationError;
@@ -25,10 +26,11 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(15);
 const SECOND_OPINION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Makes a call at a cluster's leader, and again at the next one after an election.
-pub(super) fn ask<A: DeserializeOwned>(at: &Access, call: &Call<A>) -> anyhow::Result<Item<A>> {
+pub(super) fn ask<A: DeserializeOwned>(at: &Access, call: impl Into<Call<A>>) -> anyhow::Result<Item<A>> {
+    let call = call.into();
     let mut deadline = None;
     loop {
-        let error = match at.call(Target::Leader, call) {
+        let error = match at.call(&call) {
             Ok(item) => return Ok(item),
             Err(error) => error,
         };
@@ -83,7 +85,7 @@ pub(super) fn any_cluster(
     let mut first = None;
     let mut passed_over = Vec::new();
     for (name, access) in clusters {
-        let answer = ask(&access, &calls::fleet_status());
+        let answer = ask(&access, ShowFleet {});
         let why = match &answer {
             Ok(status) if except.is_some() && status.is_removed() => "was removed",
             Ok(status) if status.cluster(&status.asked).is_some_and(|own| own.leader.is_some()) => {
@@ -122,7 +124,7 @@ pub(super) fn answering(
     for (_, access) in listed.into_iter().filter(|(name, _)| names.contains(name)) {
         let tell = tell.clone();
         // Nobody waits for the thread of a cluster that stays silent.
-        std::thread::spawn(move || drop(tell.send(access.call(Target::Any, &calls::fleet_status()))));
+        std::thread::spawn(move || drop(tell.send(access.call_at(Target::Any, ShowFleet {}))));
     }
     drop(tell);
     let views =

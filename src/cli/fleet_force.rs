@@ -3,8 +3,8 @@
 use std::io::IsTerminal;
 
 use anyhow::{Context, ensure};
-use holdfast_control::admin::calls;
 use holdfast_control::admin::calls::Item;
+use holdfast_control::admin::fleet::{RemoveCluster, ShowFleet, TakeOver};
 use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus};
 use holdfast_core::queue::fleet::Cell;
 use holdfast_core::text::{counted, exact_duration};
@@ -37,7 +37,7 @@ pub(super) fn agree_to_takeover(
     name: &str,
     is_agreed: bool,
 ) -> anyhow::Result<()> {
-    let plan = ask(at, &calls::fleet_take_over(name.into(), true, true))?;
+    let plan = ask(at, TakeOver { name: name.into(), force: true, dry_run: true })?;
     eprintln!("{}", text::risk_of_force(&plan, status));
     warn_of_living(at, status)?;
     ensure!(is_agreed || confirm(&format!("Take {name} over?"), false), UNCHANGED);
@@ -67,7 +67,7 @@ pub(super) fn agree_to_removal(
     name: &str,
     is_agreed: bool,
 ) -> anyhow::Result<()> {
-    let plan = ask(at, &calls::fleet_remove(name.into(), false, true))?;
+    let plan = ask(at, RemoveCluster { name: name.into(), force: false, dry_run: true })?;
     let own = &status.asked;
     if plan.unchanged {
         return Ok(());
@@ -98,7 +98,7 @@ pub(super) fn agree_to_removal_of_cell(
     let is_open = status.in_cell(cell).any(|it| matches!(&*it.state, "open" | "draining"));
     ensure!(!is_open, "cell {cell} takes mail; first run `holdfast fleet drain --cell {cell}`");
     for name in first {
-        ask(at, &calls::fleet_remove(name.clone(), force, true))?;
+        ask(at, RemoveCluster { name: name.clone(), force, dry_run: true })?;
     }
     if force {
         let names = Vec::from_iter(status.in_cell(cell).map(|it| it.name.clone()));
@@ -115,7 +115,7 @@ pub(super) fn agree_to_removal_of_cell(
 
 /// Has the clusters of the datacenter `name`, or of that of the cluster `name`, take over all others by force.
 pub(super) fn run_alone(name: &str, yes: bool, dry_run: bool, given: &Access) -> anyhow::Result<()> {
-    let mut view = ask(&cluster_named(given, name)?, &calls::fleet_status());
+    let mut view = ask(&cluster_named(given, name)?, ShowFleet {});
     if view.is_err() && FleetDirectory::from_env(given)?.is_some_and(|it| !it.clusters.contains_key(name)) {
         view = any_cluster(given, None).map(|it| it.1);
     }
@@ -137,7 +137,7 @@ pub(super) fn run_alone(name: &str, yes: bool, dry_run: bool, given: &Access) ->
             continue;
         }
         let at = cluster_named(given, own)?;
-        let status = ask(&at, &calls::fleet_status())?;
+        let status = ask(&at, ShowFleet {})?;
         ensure!(
             status.asked == *own,
             "this is {}; name a node file of {own} with --config, or set {VARIABLE}",
@@ -155,10 +155,10 @@ pub(super) fn run_alone(name: &str, yes: bool, dry_run: bool, given: &Access) ->
     let mut count = 0;
     let at = &cluster_named(given, name)?;
     let others = Vec::from_iter(takeovers.iter().map(|it| it.1.clone()));
-    let status = ask(at, &calls::fleet_status())?;
+    let status = ask(at, ShowFleet {})?;
     ensure!(!others.is_empty(), "{name} is the only cluster of its fleet");
     for (at, other) in &takeovers {
-        count += ask(at, &calls::fleet_take_over(other.clone(), true, true))?.adopted.unwrap_or(0);
+        count += ask(at, TakeOver { name: other.clone(), force: true, dry_run: true })?.adopted.unwrap_or(0);
     }
     let all = others.join(" and ");
     let any = others.join(" or ");
@@ -177,12 +177,13 @@ pub(super) fn run_alone(name: &str, yes: bool, dry_run: bool, given: &Access) ->
         return Ok(());
     }
     ensure!(yes || confirm(&format!("Run {name} alone?"), false), UNCHANGED);
-    let take_over =
-        |(at, other): &(Access, String)| ask(at, &calls::fleet_take_over(other.clone(), true, false));
+    let take_over = |(at, other): &(Access, String)| {
+        ask(at, TakeOver { name: other.clone(), force: true, dry_run: false })
+    };
     for ((_, other), done) in in_parallel(&takeovers, take_over) {
         done.context(other.clone())?;
     }
-    let status = ask(at, &calls::fleet_status())?;
+    let status = ask(at, ShowFleet {})?;
     let own = status.cluster(name).filter(|own| own.primary);
     let own = own.with_context(|| {
         format!("{name} has the mail, but not the panel yet; see `holdfast fleet status`")

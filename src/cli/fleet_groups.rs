@@ -6,7 +6,10 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
-use holdfast_control::admin::calls::{self, Item};
+use holdfast_control::admin::calls::Item;
+use holdfast_control::admin::fleet::{
+    CloseCluster, DrainCluster, OpenCluster, RemoveCluster, ShowFleet, TakeOver,
+};
 use holdfast_control::operations::datacenters::states::Changed;
 use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus};
 use holdfast_core::queue::fleet::Cell;
@@ -86,7 +89,7 @@ impl Choice {
 
 pub(super) fn open(choice: &Choice, force: bool, given: &Access) -> anyhow::Result<()> {
     let names = choice.names(given, &["invited", "lost"])?;
-    let open = |name: &String| ask(&cluster_named(given, name)?, &calls::fleet_open(name.clone(), force));
+    let open = |name: &String| ask(&cluster_named(given, name)?, OpenCluster { name: name.clone(), force });
     choice.show(given, in_parallel(&names, open), text::opened)
 }
 
@@ -95,8 +98,8 @@ pub(super) fn drain(choice: &Choice, dry_run: bool, given: &Access) -> anyhow::R
         if choice.cell.is_some() { &["invited", "joined", "lost"] } else { &["invited", "lost"] };
     let names = choice.names(given, skipped)?;
     let drain = |name: &String, dry_run| match choice.cell {
-        Some(_) => ask(&cluster_named(given, name)?, &calls::fleet_close(name.clone(), dry_run)),
-        None => ask(&cluster_named(given, name)?, &calls::fleet_drain(name.clone(), dry_run)),
+        Some(_) => ask(&cluster_named(given, name)?, CloseCluster { name: name.clone(), dry_run }),
+        None => ask(&cluster_named(given, name)?, DrainCluster { name: name.clone(), dry_run }),
     };
     if names.len() > 1 && !dry_run {
         for (name, checked) in in_parallel(&names, |name| drain(name, true)) {
@@ -128,7 +131,7 @@ fn keeper_of(given: &Access, name: &str) -> anyhow::Result<(Access, Item<FleetSt
         )
     })?;
     let at = cluster_named(given, &keeper.name)?;
-    let status = ask(&at, &calls::fleet_status())?;
+    let status = ask(&at, ShowFleet {})?;
     Ok((at, status))
 }
 
@@ -163,7 +166,7 @@ pub(super) fn take_over(
         }
     }
     let take_over =
-        |(name, at): &(&String, Access)| ask(at, &calls::fleet_take_over((*name).clone(), force, dry_run));
+        |(name, at): &(&String, Access)| ask(at, TakeOver { name: (*name).clone(), force, dry_run });
     results.extend(in_parallel(&keepers, take_over).into_iter().map(|((name, _), result)| (*name, result)));
     choice.show(given, results, text::taken_over)
 }
@@ -198,7 +201,7 @@ pub(super) fn remove(
     let mut results: Vec<(_, anyhow::Result<_>)> = Vec::new();
     for name in if dry_run { first } else { &names } {
         if choice.cell.is_none() || results.iter().all(|it| it.1.is_ok()) {
-            results.push((name, ask(&at, &calls::fleet_remove(name.clone(), force, dry_run))));
+            results.push((name, ask(&at, RemoveCluster { name: name.clone(), force, dry_run })));
         }
     }
     choice.show(given, results, |it| match choice.cell {

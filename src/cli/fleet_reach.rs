@@ -203,23 +203,39 @@ impl Site {
         self.name.as_deref().or(self.client.seen_fleet().map(|fleet| &*fleet.own)).unwrap_or_default()
     }
 
-    /// Makes a call, and returns the last item of its answer. In a fleet, an error names the cluster.
-    pub(super) fn call<A: DeserializeOwned>(
-        &self,
-        to: Target<'_>,
-        call: &Call<A>,
-    ) -> anyhow::Result<Item<A>> {
-        block_on(Box::pin(self.client.call(to, call))).map_err(|error| self.named(error))
+    /// Makes a call at the node that its operation states, and returns the last item of its answer.
+    pub(super) fn call<A: DeserializeOwned>(&self, call: impl Into<Call<A>>) -> anyhow::Result<Item<A>> {
+        let call = call.into();
+        self.call_at(Target::of(&call), call)
     }
 
-    /// Makes a call, and passes each item to `each` as it arrives.
+    /// Makes such a call, and passes each item to `each` as it arrives.
     pub(super) fn call_each<A: DeserializeOwned>(
         &self,
-        to: Target<'_>,
-        call: &Call<A>,
+        call: impl Into<Call<A>>,
         each: &mut dyn FnMut(Item<A>),
     ) -> anyhow::Result<()> {
-        block_on(Box::pin(self.client.call_each(to, call, each))).map_err(|error| self.named(error))
+        let call = call.into();
+        self.call_each_at(Target::of(&call), call, each)
+    }
+
+    /// As [`Self::call`], at the node that the command has chosen. In a fleet, an error names the cluster.
+    pub(super) fn call_at<A: DeserializeOwned>(
+        &self,
+        to: Target<'_>,
+        call: impl Into<Call<A>>,
+    ) -> anyhow::Result<Item<A>> {
+        block_on(Box::pin(self.client.call(to, &call.into()))).map_err(|error| self.named(error))
+    }
+
+    /// As [`Self::call_each`], at the node that the command has chosen.
+    pub(super) fn call_each_at<A: DeserializeOwned>(
+        &self,
+        to: Target<'_>,
+        call: impl Into<Call<A>>,
+        each: &mut dyn FnMut(Item<A>),
+    ) -> anyhow::Result<()> {
+        block_on(Box::pin(self.client.call_each(to, &call.into(), each))).map_err(|error| self.named(error))
     }
 
     fn named(&self, error: anyhow::Error) -> anyhow::Error {

@@ -11,7 +11,6 @@ use data_encoding::BASE64;
 use holdfast_base::clock;
 use holdfast_cluster::BODY_BYTES_MAX;
 use holdfast_control::admin::calls::{self, Call, Item};
-use holdfast_control::admin::client::Target;
 use holdfast_control::operations::model::ModelReport;
 use holdfast_core::text::{Table, hex, short_duration, thousands};
 use holdfast_filter::model::choice::{self, Learned, Rates, SCORES};
@@ -163,12 +162,12 @@ fn pause(time: Duration) -> anyhow::Result<()> {
 /// Makes a call until it succeeds, as it does once a new leader is elected.
 fn insist<A: DeserializeOwned>(access: &Access, call: &Call<A>) -> anyhow::Result<Item<A>> {
     for doublings in 0..REPEATS_MAX {
-        match access.call(Target::Any, call) {
+        match access.call(call) {
             Err(_) => pause(PAUSE * (1 << doublings))?,
             result => return result,
         }
     }
-    access.call(Target::Any, call)
+    access.call(call)
 }
 
 /// Fetches the model that counts. Nodes that lack it may use the seed, so that stands in.
@@ -176,9 +175,7 @@ fn present_model(access: &Access, report: &ModelReport) -> Model {
     let fetch = || {
         let id = report.choice.id()?;
         let parts = report.choice.learned.as_ref()?.parts;
-        let part = |number| {
-            BASE64.decode(access.call(Target::Any, &calls::model_read(id, number)).ok()?.as_bytes()).ok()
-        };
+        let part = |number| BASE64.decode(access.call(calls::model_read(id, number)).ok()?.as_bytes()).ok();
         Model::decode(&(0..parts).map(part).collect::<Option<Vec<_>>>()?.concat()).ok()
     };
     fetch().unwrap_or_else(seed::model)
@@ -202,7 +199,7 @@ fn print_rates(columns: &[(&str, &Rates)]) {
 }
 
 pub(super) fn learn(Learn { lessons: options, dry_run, force, access }: &Learn) -> anyhow::Result<()> {
-    let before = access.call(Target::Any, &calls::model_prepare())?;
+    let before = access.call(calls::model_prepare())?;
     let lessons = options.read()?;
     let (start, shipped) = options.start();
     ensure!(
@@ -310,13 +307,13 @@ fn choose(access: &Access, learned: Option<Learned>) -> anyhow::Result<Item<Mode
 }
 
 pub(super) fn forget(access: &Access) -> anyhow::Result<()> {
-    access.call(Target::Any, &calls::model_prepare())?;
+    access.call(calls::model_prepare())?;
     access.show(&choose(access, None)?, |_| {});
     Ok(())
 }
 
 pub(super) fn show(access: &Access) -> anyhow::Result<()> {
-    access.show(&access.call(Target::Any, &calls::model_show())?, |report| {
+    access.show(&access.call(calls::model_show())?, |report| {
         match report.choice.learned.as_ref().zip(report.choice.at) {
             None => println!(
                 "The model is the shipped seed. Teach it your own mail with `holdfast filter learn`."

@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use holdfast_base::clock;
 use holdfast_control::admin::calls::{self, Item};
-use holdfast_control::admin::client::Target;
 use holdfast_control::admin::logs::LogsRequest;
 use holdfast_control::customers::logs::retention::LogRetention;
 use holdfast_control::customers::logs::stores::RetentionStep;
@@ -33,7 +32,7 @@ impl Gateway {
     }
 
     pub(super) fn ask<T: DeserializeOwned>(&self, request: LogsRequest) -> anyhow::Result<Item<T>> {
-        self.0.call(Target::Any, &calls::logs(request))
+        self.0.call(&calls::logs(request))
     }
 
     pub(super) fn step(&self, customer: &str, step: RetentionStep) -> anyhow::Result<Item<LogRetention>> {

@@ -9,8 +9,10 @@ use anyhow::{Context, bail};
 use clap::Subcommand;
 use holdfast_control::admin::answers::mailboxes::{List, ListItem};
 use holdfast_control::admin::calls;
-use holdfast_control::admin::client::Target;
-use holdfast_control::admin::customer::HolderChange;
+use holdfast_control::admin::customer::{HolderChange, ShowHolder};
+use holdfast_control::admin::mailboxes::{ChangeMailboxes, ListMailboxes};
+use holdfast_control::admin::node::ShowStatus;
+use holdfast_control::admin::routes::ListRoutes;
 use holdfast_control::customers::holders::HolderUpdate;
 use holdfast_core::queue::tables::mailboxes::{ListChange, MAILBOXES_MAX, address};
 use holdfast_tenancy::import::address::{self as typed, ListEntry};
@@ -172,11 +174,11 @@ fn apply(
         );
     }
     let mut there = 0;
-    access.call_each(Target::Leader, &calls::mailbox_lists(), &mut |list| there += list.mailboxes)?;
+    access.call_each(calls::mailbox_lists(), &mut |list| there += list.mailboxes)?;
     let coming = difference.added.len();
     let mut all_max = MAILBOXES_MAX;
     if there + coming > all_max {
-        let bounds = access.call(Target::Leader, &calls::status())?.typed.capacity;
+        let bounds = access.call(ShowStatus {})?.typed.capacity;
         all_max = bounds.iter().find(|it| it.name == "addresses").map_or(all_max, |it| it.max as usize);
     }
     if difference.before + coming > MAILBOXES_MAX || there + coming > all_max {
@@ -210,19 +212,20 @@ fn read_names(file: &Path, domain: &str, options: &ImportOptions) -> anyhow::Res
 fn present(access: &Access, domain: &str) -> anyhow::Result<CurrentList> {
     let mut summary = None;
     let mut names = BTreeSet::new();
-    access.call_each(Target::Leader, &calls::mailbox_list(typed::domain(domain)?), &mut |item| match item
-        .typed
-    {
-        ListItem::Summary(list) => summary = Some(list),
-        ListItem::Names { names: more } => names.extend(more),
-    })?;
+    access.call_each(
+        ListMailboxes { domain: Some(typed::domain(domain)?) },
+        &mut |item| match item.typed {
+            ListItem::Summary(list) => summary = Some(list),
+            ListItem::Names { names: more } => names.extend(more),
+        },
+    )?;
     let List { domain, enforced, changed_by, .. } = summary.context("no answer")?;
     Ok(CurrentList { domain, names, is_enforced: enforced, changed_by })
 }
 
 /// Changes a list that an entry of the log changed last. The entry that does it.
 fn change_list(access: &Access, domain: &str, change: ListChange, only_if: u64) -> anyhow::Result<u64> {
-    Ok(access.call(Target::Leader, &calls::mailbox_change(domain.into(), change, only_if))?.changed_by)
+    Ok(access.call(ChangeMailboxes { domain: domain.into(), change, only_if })?.changed_by)
 }
 
 /// Names of addresses that all are of one domain.
@@ -282,9 +285,7 @@ pub(super) fn run(command: MailboxCommand) -> anyhow::Result<()> {
             apply(&difference, &present, force, &access)
         }
         MailboxCommand::List { domain: None, access } => {
-            access.call_each(Target::Leader, &calls::mailbox_lists(), &mut |list| {
-                access.show(&list, print_summary)
-            })
+            access.call_each(calls::mailbox_lists(), &mut |list| access.show(&list, print_summary))
         }
         MailboxCommand::List { domain: Some(domain), access } => {
             let present = listed_domain(&access, &domain)?;
@@ -314,7 +315,7 @@ pub(super) fn run(command: MailboxCommand) -> anyhow::Result<()> {
 }
 
 fn holder(address: String, change: Option<HolderChange>, access: &Access) -> anyhow::Result<()> {
-    access.show(&access.call(Target::Any, &calls::mailbox_holder(address, change))?, |it| {
+    access.show(&access.call(ShowHolder { address, change })?, |it| {
         match it.managers.as_deref() {
             None => println!("{}: a person", it.address),
             Some([]) => println!("{}: a group, whose digests go to the quarantine managers", it.address),
@@ -343,7 +344,7 @@ fn listed_domain(access: &Access, domain: &str) -> anyhow::Result<CurrentList> {
     let present = present(access, domain)?;
     if present.changed_by == 0 {
         let mut main = None;
-        access.call_each(Target::Any, &calls::route_list(), &mut |route| {
+        access.call_each(ListRoutes {}, &mut |route| {
             let alias_of = route
                 .settings
                 .iter()

@@ -3,8 +3,9 @@
 use clap::{ArgGroup, Subcommand};
 use holdfast_base::config::host_of;
 use holdfast_control::admin::answers::members::{DrainItem, JoinItem, MemberRemoved, MemberUpdated};
-use holdfast_control::admin::calls;
 use holdfast_control::admin::client::Target;
+use holdfast_control::admin::members::{AddMember, RemoveMember, TransferLeadership, UpdateMember};
+use holdfast_control::admin::node::{DrainNode, ResumeNode, ShowStatus};
 use holdfast_control::operations::members::{MemberUpdate, NewMember};
 
 use super::access::Access;
@@ -119,9 +120,7 @@ pub(super) fn run_cluster(command: ClusterCommand) -> anyhow::Result<()> {
             let address = socket_text(&address)?;
             let admin = socket_text(&admin)?;
             let new = NewMember { id, address, admin, datacenter, power, network, force };
-            access.call_each(Target::Leader, &calls::cluster_add(new), &mut |item| {
-                access.show(&item, print_joining)
-            })?;
+            access.call_each(AddMember(new), &mut |item| access.show(&item, print_joining))?;
             learn_members(&access);
             Ok(())
         }
@@ -129,18 +128,18 @@ pub(super) fn run_cluster(command: ClusterCommand) -> anyhow::Result<()> {
             let address = address.as_deref().map(socket_text).transpose()?;
             let admin = admin.as_deref().map(socket_text).transpose()?;
             let update = MemberUpdate { id, address, admin, datacenter, power, network, force };
-            access.show(&access.call(Target::Leader, &calls::cluster_update(update))?, print_update);
+            access.show(&access.call(UpdateMember(update))?, print_update);
             learn_members(&access);
             Ok(())
         }
         ClusterCommand::Remove { id, force, access } => {
-            access.show(&access.call(Target::Leader, &calls::cluster_remove(id, force))?, print_removal);
+            access.show(&access.call(RemoveMember { id, force })?, print_removal);
             learn_members(&access);
             Ok(())
         }
         ClusterCommand::Recover(options) => recover::run(&options),
         ClusterCommand::Transfer { to, access } => {
-            let answer = access.call(Target::Leader, &calls::cluster_transfer(to))?;
+            let answer = access.call(TransferLeadership { to })?;
             access.show(&answer, |answer| println!("node {} leads", answer.leader));
             Ok(())
         }
@@ -151,12 +150,12 @@ pub(super) fn run_node(command: NodeCommand) -> anyhow::Result<()> {
     match command {
         NodeCommand::New(new) => new_node::run(&new),
         NodeCommand::Drain { id, force, access } => {
-            access.call_each(Target::Member(id), &calls::node_drain(force), &mut |item| {
+            access.call_each_at(Target::Member(id), DrainNode { force }, &mut |item| {
                 access.show(&item, print_drain)
             })
         }
         NodeCommand::Resume { id, access } => {
-            let answer = access.call(Target::Member(id), &calls::node_resume())?;
+            let answer = access.call_at(Target::Member(id), ResumeNode {})?;
             access.show(&answer, |answer| println!("node {} takes mail again", answer.resumed));
             Ok(())
         }
@@ -165,7 +164,7 @@ pub(super) fn run_node(command: NodeCommand) -> anyhow::Result<()> {
 
 /// Has the client remember the changed members. Any later command does so too, if this fails.
 fn learn_members(access: &Access) {
-    drop(access.call(Target::Leader, &calls::status()));
+    drop(access.call(ShowStatus {}));
 }
 
 fn print_joining(item: &JoinItem) {

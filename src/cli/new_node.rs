@@ -13,8 +13,8 @@ use holdfast_base::config::template::Template;
 use holdfast_base::config::{Config, PeerSection, PlacementLabels, host_of};
 use holdfast_base::tls::cluster_ca::{Authority, write_new};
 use holdfast_control::admin::answers::members::NodeSettings;
-use holdfast_control::admin::calls;
 use holdfast_control::admin::client::{Target, peers_of, reason_of};
+use holdfast_control::admin::node::{ShowPeers, ShowSettings, ShowStatus};
 use serde::Serialize;
 use serde_json::json;
 
@@ -75,7 +75,7 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
         Err(_) => route_host(&new.host)?,
     };
     ensure!(port.is_none(), "--host {}: leave the port out; ports come from the node file", new.host);
-    let status = access.call(Target::Leader, &calls::status())?.typed;
+    let status = access.call(ShowStatus {})?.typed;
     let mut peers = peers_of(&status).context("the leader is too old to name the members' addresses")?;
     let pki = new.dir.clone().unwrap_or_else(|| access.config.with_file_name("pki"));
     // Removed nodes leave their certificate, or their line in the node file.
@@ -148,7 +148,7 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
     } else {
         print_steps(new, &archive, &origin, &needed, &commands);
     }
-    for drift in status.warnings.iter().filter(|warning| warning.contains(" differs: ")) {
+    for drift in access.call(ShowPeers {}).map(|view| view.typed.drift).unwrap_or_default() {
         eprintln!("warning: the members disagree, so choose the right one with --like: {drift}");
     }
     Ok(())
@@ -156,7 +156,7 @@ pub(super) fn run(new: &NewNode) -> anyhow::Result<()> {
 
 /// Asks a member for the settings in effect. Returns `None` if all run a version that cannot tell.
 fn running_settings(new: &NewNode, mut answering: Vec<u64>) -> anyhow::Result<Option<NodeSettings>> {
-    let ask = |id| new.access.call(Target::Member(id), &calls::node_settings()).map(|item| item.typed);
+    let ask = |id| new.access.call_at(Target::Member(id), ShowSettings {}).map(|item| item.typed);
     if let Some(id) = new.like {
         return ask(id).map(Some).with_context(|| format!("--like {id}"));
     }

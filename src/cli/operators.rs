@@ -7,8 +7,8 @@ use clap::Subcommand;
 use holdfast_base::tls::cluster_ca::{Authority, VALID_DAYS, write_new};
 use holdfast_base::tls::operator::{Operator, Role, UNNAMED, parse_name};
 use holdfast_control::admin::answers::audit::{NewRevocation, RevokedOperator};
-use holdfast_control::admin::calls;
-use holdfast_control::admin::client::Target;
+use holdfast_control::admin::audit::{ListRevoked, RevokeOperator};
+use holdfast_control::admin::calls::Call;
 use holdfast_control::operations::audit_recorder::unix_ms;
 use holdfast_events::trace::wording::listed;
 use serde_json::json;
@@ -64,7 +64,7 @@ pub(super) fn run(command: OperatorCommand) -> anyhow::Result<()> {
         OperatorCommand::Revoked { access } => {
             let reach = Reach::open(&access)?;
             for site in &reach.sites {
-                site.call_each(Target::Leader, &calls::revoked(), &mut |item| {
+                site.call_each(ListRevoked {}, &mut |item| {
                     access.show(&with_datacenter(site, item), |revoked| print_revocation(site, revoked));
                 })
                 .map_err(explain_older_version)?;
@@ -123,10 +123,10 @@ fn issue(operator: &Operator, directories: &[PathBuf], json: bool) -> anyhow::Re
 /// Revokes in each cluster. A lost one may return, so it counts as left out too.
 fn revoke(name: &str, access: &Access) -> anyhow::Result<()> {
     let reach = Reach::open(access)?;
-    let call = calls::revoke(name.into(), unix_ms());
+    let call = Call::from(RevokeOperator { name: name.into(), unix_ms: unix_ms() });
     let mut left_out = reach.silent_names();
     let mut done = Vec::new();
-    for (site, result) in reach.sites.iter().zip(reach.each(&|_, site| site.call(Target::Leader, &call))) {
+    for (site, result) in reach.sites.iter().zip(reach.each(&|_, site| site.call(&call))) {
         match result {
             Ok(new) => done.push((site, with_datacenter(site, new))),
             Err(error) if !reach.is_fleet() => return Err(explain_older_version(error)),

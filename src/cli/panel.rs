@@ -2,8 +2,7 @@
 
 use clap::{ArgGroup, Subcommand};
 use holdfast_control::admin::answers::invitation::StaffInvitation;
-use holdfast_control::admin::calls;
-use holdfast_control::admin::client::Target;
+use holdfast_control::admin::panel::InviteStaff;
 
 use super::access::Access;
 
@@ -31,7 +30,7 @@ pub(super) enum PanelCommand {
 
 pub(super) fn run(command: PanelCommand) -> anyhow::Result<()> {
     let PanelCommand::Invite { address, superuser, support: _, us_person, access } = command;
-    access.show(&access.call(Target::Any, &calls::panel_invite(address, superuser, us_person))?, print);
+    access.show(&access.call(InviteStaff { address, superuser, us_person })?, print);
     Ok(())
 }
 

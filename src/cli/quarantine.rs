@@ -4,8 +4,7 @@ use std::io::IsTerminal;
 
 use anyhow::ensure;
 use clap::{Args, Subcommand};
-use holdfast_control::admin::calls;
-use holdfast_control::admin::client::Target;
+use holdfast_control::admin::quarantine::QuarantineRequest;
 use holdfast_control::customers::quarantine::operator::{Listed, Progress, Selection, Work};
 use holdfast_core::queue::quarantine::QuarantineAct;
 use holdfast_core::text::{Table, counted, or_dash};
@@ -81,7 +80,7 @@ impl SelectionOptions {
         let mut all = Progress { next: after, ..Progress::default() };
         loop {
             let part =
-                self.access.call(Target::Any, &calls::quarantine(work, self.selection(all.next)))?.typed;
+                self.access.call(QuarantineRequest { work, selection: self.selection(all.next) })?.typed;
             let missing_cells = &all.missing_cells | &part.missing_cells;
             all = Progress {
                 count: all.count + part.count,

@@ -2,8 +2,8 @@
 
 use clap::Subcommand;
 use holdfast_control::admin::answers::shape::Shape;
-use holdfast_control::admin::calls;
-use holdfast_control::admin::client::Target;
+use holdfast_control::admin::calls::Call;
+use holdfast_control::admin::queue::ShowShape;
 use holdfast_control::operations::queue_change::QueueAction;
 use serde_json::json;
 
@@ -83,12 +83,12 @@ fn print_shape(limit: usize, access: &Access) -> anyhow::Result<()> {
     let reach = Reach::open(access)?;
     let as_text = |found: &Shape| shape::table(found).iter().for_each(|line| println!("{line}"));
     if !reach.is_fleet() {
-        access.show(&reach.sites[0].call(Target::Leader, &calls::queue_shape(limit))?, as_text);
+        access.show(&reach.sites[0].call(ShowShape { limit })?, as_text);
         reach.note_unasked();
         return Ok(());
     }
-    let call = calls::queue_shape(limit.max(FLEET_DOMAINS_MIN));
-    let shapes = reach.each(&|_, site| site.call(Target::Leader, &call).map(|found| found.typed));
+    let call = Call::from(ShowShape { limit: limit.max(FLEET_DOMAINS_MIN) });
+    let shapes = reach.each(&|_, site| site.call(&call).map(|found| found.typed));
     let shapes = shapes.into_iter().collect::<anyhow::Result<Vec<Shape>>>()?;
     let shapes = Vec::from_iter(reach.sites.iter().map(|site| site.name()).zip(shapes));
     let sum = shape::sum(&shapes, limit);

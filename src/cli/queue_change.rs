@@ -9,7 +9,7 @@ use std::io::IsTerminal;
 use anyhow::{bail, ensure};
 use clap::Args;
 use holdfast_control::admin::calls;
-use holdfast_control::admin::client::{RequestFailed, Target};
+use holdfast_control::admin::client::RequestFailed;
 use holdfast_control::operations::queue_change::{ARRIVALS_MAX, QueueAction};
 use holdfast_control::operations::selector::{MessageState, Selector};
 use holdfast_core::text::counted;
@@ -180,7 +180,7 @@ impl Change<'_> {
     ) -> anyhow::Result<()> {
         let limit = selector.limit.map(|limit| limit.saturating_sub(counts.messages + counts.in_transit));
         let call = calls::queue_change(self.action.clone(), Selector { limit, ..selector }, dry_run);
-        let answer = site.call(Target::Leader, &call)?.typed;
+        let answer = site.call(&call)?.typed;
         counts.messages += answer.messages();
         counts.in_transit += answer.in_transit.unwrap_or(0);
         counts.missing += answer.missing;

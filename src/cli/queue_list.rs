@@ -8,8 +8,8 @@ use std::sync::mpsc::{Receiver, sync_channel};
 
 use anyhow::anyhow;
 use holdfast_control::admin::answers::queue::{QueuedMessage, QueuedRecipient};
-use holdfast_control::admin::calls::{self, Item};
-use holdfast_control::admin::client::Target;
+use holdfast_control::admin::calls::{Call, Item};
+use holdfast_control::admin::queue::ListMessages;
 use holdfast_control::operations::selector::{MessageState, Selector};
 use holdfast_core::text::short_duration;
 use holdfast_events::trace::wording::listed;
@@ -70,21 +70,18 @@ pub(super) fn not_found(reach: &Reach, id: &str) -> anyhow::Error {
 /// Passes the selected messages to `take`, oldest first and each once.
 pub(super) fn each(reach: &Reach, selector: &Selector, take: &mut dyn FnMut(Listed)) -> anyhow::Result<()> {
     if !reach.is_fleet() {
-        return reach.sites[0].call_each(Target::Leader, &calls::queue_list(selector.clone()), take);
+        return reach.sites[0].call_each(ListMessages(selector.clone()), take);
     }
     let copies = Selector { copies_of: Some(reach.silent_names()), ..selector.clone() };
     let needs_copies = reach.has_stranded || !reach.silent.is_empty();
     let selectors = [selector.clone()].into_iter().chain(needs_copies.then_some(copies));
-    let calls = Vec::from_iter(selectors.map(calls::queue_list));
+    let calls = Vec::from_iter(selectors.map(ListMessages).map(Call::from));
     std::thread::scope(|scope| {
         let mut lists = Vec::new();
         let mut threads = Vec::new();
         for (call, site) in calls.iter().flat_map(|call| reach.sites.iter().map(move |site| (call, site))) {
             let (sender, receiver) = sync_channel(BUFFER_MESSAGES);
-            threads
-                .push(scope.spawn(move || {
-                    site.call_each(Target::Leader, call, &mut |item| drop(sender.send(item)))
-                }));
+            threads.push(scope.spawn(move || site.call_each(call, &mut |item| drop(sender.send(item)))));
             lists.push(receiver);
         }
         merge(lists, needs_copies, selector.limit.unwrap_or(usize::MAX), take);

@@ -1,9 +1,8 @@
 //! Commands for resellers.
 
 use clap::Subcommand;
-use holdfast_control::admin::calls;
-use holdfast_control::admin::client::Target;
-use holdfast_control::customers::resellers::manage::{CreatedReseller, ResellerSummary};
+use holdfast_control::admin::customer::{AddReseller, ListResellers};
+use holdfast_control::customers::resellers::manage::{CreatedReseller, NewReseller, ResellerSummary};
 
 use super::access::Access;
 
@@ -29,10 +28,10 @@ pub(super) enum ResellerCommand {
 pub(super) fn run(command: ResellerCommand) -> anyhow::Result<()> {
     match command {
         ResellerCommand::Add { name, administrator, access } => {
-            access.show(&access.call(Target::Any, &calls::reseller_add(name, administrator))?, print_created);
+            access.show(&access.call(AddReseller(NewReseller { name, administrator }))?, print_created);
         }
         ResellerCommand::List { access } => {
-            access.show(&access.call(Target::Any, &calls::reseller_list())?, |all| print_list(all));
+            access.show(&access.call(ListResellers {})?, |all| print_list(all));
         }
     }
     Ok(())

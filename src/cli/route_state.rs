@@ -4,8 +4,10 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use holdfast_control::admin::answers::route_check::{CheckItem, CheckedDomain, CheckedHost, Verdict};
-use holdfast_control::admin::calls;
+use holdfast_control::admin::calls::Call;
 use holdfast_control::admin::client::{RequestFailed, Target};
+use holdfast_control::admin::node::ShowStatus;
+use holdfast_control::admin::routes::{CheckRoute, PauseRoute};
 use holdfast_control::operations::route_check::DatacenterCheck;
 use holdfast_control::operations::routes::route_name;
 use holdfast_core::text::or_dash;
@@ -17,13 +19,13 @@ use super::access::{Access, block_on, client};
 /// Tries the domain's hosts from the leader, then from the other nodes. Fails unless its mail would
 /// go now, whichever of them leads.
 pub(super) fn check(domain: &str, access: &Access) -> anyhow::Result<ExitCode> {
-    let call = calls::route_check(route_name(domain)?);
+    let call = Call::from(CheckRoute { domain: route_name(domain)? });
     let client = client(access)?;
-    let status = access.call(Target::Any, &calls::status())?;
+    let status = access.call_at(Target::Any, ShowStatus {})?;
     let leader =
         status.leader.context("the cluster has no leader, so no mail would go: see `holdfast status`")?;
     let mut last = None;
-    access.call_each(Target::Member(leader), &call, &mut |item| match &item.typed {
+    access.call_each_at(Target::Member(leader), &call, &mut |item| match &item.typed {
         CheckItem::Host(host) => access.show(&item, |_| println!("{}", host_line(host))),
         CheckItem::Domain(checked) => last = Some((checked.clone(), item.json)),
     })?;
@@ -97,7 +99,7 @@ impl OtherNode {
 pub(super) fn set_pause(domain: &str, because: Option<String>, access: &Access) -> anyhow::Result<()> {
     let domain = route_name(domain)?;
     let pauses = because.is_some();
-    let set = access.call(Target::Leader, &calls::route_pause(domain.clone(), because))?;
+    let set = access.call(PauseRoute { domain: domain.clone(), because })?;
     access.show(&set, |set| match (pauses, &set.paused_as) {
         (true, _) => println!("{domain} is paused: its mail is accepted and held until `route resume`"),
         (false, Some(wider)) => println!("{domain} is resumed, but stays paused as part of {wider}"),

@@ -8,9 +8,11 @@ use clap::{Args, Subcommand};
 use holdfast_base::clock;
 use holdfast_control::admin::answers::routes::{ListedRoute, RouteChanged, RouteRemoved};
 use holdfast_control::admin::api::RequestError;
-use holdfast_control::admin::calls::{self, Item};
+use holdfast_control::admin::calls::Item;
 use holdfast_control::admin::client::{RequestFailed, Target};
+use holdfast_control::admin::node::ShowStatus;
 use holdfast_control::admin::route_fallback;
+use holdfast_control::admin::routes::{ListRoutes, RemoveRoute, UpdateRoute};
 use holdfast_control::operations::error::OperationError;
 use holdfast_control::operations::routes::{QueuedMail, route_name};
 use holdfast_control::operations::settings_patch::{Limit, LimitsUpdate, RouteLifetime, SettingsPatch};
@@ -177,7 +179,7 @@ pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
         RouteCommand::List { access } => {
             let mut print =
                 |route: Item<ListedRoute>| access.show(&route, |route| println!("{}", line(route)));
-            access.call_each(Target::Any, &calls::route_list(), &mut print)?;
+            access.call_each(ListRoutes {}, &mut print)?;
         }
         RouteCommand::Check { domain, access } => return check(&domain, &access),
         RouteCommand::Pause { domain, because, access } => set_pause(&domain, Some(because), &access)?,
@@ -189,7 +191,7 @@ pub(super) fn run(command: RouteCommand) -> anyhow::Result<ExitCode> {
                 (_, true) => QueuedMail::Bounce,
                 _ => QueuedMail::Refuse,
             };
-            access.show(&access.call(Target::Leader, &calls::route_remove(domain, waiting))?, print_removed);
+            access.show(&access.call(RemoveRoute { domain, waiting })?, print_removed);
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -220,7 +222,7 @@ fn set(domain: &str, options: &SettingsPatch, access: &Access) -> anyhow::Result
 }
 
 fn try_set(domain: &str, options: &SettingsPatch, access: &Access) -> anyhow::Result<Item<RouteChanged>> {
-    let result = access.call(Target::Leader, &calls::route_update(domain.into(), options.clone()));
+    let result = access.call(UpdateRoute { domain: domain.into(), options: options.clone() });
     if let Some(refusal) = request_error(&result).and_then(route_fallback::needed_upgrade) {
         return Err(refusal.into());
     }
@@ -228,16 +230,16 @@ fn try_set(domain: &str, options: &SettingsPatch, access: &Access) -> anyhow::Re
         return result;
     }
     let (replacement, changed) = route_fallback::merge(domain, options, &leader_routes(access)?)?;
-    access.call_each(Target::Leader, &replacement, &mut drop)?;
+    access.call_each(replacement, &mut drop)?;
     Ok(Item { json: json!(changed), typed: changed })
 }
 
 /// Lists the leader's routes. Fails during an election, because a follower's table may be stale.
 fn leader_routes(access: &Access) -> anyhow::Result<Vec<ListedRoute>> {
-    let leader = access.call(Target::Any, &calls::status())?.leader;
+    let leader = access.call_at(Target::Any, ShowStatus {})?.leader;
     let leader = leader.ok_or_else(|| RequestFailed(OperationError::NotLeader.into()))?;
     let mut rows = Vec::new();
-    access.call_each(Target::Member(leader), &calls::route_list(), &mut |row| rows.push(row.typed))?;
+    access.call_each_at(Target::Member(leader), ListRoutes {}, &mut |row| rows.push(row.typed))?;
     Ok(rows)
 }
 

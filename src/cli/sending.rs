@@ -1,9 +1,7 @@
 //! Commands for customers' outgoing mail.
 
 use clap::{Args, Subcommand};
-use holdfast_control::admin::calls;
-use holdfast_control::admin::client::Target;
-use holdfast_control::admin::sending::{Case, Cases};
+use holdfast_control::admin::sending::{ApproveNetwork, Case, Cases, ListCases, ResumeSender, SetLimits};
 use holdfast_control::customers::sending::suspensions::LimitsUpdate;
 use holdfast_core::text::thousands;
 use holdfast_tenancy::sending::settings::SendingLimits;
@@ -63,16 +61,14 @@ pub(super) struct LimitOptions {
 
 pub(super) fn run(command: SendingCommand) -> anyhow::Result<()> {
     match command {
-        SendingCommand::List { access } => {
-            access.show(&access.call(Target::Any, &calls::sending_list())?, print_cases)
-        }
+        SendingCommand::List { access } => access.show(&access.call(ListCases {})?, print_cases),
         SendingCommand::Approve { id, access } => {
-            access.show(&access.call(Target::Any, &calls::sending_approve(id))?, |it| {
+            access.show(&access.call(ApproveNetwork { id })?, |it| {
                 println!("Approved for {}: {}", it.customer_name, it.text)
             });
         }
         SendingCommand::Resume { id, access } => {
-            access.show(&access.call(Target::Any, &calls::sending_resume(id))?, |it| {
+            access.show(&access.call(ResumeSender { id })?, |it| {
                 println!("Resumed at {}: {}", it.customer_name, it.text)
             });
         }
@@ -84,7 +80,7 @@ pub(super) fn run(command: SendingCommand) -> anyhow::Result<()> {
                 credential_per_day: limits.credential_per_day,
                 customer_per_day: limits.customer_per_day,
             };
-            access.show(&access.call(Target::Any, &calls::sending_limits(customer, update))?, print_limits);
+            access.show(&access.call(SetLimits { customer, update })?, print_limits);
         }
     }
     Ok(())

@@ -9,9 +9,11 @@ use anyhow::{Context, ensure};
 use clap::Subcommand;
 use holdfast_control::admin::answers::pause::Pause;
 use holdfast_control::admin::api::LINE_BYTES_MAX;
-use holdfast_control::admin::client::{RequestFailed, Target};
-use holdfast_control::admin::config::ConfigRequest;
-use holdfast_control::admin::{calls, route_fallback};
+use holdfast_control::admin::calls::Call;
+use holdfast_control::admin::client::RequestFailed;
+use holdfast_control::admin::config::{ConfigRequest, ExportConfig};
+use holdfast_control::admin::node::ShowStatus;
+use holdfast_control::admin::route_fallback;
 use holdfast_control::operations::audit::time_text;
 use holdfast_control::operations::shared_config::too_large;
 use holdfast_core::text::counted;
@@ -110,7 +112,7 @@ fn read(file: &Path) -> anyhow::Result<ConfigFile> {
 fn fetch(access: &Access) -> anyhow::Result<ClusterConfig> {
     let mut config = ClusterConfig::default();
     let mut items = Vec::new();
-    access.call_each(Target::Leader, &calls::config_export(), &mut |item| items.push(item.typed))?;
+    access.call_each(ExportConfig {}, &mut |item| items.push(item.typed))?;
     items.into_iter().try_for_each(|item| config.add(item))?;
     Ok(config)
 }
@@ -130,10 +132,10 @@ fn apply(
         "nothing was changed: {} would vanish; say --force if that is right",
         plan.drastic.join(" and ")
     );
-    let request = calls::config_apply(ConfigRequest { dry_run, ..plan.request.clone() });
+    let request = Call::from(ConfigRequest { dry_run, ..plan.request.clone() });
     ensure!(serde_json::to_vec(request.request())?.len() < LINE_BYTES_MAX, too_large());
     // A committed change seems to fail if its answer is lost, or its resend conflicts with it.
-    access.call_each(Target::Leader, &request, &mut drop).or_else(|error| {
+    access.call_each(&request, &mut drop).or_else(|error| {
         let failed = error.downcast_ref::<RequestFailed>();
         if let Some(refusal) = failed.and_then(|failed| route_fallback::needed_upgrade(&failed.0)) {
             return Err(refusal.into());
@@ -171,7 +173,7 @@ fn apply_if_confirmed(
 }
 
 fn print_losses(plan: &Plan, access: &Access) -> anyhow::Result<()> {
-    let running = access.call(Target::Leader, &calls::status())?.typed.pauses;
+    let running = access.call(ShowStatus {})?.typed.pauses;
     let pauses = running.iter().filter(|pause| plan.lost_pauses.contains(&pause.domain)).map(|pause| {
         let Pause { domain, because, by, since } = pause;
         let verb = if matches!(plan.request.pauses.get(domain), Some(None)) { "ends" } else { "rewords" };

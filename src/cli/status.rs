@@ -5,8 +5,9 @@ use std::process::ExitCode;
 
 use holdfast_base::clock;
 use holdfast_control::admin::answers::status::{Node, Status};
-use holdfast_control::admin::calls::{self, Item};
+use holdfast_control::admin::calls::Item;
 use holdfast_control::admin::client::Target;
+use holdfast_control::admin::node::ShowStatus;
 use holdfast_control::operations::capacity::Capacity;
 use holdfast_control::operations::fleet_health::FleetHealth;
 use holdfast_core::text::{Table, counted, or_dash, short_duration};
@@ -29,7 +30,7 @@ fn of_leader(access: &Access) -> anyhow::Result<Item<Status>> {
     let Some((id, admin)) = first.leader.and_then(|id| Some((id, first.node(id)?.admin.as_deref()?))) else {
         return Ok(first);
     };
-    let why = match access.call(Target::At(id, admin), &calls::status()) {
+    let why = match access.call_at(Target::At(id, admin), ShowStatus {}) {
         Ok(status) => return Ok(status),
         Err(why) => why,
     };

@@ -9,8 +9,9 @@ use clap::Args;
 use holdfast_base::clock;
 use holdfast_control::admin::answers::shape::Shape;
 use holdfast_control::admin::answers::status::Status;
-use holdfast_control::admin::calls::{self, Item};
-use holdfast_control::admin::client::Target;
+use holdfast_control::admin::calls::Item;
+use holdfast_control::admin::node::ShowStatus;
+use holdfast_control::admin::queue::ShowShape;
 use serde_json::json;
 
 use super::access::{Access, client};
@@ -78,8 +79,8 @@ pub(super) fn run(options: &Options) -> anyhow::Result<()> {
 }
 
 fn poll(access: &Access, domains: usize) -> anyhow::Result<(Item<Status>, Item<Shape>)> {
-    let shape = access.call(Target::Leader, &calls::queue_shape(domains))?;
-    Ok((access.call(Target::Leader, &calls::status())?, shape))
+    let shape = access.call(ShowShape { limit: domains })?;
+    Ok((access.call(ShowStatus {})?, shape))
 }
 
 /// Overwrites the terminal from its top. No mode is changed, so Ctrl-C needs no cleanup.

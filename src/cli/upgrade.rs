@@ -6,8 +6,10 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::Subcommand;
 use holdfast_control::admin::answers::status::{Node, Status};
-use holdfast_control::admin::calls;
+use holdfast_control::admin::calls::Call;
 use holdfast_control::admin::client::Target;
+use holdfast_control::admin::fleet::ShowFleet;
+use holdfast_control::admin::node::ShowStatus;
 use holdfast_control::operations::datacenters::status::{ClusterLine, FleetStatus};
 use holdfast_core::queue::feature_level::NEWEST;
 use holdfast_core::text::Table;
@@ -100,7 +102,7 @@ fn add_missing_versions(access: &Access, status: &mut Status) -> anyhow::Result<
     let client = client(access)?;
     for node in status.nodes.iter_mut().filter(|node| node.version.is_none() && !node.is_unreachable()) {
         let admin = node.admin.as_deref().context("the leader is too old to name the admin ports")?;
-        let own = block_on(Box::pin(client.call(Target::At(node.id, admin), &calls::status())))?;
+        let own = block_on(Box::pin(client.call(Target::At(node.id, admin), &Call::from(ShowStatus {}))))?;
         node.version = own.node(node.id).and_then(|itself| itself.version.clone());
     }
     Ok(())
@@ -108,9 +110,9 @@ fn add_missing_versions(access: &Access, status: &mut Status) -> anyhow::Result<
 
 /// Runs `upgrade plan`.
 pub(super) fn run(UpgradeCommand::Plan { access }: UpgradeCommand) -> anyhow::Result<ExitCode> {
-    let mut status = access.call(Target::Leader, &calls::status())?.typed;
+    let mut status = access.call(ShowStatus {})?.typed;
     add_missing_versions(&access, &mut status)?;
-    let fleet = match access.call(Target::Leader, &calls::fleet_status()) {
+    let fleet = match access.call(ShowFleet {}) {
         Ok(fleet) => Some(fleet),
         // A cluster that is in no fleet, or too old for one, refuses this.
         Err(_) if status.fleet.is_none() => None,

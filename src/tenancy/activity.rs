@@ -634,6 +634,12 @@ pub fn copies(view: &View<'_>, realm: &Realm, times_us: RangeInclusive<i64>) -> 
     rings(realm).iter().map(|ring| ring.copy(view, times_us.clone())).collect()
 }
 
+/// Lists the quarantined messages that staff or a reseller have read after `after_us`.
+pub fn readings_after(view: &View<'_>, realm: &Realm, after_us: i64) -> Vec<Activity> {
+    let ring = RINGS[Topic::StaffReadings as usize].in_log(&realm.to_string());
+    ring.copy(view, after_us.saturating_add(1)..=i64::MAX).entries().into_iter().map(|(_, it)| it).collect()
+}
+
 /// Lists a realm's entries from after `after_us`, each with its time in microseconds.
 pub fn entries_after(view: &View<'_>, realm: &Realm, after_us: i64) -> Vec<(i64, Activity)> {
     copies(view, realm, after_us.saturating_add(1)..=i64::MAX)

@@ -8,8 +8,7 @@ use holdfast_base::config::Config;
 use holdfast_base::config::common::{is_common, is_per_cluster};
 use holdfast_base::config::template::Template;
 use holdfast_control::admin::answers::members::NodeSettings;
-use holdfast_control::admin::calls;
-use holdfast_control::admin::client::Target;
+use holdfast_control::admin::node::ShowSettings;
 use toml::Table;
 
 use crate::access::Access;
@@ -21,7 +20,7 @@ impl Model {
     /// Asks the cluster of the node file `config`.
     pub(super) fn fetch(config: &Path) -> anyhow::Result<Model> {
         let access = Access { config: config.into(), identity: None, json: false };
-        let settings = access.call(Target::Any, &calls::node_settings());
+        let settings = access.call(ShowSettings {});
         Ok(Model(settings.with_context(|| format!("--like {}", config.display()))?.typed))
     }
 

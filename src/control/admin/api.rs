@@ -2,201 +2,179 @@
 //!
 //! The client sends one request. The node answers with any number of items and an end line.
 
-use holdfast_core::queue::tables::mailboxes::ListChange;
-use holdfast_core::queue::tables::routes::{Protocol, TlsMin};
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-use super::audit::AuditRequest;
-use super::backup::BackupRequest;
-use super::config::ConfigRequest;
-use super::customer::CustomerRequest;
-use super::drill::DrillRequest;
-use super::fleet::FleetRequest;
-use super::model::ModelRequest;
-use super::node::NodeRequest;
-use super::pki::PkiRequest;
-use super::quarantine::QuarantineRequest;
+use super::operation::{AnyOperation, Context, Outcome, Policy};
 use super::reason::Reason;
-use super::sending::SendingRequest;
-use super::trace::TraceRequest;
+use super::{
+    audit, backup, config, customer, dkim, drill, fleet, logs, mailboxes, members, model, node, panel, pki,
+    quarantine, queue, routes, sending, trace,
+};
 use crate::operations::error::OperationError;
-use crate::operations::members::{MemberUpdate, NewMember};
-use crate::operations::queue_change::QueueAction;
-use crate::operations::routes::QueuedMail;
-use crate::operations::selector::Selector;
-use crate::operations::settings_patch::SettingsPatch;
 
 /// Longest line.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
 
-/// An operator's request.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(tag = "request", rename_all = "snake_case", deny_unknown_fields)]
-pub enum Request {
-    /// Reports the cluster's status.
-    Status,
-    /// Creates a route, or changes the named options of an existing route.
-    RouteUpdate {
-        /// The domain, `.domain` or `*`.
-        domain: String,
-        /// The options to change.
-        options: SettingsPatch,
-    },
-    /// Replaces a route with all its options.
-    RouteSet {
-        /// The domain, `.domain` or `*`.
-        domain: String,
-        /// Hosts with ports; empty for the MX.
-        to: Vec<(String, u16)>,
-        /// Word of the TLS policy.
-        tls: String,
-        /// The oldest TLS version, `1.2` or `1.3`.
-        tls_min: TlsMin,
-        /// Own lifetime.
-        lifetime_ms: Option<u64>,
-        /// SHA-256 of pinned keys, in hexadecimal.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        pins: Vec<String>,
-        /// The protocol of the hosts.
-        #[serde(default, skip_serializing_if = "Protocol::is_smtp")]
-        protocol: Protocol,
-        /// Greylisting of untrusted clients.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        greylist: bool,
-    },
-    /// Lists routes.
-    RouteList,
-    /// Tries a domain's hosts without sending mail.
-    RouteCheck {
-        /// The domain.
-        domain: String,
-    },
-    /// Tries all routes from the node that is asked. A member's certificate may ask for it too.
-    RouteSurvey,
-    /// Removes a route.
-    RouteRemove {
-        /// The domain.
-        domain: String,
-        /// The fate of the route's waiting mail.
-        waiting: QueuedMail,
-    },
-    /// Pauses delivery to a domain, or resumes it.
-    RoutePause {
-        /// The domain, `.domain` or `*`.
-        domain: String,
-        /// The reason; `None` resumes.
-        because: Option<String>,
-    },
-    /// Lists the mailbox lists, or the mailboxes of one list.
-    MailboxList {
-        /// The domain whose mailboxes to list.
-        domain: Option<String>,
-    },
-    /// Changes a list of mailboxes.
-    MailboxChange {
-        /// Its domain.
-        domain: String,
-        /// The change.
-        change: ListChange,
-        /// The log entry that changed it last; 0 if there is to be no list yet.
-        only_if: u64,
-    },
-    /// Lists messages.
-    QueueList(Selector),
-    /// Retries waiting messages now.
-    QueueRetry(Selector),
-    /// Removes messages without a notice.
-    QueueRemove {
-        /// The messages to remove.
-        selector: Selector,
-        /// Only counts.
-        dry_run: bool,
-    },
-    /// Changes messages. Retries and removals also have their own requests, which older nodes know.
-    QueueChange {
-        /// The change.
-        action: QueueAction,
-        /// The messages to change.
-        selector: Selector,
-        /// Only counts.
-        dry_run: bool,
-    },
-    /// Describes the domains with the most waiting mail.
-    QueueShape {
-        /// The most domains to list.
-        limit: usize,
-    },
-    /// Lists the routes, lists and pauses that operators configure.
-    ConfigExport,
-    /// Changes routes, lists and pauses together.
-    ConfigApply(ConfigRequest),
-    /// Reports this node's own view of its peers. A member's certificate may ask for it too.
-    PeerView,
-    /// Brings a node into the cluster.
-    ClusterAdd(NewMember),
-    /// Changes a member's labels or addresses.
-    ClusterUpdate(MemberUpdate),
-    /// Takes a node out of the cluster.
-    ClusterRemove {
-        /// Its id.
-        id: u64,
-        /// Removes the node even if too few nodes would answer to take mail.
-        force: bool,
-    },
-    /// Makes this node refuse clients and give up leadership.
-    NodeDrain {
-        /// Drains the node even if the others could not take mail without it, or it would not start again.
-        force: bool,
-    },
-    /// Ends this node's drain.
-    NodeResume,
-    /// Hands leadership over.
-    ClusterTransfer {
-        /// The next leader; by default the node with the longest log.
-        to: Option<u64>,
-    },
-    /// Concerns customers' accounts.
-    Customer(CustomerRequest),
-    /// Concerns customers' outgoing mail.
-    Sending(SendingRequest),
-    /// Lists, recovers or discards quarantined mail.
-    Quarantine(QuarantineRequest),
-    /// Concerns the filter's learned model.
-    Model(ModelRequest),
-    /// Lists the service's DKIM keys.
-    DkimShow,
-    /// Adds a DKIM key for the service, unless one is pending.
-    DkimNew,
-    /// Ends all use of one of the service's DKIM keys.
-    DkimRevoke {
-        /// The key's selector.
-        selector: String,
-    },
-    /// Invites a member of staff to the panel, or resets their account.
-    PanelInvite {
-        /// The person's mail address.
-        address: String,
-        /// True for a superuser, false for support.
-        superuser: bool,
-        /// Lets the person see restricted customers.
-        us_person: bool,
-    },
-    /// A request for failover drills.
-    Drill(DrillRequest),
-    /// A request for message traces.
-    Trace(TraceRequest),
-    /// A request for operators and the audit log.
-    Audit(AuditRequest),
-    /// A request for the cluster's certificates.
-    Pki(PkiRequest),
-    /// A request for backups.
-    Backup(BackupRequest),
+/// Declares an enum of operations. A variant's name, in snake case, is the value of `tag` on the wire.
+macro_rules! requests {
+    ($(#[$doc:meta])* $name:ident, tag = $tag:literal { $($variant:ident($operation:ty),)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+        #[serde(tag = $tag, rename_all = "snake_case")]
+        pub enum $name {
+            $($variant($operation),)*
+        }
+
+        impl AnyOperation for $name {
+            fn any_policy(&self) -> Policy {
+                match self {
+                    $(Self::$variant(it) => it.any_policy(),)*
+                }
+            }
+
+            fn start<'a>(self, context: &'a Context<'a>) -> BoxFuture<'a, Outcome> {
+                match self {
+                    $(Self::$variant(it) => it.start(context),)*
+                }
+            }
+        }
+
+        $(impl From<$operation> for Request {
+            fn from(operation: $operation) -> Request {
+                $name::$variant(operation).into()
+            }
+        })*
+    };
+}
+
+requests! {
+    /// An operator's request.
+    Request, tag = "request" {
+        Status(node::ShowStatus),
+        PeerView(node::ShowPeers),
+        NodeDrain(node::DrainNode),
+        NodeResume(node::ResumeNode),
+        Node(NodeRequest),
+        RouteList(routes::ListRoutes),
+        RouteUpdate(routes::UpdateRoute),
+        RouteSet(routes::ReplaceRoute),
+        RouteRemove(routes::RemoveRoute),
+        RoutePause(routes::PauseRoute),
+        RouteCheck(routes::CheckRoute),
+        RouteSurvey(routes::SurveyRoutes),
+        MailboxList(mailboxes::ListMailboxes),
+        MailboxChange(mailboxes::ChangeMailboxes),
+        QueueList(queue::ListMessages),
+        QueueShape(queue::ShowShape),
+        QueueChange(queue::ChangeMessages),
+        QueueRetry(queue::RetryMessages),
+        QueueRemove(queue::RemoveMessages),
+        ConfigExport(config::ExportConfig),
+        ConfigApply(config::ConfigRequest),
+        ClusterAdd(members::AddMember),
+        ClusterUpdate(members::UpdateMember),
+        ClusterRemove(members::RemoveMember),
+        ClusterTransfer(members::TransferLeadership),
+        DkimShow(dkim::ShowKeys),
+        DkimNew(dkim::AddKey),
+        DkimRevoke(dkim::RevokeKey),
+        PanelInvite(panel::InviteStaff),
+        Quarantine(quarantine::QuarantineRequest),
+        Model(model::ModelRequest),
+        Drill(drill::DrillRequest),
+        Trace(trace::TraceRequest),
+        Pki(pki::PkiRequest),
+        Backup(backup::BackupRequest),
+        Logs(logs::LogsRequest),
+        Audit(AuditRequest),
+        Customer(CustomerRequest),
+        Sending(SendingRequest),
+        Fleet(FleetRequest),
+    }
+}
+
+requests! {
     /// A request about the files of the node that is asked.
-    Node(NodeRequest),
-    /// A request about the clusters of a fleet.
-    Fleet(FleetRequest),
-    /// A request of a log store, or about logs and evidence.
-    Logs(super::logs::LogsRequest),
+    NodeRequest, tag = "action" {
+        Settings(node::ShowSettings),
+    }
+}
+
+requests! {
+    /// A request about the audit log or operators.
+    AuditRequest, tag = "action" {
+        List(audit::ListAudit),
+        Revoke(audit::RevokeOperator),
+        Revoked(audit::ListRevoked),
+    }
+}
+
+requests! {
+    /// A request about customers' accounts.
+    CustomerRequest, tag = "action" {
+        Suspend(customer::SuspendCustomer),
+        ConfirmingDomain(customer::SetConfirmingDomain),
+        Directories(customer::ListDirectories),
+        Sync(customer::SyncDirectory),
+        Sso(customer::ShowSso),
+        Holder(customer::ShowHolder),
+        Resellers(customer::ListResellers),
+        AddReseller(customer::AddReseller),
+        Move(customer::MoveCustomer),
+        Usage(customer::ListUsage),
+    }
+}
+
+requests! {
+    /// A request about customers' outgoing mail.
+    SendingRequest, tag = "action" {
+        List(sending::ListCases),
+        Approve(sending::ApproveNetwork),
+        Resume(sending::ResumeSender),
+        Limits(sending::SetLimits),
+    }
+}
+
+requests! {
+    /// A request about the fleet.
+    FleetRequest, tag = "action" {
+        Status(fleet::ShowFleet),
+        Availability(fleet::ShowAvailability),
+        Links(fleet::TryLinks),
+        Init(fleet::FoundFleet),
+        Candidacy(fleet::ShowCandidacy),
+        Invite(fleet::InviteCluster),
+        Join(fleet::JoinFleet),
+        Open(fleet::OpenCluster),
+        Drain(fleet::DrainCluster),
+        Close(fleet::CloseCluster),
+        TakeOver(fleet::TakeOver),
+        Remove(fleet::RemoveCluster),
+        Conflicts(fleet::ListConflicts),
+        Resolve(fleet::ResolveConflict),
+        Set(fleet::SetTimers),
+    }
+}
+
+impl Request {
+    /// Returns the policy of its operation.
+    pub fn policy(&self) -> Policy {
+        self.any_policy()
+    }
+
+    /// True if it may change state, so that a lost answer leaves its outcome open.
+    pub fn changes(&self) -> bool {
+        self.policy().audit.is_some()
+    }
+
+    /// Returns the request's name, without its arguments.
+    pub(super) fn name(&self) -> String {
+        let json = serde_json::json!(self);
+        Vec::from_iter(["request", "action"].iter().filter_map(|key| json.get(key)?.as_str()))
+            .join(" ")
+            .replace('_', " ")
+    }
 }
 
 /// A line of an answer.
@@ -249,9 +227,32 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::admin::operation::Activity;
 
     fn reason_in(error: Value) -> Reason {
         serde_json::from_value::<RequestError>(error).unwrap().reason()
+    }
+
+    /// Other versions send and read these bytes. Each request is followed by its policy.
+    #[test]
+    fn each_request_keeps_its_bytes_and_its_policy() {
+        let pinned = include_str!("requests.txt");
+        let mut lines = Vec::new();
+        for line in pinned.lines().filter(|line| line.starts_with('{')) {
+            let request: Request = serde_json::from_str(line).unwrap();
+            let Policy { role, runs_on, audit, activity } = request.policy();
+            lines.push(serde_json::to_string(&request).unwrap());
+            lines
+                .push(format!("  role {role}{}", if runs_on.is_primary() { ", at the primary" } else { "" }));
+            lines.extend(audit.map(|it| format!("  audit ({:?}): {}", it.scope, it.action)));
+            if let Activity::Entries(entries) = activity {
+                for (domain, text, topic) in entries {
+                    lines.push(format!("  activity of {domain} ({topic:?}): {text}"));
+                }
+            }
+        }
+        lines.iter().zip(pinned.lines()).for_each(|(line, pinned)| assert_eq!(line, pinned));
+        assert_eq!(lines.len(), pinned.lines().count());
     }
 
     /// Also pins the parser's wording, and the texts that clients of earlier versions read.

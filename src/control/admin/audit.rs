@@ -1,69 +1,93 @@
-//! Requests for operators and the audit log.
+//! The operations on the audit log and on operators.
 
-use holdfast_base::tls::operator::Operator;
+use holdfast_base::tls::operator::Role;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
-use super::answers::audit::{AuditEnd, AuditedAct, NewRevocation, RevokedOperator};
-use super::items::{Items, send};
-use crate::operations::Operations;
+use super::answers::audit::{AuditEnd, AuditItem, AuditedAct, NewRevocation, RevokedOperator};
+use super::operation::{Activity, Answer, Audit, Context, Operation, Outcome, Policy, RunsOn};
 use crate::operations::audit_chain::Head;
-use crate::operations::error::OperationError;
+use crate::operations::audit_recorder::Scope;
 
-/// A request for operators and the audit log.
+/// Lists a node's audit log. A last item gives the head and the number of spooled events.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
-pub enum AuditRequest {
-    /// Lists this node's audit log. A last item gives the head and the number of spooled events.
-    List {
-        /// The earliest time of interest.
-        since_unix_ms: u64,
-        /// Lists the chain's records instead of merging them into acts.
-        records: bool,
-    },
-    /// Revokes the certificates issued to a name so far.
-    Revoke {
-        /// The operator's name.
-        name: String,
-        /// The caller's clock, which has usually dated the certificates.
-        unix_ms: u64,
-    },
-    /// Lists the revocations.
-    Revoked,
+#[serde(deny_unknown_fields)]
+pub struct ListAudit {
+    /// The earliest time of interest.
+    pub since_unix_ms: u64,
+    /// Lists the chain's records instead of merging them into acts.
+    pub records: bool,
 }
 
-/// Carries out one request.
-pub(super) async fn answer(
-    operations: &Operations,
-    operator: &Operator,
-    request: AuditRequest,
-    items: &Items,
-) -> Result<(), OperationError> {
-    match request {
-        AuditRequest::List { since_unix_ms, records } => {
-            let trail = operations.audit_trail();
-            if records {
-                // An unbroken tail stays verifiable, although times need not rise along the chain.
-                let first = trail.records.iter().position(|record| record.event.unix_ms >= since_unix_ms);
-                for record in &trail.records[first.unwrap_or(trail.records.len())..] {
-                    send(items, &**record).await?;
-                }
-            } else {
-                for summary in trail.acts(since_unix_ms) {
-                    send(items, AuditedAct::from(&summary)).await?;
-                }
+impl Operation for ListAudit {
+    type Answer = AuditItem<Value>;
+
+    fn policy(&self) -> Policy {
+        Policy::reading(RunsOn::Leader)
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let trail = context.operations.audit_trail();
+        if self.records {
+            // An unbroken tail stays verifiable, although times need not rise along the chain.
+            let first = trail.records.iter().position(|record| record.event.unix_ms >= self.since_unix_ms);
+            for record in &trail.records[first.unwrap_or(trail.records.len())..] {
+                answer.send(AuditItem::Entry(json!(**record))).await?;
             }
-            let head = trail.records.last().map(|last| Head::from(&**last).to_string());
-            send(items, AuditEnd { head, spooled: trail.spooled.len(), node: operations.cluster.id() }).await
-        }
-        AuditRequest::Revoke { name, unix_ms } => {
-            let revoked = operations.revoke_operator(&name, unix_ms, operator).await?;
-            send(items, NewRevocation::from(revoked)).await
-        }
-        AuditRequest::Revoked => {
-            for revoked in operations.revocations() {
-                send(items, RevokedOperator::from(revoked)).await?;
+        } else {
+            for summary in trail.acts(self.since_unix_ms) {
+                answer.send(AuditItem::Entry(json!(AuditedAct::from(&summary)))).await?;
             }
-            Ok(())
         }
+        let head = trail.records.last().map(|last| Head::from(&**last).to_string());
+        let node = context.operations.cluster.id();
+        answer.end(AuditItem::End(AuditEnd { head, spooled: trail.spooled.len(), node })).await
+    }
+}
+
+/// Revokes the certificates issued to a name so far.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct RevokeOperator {
+    /// The operator's name.
+    pub name: String,
+    /// The caller's clock, which has usually dated the certificates.
+    pub unix_ms: u64,
+}
+
+impl Operation for RevokeOperator {
+    type Answer = NewRevocation;
+
+    fn policy(&self) -> Policy {
+        Policy {
+            role: Role::Admin,
+            runs_on: RunsOn::Leader,
+            audit: Some(Audit::new(Scope::Quorum, format!("pki revoke {}", self.name))),
+            activity: Activity::None,
+        }
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let revoked = context.operations.revoke_operator(&self.name, self.unix_ms, context.operator).await?;
+        answer.end(NewRevocation::from(revoked)).await
+    }
+}
+
+/// Lists the revocations.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+pub struct ListRevoked {}
+
+impl Operation for ListRevoked {
+    type Answer = RevokedOperator;
+
+    fn policy(&self) -> Policy {
+        Policy::reading(RunsOn::Leader)
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        for revoked in context.operations.revocations() {
+            answer.send(RevokedOperator::from(revoked)).await?;
+        }
+        Ok(())
     }
 }

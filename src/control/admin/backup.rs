@@ -1,28 +1,30 @@
-//! Requests for backups and restores. All need the role `admin`, because a backup holds secrets.
+//! The steps of a backup or restore. All need the role `admin`, because a backup holds secrets.
 //!
-//! The audit log records a backup, and the beginning and the end of a restore. The other requests
+//! The audit log records a backup, and the beginning and the end of a restore. The other steps
 //! only serve those, and repeating one does no harm.
 
 use data_encoding::BASE64;
-use holdfast_base::tls::operator::{Operator, Role};
+use holdfast_base::tls::operator::Role;
 use holdfast_core::queue::restore_step::RestoreStep;
 use holdfast_core::queue::service_state::StatePart;
 use holdfast_core::queue::tables::restore_state::BackupId;
 use holdfast_core::queue::tagged::Tags;
 use holdfast_core::text::hex;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::items::{Items, send};
+use super::operation::{Activity, Answer, Audit, Context, Operation, Outcome, Policy, RunsOn};
 use crate::operations::Operations;
 use crate::operations::audit::time_text;
-use crate::operations::audit_recorder::{Act, Scope};
+use crate::operations::audit_recorder::Scope;
 use crate::operations::backup::BackupOrigin;
 use crate::operations::error::OperationError;
 
 /// Parts that wait in memory for a slow operator.
 const PARTS_WAITING_MAX: usize = 4;
 
-/// A request of this topic.
+/// One step.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
 pub enum BackupRequest {
@@ -88,9 +90,9 @@ pub fn short_id(backup: &BackupId) -> String {
 }
 
 impl BackupRequest {
-    /// Returns the request's scope and its words for the audit log; `None` if it is not recorded.
-    pub(super) fn recorded_as(&self) -> Option<(Scope, String)> {
-        Some(match self {
+    /// Returns its entry in the audit log; `None` if it is not recorded.
+    fn audit(&self) -> Option<Audit> {
+        let (scope, action) = match self {
             Self::Confirm { .. } | Self::Check { .. } | Self::Load { .. } => return None,
             Self::Take { allows_stale: false } => (Scope::Quorum, "backup".into()),
             Self::Take { allows_stale: true } => (Scope::Node, "backup --allow-stale".into()),
@@ -102,37 +104,39 @@ impl BackupRequest {
             Self::Finish { backup, .. } => {
                 (Scope::Quorum, format!("restore: finish backup {}", short_id(backup)))
             }
-        })
+        };
+        Some(Audit::new(scope, action))
     }
 }
 
-/// Carries out one request.
-pub(super) async fn answer(
-    operations: &Operations,
-    operator: &Operator,
-    _act: Option<&Act>,
-    request: BackupRequest,
-    items: &Items,
-) -> Result<(), OperationError> {
-    operations.authorize(operator, Role::Admin)?;
-    match request {
-        BackupRequest::Take { allows_stale } => take(operations, allows_stale, items).await,
-        BackupRequest::Confirm { taken_unix_ms } => operations.confirm_backup(taken_unix_ms).await,
-        BackupRequest::Check { backup, tags } => {
-            send(items, operations.check_restore(backup, &tags).await?).await
-        }
-        BackupRequest::Begin { backup, tags, taken_unix_ms, .. } => {
-            operations.begin_restore(backup, taken_unix_ms, tags).await
-        }
-        BackupRequest::Load { backup, number, part } => {
-            let bytes = BASE64.decode(part.as_bytes()).map_err(|error| error.to_string());
-            let part = bytes.and_then(|bytes| StatePart::decode(&bytes));
-            let part =
-                part.map_err(|why| OperationError::Invalid(format!("part {number} is unreadable: {why}")))?;
-            operations.restore_step(RestoreStep::Load { backup, number, part }).await
-        }
-        BackupRequest::Finish { backup, parts } => {
-            operations.restore_step(RestoreStep::Finish { backup, parts }).await
+impl Operation for BackupRequest {
+    type Answer = Value;
+
+    fn policy(&self) -> Policy {
+        Policy { role: Role::Admin, runs_on: RunsOn::AnyNode, audit: self.audit(), activity: Activity::None }
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let operations = context.operations;
+        match self {
+            BackupRequest::Take { allows_stale } => take(operations, allows_stale, context.items).await,
+            BackupRequest::Confirm { taken_unix_ms } => operations.confirm_backup(taken_unix_ms).await,
+            BackupRequest::Check { backup, tags } => {
+                answer.end(json!(operations.check_restore(backup, &tags).await?)).await
+            }
+            BackupRequest::Begin { backup, tags, taken_unix_ms, .. } => {
+                operations.begin_restore(backup, taken_unix_ms, tags).await
+            }
+            BackupRequest::Load { backup, number, part } => {
+                let bytes = BASE64.decode(part.as_bytes()).map_err(|error| error.to_string());
+                let part = bytes.and_then(|bytes| StatePart::decode(&bytes));
+                let part = part
+                    .map_err(|why| OperationError::Invalid(format!("part {number} is unreadable: {why}")))?;
+                operations.restore_step(RestoreStep::Load { backup, number, part }).await
+            }
+            BackupRequest::Finish { backup, parts } => {
+                operations.restore_step(RestoreStep::Finish { backup, parts }).await
+            }
         }
     }
 }

@@ -34,6 +34,8 @@ use tokio_rustls::TlsConnector;
 use super::answers::status::{Labels, Node, Status};
 use super::api::{LINE_BYTES_MAX, Request, RequestError, ResponseLine};
 use super::calls::{Call, Item, Unreadable};
+use super::node::ShowStatus;
+use super::operation::RunsOn;
 use super::reason::Reason;
 use crate::operations::asking::Asked;
 use crate::operations::error::OperationError;
@@ -93,6 +95,16 @@ pub enum Target<'a> {
     Member(u64),
     /// The node with this id, at this admin address.
     At(u64, &'a str),
+}
+
+impl Target<'_> {
+    /// Returns the node that the operation of `call` states.
+    pub fn of<A>(call: &Call<A>) -> Target<'static> {
+        match call.request().policy().runs_on {
+            RunsOn::AnyNode | RunsOn::Primary => Target::Any,
+            RunsOn::Leader | RunsOn::PrimarysLeader => Target::Leader,
+        }
+    }
 }
 
 /// Asks nodes of one cluster.
@@ -241,7 +253,7 @@ impl AdminClient {
         let client = &*self;
         let ask = |(at, (id, address)): (usize, (u64, String))| async move {
             let mut last = None;
-            client.ask_node(id, &address, &Request::Status, &mut |item| last = Some(item)).await?;
+            client.ask_node(id, &address, &ShowStatus {}.into(), &mut |item| last = Some(item)).await?;
             anyhow::Ok((at, read_last::<Status>(last)?.typed))
         };
         let mut answers = FuturesUnordered::from_iter(self.nodes.iter().cloned().enumerate().map(ask));
@@ -361,7 +373,7 @@ impl AdminClient {
     /// As [`AdminClient::ask`].
     pub async fn status(&self) -> anyhow::Result<Item<Status>> {
         let mut last = None;
-        self.ask(&Request::Status, &mut |item| last = Some(item)).await?;
+        self.ask(&ShowStatus {}.into(), &mut |item| last = Some(item)).await?;
         let mut status: Item<Status> = read_last(last)?;
         if status.leader.is_none() {
             status = self.status_with_leader(&status).await.unwrap_or(status);
@@ -378,9 +390,11 @@ impl AdminClient {
         let unheard = first.nodes.iter().filter(|node| node.is_unreachable());
         let asks = unheard.map(|node| async {
             let mut last = None;
-            self.ask_node(node.id, node.admin.as_deref()?, &Request::Status, &mut |item| last = Some(item))
-                .await
-                .ok()?;
+            self.ask_node(node.id, node.admin.as_deref()?, &ShowStatus {}.into(), &mut |item| {
+                last = Some(item)
+            })
+            .await
+            .ok()?;
             read_last::<Status>(last).ok().filter(|it| it.leader.is_some() && !it.stale)
         });
         let mut found = FuturesUnordered::from_iter(asks).filter_map(ready);
@@ -408,7 +422,7 @@ impl AdminClient {
     /// As [`AdminClient::ask`].
     pub async fn ask_leader(&self, request: &Request, each: &mut dyn FnMut(Value)) -> anyhow::Result<()> {
         let status = self.status().await?;
-        let is_status = *request == Request::Status;
+        let is_status = matches!(request, Request::Status(_));
         match status.leader.and_then(|id| Some((id, status.node(id)?.admin.as_deref()?))) {
             Some((id, address)) => match self.ask_node(id, address, request, each).await {
                 // Fall back to the first node's status if the leader is unreachable.
@@ -550,6 +564,7 @@ mod tests {
 
     use super::*;
     use crate::admin::answers::members::Resumed;
+    use crate::admin::node::ResumeNode;
 
     #[test]
     fn a_bad_certificate_is_known_by_its_type() {
@@ -568,12 +583,12 @@ mod tests {
     fn an_unreadable_answer_to_a_change_does_not_deny_the_change() {
         for item in [None, Some(json!({ "resumed": "one" }))] {
             let error = |request| unreadable(&request, read_last::<Resumed>(item.clone()).unwrap_err());
-            let RequestFailed(failure) = error(Request::NodeResume).downcast().unwrap();
+            let RequestFailed(failure) = error(Request::from(ResumeNode {})).downcast().unwrap();
             assert!(
                 failure.unknown && failure.text.starts_with("the request was carried out"),
                 "{failure:?}"
             );
-            assert!(error(Request::Status).is::<Unreadable>());
+            assert!(error(Request::from(ShowStatus {})).is::<Unreadable>());
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use holdfast_base::config::Span;
+use holdfast_base::tls::operator::Role;
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::config_change::ConfigChange;
@@ -11,18 +12,20 @@ use holdfast_core::queue::named_setting::NamedValues;
 use holdfast_core::queue::tables::mailboxes::ListEdit;
 use holdfast_core::queue::tables::routes::{Protocol, RouteChange, TlsMin};
 use holdfast_core::text::hex;
+use holdfast_tenancy::activity::Topic;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::Value;
 
-use super::items::{Items, send};
-use crate::operations::Operations;
+use super::endings::Endings;
+use super::mailboxes::{NAMES_PER_ITEM, list_words};
+use super::operation::{Activity, Answer, Audit, Context, Operation, Outcome, Policy, RunsOn};
+use super::routes::{ROUTE_CHANGED, ROUTE_REMOVED, pause_words};
 use crate::operations::audit_recorder::Act;
+use crate::operations::audit_recorder::Scope;
 use crate::operations::error::OperationError;
 use crate::operations::settings_patch::{Limit, LimitsUpdate, RouteLifetime, SettingsPatch};
 use crate::operations::shared_config::new_pause;
 
-/// Mailbox names in one item.
-pub(super) const NAMES_PER_ITEM: usize = 1000;
 /// Names of one kind that the audit log spells out.
 const NAMES_RECORDED_MAX: usize = 5;
 
@@ -108,7 +111,9 @@ pub enum ConfigItem {
     Pause(String, String),
 }
 
-/// The wire form of a [`ConfigChange`]. Each number is the version that was read, or 0 for none.
+/// Changes routes, lists and pauses together.
+///
+/// It is the wire form of a [`ConfigChange`]. Each number is the version that was read, or 0 for none.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct ConfigRequest {
@@ -124,7 +129,7 @@ pub struct ConfigRequest {
 
 impl ConfigRequest {
     /// Words the request for the audit log.
-    pub(super) fn describe(&self) -> String {
+    fn describe(&self) -> String {
         let part = |kind: &str, names: Vec<&String>| {
             let listed: Vec<&str> = names.iter().take(NAMES_RECORDED_MAX).map(|name| name.as_str()).collect();
             let more = names.len() - listed.len();
@@ -161,43 +166,86 @@ impl ConfigRequest {
     }
 }
 
-/// Sends the configuration as [`ConfigItem`]s.
-pub(super) async fn export(operations: &Operations, items: &Items) -> Result<(), OperationError> {
-    let config = operations.shared_config().await?;
-    for (name, entry) in config.routes {
-        let route = entry.route.as_ref().map(WholeRoute::from);
-        send(items, json!(ConfigItem::Route(name, entry.made_by.0, route))).await?;
+/// Lists the routes, lists and pauses that operators configure.
+///
+/// The primary answers, because a change must name the versions that the primary has.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+pub struct ExportConfig {}
+
+impl Operation for ExportConfig {
+    type Answer = ConfigItem;
+
+    fn policy(&self) -> Policy {
+        Policy::reading(RunsOn::PrimarysLeader)
     }
-    for (domain, list) in config.lists {
-        send(items, json!(ConfigItem::List(domain.clone(), list.changed_by.0, list.is_enforced))).await?;
-        let names: Vec<String> = list.names().map(String::from).collect();
-        for names in names.chunks(NAMES_PER_ITEM) {
-            send(items, json!(ConfigItem::Names(domain.clone(), names.to_vec()))).await?;
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let config = context.operations.shared_config().await?;
+        for (name, entry) in config.routes {
+            let route = entry.route.as_ref().map(WholeRoute::from);
+            answer.send(ConfigItem::Route(name, entry.made_by.0, route)).await?;
         }
+        for (domain, list) in config.lists {
+            answer.send(ConfigItem::List(domain.clone(), list.changed_by.0, list.is_enforced)).await?;
+            let names: Vec<String> = list.names().map(String::from).collect();
+            for names in names.chunks(NAMES_PER_ITEM) {
+                answer.send(ConfigItem::Names(domain.clone(), names.to_vec())).await?;
+            }
+        }
+        for (name, pause) in config.pauses {
+            answer.send(ConfigItem::Pause(name, pause.because)).await?;
+        }
+        Ok(())
     }
-    for (name, pause) in config.pauses {
-        send(items, json!(ConfigItem::Pause(name, pause.because))).await?;
-    }
-    Ok(())
 }
 
-/// Checks and commits a change of the operator `by`. A dry run has no `act`.
-pub(super) async fn apply(
-    operations: &Operations,
-    act: Option<&Act>,
-    request: ConfigRequest,
-    by: &str,
-) -> Result<(), OperationError> {
-    if request.dry_run {
-        return operations.configure(request.parse(by)?, true).await;
+impl Operation for ConfigRequest {
+    type Answer = Value;
+
+    fn policy(&self) -> Policy {
+        if self.dry_run {
+            return Policy::reading(RunsOn::PrimarysLeader);
+        }
+        let routes = self.routes.iter().map(|(name, (_, edit))| {
+            let text = if matches!(edit, RouteEdit::Set(_)) { ROUTE_CHANGED } else { ROUTE_REMOVED };
+            (name.clone(), text.into(), Topic::Access)
+        });
+        let lists = self
+            .mailboxes
+            .iter()
+            .map(|(domain, (_, edit))| (domain.clone(), list_words(edit.is_none()).into(), Topic::Mailboxes));
+        let pauses = self
+            .pauses
+            .iter()
+            .map(|(name, why)| (name.clone(), pause_words(why.as_deref()).into(), Topic::Access));
+        Policy {
+            role: Role::Admin,
+            runs_on: RunsOn::PrimarysLeader,
+            audit: Some(Audit::new(Scope::Quorum, self.describe())),
+            activity: Activity::Entries(routes.chain(lists).chain(pauses).collect()),
+        }
     }
-    let act = Act::required(act)?;
-    let change = request.parse(by)?;
-    // Set first, because an interrupted change may have been committed.
-    act.set_changes(operations.audited_changes(&change).await?);
-    let result = operations.configure(change, false).await;
-    if !matches!(result, Ok(()) | Err(OperationError::OutcomeUnknown(_))) {
-        act.set_changes(None);
+
+    async fn run(self, context: &Context<'_>, _: Answer<'_, Self>) -> Outcome {
+        let Context { operations, service, operator, .. } = *context;
+        if self.dry_run {
+            return operations.configure(self.parse(&operator.name)?, true).await;
+        }
+        let act = Act::required(context.act)?;
+        let routes = Vec::from_iter(self.routes.keys().map(String::as_str));
+        let lists = Vec::from_iter(self.mailboxes.iter().map(|(domain, (_, edit))| match edit {
+            Some(edit) => (domain.as_str(), &edit.added[..], &edit.removed[..]),
+            None => (domain.as_str(), &[][..], &[][..]),
+        }));
+        let endings = Endings::prepare(service, &routes, &lists).await?;
+        let change = self.parse(&operator.name)?;
+        // Set first, because an interrupted change may have been committed.
+        act.set_changes(operations.audited_changes(&change).await?);
+        let result = operations.configure(change, false).await;
+        if !matches!(result, Ok(()) | Err(OperationError::OutcomeUnknown(_))) {
+            act.set_changes(None);
+        }
+        result?;
+        endings.finish(service).await
     }
-    result
 }

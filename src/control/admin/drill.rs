@@ -1,9 +1,10 @@
-//! Requests for failover drills. Each is answered by one item; customers' mail comes in pages.
+//! The steps of a failover drill. Each is answered by one item; customers' mail comes in pages.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use holdfast_base::tls::operator::Role;
 use holdfast_core::queue::drill_domain;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -11,8 +12,10 @@ use serde_json::{Value, json};
 use super::answers::drill::DrillsEnded;
 use super::answers::status::Status;
 use super::items::{Items, send};
+use super::operation::{Activity, Answer, Audit, Context, Operation, Outcome, Policy, RunsOn};
 use crate::operations::Operations;
 use crate::operations::audit_recorder::Act;
+use crate::operations::audit_recorder::Scope;
 use crate::operations::drill::record::DrillRecord;
 use crate::operations::drill::state::{Fault, FaultAction};
 use crate::operations::error::OperationError;
@@ -64,11 +67,16 @@ pub enum DrillAction {
     Record(DrillRecord),
 }
 
-impl DrillRequest {
-    /// Names the act for the audit log, in the words of the command line.
-    pub fn describe(&self) -> String {
+impl Operation for DrillRequest {
+    type Answer = Value;
+
+    fn policy(&self) -> Policy {
+        use DrillAction::{CheckCluster, CheckNode, Count, Mail, Poll, Search, Survey, ViewFleet};
         let id = drill_domain::id(&self.secret);
-        match &self.action {
+        let action = match &self.action {
+            Survey | CheckCluster(_) | Poll | CheckNode(_) | Count | Search(_) | Mail(_) | ViewFleet => {
+                return Policy::reading(RunsOn::AnyNode);
+            }
             DrillAction::Begin(name, sink) => format!("drill {name} --sink {sink} (drill {id})"),
             DrillAction::Arm(fault, _) => format!("drill {id}: fault {}", fault.word()),
             DrillAction::TakeOver(name) => format!("drill {id}: fleet take-over {}", name.escape_debug()),
@@ -77,23 +85,23 @@ impl DrillRequest {
             DrillAction::Record(record) => {
                 format!("drill {}: verdict {}", record.drill, json!(record.verdict))
             }
-            _ => format!("drill {id}"),
+        };
+        // It needs no quorum, because it may be the means to get one back.
+        Policy {
+            role: Role::Admin,
+            runs_on: RunsOn::AnyNode,
+            audit: Some(Audit::new(Scope::Node, action)),
+            activity: Activity::None,
         }
     }
-}
 
-/// Carries out one request.
-pub(super) async fn answer(
-    operations: &Operations,
-    act: Option<&Act>,
-    request: DrillRequest,
-    items: &Items,
-) -> Result<(), OperationError> {
-    let mut result = Box::pin(result_of(operations, act, request, items));
-    loop {
-        match tokio::time::timeout(PROGRESS_INTERVAL, &mut result).await {
-            Ok(result) => return send(items, result?).await,
-            Err(_) => send(items, Value::Null).await?,
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let mut result = Box::pin(result_of(context.operations, context.act, self, context.items));
+        loop {
+            match tokio::time::timeout(PROGRESS_INTERVAL, &mut result).await {
+                Ok(result) => return answer.send(result?).await,
+                Err(_) => answer.send(Value::Null).await?,
+            }
         }
     }
 }

@@ -1,126 +1,369 @@
-//! Requests about the clusters of a fleet.
+//! The operations on the clusters of a fleet.
 
-use std::time::Duration;
-
-use futures_util::future::BoxFuture;
+use holdfast_base::tls::operator::Role;
 use holdfast_core::queue::fleet::Cell;
 use holdfast_core::text::exact_duration;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
-use super::items::{Items, offer, send};
-use crate::operations::Operations;
-use crate::operations::audit_recorder::Act;
-use crate::operations::datacenters::joining::Candidate;
+use super::operation::{Activity, Answer, Audit, Context, Operation, Outcome, Policy, RunsOn};
+use crate::operations::audit_recorder::Scope;
+use crate::operations::datacenters::conflicts::Conflicts;
+use crate::operations::datacenters::joining::{Candidate, Place};
 use crate::operations::datacenters::states::{Changed, Timer};
-use crate::operations::datacenters::status::Timers;
-use crate::operations::error::OperationError;
+use crate::operations::datacenters::status::{FleetStatus, Links, Timers};
+use crate::operations::steering::availability::Availability;
 
-/// Pause between the items that keep the operator's connection open during a long step.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-
-/// A request about the fleet. Each change goes to a leader.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
-pub enum FleetRequest {
-    /// Reports the state of all clusters.
-    Status,
-    /// Reports the measured availability.
-    Availability {
-        /// The span, which ends now.
-        span_s: u64,
-    },
-    /// Has the node that is asked try its link. A member's certificate may ask for it too.
-    Links,
-    /// Describes this cluster to a fleet that is to add it.
-    Candidacy,
-    /// Founds a fleet.
-    Init {
-        /// This cluster's name.
-        name: String,
-    },
-    /// Has the primary enter a new cluster in the roster.
-    Invite {
-        /// The new cluster's name.
-        name: String,
-        /// Its cell.
-        #[serde(default, skip_serializing_if = "Cell::is_first")]
-        cell: Cell,
-        /// Its answer to [`FleetRequest::Candidacy`].
-        candidate: Box<Candidate>,
-        /// Adds it although its settings differ.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        force: bool,
-        /// Only checks.
-        dry_run: bool,
-    },
-    /// Has this cluster join a fleet.
-    Join {
-        /// This cluster's name, for the audit log.
-        name: String,
-        /// From the answer to [`FleetRequest::Invite`].
-        invitation: String,
-    },
-    /// Lets this cluster take mail.
-    Open {
-        /// This cluster's name.
-        name: String,
-        /// Opens it without trying the routes.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        force: bool,
-    },
-    /// Hands this cluster's mail over.
-    Drain {
-        /// This cluster's name.
-        name: String,
-        /// Only checks and counts.
-        dry_run: bool,
-    },
-    /// Makes this cluster of a further cell refuse mail, and keep what it has.
-    Close {
-        /// This cluster's name.
-        name: String,
-        /// Only checks.
-        dry_run: bool,
-    },
-    /// Has the heir adopt another cluster's mail.
-    TakeOver {
-        /// The other cluster's name.
-        name: String,
-        /// Needs no witness, and makes this cluster the heir.
-        force: bool,
-        /// Only counts.
-        dry_run: bool,
-    },
-    /// Forgets another cluster.
-    Remove {
-        /// The other cluster's name.
-        name: String,
-        /// Gives up the mail of a silent cell.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        force: bool,
-        /// Only checks.
-        dry_run: bool,
-    },
-    /// Lists the conflicts of settings.
-    Conflicts,
-    /// Has the primary close a conflict.
-    Resolve {
-        /// The conflict's id.
-        id: String,
-        /// Sets the other value.
-        apply: bool,
-    },
-    /// Changes the named timers.
-    Set {
-        /// Time without a keeper after which a cluster stands alone.
-        alone_after: Option<Timer>,
-        /// Silence after which a cluster is taken over.
-        take_over_after: Option<Timer>,
-    },
+/// Returns the policy of `fleet VERB NAME OPTIONS`.
+fn change(verb: &str, name: &str, options: &str) -> Policy {
+    Policy {
+        role: Role::Admin,
+        runs_on: RunsOn::Leader,
+        audit: Some(Audit::new(Scope::Leader, format!("fleet {verb} {}{options}", name.escape_debug()))),
+        activity: Activity::None,
+    }
 }
 
-/// The answer to [`FleetRequest::Set`].
+fn forced(force: bool) -> &'static str {
+    if force { " --force" } else { "" }
+}
+
+fn record_heir(context: &Context<'_>, changed: &Changed) {
+    if let (Some(heir), Some(adopted)) = (&changed.heir, changed.adopted) {
+        context.record(Some(format!("adopted by {heir}: {adopted}")));
+    }
+}
+
+/// Reports the state of all clusters.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+pub struct ShowFleet {}
+
+impl Operation for ShowFleet {
+    type Answer = FleetStatus;
+
+    fn policy(&self) -> Policy {
+        Policy::reading(RunsOn::Leader)
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        answer.end(context.operations.fleet_status()?).await
+    }
+}
+
+/// Reports the measured availability.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct ShowAvailability {
+    /// The span, which ends now.
+    pub span_s: u64,
+}
+
+impl Operation for ShowAvailability {
+    type Answer = Availability;
+
+    fn policy(&self) -> Policy {
+        Policy::reading(RunsOn::Leader)
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        answer.end(context.operations.fleet_availability(self.span_s)?).await
+    }
+}
+
+/// Has the node that is asked try its link. A member's certificate may ask for it too.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+pub struct TryLinks {}
+
+impl Operation for TryLinks {
+    type Answer = Links;
+
+    fn policy(&self) -> Policy {
+        Policy::reading(RunsOn::AnyNode)
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        answer.end_after(Box::pin(context.operations.fleet_links())).await
+    }
+}
+
+/// Founds a fleet.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct FoundFleet {
+    /// This cluster's name.
+    pub name: String,
+}
+
+impl Operation for FoundFleet {
+    type Answer = Place;
+
+    fn policy(&self) -> Policy {
+        change("init", &self.name, "")
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        answer.end_after(Box::pin(context.operations.found_fleet(&self.name))).await
+    }
+}
+
+/// Describes this cluster to a fleet that is to add it.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+pub struct ShowCandidacy {}
+
+impl Operation for ShowCandidacy {
+    type Answer = Candidate;
+
+    fn policy(&self) -> Policy {
+        Policy::reading(RunsOn::Leader)
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        answer.end_after(Box::pin(context.operations.candidacy())).await
+    }
+}
+
+/// Has the primary enter a new cluster in the roster.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct InviteCluster {
+    /// The new cluster's name.
+    pub name: String,
+    /// Its cell.
+    #[serde(default, skip_serializing_if = "Cell::is_first")]
+    pub cell: Cell,
+    /// Its answer to [`ShowCandidacy`].
+    pub candidate: Box<Candidate>,
+    /// Adds it although its settings differ.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+    /// Only checks.
+    pub dry_run: bool,
+}
+
+impl Operation for InviteCluster {
+    type Answer = Place;
+
+    fn policy(&self) -> Policy {
+        // A dry run connects to the addresses that it is given, so it needs the role too.
+        if self.dry_run {
+            return change("add", &self.name, " --dry-run");
+        }
+        let cell = if self.cell.is_first() { String::new() } else { format!(" --cell {}", self.cell) };
+        change("add", &self.name, &(cell + forced(self.force)))
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let InviteCluster { name, cell, candidate, force, dry_run } = self;
+        answer.end_after(Box::pin(context.operations.invite((&name, cell), &candidate, dry_run, force))).await
+    }
+}
+
+/// Has this cluster join a fleet.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct JoinFleet {
+    /// This cluster's name, for the audit log.
+    pub name: String,
+    /// From the answer to [`InviteCluster`].
+    pub invitation: String,
+}
+
+impl Operation for JoinFleet {
+    type Answer = Place;
+
+    fn policy(&self) -> Policy {
+        change("add", &self.name, "")
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        answer.end_after(Box::pin(context.operations.join_fleet(&self.invitation))).await
+    }
+}
+
+/// Lets this cluster take mail.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct OpenCluster {
+    /// This cluster's name.
+    pub name: String,
+    /// Opens it without trying the routes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+}
+
+impl Operation for OpenCluster {
+    type Answer = Changed;
+
+    fn policy(&self) -> Policy {
+        change("open", &self.name, forced(self.force))
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        answer.end_after(Box::pin(context.operations.open_cluster(&self.name, self.force))).await
+    }
+}
+
+/// Hands this cluster's mail over.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct DrainCluster {
+    /// This cluster's name.
+    pub name: String,
+    /// Only checks and counts.
+    pub dry_run: bool,
+}
+
+impl Operation for DrainCluster {
+    type Answer = Changed;
+
+    fn policy(&self) -> Policy {
+        if self.dry_run {
+            return Policy::reading(RunsOn::Leader);
+        }
+        change("drain", &self.name, "")
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let work = async {
+            context
+                .operations
+                .drain_cluster(&self.name, self.dry_run)
+                .await
+                .inspect(|it| record_heir(context, it))
+        };
+        answer.end_after(Box::pin(work)).await
+    }
+}
+
+/// Makes this cluster of a further cell refuse mail, and keep what it has.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct CloseCluster {
+    /// This cluster's name.
+    pub name: String,
+    /// Only checks.
+    pub dry_run: bool,
+}
+
+impl Operation for CloseCluster {
+    type Answer = Changed;
+
+    fn policy(&self) -> Policy {
+        if self.dry_run {
+            return Policy::reading(RunsOn::Leader);
+        }
+        change("drain", &self.name, " with its cell")
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        answer.end_after(Box::pin(context.operations.close_cluster(&self.name, self.dry_run))).await
+    }
+}
+
+/// Has the heir adopt another cluster's mail.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct TakeOver {
+    /// The other cluster's name.
+    pub name: String,
+    /// Needs no witness, and makes this cluster the heir.
+    pub force: bool,
+    /// Only counts.
+    pub dry_run: bool,
+}
+
+impl Operation for TakeOver {
+    type Answer = Changed;
+
+    fn policy(&self) -> Policy {
+        if self.dry_run {
+            return Policy::reading(RunsOn::Leader);
+        }
+        change("take-over", &self.name, forced(self.force))
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let TakeOver { name, force, dry_run } = self;
+        let work = async {
+            context.operations.take_over(&name, force, dry_run).await.inspect(|it| record_heir(context, it))
+        };
+        answer.end_after(Box::pin(work)).await
+    }
+}
+
+/// Forgets another cluster.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct RemoveCluster {
+    /// The other cluster's name.
+    pub name: String,
+    /// Gives up the mail of a silent cell.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+    /// Only checks.
+    pub dry_run: bool,
+}
+
+impl Operation for RemoveCluster {
+    type Answer = Changed;
+
+    fn policy(&self) -> Policy {
+        if self.dry_run {
+            return Policy::reading(RunsOn::Leader);
+        }
+        change("remove", &self.name, forced(self.force))
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        answer
+            .end_after(Box::pin(context.operations.remove_cluster(&self.name, self.force, self.dry_run)))
+            .await
+    }
+}
+
+/// Lists the conflicts of settings.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+pub struct ListConflicts {}
+
+impl Operation for ListConflicts {
+    type Answer = Conflicts;
+
+    fn policy(&self) -> Policy {
+        Policy::reading(RunsOn::Leader)
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        answer.end(context.operations.conflicts()?).await
+    }
+}
+
+/// Closes a conflict, and lists the rest.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct ResolveConflict {
+    /// The conflict's id.
+    pub id: String,
+    /// Sets the other value.
+    pub apply: bool,
+}
+
+impl Operation for ResolveConflict {
+    type Answer = Conflicts;
+
+    fn policy(&self) -> Policy {
+        let verb = if self.apply { "conflicts --apply" } else { "conflicts --dismiss" };
+        Policy { runs_on: RunsOn::PrimarysLeader, ..change(verb, &self.id, "") }
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let work = async {
+            context.record(Some(context.operations.resolve_conflict(&self.id, self.apply).await?));
+            context.operations.conflicts()
+        };
+        answer.end_after(Box::pin(work)).await
+    }
+}
+
+/// The answer to [`SetTimers`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TimersSet {
     /// The timers in effect.
@@ -130,111 +373,41 @@ pub struct TimersSet {
     pub unaware: Vec<String>,
 }
 
-impl FleetRequest {
-    /// Returns the request in the words of the command line; `None` if it changes nothing.
-    pub(super) fn recorded_as(&self) -> Option<String> {
-        use FleetRequest::{
-            Availability, Candidacy, Close, Conflicts, Drain, Init, Invite, Join, Links, Open, Remove,
-            Resolve, Set, Status, TakeOver,
+/// Changes the named timers.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct SetTimers {
+    /// Time without a keeper after which a cluster stands alone.
+    pub alone_after: Option<Timer>,
+    /// Silence after which a cluster is taken over.
+    pub take_over_after: Option<Timer>,
+}
+
+impl Operation for SetTimers {
+    type Answer = TimersSet;
+
+    fn policy(&self) -> Policy {
+        let option = |name: &str, timer: &Option<Timer>| match timer {
+            None => String::new(),
+            Some(Timer::Never) => format!(" --{name} never"),
+            Some(Timer::Ms(ms)) => format!(" --{name} {}", exact_duration(*ms)),
         };
-        let forced = |force: &bool| if *force { " --force" } else { "" };
-        let (verb, name, options) = match self {
-            Status | Availability { .. } | Links | Candidacy | Conflicts => return None,
-            Resolve { id, apply } => {
-                (if *apply { "conflicts --apply" } else { "conflicts --dismiss" }, id, "")
-            }
-            Drain { dry_run: true, .. }
-            | Close { dry_run: true, .. }
-            | TakeOver { dry_run: true, .. }
-            | Remove { dry_run: true, .. } => {
-                return None;
-            }
-            Init { name } => ("init", name, ""),
-            // A dry run connects to the addresses that it is given, so it needs the role too.
-            Invite { name, dry_run: true, .. } => ("add", name, " --dry-run"),
-            Invite { name, cell, force, .. } if !cell.is_first() => {
-                return Some(format!("fleet add {} --cell {cell}{}", name.escape_debug(), forced(force)));
-            }
-            Invite { name, force, .. } => ("add", name, forced(force)),
-            Join { name, .. } => ("add", name, ""),
-            Open { name, force } => ("open", name, forced(force)),
-            Drain { name, .. } => ("drain", name, ""),
-            Close { name, .. } => ("drain", name, " with its cell"),
-            TakeOver { name, force, .. } => ("take-over", name, forced(force)),
-            Remove { name, force, .. } => ("remove", name, forced(force)),
-            Set { alone_after, take_over_after } => {
-                let option = |name: &str, timer: &Option<Timer>| match timer {
-                    None => String::new(),
-                    Some(Timer::Never) => format!(" --{name} never"),
-                    Some(Timer::Ms(ms)) => format!(" --{name} {}", exact_duration(*ms)),
-                };
-                let options =
-                    option("alone-after", alone_after) + &option("take-over-after", take_over_after);
-                return Some(format!("fleet set{options}"));
-            }
-        };
-        Some(format!("fleet {verb} {}{options}", name.escape_debug()))
+        let options =
+            option("alone-after", &self.alone_after) + &option("take-over-after", &self.take_over_after);
+        Policy {
+            role: Role::Admin,
+            runs_on: RunsOn::Leader,
+            audit: Some(Audit::new(Scope::Leader, format!("fleet set{options}"))),
+            activity: Activity::None,
+        }
     }
-}
 
-/// Carries out one request. Only the last item is its result.
-pub(super) async fn answer(
-    operations: &Operations,
-    act: Option<&Act>,
-    request: FleetRequest,
-    items: &Items,
-) -> Result<(), OperationError> {
-    let mut work: BoxFuture<'_, _> = Box::pin(carry_out(operations, act, request));
-    let result = loop {
-        match tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await {
-            Ok(result) => break result?,
-            Err(_) => offer(items, json!({ "working": true })),
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let work = async {
+            let (timers, unaware) =
+                context.operations.set_timers(self.alone_after, self.take_over_after).await?;
+            Ok(TimersSet { timers, unaware })
         };
-    };
-    // The operation is done, even if the operator has gone.
-    drop(send(items, result).await);
-    Ok(())
-}
-
-async fn carry_out(
-    operations: &Operations,
-    act: Option<&Act>,
-    request: FleetRequest,
-) -> Result<Value, OperationError> {
-    let handed_over = |changed: Changed| {
-        if let (Some(act), Some(heir), Some(adopted)) = (act, &changed.heir, changed.adopted) {
-            act.set_changes([format!("adopted by {heir}: {adopted}")]);
-        }
-        json!(changed)
-    };
-    Ok(match request {
-        FleetRequest::Status => json!(operations.fleet_status()?),
-        FleetRequest::Availability { span_s } => json!(operations.fleet_availability(span_s)?),
-        FleetRequest::Links => json!(operations.fleet_links().await?),
-        FleetRequest::Candidacy => json!(operations.candidacy().await?),
-        FleetRequest::Init { name } => json!(operations.found_fleet(&name).await?),
-        FleetRequest::Invite { name, cell, candidate, dry_run, force } => {
-            json!(operations.invite((&name, cell), &candidate, dry_run, force).await?)
-        }
-        FleetRequest::Join { invitation, .. } => json!(operations.join_fleet(&invitation).await?),
-        FleetRequest::Open { name, force } => json!(operations.open_cluster(&name, force).await?),
-        FleetRequest::Conflicts => json!(operations.conflicts()?),
-        FleetRequest::Resolve { id, apply } => {
-            let setting = operations.resolve_conflict(&id, apply).await?;
-            act.inspect(|act| act.set_changes([setting]));
-            json!(operations.conflicts()?)
-        }
-        FleetRequest::Drain { name, dry_run } => handed_over(operations.drain_cluster(&name, dry_run).await?),
-        FleetRequest::TakeOver { name, force, dry_run } => {
-            handed_over(operations.take_over(&name, force, dry_run).await?)
-        }
-        FleetRequest::Close { name, dry_run } => json!(operations.close_cluster(&name, dry_run).await?),
-        FleetRequest::Remove { name, force, dry_run } => {
-            json!(operations.remove_cluster(&name, force, dry_run).await?)
-        }
-        FleetRequest::Set { alone_after, take_over_after } => {
-            let (timers, unaware) = operations.set_timers(alone_after, take_over_after).await?;
-            json!(TimersSet { timers, unaware })
-        }
-    })
+        answer.end_after(Box::pin(work)).await
+    }
 }

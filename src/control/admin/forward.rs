@@ -9,13 +9,13 @@ use bytes::Bytes;
 use holdfast_base::clock;
 use holdfast_base::tls::operator::Operator;
 use holdfast_core::queue::fleet::ClusterNumber;
-use holdfast_tenancy::activity::Topic as ActivityTopic;
+use holdfast_tenancy::import::address;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::api::{Request, RequestError};
 use super::items::{Items, send};
-use super::{panel, policy};
+use super::operation::ActivityEntry;
 use crate::customers::Service;
 use crate::operations::Operations;
 use crate::operations::audit_recorder::Scope;
@@ -46,32 +46,7 @@ pub(super) enum Forwarded {
         request: Request,
     },
     /// Entries for customers' activity, about what an operator did to a replica's mail.
-    Activity { name: String, entries: Vec<(String, String, ActivityTopic)> },
-}
-
-/// True if the primary answers `request`. Lists and exports do, because changes name their versions.
-pub(super) fn is_for_primary(request: &Request) -> bool {
-    use Request::{ConfigApply, ConfigExport, MailboxChange, MailboxList, PanelInvite};
-    use Request::{RoutePause, RouteRemove, RouteSet, RouteUpdate};
-    matches!(
-        request,
-        RouteUpdate { .. }
-            | RouteSet { .. }
-            | RouteRemove { .. }
-            | RoutePause { .. }
-            | MailboxList { .. }
-            | MailboxChange { .. }
-            | ConfigExport
-            | ConfigApply(_)
-            | PanelInvite { .. }
-            | Request::Customer(_)
-            | Request::Sending(_)
-            | Request::Quarantine(_)
-            | Request::Model(_)
-            | Request::Fleet(super::fleet::FleetRequest::Resolve { .. })
-            | Request::DkimNew
-            | Request::DkimRevoke { .. }
-    ) || matches!(request, Request::Logs(it) if it.is_for_primary())
+    Activity { name: String, entries: Vec<ActivityEntry> },
 }
 
 /// Has the primary answer an authorised request; `None` if this cluster answers it.
@@ -81,8 +56,7 @@ pub(super) async fn to_primary(
     request: &Request,
     items: &Items,
 ) -> Option<Result<(), OperationError>> {
-    let primary = if is_for_primary(request) { operations.primary().await } else { Primary::Here };
-    Some(match (primary, policy::change_of(request)) {
+    Some(match (operations.primary().await, request.policy().audit) {
         (Primary::Here, _) | (Primary::Away(_), None) => return None,
         (Primary::Away(why), Some(_)) => {
             Err(OperationError::NoPrimary(format!("nothing was changed: {why}")))
@@ -94,8 +68,8 @@ pub(super) async fn to_primary(
                 result => result,
             }
         }
-        (Primary::At(number, name), Some(change)) => {
-            let action = format!("{} (passed to {name})", change.action);
+        (Primary::At(number, name), Some(audit)) => {
+            let action = format!("{} (passed to {name})", audit.action);
             let act = match operations.audit.begin(operator, &action, Scope::Quorum).await {
                 Ok(act) => act,
                 Err(error) => return Some(Err(error)),
@@ -164,15 +138,33 @@ pub(super) async fn record_activity(
     operations: &Operations,
     service: &Arc<Service>,
     operator: &str,
-    entries: Vec<(String, String, ActivityTopic)>,
+    entries: Vec<ActivityEntry>,
 ) {
     let primary = if entries.is_empty() { Primary::Here } else { operations.primary().await };
     let Primary::At(number, _) = primary else {
-        return panel::record_activity(service, operator, entries).await;
+        return record_activity_here(service, operator, entries).await;
     };
     let call = Parcel::new(&Forwarded::Activity { name: operator.into(), entries }, Bytes::new());
     if let Err(error) = operations.call_cluster(number, Topic::Admin, &call, ACTIVITY_TIMEOUT).await {
         let error = error.to_string();
         tracing::warn!(error, operator, "a change is in the audit log, but not in its customer's activity");
+    }
+}
+
+/// Adds entries to the activity of the domains' customers. The change stands even if that fails.
+pub(super) async fn record_activity_here(
+    service: &Arc<Service>,
+    operator: &str,
+    entries: Vec<ActivityEntry>,
+) {
+    for (typed, text, topic) in entries {
+        let Some(domain) = address::domain(&typed).ok().filter(|domain| service.has_owner(domain)) else {
+            continue;
+        };
+        let recorded =
+            async { service.operator_caller(operator).await?.record_for_owner(&domain, &text, topic).await };
+        if let Err(error) = recorded.await {
+            return tracing::warn!(%error, operator, "a change is in the audit log, but not in its customer's activity");
+        }
     }
 }

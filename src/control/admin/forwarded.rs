@@ -9,8 +9,8 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::api::RequestError;
-use super::forward::{Forwarded, is_for_primary};
-use super::{dispatch, panel};
+use super::dispatch;
+use super::forward::{Forwarded, record_activity_here};
 use crate::customers::Service;
 use crate::operations::Operations;
 use crate::operations::error::OperationError;
@@ -26,11 +26,11 @@ pub async fn answer(operations: &Operations, service: &Arc<Service>, call: Parce
             (Operator { name, role: role.parse()?, issued_unix_ms, us_person }, request)
         }
         Forwarded::Activity { name, entries } => {
-            Box::pin(panel::record_activity(service, &name, entries)).await;
+            Box::pin(record_activity_here(service, &name, entries)).await;
             return Ok(Parcel::new(&(), Bytes::new()));
         }
     };
-    if !is_for_primary(&request) {
+    if !request.policy().runs_on.is_primary() {
         return Err("another cluster may pass on only requests about settings".into());
     }
     let (sender, mut items) = mpsc::channel::<Value>(256);

@@ -1,7 +1,6 @@
 //! The requests of log stores, and operators' requests about logs and evidence.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_base::tls::operator::Role;
@@ -10,11 +9,11 @@ use holdfast_tenancy::{ServiceError, ServiceResult};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::customers::Service;
+use super::operation::{Activity, Answer, Audit, Context, Operation, Outcome, Policy, RunsOn};
 use crate::customers::evidence::files::EvidenceDays;
 use crate::customers::evidence::statements::Statements;
 use crate::customers::logs::stores::RetentionStep;
-use crate::operations::Operations;
+use crate::operations::audit_recorder::Scope;
 use crate::operations::error::OperationError;
 use crate::operations::log_stores::protocol::{ManifestHead, Order, StoreQuestion, StoreReport};
 use crate::operations::log_stores::supply::ActsCursor;
@@ -62,36 +61,36 @@ pub struct Called {
     pub questions: Vec<(u64, StoreQuestion)>,
 }
 
-impl LogsRequest {
-    /// Returns the role that it needs.
-    pub(super) fn role(&self) -> Role {
-        match self {
-            Self::Tail(_) | Self::Acts(_) | Self::Call(..) | Self::Answer(..) | Self::Policy(..) => {
-                Role::Logs
+impl Operation for LogsRequest {
+    type Answer = Value;
+
+    fn policy(&self) -> Policy {
+        let (role, runs_on, activity) = match self {
+            Self::Tail(_) | Self::Acts(_) | Self::Call(..) | Self::Answer(..) => {
+                (Role::Logs, RunsOn::AnyNode, Activity::None)
             }
-            Self::Status | Self::Retentions | Self::Retention(_, RetentionStep::Show) => Role::Read,
-            Self::Order(..)
-            | Self::Forget(_)
-            | Self::Retention(..)
-            | Self::Statements(_)
-            | Self::Evidence(..) => Role::Admin,
-        }
+            Self::Policy(..) => (Role::Logs, RunsOn::Primary, Activity::None),
+            Self::Status => (Role::Read, RunsOn::AnyNode, Activity::None),
+            Self::Order(..) => (Role::Admin, RunsOn::AnyNode, Activity::None),
+            Self::Retentions | Self::Retention(_, RetentionStep::Show) => {
+                (Role::Read, RunsOn::Primary, Activity::None)
+            }
+            Self::Forget(_) | Self::Retention(..) | Self::Statements(_) | Self::Evidence(..) => {
+                (Role::Admin, RunsOn::Primary, Activity::ByCaller)
+            }
+        };
+        let audit = self.recorded_as().map(|action| Audit::new(Scope::Quorum, action));
+        Policy { role, runs_on, audit, activity }
     }
 
-    pub(super) fn is_for_primary(&self) -> bool {
-        !matches!(
-            self,
-            Self::Tail(_)
-                | Self::Acts(_)
-                | Self::Call(..)
-                | Self::Answer(..)
-                | Self::Status
-                | Self::Order(..)
-        )
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        answer.end(self.carry_out(context).await?).await
     }
+}
 
+impl LogsRequest {
     /// Returns its words in the audit log, if it changes something.
-    pub(super) fn recorded_as(&self) -> Option<String> {
+    fn recorded_as(&self) -> Option<String> {
         let words = match self {
             Self::Policy(_, Some(head)) => format!("manifest {} {}", head.number, head.sha256),
             Self::Forget(store) => format!("forget {store}"),
@@ -115,18 +114,18 @@ impl LogsRequest {
                     format!("destroy {customer}{}", if *force { " --without-export" } else { "" })
                 }
             },
-            _ => return None,
+            Self::Tail(_) | Self::Acts(_) | Self::Call(..) | Self::Answer(..) | Self::Policy(_, None) => {
+                return None;
+            }
+            Self::Status | Self::Order(..) | Self::Retentions | Self::Evidence(..) => return None,
         };
         Some(format!("logs {}", words.escape_debug()))
     }
 
-    pub(super) async fn answer(
-        self,
-        operations: &Operations,
-        service: &Arc<Service>,
-        name: &str,
-    ) -> Result<Value, OperationError> {
-        let caller = || service.operator_caller(name);
+    async fn carry_out(self, context: &Context<'_>) -> Result<Value, OperationError> {
+        let Context { operations, service, operator, .. } = *context;
+        let name = operator.name.as_str();
+        let caller = || context.caller();
         Ok(match self {
             Self::Tail(cursors) => json!(operations.tail(cursors).await?),
             Self::Acts(cursor) => {

@@ -1,4 +1,4 @@
-//! Operators' requests about the filter's learned model.
+//! The steps of `filter learn`, which stores and chooses the filter's learned model.
 
 use data_encoding::BASE64;
 use holdfast_base::tls::operator::Role;
@@ -7,10 +7,12 @@ use holdfast_filter::model::choice::{self, Learned};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::operation::{Activity, Answer, Audit, Context, Operation, Outcome, Policy, RunsOn};
 use crate::operations::Operations;
+use crate::operations::audit_recorder::Scope;
 use crate::operations::error::OperationError;
 
-/// A request. Each may be repeated.
+/// One step. Each may be repeated.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(tag = "action", content = "with", rename_all = "snake_case")]
 pub enum ModelRequest {
@@ -26,14 +28,28 @@ pub enum ModelRequest {
     Choose(Option<Learned>),
 }
 
-impl ModelRequest {
-    /// Returns the role that it needs. A model tells which words were in the mail that it was taught.
-    pub(super) fn role(&self) -> Role {
-        if *self == ModelRequest::Show { Role::Read } else { Role::Admin }
+impl Operation for ModelRequest {
+    type Answer = Value;
+
+    fn policy(&self) -> Policy {
+        // A model tells which words were in the mail that it was taught.
+        let role = if *self == ModelRequest::Show { Role::Read } else { Role::Admin };
+        Policy {
+            role,
+            runs_on: RunsOn::Primary,
+            audit: self.recorded_as().map(|action| Audit::new(Scope::Quorum, action)),
+            activity: Activity::None,
+        }
     }
 
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        answer.end(self.carry_out(context.operations).await?).await
+    }
+}
+
+impl ModelRequest {
     /// Returns its words in the audit log; `None` if it neither changes scores nor begins to read a model.
-    pub(super) fn recorded_as(&self) -> Option<String> {
+    fn recorded_as(&self) -> Option<String> {
         if let ModelRequest::Read(id, 0) = self {
             return Some(format!("filter learn: read model {}", choice::version(Some(id))));
         }
@@ -48,7 +64,7 @@ impl ModelRequest {
         }))
     }
 
-    pub(super) async fn answer(self, operations: &Operations) -> Result<Value, OperationError> {
+    async fn carry_out(self, operations: &Operations) -> Result<Value, OperationError> {
         match self {
             ModelRequest::Show => {}
             ModelRequest::Prepare => operations.require_models().and(operations.read_barrier().await)?,

@@ -1,76 +1,117 @@
-//! Requests about members, and about the files of the node that is asked.
+//! The operations that describe, drain or resume one node.
 
-use holdfast_base::tls::operator::Operator;
+use holdfast_base::tls::operator::Role;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
-use super::answers::members::{JoinItem, Location, MemberRemoved, MemberUpdated, NodeSettings};
-use super::items::{Items, offer, send};
-use crate::operations::Operations;
-use crate::operations::audit_recorder::{Act, changes};
-use crate::operations::error::OperationError;
-use crate::operations::members::{MemberUpdate, NewMember};
+use super::answers::members::{DrainItem, NodeSettings, Resumed};
+use super::answers::status::Status;
+use super::audit_words::flags;
+use super::operation::{Activity, Answer, Audit, Context, Operation, Outcome, Policy, RunsOn};
+use crate::operations::audit_recorder::Scope;
+use crate::operations::cluster_status::PeerView;
+use crate::operations::drain::DrainProgress;
 
-/// A request of this topic.
+/// Reports the cluster's status, as the node that is asked sees it.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
-pub enum NodeRequest {
-    /// Reports the settings in effect. They name the files of keys and passwords, and hold none.
-    Settings,
-}
+pub struct ShowStatus {}
 
-/// Carries out one request.
-pub(super) async fn answer(
-    operations: &Operations,
-    _operator: &Operator,
-    _act: Option<&Act>,
-    request: NodeRequest,
-    items: &Items,
-) -> Result<(), OperationError> {
-    match request {
-        NodeRequest::Settings => {
-            let facts = operations.facts.get();
-            let dir = facts.dir.to_string_lossy().into_owned();
-            send(items, NodeSettings { node: operations.cluster.id(), dir, text: facts.text.clone() }).await
-        }
+impl Operation for ShowStatus {
+    type Answer = Status;
+
+    fn policy(&self) -> Policy {
+        Policy::reading(RunsOn::Leader)
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        answer.end(Status::from(&context.operations.status().await)).await
     }
 }
 
-/// Adds a member. One that stays a learner is recorded too.
-pub(super) async fn add_member(
-    operations: &Operations,
-    act: &Act,
-    new: NewMember,
-    items: &Items,
-) -> Result<JoinItem, OperationError> {
-    let id = new.id;
-    let was = operations.cluster.members();
-    let progress = |at: u64, of: u64| offer(items, JoinItem::Progress { id, at, of });
-    let result = operations.add_member(new, &progress).await;
-    act.set_changes(changes::member(id, was.get(&id), operations.cluster.members().get(&id)));
-    result.map(|()| JoinItem::Added { added: id })
+/// Reports a node's own view of its peers. A member's certificate may ask for it too.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+pub struct ShowPeers {}
+
+impl Operation for ShowPeers {
+    type Answer = PeerView;
+
+    fn policy(&self) -> Policy {
+        Policy::reading(RunsOn::AnyNode)
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        answer.end(context.operations.peer_view().await).await
+    }
 }
 
-/// Changes a member's addresses or labels.
-pub(super) async fn update_member(
-    operations: &Operations,
-    act: &Act,
-    update: MemberUpdate,
-) -> Result<MemberUpdated, OperationError> {
-    let updated = update.id;
-    let [was, now] = operations.update_member(update).await?;
-    act.set_changes(changes::member(updated, Some(&was), Some(&now)));
-    Ok(MemberUpdated { updated, was: Location::from(was), now: Location::from(now) })
+/// Reports the settings in effect. They name the files of keys and passwords, and hold none.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+pub struct ShowSettings {}
+
+impl Operation for ShowSettings {
+    type Answer = NodeSettings;
+
+    fn policy(&self) -> Policy {
+        Policy::reading(RunsOn::AnyNode)
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let facts = context.operations.facts.get();
+        let dir = facts.dir.to_string_lossy().into_owned();
+        answer
+            .end(NodeSettings { node: context.operations.cluster.id(), dir, text: facts.text.clone() })
+            .await
+    }
 }
 
-/// Removes a member. A removal that ends with a warning is recorded too.
-pub(super) async fn remove_member(
-    operations: &Operations,
-    act: &Act,
-    id: u64,
-    force: bool,
-) -> Result<MemberRemoved, OperationError> {
-    let was = operations.cluster.members();
-    let result = operations.remove_member(id, force).await;
-    act.set_changes(changes::member(id, was.get(&id), operations.cluster.members().get(&id)));
-    result.map(|()| MemberRemoved { removed: id })
+/// Makes the node that is asked refuse clients and give up leadership.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct DrainNode {
+    /// Drains the node even if the others could not take mail without it, or it would not start again.
+    pub force: bool,
+}
+
+impl Operation for DrainNode {
+    type Answer = DrainItem;
+
+    fn policy(&self) -> Policy {
+        Policy {
+            role: Role::Admin,
+            runs_on: RunsOn::AnyNode,
+            audit: Some(Audit::new(Scope::Node, format!("node drain{}", flags(&json!(self), "")))),
+            activity: Activity::None,
+        }
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let id = context.operations.cluster.id();
+        let progress = |DrainProgress { sessions, leads }| {
+            answer.offer(DrainItem::Progress { id, sessions, leads });
+        };
+        context.operations.drain(self.force, &progress).await?;
+        answer.end(DrainItem::Drained { drained: id }).await
+    }
+}
+
+/// Ends the drain of the node that is asked.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+pub struct ResumeNode {}
+
+impl Operation for ResumeNode {
+    type Answer = Resumed;
+
+    fn policy(&self) -> Policy {
+        Policy {
+            role: Role::Admin,
+            runs_on: RunsOn::AnyNode,
+            audit: Some(Audit::new(Scope::Node, "node resume")),
+            activity: Activity::None,
+        }
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        context.operations.resume()?;
+        answer.end(Resumed { resumed: context.operations.cluster.id() }).await
+    }
 }

@@ -1,8 +1,10 @@
-//! Requests for the cluster's certificates.
+//! The steps of renewing the cluster's certificates.
 
-use super::items::{Items, send};
-use crate::operations::Operations;
-use crate::operations::error::OperationError;
+use holdfast_base::tls::operator::Role;
+
+use super::operation::{Activity, Answer, Audit, Context, Operation, Outcome, Policy, RunsOn};
+use crate::operations::audit_recorder::Scope;
+use crate::operations::pki::NodePki;
 pub use crate::operations::pki::PkiRequest;
 
 impl PkiRequest {
@@ -20,13 +22,26 @@ impl PkiRequest {
     }
 }
 
-/// Carries out one request.
-pub(super) async fn answer(
-    operations: &Operations,
-    request: PkiRequest,
-    items: &Items,
-) -> Result<(), OperationError> {
-    let mut state = operations.pki.ask(request).await?;
-    state.revoked = operations.revocations().into_iter().map(|r| (r.name, r.until_unix_ms)).collect();
-    send(items, state).await
+impl Operation for PkiRequest {
+    type Answer = NodePki;
+
+    fn policy(&self) -> Policy {
+        if *self == PkiRequest::Status {
+            return Policy::reading(RunsOn::AnyNode);
+        }
+        // It needs no quorum, because it may be the means to get one back.
+        Policy {
+            role: Role::Admin,
+            runs_on: RunsOn::AnyNode,
+            audit: Some(Audit::new(Scope::Node, self.describe())),
+            activity: Activity::None,
+        }
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let mut state = context.operations.pki.ask(self).await?;
+        state.revoked =
+            context.operations.revocations().into_iter().map(|r| (r.name, r.until_unix_ms)).collect();
+        answer.end(state).await
+    }
 }

@@ -1,17 +1,15 @@
-//! Operators' requests about the quarantine.
+//! The operation on the quarantine.
 
-use std::sync::Arc;
-
+use holdfast_base::tls::operator::Role;
 use holdfast_core::queue::quarantine::QuarantineAct;
 use holdfast_core::text::exact_duration;
 use serde::{Deserialize, Serialize};
 
-use crate::customers::Service;
+use super::operation::{Activity, Answer, Audit, Context, Operation, Outcome, Policy, RunsOn};
 use crate::customers::quarantine::operator::{Progress, Selection, Work};
-use crate::operations::audit_recorder::Act;
-use crate::operations::error::OperationError;
+use crate::operations::audit_recorder::Scope;
 
-/// A request. Its answer says whether another must follow.
+/// Lists, recovers or discards some quarantined mail. The answer says whether more is left.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub struct QuarantineRequest {
@@ -23,7 +21,7 @@ pub struct QuarantineRequest {
 
 impl QuarantineRequest {
     /// Returns its words in the audit log, which names no mailbox; `None` if it changes nothing.
-    pub(super) fn recorded_as(&self) -> Option<String> {
+    fn recorded_as(&self) -> Option<String> {
         let QuarantineRequest { work: Work::Act(act), selection } = self else { return None };
         let masked = |address: &String| format!("*@{}", address.rsplit('@').next().unwrap_or_default());
         let options = [
@@ -43,17 +41,25 @@ impl QuarantineRequest {
         );
         Some(words)
     }
+}
 
-    /// Answers it for `operator`.
-    pub(super) async fn answer(
-        &self,
-        service: &Arc<Service>,
-        operator: &str,
-        act: Option<&Act>,
-    ) -> Result<Progress, OperationError> {
-        let caller = service.operator_caller(operator).await?;
-        let progress = Box::pin(caller.work_on_quarantine(&self.selection, self.work)).await?;
-        act.iter().for_each(|act| act.set_changes(Some(format!("recipients: {}", progress.count))));
-        Ok(progress)
+impl Operation for QuarantineRequest {
+    type Answer = Progress;
+
+    fn policy(&self) -> Policy {
+        let Some(action) = self.recorded_as() else { return Policy::reading(RunsOn::Primary) };
+        Policy {
+            role: Role::Queue,
+            runs_on: RunsOn::Primary,
+            audit: Some(Audit::new(Scope::Quorum, action)),
+            activity: Activity::ByCaller,
+        }
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let caller = context.caller().await?;
+        let progress = caller.work_on_quarantine(&self.selection, self.work).await?;
+        context.record(Some(format!("recipients: {}", progress.count)));
+        answer.end(progress).await
     }
 }

@@ -6,11 +6,12 @@ use anyhow::{Context, ensure};
 use holdfast_base::tls::certificate::parse_key_digest;
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::tables::routes::TlsPolicy;
+use holdfast_core::text::hex;
 
 use super::answers::routes::{ListedRoute, ListedSettings, RouteChanged};
 use super::api::RequestError;
-use super::calls::{self, Call, Unread};
 use super::reason::Reason;
+use super::routes::ReplaceRoute;
 use crate::operations::error::OperationError;
 use crate::operations::routes::{DomainRoute, LIMITS_NEED_UPGRADE, RouteSet, SETTINGS_NEED_UPGRADE};
 use crate::operations::settings_patch::SettingsPatch;
@@ -35,7 +36,7 @@ pub fn merge(
     domain: &str,
     patch: &SettingsPatch,
     rows: &[ListedRoute],
-) -> anyhow::Result<(Call<Unread>, RouteChanged)> {
+) -> anyhow::Result<(ReplaceRoute, RouteChanged)> {
     let domain = domain.to_ascii_lowercase();
     let row = rows.iter().find(|row| row.domain == domain);
     let current = row.filter(|row| !row.held).map(|row| row.settings.as_ref().and_then(parse_row));
@@ -47,7 +48,11 @@ pub fn merge(
     let was = row.map(|_| DomainRoute { domain: domain.clone(), route: current });
     // Only nodes read the credentials, so there are no notes on logins.
     let changed = RouteChanged::from(&RouteSet::new(&domain, was, &route, patch, &|_| false));
-    Ok((calls::route_replace(domain, route), changed))
+    // Such a leader knows no other settings.
+    let DomainSettings { hosts: to, tls, tls_min, lifetime_ms, pins, protocol, greylist, .. } = route;
+    let tls = tls.word().into();
+    let pins = pins.iter().map(|pin| hex(pin)).collect();
+    Ok((ReplaceRoute { domain, to, tls, tls_min, lifetime_ms, pins, protocol, greylist }, changed))
 }
 
 fn parse_row(listed: &ListedSettings) -> Option<DomainSettings> {
@@ -73,12 +78,14 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::admin::api::Request;
     use crate::operations::settings_patch::RouteLifetime;
 
     /// Returns the request and the item as JSON.
     fn merge(domain: &str, patch: SettingsPatch, rows: &[Value]) -> anyhow::Result<(Value, Value)> {
         let rows: Vec<ListedRoute> = serde_json::from_value(rows.into())?;
-        super::merge(domain, &patch, &rows).map(|(call, item)| (json!(call.request()), json!(item)))
+        super::merge(domain, &patch, &rows)
+            .map(|(replace, item)| (json!(Request::from(replace)), json!(item)))
     }
 
     #[test]

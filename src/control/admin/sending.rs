@@ -1,42 +1,16 @@
-//! Operators' requests about customers' outgoing mail. They act as a marked superuser does.
-
-use std::sync::Arc;
+//! The operations on customers' outgoing mail. They act as a marked superuser does.
 
 use holdfast_tenancy::sending::credential::SendingCredential;
 use holdfast_tenancy::sending::settings::SendingLimits;
 use holdfast_tenancy::sending::suspension::Suspension;
-use holdfast_tenancy::{ServiceError, ServiceResult, Timestamp, Version};
+use holdfast_tenancy::{ServiceResult, Timestamp, Version};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
+use super::customer::{change, of_customer};
+use super::operation::{Answer, Context, Operation, Outcome, Policy, RunsOn};
+use crate::customers::Caller;
 use crate::customers::sending::suspensions::LimitsUpdate;
-use crate::customers::{Caller, Service};
 use crate::operations::error::OperationError;
-
-/// A request.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
-pub enum SendingRequest {
-    /// Lists the cases.
-    List,
-    /// Approves a network.
-    Approve {
-        /// The id of its case.
-        id: String,
-    },
-    /// Resumes a sender.
-    Resume {
-        /// The id of its case.
-        id: String,
-    },
-    /// Reads a customer's limits, after any changes.
-    Limits {
-        /// The customer's id, or a domain that it owns.
-        customer: String,
-        /// The changes.
-        update: LimitsUpdate,
-    },
-}
 
 /// A reached limit, or a network that awaits approval.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -66,22 +40,105 @@ pub struct Cases {
     pub networks: Vec<Case>,
 }
 
-impl SendingRequest {
-    /// Returns its words in the audit log; `None` if it changes nothing.
-    pub(super) fn recorded_as(&self) -> Option<String> {
-        match self {
-            SendingRequest::List => None,
-            SendingRequest::Approve { id } => Some(format!("sending approve {}", id.escape_debug())),
-            SendingRequest::Resume { id } => Some(format!("sending resume {}", id.escape_debug())),
-            SendingRequest::Limits { customer, update } => {
-                let values = SendingLimits::NAMES.iter().zip(update.values());
-                let flags: String = values
-                    .filter_map(|((name, _), it)| Some(format!(" --{} {}", name.replace('_', "-"), it?)))
-                    .collect();
-                (!flags.is_empty()).then(|| format!("sending limits {}{flags}", customer.escape_debug()))
-            }
-        }
+/// Lists the reached limits, and the networks that await approval.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+pub struct ListCases {}
+
+impl Operation for ListCases {
+    type Answer = Cases;
+
+    fn policy(&self) -> Policy {
+        Policy::reading(RunsOn::Primary)
     }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        answer.end(cases(&context.caller().await?)?).await
+    }
+}
+
+/// Approves a network.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct ApproveNetwork {
+    /// The id of its case.
+    pub id: String,
+}
+
+impl Operation for ApproveNetwork {
+    type Answer = Case;
+
+    fn policy(&self) -> Policy {
+        change(format!("sending approve {}", self.id.escape_debug()))
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let caller = context.caller().await?;
+        let case = find(cases(&caller)?.networks, &self.id)?;
+        caller.approve_credential(&case.customer, &case.id).await?;
+        answer.end(case).await
+    }
+}
+
+/// Resumes a sender.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct ResumeSender {
+    /// The id of its case.
+    pub id: String,
+}
+
+impl Operation for ResumeSender {
+    type Answer = Case;
+
+    fn policy(&self) -> Policy {
+        change(format!("sending resume {}", self.id.escape_debug()))
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let caller = context.caller().await?;
+        let case = find(cases(&caller)?.suspensions, &self.id)?;
+        caller.resume_sender(&case.customer, &case.id).await?;
+        answer.end(case).await
+    }
+}
+
+/// Reads a customer's limits, after any changes.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct SetLimits {
+    /// The customer's id, or a domain that it owns.
+    pub customer: String,
+    /// The changes.
+    pub update: LimitsUpdate,
+}
+
+impl Operation for SetLimits {
+    type Answer = SendingLimits;
+
+    fn policy(&self) -> Policy {
+        let values = SendingLimits::NAMES.iter().zip(self.update.values());
+        let flags: String = values
+            .filter_map(|((name, _), it)| Some(format!(" --{} {}", name.replace('_', "-"), it?)))
+            .collect();
+        if flags.is_empty() {
+            return Policy::reading(RunsOn::Primary);
+        }
+        change(format!("sending limits {}{flags}", self.customer.escape_debug()))
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let caller = context.caller().await?;
+        let id = of_customer(caller.customer_named(&self.customer))?;
+        let any = Version("*".into());
+        let limits = caller.set_sending_limits(id.as_str(), self.update.values(), Some(&any)).await;
+        answer.end(of_customer(limits)?.value).await
+    }
+}
+
+fn find(all: Vec<Case>, id: &str) -> Result<Case, OperationError> {
+    let unknown =
+        || OperationError::NotFound("nothing of that kind has this id; see `holdfast sending list`".into());
+    all.into_iter().find(|case| case.id == id.trim()).ok_or_else(unknown)
 }
 
 fn cases(caller: &Caller) -> ServiceResult<Cases> {
@@ -115,45 +172,5 @@ fn cases(caller: &Caller) -> ServiceResult<Cases> {
     Ok(Cases {
         suspensions: caller.all_suspensions()?.into_iter().map(suspension).collect(),
         networks: caller.unapproved_networks()?.into_iter().map(network).collect(),
-    })
-}
-
-async fn carry_out(caller: &Caller, request: &SendingRequest) -> ServiceResult<Value> {
-    let find = |all: Vec<Case>, id: &str| {
-        all.into_iter().find(|case| case.id == id.trim()).ok_or(ServiceError::NotFound)
-    };
-    match request {
-        SendingRequest::List => Ok(json!(cases(caller)?)),
-        SendingRequest::Approve { id } => {
-            let case = find(cases(caller)?.networks, id)?;
-            caller.approve_credential(&case.customer, &case.id).await.map(|_| json!(case))
-        }
-        SendingRequest::Resume { id } => {
-            let case = find(cases(caller)?.suspensions, id)?;
-            caller.resume_sender(&case.customer, &case.id).await.map(|()| json!(case))
-        }
-        SendingRequest::Limits { customer, update } => {
-            let id = caller.customer_named(customer)?;
-            let any = Version("*".into());
-            Ok(json!(caller.set_sending_limits(id.as_str(), update.values(), Some(&any)).await?.value))
-        }
-    }
-}
-
-/// Answers a request of `operator`.
-pub(super) async fn answer(
-    service: &Arc<Service>,
-    operator: &str,
-    request: &SendingRequest,
-) -> Result<Value, OperationError> {
-    let answered = async { carry_out(&service.operator_caller(operator).await?, request).await };
-    answered.await.map_err(|error| match (error, request) {
-        (ServiceError::NotFound, SendingRequest::Limits { .. }) => {
-            OperationError::NotFound("no customer has that id, or has proven that domain".into())
-        }
-        (ServiceError::NotFound, _) => {
-            OperationError::NotFound("nothing of that kind has this id; see `holdfast sending list`".into())
-        }
-        (error, _) => error.into(),
     })
 }

@@ -23,10 +23,9 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::api::{LINE_BYTES_MAX, Request, ResponseLine};
-use super::fleet::FleetRequest;
+use super::api::{FleetRequest, LINE_BYTES_MAX, Request, ResponseLine};
 use super::items::send;
-use super::{backup, dispatch, fleet, metrics};
+use super::{backup, dispatch, metrics};
 use crate::customers::Service;
 use crate::operations::Operations;
 use crate::operations::error::OperationError;
@@ -117,16 +116,23 @@ async fn serve(
         person.zip(request.as_ref().ok()).and_then(|(it, request)| operations.watch(it, &request.name()));
     let answer = async {
         let result = match (&operator, request) {
-            (None, Ok(Request::PeerView)) if is_member() => send(&sender, operations.peer_view().await).await,
-            (None, Ok(Request::RouteSurvey)) if is_member() => {
+            (None, Ok(Request::PeerView(_))) if is_member() => {
+                send(&sender, operations.peer_view().await).await
+            }
+            (None, Ok(Request::RouteSurvey(_))) if is_member() => {
                 send(&sender, Box::pin(operations.survey_routes()).await).await
             }
-            (None, Ok(Request::DkimShow)) if is_member() => match Box::pin(operations.service_keys()).await {
-                Ok(keys) => send(&sender, keys).await,
-                Err(error) => Err(error),
-            },
-            (None, Ok(Request::Fleet(links @ FleetRequest::Links))) if is_member() => {
-                Box::pin(fleet::answer(&operations, None, links, &sender)).await
+            (None, Ok(Request::DkimShow(_))) if is_member() => {
+                match Box::pin(operations.service_keys()).await {
+                    Ok(keys) => send(&sender, keys).await,
+                    Err(error) => Err(error),
+                }
+            }
+            (None, Ok(Request::Fleet(FleetRequest::Links(_)))) if is_member() => {
+                match Box::pin(operations.fleet_links()).await {
+                    Ok(links) => send(&sender, links).await,
+                    Err(error) => Err(error),
+                }
             }
             (None, _) => Err(OperationError::NotOperator),
             (Some(operator), Ok(request)) => {

@@ -1,15 +1,13 @@
-//! Requests for message traces. Each node answers from its own records.
+//! The steps of `trace`. Each node answers from its own records.
 
 use holdfast_events::trace::receipt::Inquiry;
 use holdfast_events::trace::statement::Time;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::items::{Items, send};
-use crate::operations::Operations;
-use crate::operations::error::OperationError;
+use super::operation::{Answer, Context, Operation, Outcome, Policy, RunsOn};
 
-/// A request for message traces.
+/// One step.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
 pub enum TraceRequest {
@@ -31,17 +29,21 @@ pub enum TraceRequest {
     },
 }
 
-/// Carries out one request.
-pub(super) async fn answer(
-    operations: &Operations,
-    request: TraceRequest,
-    items: &Items,
-) -> Result<(), OperationError> {
-    let item = match request {
-        TraceRequest::Find { query, since, limit } => {
-            json!(operations.find_traces(&query, since, limit).await?)
-        }
-        TraceRequest::State { inquiry, sign } => json!(operations.state_traces(*inquiry, sign).await?),
-    };
-    send(items, item).await
+impl Operation for TraceRequest {
+    type Answer = Value;
+
+    fn policy(&self) -> Policy {
+        Policy::reading(RunsOn::AnyNode)
+    }
+
+    async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
+        let operations = context.operations;
+        let item = match self {
+            TraceRequest::Find { query, since, limit } => {
+                json!(operations.find_traces(&query, since, limit).await?)
+            }
+            TraceRequest::State { inquiry, sign } => json!(operations.state_traces(*inquiry, sign).await?),
+        };
+        answer.end(item).await
+    }
 }

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use holdfast_base::config::Config;
-use holdfast_control::admin::calls;
+use holdfast_control::admin::calls::Call;
 use holdfast_control::admin::client::{AdminClient, Target};
+use holdfast_control::admin::fleet::TryLinks;
 
 use super::finding::Findings;
 
 /// Has this node, if it is among the `running`, shake hands with the nodes of its fleet.
 pub(super) async fn check(config: &Config, running: &BTreeMap<u64, String>, findings: &mut Findings) {
     let id = config.node.id;
-    let call = calls::fleet_links();
+    let call = Call::from(TryLinks {});
     let links = match (AdminClient::as_node(config), running.get(&id)) {
         (Ok(client), Some(admin)) => client.call(Target::At(id, admin), &call).await.ok(),
         _ => None,

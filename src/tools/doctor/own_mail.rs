@@ -8,8 +8,9 @@ use holdfast_authentication::verdict::Verdict;
 use holdfast_authentication::{dmarc, spf};
 use holdfast_base::config::Config;
 use holdfast_base::dns::sender_records::SenderRecords;
-use holdfast_control::admin::calls;
+use holdfast_control::admin::calls::Call;
 use holdfast_control::admin::client::{AdminClient, Target};
+use holdfast_control::admin::dkim::ShowKeys;
 use holdfast_control::operations::dkim::ServiceKeys;
 use holdfast_tenancy::dkim_keys::KeyState;
 
@@ -27,7 +28,7 @@ pub(super) async fn check(
     }
     let keys = match (AdminClient::as_node(config), running.get(&config.node.id)) {
         (Ok(client), Some(admin)) => {
-            Some(client.call(Target::At(config.node.id, admin), &calls::dkim_show()).await)
+            Some(client.call(Target::At(config.node.id, admin), &Call::from(ShowKeys {})).await)
         }
         _ => None,
     };

@@ -8,8 +8,9 @@ use anyhow::{Context, anyhow};
 use futures_util::future::join_all;
 use holdfast_base::clock;
 use holdfast_base::config::{Config, PeerSection};
-use holdfast_control::admin::calls::{self, Item, Unreadable};
+use holdfast_control::admin::calls::{Call, Item, Unreadable};
 use holdfast_control::admin::client::{AdminClient, Target, reason_of};
+use holdfast_control::admin::node::ShowPeers;
 use holdfast_control::admin::reason::Reason;
 use holdfast_control::operations::cluster_status::PeerView;
 use holdfast_node::open_files_needed;
@@ -81,7 +82,7 @@ async fn view_of(client: &AdminClient, peer: &PeerSection) -> anyhow::Result<(Pe
     // The node reads its clock just before it answers.
     let mut take =
         |view: Item<PeerView>| found = Some((view.unix_ms - clock::wall().timestamp_millis(), view));
-    match client.call_each(Target::At(peer.id, &peer.admin), &calls::peer_view(), &mut take).await {
+    match client.call_each(Target::At(peer.id, &peer.admin), &Call::from(ShowPeers {}), &mut take).await {
         Err(why) if !why.is::<Unreadable>() => Err(why),
         _ => found.map(|(skew_ms, view)| (view.typed, skew_ms)).context("it runs another version"),
     }

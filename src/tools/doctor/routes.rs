@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_base::config::Config;
-use holdfast_control::admin::calls;
+use holdfast_control::admin::calls::Call;
 use holdfast_control::admin::client::AdminClient;
+use holdfast_control::admin::routes::SurveyRoutes;
 use holdfast_control::operations::drill::inspect::name_nodes;
 use holdfast_control::operations::route_survey::RouteSurvey;
 use holdfast_core::text::counted;
@@ -17,7 +18,7 @@ const NAMED_MAX: usize = 20;
 /// Checks the routes from the members `running`, each given with its admin address.
 pub(super) async fn check(config: &Config, running: &BTreeMap<u64, String>, findings: &mut Findings) {
     let Ok(client) = AdminClient::as_node(config) else { return };
-    let surveys = client.call_all(running, &calls::route_survey()).await.answers(|id, why| {
+    let surveys = client.call_all(running, &Call::from(SurveyRoutes {})).await.answers(|id, why| {
         findings.warn(format!("node {id} did not try the routes; is it upgraded? {why:#}"));
     });
     judge(&surveys.into_iter().map(|(id, survey)| (id, survey.typed)).collect(), findings);

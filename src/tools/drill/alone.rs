@@ -5,7 +5,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use futures_util::future::try_join_all;
 use holdfast_base::clock;
-use holdfast_control::admin::calls;
+use holdfast_control::admin::calls::Call;
+use holdfast_control::admin::fleet::{ShowFleet, TakeOver};
 use holdfast_control::operations::drill::fleet::Adoption;
 
 use super::faults::{EFFECT_TIMEOUT, Step};
@@ -18,7 +19,7 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the time for which the last datacenter would defer mail. Fails if the fleet cannot be drilled.
 pub(super) async fn check(link: &Link) -> anyhow::Result<Duration> {
-    let status = link.call_leader(&calls::fleet_status()).await?;
+    let status = link.call_leader(&Call::from(ShowFleet {})).await?;
     ensure!(status.clusters.len() > 1, "{} is the only cluster of its fleet", status.asked);
     ensure!(status.conflicts == 0, "the last merge has left conflicts; see `holdfast fleet conflicts`");
     let outage = status.timers.alone_after_ms.map(Duration::from_millis).filter(|it| *it <= OUTAGE_MAX);
@@ -27,9 +28,11 @@ pub(super) async fn check(link: &Link) -> anyhow::Result<Duration> {
 
 /// Takes the `others` over by force. Fails unless that has also made this cluster the primary, if it is in the first cell.
 pub(super) async fn take_over(link: &Link, others: &[&str]) -> anyhow::Result<Adoption> {
-    let orders = Vec::from_iter(others.iter().map(|it| calls::fleet_take_over((*it).into(), true, false)));
+    let orders = Vec::from_iter(
+        others.iter().map(|it| Call::from(TakeOver { name: (*it).into(), force: true, dry_run: false })),
+    );
     let done = try_join_all(orders.iter().map(|order| link.call_leader(order))).await?;
-    let status = link.call_leader(&calls::fleet_status()).await?.typed;
+    let status = link.call_leader(&Call::from(ShowFleet {})).await?.typed;
     let heir = status.asked.clone();
     ensure!(
         status.cluster(&heir).is_some_and(|own| own.primary || !own.cell.is_first()),
@@ -62,7 +65,7 @@ pub(super) async fn hold(step: &Step<'_>) {
 /// Returns once the cluster takes mail without copies.
 async fn wait_until_alone(link: &Link) {
     loop {
-        if let Ok(status) = link.call_leader(&calls::fleet_status()).await
+        if let Ok(status) = link.call_leader(&Call::from(ShowFleet {})).await
             && status.cluster(&status.asked).is_some_and(|own| own.alone)
         {
             return;

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use holdfast_base::clock;
-use holdfast_control::admin::calls;
+use holdfast_control::admin::calls::Call;
 use holdfast_control::admin::drill::DrillAction;
+use holdfast_control::admin::members::TransferLeadership;
 use holdfast_control::operations::drill::state::Fault;
 use holdfast_node::drill::lifeline::BEAT;
 use tokio::time::{sleep, timeout};
@@ -72,7 +73,7 @@ impl Step<'_> {
         let old = session.leader().context("no node leads")?;
         self.begin(&format!("node {old} is told to hand over"));
         self.note(&|fault, _| fault.hands_over = true);
-        session.link.call(old, &calls::cluster_transfer(None)).await?;
+        session.link.call(old, &Call::from(TransferLeadership { to: None })).await?;
         let has_moved = || session.leader().is_some_and(|new| new != old);
         ensure!(wait_until(EFFECT_TIMEOUT, &has_moved).await, "no other node was seen to lead");
         self.note(&|fault, now| (fault.confirmed, fault.ended_ms) = (true, Some(now)));

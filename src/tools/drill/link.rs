@@ -10,6 +10,7 @@ use holdfast_control::admin::calls::{self, Call, Item};
 use holdfast_control::admin::client::{AdminClient, Target, reason_of};
 use holdfast_control::admin::drill::DrillAction;
 use holdfast_control::admin::reason::Reason;
+use holdfast_control::admin::routes::SurveyRoutes;
 use holdfast_control::operations::drill::inspect::{DrillMember, NodeView, Survey};
 use holdfast_control::operations::drill::mail::NodeMail;
 use holdfast_control::operations::drill::search::SearchResult;
@@ -92,7 +93,7 @@ impl Link {
     /// Has every node that answers try the real routes.
     pub(super) async fn survey_routes(&self) -> Routes {
         let views = self.poll_all().await;
-        let call = calls::route_survey();
+        let call = Call::from(SurveyRoutes {});
         let answering = self.members.iter().filter(|member| views.contains_key(&member.id));
         let nodes = answering.map(|member| (member.id, member.admin.clone())).collect();
         let surveys = self.client.call_all(&nodes, &call).await.answers(|id, why| {

@@ -12,8 +12,10 @@ use futures_util::future::try_join_all;
 use holdfast_base::clock;
 use holdfast_control::admin::answers::status::Status;
 use holdfast_control::admin::calls;
+use holdfast_control::admin::calls::Call;
 use holdfast_control::admin::client::AdminClient;
 use holdfast_control::admin::drill::DrillAction;
+use holdfast_control::admin::node::ShowStatus;
 use holdfast_control::operations::drill::inspect::{DrillMember, NodeView, Survey};
 use holdfast_control::operations::drill::state::Fault;
 use holdfast_core::queue::drill_domain;
@@ -265,7 +267,8 @@ impl Session {
 
     /// Returns the status. Like `holdfast status`, it asks the leader.
     pub(super) async fn status(&self) -> Option<Status> {
-        let answer = timeout(STATUS_TIMEOUT, self.link.call(self.leader()?, &calls::status())).await;
+        let answer =
+            timeout(STATUS_TIMEOUT, self.link.call(self.leader()?, &Call::from(ShowStatus {}))).await;
         Some(answer.ok()?.ok()?.typed)
     }
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, anyhow, ensure};
-use holdfast_control::admin::calls;
+use holdfast_control::admin::calls::Call;
 use holdfast_control::admin::client::{AdminClient, Target, reason_of};
+use holdfast_control::admin::fleet::ShowFleet;
 use holdfast_control::admin::reason::Reason;
 use holdfast_control::operations::datacenters::status::FleetStatus;
 use holdfast_control::operations::pki::{NodePki, PkiRequest};
@@ -45,7 +46,7 @@ impl Members {
             let mut open = self.addresses.clone();
             open.retain(|id, _| asked.get(id) != self.addresses.get(id));
             for (id, answer) in
-                self.runtime.block_on(self.client.call_all(&open, &calls::pki(PkiRequest::Status)))
+                self.runtime.block_on(self.client.call_all(&open, &Call::from(PkiRequest::Status)))
             {
                 survey.insert(id, answer.map(|state| state.typed).map_err(|error| explain(id, &error)));
             }
@@ -69,7 +70,7 @@ impl Members {
     /// # Errors
     /// If no member tells, unless one waits for a new certificate and so cannot know.
     pub(super) fn fleet(&self) -> anyhow::Result<Option<FleetStatus>> {
-        let call = calls::fleet_status();
+        let call = Call::from(ShowFleet {});
         let mut is_outside = false;
         let mut silent = String::new();
         for (id, address) in &self.addresses {
@@ -92,7 +93,7 @@ impl Members {
     /// Sends one request to a member, and returns its state afterwards.
     pub(super) fn ask(&self, id: u64, request: PkiRequest) -> anyhow::Result<NodePki> {
         let address = self.addresses.get(&id).with_context(|| format!("node {id} is not a member"))?;
-        let answered = self.runtime.block_on(self.client.call(Target::At(id, address), &calls::pki(request)));
+        let answered = self.runtime.block_on(self.client.call(Target::At(id, address), &Call::from(request)));
         answered.map(|state| state.typed).map_err(|error| anyhow!(explain(id, &error)))
     }
 }

@@ -74,6 +74,8 @@ fn staff_read_mail_only_with_the_mark_and_a_consent_that_they_cannot_give_themse
     assert_eq!(Vec::from_iter(staff.iter().map(sees)), [0, 0, 2, 2]);
     let told = [1, 2].map(|index| panel.wait_mail(&admin.address, index).body).concat();
     assert!(staff[2..].iter().all(|it| told.contains(&it.address)) && !told.contains("Biopsy"), "{told}");
+    // Its entry in the activity begins with the same verb, but it shows no message.
+    panel.api().get(&format!("{}/feed", acme.path)).assert_ok();
     let evidence = panel.api().get(&format!("{}/evidence", acme.path)).body;
     assert_has(
         &evidence,

@@ -18,7 +18,14 @@ use super::queue::MessagesChanged;
 use super::route_check::{CheckItem, CheckedDomain, CheckedHost, Verdict};
 use super::shape::Shape;
 use super::status::Status;
+use crate::admin::audit::{ListRevoked, RevokeOperator};
 use crate::admin::calls::{self, Call, Item};
+use crate::admin::mailboxes::{ChangeMailboxes, ListMailboxes};
+use crate::admin::members::{AddMember, RemoveMember, TransferLeadership, UpdateMember};
+use crate::admin::node::{DrainNode, ResumeNode, ShowStatus};
+use crate::admin::panel::InviteStaff;
+use crate::admin::queue::{ListMessages, ShowShape};
+use crate::admin::routes::{CheckRoute, PauseRoute};
 use crate::operations::cluster_status::{ClusterStatus, MemberStatus, QueueStatus};
 use crate::operations::mailboxes::ListSummary;
 use crate::operations::members::{MemberUpdate, NewMember};
@@ -163,7 +170,7 @@ fn the_status_keeps_its_json() {
             "totals": { "accepted": 6, "handed_off": 0, "bounced": 0, "removed": 0, "withdrawn": 0 },
         },
     });
-    pin_written(&calls::status(), Status::from(&status), expected);
+    pin_written(&Call::from(ShowStatus {}), Status::from(&status), expected);
 }
 
 #[test]
@@ -185,10 +192,14 @@ fn the_shape_and_pauses_keep_their_json() {
         "age_bounds_s": [300, 900, 3600, 14_400, 43_200, 86_400, 345_600], "recipients": 3,
         "by_age": [1, 2, 0, 0, 0, 0, 0, 0], "oldest_age_s": 400, "domain_count": 2, "domains": [domain_json],
     });
-    pin_written(&calls::queue_shape(1), Shape::from(&shape), expected);
+    pin_written(&Call::from(ShowShape { limit: 1 }), Shape::from(&shape), expected);
     let set = PauseSet { name: "a.example".into(), was: Some(pause().0), is_routed: true, paused_by: None };
     let expected = json!({ "domain": "a.example", "was": pause().1, "routed": true, "paused_as": null });
-    pin_written(&calls::route_pause(String::new(), None), PauseChanged::from(&set), expected);
+    pin_written(
+        &Call::from(PauseRoute { domain: String::new(), because: None }),
+        PauseChanged::from(&set),
+        expected,
+    );
 }
 
 fn message() -> Value {
@@ -205,7 +216,7 @@ fn message() -> Value {
 #[test]
 fn messages_and_their_changes_keep_their_json() {
     use QueueAction::{Bounce, Expire, Hold, Release, Remove, Retry};
-    pin(&calls::queue_list(Selector::default()), &[message()]);
+    pin(&Call::from(ListMessages(Selector::default())), &[message()]);
     let mut change = QueueChange { missing: 3, ..QueueChange::default() };
     change.affected.messages = 1;
     change.affected.in_transit = 2;
@@ -223,7 +234,7 @@ fn messages_and_their_changes_keep_their_json() {
 
 #[test]
 fn a_route_check_keeps_its_json() {
-    let call = calls::route_check(String::new());
+    let call = Call::from(CheckRoute { domain: String::new() });
     let skipped = HostCheck { name: "mx".into(), problem: Some("no address".into()), probe: None };
     pin_written(&call, CheckedHost::from(skipped), json!({ "host": "mx", "why": "no address" }));
     let in_the_clear = json!({
@@ -257,26 +268,32 @@ fn mailbox_lists_keep_their_json() {
         ListSummary { domain: "a.example".into(), mailboxes: 2, is_enforced: true, changed_by: LogIndex(9) };
     let summary = json!({ "domain": "a.example", "mailboxes": 2, "enforced": true, "changed_by": 9 });
     pin_written(&calls::mailbox_lists(), List::from(list), summary.clone());
-    pin(&calls::mailbox_list(String::new()), &[summary, json!({ "names": ["a", ""] })]);
-    pin(&calls::mailbox_change(String::new(), ListChange::Drop, 0), &[json!({ "changed_by": 9 })]);
+    pin(
+        &Call::from(ListMailboxes { domain: Some(String::new()) }),
+        &[summary, json!({ "names": ["a", ""] })],
+    );
+    pin(
+        &Call::from(ChangeMailboxes { domain: String::new(), change: ListChange::Drop, only_if: 0 }),
+        &[json!({ "changed_by": 9 })],
+    );
 }
 
 #[test]
 fn changes_of_members_keep_their_json() {
     let request = json!({ "id": 4, "address": "", "admin": "", "power": "", "network": "", "force": false });
     let new: NewMember = serde_json::from_value(request.clone()).unwrap();
-    pin(&calls::cluster_add(new), &[json!({ "id": 4, "at": 1, "of": 2 }), json!({ "added": 4 })]);
+    pin(&Call::from(AddMember(new)), &[json!({ "id": 4, "at": 1, "of": 2 }), json!({ "added": 4 })]);
     let at = json!({ "address": "mx:2510", "admin": "mx:2511", "datacenter": "fra", "power": "A", "network": "N" });
     assert_eq!(json!(Location::from(member())), at);
     let update: MemberUpdate = serde_json::from_value(request).unwrap();
-    pin(&calls::cluster_update(update), &[json!({ "updated": 4, "was": at, "now": at })]);
-    pin(&calls::cluster_remove(4, false), &[json!({ "removed": 4 })]);
-    pin(&calls::cluster_transfer(None), &[json!({ "leader": 2 })]);
+    pin(&Call::from(UpdateMember(update)), &[json!({ "updated": 4, "was": at, "now": at })]);
+    pin(&Call::from(RemoveMember { id: 4, force: false }), &[json!({ "removed": 4 })]);
+    pin(&Call::from(TransferLeadership { to: None }), &[json!({ "leader": 2 })]);
     pin(
-        &calls::node_drain(false),
+        &Call::from(DrainNode { force: false }),
         &[json!({ "id": 1, "sessions": 2, "leads": true }), json!({ "drained": 1 })],
     );
-    pin(&calls::node_resume(), &[json!({ "resumed": 1 })]);
+    pin(&Call::from(ResumeNode {}), &[json!({ "resumed": 1 })]);
 }
 
 #[test]
@@ -295,15 +312,18 @@ fn the_audit_log_invitations_and_drills_keep_their_json() {
     pin(&calls::audit_chain(), &[record.clone(), end]);
     record["stage"] = "later".into();
     assert!(matches!(read(&calls::audit_archive(0), &record), AuditItem::Entry(_)));
-    pin(&calls::revoked(), &[json!({ "name": "bob", "time": time, "by": "ann" })]);
+    pin(&Call::from(ListRevoked {}), &[json!({ "name": "bob", "time": time, "by": "ann" })]);
     let revoked =
         json!({ "name": "bob", "time": time, "by": "ann", "has_acted": false, "pending_nodes": [3] });
-    pin(&calls::revoke(String::new(), 0), &[revoked]);
+    pin(&Call::from(RevokeOperator { name: String::new(), unix_ms: 0 }), &[revoked]);
     let invitation = json!({
         "address": "a@b.example", "role": "support", "us_person": false, "reset": true, "link": "https://p/x",
         "expires_at": time,
     });
-    pin(&calls::panel_invite(String::new(), false, false), &[invitation]);
+    pin(
+        &Call::from(InviteStaff { address: String::new(), superuser: false, us_person: false }),
+        &[invitation],
+    );
     pin(&calls::drill_clean(""), &[json!({ "drills": 1, "removed": 2 })]);
 }
 
@@ -322,11 +342,11 @@ fn first_status() -> Value {
 
 #[test]
 fn the_answers_of_the_first_version_are_read() {
-    let status = read(&calls::status(), &first_status());
+    let status = read(&Call::from(ShowStatus {}), &first_status());
     assert_eq!((status.newest_index(), status.queue.messages, &status.nodes[0].admin), (5, 2, &None));
     let mut message = message();
     message.as_object_mut().unwrap().retain(|key, _| key != "client" && key != "user");
-    assert_eq!(read(&calls::queue_list(Selector::default()), &message).client, None);
+    assert_eq!(read(&Call::from(ListMessages(Selector::default())), &message).client, None);
     let call = calls::queue_change(QueueAction::Retry, Selector::default(), false);
     assert_eq!(read(&call, &json!({ "retried": 7 })).messages(), 7);
     assert_eq!(read(&call, &json!({ "removed": 7, "in_transit": 0, "dry_run": true })).last, None);

@@ -233,7 +233,14 @@ impl Facts<'_> {
         Ok(all.into_iter().map(|(_, it)| it).filter(is_wanted).collect())
     }
 
-    /// Lists those entries. Also returns the number by staff, and a word on their reach.
+    /// Returns the readings of quarantined mail by staff or a reseller.
+    fn readings(&self) -> ServiceResult<Vec<Activity>> {
+        let after_us = self.span().0.0 as i64 * 1000 - 1;
+        let all = self.read(|view| Ok(activity::readings_after(view, &self.realm(), after_us)))?;
+        Ok(all.into_iter().filter(|it| self.covers(it.at)).collect())
+    }
+
+    /// Lists the changes, or all else. Also returns the number by staff, and a word on their reach.
     fn activity(&self, of_changes: bool) -> ServiceResult<(Cases, u64, String)> {
         let from = self.span().0;
         let mut cases = Cases::default();
@@ -283,13 +290,12 @@ impl Facts<'_> {
         let mark = (if is_known { Measured } else { NoData })
             .if_met(unmarked == 0 || !self.customer.as_ref().is_some_and(|it| it.restricted));
         it.answer("Operators' reads", mark, format!("The records have {}{subject}, {unmarked} of them by a certificate without the mark of a US person. Each node counts the same command once an hour.", number(looks.total, "read|reads")));
-        let [mut readings, mut others] = <[Cases; 2]>::default();
+        let all_readings = self.readings()?;
+        let mut readings = Cases::default();
+        let mut others = Cases::default();
         for look in self.entries(false)?.iter().filter(|it| self.customer.is_some() && it.actor.is_staff) {
-            if look.text.starts_with("Read ") { &mut readings } else { &mut others }.add(&[
-                &time(look.at),
-                &look.actor.name,
-                &what(look),
-            ]);
+            let cases = if all_readings.contains(look) { &mut readings } else { &mut others };
+            cases.add(&[&time(look.at), &look.actor.name, &what(look)]);
         }
         if self.customer.is_some() {
             let text = format!(
@@ -304,9 +310,7 @@ impl Facts<'_> {
         }
         it.list("Mail read by staff", &["Time", "Who", "What"], readings);
         let mut of_reseller = Cases::default();
-        for look in
-            self.entries(false)?.iter().filter(|it| it.actor.is_reseller && it.text.starts_with("Read "))
-        {
+        for look in all_readings.iter().filter(|it| it.actor.is_reseller) {
             of_reseller.add(&[&time(look.at), &look.actor.name, &what(look)]);
         }
         if of_reseller.total > 0 {

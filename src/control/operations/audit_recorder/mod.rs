@@ -292,7 +292,7 @@ fn started(node: u64, operator: &Operator, action: &str) -> AuditEvent {
         node,
         operator: printable(&operator.name, NAME_BYTES_MAX),
         role: operator.role.to_string(),
-        action: printable(&without_local_parts(action), ACTION_BYTES_MAX),
+        action: printable(action, ACTION_BYTES_MAX),
         messages: 0,
     }
 }
@@ -321,11 +321,7 @@ pub fn unix_ms() -> u64 {
 }
 
 /// Replaces the local part of each address with `*`, because records outlive the mail.
-fn without_local_parts(action: &str) -> String {
-    // This address comes from no message, and the record must say who was given access.
-    if action.starts_with("panel invite ") {
-        return action.into();
-    }
+pub(crate) fn without_local_parts(action: &str) -> String {
     let mask = |word: &str| word.rsplit_once('@').map_or(word.into(), |(_, domain)| format!("*@{domain}"));
     action.split(' ').map(mask).collect::<Vec<String>>().join(" ")
 }
