@@ -24,9 +24,9 @@ pub fn filtered<'a>(queue: &'a Queue, domain: &str) -> Option<(&'a str, &'a Doma
     Some((name, entry.route.as_ref().filter(|route| route.filter)?))
 }
 
-/// Returns the bytes that a holder's quarantine may have by its mailboxes.
-pub fn share_bytes(queue: &Queue, holder: &QuarantineOwner) -> u64 {
-    let mailboxes = queue.mailbox_lists().get(&holder.domain).map_or(0, |list| list.len());
+/// Returns the bytes that an owner's quarantine may have by its mailboxes.
+pub fn share_bytes(queue: &Queue, owner: &QuarantineOwner) -> u64 {
+    let mailboxes = queue.mailbox_lists().get(&owner.domain).map_or(0, |list| list.len());
     SHARE_BYTES.0 + SHARE_BYTES.1 * mailboxes as u64
 }
 
@@ -45,16 +45,16 @@ impl Room {
         self.max_bytes.min(self.spare_bytes.saturating_add(used_bytes) / 2)
     }
 
-    /// True if the holder may have `bytes` more: within its share, and half of what the others leave.
-    pub fn takes(self, queue: &Queue, holder: &QuarantineOwner, bytes: u64) -> bool {
-        let [own, all] = [Some(holder), None].map(|holder| queue.quarantine_usage(holder).bytes);
-        own + bytes <= share_bytes(queue, holder).min(self.bound_bytes(all).saturating_sub(all - own) / 2)
+    /// True if the owner may have `bytes` more: within its share, and half of what the others leave.
+    pub fn takes(self, queue: &Queue, owner: &QuarantineOwner, bytes: u64) -> bool {
+        let [own, all] = [Some(owner), None].map(|owner| queue.quarantine_usage(owner).bytes);
+        own + bytes <= share_bytes(queue, owner).min(self.bound_bytes(all).saturating_sub(all - own) / 2)
     }
 }
 
 /// A filtered domain.
 pub struct DomainPolicy {
-    pub holder: QuarantineOwner,
+    pub owner: QuarantineOwner,
     pub settings: DomainSettings,
 }
 
@@ -68,11 +68,11 @@ impl DomainPolicy {
             settings.filter_profile = Profile::Local;
         }
         // Strangers can invent subdomains, so those of one route have one share.
-        let holder = match owner {
+        let quarantine_owner = match owner {
             Some(owner) => QuarantineOwner { customer: owner.id.to_string(), domain: domain.into() },
             None => QuarantineOwner { customer: String::new(), domain: name.into() },
         };
-        Ok(Some(DomainPolicy { holder, settings }))
+        Ok(Some(DomainPolicy { owner: quarantine_owner, settings }))
     }
 
     /// True if one scan and one reply can serve both domains. Lists and thresholds are each recipient's own.
@@ -84,7 +84,7 @@ impl DomainPolicy {
         shared(&self.settings) == shared(&other.settings)
             && self.settings.banned_extensions == other.settings.banned_extensions
             // A judgement lists its causes for all recipients.
-            && (self.holder.customer == other.holder.customer || !self.checks_poses() && !other.checks_poses())
+            && (self.owner.customer == other.owner.customer || !self.checks_poses() && !other.checks_poses())
     }
 
     /// True if it checks whether senders pose as somebody whom it knows.
@@ -100,21 +100,21 @@ impl DomainPolicy {
 
     /// Reads whom it knows, except the service. Its names and partners are still to be decoded.
     pub fn known(&self, view: &View<'_>) -> (Known, protected::Stored) {
-        let own = match CustomerId::parse(&self.holder.customer) {
+        let own = match CustomerId::parse(&self.owner.customer) {
             Some(customer) => view.names(&Domain::prefix(&customer)),
-            None => vec![self.holder.domain.trim_start_matches('.').into()],
+            None => vec![self.owner.domain.trim_start_matches('.').into()],
         };
         let is_on = self.settings.impersonation != Treatment::Off;
         let protects_own = self.settings.protect_own_domains;
-        (Known { is_on, protects_own, own, ..Known::default() }, protected::Stored::read(view, &self.holder))
+        (Known { is_on, protects_own, own, ..Known::default() }, protected::Stored::read(view, &self.owner))
     }
 
     /// Reads the settings of `recipient` for a message of `origin`.
     pub fn wishes(&self, view: &View<'_>, recipient: &Mailbox, origin: &Origin<'_>) -> ServiceResult<Wishes> {
         let mailbox = addresses::untagged(view.queue(), recipient);
-        let matches = senders::matches(view, &self.holder, &mailbox, origin)?;
+        let matches = senders::matches(view, &self.owner, &mailbox, origin)?;
         let own =
-            Exceptions::in_effect(view, &self.holder, &addresses::mailbox_of(view, &self.holder, &mailbox)?)?;
+            Exceptions::in_effect(view, &self.owner, &addresses::mailbox_of(view, &self.owner, &mailbox)?)?;
         Ok(Wishes {
             is_blocked: matches.iter().any(|it| it.entry.blocks()),
             is_allowed: matches.iter().any(|it| !it.entry.blocks()),

@@ -33,9 +33,9 @@ use holdfast_tenancy::{ServiceError, View};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause between two looks at all decisions, which find those about adopted mail.
 const ALL_DECISIONS_PAUSE: Duration = Duration::from_secs(10);
-/// Pause after a pass over all holders that found nothing to discard.
+/// Pause after a pass over all owners that found nothing to discard.
 const EXPIRY_PAUSE: Duration = Duration::from_secs(2);
-/// Least pause for each holder after either pass, so that many holders take no larger share of the time.
+/// Least pause for each owner after either pass, so that many owners take no larger share of the time.
 const PAUSE_PER_HOLDER: Duration = Duration::from_millis(3);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time for a decision of the last moment to reach the home.
@@ -68,8 +68,8 @@ impl Upkeep {
         job.leading().filter(|_| lock(&self.queue).quarantine_usage(None).items > 0)
     }
 
-    fn next_holder(&self, after: &QuarantineOwner) -> Option<QuarantineOwner> {
-        lock(&self.queue).next_holder(after)
+    fn next_owner(&self, after: &QuarantineOwner) -> Option<QuarantineOwner> {
+        lock(&self.queue).next_owner(after)
     }
 
     async fn follow_decisions(self: Arc<Self>, job: BackgroundJob) {
@@ -92,10 +92,10 @@ impl Upkeep {
             let rung = bells.iter().filter(|(customer, at)| last(customer) != **at);
             let mut due = BTreeMap::from_iter(rung.map(|(customer, _)| (customer.clone(), last(customer))));
             if clock::now() >= all_due {
-                let holders = std::iter::successors(self.next_holder(&QuarantineOwner::default()), |it| {
-                    self.next_holder(it)
+                let owners = std::iter::successors(self.next_owner(&QuarantineOwner::default()), |it| {
+                    self.next_owner(it)
                 });
-                due.extend(holders.map(|holder| (holder.customer, LogIndex(0))));
+                due.extend(owners.map(|owner| (owner.customer, LogIndex(0))));
                 pause = ALL_DECISIONS_PAUSE.max(PAUSE_PER_HOLDER * due.len() as u32);
                 all_due = clock::after(pause);
             }
@@ -138,13 +138,13 @@ impl Upkeep {
 
     async fn expire(self: Arc<Self>, job: BackgroundJob) {
         loop {
-            let mut holder = QuarantineOwner::default();
+            let mut owner = QuarantineOwner::default();
             let mut is_busy = false;
             let mut count = 0;
-            while let Some((term, next)) = self.term(&job).zip(self.next_holder(&holder)) {
-                holder = next;
+            while let Some((term, next)) = self.term(&job).zip(self.next_owner(&owner)) {
+                owner = next;
                 count += 1;
-                if let Some((items, by)) = self.due(&holder) {
+                if let Some((items, by)) = self.due(&owner) {
                     is_busy |= self.take_out(&job, term, &items, QuarantineAct::Discard, by).await;
                 }
                 tokio::task::consume_budget().await;
@@ -157,24 +157,24 @@ impl Upkeep {
         }
     }
 
-    /// Returns some of a holder's items that are to be discarded, and the rule that says so.
-    fn due(&self, holder: &QuarantineOwner) -> Option<(Vec<ItemId>, &'static str)> {
+    /// Returns some of an owner's items that are to be discarded, and the rule that says so.
+    fn due(&self, owner: &QuarantineOwner) -> Option<(Vec<ItemId>, &'static str)> {
         let may_expire = self.settings.is_current();
         if !self.settings.is_complete() || self.cluster.erase_backlog() > ERASE_BACKLOG_MAX {
             return None;
         }
         let queue = Some(lock(&self.queue)).filter(|queue| !queue.is_restoring())?;
-        let (born_until_ms, by) = match place::is_removed(&View::new(&queue, clock::wall()), holder) {
+        let (born_until_ms, by) = match place::is_removed(&View::new(&queue, clock::wall()), owner) {
             true => (u64::MAX, "the domain's removal"),
             false if !may_expire => return None,
             false => {
-                (queue.now().0.checked_sub(place::quarantine_days(&queue, holder).ms() + GRACE_MS)?, "expiry")
+                (queue.now().0.checked_sub(place::quarantine_days(&queue, owner).ms() + GRACE_MS)?, "expiry")
             }
         };
-        let positions = queue.own_quarantined(holder, Position::OLDEST).map(|entry| entry.position);
+        let positions = queue.own_quarantined(owner, Position::OLDEST).map(|entry| entry.position);
         let old = positions.take_while(|it| it.born_ms <= born_until_ms).map(|it| it.item);
         let items =
-            Vec::from_iter(old.filter(|it| !Decision::exists(&queue, &holder.customer, *it)).take(ITEMS_MAX));
+            Vec::from_iter(old.filter(|it| !Decision::exists(&queue, &owner.customer, *it)).take(ITEMS_MAX));
         (!items.is_empty()).then_some((items, by))
     }
 
@@ -218,7 +218,7 @@ impl Upkeep {
                 sender: (&row.envelope.sender).into(),
                 size_bytes: row.size,
             });
-            let customer = row.envelope.holder(item.recipient).map_or("", |holder| &holder.customer);
+            let customer = row.envelope.quarantine_owner(item.recipient).map_or("", |owner| &owner.customer);
             batch.add_for(
                 &[customer],
                 &MailEvent::LeftQuarantine { id: row.id, recipient, act: act.word(), by },

@@ -52,23 +52,23 @@ pub struct Links {
     pub by_name: BTreeMap<String, Link>,
 }
 
-fn pages(holder: &QuarantineOwner) -> Prefix<Links> {
-    place::prefix(Kind::Addresses, holder)
+fn pages(owner: &QuarantineOwner) -> Prefix<Links> {
+    place::prefix(Kind::Addresses, owner)
 }
 
-fn link_of(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResult<Option<Link>> {
-    let prefix = pages(&place::followed(view, holder));
+fn link_of(view: &View<'_>, owner: &QuarantineOwner, name: &str) -> ServiceResult<Option<Link>> {
+    let prefix = pages(&place::followed(view, owner));
     let Some((_, bytes)) = view.scan(prefix.as_str(), Some(name)).next() else { return Ok(None) };
     // Most addresses have no link, and each filtered recipient asks.
     if memchr::memmem::find(bytes, format!("{}:", to_json(&name)).as_bytes()).is_none() {
         return Ok(None);
     }
-    Ok(decode::<Links>(bytes)?.by_name.remove(name).filter(|_| is_listed(view, holder, name)))
+    Ok(decode::<Links>(bytes)?.by_name.remove(name).filter(|_| is_listed(view, owner, name)))
 }
 
 /// True if the holder's list has `name` itself. A catch-all does not count.
-pub fn is_listed(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> bool {
-    !name.is_empty() && view.queue().list_for(&holder.domain).is_some_and(|list| list.has(name))
+pub fn is_listed(view: &View<'_>, owner: &QuarantineOwner, name: &str) -> bool {
+    !name.is_empty() && view.queue().list_for(&owner.domain).is_some_and(|list| list.has(name))
 }
 
 /// Returns the name of the listed address within any tags of `mailbox`, or else its own name.
@@ -83,48 +83,48 @@ pub fn untagged(queue: &Queue, mailbox: &Mailbox) -> String {
 }
 
 /// Returns the name of the mailbox to which the address `name` belongs.
-pub fn mailbox_of(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResult<String> {
-    Ok(match link_of(view, holder, name)? {
-        Some(Link::AliasOf(main)) if is_listed(view, holder, &main) => main,
+pub fn mailbox_of(view: &View<'_>, owner: &QuarantineOwner, name: &str) -> ServiceResult<String> {
+    Ok(match link_of(view, owner, name)? {
+        Some(Link::AliasOf(main)) if is_listed(view, owner, &main) => main,
         _ => name.into(),
     })
 }
 
 /// Returns the mailbox that the address `name` is linked to, even if that has left the list.
-pub fn linked_mailbox(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResult<String> {
-    Ok(if let Some(Link::AliasOf(main)) = link_of(view, holder, name)? { main } else { name.into() })
+pub fn linked_mailbox(view: &View<'_>, owner: &QuarantineOwner, name: &str) -> ServiceResult<String> {
+    Ok(if let Some(Link::AliasOf(main)) = link_of(view, owner, name)? { main } else { name.into() })
 }
 
 /// Returns the listed managers of `mailbox`, if it is a group.
 pub fn managers_of(
     view: &View<'_>,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     mailbox: &str,
 ) -> ServiceResult<Option<Vec<String>>> {
-    let Some(Link::Group(mut managers)) = link_of(view, holder, mailbox)? else { return Ok(None) };
-    managers.retain(|name| is_listed(view, holder, name));
+    let Some(Link::Group(mut managers)) = link_of(view, owner, mailbox)? else { return Ok(None) };
+    managers.retain(|name| is_listed(view, owner, name));
     Ok(Some(managers))
 }
 
 /// Lists the names of a mailbox's addresses, its own first.
-pub fn names_of(view: &View<'_>, holder: &QuarantineOwner, mailbox: &str) -> ServiceResult<Vec<String>> {
-    let prefix = pages(&place::followed(view, holder));
+pub fn names_of(view: &View<'_>, owner: &QuarantineOwner, mailbox: &str) -> ServiceResult<Vec<String>> {
+    let prefix = pages(&place::followed(view, owner));
     let link = Link::AliasOf(mailbox.into());
     let text = format!(":{}", to_json(&link));
     let mut names = vec![mailbox.to_owned()];
-    for (_, bytes) in view.scan(prefix.as_str(), None).filter(|_| is_listed(view, holder, mailbox)) {
+    for (_, bytes) in view.scan(prefix.as_str(), None).filter(|_| is_listed(view, owner, mailbox)) {
         if memchr::memmem::find(bytes, text.as_bytes()).is_some() {
             let own = decode::<Links>(bytes)?.by_name.into_iter().filter(|(_, it)| *it == link);
-            names.extend(own.map(|(name, _)| name).filter(|name| is_listed(view, holder, name)));
+            names.extend(own.map(|(name, _)| name).filter(|name| is_listed(view, owner, name)));
         }
     }
     Ok(names)
 }
 
 /// Counts the mailboxes of a domain's own list that are neither a further address nor a group.
-pub fn count_people(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<usize> {
-    let Some(list) = view.queue().mailbox_lists().get(&holder.domain) else { return Ok(0) };
-    let links = Stored::read(view, holder).links()?;
+pub fn count_people(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<usize> {
+    let Some(list) = view.queue().mailbox_lists().get(&owner.domain) else { return Ok(0) };
+    let links = Stored::read(view, owner).links()?;
     let is_person =
         |name: &String| links.mailbox_of(name, &|it| list.has(it)) == name && !links.is_group(name);
     let others = links.by_name.keys().filter(|name| list.has(name) && !is_person(name));
@@ -132,23 +132,23 @@ pub fn count_people(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<
 }
 
 /// Counts the further addresses in the list that a domain follows.
-pub fn count_further(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<usize> {
-    let links = Stored::read(view, &place::followed(view, holder)).links()?;
-    Ok(links.further_addresses().values().flatten().filter(|name| is_listed(view, holder, name)).count())
+pub fn count_further(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<usize> {
+    let links = Stored::read(view, &place::followed(view, owner)).links()?;
+    Ok(links.further_addresses().values().flatten().filter(|name| is_listed(view, owner, name)).count())
 }
 
 /// Sorts the names of `main` into those that are the same person's in a domain's own list, and the others.
 pub fn compare_lists<'a>(
     view: &View<'a>,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     main: &str,
 ) -> ServiceResult<(Vec<&'a str>, Vec<&'a str>)> {
     let lists = view.queue().mailbox_lists();
-    let Some((own, theirs)) = lists.get(&holder.domain).zip(lists.get(main)) else {
+    let Some((own, theirs)) = lists.get(&owner.domain).zip(lists.get(main)) else {
         return Ok(Default::default());
     };
-    let old = Stored::read(view, holder).links()?;
-    let new = Stored::read(view, &QuarantineOwner { domain: main.into(), ..holder.clone() }).links()?;
+    let old = Stored::read(view, owner).links()?;
+    let new = Stored::read(view, &QuarantineOwner { domain: main.into(), ..owner.clone() }).links()?;
     let is_common = |name: &&str| {
         let before = old.mailbox_of(name, &|it| own.has(it));
         let [now, of_before] = [*name, before].map(|name| new.mailbox_of(name, &|it| theirs.has(it)));
@@ -163,8 +163,8 @@ pub struct Stored(BTreeMap<String, Vec<u8>>);
 
 impl Stored {
     /// Copies them.
-    pub fn read(view: &View<'_>, holder: &QuarantineOwner) -> Stored {
-        let prefix = pages(holder);
+    pub fn read(view: &View<'_>, owner: &QuarantineOwner) -> Stored {
+        let prefix = pages(owner);
         Stored(view.scan(prefix.as_str(), None).map(|(name, bytes)| (name.into(), bytes.into())).collect())
     }
 
@@ -203,13 +203,13 @@ impl Stored {
     pub fn approach(
         &self,
         tx: &mut Transaction<'_>,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         wanted: &Stored,
     ) -> ServiceResult<Stored> {
-        if Stored::read(tx, holder) != *self {
+        if Stored::read(tx, owner) != *self {
             return Err(ServiceError::Changed);
         }
-        let prefix = pages(holder);
+        let prefix = pages(owner);
         let mut next = self.clone();
         let mut bytes = 0;
         tx.guard(&prefix);

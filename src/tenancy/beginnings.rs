@@ -60,13 +60,13 @@ impl Page {
         ours.clone()
     }
 
-    fn save(&self, tx: &mut Transaction<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResult<()> {
-        tx.put_until(&pages(holder).key(name), self, tx.now().plus(RETENTION_DAYS * 86_400))
+    fn save(&self, tx: &mut Transaction<'_>, owner: &QuarantineOwner, name: &str) -> ServiceResult<()> {
+        tx.put_until(&pages(owner).key(name), self, tx.now().plus(RETENTION_DAYS * 86_400))
     }
 }
 
-fn pages(holder: &QuarantineOwner) -> Prefix<Page> {
-    place::prefix(Kind::Beginning, holder)
+fn pages(owner: &QuarantineOwner) -> Prefix<Page> {
+    place::prefix(Kind::Beginning, owner)
 }
 
 fn hash(name: &str) -> String {
@@ -74,8 +74,8 @@ fn hash(name: &str) -> String {
 }
 
 /// Returns the moment from which the user of the address `name` sees its mail.
-pub fn of(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResult<Beginning> {
-    Ok(before(view, holder, name, None)?.max(redirection::of(view, holder)?.unwrap_or_default()))
+pub fn of(view: &View<'_>, owner: &QuarantineOwner, name: &str) -> ServiceResult<Beginning> {
+    Ok(before(view, owner, name, None)?.max(redirection::of(view, owner)?.unwrap_or_default()))
 }
 
 /// Returns the beginning that the address `name` would have without its marks from `limit` on.
@@ -83,14 +83,14 @@ pub fn of(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResul
 /// In an alias, the marks of its main domain count too.
 pub fn before(
     view: &View<'_>,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     name: &str,
     limit: Option<Beginning>,
 ) -> ServiceResult<Beginning> {
     let hash = hash(name);
     let mut latest = Beginning::default();
-    for holder in BTreeSet::from([holder.clone(), place::followed(view, holder)]) {
-        let prefix = pages(&holder);
+    for owner in BTreeSet::from([owner.clone(), place::followed(view, owner)]) {
+        let prefix = pages(&owner);
         for (_, bytes) in view.scan(prefix.as_str(), None) {
             if [&*hash, "is_for_all"].iter().any(|it| memchr::memmem::find(bytes, it.as_bytes()).is_some()) {
                 let marks = decode::<Page>(bytes)?.marks.into_iter();
@@ -109,12 +109,12 @@ pub fn departure(name: &str) -> Option<String> {
 }
 
 /// Returns the latest time at which an address may have left the list without a mark.
-fn unknown_departure(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<Beginning> {
-    let holder = place::followed(view, holder);
-    if view.scan(pages(&holder).as_str(), None).next().is_some() {
-        return of(view, &holder, UNKNOWN_DEPARTURES);
+fn unknown_departure(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<Beginning> {
+    let owner = place::followed(view, owner);
+    if view.scan(pages(&owner).as_str(), None).next().is_some() {
+        return of(view, &owner, UNKNOWN_DEPARTURES);
     }
-    let changed = LastChange::of(view, &holder.customer, &holder.domain)?.map_or(view.now(), |it| it.at);
+    let changed = LastChange::of(view, &owner.customer, &owner.domain)?.map_or(view.now(), |it| it.at);
     Ok(Beginning { at_ms: (changed.0 + 1) * 1000, index: 0 })
 }
 
@@ -123,61 +123,61 @@ fn unknown_departure(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult
 /// `ann-marie` may have been somebody else before it became a subaddress of `ann`.
 pub fn of_subaddress(
     view: &View<'_>,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     name: &str,
     typed: &str,
 ) -> ServiceResult<Beginning> {
     let typed = &typed[typed.find(name).unwrap_or(typed.len())..];
     let ends = typed.match_indices(|it: char| !it.is_alphanumeric()).map(|it| it.0).chain([typed.len()]);
     let mut longer = ends.filter(|end| *end > name.len()).filter_map(|end| departure(&typed[..end]));
-    let mut first = of(view, holder, name)?;
+    let mut first = of(view, owner, name)?;
     // People have hyphens in their names, but no plus signs.
     if typed.strip_prefix(name).is_some_and(|rest| rest.starts_with('-')) {
-        first = first.max(unknown_departure(view, holder)?);
+        first = first.max(unknown_departure(view, owner)?);
     }
-    longer.try_fold(first, |latest, it| Ok(latest.max(of(view, holder, &it)?)))
+    longer.try_fold(first, |latest, it| Ok(latest.max(of(view, owner, &it)?)))
 }
 
 /// Hides the earlier mail that a change of a domain's settings would give to somebody else.
 pub fn follow_route(
     tx: &mut Transaction<'_>,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     [was, now]: [&DomainSettings; 2],
     beginning: Beginning,
 ) -> ServiceResult<()> {
     let [had_hyphen, has_hyphen] = [was, now].map(|it| it.subaddress_delimiter != Delimiter::Plus);
     match &now.alias_of {
         Some(main) if now.alias_of != was.alias_of => {
-            let (common, others) = addresses::compare_lists(tx, holder, main)?;
+            let (common, others) = addresses::compare_lists(tx, owner, main)?;
             // One mark holds either list, or else hides too much.
             let is_for_all = common.len() <= NAMES_MAX || others.len() > NAMES_MAX;
             let names =
                 if is_for_all { common } else { others }.into_iter().take(NAMES_MAX).map(hash).collect();
-            add(tx, holder, Mark { beginning, is_for_all, names })
+            add(tx, owner, Mark { beginning, is_for_all, names })
         }
-        None if has_hyphen && !had_hyphen => mark(tx, holder, Some(&[UNKNOWN_DEPARTURES.into()]), beginning),
+        None if has_hyphen && !had_hyphen => mark(tx, owner, Some(&[UNKNOWN_DEPARTURES.into()]), beginning),
         _ => Ok(()),
     }
 }
 
 /// Gives a domain its first mark, so that later changes of its list hide nothing but their own names.
-pub fn start(tx: &mut Transaction<'_>, holder: &QuarantineOwner, now: Beginning) -> ServiceResult<()> {
-    if tx.names(&pages(holder)).is_empty() { mark(tx, holder, Some(&[]), now) } else { Ok(()) }
+pub fn start(tx: &mut Transaction<'_>, owner: &QuarantineOwner, now: Beginning) -> ServiceResult<()> {
+    if tx.names(&pages(owner)).is_empty() { mark(tx, owner, Some(&[]), now) } else { Ok(()) }
 }
 
 /// Marks up to [`NAMES_MAX`] `names`, or for `None` all mailboxes of the domain.
 pub fn mark(
     tx: &mut Transaction<'_>,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     names: Option<&[String]>,
     beginning: Beginning,
 ) -> ServiceResult<()> {
     let hashes = names.into_iter().flatten().map(|name| hash(name));
-    add(tx, holder, Mark { beginning, is_for_all: names.is_none(), names: hashes.collect() })
+    add(tx, owner, Mark { beginning, is_for_all: names.is_none(), names: hashes.collect() })
 }
 
-fn add(tx: &mut Transaction<'_>, holder: &QuarantineOwner, new: Mark) -> ServiceResult<()> {
-    let prefix = pages(holder);
+fn add(tx: &mut Transaction<'_>, owner: &QuarantineOwner, new: Mark) -> ServiceResult<()> {
+    let prefix = pages(owner);
     let beginning = new.beginning;
     tx.guard(&prefix);
     let all = tx.names(&prefix);
@@ -185,7 +185,7 @@ fn add(tx: &mut Transaction<'_>, holder: &QuarantineOwner, new: Mark) -> Service
     let mut name = last.clone();
     let mut page = tx.get(&prefix.key(&last))?.unwrap_or_default();
     if all.is_empty() && !new.is_for_all {
-        let beginning = unknown_departure(tx, holder)?.min(beginning);
+        let beginning = unknown_departure(tx, owner)?.min(beginning);
         page.marks.insert(Mark { beginning, is_for_all: false, names: [hash(UNKNOWN_DEPARTURES)].into() });
     }
     let horizon_ms = beginning.at_ms.saturating_sub(RETENTION_DAYS * 86_400_000);
@@ -195,29 +195,29 @@ fn add(tx: &mut Transaction<'_>, holder: &QuarantineOwner, new: Mark) -> Service
         page = Page::default();
     }
     let is_full =
-        tx.scan(&Kind::Beginning.key(&format!("{}/", holder.customer)), None).nth(PAGES_MAX).is_some();
+        tx.scan(&Kind::Beginning.key(&format!("{}/", owner.customer)), None).nth(PAGES_MAX).is_some();
     if let Some(oldest) = all.first().filter(|it| is_full && **it != name).map(|it| prefix.key(it)) {
         let latest = tx.get(&oldest)?.and_then(|mut it| it.marks.pop_last());
         page.marks.extend(latest.map(|it| Mark { is_for_all: true, names: BTreeSet::new(), ..it }));
         tx.delete(&oldest);
     }
     page.marks.insert(new);
-    page.save(tx, holder, &name)
+    page.save(tx, owner, &name)
 }
 
 /// Returns the key of a mailbox's beginning after its last undo. A repeated request finds it.
-pub fn undo_key(holder: &QuarantineOwner, name: &str) -> Key<Beginning> {
-    place::prefix(Kind::FormerHolder, holder).key(&format!("undone/{}", hash(name)))
+pub fn undo_key(owner: &QuarantineOwner, name: &str) -> Key<Beginning> {
+    place::prefix(Kind::FormerHolder, owner).key(&format!("undone/{}", hash(name)))
 }
 
 /// Takes back the marks that `names` got at `beginning`.
 pub fn take_back(
     tx: &mut Transaction<'_>,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     names: &[String],
     beginning: Beginning,
 ) -> ServiceResult<()> {
-    let prefix = pages(holder);
+    let prefix = pages(owner);
     let hashes = BTreeSet::from_iter(names.iter().map(|name| hash(name)));
     let time = beginning.at_ms.to_string();
     let has_time = |bytes: &[u8]| memchr::memmem::find(bytes, time.as_bytes()).is_some();
@@ -231,7 +231,7 @@ pub fn take_back(
         };
         let new = Page { marks: page.marks.iter().cloned().map(without).collect() };
         if new != page {
-            new.save(tx, holder, &name)?;
+            new.save(tx, owner, &name)?;
         }
     }
     Ok(())

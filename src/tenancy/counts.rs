@@ -297,8 +297,8 @@ pub fn add(
 pub fn note_mailboxes(tx: &mut Transaction<'_>, customer: &CustomerId, domain: &str) -> ServiceResult<()> {
     let count = mailboxes(tx, domain);
     let now = tx.now();
-    let holder = QuarantineOwner { customer: customer.to_string(), domain: domain.into() };
-    let people = Some(addresses::count_people(tx, &holder)?);
+    let owner = QuarantineOwner { customer: customer.to_string(), domain: domain.into() };
+    let people = Some(addresses::count_people(tx, &owner)?);
     match tx.peek(&Month::prefix(customer, &Month::name(now)).key(domain))? {
         Some(month) if month.mailboxes >= count && month.people == people => Ok(()),
         _ => Month::change(tx, (customer, domain), now, |month| {

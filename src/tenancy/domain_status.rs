@@ -21,8 +21,8 @@ use serde::Serialize;
 use super::domain::Domain;
 use super::error::ServiceResult;
 use super::last_results::{self, LastResults, Outcome, Watch};
-use super::relay::{RelayCheck, own_route, route_version};
-use super::relay_advice::{UNKNOWN_POSTMASTER, explain};
+use super::route::{LastRouteCheck, own_route, route_version};
+use super::route_advice::{UNKNOWN_POSTMASTER, explain};
 use super::timestamp::Timestamp;
 use super::view::View;
 use super::{pause, suspension};
@@ -212,7 +212,7 @@ struct Facts {
     overdue_reply: Option<String>,
     last_results: LastResults,
     /// The last check of the present relay.
-    check: Option<RelayCheck>,
+    check: Option<LastRouteCheck>,
     is_check_newer: bool,
 }
 
@@ -334,7 +334,7 @@ fn of_server(facts: &Facts) -> DomainStatus {
     }
 }
 
-fn of_check(facts: &Facts, check: &RelayCheck) -> DomainStatus {
+fn of_check(facts: &Facts, check: &LastRouteCheck) -> DomainStatus {
     let failures = check.hosts.iter().filter_map(|host| Some((host, host.problem.as_deref()?)));
     // A server that answered tells more than an address that did not.
     let failure = failures.min_by_key(|(_, problem)| Outcome::of_failure(problem) == Outcome::Unreachable);
@@ -420,7 +420,7 @@ fn refusing(detail: String) -> DomainStatus {
 #[cfg(test)]
 mod tests {
     use super::super::last_results::Observation;
-    use super::super::relay::ProbedHost;
+    use super::super::route::ProbedHost;
     use super::super::version::Version;
     use super::*;
 
@@ -441,7 +441,7 @@ mod tests {
                 let hosts = vec![ProbedHost { problem, ..ProbedHost::default() }];
                 let route = Version(String::new());
                 let checked_at = facts.now;
-                facts.check = Some(RelayCheck { route, checked_at, node: 1, good, hosts, taken: None });
+                facts.check = Some(LastRouteCheck { route, checked_at, node: 1, good, hosts, taken: None });
                 facts.is_check_newer = true;
             } else {
                 match event {

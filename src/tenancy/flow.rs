@@ -166,8 +166,8 @@ impl Flow {
     pub fn add_domain(&mut self, view: &View<'_>, name: &str) {
         self.add_day(&view.queue().traffic(Some(name)));
         if let Ok(Some(Owner { customer })) = view.peek(&Owner::key(name)) {
-            let holder = QuarantineOwner { customer: customer.to_string(), domain: name.into() };
-            self.quarantined += view.queue().quarantined_in_fleet(Some(&holder));
+            let owner = QuarantineOwner { customer: customer.to_string(), domain: name.into() };
+            self.quarantined += view.queue().quarantined_in_fleet(Some(&owner));
         }
         if let Some(waiting) = view.waiting(name) {
             self.waiting += waiting.recipients;

@@ -315,7 +315,7 @@ fn a_domains_people_are_counted_again_after_each_change_and_each_day() {
 #[test]
 fn p8_full_settings_stop_no_login_release_digest_or_revocation() {
     let mut bench = upgraded();
-    let holder = |customer: &str| QuarantineOwner { customer: customer.into(), domain: "a".into() };
+    let owner = |customer: &str| QuarantineOwner { customer: customer.into(), domain: "a".into() };
     let mut person = bench.support(false).0.person;
     let block = |bench: &mut Bench, customer: &str, mailbox: &str, count: usize| {
         bench.change(|tx| {
@@ -323,7 +323,7 @@ fn p8_full_settings_stop_no_login_release_digest_or_revocation() {
                 SenderEntry::new(&format!("{n}.example"), SenderAction::Block, None, None, tx.now(), false)
             };
             let entries = Vec::from_iter((0..count).map(|n| entry(n).unwrap()));
-            senders::put(tx, &holder(customer), Some(mailbox), &entries)
+            senders::put(tx, &owner(customer), Some(mailbox), &entries)
         })
     };
     block(&mut bench, "large", "ann", 500).unwrap();
@@ -359,9 +359,9 @@ fn p8_full_settings_stop_no_login_release_digest_or_revocation() {
             &[].into(),
         )
         .unwrap();
-        Cursor::default().save(tx, &holder("small")).unwrap();
+        Cursor::default().save(tx, &owner("small")).unwrap();
     });
-    let list = senders::list(&holder("small"), Some("ann"));
+    let list = senders::list(&owner("small"), Some("ann"));
     let mut stored = StoredLists::default();
     let key = list.key("0.example");
     stored.add(&bench.view(), list.as_str().into());

@@ -19,11 +19,11 @@ use super::domain::Owner;
 use super::error::ServiceResult;
 use super::kind::Kind;
 use super::record::{Key, to_json};
-use super::relay::RelayCheck;
+use super::route::LastRouteCheck;
 use super::timestamp::Timestamp;
 use super::transaction::Transaction;
 use super::view::View;
-use super::{relay_advice, secret};
+use super::{route_advice, secret};
 
 const ALARMS: &str = "delivery-alarm/";
 const RETRIES: &str = "delivery-retry/";
@@ -66,7 +66,7 @@ impl Outcome {
         match diagnostic.as_bytes() {
             [b'5', b'0'..=b'9', ..] => Outcome::Refused,
             [b'4', b'0'..=b'9', ..] => Outcome::Deferred,
-            _ if relay_advice::is_turned_away(diagnostic) => Outcome::Refused,
+            _ if route_advice::is_turned_away(diagnostic) => Outcome::Refused,
             _ => Outcome::Unreachable,
         }
     }
@@ -214,12 +214,12 @@ impl<'a> Watch<'a> {
     }
 
     /// Returns the key of the customer's last check; `None` without a customer.
-    pub fn check_key(&self, view: &View<'_>) -> ServiceResult<Option<Key<RelayCheck>>> {
-        Ok(view.peek(&Owner::key(self.name))?.map(|owner| RelayCheck::key(&owner.customer, self.name)))
+    pub fn check_key(&self, view: &View<'_>) -> ServiceResult<Option<Key<LastRouteCheck>>> {
+        Ok(view.peek(&Owner::key(self.name))?.map(|owner| LastRouteCheck::key(&owner.customer, self.name)))
     }
 
     /// True if the check under `check` was stored after the last results. Clocks play no part.
-    pub fn is_checked_since(&self, queue: &Queue, check: &Key<RelayCheck>) -> bool {
+    pub fn is_checked_since(&self, queue: &Queue, check: &Key<LastRouteCheck>) -> bool {
         queue.records().version(check.as_str()) > self.evidence_version(queue)
     }
 

@@ -32,7 +32,7 @@
 //! | `activity`, `archiving` | the record of changes, looks, logins and refusals; the part that no store has |
 //! | `activity_block`, `packing` | older entries in compressed form; the steps that make and trim such blocks |
 //! | `history`, `rewrite` | the walks that find what to pack or drop; writes that were planned without the lock |
-//! | `relay`, `relay_host`, `relay_advice` | a relay's last check; typed hosts; failures in plain words |
+//! | `route`, `route_host`, `route_advice` | a relay's last check; typed hosts; failures in plain words |
 //! | `test_mail` | test mails and their way |
 //! | `last_results`, `domain_status` | what last happened to a domain's mail; the one status that follows |
 //! | `flow`, `elsewhere` | the last day's mail, and what waits; what waits in a fleet's other clusters |
@@ -105,15 +105,15 @@ mod principal;
 mod record;
 pub mod recovery_codes;
 pub mod redirection;
-pub mod relay;
-pub mod relay_advice;
-pub mod relay_host;
 pub mod reseller;
 pub mod reseller_accounts;
 pub mod reseller_parting;
 pub mod reseller_terms;
 pub mod retention;
 pub mod rewrite;
+pub mod route;
+pub mod route_advice;
+pub mod route_host;
 pub mod secret;
 pub mod sending;
 pub mod sent_forms;

@@ -19,14 +19,14 @@ use super::tests::Bench;
 use super::*;
 use crate::import::addressee::Addressee;
 
-fn holder() -> QuarantineOwner {
+fn owner() -> QuarantineOwner {
     QuarantineOwner { customer: "c".into(), domain: "d.example".into() }
 }
 
 fn with_list(names: Vec<String>) -> Bench {
     let mut bench = Bench::new();
     let write =
-        ListWrite { domain: holder().domain, change: ListChange::Add(names), only_if: Default::default() };
+        ListWrite { domain: owner().domain, change: ListChange::Add(names), only_if: Default::default() };
     bench.change(|tx| tx.change_list(write));
     bench
 }
@@ -87,10 +87,10 @@ fn a_merge_keeps_groups_and_only_the_links_of_both_sides() {
 fn a_subaddress_that_was_a_mailbox_begins_when_that_left() {
     let mut bench = with_list(vec!["ann".into()]);
     let left = Beginning { at_ms: 1_800_000_000_000, index: 1 };
-    bench.change(|tx| beginnings::mark(tx, &holder(), None, Beginning { index: 0, ..left }).unwrap());
+    bench.change(|tx| beginnings::mark(tx, &owner(), None, Beginning { index: 0, ..left }).unwrap());
     let names = Vec::from_iter(beginnings::departure("ann-marie"));
-    bench.change(|tx| beginnings::mark(tx, &holder(), Some(&names), left).unwrap());
-    let has_mark = |typed| beginnings::of_subaddress(&bench.view(), &holder(), "ann", typed).unwrap() == left;
+    bench.change(|tx| beginnings::mark(tx, &owner(), Some(&names), left).unwrap());
+    let has_mark = |typed| beginnings::of_subaddress(&bench.view(), &owner(), "ann", typed).unwrap() == left;
     let all = ["ann", "ann-news", "ann-marie", "ann-marie+lab", "prvs=0123456789=ann-marie"];
     assert_eq!(all.map(has_mark), [false, false, true, true, true]);
 }
@@ -99,14 +99,14 @@ fn a_subaddress_that_was_a_mailbox_begins_when_that_left() {
 fn a_subaddress_with_a_hyphen_shows_nothing_from_before_the_list_had_marks() {
     let mut bench = with_list(vec!["ann".into()]);
     let hidden_until = |bench: &Bench| {
-        let of = |typed| beginnings::of_subaddress(&bench.view(), &holder(), "ann", typed).unwrap().at_ms;
+        let of = |typed| beginnings::of_subaddress(&bench.view(), &owner(), "ann", typed).unwrap().at_ms;
         ["ann", "ann+news", "ann-marie"].map(of)
     };
     let now = Beginning { at_ms: bench.view().now().0 * 1000, index: 1 };
     assert_eq!(hidden_until(&bench), [0, 0, now.at_ms + 1000]);
     for at_ms in [now.at_ms, now.at_ms + 5000] {
         let names = ["bob".to_owned()];
-        bench.change(|tx| beginnings::mark(tx, &holder(), Some(&names), Beginning { at_ms, ..now }).unwrap());
+        bench.change(|tx| beginnings::mark(tx, &owner(), Some(&names), Beginning { at_ms, ..now }).unwrap());
         assert_eq!(hidden_until(&bench), [0, 0, now.at_ms]);
     }
 }
@@ -117,23 +117,23 @@ fn many_links_and_marks_lie_in_few_records_and_each_is_found() {
     let mut bench = with_list(names.clone());
     let by_name = names.chunks(2).map(|it| (it[1].clone(), Link::AliasOf(it[0].clone()))).collect();
     let wanted = Stored::of(&Links { is_whole: true, by_name });
-    assert!(bench.change(|tx| Stored::default().approach(tx, &holder(), &wanted).unwrap()) == wanted);
+    assert!(bench.change(|tx| Stored::default().approach(tx, &owner(), &wanted).unwrap()) == wanted);
     let [first, second] = [1, 2].map(|n| Beginning { at_ms: 1_800_000_000_000 + n, index: n });
-    bench.change(|tx| beginnings::mark(tx, &holder(), None, first).unwrap());
+    bench.change(|tx| beginnings::mark(tx, &owner(), None, first).unwrap());
     for some in names[1..].chunks(beginnings::NAMES_MAX) {
-        bench.change(|tx| beginnings::mark(tx, &holder(), Some(some), second).unwrap());
+        bench.change(|tx| beginnings::mark(tx, &owner(), Some(some), second).unwrap());
     }
-    bench.change(|tx| beginnings::take_back(tx, &holder(), &names[3999..], second).unwrap());
+    bench.change(|tx| beginnings::take_back(tx, &owner(), &names[3999..], second).unwrap());
     let view = bench.view();
     for pair in names.chunks(2).step_by(41) {
-        assert_eq!(addresses::mailbox_of(&view, &holder(), &pair[1]).unwrap(), pair[0]);
-        assert_eq!(addresses::names_of(&view, &holder(), &pair[0]).unwrap(), pair);
+        assert_eq!(addresses::mailbox_of(&view, &owner(), &pair[1]).unwrap(), pair[0]);
+        assert_eq!(addresses::names_of(&view, &owner(), &pair[0]).unwrap(), pair);
     }
     assert_eq!(
-        [0, 1, 2000, 3999].map(|n| beginnings::of(&view, &holder(), &names[n]).unwrap()),
+        [0, 1, 2000, 3999].map(|n| beginnings::of(&view, &owner(), &names[n]).unwrap()),
         [first, second, second, first]
     );
-    assert_eq!(addresses::count_people(&view, &holder()).unwrap(), 2000);
+    assert_eq!(addresses::count_people(&view, &owner()).unwrap(), 2000);
     assert!(view.queue().records().range("", None).count() < 30);
 }
 
@@ -167,7 +167,7 @@ fn the_activity_keeps_what_no_store_has_fetched() {
 fn the_activity_names_the_authors_of_earlier_senders_and_scores() {
     let mut bench = Bench::new();
     let customer = bench.customer(false).id;
-    let holder = QuarantineOwner { customer: customer.to_string(), ..holder() };
+    let owner = QuarantineOwner { customer: customer.to_string(), ..owner() };
     let realm = Realm::Customer(customer);
     bench.change(|tx| {
         let claim = domain::claim(tx, realm.customer().unwrap(), "domain", "d.example").unwrap();
@@ -185,14 +185,14 @@ fn the_activity_names_the_authors_of_earlier_senders_and_scores() {
     for (name, kind, action, _) in cases {
         bench.change(|tx| {
             let entry = json!({ "sender": "far.example", "action": action, "changed_at": tx.now() });
-            senders::put(tx, &holder, Some(name), &[serde_json::from_value(entry).unwrap()]).unwrap();
+            senders::put(tx, &owner, Some(name), &[serde_json::from_value(entry).unwrap()]).unwrap();
             let rights = json!({ "senders": name != "barred", "thresholds": name != "barred" });
             let own = json!({ "name": name, "filter": { "quarantine_at": 99, "rights": rights } });
-            tx.put(&Exceptions::key(&holder, name), &serde_json::from_value(own).unwrap()).unwrap();
+            tx.put(&Exceptions::key(&owner, name), &serde_json::from_value(own).unwrap()).unwrap();
             // Other changes say nothing of who chose the score.
             let own =
-                Exceptions { digest_hours: Some(vec![9]), ..Exceptions::load(tx, &holder, name).unwrap() };
-            own.save(tx, &holder, name, false).unwrap();
+                Exceptions { digest_hours: Some(vec![9]), ..Exceptions::load(tx, &owner, name).unwrap() };
+            own.save(tx, &owner, name, false).unwrap();
             for (kind, text) in kind.iter().flat_map(|it| {
                 ["Allowed far.example for", "Changed quarantine_at from 7 to 99 for"].map(|text| (*it, text))
             }) {
@@ -207,8 +207,8 @@ fn the_activity_names_the_authors_of_earlier_senders_and_scores() {
     let view = bench.view();
     assert!(authors::read_if_needed(&view, &realm).unwrap().is_none());
     for (name, .., [sender, score]) in cases {
-        assert_eq!(view.all(&senders::list(&holder, Some(name))).unwrap()[0].by_user, Some(sender), "{name}");
-        let own = view.get(&Exceptions::key(&holder, name)).unwrap().unwrap();
+        assert_eq!(view.all(&senders::list(&owner, Some(name))).unwrap()[0].by_user, Some(sender), "{name}");
+        let own = view.get(&Exceptions::key(&owner, name)).unwrap().unwrap();
         assert_eq!(own.scores_by_user, Some([score, false]), "{name}");
     }
 }

@@ -23,11 +23,11 @@ impl Mail {
         if let Some(customer) = self.realm.customer().filter(|_| name.is_none()) {
             let domains = view.names(&Domain::prefix(customer));
             let domain = domains.iter().find(|it| *it == self.to.domain()).or(domains.first());
-            let holder = QuarantineOwner {
+            let owner = QuarantineOwner {
                 customer: customer.to_string(),
                 domain: domain.cloned().unwrap_or_default(),
             };
-            name = view.peek(&DomainFilter::key(&holder))?.map(|it| it.digest_zone);
+            name = view.peek(&DomainFilter::key(&owner))?.map(|it| it.digest_zone);
         }
         Ok(name.as_deref().and_then(Zone::named).unwrap_or_default())
     }

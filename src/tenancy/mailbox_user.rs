@@ -9,7 +9,7 @@ use holdfast_core::smtp::address::Mailbox;
 use super::addresses;
 use super::domain::Domain;
 use super::error::ServiceResult;
-use super::filter::place::{self, holder_of};
+use super::filter::place::{self, quarantine_owner_of};
 use super::filter::settings::UserRights;
 use super::ids::CustomerId;
 use super::view::View;
@@ -18,7 +18,7 @@ use super::view::View;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MailboxUser {
     /// The domain of their main address.
-    pub holder: QuarantineOwner,
+    pub owner: QuarantineOwner,
     /// The names of their addresses, the main one first.
     pub names: Vec<String>,
     /// The domains in which they have those names.
@@ -28,10 +28,12 @@ pub struct MailboxUser {
 }
 
 /// Returns the rights of the mailbox `name` in a proven domain.
-pub fn rights_in(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResult<Option<UserRights>> {
-    let Some(customer) = CustomerId::parse(&holder.customer) else { return Ok(None) };
-    let claim = view.get(&Domain::key(&customer, &holder.domain))?.filter(|it| it.proven_at.is_some());
-    claim.map(|claim| UserRights::of(view, &holder_of(&claim), claim.mailbox_login, name)).transpose()
+pub fn rights_in(view: &View<'_>, owner: &QuarantineOwner, name: &str) -> ServiceResult<Option<UserRights>> {
+    let Some(customer) = CustomerId::parse(&owner.customer) else { return Ok(None) };
+    let claim = view.get(&Domain::key(&customer, &owner.domain))?.filter(|it| it.proven_at.is_some());
+    claim
+        .map(|claim| UserRights::of(view, &quarantine_owner_of(&claim), claim.mailbox_login, name))
+        .transpose()
 }
 
 /// True for a name that many servers read as an address elsewhere, such as `me%far.example`. It gets no link.
@@ -70,23 +72,23 @@ impl MailboxUser {
             }
         }
         let names = addresses::names_of(view, &here, &name)?;
-        Ok(Some(MailboxUser { holder: if opens_all { main } else { here }, names, domains, rights }))
+        Ok(Some(MailboxUser { owner: if opens_all { main } else { here }, names, domains, rights }))
     }
 
     /// True if the address `name` may log in. A group may not: any member could ask for its link.
-    pub fn may_log_in(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResult<bool> {
-        let mailbox = addresses::mailbox_of(view, holder, name)?;
+    pub fn may_log_in(view: &View<'_>, owner: &QuarantineOwner, name: &str) -> ServiceResult<bool> {
+        let mailbox = addresses::mailbox_of(view, owner, name)?;
         // A barred person stays so when their main address leaves the list.
-        let linked = addresses::linked_mailbox(view, holder, name)?;
+        let linked = addresses::linked_mailbox(view, owner, name)?;
         Ok(!may_be_passed_on(name)
-            && addresses::is_listed(view, holder, name)
-            && rights_in(view, holder, &mailbox)?.is_some_and(|it| it.log_in)
-            && (linked == mailbox || rights_in(view, holder, &linked)?.is_some_and(|it| it.log_in))
-            && addresses::managers_of(view, holder, &mailbox)?.is_none())
+            && addresses::is_listed(view, owner, name)
+            && rights_in(view, owner, &mailbox)?.is_some_and(|it| it.log_in)
+            && (linked == mailbox || rights_in(view, owner, &linked)?.is_some_and(|it| it.log_in))
+            && addresses::managers_of(view, owner, &mailbox)?.is_none())
     }
 
     /// Returns their main address.
     pub fn address(&self) -> String {
-        mailboxes::address(&self.names[0], &self.holder.domain)
+        mailboxes::address(&self.names[0], &self.owner.domain)
     }
 }

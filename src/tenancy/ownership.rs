@@ -17,7 +17,7 @@ use super::filter::place;
 use super::ids::CustomerId;
 use super::transaction::Transaction;
 use super::view::View;
-use super::{confirming_domain, last_results, mailboxes, pause, relay, sending};
+use super::{confirming_domain, last_results, mailboxes, pause, route, sending};
 
 /// Returns the refusal of a correct proof. It does not say who holds the domain.
 pub fn needs_assignment(name: &str) -> ServiceError {
@@ -68,11 +68,11 @@ pub fn grant(tx: &mut Transaction<'_>, claim: &mut Domain) -> ServiceResult<()> 
     }
     confirming_domain::keep(tx, claim)?;
     claim.proven_at = Some(tx.now());
-    let holder = place::holder_of(claim);
+    let quarantine_owner = place::quarantine_owner_of(claim);
     // Its addresses may have changed hands meanwhile.
-    if place::regain(tx, &holder)? {
+    if place::regain(tx, &quarantine_owner)? {
         let now = Beginning { at_ms: tx.wall.timestamp_millis() as u64, index: u64::MAX };
-        beginnings::mark(tx, &holder, None, now)?;
+        beginnings::mark(tx, &quarantine_owner, None, now)?;
     }
     super::retention::Retention::stay(tx, &claim.customer)?;
     tx.put(&Owner::key(&claim.name), &Owner { customer: claim.customer.clone() })?;
@@ -84,7 +84,7 @@ pub fn release(tx: &mut Transaction<'_>, claim: &Domain) -> ServiceResult<()> {
     confirming_domain::keep(tx, claim)?;
     tx.delete(&Owner::key(&claim.name));
     tx.delete(&mailboxes::LastChange::key(claim));
-    relay::forget(tx, &claim.customer, &claim.name);
+    route::forget(tx, &claim.customer, &claim.name);
     last_results::forget(tx, &claim.name);
     sending::settings::forget(tx, claim);
     place::forget(tx, claim);

@@ -163,11 +163,11 @@ impl Person {
     /// Lists the customer's people whose address is one of `names`, in the holder's domain or its aliases.
     pub fn with_addresses(
         view: &View<'_>,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         names: &[String],
     ) -> ServiceResult<Vec<Person>> {
-        let Some(customer) = CustomerId::parse(&holder.customer) else { return Ok(Vec::new()) };
-        let family = place::family(view, holder);
+        let Some(customer) = CustomerId::parse(&owner.customer) else { return Ok(Vec::new()) };
+        let family = place::family(view, owner);
         let names = BTreeSet::from_iter(names.iter().map(String::as_str));
         let mut all = view.all(&Person::prefix(&Realm::Customer(customer)))?;
         all.retain(|it| {

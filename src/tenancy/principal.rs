@@ -185,7 +185,7 @@ impl Principal {
             Self::with_role(view, actor, Realm::Customer(customer.clone()), Role::MailboxUser)?;
         user.rights.narrow(&mut principal.permissions);
         Ok(Principal {
-            zone: Some(DomainFilter::load(view, &user.holder)?.digest_zone),
+            zone: Some(DomainFilter::load(view, &user.owner)?.digest_zone),
             domains: Some(user.domains.clone()),
             mailbox: Some(user),
             ..principal
@@ -289,7 +289,7 @@ impl Principal {
     /// Returns the moment before which the caller sees nothing of the address `name`.
     pub fn beginning(&self, view: &View<'_>, domain: &str, name: &str) -> ServiceResult<Beginning> {
         let Some(user) = &self.mailbox else { return Ok(Beginning::default()) };
-        beginnings::of(view, &QuarantineOwner { domain: domain.into(), ..user.holder.clone() }, name)
+        beginnings::of(view, &QuarantineOwner { domain: domain.into(), ..user.owner.clone() }, name)
     }
 
     /// True if the caller sees `detail` of the mail within their reach.

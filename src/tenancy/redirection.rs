@@ -14,20 +14,20 @@ use super::error::{ServiceError, ServiceResult};
 use super::filter::place;
 use super::ids::CustomerId;
 use super::moment::Beginning;
-use super::relay::own_route;
+use super::route::own_route;
 use super::transaction::Transaction;
 use super::view::View;
 
 /// Time in which a recovered message has surely begun to wait.
 const RECOVERY_S: u64 = 60;
 
-fn claim(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<Option<Domain>> {
-    CustomerId::parse(&holder.customer).map_or(Ok(None), |id| view.get(&Domain::key(&id, &holder.domain)))
+fn claim(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<Option<Domain>> {
+    CustomerId::parse(&owner.customer).map_or(Ok(None), |id| view.get(&Domain::key(&id, &owner.domain)))
 }
 
 /// Returns the last such change of a domain, or of its main domain.
-pub fn of(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<Option<Beginning>> {
-    let [own, main] = [claim(view, holder)?, claim(view, &place::followed(view, holder))?];
+pub fn of(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<Option<Beginning>> {
+    let [own, main] = [claim(view, owner)?, claim(view, &place::followed(view, owner))?];
     Ok(own.into_iter().chain(main).filter_map(|it| it.redirected).max())
 }
 
@@ -43,7 +43,7 @@ pub fn is_one(view: &View<'_>, claim: &Domain, new: &DomainSettings) -> ServiceR
 
 /// True if the customer has had the domain before, or has a quarantine of it.
 pub fn has_earlier_mail(view: &View<'_>, claim: &Domain) -> ServiceResult<bool> {
-    Ok(view.queue().quarantined_in_fleet(Some(&place::holder_of(claim))) > 0
+    Ok(view.queue().quarantined_in_fleet(Some(&place::quarantine_owner_of(claim))) > 0
         || !view.elsewhere().silent_cells.is_empty()
         || place::former_domains(view, &claim.customer)?.iter().any(|it| it.1 == claim.name))
 }
@@ -51,24 +51,24 @@ pub fn has_earlier_mail(view: &View<'_>, claim: &Domain) -> ServiceResult<bool> 
 /// Stores such a change for one domain, or with `None` ends it.
 pub fn set(
     tx: &mut Transaction<'_>,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     redirected: Option<Beginning>,
 ) -> ServiceResult<()> {
-    let changed = claim(tx, holder)?.filter(|it| it.redirected != redirected);
+    let changed = claim(tx, owner)?.filter(|it| it.redirected != redirected);
     changed.map_or(Ok(()), |it| Domain { redirected, ..it }.save(tx))
 }
 
 /// Notes that somebody recovers mail of a domain without the right to read it.
-pub fn note_unread_recovery(tx: &mut Transaction<'_>, holder: &QuarantineOwner) -> ServiceResult<()> {
+pub fn note_unread_recovery(tx: &mut Transaction<'_>, owner: &QuarantineOwner) -> ServiceResult<()> {
     let unread_recovery_at = Some(tx.now());
-    claim(tx, holder)?.map_or(Ok(()), |it| Domain { unread_recovery_at, ..it }.save(tx))
+    claim(tx, owner)?.map_or(Ok(()), |it| Domain { unread_recovery_at, ..it }.save(tx))
 }
 
 /// Refuses a redirection while such mail of the domain or its aliases may still wait.
-pub fn require_delivered(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<()> {
-    for holder in place::family(view, holder) {
-        let Some(at) = claim(view, &holder)?.and_then(|it| it.unread_recovery_at) else { continue };
-        let oldest_s = view.waiting(&holder.domain).and_then(|it| it.oldest_unix_s);
+pub fn require_delivered(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<()> {
+    for owner in place::family(view, owner) {
+        let Some(at) = claim(view, &owner)?.and_then(|it| it.unread_recovery_at) else { continue };
+        let oldest_s = view.waiting(&owner.domain).and_then(|it| it.oldest_unix_s);
         if oldest_s.unwrap_or(view.now().0) <= at.plus(RECOVERY_S).0 || !view.elsewhere().missing.is_empty() {
             return Err(ServiceError::Refused(
                 "Mail that our staff or a reseller have released from the quarantine may still wait. Until all our \

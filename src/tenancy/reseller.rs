@@ -91,10 +91,10 @@ impl Reseller {
     }
 
     /// Returns that name for the reseller of a domain's customer.
-    pub fn senders_of(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<Option<QuarantineOwner>> {
+    pub fn senders_of(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<Option<QuarantineOwner>> {
         // Each recipient of filtered mail passes here.
         let has_lists = view.scan(&Kind::Sender.key("reseller-"), None).next().is_some();
-        let Some(id) = has_lists.then(|| CustomerId::parse(&holder.customer)).flatten() else {
+        let Some(id) = has_lists.then(|| CustomerId::parse(&owner.customer)).flatten() else {
             return Ok(None);
         };
         Ok(Customer::load(view, &id)?.and_then(|it| it.reseller_id().map(Self::senders)))

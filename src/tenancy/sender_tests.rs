@@ -18,7 +18,7 @@ use super::*;
 
 const MAILBOXES: [Option<&str>; 4] = [None, Some("ann"), Some("bob"), Some("cy")];
 
-fn holder(domain: &str) -> QuarantineOwner {
+fn owner(domain: &str) -> QuarantineOwner {
     QuarantineOwner { customer: "c".into(), domain: domain.into() }
 }
 
@@ -46,7 +46,7 @@ fn pack(bench: &mut Bench) {
 }
 
 fn listed(bench: &Bench, mailbox: Option<&str>) -> Vec<SenderEntry> {
-    packed_senders::all(&bench.view(), &senders::list(&holder("a.example"), mailbox)).unwrap()
+    packed_senders::all(&bench.view(), &senders::list(&owner("a.example"), mailbox)).unwrap()
 }
 
 /// Makes the change that `random` names.
@@ -62,7 +62,7 @@ fn act(tx: &mut Transaction<'_>, random: usize) {
     let [act, mailbox, sender, domain, kind] = [0, 4, 8, 16, 20].map(|shift| random >> shift);
     let mailbox = MAILBOXES[mailbox % 4];
     let sender = SENDERS[sender % 6];
-    let [here, there] = [domain, domain + 1].map(|it| holder(["a.example", "b.example"][it % 2]));
+    let [here, there] = [domain, domain + 1].map(|it| owner(["a.example", "b.example"][it % 2]));
     let key = senders::list(&here, mailbox).key(sender);
     let name = "ann".to_owned();
     let bob = "bob".to_owned();
@@ -94,16 +94,16 @@ fn observe(view: &View<'_>) -> Vec<String> {
     let sender = holdfast_core::smtp::address::Mailbox::parse_international("a@far.example").unwrap();
     let origin = Origin { author: Some(&sender), client: Some([10, 1, 0, 1].into()), ..Origin::default() };
     let mut seen = Vec::new();
-    for (holder, mailbox) in
-        ["a.example", "b.example"].iter().flat_map(|it| MAILBOXES.map(|own| (holder(it), own)))
+    for (owner, mailbox) in
+        ["a.example", "b.example"].iter().flat_map(|it| MAILBOXES.map(|own| (owner(it), own)))
     {
-        let list = senders::list(&holder, mailbox);
-        let matches = senders::matches(view, &holder, mailbox.unwrap_or("di"), &origin).unwrap();
+        let list = senders::list(&owner, mailbox);
+        let matches = senders::matches(view, &owner, mailbox.unwrap_or("di"), &origin).unwrap();
         let names = packed_senders::names(view, &list);
         seen.push(format!("{names:?} {:?}", Vec::from_iter(matches.iter().map(|it| &it.entry))));
         seen.push(format!("{:?}", packed_senders::all(view, &list).unwrap()));
-        seen.push(format!("{:?}", filter::protected::Stored::read(view, &holder).decode().unwrap()));
-        seen.extend(warnings::of_lost_domain(view, LifeEvent::DomainRemoved, &holder));
+        seen.push(format!("{:?}", filter::protected::Stored::read(view, &owner).decode().unwrap()));
+        seen.extend(warnings::of_lost_domain(view, LifeEvent::DomainRemoved, &owner));
     }
     seen
 }
@@ -134,7 +134,7 @@ fn every_change_and_life_event_has_the_same_effect_on_packed_lists() {
 #[test]
 fn a_packed_sender_takes_an_eighth_and_what_does_not_fit_stays_whole() {
     let mut bench = Bench::new();
-    let here = holder("a.example");
+    let here = owner("a.example");
     let used = |bench: &Bench| bench.view().queue().record_usage(Partition::Settings).0;
     let short = Vec::from_iter((0..LIST_MAX).map(|n| block(&format!("offers{n:03}.example"))));
     bench.change(|tx| senders::put(tx, &here, None, &short)).unwrap();
@@ -163,7 +163,7 @@ fn a_packed_sender_takes_an_eighth_and_what_does_not_fit_stays_whole() {
 fn a_removal_that_races_with_the_packing_is_not_lost() {
     for packs_first in [true, false] {
         let mut bench = Bench::new();
-        let here = holder("a.example");
+        let here = owner("a.example");
         bench.change(|tx| senders::put(tx, &here, None, &[block("far.example")])).unwrap();
         let key = senders::list(&here, None).key("far.example");
         let rewrite = plan(&bench);

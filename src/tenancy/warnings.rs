@@ -77,8 +77,8 @@ fn deletions(view: &View<'_>, event: LifeEvent, path: &str) -> Option<String> {
     (!counts.is_empty()).then(|| format!("This deletes {}.", counts.join(", ")))
 }
 
-fn quarantined(view: &View<'_>, holder: &QuarantineOwner) -> usize {
-    view.queue().quarantined_in_fleet(Some(holder)) as usize
+fn quarantined(view: &View<'_>, owner: &QuarantineOwner) -> usize {
+    view.queue().quarantined_in_fleet(Some(owner)) as usize
 }
 
 /// Warns that counts of quarantined mail may be too low.
@@ -92,8 +92,8 @@ fn route<'a>(view: &View<'a>, domain: &str) -> Option<&'a DomainSettings> {
 }
 
 /// Warns of the removal of the mailboxes `names`, or for `None` of the whole list.
-pub fn of_mailboxes(view: &View<'_>, holder: &QuarantineOwner, names: Option<&[String]>) -> Vec<String> {
-    let family = place::family(view, holder);
+pub fn of_mailboxes(view: &View<'_>, owner: &QuarantineOwner, names: Option<&[String]>) -> Vec<String> {
+    let family = place::family(view, owner);
     let of = |name: &String| {
         view.queue().newest_quarantined(&family, Some(name), Position::NEWEST, COUNTED_MAX).len()
     };
@@ -116,22 +116,22 @@ pub fn of_mailboxes(view: &View<'_>, holder: &QuarantineOwner, names: Option<&[S
             "Mailbox users lose access to {what}, even if the address is added back. Administrators still see all of it."
         )
     };
-    let rest = names.map_or_else(|| of_parting(view, holder), |names| of_accounts(view, holder, names));
+    let rest = names.map_or_else(|| of_parting(view, owner), |names| of_accounts(view, owner, names));
     (count > 0 || has_uncounted).then(text).into_iter().chain(uncounted(view)).chain(rest).collect()
 }
 
 /// Warns of the settings and senders that a mailbox loses with its holder.
-pub fn of_new_holder(view: &View<'_>, holder: &QuarantineOwner, name: &str) -> ServiceResult<Vec<String>> {
-    let count = packed_senders::names(view, &senders::list(holder, Some(name))).len();
+pub fn of_new_holder(view: &View<'_>, owner: &QuarantineOwner, name: &str) -> ServiceResult<Vec<String>> {
+    let count = packed_senders::names(view, &senders::list(owner, Some(name))).len();
     let senders = format!("This sets aside {}.", number(count, nouns(Kind::Sender).unwrap_or_default()));
-    let has_settings = Exceptions::load(view, holder, name)? != Exceptions::default();
+    let has_settings = Exceptions::load(view, owner, name)? != Exceptions::default();
     let settings = "The mailbox's own rights and scores end, and those of the domain apply.";
     Ok((count > 0).then_some(senders).into_iter().chain(has_settings.then(|| settings.into())).collect())
 }
 
 /// Warns of the end of a list, with which its further addresses part from their mailboxes.
-fn of_parting(view: &View<'_>, holder: &QuarantineOwner) -> Option<String> {
-    let count = addresses::count_further(view, holder).ok().filter(|count| *count > 0)?;
+fn of_parting(view: &View<'_>, owner: &QuarantineOwner) -> Option<String> {
+    let count = addresses::count_further(view, owner).ok().filter(|count| *count > 0)?;
     Some(format!(
         "This separates {} from the mailboxes. Each keeps the settings and, within your quota, the blocks. Groups lose their managers.",
         number(count, "alias|aliases")
@@ -139,12 +139,13 @@ fn of_parting(view: &View<'_>, holder: &QuarantineOwner) -> Option<String> {
 }
 
 /// Warns of the accounts that have one of the addresses `names`, which may change hands.
-pub fn of_accounts(view: &View<'_>, holder: &QuarantineOwner, names: &[String]) -> Option<String> {
-    let found =
-        Vec::from_iter(Person::with_addresses(view, holder, names).ok()?.into_iter().map(|it| it.address));
+pub fn of_accounts(view: &View<'_>, quarantine_owner: &QuarantineOwner, names: &[String]) -> Option<String> {
+    let found = Vec::from_iter(
+        Person::with_addresses(view, quarantine_owner, names).ok()?.into_iter().map(|it| it.address),
+    );
     (!found.is_empty()).then(|| {
         format!(
-            "An account in the panel has the address {}. It outlives the mailbox and its holder, but then gets no senders or subjects by mail. If its owner has \
+            "An account in the panel has the address {}. It outlives the mailbox and its quarantine_owner, but then gets no senders or subjects by mail. If its owner has \
              left, remove it under People.",
             found.join(", and another ")
         )
@@ -152,9 +153,9 @@ pub fn of_accounts(view: &View<'_>, holder: &QuarantineOwner, names: &[String]) 
 }
 
 /// Warns of the addresses that pass from one person to another, and of those that join a mailbox.
-pub fn of_regrouping(holder: &QuarantineOwner, plan: &Regrouping) -> Vec<String> {
+pub fn of_regrouping(owner: &QuarantineOwner, plan: &Regrouping) -> Vec<String> {
     let warn = |names: Vec<&String>, nouns, effect| {
-        let shown = Vec::from_iter(names.iter().take(SHOWN_MAX).map(|name| plan.line(name, &holder.domain)));
+        let shown = Vec::from_iter(names.iter().take(SHOWN_MAX).map(|name| plan.line(name, &owner.domain)));
         let shown = shown.join(", ");
         let more = if names.len() > SHOWN_MAX { ", …" } else { "" };
         (!names.is_empty())
@@ -175,8 +176,8 @@ pub fn of_regrouping(holder: &QuarantineOwner, plan: &Regrouping) -> Vec<String>
 }
 
 /// Warns of a domain's removal, or of its move to another customer.
-pub fn of_lost_domain(view: &View<'_>, event: LifeEvent, holder: &QuarantineOwner) -> Vec<String> {
-    let count = quarantined(view, holder);
+pub fn of_lost_domain(view: &View<'_>, event: LifeEvent, owner: &QuarantineOwner) -> Vec<String> {
+    let count = quarantined(view, owner);
     let quarantine = (count > 0).then(|| {
         let (whose, unless) = match event {
             LifeEvent::DomainMoved => ("The former owner keeps", ""),
@@ -190,7 +191,7 @@ pub fn of_lost_domain(view: &View<'_>, event: LifeEvent, holder: &QuarantineOwne
     quarantine
         .into_iter()
         .chain(uncounted(view))
-        .chain(deletions(view, event, &format!("{}/{}", holder.customer, holder.domain)))
+        .chain(deletions(view, event, &format!("{}/{}", owner.customer, owner.domain)))
         .collect()
 }
 
@@ -202,14 +203,14 @@ fn weakens_protection(old: &DomainSettings, new: &DomainSettings) -> bool {
 }
 
 /// Warns of each protection that the domain has, and its new `main` domain lacks.
-pub fn of_new_alias(view: &View<'_>, holder: &QuarantineOwner, main: &str) -> ServiceResult<Vec<String>> {
-    let main = QuarantineOwner { domain: main.into(), ..holder.clone() };
-    let (Some(own), Some(new)) = (route(view, &holder.domain), route(view, &main.domain)) else {
+pub fn of_new_alias(view: &View<'_>, owner: &QuarantineOwner, main: &str) -> ServiceResult<Vec<String>> {
+    let main = QuarantineOwner { domain: main.into(), ..owner.clone() };
+    let (Some(own), Some(new)) = (route(view, &owner.domain), route(view, &main.domain)) else {
         return Ok(Vec::new());
     };
     let [rights, new_rights] =
-        [DomainFilter::load(view, holder)?, DomainFilter::load(view, &main)?].map(|it| it.rights(true));
-    let count = view.names(&Exceptions::prefix(holder)).len();
+        [DomainFilter::load(view, owner)?, DomainFilter::load(view, &main)?].map(|it| it.rights(true));
+    let count = view.names(&Exceptions::prefix(owner)).len();
     let own_settings = format!(
         "{} give way to those in {}. A right that was withdrawn stays so for this domain's mail, until you change that \
          mailbox's rights there.",
@@ -220,11 +221,11 @@ pub fn of_new_alias(view: &View<'_>, holder: &QuarantineOwner, main: &str) -> Se
         "Quarantined mail is erased after {}, not {}. It has {} now.",
         number(new.quarantine_days.0.into(), "day|days"),
         own.quarantine_days.0,
-        messages(quarantined(view, holder))
+        messages(quarantined(view, owner))
     );
-    let has_list = view.queue().list_for(&holder.domain).is_some();
-    let earlier = quarantined(view, holder);
-    let shared = if view.queue().mailbox_lists().contains_key(&holder.domain) {
+    let has_list = view.queue().list_for(&owner.domain).is_some();
+    let earlier = quarantined(view, owner);
+    let shared = if view.queue().mailbox_lists().contains_key(&owner.domain) {
         format!(
             "Each user of {} will see the log and the quarantine ({}) of the same name in this domain's list. First \
          check that no name is another person's here.",
@@ -235,7 +236,7 @@ pub fn of_new_alias(view: &View<'_>, holder: &QuarantineOwner, main: &str) -> Se
         format!("Only administrators will see the earlier log and {}.", messages(earlier))
     };
     let has_own_names =
-        ![Protected::default(), Protected::load(view, &main)?].contains(&Protected::load(view, holder)?);
+        ![Protected::default(), Protected::load(view, &main)?].contains(&Protected::load(view, owner)?);
     let cases = [
         (has_list || earlier > 0, shared),
         (own.require_sender_tls && !new.require_sender_tls, "Senders no longer have to use TLS.".into()),
@@ -261,7 +262,7 @@ pub fn of_new_alias(view: &View<'_>, holder: &QuarantineOwner, main: &str) -> Se
             ),
         ),
         (own.dmarc != new.dmarc, format!("Mail with a forged sender is treated as for {}.", main.domain)),
-        (new.quarantine_days.0 < own.quarantine_days.0 && quarantined(view, holder) > 0, days),
+        (new.quarantine_days.0 < own.quarantine_days.0 && quarantined(view, owner) > 0, days),
         (!rights.includes(new_rights), format!("Mailbox users get the wider rights of {}.", main.domain)),
         (count > 0, own_settings),
     ];
@@ -269,7 +270,7 @@ pub fn of_new_alias(view: &View<'_>, holder: &QuarantineOwner, main: &str) -> Se
 }
 
 /// Warns of the end of an alias.
-pub fn of_ended_alias(view: &View<'_>, holder: &QuarantineOwner) -> Vec<String> {
+pub fn of_ended_alias(view: &View<'_>, owner: &QuarantineOwner) -> Vec<String> {
     let text = |count| {
         format!(
             "The domain loses the list of {}. Until it has its own, mail to any address is accepted, and its users \
@@ -277,8 +278,8 @@ pub fn of_ended_alias(view: &View<'_>, holder: &QuarantineOwner) -> Vec<String> 
             number(count, "mailbox|mailboxes")
         )
     };
-    let list = view.queue().list_for(&holder.domain).map(MailboxList::len).map(text);
-    list.into_iter().chain(of_parting(view, holder)).collect()
+    let list = view.queue().list_for(&owner.domain).map(MailboxList::len).map(text);
+    list.into_iter().chain(of_parting(view, owner)).collect()
 }
 
 /// Warns of a person's removal.
@@ -317,7 +318,7 @@ pub fn of_person(view: &View<'_>, person: &Person) -> ServiceResult<Vec<String>>
 
 /// Warns of a customer's removal.
 pub fn of_customer(view: &View<'_>, customer: &CustomerId) -> Vec<String> {
-    let count = view.queue().holders_of(customer.as_str()).iter().map(|it| quarantined(view, it)).sum();
+    let count = view.queue().owners_of(customer.as_str()).iter().map(|it| quarantined(view, it)).sum();
     let quarantine = (count > 0).then(|| format!("This erases {}. No sender is notified.", messages(count)));
     quarantine
         .into_iter()

@@ -162,10 +162,7 @@ impl Caller {
         {
             all.insert(mailboxes::address(name, domain), self.principal.beginning(view, domain, name)?.at_ms);
         }
-        all.insert(
-            user.address(),
-            self.principal.beginning(view, &user.holder.domain, &user.names[0])?.at_ms,
-        );
+        all.insert(user.address(), self.principal.beginning(view, &user.owner.domain, &user.names[0])?.at_ms);
         Ok(all)
     }
 

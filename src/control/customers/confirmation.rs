@@ -109,7 +109,7 @@ impl Caller {
         let had_domain = tx.all(&Domain::prefix(customer))?.iter().any(|it| it.proven_at.is_some())
             || confirming_domain::of(tx, customer)?.is_some_and(|it| it.was_proven || it.name != claim.name)
             || !place::former_domains(tx, customer)?.is_empty()
-            || !tx.queue().holders_of(customer.as_str()).is_empty();
+            || !tx.queue().owners_of(customer.as_str()).is_empty();
         match <[Person; 1]>::try_from(tx.all(&people)?) {
             Ok([only])
                 if !had_domain

@@ -7,14 +7,14 @@ use holdfast_core::queue::record_change::{ListWrite, RouteWrite};
 use holdfast_core::queue::tables::mailboxes::{ListChange, address};
 use holdfast_core::queue::tables::routes::RouteChange;
 use holdfast_tenancy::directory::feed::Feed;
-use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::filter::place::quarantine_owner_of;
 use holdfast_tenancy::life_events::LifeEvent;
 use holdfast_tenancy::redirection;
-use holdfast_tenancy::relay::own_route;
+use holdfast_tenancy::route::own_route;
 use holdfast_tenancy::{DomainAccess, Permission, ServiceError, ServiceResult, Transaction, alias, sentence};
 
 use super::caller::Caller;
-use super::relay::HELD;
+use super::route::HELD;
 
 fn invalid(text: impl Into<String>) -> ServiceError {
     ServiceError::invalid("alias_of", text)
@@ -52,9 +52,9 @@ impl Caller {
             return Err(ServiceError::Refused(HELD.into()));
         }
         // The domain keeps a redirection that it had through its main domain.
-        let holder = holder_of(&access.domain);
-        let redirected = redirection::of(tx, &holder)?;
-        redirection::set(tx, &holder, redirected)?;
+        let owner = quarantine_owner_of(&access.domain);
+        let redirected = redirection::of(tx, &owner)?;
+        redirection::set(tx, &owner, redirected)?;
         let act = match wanted.alias_of.clone() {
             Some(main) => {
                 wanted = self.follow(tx, access, &main)?;
@@ -62,7 +62,7 @@ impl Caller {
                     .is_some_and(|it| it.hosts.iter().any(|it| !wanted.hosts.contains(it)));
                 // Its users become those of the main domain, and staff may have got their login links.
                 if redirected.is_some() || has_own_server && !self.speaks_for_customer() {
-                    let main = QuarantineOwner { domain: main.clone(), ..holder };
+                    let main = QuarantineOwner { domain: main.clone(), ..owner };
                     redirection::set(tx, &main, Some(self.service.beginning_now()))?;
                 }
                 format!("Made the domain an alias of {main}")

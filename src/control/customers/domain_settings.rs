@@ -7,7 +7,7 @@ use holdfast_core::queue::named_setting::{NamedSetting, NamedValues, text_of};
 use holdfast_core::queue::record_change::RouteWrite;
 use holdfast_core::queue::tables::routes::RouteChange;
 use holdfast_tenancy::domain::Domain;
-use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::filter::place::quarantine_owner_of;
 use holdfast_tenancy::{
     DomainAccess, Permission, ServiceError, ServiceResult, Transaction, Version, View, alias, beginnings,
     sentence,
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 
 use super::caller::Caller;
-use super::relay::HELD;
+use super::route::HELD;
 
 /// Most characters of an unknown name that an error repeats.
 const NAME_CHARS_MAX: usize = 60;
@@ -103,7 +103,7 @@ impl Caller {
         if access.is_owner() {
             beginnings::follow_route(
                 tx,
-                &holder_of(&access.domain),
+                &quarantine_owner_of(&access.domain),
                 [&was, &now],
                 self.service.beginning_now(),
             )?;

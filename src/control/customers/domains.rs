@@ -11,7 +11,7 @@ use holdfast_tenancy::dns_checks::{DnsRecord, StepState};
 use holdfast_tenancy::domain::{self, Domain};
 use holdfast_tenancy::domain_status::DomainStatus;
 use holdfast_tenancy::filter::digest_zone;
-use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::filter::place::quarantine_owner_of;
 use holdfast_tenancy::life_events::LifeEvent;
 use holdfast_tenancy::redirection;
 use holdfast_tenancy::{
@@ -252,9 +252,9 @@ impl Caller {
         }
         if let Some(former) = &former {
             self.service.end_lapsed_logins(&before.domain.name).await?;
-            let holder = holder_of(&before.domain);
-            let from = QuarantineOwner { customer: former.to_string(), ..holder.clone() };
-            self.service.copy_settings(LifeEvent::DomainMoved, &from, &holder).await?;
+            let quarantine_owner = quarantine_owner_of(&before.domain);
+            let from = QuarantineOwner { customer: former.to_string(), ..quarantine_owner.clone() };
+            self.service.copy_settings(LifeEvent::DomainMoved, &from, &quarantine_owner).await?;
         }
         let assigned = self.commit(|tx| {
             let (mut access, owner) = self.check_assignment(tx, (customer, domain), take_over)?;

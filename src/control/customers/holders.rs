@@ -70,7 +70,7 @@ pub struct HolderUpdate {
 struct Found {
     scope: Scope,
     /// The holder of its list.
-    holder: QuarantineOwner,
+    owner: QuarantineOwner,
     /// The names of its addresses, the main one first.
     names: Vec<String>,
     /// The latest beginning of any of them.
@@ -81,7 +81,7 @@ struct Found {
 
 fn listed_names(
     view: &View<'_>,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     field: &str,
     typed: &[String],
     max: usize,
@@ -90,11 +90,11 @@ fn listed_names(
         return Err(ServiceError::invalid(field, format!("Name at most {max} addresses.")));
     }
     let read = |typed: &String| {
-        let name = name_in(typed, &holder.domain)
+        let name = name_in(typed, &owner.domain)
             .map_err(|why| ServiceError::invalid(field, sentence(&why.to_string())))?;
         let fault =
-            format!("{} is not in the list of mailboxes. Add it first.", address(&name, &holder.domain));
-        addresses::is_listed(view, holder, &name).then_some(name).ok_or(ServiceError::invalid(field, fault))
+            format!("{} is not in the list of mailboxes. Add it first.", address(&name, &owner.domain));
+        addresses::is_listed(view, owner, &name).then_some(name).ok_or(ServiceError::invalid(field, fault))
     };
     typed.iter().map(read).collect()
 }
@@ -102,23 +102,23 @@ fn listed_names(
 impl Caller {
     fn find_holder(&self, view: &View<'_>, place: Place<'_>, permission: Permission) -> ServiceResult<Found> {
         let scope = self.scope(view, place, permission)?;
-        let holder = place::followed(view, &scope.holder);
+        let owner = place::followed(view, &scope.owner);
         let name = scope
             .mailbox
             .as_ref()
-            .filter(|name| scope.access.is_owner() && addresses::is_listed(view, &holder, name));
-        let names = addresses::names_of(view, &holder, name.ok_or(ServiceError::NotFound)?)?;
+            .filter(|name| scope.access.is_owner() && addresses::is_listed(view, &owner, name));
+        let names = addresses::names_of(view, &owner, name.ok_or(ServiceError::NotFound)?)?;
         if permission == Permission::MailboxesChange {
-            alias::require_own(view.queue(), &scope.holder.domain)?;
+            alias::require_own(view.queue(), &scope.owner.domain)?;
         }
         let all = names
             .iter()
-            .map(|name| beginnings::before(view, &holder, name, None))
+            .map(|name| beginnings::before(view, &owner, name, None))
             .collect::<ServiceResult<Vec<_>>>()?;
         let beginning = all.iter().copied().max().unwrap_or_default();
         let newest = names.iter().zip(all).filter(|(_, it)| *it == beginning && it.time().is_some());
         let newest = newest.map(|(name, _)| name.clone()).collect();
-        Ok(Found { scope, holder, names, beginning, newest })
+        Ok(Found { scope, owner, names, beginning, newest })
     }
 
     fn describe_holder(
@@ -127,22 +127,22 @@ impl Caller {
         permission: Permission,
     ) -> ServiceResult<Versioned<MailboxHolder>> {
         self.read(|view| {
-            let Found { scope, holder, names, beginning, newest } =
+            let Found { scope, owner, names, beginning, newest } =
                 self.find_holder(view, place, permission)?;
             let written =
-                |names: &[String]| Vec::from_iter(names.iter().map(|name| address(name, &holder.domain)));
-            let feed = view.get(&Feed::key(&scope.access.customer.id, &holder.domain))?;
-            let earlier = newest.iter().map(|name| beginnings::before(view, &holder, name, Some(beginning)));
+                |names: &[String]| Vec::from_iter(names.iter().map(|name| address(name, &owner.domain)));
+            let feed = view.get(&Feed::key(&scope.access.customer.id, &owner.domain))?;
+            let earlier = newest.iter().map(|name| beginnings::before(view, &owner, name, Some(beginning)));
             let earlier = earlier.collect::<ServiceResult<Vec<_>>>()?.into_iter().min();
             let value = MailboxHolder {
                 since_if_undone: earlier.and_then(Beginning::time),
-                address: address(&names[0], &holder.domain),
+                address: address(&names[0], &owner.domain),
                 aliases: written(&names[1..]),
-                managers: addresses::managers_of(view, &holder, &names[0])?.as_deref().map(written),
+                managers: addresses::managers_of(view, &owner, &names[0])?.as_deref().map(written),
                 since: beginning.time(),
                 newest: written(&newest),
                 is_from_directory: feed.is_some_and(|it| it.is_confirmed),
-                warnings: warnings::of_accounts(view, &holder, &names).into_iter().collect(),
+                warnings: warnings::of_accounts(view, &owner, &names).into_iter().collect(),
             };
             Ok(Versioned { version: view.version(&(&value, beginning.at_ms))?, value })
         })
@@ -181,11 +181,11 @@ impl Caller {
     ) -> ServiceResult<Versioned<MailboxHolder>> {
         let is_from_directory =
             self.describe_holder(place, Permission::MailboxesChange)?.value.is_from_directory;
-        let (holder, addressee, managers) = self.read(|view| {
-            let Found { holder, names, scope, .. } =
+        let (owner, addressee, managers) = self.read(|view| {
+            let Found { owner, names, scope, .. } =
                 self.find_holder(view, place, Permission::MailboxesChange)?;
             self.require_may_route(view, &scope.access.customer)?;
-            let mut aliases = listed_names(view, &holder, "aliases", &update.aliases, ALIASES_MAX)?;
+            let mut aliases = listed_names(view, &owner, "aliases", &update.aliases, ALIASES_MAX)?;
             aliases.remove(&names[0]);
             if is_from_directory && !aliases.iter().eq(&names[1..]) {
                 return Err(ServiceError::invalid(
@@ -194,20 +194,20 @@ impl Caller {
                 ));
             }
             let typed = update.managers.as_deref().unwrap_or_default();
-            let managers = listed_names(view, &holder, "managers", typed, MANAGERS_MAX)?;
+            let managers = listed_names(view, &owner, "managers", typed, MANAGERS_MAX)?;
             for name in &managers {
-                let mailbox = addresses::mailbox_of(view, &holder, name)?;
+                let mailbox = addresses::mailbox_of(view, &owner, name)?;
                 if mailbox == names[0]
                     || aliases.contains(name)
-                    || addresses::managers_of(view, &holder, &mailbox)?.is_some()
+                    || addresses::managers_of(view, &owner, &mailbox)?.is_some()
                 {
                     let fault =
-                        format!("{} is a group. Name a person's mailbox.", address(name, &holder.domain));
+                        format!("{} is a group. Name a person's mailbox.", address(name, &owner.domain));
                     return Err(ServiceError::invalid("managers", fault));
                 }
             }
             Ok((
-                holder,
+                owner,
                 Addressee { name: names[0].clone(), aliases, is_group: update.managers.is_some() },
                 managers,
             ))
@@ -217,20 +217,20 @@ impl Caller {
             managers: managers.into_iter().collect(),
             is_same_person: update.same_person,
         };
-        let plan = self.service.plan_regrouping(&holder, description, Default::default()).await?;
+        let plan = self.service.plan_regrouping(&owner, description, Default::default()).await?;
         if let Some(apart) =
             addressee.aliases.iter().find(|name| plan.0.links.former_mailbox(name) != addressee.name)
         {
             let fault = format!(
                 "{} has other filter settings than this mailbox. Clear them first.",
-                address(apart, &holder.domain)
+                address(apart, &owner.domain)
             );
             return Err(ServiceError::invalid("aliases", fault));
         }
         let kind = if addressee.is_group { "group" } else { "person" };
         let all = Vec::from_iter(addressee.names().map(String::as_str)).join(", ");
         self.begin_act(place, expected, &format!("Set the addresses ({all}) of the {kind}")).await?;
-        self.service.regroup(&holder, plan).await?;
+        self.service.regroup(&owner, plan).await?;
         self.describe_holder(place, Permission::MailboxesChange)
     }
 
@@ -240,14 +240,14 @@ impl Caller {
         place: Place<'_>,
         expected: Option<&Version>,
     ) -> ServiceResult<Versioned<MailboxHolder>> {
-        let Found { holder, names, .. } =
+        let Found { owner, names, .. } =
             self.begin_act(place, expected, "Said that somebody new holds").await?;
-        let lifted = self.read(|view| warnings::of_new_holder(view, &holder, &names[0]))?;
-        self.service.note_accounts(&holder, &names, true).await?;
-        self.service.dismiss_managers(&holder, &names).await?;
-        self.service.begin_anew(&holder, &names).await?;
+        let lifted = self.read(|view| warnings::of_new_holder(view, &owner, &names[0]))?;
+        self.service.note_accounts(&owner, &names, true).await?;
+        self.service.dismiss_managers(&owner, &names).await?;
+        self.service.begin_anew(&owner, &names).await?;
         // It may be the last address of a mailbox that has left the list.
-        self.service.change_links(&holder, move |links| links.detached(&names[0])).await?;
+        self.service.change_links(&owner, move |links| links.detached(&names[0])).await?;
         let mut shown = self.describe_holder(place, Permission::MailboxesChange)?;
         shown.value.warnings.extend(lifted);
         Ok(shown)
@@ -260,16 +260,16 @@ impl Caller {
         expected: Option<&Version>,
     ) -> ServiceResult<Versioned<MailboxHolder>> {
         let name = self.read(|view| {
-            let Found { holder, names, .. } = self.find_holder(view, place, Permission::MailboxesChange)?;
-            let name = name_in(place.mailbox.unwrap_or_default(), &holder.domain).ok();
+            let Found { owner, names, .. } = self.find_holder(view, place, Permission::MailboxesChange)?;
+            let name = name_in(place.mailbox.unwrap_or_default(), &owner.domain).ok();
             name.filter(|it| names.contains(it)).ok_or(ServiceError::NotFound)
         })?;
         let text = format!("Said that somebody else had the address {name} of");
-        let Found { holder, .. } = self.begin_act(place, expected, &text).await?;
+        let Found { owner, .. } = self.begin_act(place, expected, &text).await?;
         let names = [name];
-        self.service.note_accounts(&holder, &names, true).await?;
-        self.service.mark(&holder, Some(&names)).await?;
-        self.service.end_logins(&holder, &names).await?;
+        self.service.note_accounts(&owner, &names, true).await?;
+        self.service.mark(&owner, Some(&names)).await?;
+        self.service.end_logins(&owner, &names).await?;
         self.describe_holder(place, Permission::MailboxesChange)
     }
 
@@ -283,7 +283,7 @@ impl Caller {
     ) -> ServiceResult<Versioned<MailboxHolder>> {
         let is_repeat = self.read(|view| {
             let found = self.find_holder(view, place, Permission::MailboxesChange)?;
-            Ok(view.get(&beginnings::undo_key(&found.holder, &found.names[0]))? == Some(found.beginning))
+            Ok(view.get(&beginnings::undo_key(&found.owner, &found.names[0]))? == Some(found.beginning))
         })?;
         if is_repeat && expected.is_none_or(|it| it.0 == "*") {
             let mut shown = self.note_kept_accounts(place).await?;
@@ -293,24 +293,24 @@ impl Caller {
                 .push("The last change was undone already. Undo an earlier one in the panel.".into());
             return Ok(shown);
         }
-        let Found { holder, names, beginning, .. } =
+        let Found { owner, names, beginning, .. } =
             self.begin_act(place, expected, "Said that the same person as before holds").await?;
         // Somebody else may have logged in meanwhile.
-        self.service.end_logins(&holder, &names).await?;
+        self.service.end_logins(&owner, &names).await?;
         for name in &names {
             let step = self.service.repeat(|tx| {
-                moving::bring_back_some(tx, &holder, name, beginning.at_ms);
+                moving::bring_back_some(tx, &owner, name, beginning.at_ms);
                 Ok(())
             });
             step.await?;
         }
         let aliases = Mailboxes::new(names[1..].iter().map(|name| (name, names[0].clone())));
-        self.service.repeat(|tx| moving::join_some(tx, &holder, &aliases)).await?;
+        self.service.repeat(|tx| moving::join_some(tx, &owner, &aliases)).await?;
         let undone = self.commit(|tx| {
-            let left = names.iter().map(|name| beginnings::before(tx, &holder, name, Some(beginning)));
+            let left = names.iter().map(|name| beginnings::before(tx, &owner, name, Some(beginning)));
             let left = left.collect::<ServiceResult<Vec<_>>>()?.into_iter().max().unwrap_or_default();
-            tx.put_until(&beginnings::undo_key(&holder, &names[0]), &left, tx.now().plus(REPEAT_S))?;
-            beginnings::take_back(tx, &holder, &names, beginning)
+            tx.put_until(&beginnings::undo_key(&owner, &names[0]), &left, tx.now().plus(REPEAT_S))?;
+            beginnings::take_back(tx, &owner, &names, beginning)
         });
         undone.await?;
         self.note_kept_accounts(place).await
@@ -318,17 +318,17 @@ impl Caller {
 
     /// Notes which accounts have had one of the mailbox's addresses since it last began.
     async fn note_kept_accounts(&self, place: Place<'_>) -> ServiceResult<Versioned<MailboxHolder>> {
-        let (holder, kept) = self.read(|view| {
-            let Found { holder, names, .. } = self.find_holder(view, place, Permission::MailboxesChange)?;
+        let (owner, kept) = self.read(|view| {
+            let Found { owner, names, .. } = self.find_holder(view, place, Permission::MailboxesChange)?;
             let mut kept = Vec::new();
             for name in names {
-                let began = beginnings::before(view, &holder, &name, None)?.time();
-                let accounts = Person::with_addresses(view, &holder, std::slice::from_ref(&name))?;
+                let began = beginnings::before(view, &owner, &name, None)?.time();
+                let accounts = Person::with_addresses(view, &owner, std::slice::from_ref(&name))?;
                 kept.extend(accounts.iter().all(|it| began <= Some(it.created_at)).then_some(name));
             }
-            Ok((holder, kept))
+            Ok((owner, kept))
         })?;
-        self.service.note_accounts(&holder, &kept, false).await?;
+        self.service.note_accounts(&owner, &kept, false).await?;
         self.describe_holder(place, Permission::MailboxesChange)
     }
 }

@@ -16,7 +16,7 @@ use holdfast_tenancy::filter::place;
 use holdfast_tenancy::filter::settings::Exceptions;
 use holdfast_tenancy::life_events::LifeEvent;
 use holdfast_tenancy::person::Person;
-use holdfast_tenancy::relay::own_route;
+use holdfast_tenancy::route::own_route;
 use holdfast_tenancy::{ServiceError, ServiceResult, Transaction, lapsed_logins};
 
 use super::context::Service;
@@ -37,32 +37,32 @@ impl Service {
         Ok(())
     }
 
-    pub(super) fn holder_of(&self, domain: &str) -> ServiceResult<Option<QuarantineOwner>> {
+    pub(super) fn quarantine_owner_of(&self, domain: &str) -> ServiceResult<Option<QuarantineOwner>> {
         let owner = self.read(|view| view.get(&Owner::key(domain)))?;
         Ok(owner.map(|it| QuarantineOwner { customer: it.customer.to_string(), domain: domain.into() }))
     }
 
     /// Ends the logins of `domain` that have lapsed. Precedes each change that could revive them.
     pub(super) async fn end_lapsed_logins(&self, domain: &str) -> ServiceResult<()> {
-        let Some(holder) = self.holder_of(domain)? else { return Ok(()) };
+        let Some(owner) = self.quarantine_owner_of(domain)? else { return Ok(()) };
         self.catch_up().await?;
-        self.end_logins(&holder, &[]).await
+        self.end_logins(&owner, &[]).await
     }
 
     /// Ends the logins of `names`, and those that have lapsed.
-    pub(super) async fn end_logins(&self, holder: &QuarantineOwner, names: &[String]) -> ServiceResult<()> {
+    pub(super) async fn end_logins(&self, owner: &QuarantineOwner, names: &[String]) -> ServiceResult<()> {
         let names = BTreeSet::from_iter(names.iter().map(String::as_str));
-        for QuarantineOwner { domain, .. } in self.read(|view| Ok(place::family(view, holder)))? {
+        for QuarantineOwner { domain, .. } in self.read(|view| Ok(place::family(view, owner)))? {
             self.repeat(|tx| lapsed_logins::end_some(tx, &domain, &names)).await?;
         }
         Ok(())
     }
 
     /// Logs out all mailbox users of a domain and its aliases.
-    pub(super) async fn end_all_logins(&self, holder: &QuarantineOwner) -> ServiceResult<()> {
-        let list = self.read(|view| Ok(view.queue().list_for(&holder.domain).cloned()))?;
+    pub(super) async fn end_all_logins(&self, owner: &QuarantineOwner) -> ServiceResult<()> {
+        let list = self.read(|view| Ok(view.queue().list_for(&owner.domain).cloned()))?;
         let names = Vec::from_iter(list.iter().flat_map(|it| it.names()).map(String::from));
-        self.end_logins(holder, &names).await
+        self.end_logins(owner, &names).await
     }
 
     pub(super) fn servers_of(&self, domain: &str) -> ServiceResult<Vec<(String, u16)>> {
@@ -72,8 +72,8 @@ impl Service {
     /// Precedes a change of a domain's servers to `new`. If one goes, the logins end whose links it got.
     pub async fn before_servers(&self, domain: &str, new: &[(String, u16)]) -> ServiceResult<()> {
         let drops_one = self.servers_of(domain)?.iter().any(|it| !new.contains(it));
-        match self.holder_of(domain)?.filter(|_| drops_one) {
-            Some(holder) => self.end_all_logins(&holder).await,
+        match self.quarantine_owner_of(domain)?.filter(|_| drops_one) {
+            Some(owner) => self.end_all_logins(&owner).await,
             None => Ok(()),
         }
     }
@@ -87,30 +87,30 @@ impl Service {
     /// Marks that `names` begin now, or for `None` all mailboxes.
     pub(super) async fn mark(
         &self,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         names: Option<&[String]>,
     ) -> ServiceResult<Beginning> {
         let now = self.beginning_now();
         let parts = names.map_or(vec![None], |all| all.chunks(beginnings::NAMES_MAX).map(Some).collect());
         for part in parts {
-            self.commit(|tx| beginnings::mark(tx, holder, part, now)).await?;
+            self.commit(|tx| beginnings::mark(tx, owner, part, now)).await?;
         }
         Ok(now)
     }
 
     /// Gives the addresses `names` a new holder.
-    pub(super) async fn begin_anew(&self, holder: &QuarantineOwner, names: &[String]) -> ServiceResult<()> {
+    pub(super) async fn begin_anew(&self, owner: &QuarantineOwner, names: &[String]) -> ServiceResult<()> {
         if names.is_empty() {
             return Ok(());
         }
-        let now = self.mark(holder, Some(names)).await?;
-        self.end_logins(holder, names).await?;
-        self.set_aside(holder, names.to_vec(), now).await
+        let now = self.mark(owner, Some(names)).await?;
+        self.end_logins(owner, names).await?;
+        self.set_aside(owner, names.to_vec(), now).await
     }
 
     async fn set_aside(
         &self,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         all: Vec<String>,
         now: Beginning,
     ) -> ServiceResult<()> {
@@ -119,7 +119,7 @@ impl Service {
         }
         let all = in_background(move || Mailboxes::new(all.iter().map(|name| (name, ())))).await?;
         self.repeat(|tx| {
-            moving::set_aside_some(tx, holder, &all, now.at_ms);
+            moving::set_aside_some(tx, owner, &all, now.at_ms);
             Ok(())
         })
         .await
@@ -128,12 +128,12 @@ impl Service {
     /// Notes whether somebody else may get the mail for the accounts with the addresses `names`.
     pub(super) async fn note_accounts(
         &self,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         names: &[String],
         has_lost_address: bool,
     ) -> ServiceResult<()> {
         self.repeat(|tx| {
-            let all = Person::with_addresses(tx, holder, names)?.into_iter();
+            let all = Person::with_addresses(tx, owner, names)?.into_iter();
             all.filter(|it| it.has_lost_address != has_lost_address)
                 .try_for_each(|it| Person { has_lost_address, ..it }.save(tx))
         })
@@ -143,18 +143,18 @@ impl Service {
     /// Ends the work of `names` as managers of groups, and the links in the digests that they got for it.
     pub(super) async fn dismiss_managers(
         &self,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         names: &[String],
     ) -> ServiceResult<()> {
-        let stored = self.read(|view| Ok(Stored::read(view, holder)))?;
+        let stored = self.read(|view| Ok(Stored::read(view, owner)))?;
         let names = Arc::<[String]>::from(names);
         let leaving = names.clone();
         let groups = in_background(move || stored.links().map(|mut it| it.dismiss(&leaving))).await??;
         if groups.is_empty() {
             return Ok(());
         }
-        self.mark(holder, Some(&groups)).await?;
-        self.change_links(holder, move |mut links| {
+        self.mark(owner, Some(&groups)).await?;
+        self.change_links(owner, move |mut links| {
             links.dismiss(&names);
             links
         })
@@ -162,26 +162,26 @@ impl Service {
     }
 
     /// Lets all mailboxes of a domain begin now, each by itself.
-    async fn begin_list(&self, holder: &QuarantineOwner) -> ServiceResult<()> {
-        self.mark(holder, None).await?;
-        self.part_addresses(holder, holder).await?;
-        self.end_logins(holder, &[]).await
+    async fn begin_list(&self, owner: &QuarantineOwner) -> ServiceResult<()> {
+        self.mark(owner, None).await?;
+        self.part_addresses(owner, owner).await?;
+        self.end_logins(owner, &[]).await
     }
 
-    /// Parts the addresses that the list of `from` joins. In `holder` each keeps the settings and blocks.
-    async fn part_addresses(&self, holder: &QuarantineOwner, from: &QuarantineOwner) -> ServiceResult<()> {
+    /// Parts the addresses that the list of `from` joins. In `owner` each keeps the settings and blocks.
+    async fn part_addresses(&self, owner: &QuarantineOwner, from: &QuarantineOwner) -> ServiceResult<()> {
         let stored = self.read(|view| Ok(Stored::read(view, from)))?;
         let plan = |links: Links| (Mailboxes::with_addresses(&links.further_addresses()), links.parted());
         let (further, parted) = in_background(move || stored.links().map(plan)).await??;
-        self.repeat(|tx| moving::hand_down_some(tx, holder, &further)).await?;
-        self.change_links(holder, move |_| parted.clone()).await
+        self.repeat(|tx| moving::hand_down_some(tx, owner, &further)).await?;
+        self.change_links(owner, move |_| parted.clone()).await
     }
 
     /// Follows a change that may have deleted the domain's own list.
     pub async fn after_dropping(&self, domain: &str) -> ServiceResult<()> {
         let has_list = self.read(|view| Ok(view.queue().mailbox_lists().contains_key(domain)))?;
-        match self.holder_of(domain)?.filter(|_| !has_list) {
-            Some(holder) => self.part_addresses(&holder, &holder).await,
+        match self.quarantine_owner_of(domain)?.filter(|_| !has_list) {
+            Some(owner) => self.part_addresses(&owner, &owner).await,
             None => Ok(()),
         }
     }
@@ -195,7 +195,7 @@ impl Service {
     /// Precedes an operator's `update` of a domain's settings. One that will be refused hides nothing.
     pub async fn before_routing(&self, domain: &str, update: &SettingsPatch) -> Result<(), OperationError> {
         let unavailable = |why: ServiceError| OperationError::Unavailable(why.to_string());
-        if self.holder_of(domain)?.is_some()
+        if self.quarantine_owner_of(domain)?.is_some()
             && let Ok(new) = self.operations.preview_route(domain, update).await
         {
             self.before_servers(domain, &new.hosts).await.map_err(unavailable)?;
@@ -204,10 +204,10 @@ impl Service {
             return Ok(());
         }
         let now = self.operations.preview_route(domain, update).await?;
-        let Some(holder) = self.holder_of(domain)? else { return Ok(()) };
+        let Some(owner) = self.quarantine_owner_of(domain)? else { return Ok(()) };
         self.commit(|tx| {
             let was = own_route(tx, domain).cloned().unwrap_or_default();
-            beginnings::follow_route(tx, &holder, [&was, &now], self.beginning_now())
+            beginnings::follow_route(tx, &owner, [&was, &now], self.beginning_now())
         })
         .await
         .map(drop)
@@ -221,48 +221,49 @@ impl Service {
         names: &[String],
         removed: &[String],
     ) -> ServiceResult<()> {
-        let Some(holder) = self.holder_of(domain)? else { return Ok(()) };
+        let Some(owner) = self.quarantine_owner_of(domain)? else { return Ok(()) };
         if !removed.is_empty() {
             let departures = Vec::from_iter(removed.iter().filter_map(|name| beginnings::departure(name)));
-            self.commit(|tx| beginnings::start(tx, &holder, self.beginning_now())).await?;
-            self.mark(&holder, Some(&departures)).await?;
+            self.commit(|tx| beginnings::start(tx, &owner, self.beginning_now())).await?;
+            self.mark(&owner, Some(&departures)).await?;
         }
         // An alias refuses the change, unless the same request ends it.
-        if names.is_empty() || self.read(|view| Ok(place::followed(view, &holder)))? != holder {
+        if names.is_empty() || self.read(|view| Ok(place::followed(view, &owner)))? != owner {
             return Ok(());
         }
         self.catch_up().await?;
         let Some(list) = self.read(|view| Ok(view.queue().mailbox_lists().get(domain).cloned()))? else {
-            return self.begin_list(&holder).await;
+            return self.begin_list(&owner).await;
         };
         let new = Vec::from_iter(names.iter().filter(|name| !name.is_empty() && !list.has(name)).cloned());
         if !list.is_enforced || new.is_empty() {
-            return self.end_logins(&holder, &[]).await;
+            return self.end_logins(&owner, &[]).await;
         }
-        self.dismiss_managers(&holder, &new).await?;
-        self.begin_anew(&holder, &new).await?;
-        self.change_links(&holder, move |links| links.without(&new.iter().map(String::as_str).collect()))
-            .await
+        self.dismiss_managers(&owner, &new).await?;
+        self.begin_anew(&owner, &new).await?;
+        self.change_links(&owner, move |links| links.without(&new.iter().map(String::as_str).collect())).await
     }
 
     /// Follows the removal of `names` from a domain's list.
     pub async fn after_removing(&self, domain: &str, names: &[String]) -> ServiceResult<()> {
-        let Some(holder) = self.holder_of(domain)?.filter(|_| !names.is_empty()) else { return Ok(()) };
-        self.note_accounts(&holder, names, true).await?;
-        self.dismiss_managers(&holder, names).await
+        let Some(owner) = self.quarantine_owner_of(domain)?.filter(|_| !names.is_empty()) else {
+            return Ok(());
+        };
+        self.note_accounts(&owner, names, true).await?;
+        self.dismiss_managers(&owner, names).await
     }
 
     pub(super) async fn change_links(
         &self,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         change: impl Fn(Links) -> Links + Clone + Send + 'static,
     ) -> ServiceResult<()> {
         for _ in 0..ATTEMPTS_MAX {
-            let stored = self.read(|view| Ok(Stored::read(view, holder)))?;
+            let stored = self.read(|view| Ok(Stored::read(view, owner)))?;
             let change = change.clone();
             let planned = in_background(move || stored.links().map(|it| (Stored::of(&change(it)), stored)));
             let (wanted, stored) = planned.await??;
-            match self.store_links(holder, stored, &wanted).await {
+            match self.store_links(owner, stored, &wanted).await {
                 Err(ServiceError::Changed) => {}
                 result => return result,
             }
@@ -272,12 +273,12 @@ impl Service {
 
     async fn store_links(
         &self,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         mut stored: Stored,
         wanted: &Stored,
     ) -> ServiceResult<()> {
         while stored != *wanted {
-            stored = self.commit(|tx| stored.approach(tx, holder, wanted)).await?.0;
+            stored = self.commit(|tx| stored.approach(tx, owner, wanted)).await?.0;
         }
         Ok(())
     }
@@ -285,13 +286,13 @@ impl Service {
     /// Works out what `description` does to the list, before or after names are `added` and `removed`.
     pub(super) async fn plan_regrouping(
         &self,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         description: Description,
         [added, removed]: [Vec<String>; 2],
     ) -> ServiceResult<(Regrouping, Stored)> {
         let (stored, list, own) = self.read(|view| {
-            let list = view.queue().mailbox_lists().get(&holder.domain).cloned();
-            Ok((Stored::read(view, holder), list, view.all(&Exceptions::prefix(holder))?))
+            let list = view.queue().mailbox_lists().get(&owner.domain).cloned();
+            Ok((Stored::read(view, owner), list, view.all(&Exceptions::prefix(owner))?))
         })?;
         let own = BTreeMap::from_iter(own.into_iter().map(|it| (it.name, it.filter)));
         let plan = move || {
@@ -318,21 +319,21 @@ impl Service {
     /// Carries such a plan out.
     pub(super) async fn regroup(
         &self,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         (plan, stored): (Regrouping, Stored),
     ) -> ServiceResult<()> {
         if !self.can_regroup()? {
             return Ok(());
         }
         let Regrouping { links, reassigned, redirected, joined, new_aliases } = plan;
-        self.note_accounts(holder, &reassigned, true).await?;
-        self.set_aside(holder, new_aliases, self.beginning_now()).await?;
-        self.begin_anew(holder, &reassigned).await?;
+        self.note_accounts(owner, &reassigned, true).await?;
+        self.set_aside(owner, new_aliases, self.beginning_now()).await?;
+        self.begin_anew(owner, &reassigned).await?;
         // This ends the links in the digests that a group's members or former managers have.
-        self.mark(holder, Some(&redirected)).await?;
+        self.mark(owner, Some(&redirected)).await?;
         // Otherwise the user of a joined address would be logged in to its new mailbox.
         if !joined.is_empty() {
-            self.end_logins(holder, &Vec::from_iter(joined.keys().cloned())).await?;
+            self.end_logins(owner, &Vec::from_iter(joined.keys().cloned())).await?;
         }
         let prepare = move || {
             let mains = BTreeSet::from_iter(joined.values().cloned());
@@ -344,9 +345,9 @@ impl Service {
         };
         let (joined, mains, wanted) = in_background(prepare).await?;
         if wanted != stored {
-            self.repeat(|tx| moving::join_some(tx, holder, &joined)).await?;
-            self.repeat(|tx| moving::rewind_some(tx, holder, &mains)).await?;
-            self.store_links(holder, stored, &wanted).await?;
+            self.repeat(|tx| moving::join_some(tx, owner, &joined)).await?;
+            self.repeat(|tx| moving::rewind_some(tx, owner, &mains)).await?;
+            self.store_links(owner, stored, &wanted).await?;
         }
         Ok(())
     }
@@ -367,9 +368,9 @@ impl Service {
         domains: impl Iterator<Item = &'a String>,
     ) -> Vec<(QuarantineOwner, QuarantineOwner)> {
         let with_main = |domain: &String| {
-            let holder = self.holder_of(domain).ok()??;
-            let main = self.read(|view| Ok(place::followed(view, &holder))).ok()?;
-            (main != holder).then_some((holder, main))
+            let owner = self.quarantine_owner_of(domain).ok()??;
+            let main = self.read(|view| Ok(place::followed(view, &owner))).ok()?;
+            (main != owner).then_some((owner, main))
         };
         domains.filter_map(with_main).collect()
     }

@@ -9,7 +9,7 @@ use holdfast_core::queue::tables::mailboxes::{ListChange, MailboxList, address};
 use holdfast_tenancy::activity::{ActivityKind, Topic};
 use holdfast_tenancy::addresses::{self, Description};
 use holdfast_tenancy::directory::feed::Feed;
-use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::filter::place::quarantine_owner_of;
 use holdfast_tenancy::import::export;
 use holdfast_tenancy::mailboxes::{
     Addressees, Edit, Force, LastChange, MailboxPlan, Mode, Planned, mailboxes, names_in,
@@ -191,7 +191,8 @@ impl Caller {
         self.read(|view| {
             let CurrentList { access, list, .. } =
                 self.current_list(view, customer, domain, Permission::MailboxesChange)?;
-            let warnings = list.map(|_| warnings::of_mailboxes(view, &holder_of(&access.domain), None));
+            let warnings =
+                list.map(|_| warnings::of_mailboxes(view, &quarantine_owner_of(&access.domain), None));
             Ok(Warnings { warnings: warnings.unwrap_or_default() })
         })
     }
@@ -249,10 +250,9 @@ impl Caller {
             planned.entries.push(vec![ListChange::Enforce]);
         }
         self.read(|view| planned.plan.check_quota(view, &current.access.domain))?;
-        let holder = holder_of(&current.access.domain);
+        let owner = quarantine_owner_of(&current.access.domain);
         let [added, removed] = names_in(&planned.entries);
-        planned.plan.warnings =
-            self.read(|view| Ok(warnings::of_mailboxes(view, &holder, Some(&removed))))?;
+        planned.plan.warnings = self.read(|view| Ok(warnings::of_mailboxes(view, &owner, Some(&removed))))?;
         if !planned.addressees.is_empty() {
             let groups = planned.addressees.iter().filter(|it| it.is_group).count();
             let several = planned.addressees.iter().filter(|it| !it.aliases.is_empty()).count();
@@ -261,10 +261,9 @@ impl Caller {
             let addressees = planned.addressees.clone();
             let names = planned.names().clone();
             let description = Description::Source { addressees, names, is_whole };
-            let (regrouping, _) =
-                self.service.plan_regrouping(&holder, description, [added, removed]).await?;
-            planned.plan.warnings.extend(warnings::of_regrouping(&holder, &regrouping));
-        } else if is_whole && self.read(|view| addresses::count_further(view, &holder))? > 0 {
+            let (regrouping, _) = self.service.plan_regrouping(&owner, description, [added, removed]).await?;
+            planned.plan.warnings.extend(warnings::of_regrouping(&owner, &regrouping));
+        } else if is_whole && self.read(|view| addresses::count_further(view, &owner))? > 0 {
             let text =
                 "This list names no aliases, so the existing ones stay. Remove them on their mailbox's page.";
             planned.plan.warnings.push(text.into());
@@ -280,22 +279,22 @@ impl Caller {
         feed: Option<Feed>,
         mode: Mode,
     ) -> ServiceResult<Versioned<MailboxPlan>> {
-        let holder = holder_of(&before.access.domain);
+        let owner = quarantine_owner_of(&before.access.domain);
         let [added, removed] = names_in(&planned.entries);
         let names = (!planned.addressees.is_empty()).then(|| planned.names().clone());
         let Planned { plan, entries, addressees, .. } = planned;
-        self.service.before_changing(&holder.domain, &added, &removed).await?;
+        self.service.before_changing(&owner.domain, &added, &removed).await?;
         let event = before.access.event("Joined the addresses of people and groups").under(Topic::Mailboxes);
         let done = self.store_entries(before, plan, entries, feed).await?;
-        self.service.after_removing(&holder.domain, &removed).await.map_err(interrupted)?;
+        self.service.after_removing(&owner.domain, &removed).await.map_err(interrupted)?;
         if let Some(names) = names {
             let description = Description::Source { addressees, names, is_whole: mode == Mode::Replace };
             let regrouped = async {
-                let plan = self.service.plan_regrouping(&holder, description, [added, removed]).await?;
+                let plan = self.service.plan_regrouping(&owner, description, [added, removed]).await?;
                 if !plan.0.joined.is_empty() || !plan.0.reassigned.is_empty() {
                     self.change(|_| Ok(((), event.clone()))).await?;
                 }
-                self.service.regroup(&holder, plan).await
+                self.service.regroup(&owner, plan).await
             };
             regrouped.await.map_err(interrupted)?;
         }

@@ -22,7 +22,7 @@
 //! | `evidence/` | the answers for an auditor |
 //! | `sso/` | single sign-on |
 //! | `domain_status` | a domain's status for one caller |
-//! | `relay`, `relay_check`, `test_mail` | a domain's route and its check; a real test mail |
+//! | `route`, `route_check`, `test_mail` | a domain's route and its check; a real test mail |
 //! | `filter/` | the filter's settings, users' rights, sender lists, reports |
 //! | `quarantine/` | lists, acts, links and digests |
 //! | `sending/` | outgoing mail: DKIM keys, DNS checks, credentials, limits, suspensions |
@@ -74,9 +74,9 @@ pub mod people;
 pub mod quarantine;
 pub mod recipient_check;
 pub mod recovery;
-pub mod relay;
-pub mod relay_check;
 pub mod resellers;
+pub mod route;
+pub mod route_check;
 mod search;
 pub mod sending;
 pub mod sending_offer;

@@ -9,7 +9,7 @@ use holdfast_tenancy::dns_checks::{DnsRecord, PublishedMx, StepCheck, judge_mx};
 use holdfast_tenancy::domain::Domain;
 use holdfast_tenancy::domain_status::MailState;
 use holdfast_tenancy::mailboxes::{LastChange, mailboxes};
-use holdfast_tenancy::relay::own_route;
+use holdfast_tenancy::route::own_route;
 use holdfast_tenancy::{Permission, ServiceResult, Versioned, View, allow_rules};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -65,7 +65,7 @@ impl Caller {
             let claim = self.principal.domain(view, customer, domain, Permission::DomainView)?.domain;
             let info = self.domain_info(view, &claim)?;
             let steps = match claim.proven_at {
-                Some(_) => (relay_step(&info), mailboxes_step(view, &claim)?),
+                Some(_) => (route_step(&info), mailboxes_step(view, &claim)?),
                 None => (
                     StepCheck::new(Blocked, "After step 1, name the server to which we pass your mail."),
                     StepCheck::new(Blocked, "After step 1, give us the addresses that exist."),
@@ -127,7 +127,7 @@ impl Caller {
     }
 }
 
-fn relay_step(domain: &DomainInfo) -> StepCheck {
+fn route_step(domain: &DomainInfo) -> StepCheck {
     match domain.status.state {
         MailState::Setup if !domain.has_relay => {
             StepCheck::new(Open, "Name the server to which we pass your mail. We check it at once.")

@@ -6,15 +6,15 @@ use holdfast_core::smtp::address::Mailbox;
 use holdfast_tenancy::Realm;
 use holdfast_tenancy::activity::{ActivityKind, Topic};
 use holdfast_tenancy::mail::Mail;
-use holdfast_tenancy::relay::TEST_MAILS;
-use holdfast_tenancy::relay::own_route;
-use holdfast_tenancy::relay_advice::explain;
+use holdfast_tenancy::route::TEST_MAILS;
+use holdfast_tenancy::route::own_route;
+use holdfast_tenancy::route_advice::explain;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::caller::Caller;
-use super::relay::{RelayState, relay_state};
-use super::relay_check::no_relay;
+use super::route::{CustomerRouteState, route_state};
+use super::route_check::no_route;
 pub use holdfast_tenancy::test_mail::TestMailState;
 use holdfast_tenancy::test_mail::{Attempt, SentMail, Way};
 use holdfast_tenancy::unicode::readable;
@@ -68,8 +68,8 @@ impl Caller {
         let sent = self.commit(|tx| {
             let access = self.principal.domain(tx, customer, domain, Permission::RouteChange)?;
             access.require_owner()?;
-            if relay_state(tx, &access) != RelayState::Active {
-                return Err(no_relay());
+            if route_state(tx, &access) != CustomerRouteState::Active {
+                return Err(no_route());
             }
             let to = recipient(tx, &access.domain.name, &new.to)?;
             TEST_MAILS.spend(tx, &access.customer.id.to_string())?;

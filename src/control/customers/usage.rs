@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_tenancy::counts::{self, Counts, DAY_S, KEPT_DAYS, Measure, Month};
 use holdfast_tenancy::customer::Customer;
 use holdfast_tenancy::domain::Domain;
-use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::filter::place::quarantine_owner_of;
 use holdfast_tenancy::{
     CustomerId, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Timestamp, View, addresses,
 };
@@ -75,7 +75,8 @@ impl Usage {
             for claim in
                 view.all(&Domain::prefix(&customer.id))?.into_iter().filter(|it| it.proven_at.is_some())
             {
-                people.insert(claim.name.clone(), addresses::count_people(view, &holder_of(&claim))?);
+                people
+                    .insert(claim.name.clone(), addresses::count_people(view, &quarantine_owner_of(&claim))?);
                 let now = counts::mailboxes(view, &claim.name);
                 let most = mailboxes.entry(claim.name).or_default();
                 *most = now.max(*most);

@@ -1,7 +1,7 @@
 //! Tells what a life event would erase or weaken, without carrying it out.
 
 use holdfast_core::queue::quarantine::QuarantineOwner;
-use holdfast_tenancy::filter::place::{self, holder_of};
+use holdfast_tenancy::filter::place::{self, quarantine_owner_of};
 use holdfast_tenancy::life_events::LifeEvent;
 use holdfast_tenancy::{
     DomainAccess, Permission, ServiceError, ServiceResult, View, confirming_domain, input, ownership,
@@ -49,21 +49,22 @@ pub(super) fn of_alias(
     access: &DomainAccess,
     main: Option<&str>,
 ) -> ServiceResult<Vec<String>> {
-    if access.is_owner() { of_main(view, &holder_of(&access.domain), main) } else { Ok(Vec::new()) }
+    if access.is_owner() { of_main(view, &quarantine_owner_of(&access.domain), main) } else { Ok(Vec::new()) }
 }
 
-fn of_main(view: &View<'_>, holder: &QuarantineOwner, main: Option<&str>) -> ServiceResult<Vec<String>> {
+fn of_main(view: &View<'_>, owner: &QuarantineOwner, main: Option<&str>) -> ServiceResult<Vec<String>> {
     match main {
-        _ if view.queue().alias_of(&holder.domain) == main => Ok(Vec::new()),
-        Some(main) => warnings::of_new_alias(view, holder, main),
-        None => Ok(warnings::of_ended_alias(view, holder)),
+        _ if view.queue().alias_of(&owner.domain) == main => Ok(Vec::new()),
+        Some(main) => warnings::of_new_alias(view, owner, main),
+        None => Ok(warnings::of_ended_alias(view, owner)),
     }
 }
 
 /// Returns the warnings of assigning a claimed domain. Only marked superusers may read them.
 pub(super) fn of_assignment(view: &View<'_>, access: &DomainAccess) -> ServiceResult<Vec<String>> {
     let owner = ownership::owner(view, &access.domain.name)?.filter(|_| !access.is_owner());
-    let former = owner.map(|it| QuarantineOwner { customer: it.id.to_string(), ..holder_of(&access.domain) });
+    let former = owner
+        .map(|it| QuarantineOwner { customer: it.id.to_string(), ..quarantine_owner_of(&access.domain) });
     Ok(former.map(|it| warnings::of_lost_domain(view, LifeEvent::DomainMoved, &it)).unwrap_or_default())
 }
 
@@ -76,7 +77,8 @@ pub(super) fn of_removal(
     if !access.is_owner() {
         return Ok(Vec::new());
     }
-    let mut all = warnings::of_lost_domain(view, LifeEvent::DomainRemoved, &holder_of(&access.domain));
+    let mut all =
+        warnings::of_lost_domain(view, LifeEvent::DomainRemoved, &quarantine_owner_of(&access.domain));
     all.extend(confirming_domain::warning(view, &access.domain, is_by_customer)?);
     Ok(all)
 }
@@ -84,8 +86,8 @@ pub(super) fn of_removal(
 impl Service {
     /// Returns the warnings of an operator's change of a customer's `domain` into an alias of `main`, or back.
     pub fn alias_warnings(&self, domain: &str, main: Option<&str>) -> ServiceResult<Vec<String>> {
-        let Some(holder) = self.holder_of(domain)? else { return Ok(Vec::new()) };
-        self.read(|view| of_main(view, &holder, main))
+        let Some(owner) = self.quarantine_owner_of(domain)? else { return Ok(Vec::new()) };
+        self.read(|view| of_main(view, &owner, main))
     }
 }
 
@@ -112,8 +114,9 @@ impl Caller {
                     let typed = change.alias_of.as_deref().filter(|it| !it.trim().is_empty());
                     let main = typed.map(|typed| input::domain("alias_of", typed)).transpose()?;
                     let is_own = |main: &str| {
-                        access(main, Permission::RouteChange)
-                            .is_ok_and(|it| place::is_owned(view, &holder_of(&it.domain)) == Ok(true))
+                        access(main, Permission::RouteChange).is_ok_and(|it| {
+                            place::is_owned(view, &quarantine_owner_of(&it.domain)) == Ok(true)
+                        })
                     };
                     match &main {
                         Some(main) if !is_own(main) => Err(ServiceError::invalid(

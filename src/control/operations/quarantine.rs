@@ -84,11 +84,11 @@ impl Item {
         (row, age_ms): (Arc<Message>, u64),
         source: Option<Source>,
     ) -> Option<Item> {
-        let holder = row.envelope.judged(id.recipient).and(row.envelope.holder(id.recipient))?;
-        let kept_ms = place::quarantine_days(queue, holder).ms();
+        let owner = row.envelope.judged(id.recipient).and(row.envelope.quarantine_owner(id.recipient))?;
+        let kept_ms = place::quarantine_days(queue, owner).ms();
         let is_there = row.envelope.is_quarantined(id.recipient)
             && age_ms < kept_ms
-            && !Decision::exists(queue, &holder.customer, id);
+            && !Decision::exists(queue, &owner.customer, id);
         let expires_at = Timestamp(row.envelope.arrival_unix_s).plus(kept_ms / 1000);
         is_there.then_some(Item { id, row, expires_at, source })
     }
@@ -96,7 +96,7 @@ impl Item {
     /// True if it is still quarantined as far as `queue` knows, and nobody has decided about it.
     pub(crate) fn is_open(&self, queue: &Queue) -> bool {
         match self.source {
-            Some(_) => !Decision::exists(queue, &self.holder().customer, self.id),
+            Some(_) => !Decision::exists(queue, &self.quarantine_owner().customer, self.id),
             None => Item::find_here(queue, self.id).is_some(),
         }
     }
@@ -109,8 +109,11 @@ impl Item {
         &self.judgement().recipients[usize::from(self.id.recipient)]
     }
 
-    pub(crate) fn holder(&self) -> &QuarantineOwner {
-        self.row.envelope.holder(self.id.recipient).expect("an item is made only of a judged recipient")
+    pub(crate) fn quarantine_owner(&self) -> &QuarantineOwner {
+        self.row
+            .envelope
+            .quarantine_owner(self.id.recipient)
+            .expect("an item is made only of a judged recipient")
     }
 
     pub(crate) fn to(&self) -> &Mailbox {
@@ -126,10 +129,8 @@ pub(super) fn interrupted(why: std::io::Error) -> OperationError {
     OperationError::Unreadable(format!("the quarantine cannot be read: {why}"))
 }
 
-fn can_hold(holder: &QuarantineOwner, domain: Option<&str>) -> bool {
-    domain.is_none_or(|it| {
-        holder.domain == it || holder.domain.starts_with('.') && it.ends_with(&holder.domain)
-    })
+fn can_hold(owner: &QuarantineOwner, domain: Option<&str>) -> bool {
+    domain.is_none_or(|it| owner.domain == it || owner.domain.starts_with('.') && it.ends_with(&owner.domain))
 }
 
 fn unreadable() -> OperationError {
@@ -247,30 +248,30 @@ impl Operations {
         Ok(reading)
     }
 
-    /// Lists all holders that this node knows of, or those that can have mail for `domain`.
-    pub(crate) fn holders(&self, domain: Option<&str>) -> Vec<QuarantineOwner> {
-        let next = |after: &QuarantineOwner| lock(&self.queue).next_holder_in_fleet(after);
+    /// Lists all owners that this node knows of, or those that can have mail for `domain`.
+    pub(crate) fn owners(&self, domain: Option<&str>) -> Vec<QuarantineOwner> {
+        let next = |after: &QuarantineOwner| lock(&self.queue).next_owner_in_fleet(after);
         std::iter::successors(next(&QuarantineOwner::default()), next)
             .filter(|it| can_hold(it, domain))
             .collect()
     }
 
-    /// As [`Operations::holders`], but asks the other cells now.
-    pub(crate) async fn current_holders(
+    /// As [`Operations::owners`], but asks the other cells now.
+    pub(crate) async fn current_owners(
         &self,
         domain: Option<&str>,
     ) -> Result<Vec<QuarantineOwner>, OperationError> {
-        let elsewhere = self.holders_elsewhere().await?.into_iter().filter(|it| can_hold(it, domain));
-        Ok(BTreeSet::from_iter(elsewhere.chain(self.holders(domain))).into_iter().collect())
+        let elsewhere = self.owners_elsewhere().await?.into_iter().filter(|it| can_hold(it, domain));
+        Ok(BTreeSet::from_iter(elsewhere.chain(self.owners(domain))).into_iter().collect())
     }
 
     /// Returns the newest messages that are quarantined for `address`, whose records may have expired.
     pub(super) fn quarantined_for(&self, address: &str, max: usize) -> Vec<MessageId> {
         let Ok(mailbox) = Mailbox::parse_international(address) else { return Vec::new() };
-        let holders = self.holders(Some(mailbox.domain()));
+        let owners = self.owners(Some(mailbox.domain()));
         let queue = lock(&self.queue);
         let entries = queue.newest_quarantined(
-            &holders,
+            &owners,
             Some(&addresses::untagged(&queue, &mailbox)),
             Position::NEWEST,
             max,

@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const ENTRIES_MAX: usize = 500;
 /// Pause between two questions for the sizes.
 const SIZES_PAUSE: Duration = Duration::from_secs(1);
-/// Least pause for each size in the answers, so that many holders cause no more traffic than few.
+/// Least pause for each size in the answers, so that many owners cause no more traffic than few.
 const PAUSE_PER_SIZE: Duration = Duration::from_millis(1);
 
 /// The cluster that answers for another cell.
@@ -44,7 +44,7 @@ pub(crate) struct Source {
 /// The part of an index that is asked for.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(super) struct Scope {
-    pub(super) holders: Vec<QuarantineOwner>,
+    pub(super) owners: Vec<QuarantineOwner>,
     /// The names of the only addresses; empty for all.
     pub(super) names: Vec<String>,
     pub(super) age_ms_min: u64,
@@ -62,7 +62,7 @@ pub(super) struct Entries {
 /// A question. The order of variants and fields is part of the link's format, as are the answers' types.
 #[derive(Encode, Decode)]
 enum Question {
-    /// Asks for each holder with its items and bytes.
+    /// Asks for each owner with its items and bytes.
     Sizes,
     /// Asks for the number of applied log entries.
     Applied,
@@ -89,7 +89,7 @@ impl Scope {
         let before = if self.age_ms_min > 0 { before.min(young) } else { before };
         let names = self.names.iter().map(|name| Some(&**name)).chain(self.names.is_empty().then_some(None));
         let mut entries =
-            Vec::from_iter(names.flat_map(|name| queue.newest_quarantined(&self.holders, name, before, max)));
+            Vec::from_iter(names.flat_map(|name| queue.newest_quarantined(&self.owners, name, before, max)));
         entries.sort_by_key(|entry| std::cmp::Reverse(entry.position));
         entries.dedup_by_key(|entry| entry.position);
         entries.truncate(max);
@@ -249,8 +249,8 @@ impl Operations {
             .collect()
     }
 
-    /// Lists the holders that have anything in other cells now.
-    pub(crate) async fn holders_elsewhere(&self) -> Result<Vec<QuarantineOwner>, OperationError> {
+    /// Lists the owners that have anything in other cells now.
+    pub(crate) async fn owners_elsewhere(&self) -> Result<Vec<QuarantineOwner>, OperationError> {
         let asked = self.sources(&[]).0.into_iter().map(|it| self.ask_cell::<Sizes>(it, Question::Sizes));
         Ok(try_join_all(Vec::from_iter(asked)).await?.into_iter().flatten().map(|it| it.0).collect())
     }
@@ -274,8 +274,8 @@ impl Operations {
                 sources.iter().zip(answers).filter_map(|(source, sizes)| Some((source.cell, sizes.ok()?))),
             );
             let mut sums = BTreeMap::<QuarantineOwner, Usage>::new();
-            for (holder, items, bytes) in by_cell.values().flatten() {
-                let sum = sums.entry(holder.clone()).or_default();
+            for (owner, items, bytes) in by_cell.values().flatten() {
+                let sum = sums.entry(owner.clone()).or_default();
                 *sum = *sum + Usage { items: *items, bytes: *bytes };
             }
             lock(&self.queue).note_quarantine_elsewhere(sums);
@@ -291,7 +291,7 @@ impl Operations {
         self.catch_up(clock::after(TIMEOUT)).await.map_err(|why| why.to_string())?;
         let queue = self.queue.clone();
         let cluster = self.cluster.clone();
-        // One lock for each holder or row, because Raft waits for the queue.
+        // One lock for each owner or row, because Raft waits for the queue.
         let answer = move || {
             let body = |id, number: usize| {
                 let row = lock(&queue).row(id).filter(|row| row.has_quarantined())?;
@@ -299,10 +299,10 @@ impl Operations {
             };
             match question {
                 Question::Sizes => {
-                    let next = |after: &QuarantineOwner| lock(&queue).next_holder(after);
-                    let size = |holder: QuarantineOwner| {
-                        let Usage { items, bytes } = lock(&queue).quarantine_usage(Some(&holder));
-                        (holder, items, bytes)
+                    let next = |after: &QuarantineOwner| lock(&queue).next_owner(after);
+                    let size = |owner: QuarantineOwner| {
+                        let Usage { items, bytes } = lock(&queue).quarantine_usage(Some(&owner));
+                        (owner, items, bytes)
                     };
                     codec::encode(&Sizes::from_iter(
                         std::iter::successors(next(&QuarantineOwner::default()), next).map(size),

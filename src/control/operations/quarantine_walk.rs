@@ -1,4 +1,4 @@
-//! A walk over some holders' quarantined items in all cells, newest first.
+//! A walk over some owners' quarantined items in all cells, newest first.
 //!
 //! Each cluster has its own time, so the walk keeps a place in each cell, and merges by age.
 
@@ -144,10 +144,10 @@ impl Walk {
 }
 
 impl Operations {
-    /// Begins a walk below `place`, over the items of `holders` that have the given age, and one of `names` if there are any.
+    /// Begins a walk below `place`, over the items of `owners` that have the given age, and one of `names` if there are any.
     pub(crate) fn walk(
         &self,
-        holders: Vec<QuarantineOwner>,
+        owners: Vec<QuarantineOwner>,
         names: Vec<String>,
         age_ms_min: u64,
         place: Place,
@@ -167,7 +167,7 @@ impl Operations {
             place.0.iter().filter(|it| *it.1 == Position::OLDEST).map(|(key, it)| (*key, *it)).collect(),
         );
         Walk {
-            scope: Scope { holders, names, age_ms_min },
+            scope: Scope { owners, names, age_ms_min },
             lanes,
             place,
             start,
@@ -266,7 +266,7 @@ fn cells_are_merged_by_age_whatever_their_clocks_say() {
     };
     let other = Some(Source { cell: Cell(2), cluster: 3 });
     let mut walk = Walk {
-        scope: Scope { holders: Vec::new(), names: Vec::new(), age_ms_min: 0 },
+        scope: Scope { owners: Vec::new(), names: Vec::new(), age_ms_min: 0 },
         lanes: vec![lane(None, 900_000, [20, 30]), lane(other, 1000, [10, 40])],
         place: Place::default(),
         start: Place::default(),

@@ -327,8 +327,10 @@ fn is_within(scope: &Scope, queue: &Queue, message: &Message, number: u16) -> bo
         return sight.covers(&outgoing.account.customer, (*outgoing.account.sender).into());
     }
     let recipient = &envelope.recipients[usize::from(number)];
-    let owner = match envelope.holder(number) {
-        Some(holder) if recipient.state == RecipientState::Quarantined => Some(holder.customer.clone()),
+    let owner = match envelope.quarantine_owner(number) {
+        Some(quarantine_owner) if recipient.state == RecipientState::Quarantined => {
+            Some(quarantine_owner.customer.clone())
+        }
         _ if queue.has_other_owner(envelope, recipient.address.domain()) => None,
         _ => {
             let owner = View::new(queue, clock::wall()).peek(&Owner::key(recipient.address.domain()));

@@ -246,12 +246,12 @@ tagged! {
         1005 judgement: Option<Box<Judgement>>,
         /// The customer who owned each recipient's domain at acceptance, by domain.
         1006 owners: BTreeMap<String, String>,
-        /// The holder of each recipient's domain, where that is not the judgement's.
-        1007 holders: BTreeMap<String, QuarantineOwner>,
+        /// The quarantine owner of each recipient's domain, where that is not the judgement's.
+        1007 quarantine_owners: BTreeMap<String, QuarantineOwner>,
     }
 }
 
-/// The tag of an envelope's `holders`. Members that know it also take bounces at SRS addresses.
+/// The tag of an envelope's `quarantine_owners`. Members that know it also take bounces at SRS addresses.
 pub const HOLDERS_TAG: Tag = Tag(1007);
 
 /// Bits of the first byte of encoded [`Extensions`].
@@ -388,9 +388,9 @@ impl Envelope {
     }
 
     /// Returns the party whose settings have judged a recipient, and whose quarantine has it.
-    pub fn holder(&self, recipient: u16) -> Option<&QuarantineOwner> {
+    pub fn quarantine_owner(&self, recipient: u16) -> Option<&QuarantineOwner> {
         let domain = self.recipients.get(usize::from(recipient))?.address.domain();
-        Some(self.extensions.tagged.holders.get(domain).unwrap_or(&self.judgement()?.holder))
+        Some(self.extensions.tagged.quarantine_owners.get(domain).unwrap_or(&self.judgement()?.owner))
     }
 
     /// True if there is such a recipient, and it is quarantined.

@@ -25,7 +25,7 @@ use super::tables::mailboxes::{self, MailboxList, MailboxLookup};
 use super::tables::models::{ModelId, StoredModel};
 use super::tables::pauses::{Pauses, RoutePause};
 use super::tables::record_partitions::Partition;
-use super::tables::records::Records;
+use super::tables::records::PanelRecords;
 use super::tables::revocations::Revocations;
 use super::tables::route_summary::RouteSummary;
 use super::tables::routes::{self, RouteEntry};
@@ -62,7 +62,7 @@ pub struct Queue {
     pub(super) record_bytes_when_full: usize,
     /// Leader only, not replicated: changes of custody, and the fleet's lease.
     pub(super) fleet_notes: LeaderNotes,
-    /// This node only: the size of each holder's quarantine in the other cells, as they last told it.
+    /// This node only: the size of each owner's quarantine in the other cells, as they last told it.
     pub(super) quarantine_elsewhere: BTreeMap<QuarantineOwner, Usage>,
     /// This node only: finished messages not yet overwritten, by last body. Feeds the mail log.
     pub(super) erasing: BTreeMap<LogIndex, MessageId>,
@@ -239,7 +239,7 @@ impl Queue {
     }
 
     /// The table of records.
-    pub fn records(&self) -> &Records {
+    pub fn records(&self) -> &PanelRecords {
         &self.row_tables.records
     }
 

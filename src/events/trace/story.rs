@@ -249,8 +249,8 @@ pub(super) fn copies(
     let mut nodes = members(receipt);
     nodes.extend(former_members(receipt, began));
     for event in accounts.iter().flat_map(|(_, account)| &account.events) {
-        if let Step::Durable { nodes: holders, .. } | Step::CopyKept { nodes: holders, .. } = &event.step {
-            nodes.extend(holders);
+        if let Step::Durable { nodes: owners, .. } | Step::CopyKept { nodes: owners, .. } = &event.step {
+            nodes.extend(owners);
         }
     }
     let copy = |node| {

@@ -59,10 +59,10 @@ pub(super) fn phrase(step: &Step) -> Phrase<'_> {
         }
         Step::Created { about } if about.is_empty() => ("created", vec!["by the panel".into()], None),
         Step::Created { about } => ("created", vec![format!("as a notice about message {about}")], None),
-        Step::Durable { nodes: holders, power, network, index, copies } => {
+        Step::Durable { nodes: owners, power, network, index, copies } => {
             // A customer's statement has no index.
             let index = if *index == 0 { String::new() } else { format!(", log index {index}") };
-            let line = format!("at {} (power {power}, network {network}){index}", nodes(holders));
+            let line = format!("at {} (power {power}, network {network}){index}", nodes(owners));
             let copy = copies.as_deref().map(|keeper| match keeper {
                 NO_COPIES => "and in no other datacenter".into(),
                 COPIES_NOT_NEEDED => "and settled before another datacenter had all of it".into(),
@@ -70,8 +70,8 @@ pub(super) fn phrase(step: &Step) -> Phrase<'_> {
             });
             ("on disk", [line].into_iter().chain(copy).collect(), None)
         }
-        Step::CopyKept { from, nodes: holders } => {
-            ("copy kept", vec![format!("for {from}, on disk at {}", nodes(holders))], None)
+        Step::CopyKept { from, nodes: owners } => {
+            ("copy kept", vec![format!("for {from}, on disk at {}", nodes(owners))], None)
         }
         Step::Copied { to } => ("copied", vec![format!("to {to}")], None),
         Step::CopyDropped { by } => ("copy dropped", vec![format!("at the word of {by}")], None),

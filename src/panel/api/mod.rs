@@ -14,8 +14,8 @@ mod mailboxes;
 mod notices;
 mod people;
 mod quarantine;
-mod relay;
 mod resellers;
+mod route;
 mod sending;
 mod sso;
 mod start;
@@ -38,7 +38,7 @@ pub(super) fn routes(routes: &mut Routes) {
     // Generated clients name a module by the section, so these two must stay in this one.
     filter::domain_routes(routes);
     routes.tag = "Relay";
-    relay::routes(routes);
+    route::routes(routes);
     test_mail::routes(routes);
     routes.tag = "Log";
     logs::routes(routes);

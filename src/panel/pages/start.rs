@@ -34,7 +34,7 @@ pub(super) async fn start(cx: Context) -> PageResult {
     let open_choice = cx.caller()?.open_filter_choice(customer, name)?;
     let steps = vec![
         step("Verify that the domain is yours", &checks.proof, proof(&cx, &checks)),
-        relay_step(&cx, &checks),
+        route_step(&cx, &checks),
         step(
             "Add your mailboxes",
             &checks.mailboxes,
@@ -153,7 +153,7 @@ fn proof(cx: &Context, checks: &DomainChecks) -> Markup {
 }
 
 /// Renders step 2. In trouble it takes the label of the status, which stands above the steps.
-fn relay_step(cx: &Context, checks: &DomainChecks) -> ui::Step {
+fn route_step(cx: &Context, checks: &DomainChecks) -> ui::Step {
     let title = "Tell us where to relay";
     let mail = &checks.domain.status;
     let body = match mail.state {

@@ -1,11 +1,11 @@
 //! Pages for test mails: the form with the latest ones, and the way of one.
 
-use holdfast_control::customers::relay::RelayState;
+use holdfast_control::customers::route::CustomerRouteState;
 use holdfast_control::customers::test_mail::{NewTestMail, TestMail, TestMailAttempt, TestMailState};
 use holdfast_tenancy::unicode::readable;
 use holdfast_tenancy::{PageRequest, Permission};
 
-use super::relay::{domain_page, obstacle};
+use super::route::{domain_page, obstacle};
 use crate::prelude::*;
 
 /// Seconds between reloads until the first attempt, and after it.
@@ -23,7 +23,7 @@ async fn list(cx: Context) -> PageResult {
     let customer = cx.param("customer");
     let domain = cx.param("domain");
     let mails = caller.test_mails(customer, domain, &PageRequest::default()).await?.items;
-    let state = caller.relay(customer, domain).await?.value.state;
+    let state = caller.route(customer, domain).await?.value.state;
     let path = domain_page(&cx, "/test-mail");
     let form = cx.form(&path).with("to", readable(mails.first().map_or("", |mail| &mail.to)));
     let row = |mail: &TestMail| {
@@ -34,7 +34,7 @@ async fn list(cx: Context) -> PageResult {
     let body = html! {
         @if let Some(obstacle) = obstacle(&cx, state) {
             (obstacle)
-        } @else if state == RelayState::Unset {
+        } @else if state == CustomerRouteState::Unset {
             @let link = ui::primary_link(&domain_page(&cx, "/relay"), "Go to Relay");
             (ui::card("", ui::empty("Name your mail server first", link)))
         } @else if caller.may(customer, Permission::RouteChange) {

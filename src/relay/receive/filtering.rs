@@ -78,9 +78,9 @@ pub(super) fn answer_alike(context: &ListenerContext, domains: [&str; 2]) -> boo
             (Some(first), Some(second)) => {
                 // One domain's full quarantine must not decide about another's mail.
                 let has_room =
-                    |it: &DomainPolicy| room.takes(queue, &it.holder, context.settings.message_bytes_max);
+                    |it: &DomainPolicy| room.takes(queue, &it.owner, context.settings.message_bytes_max);
                 // Without a quarantine, a message that one domain takes would pass the other's block.
-                let is_one = place::followed(view, &first.holder) == place::followed(view, &second.holder);
+                let is_one = place::followed(view, &first.owner) == place::followed(view, &second.owner);
                 first.is_like(&second)
                     && (first.settings.quarantine.0 || is_one)
                     && queue.tags().contains(&HOLDERS_TAG)
@@ -117,7 +117,7 @@ struct Poses<'a> {
 
 /// A judged message.
 pub(super) struct Filtered {
-    holders: BTreeMap<String, QuarantineOwner>,
+    owners: BTreeMap<String, QuarantineOwner>,
     pub(super) remedy: Remedy,
     judgement: Judgement,
     actions: Vec<Action>,
@@ -163,7 +163,7 @@ impl<'a> Filtering<'a> {
             others.insert(domain, other.ok_or_else(filter_away)?);
         }
         let has_moved = |domain, owner: &String| {
-            others.get(domain).or(policy.as_ref()).is_some_and(|it| it.holder.customer != *owner)
+            others.get(domain).or(policy.as_ref()).is_some_and(|it| it.owner.customer != *owner)
         };
         // The quarantine of a domain's next owner gets no mail of the last.
         if transaction
@@ -208,13 +208,13 @@ impl<'a> Filtering<'a> {
         source: &Source,
     ) -> Result<Filtered, Reply> {
         let &Filtering { context, client, .. } = self;
-        let DomainPolicy { holder, settings } = &self.policy;
+        let DomainPolicy { owner, settings } = &self.policy;
         let is_outgoing = matches!(self.content, Some(CheckedContent::Outgoing(_)));
         let order = Order {
             model: if settings.learned && !is_outgoing { context.intake.current_model().await } else { None },
             banned: settings.banned_extensions.clone().filter(|_| !is_outgoing),
             profile: settings.filter_profile,
-            domain: &holder.domain,
+            domain: &owner.domain,
             client,
             facts: self.facts(id, host),
             source,
@@ -231,13 +231,13 @@ impl<'a> Filtering<'a> {
             return Err(filter_away());
         }
         let (wishes, remedy) = self.wishes(source)?;
-        let holders = BTreeMap::from_iter(
-            self.others.iter().map(|(domain, it)| (domain.to_string(), it.holder.clone())),
+        let owners = BTreeMap::from_iter(
+            self.others.iter().map(|(domain, it)| (domain.to_string(), it.owner.clone())),
         );
         let room = context.intake.quarantine_room(context.quarantine_bytes_max);
         let bytes = charge(source.size(), wishes.len());
         let has_room =
-            holders.values().chain([holder]).all(|it| room.takes(&context.intake.queue(), it, bytes));
+            owners.values().chain([owner]).all(|it| room.takes(&context.intake.queue(), it, bytes));
         let case = Case {
             scans: &scans,
             settings,
@@ -267,7 +267,7 @@ impl<'a> Filtering<'a> {
         let poses = wishes.iter().filter_map(|it| it.pose);
         let rules = scans.rules(poses.chain(self.is_forged().then_some(Cause::Forged)));
         let judgement = Judgement {
-            holder: holder.clone(),
+            owner: owner.clone(),
             score: scans.score(),
             rules,
             unchecked: scans.unchecked(),
@@ -277,7 +277,7 @@ impl<'a> Filtering<'a> {
         };
         let refusal = refusal.map(|(class, _)| self.refusal(id, *class, &scans, is_full));
         Ok(Filtered {
-            holders,
+            owners,
             remedy: if is_outgoing
                 || scans.virus().is_some()
                 || scans.is_unscannable()
@@ -317,7 +317,7 @@ impl<'a> Filtering<'a> {
             if cause.is_some_and(keeps) && cause != known.check(start, names, true) {
                 poses.deferral = findings.why_undecided();
             }
-            poses.causes.extend(cause.map(|cause| (&policy.holder, cause)));
+            poses.causes.extend(cause.map(|cause| (&policy.owner, cause)));
             poses.claims_own |=
                 !findings.is_authenticated() && names.author.iter().any(|it| known.is_own(it));
         }
@@ -341,7 +341,7 @@ impl<'a> Filtering<'a> {
         // One lock for each recipient, because Raft waits for the queue.
         let wishes = self.transaction.recipients.iter().map(|to| {
             let policy = self.others.get(to.mailbox.domain()).unwrap_or(&self.policy);
-            let pose = poses.get(&policy.holder).copied();
+            let pose = poses.get(&policy.owner).copied();
             let is_forged = origin.is_forged && policy.has_protection();
             let origin = Origin { is_impostor: pose.is_some(), is_forged, ..origin };
             let own = read(self.context, |view| policy.wishes(view, &to.mailbox, &origin))?;
@@ -398,7 +398,7 @@ impl Filtered {
                 recipient.state = RecipientState::Quarantined;
             }
         }
-        envelope.extensions.tagged.holders.clone_from(&self.holders);
+        envelope.extensions.tagged.quarantine_owners.clone_from(&self.owners);
         envelope.extensions.tagged.judgement = Some(Box::new(self.judgement.clone()));
     }
 

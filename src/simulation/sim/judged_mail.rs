@@ -32,8 +32,8 @@ const MIXES: [&[&str]; 6] = [
     &["wanted", "forgotten"],
 ];
 
-/// `junk` is of another domain, so that a message has two holders.
-fn holder(name: &str) -> QuarantineOwner {
+/// `junk` is of another domain, so that a message has two owners.
+fn owner(name: &str) -> QuarantineOwner {
     QuarantineOwner {
         customer: String::new(),
         domain: if name == "junk" { "alias.test" } else { DOMAINS[1] }.into(),
@@ -41,11 +41,11 @@ fn holder(name: &str) -> QuarantineOwner {
 }
 
 fn address(name: &str) -> String {
-    format!("{name}@{}", holder(name).domain)
+    format!("{name}@{}", owner(name).domain)
 }
 
 fn envelope(number: u64, names: &[&str]) -> Envelope {
-    let mut judgement = Judgement { holder: holder(names[0]), ..Judgement::default() };
+    let mut judgement = Judgement { owner: owner(names[0]), ..Judgement::default() };
     let mut recipients = Vec::new();
     for name in names {
         let (class, state) = if *name == "clean" {
@@ -58,8 +58,8 @@ fn envelope(number: u64, names: &[&str]) -> Envelope {
             .push(Recipient { state, ..Recipient::new(Mailbox::parse(&address(name)).unwrap(), false) });
     }
     let mut extensions = Extensions::default();
-    let others = names.iter().map(|name| holder(name)).filter(|it| *it != judgement.holder);
-    extensions.tagged.holders = others.map(|it| (it.domain.clone(), it)).collect();
+    let others = names.iter().map(|name| owner(name)).filter(|it| *it != judgement.owner);
+    extensions.tagged.quarantine_owners = others.map(|it| (it.domain.clone(), it)).collect();
     extensions.tagged.judgement = Some(judgement.into());
     let sender = ReversePath(Mailbox::parse(&format!("s{number}@senders.test")).ok());
     Envelope {
@@ -91,7 +91,7 @@ async fn accept(intake: &Intake, ledger: &Mutex<Ledger>, names: &[&str]) {
 fn some_decisions(queue: &Queue, ledger: &Mutex<Ledger>, chance: &mut Chance, odds: u64) -> RecordChange {
     let mut change = RecordChange::default();
     for (mailbox, act) in [("wanted", QuarantineAct::Recover), ("junk", QuarantineAct::Discard)] {
-        let here = queue.newest_quarantined(&[holder(mailbox)], Some(mailbox), Position::NEWEST, 1000);
+        let here = queue.newest_quarantined(&[owner(mailbox)], Some(mailbox), Position::NEWEST, 1000);
         let number_of = |item| {
             let row = queue.quarantined_row(item)?;
             row.envelope.sender.0.as_ref().unwrap().local()[1..].parse::<u64>().ok()
@@ -112,7 +112,7 @@ fn some_decisions(queue: &Queue, ledger: &Mutex<Ledger>, chance: &mut Chance, od
                 act,
                 by: "a user".into(),
                 at: Timestamp(0),
-                domain: holder(mailbox).domain,
+                domain: owner(mailbox).domain,
                 mailbox: mailbox.into(),
             };
             let key = Decision::key("", item).as_str().to_string();

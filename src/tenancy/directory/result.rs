@@ -61,11 +61,11 @@ pub struct ListResult {
 
 impl ListResult {
     /// Notes what `plan` does to the list's addresses.
-    pub fn note_regrouping(&mut self, holder: &QuarantineOwner, plan: &Regrouping) {
-        let line = |name: &String| plan.line(name, &holder.domain);
+    pub fn note_regrouping(&mut self, owner: &QuarantineOwner, plan: &Regrouping) {
+        let line = |name: &String| plan.line(name, &owner.domain);
         self.regrouped = plan.joined.keys().chain(&plan.reassigned).take(NAMED_MAX).map(line).collect();
         self.regrouped_count = plan.joined.len() + plan.reassigned.len();
-        self.warnings = warnings::of_regrouping(holder, plan);
+        self.warnings = warnings::of_regrouping(owner, plan);
     }
 }
 

@@ -113,11 +113,11 @@ fn invited_by_unknown(view: &View<'_>, realm: &Realm) -> ServiceResult<Vec<(Pers
 /// Returns the rights of the user of a record's mailbox.
 fn rights(view: &View<'_>, key: &str) -> ServiceResult<Option<UserRights>> {
     let [customer, domain, mailbox] = [1, 2, 3].map(|at| key.split('/').nth(at).unwrap_or_default());
-    let holder = QuarantineOwner { customer: customer.into(), domain: domain.into() };
-    let main = place::followed(view, &holder);
+    let owner = QuarantineOwner { customer: customer.into(), domain: domain.into() };
+    let main = place::followed(view, &owner);
     let own = view.get(&Exceptions::prefix(&main).key(mailbox))?;
     // All mailboxes without exceptions have the same rights, and no name has a line break.
-    mailbox_user::rights_in(view, &holder, own.as_ref().map_or("\n", |it| &it.name))
+    mailbox_user::rights_in(view, &owner, own.as_ref().map_or("\n", |it| &it.name))
 }
 
 fn record<T>(key: &str, kind: Kind) -> Key<T> {

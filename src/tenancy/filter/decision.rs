@@ -107,12 +107,11 @@ impl Decision {
         }
         done.into_iter().for_each(|item| tx.write(Self::key(customer, item).as_str(), None, None));
         for (item, decision) in all {
-            let holder = QuarantineOwner { customer: customer.into(), domain: decision.domain.clone() };
-            let end = decision
-                .at
-                .plus(place::quarantine_days(queue, &holder).ms().max(Days::default().ms()) / 1000);
+            let owner = QuarantineOwner { customer: customer.into(), domain: decision.domain.clone() };
+            let end =
+                decision.at.plus(place::quarantine_days(queue, &owner).ms().max(Days::default().ms()) / 1000);
             tx.put_until(&Self::key(customer, *item), decision, end)?;
-            tx.delete(&Request::key(&holder, *item));
+            tx.delete(&Request::key(&owner, *item));
             tx.write(&Kind::DecisionBell.key(customer), Some(b"{}".to_vec()), Some(BELL_TTL_MS));
         }
         Ok(())
@@ -149,23 +148,23 @@ pub struct Request {
 
 impl Request {
     /// Returns the list of a domain's requests, by item.
-    pub fn prefix(holder: &QuarantineOwner) -> Prefix<Request> {
-        place::prefix(Kind::Request, holder)
+    pub fn prefix(owner: &QuarantineOwner) -> Prefix<Request> {
+        place::prefix(Kind::Request, owner)
     }
 
     /// Returns the key of the request for an item.
-    pub fn key(holder: &QuarantineOwner, item: ItemId) -> Key<Request> {
-        Self::prefix(holder).key(&item.to_string())
+    pub fn key(owner: &QuarantineOwner, item: ItemId) -> Key<Request> {
+        Self::prefix(owner).key(&item.to_string())
     }
 
     /// Writes a request for an item that is erased at `end`.
     pub fn save(
         tx: &mut Transaction<'_>,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         item: ItemId,
         end: Timestamp,
     ) -> ServiceResult<()> {
-        place::check_addition(tx, Kind::Request, holder, (1, REQUESTS_MAX), "open requests")?;
-        tx.put_until(&Self::key(holder, item), &Request { at: tx.now() }, end)
+        place::check_addition(tx, Kind::Request, owner, (1, REQUESTS_MAX), "open requests")?;
+        tx.put_until(&Self::key(owner, item), &Request { at: tx.now() }, end)
     }
 }

@@ -92,23 +92,23 @@ pub struct Cursor {
 
 impl Cursor {
     /// Returns the list of a domain's cursors.
-    pub fn prefix(holder: &QuarantineOwner) -> Prefix<Cursor> {
-        place::prefix(Kind::Digest, holder)
+    pub fn prefix(owner: &QuarantineOwner) -> Prefix<Cursor> {
+        place::prefix(Kind::Digest, owner)
     }
 
     /// Returns the key of a mailbox's cursor, or of the domain's.
-    pub fn key(holder: &QuarantineOwner, mailbox: Option<&str>) -> Key<Cursor> {
-        Self::prefix(holder).key(&segment(mailbox))
+    pub fn key(owner: &QuarantineOwner, mailbox: Option<&str>) -> Key<Cursor> {
+        Self::prefix(owner).key(&segment(mailbox))
     }
 
     /// Reads the domain's cursor.
-    pub fn of_domain(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<Cursor> {
-        Ok(view.get(&Self::key(holder, None))?.unwrap_or_default())
+    pub fn of_domain(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<Cursor> {
+        Ok(view.get(&Self::key(owner, None))?.unwrap_or_default())
     }
 
     /// Writes it.
-    pub fn save(&self, tx: &mut Transaction<'_>, holder: &QuarantineOwner) -> ServiceResult<()> {
-        tx.put(&Self::key(holder, self.mailbox.as_deref()), self)
+    pub fn save(&self, tx: &mut Transaction<'_>, owner: &QuarantineOwner) -> ServiceResult<()> {
+        tx.put(&Self::key(owner, self.mailbox.as_deref()), self)
     }
 
     /// True if it leaves out mail that came after `mark`, or will once its round has ended.
@@ -123,22 +123,22 @@ impl Cursor {
     }
 
     /// Gives a mailbox its own cursor, where the domain's stands for it, unless it has one.
-    pub fn split_off(tx: &mut Transaction<'_>, holder: &QuarantineOwner, mailbox: &str) -> ServiceResult<()> {
-        if tx.get(&Self::key(holder, Some(mailbox)))?.is_some() {
+    pub fn split_off(tx: &mut Transaction<'_>, owner: &QuarantineOwner, mailbox: &str) -> ServiceResult<()> {
+        if tx.get(&Self::key(owner, Some(mailbox)))?.is_some() {
             return Ok(());
         }
         place::check_quota(
             tx,
             Kind::Digest,
-            holder,
+            owner,
             (1, 2 * EXCEPTIONS_MAX),
             "mailboxes with their own hours",
         )?;
-        let Cursor { since, round, orders, .. } = Self::of_domain(tx, holder)?;
+        let Cursor { since, round, orders, .. } = Self::of_domain(tx, owner)?;
         let passed = round.filter(|round| round.served >= Some(Reader::Mailbox(mailbox.into())));
         let since = passed.map_or(since, |round| round.until);
         let checked_at = tx.now();
         Cursor { mailbox: Some(mailbox.into()), since, checked_at, orders_seen: orders, ..Cursor::default() }
-            .save(tx, holder)
+            .save(tx, owner)
     }
 }

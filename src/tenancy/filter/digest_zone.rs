@@ -2,7 +2,7 @@
 
 use holdfast_core::queue::feature_level;
 
-use super::place::holder_of;
+use super::place::quarantine_owner_of;
 use super::settings::DomainFilter;
 use crate::domain::Domain;
 use crate::person::Person;
@@ -10,7 +10,7 @@ use crate::{Realm, Role, ServiceResult, Transaction};
 
 /// Sets the zone of a domain that has no settings for people yet.
 fn begin(tx: &mut Transaction<'_>, claim: &Domain, zone: &str) -> ServiceResult<()> {
-    let key = DomainFilter::key(&holder_of(claim));
+    let key = DomainFilter::key(&quarantine_owner_of(claim));
     let mut settings = DomainFilter::default();
     if zone == settings.digest_zone || tx.has(&key) || tx.queue().level() < feature_level::FILTER {
         return Ok(());

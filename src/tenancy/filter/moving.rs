@@ -38,7 +38,7 @@ impl<T> Mailboxes<T> {
 /// A record of a domain's filter.
 struct Found {
     kind: Kind,
-    holder: QuarantineOwner,
+    owner: QuarantineOwner,
     /// The key after the domain: a mailbox's segment, and for a sender its name.
     rest: String,
     value: Vec<u8>,
@@ -50,7 +50,7 @@ impl Found {
     }
 
     fn key(&self) -> String {
-        format!("{}{}", place::prefix::<()>(self.kind, &self.holder).as_str(), self.rest)
+        format!("{}{}", place::prefix::<()>(self.kind, &self.owner).as_str(), self.rest)
     }
 }
 
@@ -66,13 +66,13 @@ impl Mailboxes<Mailboxes<String>> {
 fn find(
     view: &View<'_>,
     kinds: &[Kind],
-    holders: &[QuarantineOwner],
+    owners: &[QuarantineOwner],
     keep: &dyn Fn(Kind, &str, Stored<'_>) -> bool,
 ) -> Vec<Found> {
     let mut found = Vec::new();
     let mut bytes = 0;
-    for (&kind, holder) in kinds.iter().flat_map(|kind| holders.iter().map(move |it| (kind, it))) {
-        let prefix = place::prefix::<()>(kind, holder);
+    for (&kind, owner) in kinds.iter().flat_map(|kind| owners.iter().map(move |it| (kind, it))) {
+        let prefix = place::prefix::<()>(kind, owner);
         let all = packed_senders::scan(view, prefix.as_str()).map(|(rest, value)| (rest.concat(), value));
         for (rest, value) in all.filter(|(rest, value)| keep(kind, rest, *value)) {
             if found.len() == STEP.0 || bytes > STEP.1 {
@@ -80,38 +80,38 @@ fn find(
             }
             let value = value.bytes().into_owned();
             bytes += value.len();
-            found.push(Found { kind, holder: holder.clone(), rest, value });
+            found.push(Found { kind, owner: owner.clone(), rest, value });
         }
     }
     found
 }
 
-fn of_mailboxes<T>(view: &View<'_>, holder: &QuarantineOwner, names: &Mailboxes<T>) -> Vec<Found> {
+fn of_mailboxes<T>(view: &View<'_>, owner: &QuarantineOwner, names: &Mailboxes<T>) -> Vec<Found> {
     let kinds = LifeEvent::NewHolder.kinds(|fate| fate == Fate::SetAside);
     let keep =
         |_, rest: &str, _: Stored<'_>| names.0.contains_key(rest.split('/').next().unwrap_or_default());
-    find(view, &kinds, &place::family(view, holder), &keep)
+    find(view, &kinds, &place::family(view, owner), &keep)
 }
 
-fn former_prefix(holder: &QuarantineOwner, segment: &str, at_ms: u64) -> String {
-    format!("{}{segment}/{at_ms}/", place::prefix::<()>(Kind::FormerHolder, holder).as_str())
+fn former_prefix(owner: &QuarantineOwner, segment: &str, at_ms: u64) -> String {
+    format!("{}{segment}/{at_ms}/", place::prefix::<()>(Kind::FormerHolder, owner).as_str())
 }
 
 /// Sets aside the records of mailboxes that begin anew at `at_ms`.
-pub fn set_aside_some(tx: &mut Transaction<'_>, holder: &QuarantineOwner, names: &Mailboxes<()>, at_ms: u64) {
-    let has_room = place::check_quota(tx, Kind::FormerHolder, holder, (STEP.0, RECORDS_MAX), "").is_ok();
-    for found in of_mailboxes(tx, holder, names) {
+pub fn set_aside_some(tx: &mut Transaction<'_>, owner: &QuarantineOwner, names: &Mailboxes<()>, at_ms: u64) {
+    let has_room = place::check_quota(tx, Kind::FormerHolder, owner, (STEP.0, RECORDS_MAX), "").is_ok();
+    for found in of_mailboxes(tx, owner, names) {
         packed_senders::remove(tx, &found.key());
         if has_room {
-            let key = former_prefix(holder, found.segment(), at_ms) + &found.key();
+            let key = former_prefix(owner, found.segment(), at_ms) + &found.key();
             tx.write(&key, Some(found.value), Some(SET_ASIDE_MS));
         }
     }
 }
 
 /// Brings back what was set aside for the mailbox `name` at `at_ms`. Later records stay.
-pub fn bring_back_some(tx: &mut Transaction<'_>, holder: &QuarantineOwner, name: &str, at_ms: u64) {
-    let prefix = former_prefix(holder, &segment(Some(name)), at_ms);
+pub fn bring_back_some(tx: &mut Transaction<'_>, owner: &QuarantineOwner, name: &str, at_ms: u64) {
+    let prefix = former_prefix(owner, &segment(Some(name)), at_ms);
     let some = tx.scan(&prefix, None).take(STEP.0).map(|(key, value)| (key.to_owned(), value.to_vec()));
     for (key, value) in Vec::from_iter(some) {
         tx.write(&format!("{prefix}{key}"), None, None);
@@ -141,10 +141,10 @@ fn joined(kind: Kind, present: Option<&[u8]>, coming: &[u8]) -> ServiceResult<Ve
 /// Gives the records of each mailbox in `names` to the mailbox that it becomes an address of.
 pub fn join_some(
     tx: &mut Transaction<'_>,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     names: &Mailboxes<String>,
 ) -> ServiceResult<()> {
-    for found in of_mailboxes(tx, holder, names) {
+    for found in of_mailboxes(tx, owner, names) {
         let main = &names.0[found.segment()];
         packed_senders::remove(tx, &found.key());
         let value = match found.kind {
@@ -166,29 +166,29 @@ pub fn join_some(
 /// Moves the digests of the mailboxes `mains` back to the domain's, which has served their new addresses.
 pub fn rewind_some(
     tx: &mut Transaction<'_>,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     mains: &BTreeSet<String>,
 ) -> ServiceResult<()> {
-    let since = Cursor::of_domain(tx, holder)?.since;
-    let prefix = Cursor::prefix(holder);
+    let since = Cursor::of_domain(tx, owner)?.since;
+    let prefix = Cursor::prefix(owner);
     let all = tx.scan(prefix.as_str(), None).filter_map(|(_, value)| decode::<Cursor>(value).ok());
     let ahead =
         all.filter(|it| it.mailbox.as_ref().is_some_and(|it| mains.contains(it)) && it.is_past(&since));
-    Vec::from_iter(ahead.take(STEP.0)).into_iter().try_for_each(|it| it.back_to(&since).save(tx, holder))
+    Vec::from_iter(ahead.take(STEP.0)).into_iter().try_for_each(|it| it.back_to(&since).save(tx, owner))
 }
 
 /// Copies the settings, blocks and digest of each mailbox in `names` to its further addresses, which part from it.
 pub fn hand_down_some(
     tx: &mut Transaction<'_>,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     names: &Mailboxes<Mailboxes<String>>,
 ) -> ServiceResult<()> {
-    let family = place::family(tx, holder);
+    let family = place::family(tx, owner);
     let mut writes = Vec::new();
-    for (kind, holder) in
+    for (kind, owner) in
         family.iter().flat_map(|it| [Kind::Mailbox, Kind::Sender, Kind::Digest].map(|kind| (kind, it)))
     {
-        let prefix = place::prefix::<()>(kind, holder);
+        let prefix = place::prefix::<()>(kind, owner);
         let before = writes.len();
         for (rest, value) in packed_senders::scan(tx, prefix.as_str()) {
             let rest = rest.concat();
@@ -213,7 +213,7 @@ pub fn hand_down_some(
             }
         }
         // A refusal would leave the domain without a list.
-        if place::check_quota(tx, kind, holder, (writes.len() - before, RECORDS_MAX / 2), "").is_err() {
+        if place::check_quota(tx, kind, owner, (writes.len() - before, RECORDS_MAX / 2), "").is_err() {
             writes.truncate(before);
         }
     }

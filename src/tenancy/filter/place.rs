@@ -27,14 +27,14 @@ const DELETIONS_MAX: usize = 500;
 const CROWDED_MAX: usize = 500;
 
 /// Returns the holder that a claim is once it is proven.
-pub fn holder_of(claim: &Domain) -> QuarantineOwner {
+pub fn quarantine_owner_of(claim: &Domain) -> QuarantineOwner {
     QuarantineOwner { customer: claim.customer.to_string(), domain: claim.name.clone() }
 }
 
 /// Returns the holder whose settings count: for an alias, that of its main domain.
-pub fn followed(view: &View<'_>, holder: &QuarantineOwner) -> QuarantineOwner {
-    let main = view.queue().alias_of(&holder.domain).filter(|_| is_owned(view, holder) == Ok(true));
-    QuarantineOwner { customer: holder.customer.clone(), domain: main.unwrap_or(&holder.domain).into() }
+pub fn followed(view: &View<'_>, owner: &QuarantineOwner) -> QuarantineOwner {
+    let main = view.queue().alias_of(&owner.domain).filter(|_| is_owned(view, owner) == Ok(true));
+    QuarantineOwner { customer: owner.customer.clone(), domain: main.unwrap_or(&owner.domain).into() }
 }
 
 /// Lists the holder of a main domain, and those of its aliases.
@@ -48,12 +48,14 @@ pub fn family(view: &View<'_>, main: &QuarantineOwner) -> Vec<QuarantineOwner> {
 }
 
 /// True if the holder's customer owns its domain now.
-pub fn is_owned(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<bool> {
-    Ok(view.get(&Owner::key(&holder.domain))?.is_some_and(|owner| owner.customer.as_str() == holder.customer))
+pub fn is_owned(view: &View<'_>, quarantine_owner: &QuarantineOwner) -> ServiceResult<bool> {
+    Ok(view
+        .get(&Owner::key(&quarantine_owner.domain))?
+        .is_some_and(|owner| owner.customer.as_str() == quarantine_owner.customer))
 }
 
-pub(crate) fn prefix<T>(kind: Kind, holder: &QuarantineOwner) -> Prefix<T> {
-    Prefix::new(kind, &format!("{}/{}/", holder.customer, holder.domain))
+pub(crate) fn prefix<T>(kind: Kind, owner: &QuarantineOwner) -> Prefix<T> {
+    Prefix::new(kind, &format!("{}/{}/", owner.customer, owner.domain))
 }
 
 /// Returns the segment of a key for a mailbox, whose name may have a slash, or for the whole domain.
@@ -65,11 +67,11 @@ pub(super) fn segment(mailbox: Option<&str>) -> String {
 pub(super) fn check_quota(
     view: &View<'_>,
     kind: Kind,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     (more, max): (usize, usize),
     items: &str,
 ) -> ServiceResult<()> {
-    let prefix = kind.key(&format!("{}/", holder.customer));
+    let prefix = kind.key(&format!("{}/", owner.customer));
     let fits = more == 0 || packed_senders::scan(view, &prefix).count() + more <= max;
     let refusal =
         || format!("An organization can have {} {items}. Remove some first.", thousands(max as u64));
@@ -82,14 +84,14 @@ pub(super) fn check_quota(
 pub(super) fn check_addition(
     view: &View<'_>,
     kind: Kind,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     (more, max): (usize, usize),
     items: &str,
 ) -> ServiceResult<()> {
     if !view.is_crowded(Partition::of(&kind.key(""))) {
-        return check_quota(view, kind, holder, (more, max), items);
+        return check_quota(view, kind, owner, (more, max), items);
     }
-    check_quota(view, kind, holder, (more, CROWDED_MAX), items)
+    check_quota(view, kind, owner, (more, CROWDED_MAX), items)
         .map_err(|why| ServiceError::Refused(format!("The service is short of room for now. {why}")))
 }
 
@@ -109,28 +111,28 @@ struct FormerDomain {
     has_records: bool,
 }
 
-fn mark_key<T>(kind: Kind, holder: &QuarantineOwner) -> Key<T> {
-    Key::new(kind, &format!("{}/{}", holder.customer, holder.domain))
+fn mark_key<T>(kind: Kind, owner: &QuarantineOwner) -> Key<T> {
+    Key::new(kind, &format!("{}/{}", owner.customer, owner.domain))
 }
 
 /// True if the holder's quarantine is to be erased.
-pub fn is_removed(view: &View<'_>, holder: &QuarantineOwner) -> bool {
-    let mark = view.get(&mark_key::<Removal>(Kind::FilterRemoval, holder));
-    matches!(mark, Ok(Some(_))) && is_owned(view, holder) == Ok(false)
+pub fn is_removed(view: &View<'_>, owner: &QuarantineOwner) -> bool {
+    let mark = view.get(&mark_key::<Removal>(Kind::FilterRemoval, owner));
+    matches!(mark, Ok(Some(_))) && is_owned(view, owner) == Ok(false)
 }
 
 /// True if the holder's customer has lost the domain, so that none of its quarantine can be delivered.
-pub fn is_lost(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<bool> {
-    Ok(!holder.customer.is_empty() && !is_owned(view, holder)?)
+pub fn is_lost(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<bool> {
+    Ok(!owner.customer.is_empty() && !is_owned(view, owner)?)
 }
 
 /// Returns how long a holder's quarantined mail stays.
-pub fn quarantine_days(queue: &Queue, holder: &QuarantineOwner) -> Days {
+pub fn quarantine_days(queue: &Queue, owner: &QuarantineOwner) -> Days {
     let view = View::new(queue, Default::default());
-    let present = queue.quarantine_days(holder);
-    match view.peek(&mark_key::<FormerDomain>(Kind::FormerDomain, holder)) {
+    let present = queue.quarantine_days(owner);
+    match view.peek(&mark_key::<FormerDomain>(Kind::FormerDomain, owner)) {
         // A new route's days must not erase the mail from before the loss.
-        Ok(Some(mark)) if is_owned(&view, holder) == Ok(true) => Days(mark.quarantine_days.max(present.0)),
+        Ok(Some(mark)) if is_owned(&view, owner) == Ok(true) => Days(mark.quarantine_days.max(present.0)),
         Ok(Some(mark)) => Days(mark.quarantine_days),
         _ => present,
     }
@@ -143,9 +145,9 @@ pub fn former_domains(view: &View<'_>, customer: &CustomerId) -> ServiceResult<V
     Ok(all.filter_map(|(mark, name)| Some((mark.proven_at?, name))).collect())
 }
 
-/// Lists the holders that have lost their domain, and may still have records of it.
+/// Lists the quarantine owners that have lost their domain, and may still have records of it.
 pub fn lost(view: &View<'_>) -> Vec<QuarantineOwner> {
-    let holder = |(customer, domain): (&str, &str)| QuarantineOwner {
+    let owner = |(customer, domain): (&str, &str)| QuarantineOwner {
         customer: customer.into(),
         domain: domain.into(),
     };
@@ -153,14 +155,14 @@ pub fn lost(view: &View<'_>) -> Vec<QuarantineOwner> {
     let mut names = view.names(&former);
     names.retain(|name| matches!(view.peek(&former.key(name)), Ok(Some(mark)) if mark.has_records));
     names.extend(view.names(&Prefix::<Removal>::new(Kind::FilterRemoval, "")));
-    names.iter().filter_map(|name| name.split_once('/')).map(holder).collect()
+    names.iter().filter_map(|name| name.split_once('/')).map(owner).collect()
 }
 
 /// Deletes some records of a holder that [`lost`] has listed.
-pub fn clean_up(tx: &mut Transaction<'_>, holder: &QuarantineOwner) -> ServiceResult<()> {
-    let key = mark_key::<FormerDomain>(Kind::FormerDomain, holder);
-    if is_lost(tx, holder)?
-        && !delete_some(tx, holder)
+pub fn clean_up(tx: &mut Transaction<'_>, owner: &QuarantineOwner) -> ServiceResult<()> {
+    let key = mark_key::<FormerDomain>(Kind::FormerDomain, owner);
+    if is_lost(tx, owner)?
+        && !delete_some(tx, owner)
         && let Some(mark) = tx.get(&key)?.filter(|it| it.has_records)
     {
         tx.write(
@@ -177,10 +179,10 @@ fn former_ttl_ms() -> u64 {
 }
 
 /// Deletes some of the records that end with a holder's domain. Returns true if more may be left.
-fn delete_some(tx: &mut Transaction<'_>, holder: &QuarantineOwner) -> bool {
+fn delete_some(tx: &mut Transaction<'_>, owner: &QuarantineOwner) -> bool {
     let records = tx.queue().records();
     let kinds = LifeEvent::DomainRemoved.kinds(Fate::deletes);
-    let all = kinds.into_iter().flat_map(|kind| records.range(prefix::<()>(kind, holder).as_str(), None));
+    let all = kinds.into_iter().flat_map(|kind| records.range(prefix::<()>(kind, owner).as_str(), None));
     let keys = Vec::from_iter(all.take(DELETIONS_MAX).map(|(key, _)| key));
     for key in &keys {
         // A sender that is packed meanwhile would stay, so its record is read.
@@ -194,19 +196,19 @@ fn delete_some(tx: &mut Transaction<'_>, holder: &QuarantineOwner) -> bool {
 
 /// Begins to delete the records of a claim whose ownership ends.
 pub(crate) fn forget(tx: &mut Transaction<'_>, claim: &Domain) {
-    let holder = holder_of(claim);
+    let owner = quarantine_owner_of(claim);
     let queue = tx.queue();
     let is_filtered =
         queue.routes().get(&claim.name).and_then(|it| it.route.as_ref()).is_some_and(|it| it.filter);
-    let has_records = delete_some(tx, &holder);
-    if has_records || is_filtered || queue.may_have_quarantined(&holder) {
+    let has_records = delete_some(tx, &owner);
+    if has_records || is_filtered || queue.may_have_quarantined(&owner) {
         let mark = FormerDomain {
-            quarantine_days: quarantine_days(queue, &holder).0,
+            quarantine_days: quarantine_days(queue, &owner).0,
             proven_at: claim.proven_at,
             has_records,
         };
         tx.write(
-            mark_key::<()>(Kind::FormerDomain, &holder).as_str(),
+            mark_key::<()>(Kind::FormerDomain, &owner).as_str(),
             Some(encode_new(&mark)),
             Some(former_ttl_ms()),
         );
@@ -214,9 +216,9 @@ pub(crate) fn forget(tx: &mut Transaction<'_>, claim: &Domain) {
 }
 
 /// Lets the mark of a domain that its former owner gets back end with the earlier mail. Returns true if it had one.
-pub(crate) fn regain(tx: &mut Transaction<'_>, holder: &QuarantineOwner) -> ServiceResult<bool> {
-    let removal = mark_key::<Removal>(Kind::FilterRemoval, holder);
-    let former = mark_key::<FormerDomain>(Kind::FormerDomain, holder);
+pub(crate) fn regain(tx: &mut Transaction<'_>, owner: &QuarantineOwner) -> ServiceResult<bool> {
+    let removal = mark_key::<Removal>(Kind::FilterRemoval, owner);
+    let former = mark_key::<FormerDomain>(Kind::FormerDomain, owner);
     let was_removed = tx.get(&removal)?.is_some();
     let mark = tx.get(&former)?;
     tx.delete(&removal);
@@ -227,22 +229,22 @@ pub(crate) fn regain(tx: &mut Transaction<'_>, holder: &QuarantineOwner) -> Serv
 }
 
 /// Lists every holder under which a customer may have quarantined mail.
-pub fn possible_holders(view: &View<'_>, customer: &CustomerId) -> Vec<QuarantineOwner> {
-    let mut holders = view.queue().holders_of(customer.as_str());
+pub fn possible_owners(view: &View<'_>, customer: &CustomerId) -> Vec<QuarantineOwner> {
+    let mut owners = view.queue().owners_of(customer.as_str());
     if view.queue().has_other_cells() {
         let former = view.names(&Prefix::<FormerDomain>::new(Kind::FormerDomain, &format!("{customer}/")));
         let domains = view.names(&Domain::prefix(customer)).into_iter().chain(former);
-        holders.extend(domains.map(|domain| QuarantineOwner { customer: customer.to_string(), domain }));
-        holders.sort();
-        holders.dedup();
+        owners.extend(domains.map(|domain| QuarantineOwner { customer: customer.to_string(), domain }));
+        owners.sort();
+        owners.dedup();
     }
-    holders
+    owners
 }
 
 /// Has the quarantine of a customer that is being removed erased.
 pub fn erase(tx: &mut Transaction<'_>, customer: &CustomerId) {
-    for holder in possible_holders(tx, customer) {
-        let key = mark_key::<Removal>(Kind::FilterRemoval, &holder);
+    for owner in possible_owners(tx, customer) {
+        let key = mark_key::<Removal>(Kind::FilterRemoval, &owner);
         tx.write(key.as_str(), Some(encode_new(&Removal {})), Some(Days::MAX.ms()));
     }
 }

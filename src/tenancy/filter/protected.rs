@@ -46,8 +46,8 @@ pub struct Stored(Option<Vec<u8>>, Vec<String>);
 
 impl Stored {
     /// Copies them. An alias has those of its main domain.
-    pub fn read(view: &View<'_>, holder: &QuarantineOwner) -> Stored {
-        let main = place::followed(view, holder);
+    pub fn read(view: &View<'_>, owner: &QuarantineOwner) -> Stored {
+        let main = place::followed(view, owner);
         let list = senders::list(&main, None);
         let all = packed_senders::scan(view, list.as_str()).map(|([_, name], entry)| (name, entry));
         let allowed = all.filter(|(name, entry)| !name.contains('@') && entry.allows());
@@ -65,13 +65,13 @@ impl Stored {
 
 impl Protected {
     /// Returns the key.
-    pub fn key(holder: &QuarantineOwner) -> Key<Protected> {
-        place::prefix(Kind::Protected, holder).key(&segment(None))
+    pub fn key(owner: &QuarantineOwner) -> Key<Protected> {
+        place::prefix(Kind::Protected, owner).key(&segment(None))
     }
 
     /// Reads it. An alias has that of its main domain.
-    pub fn load(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<Protected> {
-        Ok(view.get(&Self::key(&place::followed(view, holder)))?.unwrap_or_default())
+    pub fn load(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<Protected> {
+        Ok(view.get(&Self::key(&place::followed(view, owner)))?.unwrap_or_default())
     }
 
     /// Checks what a person has typed, and gives it its stored form.

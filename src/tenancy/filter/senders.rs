@@ -42,8 +42,8 @@ const CUSTOMER_MAX: usize = 20_000;
 const LABELS_MAX: usize = 8;
 
 /// Returns the list of a mailbox, or of the whole domain.
-pub fn list(holder: &QuarantineOwner, mailbox: Option<&str>) -> Prefix<SenderEntry> {
-    Prefix::new(Kind::Sender, &format!("{}/{}/{}/", holder.customer, holder.domain, segment(mailbox)))
+pub fn list(owner: &QuarantineOwner, mailbox: Option<&str>) -> Prefix<SenderEntry> {
+    Prefix::new(Kind::Sender, &format!("{}/{}/{}/", owner.customer, owner.domain, segment(mailbox)))
 }
 
 /// Reads up to `max` entries of a domain's mailboxes whose sender `is_meant` accepts, blocks first.
@@ -51,11 +51,11 @@ pub fn list(holder: &QuarantineOwner, mailbox: Option<&str>) -> Prefix<SenderEnt
 /// Each comes with the part of its key that stands for its mailbox.
 pub fn of_mailboxes(
     view: &View<'_>,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     is_meant: &dyn Fn(&str) -> bool,
     max: usize,
 ) -> ServiceResult<Vec<(String, SenderEntry)>> {
-    let prefix = place::prefix::<()>(Kind::Sender, holder);
+    let prefix = place::prefix::<()>(Kind::Sender, owner);
     let mut found = Vec::new();
     for (parts, stored) in packed_senders::scan(view, prefix.as_str()) {
         let key = parts.concat();
@@ -128,11 +128,11 @@ pub fn parse(typed: &str) -> Option<String> {
 /// Adds `entries` to a list, or replaces those of the same senders.
 pub fn put(
     tx: &mut Transaction<'_>,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     mailbox: Option<&str>,
     entries: &[SenderEntry],
 ) -> ServiceResult<()> {
-    let list = list(holder, mailbox);
+    let list = list(owner, mailbox);
     let entries = BTreeMap::from_iter(entries.iter().map(|it| (&it.sender, it)));
     tx.guard(&list);
     let present = packed_senders::names(tx, &list);
@@ -140,7 +140,7 @@ pub fn put(
     if present.len() + more > LIST_MAX {
         return Err(ServiceError::Refused(format!("A list can have {LIST_MAX} senders. Remove some first.")));
     }
-    place::check_addition(tx, Kind::Sender, holder, (more, CUSTOMER_MAX), "allowed and blocked senders")?;
+    place::check_addition(tx, Kind::Sender, owner, (more, CUSTOMER_MAX), "allowed and blocked senders")?;
     entries.into_iter().try_for_each(|(sender, entry)| packed_senders::put(tx, &list.key(sender), entry))
 }
 
@@ -195,7 +195,7 @@ fn covers(name: &str, address: &str) -> bool {
 /// The reseller's list counts unless a domain's list names the sender.
 pub fn matches(
     view: &View<'_>,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     mailbox: &str,
     origin: &Origin<'_>,
 ) -> ServiceResult<Vec<Match>> {
@@ -205,18 +205,18 @@ pub fn matches(
     let has_client = |network: &str| {
         Network::parse(network).zip(origin.client).is_some_and(|(it, client)| it.contains(client))
     };
-    let mailbox = &*addresses::mailbox_of(view, holder, mailbox)?;
-    let here = holder;
-    let main = Some(place::followed(view, holder)).filter(|main| main != holder);
+    let mailbox = &*addresses::mailbox_of(view, owner, mailbox)?;
+    let here = owner;
+    let main = Some(place::followed(view, owner)).filter(|main| main != owner);
     let mut found = Vec::new();
-    let of_reseller = Reseller::senders_of(view, holder)?;
+    let of_reseller = Reseller::senders_of(view, owner)?;
     let mut is_named = false;
-    let own = main.iter().chain([holder]).flat_map(|it| [(it, false), (it, true)]);
-    for (holder, is_of_mailbox) in own.chain(of_reseller.iter().map(|it| (it, false))) {
-        if is_named && Some(holder) == of_reseller.as_ref() {
+    let own = main.iter().chain([owner]).flat_map(|it| [(it, false), (it, true)]);
+    for (owner, is_of_mailbox) in own.chain(of_reseller.iter().map(|it| (it, false))) {
+        if is_named && Some(owner) == of_reseller.as_ref() {
             break;
         }
-        let list = list(holder, is_of_mailbox.then_some(mailbox));
+        let list = list(owner, is_of_mailbox.then_some(mailbox));
         for name in packed_senders::names(view, &list) {
             let is_covered = |address: &String| covers(name, address);
             let is_author = author.iter().any(is_covered);
@@ -236,7 +236,7 @@ pub fn matches(
                 || is_author && (origin.is_authenticated || is_near)
                 || is_sender && (origin.is_list || name.contains('@')) && (origin.passes_spf || is_near);
             if entry.blocks() || allows && !(origin.is_impostor && entry.by_user == Some(true)) {
-                found.push(Match { domain: holder.domain.clone(), is_of_mailbox, entry });
+                found.push(Match { domain: owner.domain.clone(), is_of_mailbox, entry });
             }
         }
     }

@@ -110,15 +110,15 @@ impl UserRights {
     /// Reads the rights of a mailbox. `log_in` is its domain's `mailbox_login`.
     pub fn of(
         view: &View<'_>,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         log_in: bool,
         mailbox: &str,
     ) -> ServiceResult<UserRights> {
-        let usual = DomainFilter::load(view, holder)?.rights(log_in);
-        let own = Exceptions::load(view, holder, mailbox)?.rights;
+        let usual = DomainFilter::load(view, owner)?.rights(log_in);
+        let own = Exceptions::load(view, owner, mailbox)?.rights;
         // An alias keeps what was withdrawn from a mailbox before it was one.
         let earlier =
-            view.get(&Exceptions::key(holder, mailbox))?.map(|it| it.filter.rights).unwrap_or_default();
+            view.get(&Exceptions::key(owner, mailbox))?.map(|it| it.filter.rights).unwrap_or_default();
         let own = SomeRights { recover: own.recover.or(Some(usual.recover)), ..own };
         Ok(usual.with(own.within(earlier)))
     }
@@ -170,13 +170,13 @@ impl Default for DomainFilter {
 
 impl DomainFilter {
     /// Returns the key.
-    pub fn key(holder: &QuarantineOwner) -> Key<DomainFilter> {
-        place::prefix(Kind::Filter, holder).key(&segment(None))
+    pub fn key(owner: &QuarantineOwner) -> Key<DomainFilter> {
+        place::prefix(Kind::Filter, owner).key(&segment(None))
     }
 
     /// Reads it.
-    pub fn load(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<DomainFilter> {
-        Ok(view.get(&Self::key(&place::followed(view, holder)))?.unwrap_or_default())
+    pub fn load(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<DomainFilter> {
+        Ok(view.get(&Self::key(&place::followed(view, owner)))?.unwrap_or_default())
     }
 
     /// Returns the rights of a mailbox without exceptions. The domain's claim holds `log_in`.
@@ -205,11 +205,11 @@ impl DomainFilter {
             SomeRights { log_in: None, view, read, recover: Some(rights.recover), senders, thresholds };
     }
 
-    /// True if the holder's reported mail may lie in a corpus now.
-    pub fn consents(view: &View<'_>, holder: &QuarantineOwner) -> ServiceResult<bool> {
-        let Some(customer) = CustomerId::parse(&holder.customer) else { return Ok(false) };
+    /// True if the owner's reported mail may lie in a corpus now.
+    pub fn consents(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<bool> {
+        let Some(customer) = CustomerId::parse(&owner.customer) else { return Ok(false) };
         let is_open = Customer::find(view, &customer, false)?.is_some();
-        Ok(is_open && place::is_owned(view, holder)? && Self::load(view, holder)?.share_reports)
+        Ok(is_open && place::is_owned(view, owner)? && Self::load(view, owner)?.share_reports)
     }
 }
 
@@ -246,30 +246,30 @@ pub struct MailboxWithExceptions {
 
 impl Exceptions {
     /// Returns the list of a domain's mailboxes that have any.
-    pub fn prefix(holder: &QuarantineOwner) -> Prefix<MailboxWithExceptions> {
-        place::prefix(Kind::Mailbox, holder)
+    pub fn prefix(owner: &QuarantineOwner) -> Prefix<MailboxWithExceptions> {
+        place::prefix(Kind::Mailbox, owner)
     }
 
     /// Returns the key of a mailbox's record in just this domain.
-    pub fn key(holder: &QuarantineOwner, mailbox: &str) -> Key<MailboxWithExceptions> {
-        Self::prefix(holder).key(&segment(Some(mailbox)))
+    pub fn key(owner: &QuarantineOwner, mailbox: &str) -> Key<MailboxWithExceptions> {
+        Self::prefix(owner).key(&segment(Some(mailbox)))
     }
 
     /// Reads those of a mailbox.
-    pub fn load(view: &View<'_>, holder: &QuarantineOwner, mailbox: &str) -> ServiceResult<Exceptions> {
+    pub fn load(view: &View<'_>, owner: &QuarantineOwner, mailbox: &str) -> ServiceResult<Exceptions> {
         Ok(view
-            .get(&Self::key(&place::followed(view, holder), mailbox))?
+            .get(&Self::key(&place::followed(view, owner), mailbox))?
             .map(|it| it.filter)
             .unwrap_or_default())
     }
 
     /// Reads them without the scores of a user who may not set any now.
-    pub fn in_effect(view: &View<'_>, holder: &QuarantineOwner, mailbox: &str) -> ServiceResult<Exceptions> {
-        let Some(own) = view.get(&Self::key(&place::followed(view, holder), mailbox))? else {
+    pub fn in_effect(view: &View<'_>, owner: &QuarantineOwner, mailbox: &str) -> ServiceResult<Exceptions> {
+        let Some(own) = view.get(&Self::key(&place::followed(view, owner), mailbox))? else {
             return Ok(Exceptions::default());
         };
         let by_user = own.scores_by_user.unwrap_or_default();
-        if by_user == [false; 2] || UserRights::of(view, holder, false, mailbox)?.thresholds {
+        if by_user == [false; 2] || UserRights::of(view, owner, false, mailbox)?.thresholds {
             return Ok(own.filter);
         }
         Ok(Exceptions {
@@ -283,15 +283,15 @@ impl Exceptions {
     pub fn save(
         &self,
         tx: &mut Transaction<'_>,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         mailbox: &str,
         by_user: bool,
     ) -> ServiceResult<()> {
-        crate::alias::require_own(tx.queue(), &holder.domain)?;
-        let key = Self::key(holder, mailbox);
+        crate::alias::require_own(tx.queue(), &owner.domain)?;
+        let key = Self::key(owner, mailbox);
         let old = tx.get(&key)?;
         if old.as_ref().map(|it| it.filter.rights).unwrap_or_default() != self.rights {
-            for alias in place::family(tx, holder).iter().skip(1) {
+            for alias in place::family(tx, owner).iter().skip(1) {
                 tx.delete(&Self::key(alias, mailbox));
             }
         }
@@ -303,7 +303,7 @@ impl Exceptions {
         place::check_addition(
             tx,
             Kind::Mailbox,
-            holder,
+            owner,
             (more, EXCEPTIONS_MAX),
             "mailboxes with their own settings",
         )?;

@@ -11,7 +11,7 @@ use holdfast_tenancy::domain::{DOMAINS_MAX, Domain};
 use holdfast_tenancy::import::address::{ListEntry, shown};
 use holdfast_tenancy::import::attributes::ADDRESS_ATTRIBUTES;
 use holdfast_tenancy::pasted_list::Pasted;
-use holdfast_tenancy::{FieldError, ServiceError, ServiceResult, View, input, relay_host, sentence};
+use holdfast_tenancy::{FieldError, ServiceError, ServiceResult, View, input, route_host, sentence};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -91,7 +91,7 @@ fn parse_server(typed: &str) -> Option<(String, u16, bool)> {
         Some(_) => return None,
         None => (None, &*typed),
     };
-    let (host, port) = relay_host::parse(rest).ok().filter(|(host, _)| !host.contains(':'))?;
+    let (host, port) = route_host::parse(rest).ok().filter(|(host, _)| !host.contains(':'))?;
     let port = if rest.contains([':', ' ']) {
         port
     } else if starts_tls == Some(true) {

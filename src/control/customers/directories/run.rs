@@ -159,7 +159,7 @@ impl Service {
         let Decision { mut result, mut entries, lacked, previewed: mut changed } =
             in_background(move || decide_changes(facts)).await?;
         let outcome = result.shown.outcome;
-        let holder = QuarantineOwner { customer: customer.to_string(), domain: domain.into() };
+        let owner = QuarantineOwner { customer: customer.to_string(), domain: domain.into() };
         if outcome == ListOutcome::Empty {
             return Ok((result, lacked));
         }
@@ -177,9 +177,9 @@ impl Service {
         }
         let addressees = in_background(move || Addressee::tidy(addressees)).await?;
         let description = Description::Source { addressees, names, is_whole: true };
-        let plan = self.plan_regrouping(&holder, description, changed).await?;
+        let plan = self.plan_regrouping(&owner, description, changed).await?;
         if self.can_regroup()? {
-            result.shown.note_regrouping(&holder, &plan.0);
+            result.shown.note_regrouping(&owner, &plan.0);
         }
         if outcome != ListOutcome::Preview {
             let record = |tx: &mut Transaction<'_>| {
@@ -196,7 +196,7 @@ impl Service {
                 Ok(())
             };
             self.commit(record).await?;
-            self.regroup(&holder, plan).await?;
+            self.regroup(&owner, plan).await?;
         }
         Ok((result, lacked))
     }

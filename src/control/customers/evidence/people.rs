@@ -11,7 +11,7 @@ use holdfast_tenancy::activity::{self, Activity, ActivityKind, RETENTION_DAYS};
 use holdfast_tenancy::api_key::ApiKey;
 use holdfast_tenancy::customer::Customer;
 use holdfast_tenancy::domain::Domain;
-use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::filter::place::quarantine_owner_of;
 use holdfast_tenancy::mailbox_user::MailboxUser;
 use holdfast_tenancy::person::Person;
 use holdfast_tenancy::reseller::Reseller;
@@ -38,7 +38,8 @@ impl Facts<'_> {
             let list = self.read(|view| Ok(view.queue().list_for(&claim.name).cloned()))?;
             for name in list.iter().filter(|_| claim.proven_at.is_some()).flat_map(MailboxList::names) {
                 // One lock for each, because Raft waits for the queue.
-                let may_log_in = self.read(|view| MailboxUser::may_log_in(view, &holder_of(&claim), name))?;
+                let may_log_in =
+                    self.read(|view| MailboxUser::may_log_in(view, &quarantine_owner_of(&claim), name))?;
                 count += u64::from(may_log_in);
             }
         }

@@ -6,7 +6,7 @@ use holdfast_core::queue::tables::mailboxes;
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_tenancy::activity::{ActivityKind, Topic};
 use holdfast_tenancy::filter::digest::Cursor;
-use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::filter::place::quarantine_owner_of;
 use holdfast_tenancy::filter::settings::{Exceptions, MailboxWithExceptions, digest_hours};
 use holdfast_tenancy::{
     DomainAccess, Event, Page, PageRequest, Permission, ServiceError, ServiceResult, Version, Versioned,
@@ -31,7 +31,7 @@ pub struct Place<'a> {
 /// Such a place, which the caller may act on.
 pub(in crate::customers) struct Scope {
     pub(in crate::customers) access: DomainAccess,
-    pub(in crate::customers) holder: QuarantineOwner,
+    pub(in crate::customers) owner: QuarantineOwner,
     /// The name of the mailbox, whichever of its addresses the request has.
     pub(in crate::customers) mailbox: Option<String>,
 }
@@ -39,8 +39,8 @@ pub(in crate::customers) struct Scope {
 impl Scope {
     /// Describes an act there. `text` is followed by the mailbox's address or the domain.
     pub(in crate::customers) fn event(&self, text: &str) -> Event {
-        let address = self.mailbox.as_ref().map(|name| mailboxes::address(name, &self.holder.domain));
-        let event = self.access.event(format!("{text} {}", address.as_ref().unwrap_or(&self.holder.domain)));
+        let address = self.mailbox.as_ref().map(|name| mailboxes::address(name, &self.owner.domain));
+        let event = self.access.event(format!("{text} {}", address.as_ref().unwrap_or(&self.owner.domain)));
         address.iter().fold(event.under(Topic::Quarantine), |event, address| event.about(address))
     }
 
@@ -70,18 +70,18 @@ impl Caller {
         permission: Permission,
     ) -> ServiceResult<Scope> {
         let access = self.principal.domain(view, place.customer, place.domain, permission)?;
-        let holder = holder_of(&access.domain);
+        let owner = quarantine_owner_of(&access.domain);
         let name_of = |typed: &str| {
             let address = if typed.contains('@') {
                 pasted::address(typed).into()
             } else {
-                format!("{typed}@{}", holder.domain)
+                format!("{typed}@{}", owner.domain)
             };
             let mailbox =
-                Mailbox::parse_international(&address).ok().filter(|it| it.domain() == holder.domain);
+                Mailbox::parse_international(&address).ok().filter(|it| it.domain() == owner.domain);
             addresses::mailbox_of(
                 view,
-                &holder,
+                &owner,
                 &mailboxes::name(mailbox.ok_or(ServiceError::NotFound)?.local()),
             )
         };
@@ -89,17 +89,17 @@ impl Caller {
         if mailbox.is_none() && self.principal.mailbox.is_some() {
             return Err(ServiceError::Forbidden("You can see the settings of your own mailbox only.".into()));
         }
-        if !self.principal.covers_mailbox(&holder.domain, mailbox.as_deref()) {
+        if !self.principal.covers_mailbox(&owner.domain, mailbox.as_deref()) {
             return Err(ServiceError::NotFound);
         }
-        let list = view.queue().list_for(&holder.domain).filter(|_| access.is_owner());
+        let list = view.queue().list_for(&owner.domain).filter(|_| access.is_owner());
         if let Some((name, list)) = mailbox.as_ref().zip(list)
             && !(list.has(name) || list.has("") || name == "postmaster")
-            && Exceptions::load(view, &holder, name)? == Exceptions::default()
+            && Exceptions::load(view, &owner, name)? == Exceptions::default()
         {
             return Err(ServiceError::NotFound);
         }
-        Ok(Scope { access, holder, mailbox })
+        Ok(Scope { access, owner, mailbox })
     }
 
     /// Returns `permission`, or for a mailbox user one that opens their own settings.
@@ -121,7 +121,7 @@ impl Caller {
         let access =
             self.look_at_domain(customer, domain, Permission::FilterView, "the filter settings").await?;
         self.read(|view| {
-            view.page(&Exceptions::prefix(&holder_of(&access.domain)), request, &|it| {
+            view.page(&Exceptions::prefix(&quarantine_owner_of(&access.domain)), request, &|it| {
                 request.matches(&it.name)
             })
         })
@@ -132,10 +132,10 @@ impl Caller {
         let scope = self.read(|view| self.scope(view, place, self.unless_own(Permission::FilterView)))?;
         self.look(scope.event("Looked at the filter settings of")).await?;
         self.read(|view| {
-            let own = Exceptions::load(view, &scope.holder, scope.name()?)?;
+            let own = Exceptions::load(view, &scope.owner, scope.name()?)?;
             Ok(MailboxFilter {
-                has_lapsed_score: own != Exceptions::in_effect(view, &scope.holder, scope.name()?)?,
-                address: mailboxes::address(scope.name()?, &scope.holder.domain),
+                has_lapsed_score: own != Exceptions::in_effect(view, &scope.owner, scope.name()?)?,
+                address: mailboxes::address(scope.name()?, &scope.owner.domain),
                 own: view.versioned(own)?,
                 domain: Self::filter_of(view, &scope.access.domain)?,
             })
@@ -156,13 +156,13 @@ impl Caller {
             Exceptions { digest_hours: new.digest_hours.as_deref().map(digest_hours).transpose()?, ..new };
         before.access.require_owner()?;
         if self.principal.has(Permission::DomainChange) {
-            self.service.end_lapsed_logins(&before.holder.domain).await?;
+            self.service.end_lapsed_logins(&before.owner.domain).await?;
         }
         let saved = self.commit(|tx| {
             let scope = authorise(tx)?;
             let name = scope.name()?;
             let domain = Self::filter_of(tx, &scope.access.domain)?;
-            let old = Exceptions::load(tx, &scope.holder, name)?;
+            let old = Exceptions::load(tx, &scope.owner, name)?;
             tx.version(&old)?.check(expected).and(scope.access.require_owner()).and(require_level(tx))?;
             let moves_thresholds = (new.quarantine_at, new.refuse_at) != (old.quarantine_at, old.refuse_at);
             let needs = [
@@ -187,9 +187,9 @@ impl Caller {
                 ));
             }
             if new != old {
-                new.save(tx, &scope.holder, name, self.principal.mailbox.is_some())?;
+                new.save(tx, &scope.owner, name, self.principal.mailbox.is_some())?;
                 if new.digest_hours.is_some() {
-                    Cursor::split_off(tx, &scope.holder, name)?;
+                    Cursor::split_off(tx, &scope.owner, name)?;
                 }
                 let event =
                     scope.event(&format!("Changed {} for", differences(&json!(old), &json!(new)).join("; ")));

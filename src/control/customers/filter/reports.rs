@@ -69,13 +69,13 @@ fn write(folder: &Path, message: &[u8]) -> io::Result<()> {
 /// Lists the folders of reports, each with its holder. Folders that name no customer are the operator's own.
 fn folders(corpus: &Path) -> Vec<(QuarantineOwner, PathBuf)> {
     let name = |path: &Path| Some(path.file_name()?.to_str()?.to_owned());
-    let holder = |folder: &Path| {
+    let owner = |folder: &Path| {
         let customer = name(folder.parent()?)?.strip_prefix("customer-")?.into();
         Some(QuarantineOwner { customer, domain: name(folder)? })
     };
     let customers =
         [Label::Spam, Label::Ham].into_iter().flat_map(|label| entries(&corpus.join(label.folder())));
-    customers.flat_map(|it| entries(&it)).filter_map(|folder| Some((holder(&folder)?, folder))).collect()
+    customers.flat_map(|it| entries(&it)).filter_map(|folder| Some((owner(&folder)?, folder))).collect()
 }
 
 fn erase(folder: &Path) -> io::Result<()> {
@@ -92,26 +92,26 @@ impl Service {
     pub(in crate::customers) fn takes_reports(
         &self,
         view: &View<'_>,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
     ) -> ServiceResult<bool> {
-        Ok(self.filter_section().corpus().is_some() && DomainFilter::consents(view, holder)?)
+        Ok(self.filter_section().corpus().is_some() && DomainFilter::consents(view, owner)?)
     }
 
     /// Adds a message to the corpus. Returns false without consent, or if it cannot be written.
     pub(in crate::customers) async fn keep_report(
         &self,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         label: Label,
         message: Vec<u8>,
     ) -> bool {
         // The corpus may share its disk with the queue.
         let has_room = self.operations.readiness.intake.quarantine_room(0).spare_bytes > FOLDER_BYTES_MAX;
-        if !has_room || self.read(|view| self.takes_reports(view, holder)) != Ok(true) {
+        if !has_room || self.read(|view| self.takes_reports(view, owner)) != Ok(true) {
             return false;
         }
         let customer =
-            self.filter_section().corpus.join(label.folder()).join(format!("customer-{}", holder.customer));
-        let folder = customer.join(&holder.domain);
+            self.filter_section().corpus.join(label.folder()).join(format!("customer-{}", owner.customer));
+        let folder = customer.join(&owner.domain);
         let written =
             tokio::time::timeout(WRITE_TIMEOUT, holdfast_cluster::blocking(move || write(&folder, &message)))
                 .await;
@@ -132,10 +132,10 @@ impl Service {
             {
                 continue;
             }
-            for (holder, folder) in
+            for (owner, folder) in
                 holdfast_cluster::blocking(move || folders(&section.corpus)).await.unwrap_or_default()
             {
-                if self.read(|view| DomainFilter::consents(view, &holder)) == Ok(false)
+                if self.read(|view| DomainFilter::consents(view, &owner)) == Ok(false)
                     && let Err(why) = holdfast_cluster::blocking(move || erase(&folder)).await.flatten()
                 {
                     tracing::warn!("reports without consent stay in [filter] corpus: {why}");
@@ -151,9 +151,9 @@ impl Caller {
     pub async fn report_message(&self, place: Place<'_>, label: Label, message: &[u8]) -> ServiceResult<()> {
         let message = message.strip_prefix(b"\xef\xbb\xbf").unwrap_or(message);
         let is_mail = message.len() <= REPORT_BYTES_MAX && reading::is_mail(message);
-        let holder = self.change(|tx| {
+        let owner = self.change(|tx| {
             let scope = self.scope(tx, place, Permission::FilterChange)?;
-            if !self.service.takes_reports(tx, &scope.holder)? {
+            if !self.service.takes_reports(tx, &scope.owner)? {
                 return Err(ServiceError::Refused(
                     "This domain does not share reports, so nothing was kept.".into(),
                 ));
@@ -165,9 +165,9 @@ impl Caller {
                 ));
             }
             let event = scope.event(&format!("Reported a message as {} for", label.words()));
-            Ok((scope.holder, event))
+            Ok((scope.owner, event))
         });
-        let is_kept = self.service.keep_report(&holder.await?, label, message.into()).await;
+        let is_kept = self.service.keep_report(&owner.await?, label, message.into()).await;
         is_kept
             .then_some(())
             .ok_or_else(|| ServiceError::Refused("We cannot keep further reports now. Tell support.".into()))

@@ -82,7 +82,7 @@ impl Caller {
         let permission = if only_looks { Permission::QuarantineView } else { Permission::SendersChange };
         let scope = self.read(|view| self.scope(view, place, permission))?;
         self.look(scope.event("Looked at the senders of")).await?;
-        let list = senders::list(&scope.holder, scope.mailbox.as_deref());
+        let list = senders::list(&scope.owner, scope.mailbox.as_deref());
         let all = self.read(|view| packed_senders::all(view, &list))?.into_iter();
         Page::of(
             all.filter(|it| request.matches(&it.sender)).map(|it| (it.sender.clone(), it)).collect(),
@@ -101,14 +101,14 @@ impl Caller {
         } else {
             Permission::QuarantineView
         };
-        let (holder, list) = self.read(|view| {
+        let (owner, list) = self.read(|view| {
             let scope = self.scope(view, Place { mailbox: None, ..place }, permission)?;
             let list =
-                view.queue().list_for(&scope.holder.domain).filter(|_| scope.access.is_owner()).cloned();
-            Ok((scope.holder, list))
+                view.queue().list_for(&scope.owner.domain).filter(|_| scope.access.is_owner()).cloned();
+            Ok((scope.owner, list))
         })?;
         let entries =
-            self.read(|view| senders::of_mailboxes(view, &holder, &request.matcher(), MAILBOX_ENTRIES_MAX))?;
+            self.read(|view| senders::of_mailboxes(view, &owner, &request.matcher(), MAILBOX_ENTRIES_MAX))?;
         let list = list.filter(|_| !entries.is_empty());
         let names = list.iter().flat_map(MailboxList::names);
         Ok(senders::with_mailboxes(entries, names))
@@ -135,14 +135,14 @@ impl Caller {
         self.change(|tx| {
             let scope = self.scope(tx, place, Permission::SendersChange)?;
             scope.access.require_owner().and(require_level(tx))?;
-            let list = senders::list(&scope.holder, scope.mailbox.as_deref());
+            let list = senders::list(&scope.owner, scope.mailbox.as_deref());
             let entry = |sender: &String| {
                 let earlier = packed_senders::get(tx, &list.key(sender))?.filter(|_| !drops_networks);
                 let by_user = self.principal.mailbox.is_some();
                 SenderEntry::new(sender, action, network.as_deref(), earlier, tx.now(), by_user)
             };
             let entries = names.iter().map(entry).collect::<ServiceResult<Vec<_>>>()?;
-            senders::put(tx, &scope.holder, scope.mailbox.as_deref(), &entries)?;
+            senders::put(tx, &scope.owner, scope.mailbox.as_deref(), &entries)?;
             let named = if names.len() <= 5 { names.join(", ") } else { format!("{} senders", names.len()) };
             Ok((entries, scope.event(&format!("{} {named} for", verb(action)))))
         })
@@ -170,10 +170,10 @@ impl Caller {
         let lifted = self.commit(|tx| {
             let here = self.scope(tx, place, Permission::SendersChange)?;
             let mut staying = Vec::new();
-            let to = to.as_ref().filter(|it| it.domain() == here.holder.domain);
+            let to = to.as_ref().filter(|it| it.domain() == here.owner.domain);
             let mailbox = here.mailbox.or(to.map(|it| tx.queue().mailbox_name(it))).unwrap_or_default();
             for Match { domain, is_of_mailbox, entry } in
-                senders::matches(tx, &here.holder, &mailbox, &origin)?
+                senders::matches(tx, &here.owner, &mailbox, &origin)?
             {
                 let there = Place { domain: &domain, mailbox: is_of_mailbox.then_some(&*mailbox), ..place };
                 let name = &entry.sender;
@@ -182,7 +182,7 @@ impl Caller {
                     Ok(scope) if addresses.iter().flatten().any(|it| senders::spelling(it) == *name) => {
                         packed_senders::remove(
                             tx,
-                            senders::list(&scope.holder, there.mailbox).key(name).as_str(),
+                            senders::list(&scope.owner, there.mailbox).key(name).as_str(),
                         );
                         self.record(
                             tx,
@@ -207,7 +207,7 @@ impl Caller {
     pub async fn remove_sender(&self, place: Place<'_>, typed: &str) -> ServiceResult<()> {
         self.change(|tx| {
             let scope = self.scope(tx, place, Permission::SendersChange)?;
-            let list = senders::list(&scope.holder, scope.mailbox.as_deref());
+            let list = senders::list(&scope.owner, scope.mailbox.as_deref());
             let get = |name: &str| packed_senders::get(tx, &list.key(name));
             let found = get(typed)?.or(get(&senders::parse(typed).unwrap_or_default())?);
             let SenderEntry { sender, .. } = found.ok_or(ServiceError::NotFound)?;

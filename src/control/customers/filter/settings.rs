@@ -17,7 +17,7 @@ use holdfast_tenancy::activity::{ActivityKind, Topic};
 use holdfast_tenancy::alias;
 use holdfast_tenancy::domain::Domain;
 use holdfast_tenancy::filter::digest::Cursor;
-use holdfast_tenancy::filter::place::{self, holder_of};
+use holdfast_tenancy::filter::place::{self, quarantine_owner_of};
 use holdfast_tenancy::filter::protected::{Protected, ProtectedName};
 use holdfast_tenancy::filter::settings::{DomainFilter, SomeRights, UserRights, digest_hours};
 use holdfast_tenancy::zone::Zone;
@@ -117,8 +117,8 @@ pub(in crate::customers) struct Stored {
 
 impl Stored {
     pub(in crate::customers) fn of(view: &View<'_>, claim: &Domain) -> ServiceResult<Stored> {
-        let people = DomainFilter::load(view, &holder_of(claim))?;
-        let protected = Protected::load(view, &holder_of(claim))?;
+        let people = DomainFilter::load(view, &quarantine_owner_of(claim))?;
+        let protected = Protected::load(view, &quarantine_owner_of(claim))?;
         Ok(Stored { route: ShownSettings::of(view, claim).0, people, protected, claim: claim.clone() })
     }
 
@@ -382,14 +382,14 @@ impl Caller {
             if now.people != was.people {
                 access.require_owner().and(require_level(tx))?;
                 alias::require_own(tx.queue(), &now.claim.name)?;
-                tx.put(&DomainFilter::key(&holder_of(&now.claim)), &now.people)?;
+                tx.put(&DomainFilter::key(&quarantine_owner_of(&now.claim)), &now.people)?;
             }
             if now.protected != was.protected {
                 access
                     .require_owner()
                     .and(crate::customers::context::require_level(tx, feature_level::PROTECTION))?;
                 alias::require_own(tx.queue(), &now.claim.name)?;
-                tx.put(&Protected::key(&holder_of(&now.claim)), &now.protected)?;
+                tx.put(&Protected::key(&quarantine_owner_of(&now.claim)), &now.protected)?;
             }
             if now.people.is_declined && !was.people.is_declined && !was.route.filter {
                 let event = access.event("Chose to pass mail through without the filter");
@@ -457,11 +457,11 @@ impl Caller {
         self.change(|tx| {
             let access = self.principal.domain(tx, customer, domain, Permission::FilterChange)?;
             access.require_owner()?;
-            let holder = place::followed(tx, &holder_of(&access.domain));
+            let owner = place::followed(tx, &quarantine_owner_of(&access.domain));
             // An order without mail would wait for the next message.
-            if place::family(tx, &holder).iter().any(|it| tx.queue().may_have_quarantined(it)) {
-                let cursor = Cursor::of_domain(tx, &holder)?;
-                Cursor { orders: cursor.orders + 1, ..cursor }.save(tx, &holder)?;
+            if place::family(tx, &owner).iter().any(|it| tx.queue().may_have_quarantined(it)) {
+                let cursor = Cursor::of_domain(tx, &owner)?;
+                Cursor { orders: cursor.orders + 1, ..cursor }.save(tx, &owner)?;
             }
             Ok(((), access.event("Had the digests sent at once").under(Topic::Quarantine)))
         })

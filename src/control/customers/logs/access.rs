@@ -58,8 +58,8 @@ impl Caller {
                 else {
                     return Ok(true);
                 };
-                let holder = QuarantineOwner { domain: address.domain().into(), ..user.holder.clone() };
-                Ok(beginnings::of_subaddress(view, &holder, &name, &mailboxes::name(address.local()))?.at_ms
+                let owner = QuarantineOwner { domain: address.domain().into(), ..user.owner.clone() };
+                Ok(beginnings::of_subaddress(view, &owner, &name, &mailboxes::name(address.local()))?.at_ms
                     <= arrival)
             })
         };

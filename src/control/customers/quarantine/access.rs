@@ -122,7 +122,7 @@ pub(super) fn from_of(item: &Item, heading: &Heading) -> String {
 
 /// Describes an act on `item` for the activity, which names no subject because it is not erased.
 pub(super) fn event(customer: &CustomerId, item: &Item, verb: &str) -> Event {
-    let domain = &item.holder().domain;
+    let domain = &item.quarantine_owner().domain;
     let judged = item.judged();
     let text = format!(
         "{verb} {} ({}) to {} from <{}>",
@@ -169,7 +169,10 @@ impl Caller {
                 if me.mailbox.is_some() { for_user(decision, Some(&me.actor.name)) } else { decision };
             return Ok(if is_seen { Found::Decided(decision) } else { Found::Nothing });
         }
-        match fetched.find(view.queue(), id).filter(|item| item.holder().customer == customer.as_str()) {
+        match fetched
+            .find(view.queue(), id)
+            .filter(|item| item.quarantine_owner().customer == customer.as_str())
+        {
             Some(item) if self.sees_item(view, &item)? => Ok(Found::Quarantined(item)),
             _ => Ok(Found::Nothing),
         }
@@ -178,7 +181,7 @@ impl Caller {
     /// True if the caller's limits include an item of their customer.
     pub(super) fn sees_item(&self, view: &View<'_>, item: &Item) -> ServiceResult<bool> {
         let me = &self.principal;
-        let domain = &item.holder().domain;
+        let domain = &item.quarantine_owner().domain;
         let judged = item.judged();
         Ok(me.covers_mailbox(domain, Some(&judged.mailbox))
             && self.sees_class(judged.class)
@@ -187,7 +190,7 @@ impl Caller {
 
     /// True if the caller is staff or an unconfirmed account, and may not read `item`.
     pub(super) fn acts_unread(&self, view: &View<'_>, item: &Item) -> ServiceResult<bool> {
-        let Some(id) = CustomerId::parse(&item.holder().customer) else { return Ok(false) };
+        let Some(id) = CustomerId::parse(&item.quarantine_owner().customer) else { return Ok(false) };
         let may_read = |it: Customer| self.principal.may(view, &it, Permission::QuarantineRead);
         Ok(!(self.speaks_for_customer() || Customer::load(view, &id)?.is_some_and(may_read)))
     }
@@ -195,7 +198,7 @@ impl Caller {
     /// True if such a caller's recovery would send `item` to a server that staff have chosen.
     pub(super) fn could_divert(&self, view: &View<'_>, item: &Item) -> ServiceResult<bool> {
         Ok(self.acts_unread(view, item)?
-            && redirection::of(view, item.holder())?.is_some_and(|it| it.follows(view, &item.row)))
+            && redirection::of(view, item.quarantine_owner())?.is_some_and(|it| it.follows(view, &item.row)))
     }
 
     /// Returns the caller's right to recover `item`.
@@ -203,7 +206,7 @@ impl Caller {
         let me = &self.principal;
         let class = item.judged().class;
         Ok(match &me.mailbox {
-            _ if !me.has(Permission::QuarantineRecover) || place::is_lost(view, item.holder())? => {
+            _ if !me.has(Permission::QuarantineRecover) || place::is_lost(view, item.quarantine_owner())? => {
                 RecoverRight::No
             }
             _ if class.is_dangerous() && !me.has(Permission::VirusRecover) => RecoverRight::No,
@@ -227,9 +230,10 @@ impl Caller {
         let class = item.judged().class;
         let recover = self.right_to_recover(view, item)?;
         let delete = self.principal.has(Permission::QuarantineRecover);
-        let of_former_domain = place::is_lost(view, item.holder())?;
+        let of_former_domain = place::is_lost(view, item.quarantine_owner())?;
         let for_former_holder =
-            beginnings::before(view, item.holder(), &item.judged().mailbox, None)?.follows(view, &item.row);
+            beginnings::before(view, item.quarantine_owner(), &item.judged().mailbox, None)?
+                .follows(view, &item.row);
         let lists = delete
             && !of_former_domain
             && !for_former_holder
@@ -241,7 +245,8 @@ impl Caller {
             .as_ref()
             .map(|author| view.peek(&Owner::key(author.domain())))
             .transpose()?;
-        let is_colleague = owner.flatten().is_some_and(|it| it.customer.as_str() == item.holder().customer);
+        let is_colleague =
+            owner.flatten().is_some_and(|it| it.customer.as_str() == item.quarantine_owner().customer);
         let choices = Choices {
             delete,
             allow: lists
@@ -257,7 +262,7 @@ impl Caller {
             report: delete
                 && self.speaks_for_customer()
                 && !class.is_dangerous()
-                && self.service.takes_reports(view, item.holder())?,
+                && self.service.takes_reports(view, item.quarantine_owner())?,
         };
         Ok(QuarantineItem {
             id: item.id.to_string(),
@@ -275,7 +280,7 @@ impl Caller {
             size: item.row.size,
             received_at: item.received_at(),
             expires_at: item.expires_at,
-            asked_at: view.peek(&Request::key(item.holder(), item.id))?.map(|request| request.at),
+            asked_at: view.peek(&Request::key(item.quarantine_owner(), item.id))?.map(|request| request.at),
             for_former_holder,
             of_former_domain,
             recover,

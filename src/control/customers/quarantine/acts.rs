@@ -107,7 +107,7 @@ impl From<QuarantineAct> for ItemState {
 impl Caller {
     /// Returns the caller's decision about `item`.
     pub(super) fn decision(&self, view: &View<'_>, item: &Item, act: QuarantineAct) -> (ItemId, Decision) {
-        let domain = item.holder().domain.clone();
+        let domain = item.quarantine_owner().domain.clone();
         let mailbox = item.judged().mailbox.clone();
         (
             item.id,
@@ -166,7 +166,7 @@ impl Caller {
         }
         let report = match &items[..] {
             [item] if choice.reports => {
-                self.content_to_report(item).await?.map(|content| (item.holder().clone(), content))
+                self.content_to_report(item).await?.map(|content| (item.quarantine_owner().clone(), content))
             }
             _ => None,
         };
@@ -179,7 +179,7 @@ impl Caller {
         let mut results = self.commit(step).await?.0;
         if let Some(acted) = results.iter_mut().find(|acted| acted.changed && choice.reports) {
             let is_kept = match report {
-                Some((holder, content)) => self.service.keep_report(&holder, label, content).await,
+                Some((owner, content)) => self.service.keep_report(&owner, label, content).await,
                 None => false,
             };
             acted.detail +=
@@ -193,7 +193,7 @@ impl Caller {
         // Staff read reports, so they must not make one.
         if fits
             && self.speaks_for_customer()
-            && self.read(|view| self.service.takes_reports(view, item.holder()))?
+            && self.read(|view| self.service.takes_reports(view, item.quarantine_owner()))?
         {
             Ok(self.service.operations.content_of(item, REPORT_BYTES_MAX).await.ok())
         } else {
@@ -220,7 +220,7 @@ impl Caller {
                 }
                 Found::Decided(decision) => (decision.act.into(), false, decided(&decision)),
                 Found::Quarantined(item) => match self.right_to_recover(tx, &item)? {
-                    _ if is_recovery && place::is_lost(tx, item.holder())? => {
+                    _ if is_recovery && place::is_lost(tx, item.quarantine_owner())? => {
                         (ItemState::Forbidden, false, FORMER_DOMAIN.into())
                     }
                     RecoverRight::No if is_recovery && self.could_divert(tx, &item)? => {
@@ -242,7 +242,7 @@ impl Caller {
                             label.map_or(verb.into(), |it| format!("{verb} and reported as {}", it.words()));
                         self.record(tx, ActivityKind::Change, event(customer, &item, &verb));
                         if is_recovery && self.acts_unread(tx, &item)? {
-                            redirection::note_unread_recovery(tx, item.holder())?;
+                            redirection::note_unread_recovery(tx, item.quarantine_owner())?;
                         }
                         let (id, mut decision) = self.decision(tx, &item, choice.act);
                         let mut detail = String::from(if is_recovery {
@@ -274,10 +274,10 @@ impl Caller {
     ) -> ServiceResult<String> {
         let allows = decision.act == QuarantineAct::Recover;
         let choices = self.describe_item(tx, item, heading)?.choices;
-        let main = place::followed(tx, item.holder());
+        let main = place::followed(tx, item.quarantine_owner());
         // A person has one list, unless the caller's limits end at the alias.
-        let holder = if self.principal.covers(&main.domain) { &main } else { item.holder() };
-        let mailbox = &addresses::mailbox_of(tx, holder, &item.judged().mailbox)?;
+        let owner = if self.principal.covers(&main.domain) { &main } else { item.quarantine_owner() };
+        let mailbox = &addresses::mailbox_of(tx, owner, &item.judged().mailbox)?;
         let (action, is_offered) =
             if allows { (SenderAction::Allow, choices.allow) } else { (SenderAction::Block, choices.block) };
         let Some(author) = heading.names.author.as_ref().filter(|_| is_offered) else {
@@ -294,10 +294,10 @@ impl Caller {
         let network = client.map(|client| Network::around(client.address).cidr());
         let place =
             network.as_ref().map(|it| format!(", for mail from the network {it}")).unwrap_or_default();
-        let earlier = packed_senders::get(tx, &senders::list(holder, Some(mailbox)).key(&sender))?;
+        let earlier = packed_senders::get(tx, &senders::list(owner, Some(mailbox)).key(&sender))?;
         let by_user = self.principal.mailbox.is_some();
         let entry = SenderEntry::new(&sender, action, network.as_deref(), earlier.clone(), tx.now(), by_user);
-        match entry.and_then(|entry| senders::put(tx, holder, Some(mailbox), &[entry])) {
+        match entry.and_then(|entry| senders::put(tx, owner, Some(mailbox), &[entry])) {
             // A full list must not keep anybody from their mail.
             Err(ServiceError::Refused(why)) => return Ok(format!(" Its sender was not added. {why}")),
             other => other?,
@@ -308,7 +308,7 @@ impl Caller {
             event(customer, item, &format!("{} {sender} because of", verb(action))),
         );
         if !allows && !earlier.as_ref().is_some_and(SenderEntry::blocks) {
-            let domain = holder.domain.clone();
+            let domain = owner.domain.clone();
             let mailbox = mailbox.clone();
             decision.block = Some(Box::new(Block { domain, mailbox, sender, replaced: earlier }));
         }
@@ -317,7 +317,9 @@ impl Caller {
             .names
             .origin(envelope.sender.0.as_ref(), envelope.extensions.submitter.as_ref().map(|it| it.address));
         let is_overruled = allows
-            && senders::matches(tx, item.holder(), mailbox, &origin)?.iter().any(|it| it.entry.blocks());
+            && senders::matches(tx, item.quarantine_owner(), mailbox, &origin)?
+                .iter()
+                .any(|it| it.entry.blocks());
         Ok(match (allows, is_overruled) {
             (true, true) => " Its sender stays blocked by another entry, which an administrator finds under Allow and block.".into(),
             (true, false) => format!(" Its sender is allowed from now on{place}."),
@@ -337,7 +339,7 @@ impl Caller {
         let scope = self.scope(view, place, Permission::SendersChange)?;
         let entry = packed_senders::get(
             view,
-            &senders::list(&scope.holder, scope.mailbox.as_deref()).key(&block.sender),
+            &senders::list(&scope.owner, scope.mailbox.as_deref()).key(&block.sender),
         )?;
         entry
             .filter(|it| it.blocks() && it.changed_at == decision.at)
@@ -356,10 +358,8 @@ impl Caller {
             let (scope, Block { sender, replaced, .. }) = self.standing_block(tx, customer, decision)?;
             let mailbox = scope.mailbox.as_deref();
             match replaced {
-                Some(entry) => senders::put(tx, &scope.holder, mailbox, std::slice::from_ref(entry))?,
-                None => {
-                    packed_senders::remove(tx, senders::list(&scope.holder, mailbox).key(sender).as_str())
-                }
+                Some(entry) => senders::put(tx, &scope.owner, mailbox, std::slice::from_ref(entry))?,
+                None => packed_senders::remove(tx, senders::list(&scope.owner, mailbox).key(sender).as_str()),
             }
             Ok(((), scope.event(&format!("Removed the block of {sender} from the senders of"))))
         })
@@ -378,20 +378,23 @@ impl Caller {
                 Found::Decided(decision) => return Err(ServiceError::Refused(decided(&decision))),
                 Found::Nothing => return Err(ServiceError::NotFound),
             };
-            let holder = item.holder();
-            if tx.get(&Request::key(holder, item.id))?.is_some() {
+            let quarantine_owner = item.quarantine_owner();
+            if tx.get(&Request::key(quarantine_owner, item.id))?.is_some() {
                 return Ok(());
             }
             let managers = if item.has_banned_file() {
-                outbox::administrators(tx, &customer, &holder.domain)?
+                outbox::administrators(tx, &customer, &quarantine_owner.domain)?
             } else {
-                outbox::managers(tx, &customer, &holder.domain)?
+                outbox::managers(tx, &customer, &quarantine_owner.domain)?
             };
             if managers.is_empty() {
                 return Err(ServiceError::Refused(NOBODY_TO_ASK.into()));
             }
-            REQUESTS.spend(tx, &format!("{}/{}@{}", customer.id, item.judged().mailbox, holder.domain))?;
-            Request::save(tx, holder, item.id, item.expires_at)?;
+            REQUESTS.spend(
+                tx,
+                &format!("{}/{}@{}", customer.id, item.judged().mailbox, quarantine_owner.domain),
+            )?;
+            Request::save(tx, quarantine_owner, item.id, item.expires_at)?;
             self.record(tx, ActivityKind::Change, event(&customer.id, &item, "Requested the release of"));
             let name = readable(&self.principal.actor.name);
             let url = &self.service.settings().site.url;

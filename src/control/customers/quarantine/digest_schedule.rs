@@ -91,9 +91,9 @@ impl Service {
     async fn clean_up_lost(&self, job: &BackgroundJob) -> Duration {
         let lost = self.view(place::lost);
         let mut pause = CLEANUP_PAUSE_MAX.min(PAUSE_PER_REMOVAL * lost.len() as u32);
-        for holder in lost {
+        for owner in lost {
             // The next round repeats a step that fails.
-            let step = self.commit(|tx| place::clean_up(tx, &holder)).await.inspect_err(|why| job.note(why));
+            let step = self.commit(|tx| place::clean_up(tx, &owner)).await.inspect_err(|why| job.note(why));
             if !matches!(step, Ok(((), None))) {
                 pause = Duration::ZERO;
             }
@@ -112,21 +112,21 @@ impl Service {
                 update_at = clock::after(POLL_INTERVAL);
             }
             while job.leads()
-                && let Some(holder) = schedule.next(&running)
+                && let Some(owner) = schedule.next(&running)
             {
-                running.insert(holder.clone());
-                work.push(async move { (Box::pin(self.send_digests(&holder)).await, holder) });
+                running.insert(owner.clone());
+                work.push(async move { (Box::pin(self.send_digests(&owner)).await, owner) });
             }
-            let (sent, holder) = match timeout(POLL_INTERVAL, work.next()).await {
+            let (sent, owner) = match timeout(POLL_INTERVAL, work.next()).await {
                 Ok(Some(ended)) => ended,
                 Ok(None) => return,
                 Err(_) => continue,
             };
-            running.remove(&holder);
+            running.remove(&owner);
             if let Err(why) = sent {
                 tracing::warn!("the digests of a domain are late: {why}");
                 job.note_until(&why, RETRY_PAUSE);
-                schedule.failed.insert(holder, clock::after(RETRY_PAUSE));
+                schedule.failed.insert(owner, clock::after(RETRY_PAUSE));
             }
         }
     }
@@ -140,21 +140,21 @@ impl Service {
             Some(QuarantineOwner { customer: parts.next()?, domain: parts.next()? })
         }));
         if std::mem::replace(&mut schedule.quarter, quarter) != quarter || changed.is_none() {
-            let main = |holder| self.view(|view| place::followed(view, &holder));
-            schedule.scheduled.extend(self.operations.holders(None).into_iter().map(main));
+            let main = |owner| self.view(|view| place::followed(view, &owner));
+            schedule.scheduled.extend(self.operations.owners(None).into_iter().map(main));
             schedule.ordered_early.clear();
             candidates.extend(schedule.scheduled.iter().cloned());
         }
         candidates.append(&mut schedule.ordered_early);
-        for holder in candidates {
-            match self.read(|view| Ok((Cursor::of_domain(view, &holder)?, has_mail(view, &holder)))) {
+        for owner in candidates {
+            match self.read(|view| Ok((Cursor::of_domain(view, &owner)?, has_mail(view, &owner)))) {
                 Ok((cursor, _)) if cursor.orders == cursor.orders_seen => {}
-                Ok((_, true)) => drop(schedule.ordered.insert(holder)),
-                Ok((_, false)) => drop(schedule.ordered_early.insert(holder)),
+                Ok((_, true)) => drop(schedule.ordered.insert(owner)),
+                Ok((_, false)) => drop(schedule.ordered_early.insert(owner)),
                 // Its turn notes the error again, until it has passed.
                 Err(why) => {
                     job.note(&why);
-                    schedule.scheduled.insert(holder);
+                    schedule.scheduled.insert(owner);
                 }
             }
         }
@@ -165,15 +165,15 @@ impl Service {
 #[cfg(test)]
 #[test]
 fn an_order_starts_while_scheduled_domains_take_all_their_places() {
-    let holder = |n: usize| QuarantineOwner { customer: "c".into(), domain: format!("{n:04}") };
-    let mut schedule = Schedule { scheduled: (0..1000).map(holder).collect(), ..Schedule::default() };
+    let owner = |n: usize| QuarantineOwner { customer: "c".into(), domain: format!("{n:04}") };
+    let mut schedule = Schedule { scheduled: (0..1000).map(owner).collect(), ..Schedule::default() };
     let mut running = BTreeSet::new();
     while let Some(next) = schedule.next(&running) {
         running.insert(next);
     }
-    schedule.ordered.extend([holder(0), holder(999)]);
-    assert_eq!((running.len(), schedule.next(&running)), (SCHEDULED_MAX, Some(holder(999))));
+    schedule.ordered.extend([owner(0), owner(999)]);
+    assert_eq!((running.len(), schedule.next(&running)), (SCHEDULED_MAX, Some(owner(999))));
     assert_eq!(schedule.next(&running), None, "no domain runs twice");
-    running.remove(&holder(0));
-    assert_eq!(schedule.next(&running), Some(holder(0)));
+    running.remove(&owner(0));
+    assert_eq!(schedule.next(&running), Some(owner(0)));
 }

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | a listed mailbox that may view its quarantine | that mailbox, for all its addresses and domain aliases |
 //! | a group with managers who may view their own quarantine | each of those |
-//! | anybody else; a former holder; viruses | the quarantine managers, or else the administrators |
+//! | anybody else; a former owner; viruses | the quarantine managers, or else the administrators |
 //! | the class `blocked` | nobody |
 //!
 //! A round reads its mail anew at each leader, and goes on after the last reader in its cursor.
@@ -51,8 +51,8 @@ struct News {
 /// The digests of one domain.
 struct Digests<'a> {
     service: &'a Service,
-    holder: &'a QuarantineOwner,
-    /// That holder, and those of its aliases.
+    owner: &'a QuarantineOwner,
+    /// That owner, and those of its aliases.
     family: Vec<QuarantineOwner>,
     customer: CustomerId,
     settings: DomainFilter,
@@ -63,25 +63,25 @@ struct Digests<'a> {
 
 impl Service {
     /// Sends the digests of a main domain that are due.
-    pub(super) async fn send_digests(&self, holder: &QuarantineOwner) -> ServiceResult<()> {
-        let Some(customer) = CustomerId::parse(&holder.customer) else { return Ok(()) };
+    pub(super) async fn send_digests(&self, owner: &QuarantineOwner) -> ServiceResult<()> {
+        let Some(customer) = CustomerId::parse(&owner.customer) else { return Ok(()) };
         self.operations.read_barrier().await?;
-        if !self.read(|view| place::is_owned(view, holder))? {
+        if !self.read(|view| place::is_owned(view, owner))? {
             return Ok(());
         }
         let (settings, number) = self.read(|view| {
-            Ok((DomainFilter::load(view, holder)?, view.queue().fleet().map_or(0, |it| it.own)))
+            Ok((DomainFilter::load(view, owner)?, view.queue().fleet().map_or(0, |it| it.own)))
         })?;
         let zone = Zone::named(&settings.digest_zone).unwrap_or_default();
         let cluster = format!("{}/{number}", self.operations.cluster_id);
-        let family = self.read(|view| Ok(place::family(view, holder)))?;
-        let digests = Digests { service: self, holder, family, customer, settings, zone, cluster };
+        let family = self.read(|view| Ok(place::family(view, owner)))?;
+        let digests = Digests { service: self, owner, family, customer, settings, zone, cluster };
         digests.split_off_restored().await?;
         // A round that an earlier leader began may be followed by one that is due.
         while digests.run(None).await? {}
-        for name in self.read(|view| Ok(view.names(&Cursor::prefix(holder))))? {
+        for name in self.read(|view| Ok(view.names(&Cursor::prefix(owner))))? {
             let mailbox =
-                self.read(|view| view.get(&Cursor::prefix(holder).key(&name)))?.and_then(|it| it.mailbox);
+                self.read(|view| view.get(&Cursor::prefix(owner).key(&name)))?.and_then(|it| it.mailbox);
             while mailbox.is_some() && digests.run(mailbox.as_deref()).await? {}
             tokio::task::yield_now().await;
         }
@@ -92,9 +92,9 @@ impl Service {
 impl Digests<'_> {
     /// Gives cursors to the mailboxes with their own hours if the domain has never had a round. No backup has any.
     async fn split_off_restored(&self) -> ServiceResult<()> {
-        let Digests { service, holder, .. } = self;
-        let list = Exceptions::prefix(self.holder);
-        if service.read(|view| Cursor::of_domain(view, holder))?.checked_at > Timestamp(0) {
+        let Digests { service, owner, .. } = self;
+        let list = Exceptions::prefix(self.owner);
+        if service.read(|view| Cursor::of_domain(view, owner))?.checked_at > Timestamp(0) {
             return Ok(());
         }
         for name in service.read(|view| Ok(view.names(&list)))? {
@@ -102,7 +102,7 @@ impl Digests<'_> {
                 .read(|view| view.get(&list.key(&name)))?
                 .filter(|it| it.filter.digest_hours.is_some());
             if let Some(own) = own {
-                service.commit(|tx| Cursor::split_off(tx, holder, &own.name)).await?;
+                service.commit(|tx| Cursor::split_off(tx, owner, &own.name)).await?;
             }
         }
         Ok(())
@@ -110,13 +110,13 @@ impl Digests<'_> {
 
     /// Makes or finishes the round of a mailbox's cursor, or of the domain's. Returns false if none is due.
     async fn run(&self, mailbox: Option<&str>) -> ServiceResult<bool> {
-        let Digests { service, holder, .. } = *self;
+        let Digests { service, owner, .. } = *self;
         let (mut cursor, orders, own_hours, now) = service.read(|view| {
-            let own = mailbox.map(|name| Exceptions::load(view, holder, name)).transpose()?;
-            let cursor = view.get(&Cursor::key(holder, mailbox))?.unwrap_or_default();
+            let own = mailbox.map(|name| Exceptions::load(view, owner, name)).transpose()?;
+            let cursor = view.get(&Cursor::key(owner, mailbox))?.unwrap_or_default();
             Ok((
                 cursor,
-                Cursor::of_domain(view, holder)?.orders,
+                Cursor::of_domain(view, owner)?.orders,
                 own.and_then(|it| it.digest_hours),
                 view.now(),
             ))
@@ -174,27 +174,27 @@ impl Digests<'_> {
 
     /// Returns the mailbox that is told of `item`; `None` if the managers are.
     fn mailbox_told(&self, view: &View<'_>, item: &Item) -> ServiceResult<Option<String>> {
-        let holder = item.holder();
+        let owner = item.quarantine_owner();
         let judged = item.judged();
-        let name = addresses::mailbox_of(view, holder, &judged.mailbox)?;
+        let name = addresses::mailbox_of(view, owner, &judged.mailbox)?;
         let is_told = !judged.class.is_dangerous()
             && !mailbox_user::may_be_passed_on(&name)
-            && addresses::is_listed(view, holder, &name)
-            && mailbox_user::rights_in(view, holder, &name)?.is_some_and(|it| it.view)
-            && !beginnings::of(view, holder, &judged.mailbox)?.follows(view, &item.row);
+            && addresses::is_listed(view, owner, &name)
+            && mailbox_user::rights_in(view, owner, &name)?.is_some_and(|it| it.view)
+            && !beginnings::of(view, owner, &judged.mailbox)?.follows(view, &item.row);
         Ok(is_told.then_some(name))
     }
 
     /// Lists those who are told of `item` by a digest of its own mailbox.
     fn users_told(&self, view: &View<'_>, item: &Item) -> ServiceResult<Vec<Reader>> {
         let Some(name) = self.mailbox_told(view, item)? else { return Ok(Vec::new()) };
-        let Some(managers) = addresses::managers_of(view, self.holder, &name)? else {
+        let Some(managers) = addresses::managers_of(view, self.owner, &name)? else {
             return Ok(vec![Reader::Mailbox(name)]);
         };
         let mut readers = Vec::new();
         for manager in managers.into_iter().filter(|it| !mailbox_user::may_be_passed_on(it)) {
-            let own = addresses::mailbox_of(view, self.holder, &manager)?;
-            if mailbox_user::rights_in(view, self.holder, &own)?.is_some_and(|it| it.view) {
+            let own = addresses::mailbox_of(view, self.owner, &manager)?;
+            if mailbox_user::rights_in(view, self.owner, &own)?.is_some_and(|it| it.view) {
                 readers.push(Reader::Group(name.clone(), manager));
             }
         }
@@ -219,15 +219,15 @@ impl Digests<'_> {
         cursor: &Cursor,
         until: &mut Mark,
     ) -> ServiceResult<(BTreeMap<Reader, News>, Option<Timestamp>)> {
-        let Digests { service, holder, family, .. } = self;
+        let Digests { service, owner, family, .. } = self;
         // A domain may have become an alias after the last round of its main domain.
-        let mut since = BTreeMap::from([(*holder, cursor.since.clone())]);
+        let mut since = BTreeMap::from([(*owner, cursor.since.clone())]);
         for alias in &family[1..] {
             let own = || service.read(|view| Cursor::of_domain(view, alias)).map(|it| it.since);
             since.insert(alias, if cursor.mailbox.is_none() { own()? } else { cursor.since.clone() });
         }
         let names =
-            cursor.mailbox.as_ref().map(|name| service.read(|view| addresses::names_of(view, holder, name)));
+            cursor.mailbox.as_ref().map(|name| service.read(|view| addresses::names_of(view, owner, name)));
         let mut walk = service.operations.walk(
             family.clone(),
             names.transpose()?.unwrap_or_default(),
@@ -255,11 +255,11 @@ impl Digests<'_> {
                 let (cell, cluster) = &origins[&item.source];
                 let covers =
                     |mark: &Mark| mark.of_cell(*cell).is_some_and(|it| it.covers(cluster, &item.row));
-                !covers(&since[item.holder()]) && covers(until)
+                !covers(&since[item.quarantine_owner()]) && covers(until)
             };
             for item in items.iter().filter(is_new) {
                 let mut readers = service.read(|view| self.users_told(view, item))?;
-                let domain = &item.holder().domain;
+                let domain = &item.quarantine_owner().domain;
                 if readers.is_empty() && cursor.mailbox.is_none() {
                     if !managers.contains_key(domain) {
                         managers
@@ -288,17 +288,17 @@ impl Digests<'_> {
         next: &Cursor,
         to: Option<(&Reader, &News)>,
     ) -> ServiceResult<()> {
-        let Digests { service, holder, .. } = self;
+        let Digests { service, owner, .. } = self;
         let news = to.map(|(_, news)| news.clone()).unwrap_or_default();
-        let fetched = service.operations.fetch_items(&holder.customer, news.newest.clone()).await?;
+        let fetched = service.operations.fetch_items(&owner.customer, news.newest.clone()).await?;
         let items = service.read(|view| {
             Ok(Vec::from_iter(news.newest.iter().filter_map(|id| fetched.find(view.queue(), *id))))
         })?;
         let count = news.count - (news.newest.len() - items.len());
         let items = service.operations.with_headings(items).await?;
         let moved = service.commit(|tx| {
-            let stored = tx.get(&Cursor::key(holder, cursor.mailbox.as_deref()))?.unwrap_or_default();
-            if stored != (Cursor { orders: stored.orders, ..cursor.clone() }) || !place::is_owned(tx, holder)?
+            let stored = tx.get(&Cursor::key(owner, cursor.mailbox.as_deref()))?.unwrap_or_default();
+            if stored != (Cursor { orders: stored.orders, ..cursor.clone() }) || !place::is_owned(tx, owner)?
             {
                 return Err(ServiceError::Changed);
             }
@@ -311,7 +311,7 @@ impl Digests<'_> {
                 let own = Cursor::of_domain(tx, alias)?;
                 Cursor { since: next.since.clone(), round: None, ..own }.save(tx, alias)?;
             }
-            Cursor { orders: stored.orders, ..next.clone() }.save(tx, holder)
+            Cursor { orders: stored.orders, ..next.clone() }.save(tx, owner)
         });
         moved.await?;
         cursor.clone_from(next);
@@ -334,24 +334,24 @@ impl Digests<'_> {
         count: usize,
         items: &[(Item, Heading)],
     ) -> ServiceResult<Option<Mail>> {
-        let Digests { holder, zone, customer, .. } = self;
+        let Digests { owner, zone, customer, .. } = self;
         let url = &self.service.settings().site.url;
         let is_for_manager = matches!(reader, Reader::Manager(_));
         let (address, about, list_url) = match reader {
             Reader::Mailbox(name) | Reader::Group(name, _) => {
-                if cursor.mailbox.is_none() && view.get(&Cursor::key(holder, Some(name)))?.is_some() {
+                if cursor.mailbox.is_none() && view.get(&Cursor::key(owner, Some(name)))?.is_some() {
                     return Ok(None);
                 }
-                let about = mailboxes::address(name, &holder.domain);
-                let log_in = mailbox_user::rights_in(view, holder, name)?.is_some_and(|it| it.log_in);
+                let about = mailboxes::address(name, &owner.domain);
+                let log_in = mailbox_user::rights_in(view, owner, name)?.is_some_and(|it| it.log_in);
                 match reader {
-                    Reader::Group(_, manager) => (mailboxes::address(manager, &holder.domain), about, None),
+                    Reader::Group(_, manager) => (mailboxes::address(manager, &owner.domain), about, None),
                     _ => (about.clone(), about, log_in.then(|| format!("{url}/login/link"))),
                 }
             }
             Reader::Manager(address) => (
                 address.clone(),
-                holder.domain.clone(),
+                owner.domain.clone(),
                 Some(format!("{url}/customers/{customer}/quarantine")),
             ),
         };
@@ -367,7 +367,7 @@ impl Digests<'_> {
         for line @ (item, _) in
             items.iter().filter(|(item, _)| is_inside && !redirected.follows(view, &item.row))
         {
-            let domain = &item.holder().domain;
+            let domain = &item.quarantine_owner().domain;
             if is_for_manager && !manages.contains_key(domain) {
                 manages.insert(domain, outbox::managers(view, &record, domain)?.contains(&to));
             }
@@ -382,7 +382,7 @@ impl Digests<'_> {
             return Ok(None);
         }
         let about = &about;
-        let days = view.queue().quarantine_days(holder).0;
+        let days = view.queue().quarantine_days(owner).0;
         let digest = Digest { about, is_for_manager, count, lines, days, zone, list_url };
         Ok(Some(Mail {
             html: Some(digest.html()),

@@ -54,7 +54,7 @@ impl Service {
         };
         let address = match find()? {
             (Some(decision), _) => return Ok(Found::Decided(decision)),
-            (None, Some(item)) => mailboxes::address(&item.judged().mailbox, &item.holder().domain),
+            (None, Some(item)) => mailboxes::address(&item.judged().mailbox, &item.quarantine_owner().domain),
             (None, None) => return Ok(Found::Nothing),
         };
         let caller = match self.caller(Credential::Link(customer.clone(), address.clone()), Some(client)) {

@@ -113,8 +113,8 @@ pub(super) fn start_of(after: Option<String>) -> ServiceResult<Place> {
     Place::parse(&text).ok_or_else(|| ServiceError::invalid("after", "Use the `next` of the previous page."))
 }
 
-fn requested(view: &View<'_>, holders: &[QuarantineOwner]) -> BTreeSet<ItemId> {
-    let names = holders.iter().flat_map(|holder| view.names(&Request::prefix(holder)));
+fn requested(view: &View<'_>, owners: &[QuarantineOwner]) -> BTreeSet<ItemId> {
+    let names = owners.iter().flat_map(|owner| view.names(&Request::prefix(owner)));
     let may_be_there =
         |it: &ItemId| view.queue().has_row(it.message) || view.queue().other_cell_of(it.message).is_some();
     names.filter_map(|name| ItemId::parse(&name)).filter(may_be_there).collect()
@@ -137,12 +137,12 @@ impl QuarantineQuery {
 }
 
 impl Caller {
-    fn visible_among(&self, mut holders: Vec<QuarantineOwner>) -> Vec<QuarantineOwner> {
-        holders.retain(|holder| self.principal.covers(&holder.domain));
-        holders
+    fn visible_among(&self, mut owners: Vec<QuarantineOwner>) -> Vec<QuarantineOwner> {
+        owners.retain(|owner| self.principal.covers(&owner.domain));
+        owners
     }
 
-    /// Returns the holders and the mailboxes' names that `query` can match and the caller sees, and describes that look.
+    /// Returns the owners and the mailboxes' names that `query` can match and the caller sees, and describes that look.
     fn scope_of(
         &self,
         view: &View<'_>,
@@ -152,8 +152,8 @@ impl Caller {
         let customer = self.principal.customer(view, customer, Permission::QuarantineView)?.id;
         let domain = given(&query.domain).map(|typed| input::domain("domain", typed)).transpose()?;
         let to = given(&query.to).map(parse_to).transpose()?;
-        let mut holders = self.visible_among(place::possible_holders(view, &customer));
-        holders.retain(|it| domain.as_ref().is_none_or(|name| it.domain == *name));
+        let mut owners = self.visible_among(place::possible_owners(view, &customer));
+        owners.retain(|it| domain.as_ref().is_none_or(|name| it.domain == *name));
         let mut names = self.principal.mailbox.as_ref().map(|user| user.names.clone()).unwrap_or_default();
         if let Some(to) = &to {
             // Only the owner's search may depend on a domain's list.
@@ -169,15 +169,15 @@ impl Caller {
             } else {
                 vec![name]
             };
-            holders.retain(|it| {
+            owners.retain(|it| {
                 family.contains(it) && self.principal.covers_mailbox(&it.domain, Some(&names[0]))
             });
         }
         let of = to.map(|to| format!(" of {to}")).unwrap_or_default();
         let look =
             Event::customer(&customer, format!("Looked at the quarantine{of}")).under(Topic::Quarantine);
-        let look = if let [only] = &holders[..] { look.in_domain(&only.domain) } else { look };
-        Ok((holders, names, look))
+        let look = if let [only] = &owners[..] { look.in_domain(&only.domain) } else { look };
+        Ok((owners, names, look))
     }
 
     fn seen_among(&self, items: Vec<Item>) -> ServiceResult<Vec<Item>> {
@@ -192,8 +192,8 @@ impl Caller {
     async fn announce_reading(&self, customer: &CustomerId, item: &Item) -> ServiceResult<()> {
         let announced = self.commit(|tx| {
             let customer = self.principal.customer(tx, customer.as_str(), Permission::QuarantineRead)?;
-            let administrators = outbox::administrators(tx, &customer, &item.holder().domain)?;
-            if !outbox::has_confirmed_administrator(tx, &customer, &item.holder().domain)? {
+            let administrators = outbox::administrators(tx, &customer, &item.quarantine_owner().domain)?;
+            if !outbox::has_confirmed_administrator(tx, &customer, &item.quarantine_owner().domain)? {
                 return Err(ServiceError::Forbidden(
                     "No administrator of the customer could be notified that you read this message.".into(),
                 ));
@@ -234,12 +234,12 @@ impl Caller {
         customer: &str,
         query: &QuarantineQuery,
     ) -> ServiceResult<QuarantineItemPage> {
-        let (holders, names, look) = self.read(|view| self.scope_of(view, customer, query))?;
+        let (owners, names, look) = self.read(|view| self.scope_of(view, customer, query))?;
         let start = start_of(query.after.clone())?;
         let limit = PageRequest { limit: query.limit, ..PageRequest::default() }.limit()?;
         let class = given(&query.class).map(parse_class).transpose()?;
-        let asked = self.read(|view| Ok(query.asked.then(|| requested(view, &holders))))?;
-        let mut walk = self.service.operations.walk(holders, names, 0, start);
+        let asked = self.read(|view| Ok(query.asked.then(|| requested(view, &owners))))?;
+        let mut walk = self.service.operations.walk(owners, names, 0, start);
         self.look(look).await?;
         let is_search = given(&query.from).or(given(&query.q)).is_some();
         let _turn = if is_search { Some(self.service.heavy_work.lock().await) } else { None };
@@ -287,20 +287,20 @@ impl Caller {
     pub fn quarantine_overview(&self, customer: &str) -> ServiceResult<Overview> {
         self.read(|view| {
             let customer = self.principal.customer(view, customer, Permission::QuarantineView)?.id;
-            let holders = self.visible_among(view.queue().holders_of(customer.as_str()));
+            let owners = self.visible_among(view.queue().owners_of(customer.as_str()));
             let mut domains = view.names(&Domain::prefix(&customer));
             domains.retain(|name| {
-                let holder = QuarantineOwner { customer: customer.to_string(), domain: name.clone() };
+                let owner = QuarantineOwner { customer: customer.to_string(), domain: name.clone() };
                 let is_own = self.principal.covers(name)
                     && view
                         .peek(&Domain::key(&customer, name))
                         .is_ok_and(|it| it.is_some_and(|it| it.proven_at.is_some()));
-                is_own && (filtered(view.queue(), name).is_some() || holders.binary_search(&holder).is_ok())
+                is_own && (filtered(view.queue(), name).is_some() || owners.binary_search(&owner).is_ok())
             });
             domains.extend(
-                holders.iter().filter(|it| place::is_lost(view, it) == Ok(true)).map(|it| it.domain.clone()),
+                owners.iter().filter(|it| place::is_lost(view, it) == Ok(true)).map(|it| it.domain.clone()),
             );
-            let requests = if self.principal.mailbox.is_none() { requested(view, &holders).len() } else { 0 };
+            let requests = if self.principal.mailbox.is_none() { requested(view, &owners).len() } else { 0 };
             Ok(Overview { domains, requests })
         })
     }

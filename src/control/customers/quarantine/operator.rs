@@ -130,12 +130,12 @@ impl Caller {
         let class = selection.class.as_deref().map(parse_class).transpose()?;
         let domain = selection.domain.as_deref().map(|typed| input::domain("domain", typed)).transpose()?;
         let domains = Vec::from_iter(domain.as_deref().into_iter().chain(to.as_ref().map(|to| to.domain())));
-        let mut holders = operations.current_holders(domains.first().copied()).await?;
-        holders.retain(|holder| self.read(|view| Ok(place::is_removed(view, holder))) == Ok(false));
+        let mut owners = operations.current_owners(domains.first().copied()).await?;
+        owners.retain(|owner| self.read(|view| Ok(place::is_removed(view, owner))) == Ok(false));
         let mailbox = self.read(|view| Ok(to.as_ref().map(|to| view.queue().mailbox_name(to))))?;
         let age_ms_min = selection.older_than_ms.unwrap_or(0);
         let start = start_of(selection.after.clone())?;
-        let mut walk = operations.walk(holders, Vec::from_iter(mailbox), age_ms_min, start);
+        let mut walk = operations.walk(owners, Vec::from_iter(mailbox), age_ms_min, start);
         let keep = |_, entry: &Entry| {
             let ItemId { message, recipient } = entry.position.item;
             let is_named =
@@ -151,27 +151,27 @@ impl Caller {
         };
         let mut progress = Progress::default();
         while walk.rest().is_some() && clock::now() < deadline && progress.items.len() < LISTED_MAX {
-            let mut by_holder: BTreeMap<QuarantineOwner, Vec<Item>> = BTreeMap::new();
+            let mut by_owner: BTreeMap<QuarantineOwner, Vec<Item>> = BTreeMap::new();
             for item in
                 operations.next_items(&mut walk, ITEMS_MAX, &keep).await?.into_iter().filter(is_wanted)
             {
                 progress.start.get_or_insert_with(|| next_below(walk.start()));
                 progress.items.extend((work == Work::List).then(|| listed(&item)));
-                by_holder.entry(item.holder().clone()).or_default().push(item);
+                by_owner.entry(item.quarantine_owner().clone()).or_default().push(item);
             }
-            for (holder, items) in by_holder {
-                progress.count += self.work_on(&holder, &items, work).await? as u64;
+            for (owner, items) in by_owner {
+                progress.count += self.work_on(&owner, &items, work).await? as u64;
             }
         }
         Ok(Progress { next: walk.rest().map(next_below), missing_cells: walk.missing, ..progress })
     }
 
-    async fn work_on(&self, holder: &QuarantineOwner, items: &[Item], work: Work) -> ServiceResult<usize> {
+    async fn work_on(&self, owner: &QuarantineOwner, items: &[Item], work: Work) -> ServiceResult<usize> {
         let deadline = clock::after(REQUEST_TIME);
-        match (work, CustomerId::parse(&holder.customer)) {
+        match (work, CustomerId::parse(&owner.customer)) {
             (Work::Act(act), _) => loop {
-                let carried_out = self.service.operations.carried_out_elsewhere(&holder.customer).await;
-                match self.commit(|tx| self.decide_all(tx, holder, (items, &carried_out), act)).await {
+                let carried_out = self.service.operations.carried_out_elsewhere(&owner.customer).await;
+                match self.commit(|tx| self.decide_all(tx, owner, (items, &carried_out), act)).await {
                     Err(ServiceError::TooMany(_)) if clock::now() < deadline => tokio::time::sleep(BACKLOG_PAUSE).await,
                     Err(ServiceError::TooMany(_)) => return Err(ServiceError::Refused("earlier decisions are not carried out yet; see `holdfast status`, and in a fleet `holdfast fleet status`".into())),
                     result => return Ok(result?.0),
@@ -179,7 +179,7 @@ impl Caller {
             },
             (Work::List, Some(customer)) => {
                 let look = Event::customer(&customer, "Looked at the envelopes in the quarantine");
-                self.look(look.in_domain(&holder.domain)).await.map(|()| items.len())
+                self.look(look.in_domain(&owner.domain)).await.map(|()| items.len())
             }
             (Work::List | Work::Count, _) => Ok(items.len()),
         }
@@ -188,18 +188,18 @@ impl Caller {
     fn decide_all(
         &self,
         tx: &mut Transaction<'_>,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         (items, carried_out): (&[Item], &BTreeSet<ItemId>),
         act: QuarantineAct,
     ) -> ServiceResult<usize> {
-        if act == QuarantineAct::Recover && place::is_lost(tx, holder)? {
+        if act == QuarantineAct::Recover && place::is_lost(tx, owner)? {
             return Ok(0);
         }
         let open = Vec::from_iter(items.iter().filter(|item| item.is_open(tx.queue())));
         let decisions = Vec::from_iter(open.iter().map(|item| self.decision(tx, item, act)));
-        Decision::save_all(tx, &holder.customer, &decisions, carried_out)?;
+        Decision::save_all(tx, &owner.customer, &decisions, carried_out)?;
         let verb = if act == QuarantineAct::Recover { "Recovered" } else { "Deleted" };
-        let event = CustomerId::parse(&holder.customer).and_then(|customer| match open[..] {
+        let event = CustomerId::parse(&owner.customer).and_then(|customer| match open[..] {
             [] => None,
             [only] => Some(event(&customer, only, verb)),
             _ => Some(Event::customer(
@@ -208,7 +208,7 @@ impl Caller {
             )),
         });
         event.into_iter().for_each(|it| {
-            self.record(tx, ActivityKind::Change, it.in_domain(&holder.domain).under(Topic::Quarantine));
+            self.record(tx, ActivityKind::Change, it.in_domain(&owner.domain).under(Topic::Quarantine));
         });
         Ok(open.len())
     }

@@ -11,11 +11,11 @@ use holdfast_tenancy::activity::{self, ActivityKind, Topic};
 use holdfast_tenancy::customer::Customer;
 use holdfast_tenancy::domain::Domain;
 use holdfast_tenancy::filter::defaults::FilterDefaults;
-use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::filter::place::quarantine_owner_of;
 use holdfast_tenancy::filter::settings::{DomainFilter, digest_hours};
 use holdfast_tenancy::kind::Kind;
-use holdfast_tenancy::relay::own_route;
 use holdfast_tenancy::reseller::Reseller;
+use holdfast_tenancy::route::own_route;
 use holdfast_tenancy::{
     Actor, CustomerId, DomainAccess, Permission, Realm, ResellerId, ServiceError, ServiceResult, Transaction,
     View,
@@ -90,7 +90,7 @@ fn follow(tx: &mut Transaction<'_>, access: &DomainAccess, drops_own: bool) -> S
         write_route(tx, access, &now.route)?;
     }
     if now.people != was.people {
-        tx.put(&DomainFilter::key(&holder_of(&access.domain)), &now.people)?;
+        tx.put(&DomainFilter::key(&quarantine_owner_of(&access.domain)), &now.people)?;
     }
     let changes = differences(&present, &json!(now.shown()));
     Ok((!changes.is_empty())

@@ -11,10 +11,10 @@ use crate::customers::filter::senders::{read_senders, verb};
 
 fn page_of(
     view: &View<'_>,
-    holder: &QuarantineOwner,
+    owner: &QuarantineOwner,
     request: &PageRequest,
 ) -> ServiceResult<Page<SenderEntry>> {
-    let all = packed_senders::all(view, &senders::list(holder, None))?.into_iter();
+    let all = packed_senders::all(view, &senders::list(owner, None))?.into_iter();
     Page::of(
         all.filter(|it| request.matches(&it.sender)).map(|it| (it.sender.clone(), it)).collect(),
         request,

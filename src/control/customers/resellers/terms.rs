@@ -13,7 +13,7 @@
 use holdfast_tenancy::activity::ActivityKind;
 use holdfast_tenancy::customer::Customer;
 use holdfast_tenancy::domain::Domain;
-use holdfast_tenancy::filter::place::holder_of;
+use holdfast_tenancy::filter::place::quarantine_owner_of;
 use holdfast_tenancy::person::Person;
 use holdfast_tenancy::reseller::{self, Reseller};
 use holdfast_tenancy::reseller_accounts::appoint_owner;
@@ -212,7 +212,7 @@ impl Caller {
     async fn end_redirected_logins(&self, customer: &CustomerId) -> ServiceResult<()> {
         let domains = self.read(|view| view.all(&Domain::prefix(customer)))?;
         for domain in domains.iter().filter(|it| it.redirected.is_some()) {
-            self.service.end_all_logins(&holder_of(domain)).await?;
+            self.service.end_all_logins(&quarantine_owner_of(domain)).await?;
         }
         Ok(())
     }

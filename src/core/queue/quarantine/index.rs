@@ -1,4 +1,4 @@
-//! Pure. The quarantined recipients of one store, by holder and by mailbox, ordered by age.
+//! Pure. The quarantined recipients of one store, by owner and by mailbox, ordered by age.
 //!
 //! Each node derives it from its rows, so it has no stored form, and no command reads it.
 
@@ -70,17 +70,17 @@ pub struct Entry {
     pub stored_at: LogIndex,
 }
 
-/// A holder's number, and the hash of a mailbox or 0.
+/// An owner's number, and the hash of a mailbox or 0.
 type ListId = (u64, u32);
 type Lists = PackedMap<(ListId, Position), (u16, LogIndex)>;
 
 /// The index.
 #[derive(Default)]
 pub(crate) struct QuarantineIndex {
-    /// The number and usage of each holder that has anything.
-    holders: BTreeMap<QuarantineOwner, (u64, Usage)>,
+    /// The number and usage of each owner that has anything.
+    owners: BTreeMap<QuarantineOwner, (u64, Usage)>,
     last_number: u64,
-    by_holder: Lists,
+    by_owner: Lists,
     by_mailbox: Lists,
     total: Usage,
 }
@@ -104,27 +104,29 @@ impl QuarantineIndex {
         if !message.has_quarantined() {
             return;
         }
-        let mut by_holder = BTreeMap::<_, Vec<u16>>::new();
-        for (holder, n) in message.quarantined().filter_map(|n| Some((message.envelope.holder(n)?, n))) {
-            by_holder
-                .entry(holder)
+        let mut by_owner = BTreeMap::<_, Vec<u16>>::new();
+        for (owner, n) in
+            message.quarantined().filter_map(|n| Some((message.envelope.quarantine_owner(n)?, n)))
+        {
+            by_owner
+                .entry(owner)
                 .or_default()
                 .extend(only.is_none_or(|only| only == usize::from(n)).then_some(n));
         }
-        by_holder
+        by_owner
             .iter()
-            .for_each(|(holder, recipients)| self.update_holder(message, holder, recipients, is_added));
+            .for_each(|(owner, recipients)| self.update_owner(message, owner, recipients, is_added));
     }
 
-    /// A message counts in full for each of its holders.
-    fn update_holder(
+    /// A message counts in full for each of its owners.
+    fn update_owner(
         &mut self,
         message: &Message,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         recipients: &[u16],
         is_added: bool,
     ) {
-        let (number, usage) = self.holders.entry(holder.clone()).or_insert_with(|| {
+        let (number, usage) = self.owners.entry(owner.clone()).or_insert_with(|| {
             self.last_number += 1;
             (self.last_number, Usage::default())
         });
@@ -134,7 +136,7 @@ impl QuarantineIndex {
             let item = ItemId { message: message.id, recipient };
             let position = Position { born_ms: message.born().0, item };
             let mailbox = crc32fast::hash(judged.mailbox.as_bytes());
-            for (lists, hash) in [(&mut self.by_holder, 0), (&mut self.by_mailbox, mailbox)] {
+            for (lists, hash) in [(&mut self.by_owner, 0), (&mut self.by_mailbox, mailbox)] {
                 let key = ((*number, hash), position);
                 if is_added {
                     lists.insert(key, (judged.class as u16, message.accepted.1))
@@ -153,47 +155,44 @@ impl QuarantineIndex {
             };
         }
         if *usage == Usage::default() {
-            self.holders.remove(holder);
+            self.owners.remove(owner);
         }
     }
 
-    pub(crate) fn usage(&self, holder: Option<&QuarantineOwner>) -> Usage {
-        holder.map_or(self.total, |holder| self.holders.get(holder).map(|it| it.1).unwrap_or_default())
+    pub(crate) fn usage(&self, owner: Option<&QuarantineOwner>) -> Usage {
+        owner.map_or(self.total, |owner| self.owners.get(owner).map(|it| it.1).unwrap_or_default())
     }
 
-    /// Lists the holders after `after`.
-    pub(crate) fn holders(
-        &self,
-        after: &QuarantineOwner,
-    ) -> impl Iterator<Item = &QuarantineOwner> + use<'_> {
-        self.holders.range((Bound::Excluded(after), Bound::Unbounded)).map(|(holder, _)| holder)
+    /// Lists the owners after `after`.
+    pub(crate) fn owners(&self, after: &QuarantineOwner) -> impl Iterator<Item = &QuarantineOwner> + use<'_> {
+        self.owners.range((Bound::Excluded(after), Bound::Unbounded)).map(|(owner, _)| owner)
     }
 
-    /// Returns 0, which no holder has, for one without items.
-    fn number_of(&self, holder: &QuarantineOwner) -> u64 {
-        self.holders.get(holder).map_or(0, |(number, _)| *number)
+    /// Returns 0, which no owner has, for one without items.
+    fn number_of(&self, owner: &QuarantineOwner) -> u64 {
+        self.owners.get(owner).map_or(0, |(number, _)| *number)
     }
 
     /// Lists the items below `before`, newest first. A mailbox's list has all whose names hash alike.
     pub(crate) fn newest(
         &self,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         mailbox: Option<&str>,
         before: Position,
     ) -> impl Iterator<Item = Entry> + use<'_> {
-        let list = (self.number_of(holder), mailbox.map_or(0, |name| crc32fast::hash(name.as_bytes())));
-        let lists = if mailbox.is_some() { &self.by_mailbox } else { &self.by_holder };
+        let list = (self.number_of(owner), mailbox.map_or(0, |name| crc32fast::hash(name.as_bytes())));
+        let lists = if mailbox.is_some() { &self.by_mailbox } else { &self.by_owner };
         lists.before((list, before)).take_while(move |(key, _)| key.0 == list).map(entry)
     }
 
     /// Lists the items above `after`, oldest first.
     pub(crate) fn oldest(
         &self,
-        holder: &QuarantineOwner,
+        owner: &QuarantineOwner,
         after: Position,
     ) -> impl Iterator<Item = Entry> + use<'_> {
-        let list = (self.number_of(holder), 0);
-        self.by_holder.after(Some((list, after))).take_while(move |(key, _)| key.0 == list).map(entry)
+        let list = (self.number_of(owner), 0);
+        self.by_owner.after(Some((list, after))).take_while(move |(key, _)| key.0 == list).map(entry)
     }
 
     /// Asserts that the index is that of `messages`, the whole store.
@@ -205,8 +204,8 @@ impl QuarantineIndex {
             let list = |it: &QuarantineOwner| {
                 (index.usage(Some(it)), Vec::from_iter(index.oldest(it, Position::OLDEST)))
             };
-            let lists = Vec::from_iter(index.holders.keys().map(|it| (it.clone(), list(it))));
-            (lists, index.total, index.by_holder.len(), index.by_mailbox.len())
+            let lists = Vec::from_iter(index.owners.keys().map(|it| (it.clone(), list(it))));
+            (lists, index.total, index.by_owner.len(), index.by_mailbox.len())
         };
         assert_eq!(content(self), content(&rebuilt));
     }

@@ -122,7 +122,7 @@ impl Unchecked {
     }
 }
 
-/// The party whose quarantine has a message. A domain's next owner is another holder.
+/// The party whose quarantine has a message. A domain's next customer is another party.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Encode, Decode)]
 pub struct QuarantineOwner {
     /// The id of the domain's owner at acceptance; empty for a domain of the operators.
@@ -145,8 +145,8 @@ pub struct Judged {
 /// The judgement of a message.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct Judgement {
-    /// The holder of the first recipient. `Envelope::holder` knows that of each.
-    pub holder: QuarantineOwner,
+    /// The owner of the first recipient. `Envelope::quarantine_owner` knows that of each.
+    pub owner: QuarantineOwner,
     /// The score; `None` if rspamd gave none.
     pub score: Option<Score>,
     /// The names of the rules that added most, after that of any virus.

@@ -19,7 +19,7 @@ use crate::queue::state::Queue;
 use crate::queue::{feature_level, known_tags};
 use crate::smtp::address::Mailbox;
 
-fn holder(n: u16) -> QuarantineOwner {
+fn owner(n: u16) -> QuarantineOwner {
     QuarantineOwner { customer: "c".into(), domain: format!("d{}.example", n % 2) }
 }
 
@@ -36,10 +36,10 @@ fn accept(world: &mut World, n: u16, states: &[RecipientState]) -> CommandResult
     let judged = |n| Judged { class: Class::Spam, mailbox: format!("r{n}"), recovered_after_ms: None };
     let recipients = (0..states.len()).map(judged).collect();
     envelope.extensions.tagged.judgement =
-        Some(Judgement { holder: holder(n), recipients, ..Judgement::default() }.into());
+        Some(Judgement { owner: owner(n), recipients, ..Judgement::default() }.into());
     if n > 3 {
         envelope.recipients[1].address = Mailbox::parse("r1@other.example").unwrap();
-        envelope.extensions.tagged.holders.insert("other.example".into(), holder(n + 1));
+        envelope.extensions.tagged.quarantine_owners.insert("other.example".into(), owner(n + 1));
     }
     world.apply(Command::Accept { id: id(n), envelope, size: 9, pieces: Vec::new() }, 9)
 }
@@ -110,7 +110,7 @@ let mut model = BTreeMap::<u16, [RecipientState; 3]>::new();
             );
             let waiting = model.iter().filter(|(_, states)| states.contains(&Pending));
             prop_assert_eq!(world.queue.ids(None, 9), Vec::from_iter(waiting.map(|(n, _)| id(*n))));
-            let listed = world.queue.newest_quarantined(&world.queue.holders_of("c"), Some("r1"), Position::NEWEST, 9);
+            let listed = world.queue.newest_quarantined(&world.queue.owners_of("c"), Some("r1"), Position::NEWEST, 9);
             prop_assert_eq!(
                 Vec::from_iter(listed.iter().map(|it| it.position.item.message)),
                 Vec::from_iter(model.iter().rev().filter(|(_, it)| it[1] == Quarantined).map(|(n, _)| id(*n)))

@@ -151,7 +151,7 @@ row_tables! {
     saved routes: routes::Routes,
     saved audit: audit::AuditLog => Command::Audit { events },
     saved revocations: revocations::Revocations => Command::Revoke { revocation },
-    saved records: records::Records,
+    saved records: records::PanelRecords,
     unsaved change_results: change_results::ChangeResults,
     unsaved traffic: traffic::Traffic,
     unsaved marks: marks::Marks,

@@ -32,7 +32,7 @@ use crate::queue::record_change::RecordWrite;
 const ROWS_FROM: u128 = 217 << 120;
 /// The byte after a row's level, which tells it from the rows of other tables.
 const TAG: u8 = b'R';
-/// Most bytes of all records without partitions, as [`Records::bytes`] counts them.
+/// Most bytes of all records without partitions, as [`PanelRecords::bytes`] counts them.
 pub const TABLE_BYTES_MAX: usize = 256 << 20;
 /// Estimated memory of a record beyond its key and value.
 const OVERHEAD_BYTES: usize = 200;
@@ -67,13 +67,13 @@ impl fmt::Debug for Record {
 impl Record {
     fn row(&self, key: &str) -> (u128, Vec<u8>) {
         let row = (TAG, key, self.changed_by, self.expires_at, &self.value[..]);
-        (self.row_key, encode_row(Records::LEVEL, &row))
+        (self.row_key, encode_row(PanelRecords::LEVEL, &row))
     }
 }
 
 /// All records.
 #[derive(Clone, Default)]
-pub struct Records {
+pub struct PanelRecords {
     entries: BTreeMap<Arc<str>, Record>,
     expiry: BTreeSet<(ClusterTime, Arc<str>)>,
     /// The bytes of each partition.
@@ -89,7 +89,7 @@ pub fn size(key: &str, value: &[u8]) -> usize {
     key.len() + value.len() + OVERHEAD_BYTES
 }
 
-impl Records {
+impl PanelRecords {
     /// Returns a record, even one that has outlived its `ttl_ms` and awaits deletion.
     pub fn get(&self, key: &str) -> Option<&Record> {
         self.entries.get(key)
@@ -195,7 +195,7 @@ impl Records {
 
     /// Deletes all records.
     pub(crate) fn clear(&mut self) {
-        let Records { entries, mut gone, .. } = std::mem::take(self);
+        let PanelRecords { entries, mut gone, .. } = std::mem::take(self);
         gone.extend(entries.values().map(|record| record.row_key));
         self.gone = gone;
     }
@@ -237,7 +237,7 @@ impl Records {
     /// Asserts the table's invariants.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn check(&self) {
-        let mut rebuilt = Records::default();
+        let mut rebuilt = PanelRecords::default();
         let mut rows = BTreeSet::from_iter(&self.gone);
         for (key, record) in &self.entries {
             assert!(rows.insert(&record.row_key), "the row of {key} is shared or deleted");
@@ -248,7 +248,7 @@ impl Records {
     }
 }
 
-impl Table for Records {
+impl Table for PanelRecords {
     type Command = Infallible;
     const LEVEL: u8 = feature_level::RECORDS;
     const KEYS: Range<u128> = ROWS_FROM..ROWS_FROM + (1 << 96);
@@ -284,8 +284,8 @@ impl Table for Records {
         })
     }
 
-    fn load(rows: Option<&dyn RowSource>) -> Result<Records, String> {
-        let mut found = Records::default();
+    fn load(rows: Option<&dyn RowSource>) -> Result<PanelRecords, String> {
+        let mut found = PanelRecords::default();
         read_rows(rows, Self::KEYS, BATCH, |row_key, row| {
             let (_, key, changed_by, expires_at, value): Row = decode_row(WHAT, row)?;
             found.insert(key.into(), Record { changed_by, value: value.into(), expires_at, row_key });

@@ -2,7 +2,7 @@
 
 use super::audit::{AuditLog, AuditRecord};
 use super::mailboxes::Mailboxes;
-use super::records::Records;
+use super::records::PanelRecords;
 use super::revocations::Revocations;
 use super::routes::Routes;
 use super::sts_policies::SharedStsPolicies;
@@ -50,7 +50,7 @@ impl SavedTable for Revocations {
     }
 }
 
-impl SavedTable for Records {
+impl SavedTable for PanelRecords {
     fn save(&self, now: ClusterTime) -> StateItems {
         Box::new(self.copy(now).map(StateItem::Record))
     }

@@ -16,7 +16,7 @@ use holdfast_core::queue::settlement::DeliveryStatus;
 use holdfast_core::queue::{Message, Queue};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_tenancy::last_results::{LastResults, Observation, Outcome, Watch, request_retry};
-use holdfast_tenancy::relay::RelayCheck;
+use holdfast_tenancy::route::LastRouteCheck;
 use holdfast_tenancy::test_mail::is_test_mail;
 use holdfast_tenancy::{Key, ServiceResult, Timestamp, Transaction, View};
 
@@ -60,7 +60,7 @@ struct Note {
     last_results: LastResults,
     claim: LogIndex,
     routed_by: LogIndex,
-    check_key: Option<Key<RelayCheck>>,
+    check_key: Option<Key<LastRouteCheck>>,
     /// The time of the last news.
     news_at: Timestamp,
     /// The version of the record that this note has taken in, or replaces.

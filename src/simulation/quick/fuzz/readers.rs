@@ -526,7 +526,7 @@ pub(super) fn traces(input: &[u8]) -> u64 {
 
 /// A customer's host is read back as the form shows it, and cannot imitate a destination's options.
 pub(super) fn relay_hosts(input: &[u8]) -> u64 {
-    use holdfast_tenancy::relay_host::{parse, text};
+    use holdfast_tenancy::route_host::{parse, text};
     let parsed = parse(&String::from_utf8_lossy(input));
     if let Ok(host) = &parsed {
         assert!(

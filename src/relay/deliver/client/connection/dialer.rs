@@ -15,7 +15,7 @@ use holdfast_base::clock;
 use holdfast_cluster::net;
 use holdfast_core::queue::tables::routes::{Protocol, TlsMin};
 use holdfast_core::smtp::auth::Credentials;
-use holdfast_tenancy::relay_advice::session_refusal;
+use holdfast_tenancy::route_advice::session_refusal;
 use tokio::io::DuplexStream;
 use tokio::time::timeout;
 

@@ -19,19 +19,19 @@ use holdfast_tenancy::customer::Customer;
 use holdfast_tenancy::domain::Domain;
 use holdfast_tenancy::domain_status::DomainStatus;
 pub use holdfast_tenancy::domain_status::HELD;
-use holdfast_tenancy::filter::place::{self, holder_of};
+use holdfast_tenancy::filter::place::{self, quarantine_owner_of};
 use holdfast_tenancy::redirection;
-use holdfast_tenancy::relay::{last_check, own_route, route_version};
+use holdfast_tenancy::route::{last_check, own_route, route_version};
 use holdfast_tenancy::{
     Detail, DomainAccess, Permission, ServiceError, ServiceResult, Version, Versioned, View, alias, pasted,
-    relay_host,
+    route_host,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::caller::Caller;
-use super::relay_check::{FinishedCheck, RelayReport};
+use super::route_check::{FinishedCheck, RouteReport};
 use crate::operations::route_check::note_egress;
 
 /// Most hosts of a customer's route.
@@ -44,13 +44,14 @@ const LMTP_PORT: u16 = 24;
 
 /// Where a domain's mail goes.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
-pub struct Relay {
+#[schemars(rename = "Relay")]
+pub struct CustomerRoute {
     /// Whether there is a route.
-    pub state: RelayState,
+    pub state: CustomerRouteState,
     /// The servers in the order in which they are tried. A missing port is 25.
     pub hosts: Vec<String>,
     /// The encryption toward them.
-    pub tls: RelayTls,
+    pub tls: RouteTls,
     /// True if an operator named the servers, so that the limits on addresses do not apply.
     pub set_by_operator: bool,
     /// The time at which our staff changed it. Mailbox users see no earlier mail until an administrator saves it.
@@ -59,13 +60,14 @@ pub struct Relay {
     /// Whether the domain's mail arrives.
     pub status: DomainStatus,
     /// The last check of these settings. `status` also knows what has happened since.
-    pub check: Option<RelayReport>,
+    pub check: Option<RouteReport>,
 }
 
 /// Whether a domain has a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum RelayState {
+#[schemars(rename = "RelayState")]
+pub enum CustomerRouteState {
     /// The domain must be verified first.
     Unproven,
     /// No server is named yet.
@@ -79,7 +81,8 @@ pub enum RelayState {
 /// The encryption toward a relay. Mail waits while the server does not meet it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum RelayTls {
+#[schemars(rename = "RelayTls")]
+pub enum RouteTls {
     /// Always, with a certificate from a public authority for the server's name.
     Verify,
     /// Always, with any certificate.
@@ -92,8 +95,8 @@ pub enum RelayTls {
     None,
 }
 
-impl RelayTls {
-    const ALL: [RelayTls; 5] = [Self::Verify, Self::Require, Self::Dane, Self::Opportunistic, Self::None];
+impl RouteTls {
+    const ALL: [RouteTls; 5] = [Self::Verify, Self::Require, Self::Dane, Self::Opportunistic, Self::None];
 
     fn policy(self) -> TlsPolicy {
         match self {
@@ -111,7 +114,7 @@ impl RelayTls {
     }
 
     /// Reads that name.
-    pub fn parse(word: &str) -> Option<RelayTls> {
+    pub fn parse(word: &str) -> Option<RouteTls> {
         Self::ALL.into_iter().find(|tls| tls.word() == word)
     }
 }
@@ -119,12 +122,13 @@ impl RelayTls {
 /// New settings of a relay.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct RelayChange {
+#[schemars(rename = "RelayChange")]
+pub struct RouteUpdate {
     /// The servers as `HOST` or `HOST:PORT`, tried in this order. Port 24 means LMTP.
     #[schemars(length(min = 1, max = 5))]
     pub hosts: Vec<String>,
     /// The encryption. If omitted it stays as it is, or is `verify` for a new route.
-    pub tls: Option<RelayTls>,
+    pub tls: Option<RouteTls>,
 }
 
 /// The care with which a relay is saved.
@@ -139,28 +143,28 @@ pub struct Saving {
 /// The result of a request to set a relay.
 pub enum Saved {
     /// The relay is saved.
-    Done(Box<Versioned<Relay>>),
+    Done(Box<Versioned<CustomerRoute>>),
     /// Nothing is saved without `force`, for this reason.
     Stopped(String),
 }
 
 impl Caller {
     /// Returns a domain's relay with its last check.
-    pub async fn relay(&self, customer: &str, domain: &str) -> ServiceResult<Versioned<Relay>> {
+    pub async fn route(&self, customer: &str, domain: &str) -> ServiceResult<Versioned<CustomerRoute>> {
         self.look_at_domain(customer, domain, Permission::RouteView, "the relay").await?;
         self.read(|view| {
-            self.relay_of(view, &self.principal.domain(view, customer, domain, Permission::RouteView)?)
+            self.route_of(view, &self.principal.domain(view, customer, domain, Permission::RouteView)?)
         })
     }
 
     /// Sets a domain's relay. `version` may be missing only while there is none.
     ///
     /// While mail waits, new servers are checked first, and one that refuses stops the change.
-    pub async fn set_relay(
+    pub async fn set_route(
         &self,
         customer: &str,
         domain: &str,
-        change: &RelayChange,
+        change: &RouteUpdate,
         version: Option<&Version>,
         saving: Saving,
     ) -> ServiceResult<Saved> {
@@ -223,10 +227,10 @@ impl Caller {
             return Ok(Saved::Stopped(why));
         }
         Box::pin(self.after_servers(&self.read(access)?.domain, &before)).await?;
-        Box::pin(self.confirm_relay(&self.read(access)?)).await?;
+        Box::pin(self.confirm_route(&self.read(access)?)).await?;
         // The job for defaults repeats this if it fails.
         drop(Box::pin(self.service.follow_defaults(&self.read(access)?.customer.id, name)).await);
-        Ok(Saved::Done(Box::new(self.read(|view| self.relay_of(view, &access(view)?))?)))
+        Ok(Saved::Done(Box::new(self.read(|view| self.route_of(view, &access(view)?))?)))
     }
 
     /// True if those who change a relay must be allowed to read its mail.
@@ -270,8 +274,8 @@ impl Caller {
         if self.speaks_for_customer() || !redirection::is_one(tx, claim, new)? {
             return Ok(());
         }
-        redirection::require_delivered(tx, &holder_of(claim))?;
-        redirection::set(tx, &holder_of(claim), Some(self.service.beginning_now()))
+        redirection::require_delivered(tx, &quarantine_owner_of(claim))?;
+        redirection::set(tx, &quarantine_owner_of(claim), Some(self.service.beginning_now()))
     }
 
     /// Repeats `before_servers` after the change, for logins that came meanwhile.
@@ -279,29 +283,29 @@ impl Caller {
         let now = self.service.servers_of(&claim.name)?;
         let has_dropped = claim.proven_at.is_some() && before.iter().any(|it| !now.contains(it));
         if has_dropped && self.speaks_for_customer() {
-            self.service.end_all_logins(&holder_of(claim)).await
+            self.service.end_all_logins(&quarantine_owner_of(claim)).await
         } else {
             Ok(())
         }
     }
 
     /// Ends the redirection of a domain and its aliases, after the logins that staff may have got by it.
-    async fn confirm_relay(&self, access: &DomainAccess) -> ServiceResult<()> {
-        let holder = holder_of(&access.domain);
+    async fn confirm_route(&self, access: &DomainAccess) -> ServiceResult<()> {
+        let owner = quarantine_owner_of(&access.domain);
         let state = |view: &View<'_>| {
             let of = |it: QuarantineOwner| Ok((redirection::of(view, &it)?, it));
-            place::family(view, &holder).into_iter().map(of).collect::<ServiceResult<Vec<_>>>()
+            place::family(view, &owner).into_iter().map(of).collect::<ServiceResult<Vec<_>>>()
         };
         let seen = self.read(state)?;
         if !self.speaks_for_customer() || seen.iter().all(|it| it.0.is_none()) {
             return Ok(());
         }
-        self.service.end_all_logins(&holder).await?;
+        self.service.end_all_logins(&owner).await?;
         self.change(|tx| {
             if state(tx)? != seen {
                 return Err(ServiceError::Changed);
             }
-            seen.iter().try_for_each(|(_, holder)| redirection::set(tx, holder, None))?;
+            seen.iter().try_for_each(|(_, owner)| redirection::set(tx, owner, None))?;
             Ok(((), access.event("Confirmed the relay that staff had set")))
         })
         .await
@@ -313,7 +317,7 @@ impl Caller {
         view: &View<'_>,
         name: &str,
         hosts: &[(String, u16)],
-        tls: Option<RelayTls>,
+        tls: Option<RouteTls>,
         version: Option<&Version>,
     ) -> ServiceResult<DomainSettings> {
         alias::require_own(view.queue(), name)?;
@@ -334,7 +338,7 @@ impl Caller {
         if let Some(host) = free_hosts.find(|host| hosts.contains(host) && has_login(host)) {
             return Err(ServiceError::Refused(format!(
                 "Our staff set up a login for {}, which saving here would end. Ask support for the change.",
-                relay_host::text(host)
+                route_host::text(host)
             )));
         }
         merge(current, hosts.to_vec(), tls)
@@ -346,27 +350,29 @@ impl Caller {
             return Ok(None);
         }
         let mut latest = None;
-        for holder in place::family(view, &holder_of(&access.domain)) {
-            latest = latest.max(redirection::of(view, &holder)?);
+        for owner in place::family(view, &quarantine_owner_of(&access.domain)) {
+            latest = latest.max(redirection::of(view, &owner)?);
         }
         Ok(latest.and_then(|it| it.time()))
     }
 
-    fn relay_of(&self, view: &View<'_>, access: &DomainAccess) -> ServiceResult<Versioned<Relay>> {
-        let state = relay_state(view, access);
+    fn route_of(&self, view: &View<'_>, access: &DomainAccess) -> ServiceResult<Versioned<CustomerRoute>> {
+        let state = route_state(view, access);
         let name = &access.domain.name;
         let (route, check) = match state {
-            RelayState::Active => (own_route(view, name), last_check(view, &access.customer.id, name)?),
+            CustomerRouteState::Active => {
+                (own_route(view, name), last_check(view, &access.customer.id, name)?)
+            }
             _ => (None, None),
         };
-        let value = Relay {
+        let value = CustomerRoute {
             state,
-            hosts: route.iter().flat_map(|route| &route.hosts).map(relay_host::text).collect(),
-            tls: route.and_then(|route| RelayTls::parse(route.tls.word())).unwrap_or(RelayTls::Verify),
+            hosts: route.iter().flat_map(|route| &route.hosts).map(route_host::text).collect(),
+            tls: route.and_then(|route| RouteTls::parse(route.tls.word())).unwrap_or(RouteTls::Verify),
             set_by_operator: route.is_some_and(|route| !route.guarded),
             redirected_at: self.redirected_at(view, access)?,
             status: self.status_of(view, &access.domain, self.service.faults())?,
-            check: check.map(RelayReport::of),
+            check: check.map(RouteReport::of),
         };
         Ok(Versioned { value, version: route_version(view, route)? })
     }
@@ -403,20 +409,20 @@ impl Caller {
             Blocked::Own => "Enter the server that holds your mailboxes: usually your former MX.",
             Blocked::Port(_) => "Most servers use port 25.",
         };
-        let host = relay_host::text(host);
+        let host = route_host::text(host);
         Some(ServiceError::invalid("hosts", format!("We cannot relay to `{host}`: {blocked}. {remedy}")))
     }
 }
 
 /// Returns the state of a claim's relay. Reads no route unless the claim is proven.
-pub(super) fn relay_state(view: &View<'_>, access: &DomainAccess) -> RelayState {
+pub(super) fn route_state(view: &View<'_>, access: &DomainAccess) -> CustomerRouteState {
     if !access.is_owner() {
-        return RelayState::Unproven;
+        return CustomerRouteState::Unproven;
     }
     match view.queue().routes().get(&access.domain.name) {
-        None => RelayState::Unset,
-        Some(entry) if entry.route.is_none() => RelayState::Held,
-        Some(_) => RelayState::Active,
+        None => CustomerRouteState::Unset,
+        Some(entry) if entry.route.is_none() => CustomerRouteState::Held,
+        Some(_) => CustomerRouteState::Active,
     }
 }
 
@@ -447,7 +453,7 @@ fn parse_hosts(typed: &[String]) -> ServiceResult<Vec<(String, u16)>> {
     let mut hosts = Vec::new();
     let mut errors = Vec::new();
     for text in typed {
-        match relay_host::parse(pasted::host(text)) {
+        match route_host::parse(pasted::host(text)) {
             Ok(host) if hosts.contains(&host) => {}
             Ok(host) => hosts.push(host),
             Err(remedy) => {
@@ -464,11 +470,11 @@ fn parse_hosts(typed: &[String]) -> ServiceResult<Vec<(String, u16)>> {
 fn merge(
     current: Option<&DomainSettings>,
     hosts: Vec<(String, u16)>,
-    tls: Option<RelayTls>,
+    tls: Option<RouteTls>,
 ) -> ServiceResult<DomainSettings> {
     let mut route =
         current.cloned().unwrap_or(DomainSettings { tls: TlsPolicy::Verify, ..DomainSettings::default() });
-    let tls = tls.map_or(route.tls, RelayTls::policy);
+    let tls = tls.map_or(route.tls, RouteTls::policy);
     if tls == TlsPolicy::None && route.tls != tls {
         return Err(ServiceError::invalid("tls", "Encryption cannot be turned off. Choose `opportunistic`."));
     }
@@ -495,7 +501,7 @@ fn merge(
 }
 
 fn summary(route: &DomainSettings) -> String {
-    let hosts: Vec<String> = route.hosts.iter().map(relay_host::text).collect();
+    let hosts: Vec<String> = route.hosts.iter().map(route_host::text).collect();
     let hosts = if hosts.is_empty() { "the domain's MX".into() } else { hosts.join(", ") };
     let pinned = if route.pins.is_empty() { "" } else { ", pinned keys" };
     format!("{hosts} (TLS: {}{pinned})", route.tls.word())

@@ -20,8 +20,8 @@ use holdfast_relay::deliver::tls::requirement::trust_word;
 use holdfast_tenancy::Role;
 use holdfast_tenancy::activity::ActivityKind;
 use holdfast_tenancy::last_results::{self, Outcome, Watch, without_addresses};
-use holdfast_tenancy::relay::{CHECKS, ProbedHost, RelayCheck, own_route, route_version};
-use holdfast_tenancy::relay_advice::{UNKNOWN_POSTMASTER, explain};
+use holdfast_tenancy::route::{CHECKS, LastRouteCheck, ProbedHost, own_route, route_version};
+use holdfast_tenancy::route_advice::{UNKNOWN_POSTMASTER, explain};
 use holdfast_tenancy::{
     DomainAccess, Permission, ServiceError, ServiceResult, Timestamp, Transaction, Version, View,
 };
@@ -43,7 +43,8 @@ const RECIPIENTS_MAX: usize = 4;
 
 /// The result of a relay's check.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
-pub struct RelayReport {
+#[schemars(rename = "RelayReport")]
+pub struct RouteReport {
     /// True if a server accepted a recipient. Only a test mail shows that it takes a message.
     pub good: bool,
     /// The time of the check.
@@ -73,11 +74,11 @@ pub struct HostReport {
     pub detail: Option<String>,
 }
 
-impl RelayReport {
+impl RouteReport {
     /// Puts a stored check into words.
-    pub(super) fn of(check: RelayCheck) -> RelayReport {
-        let RelayCheck { good, checked_at, node, hosts, route: _, taken: _ } = check;
-        RelayReport { good, checked_at, node, hosts: hosts.into_iter().map(HostReport::of).collect() }
+    pub(super) fn of(check: LastRouteCheck) -> RouteReport {
+        let LastRouteCheck { good, checked_at, node, hosts, route: _, taken: _ } = check;
+        RouteReport { good, checked_at, node, hosts: hosts.into_iter().map(HostReport::of).collect() }
     }
 }
 
@@ -137,14 +138,14 @@ pub(super) struct FinishedCheck {
 
 impl Caller {
     /// Tries each server of a domain's relay as far as RCPT, without sending mail.
-    pub async fn check_relay(&self, customer: &str, domain: &str) -> ServiceResult<RelayReport> {
+    pub async fn check_route(&self, customer: &str, domain: &str) -> ServiceResult<RouteReport> {
         let access = |view: &View<'_>| {
             let access = self.principal.domain(view, customer, domain, self.permission_to_check())?;
             access.require_owner().map(|()| access)
         };
         let planned = self.commit(|tx| {
             let access = access(tx)?;
-            let route = own_route(tx, &access.domain.name).ok_or_else(no_relay)?;
+            let route = own_route(tx, &access.domain.name).ok_or_else(no_route)?;
             self.plan_check(tx, &access, route)
         });
         let finished = Box::pin(planned.await?.0.run(&self.service.operations)).await;
@@ -152,7 +153,7 @@ impl Caller {
             let access = access(tx)?;
             finished.store(tx, &access, own_route(tx, &access.domain.name))
         });
-        Ok(RelayReport::of(kept.await?.0))
+        Ok(RouteReport::of(kept.await?.0))
     }
 
     /// Returns the permission with which the caller checks a relay. Support needs no more than to view it.
@@ -180,7 +181,7 @@ impl Caller {
 }
 
 /// Returns the refusal of an act that needs a route.
-pub(super) fn no_relay() -> ServiceError {
+pub(super) fn no_route() -> ServiceError {
     ServiceError::Refused("This domain has no active relay. Name your mail server first.".into())
 }
 
@@ -208,13 +209,13 @@ impl FinishedCheck {
         tx: &mut Transaction<'_>,
         access: &DomainAccess,
         present: Option<&DomainSettings>,
-    ) -> ServiceResult<RelayCheck> {
-        let key = RelayCheck::key(&access.customer.id, &access.domain.name);
+    ) -> ServiceResult<LastRouteCheck> {
+        let key = LastRouteCheck::key(&access.customer.id, &access.domain.name);
         let taken = self.taken.as_ref().map(Mailbox::to_string).or(tx.get(&key)?.and_then(|last| last.taken));
         let route = self.route.clone();
         let hosts = self.hosts.clone();
         let check =
-            RelayCheck { route, checked_at: tx.now(), node: self.node, good: self.good, hosts, taken };
+            LastRouteCheck { route, checked_at: tx.now(), node: self.node, good: self.good, hosts, taken };
         // A slow check of an earlier route must not replace the check of the present one.
         if route_version(tx, present)? == self.route {
             tx.put(&key, &check)?;

@@ -17,7 +17,7 @@ use super::view::View;
 
 /// The stored result of a check.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct RelayCheck {
+pub struct LastRouteCheck {
     /// The [`route_version`] that was checked.
     pub route: Version,
     /// The time.
@@ -55,9 +55,9 @@ pub struct ProbedHost {
     pub from: Option<String>,
 }
 
-impl RelayCheck {
+impl LastRouteCheck {
     /// Returns the key of a domain's last check.
-    pub fn key(customer: &CustomerId, domain: &str) -> Key<RelayCheck> {
+    pub fn key(customer: &CustomerId, domain: &str) -> Key<LastRouteCheck> {
         Key::new(Kind::RelayCheck, &format!("{customer}/{domain}"))
     }
 }
@@ -73,14 +73,18 @@ pub fn route_version(view: &View<'_>, route: Option<&DomainSettings>) -> Service
 }
 
 /// Returns the last check for the domain's owner; `None` if the route has changed since.
-pub fn last_check(view: &View<'_>, customer: &CustomerId, domain: &str) -> ServiceResult<Option<RelayCheck>> {
+pub fn last_check(
+    view: &View<'_>,
+    customer: &CustomerId,
+    domain: &str,
+) -> ServiceResult<Option<LastRouteCheck>> {
     let present = route_version(view, own_route(view, domain))?;
-    Ok(view.get(&RelayCheck::key(customer, domain))?.filter(|check| check.route == present))
+    Ok(view.get(&LastRouteCheck::key(customer, domain))?.filter(|check| check.route == present))
 }
 
 /// Deletes the check of a claim that ends. Its test mails expire by themselves.
 pub fn forget(tx: &mut Transaction<'_>, customer: &CustomerId, domain: &str) {
-    tx.delete(&RelayCheck::key(customer, domain));
+    tx.delete(&LastRouteCheck::key(customer, domain));
 }
 
 /// The limit on checks, which connect to any public host that a customer names.

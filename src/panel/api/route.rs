@@ -4,8 +4,8 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::prelude::*;
-use holdfast_control::customers::relay::{Relay, RelayChange, Saved, Saving};
-use holdfast_control::customers::relay_check::RelayReport;
+use holdfast_control::customers::route::{CustomerRoute, RouteUpdate, Saved, Saving};
+use holdfast_control::customers::route_check::RouteReport;
 
 #[derive(Deserialize, JsonSchema)]
 struct Consent {
@@ -28,23 +28,27 @@ pub(super) fn routes(routes: &mut Routes) {
     );
 }
 
-async fn get(cx: Context, (): (), (): ()) -> ApiResult<Tagged<Relay>> {
-    let relay = cx.caller()?.relay(cx.param("customer"), cx.param("domain")).await?;
-    Ok(Tagged(relay.version, relay.value))
+async fn get(cx: Context, (): (), (): ()) -> ApiResult<Tagged<CustomerRoute>> {
+    let route = cx.caller()?.route(cx.param("customer"), cx.param("domain")).await?;
+    Ok(Tagged(route.version, route.value))
 }
 
-async fn set(cx: Context, consent: Consent, Json(change): Json<RelayChange>) -> ApiResult<Tagged<Relay>> {
+async fn set(
+    cx: Context,
+    consent: Consent,
+    Json(change): Json<RouteUpdate>,
+) -> ApiResult<Tagged<CustomerRoute>> {
     let customer = cx.param("customer");
     let domain = cx.param("domain");
     let saving = Saving { always_checks: false, force: consent.force };
-    match cx.caller()?.set_relay(customer, domain, &change, cx.version().as_ref(), saving).await? {
-        Saved::Done(relay) => Ok(Tagged(relay.version, relay.value)),
+    match cx.caller()?.set_route(customer, domain, &change, cx.version().as_ref(), saving).await? {
+        Saved::Done(route) => Ok(Tagged(route.version, route.value)),
         Saved::Stopped(why) => {
             Err(ServiceError::Refused(format!("{why} To save it anyway, add `?force=true`.")).into())
         }
     }
 }
 
-async fn check(cx: Context, (): (), (): ()) -> ApiResult<Json<RelayReport>> {
-    Ok(Json(cx.caller()?.check_relay(cx.param("customer"), cx.param("domain")).await?))
+async fn check(cx: Context, (): (), (): ()) -> ApiResult<Json<RouteReport>> {
+    Ok(Json(cx.caller()?.check_route(cx.param("customer"), cx.param("domain")).await?))
 }

@@ -1,7 +1,9 @@
 //! Pages for a domain's relay: its servers, their encryption, and the last check.
 
-use holdfast_control::customers::relay::{HELD, Relay, RelayChange, RelayState, RelayTls, Saved, Saving};
-use holdfast_control::customers::relay_check::{HostReport, RelayReport};
+use holdfast_control::customers::route::{
+    CustomerRoute, CustomerRouteState, HELD, RouteTls, RouteUpdate, Saved, Saving,
+};
+use holdfast_control::customers::route_check::{HostReport, RouteReport};
 use holdfast_tenancy::domain_status::MailState;
 use holdfast_tenancy::unicode::readable;
 use holdfast_tenancy::{Permission, Version, Versioned};
@@ -9,12 +11,12 @@ use holdfast_tenancy::{Permission, Version, Versioned};
 use crate::prelude::*;
 use crate::status;
 
-const TLS_CHOICES: [(RelayTls, &str); 5] = [
-    (RelayTls::Verify, "Always, and check the certificate (recommended)"),
-    (RelayTls::Require, "Always, with any certificate, even a self-signed one"),
-    (RelayTls::Dane, "Always, and check by DANE (needs DNSSEC and a TLSA record)"),
-    (RelayTls::Opportunistic, "If the server offers it; otherwise mail goes unencrypted"),
-    (RelayTls::None, "Never"),
+const TLS_CHOICES: [(RouteTls, &str); 5] = [
+    (RouteTls::Verify, "Always, and check the certificate (recommended)"),
+    (RouteTls::Require, "Always, with any certificate, even a self-signed one"),
+    (RouteTls::Dane, "Always, and check by DANE (needs DNSSEC and a TLSA record)"),
+    (RouteTls::Opportunistic, "If the server offers it; otherwise mail goes unencrypted"),
+    (RouteTls::None, "Never"),
 ];
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -30,17 +32,17 @@ pub(super) fn domain_page(cx: &Context, page: &str) -> String {
 }
 
 /// Explains why neither relay nor test mail can be used, if that is so.
-pub(super) fn obstacle(cx: &Context, state: RelayState) -> Option<Markup> {
+pub(super) fn obstacle(cx: &Context, state: CustomerRouteState) -> Option<Markup> {
     match state {
-        RelayState::Unproven => Some(ui::card(
+        CustomerRouteState::Unproven => Some(ui::card(
             "",
             ui::empty(
                 "Verify first that the domain is yours",
                 ui::primary_link(&domain_page(cx, ""), "Go to Start"),
             ),
         )),
-        RelayState::Held => Some(ui::callout(Tone::Warn, html! { p { (HELD) } })),
-        RelayState::Unset | RelayState::Active => None,
+        CustomerRouteState::Held => Some(ui::callout(Tone::Warn, html! { p { (HELD) } })),
+        CustomerRouteState::Unset | CustomerRouteState::Active => None,
     }
 }
 
@@ -53,25 +55,25 @@ async fn page(cx: Context, is_stopped: bool) -> PageResult {
     let caller = cx.caller()?;
     let customer = cx.param("customer");
     let domain = cx.param("domain");
-    let Versioned { value: relay, version } = caller.relay(customer, domain).await?;
+    let Versioned { value: route, version } = caller.route(customer, domain).await?;
     let may_change = caller.may(customer, Permission::RouteChange);
     let main = caller.main_domain(customer, domain, Permission::RouteView)?;
-    let held = (relay.state == RelayState::Held).then(|| status::callout(&relay.status));
-    let body = held.or_else(|| obstacle(&cx, relay.state)).unwrap_or_else(|| {
+    let held = (route.state == CustomerRouteState::Held).then(|| status::callout(&route.status));
+    let body = held.or_else(|| obstacle(&cx, route.state)).unwrap_or_else(|| {
         let settings = match &main {
-            Some(main) => html! { (super::domains::alias_note(&cx, main, "/relay")) (facts(&relay)) },
+            Some(main) => html! { (super::domains::alias_note(&cx, main, "/relay")) (facts(&route)) },
             None if may_change => match caller.why_not_route(customer) {
-                Some(why) => html! { p { (why) } @if relay.state == RelayState::Active { (facts(&relay)) } },
-                None => form(&cx, &relay, &version, is_stopped),
+                Some(why) => html! { p { (why) } @if route.state == CustomerRouteState::Active { (facts(&route)) } },
+                None => form(&cx, &route, &version, is_stopped),
             },
-            None => facts(&relay),
+            None => facts(&route),
         };
         html! {
-            @if relay.state == RelayState::Active && !is_stopped {
-                (status::callout(&relay.status))
-                (last_check(&cx, &relay, may_change))
+            @if route.state == CustomerRouteState::Active && !is_stopped {
+                (status::callout(&route.status))
+                (last_check(&cx, &route, may_change))
             }
-            @if let Some(at) = relay.redirected_at { (ui::callout(Tone::Warn, html! { p {
+            @if let Some(at) = route.redirected_at { (ui::callout(Tone::Warn, html! { p {
                 "Our staff, your reseller or an unconfirmed account changed where this mail goes, on " (ui::time(at.0)) ". Mailbox users see no "
                 "earlier mail until a confirmed administrator checks the relay and saves it. That logs them out once."
             } })) }
@@ -86,12 +88,12 @@ async fn save(cx: Context) -> PageResult {
     let customer = cx.param("customer");
     let domain = cx.param("domain");
     let hosts = cx.field("hosts").split(['\n', ',', ';']).map(Into::into).collect();
-    let change = RelayChange { hosts, tls: RelayTls::parse(cx.field("tls")) };
+    let change = RouteUpdate { hosts, tls: RouteTls::parse(cx.field("tls")) };
     let saving = Saving { always_checks: true, force: cx.checked("force") };
     let (error, is_stopped) =
-        match caller.set_relay(customer, domain, &change, cx.version().as_ref(), saving).await {
-            Ok(Saved::Done(relay)) => {
-                let notice = match relay.value.check {
+        match caller.set_route(customer, domain, &change, cx.version().as_ref(), saving).await {
+            Ok(Saved::Done(route)) => {
+                let notice = match route.value.check {
                     Some(_) => "The relay is saved.",
                     None => "The relay is saved. It could not be checked now: check it in a moment.",
                 };
@@ -105,25 +107,25 @@ async fn save(cx: Context) -> PageResult {
 }
 
 async fn check(cx: Context) -> PageResult {
-    if let Err(error) = cx.caller()?.check_relay(cx.param("customer"), cx.param("domain")).await {
+    if let Err(error) = cx.caller()?.check_route(cx.param("customer"), cx.param("domain")).await {
         cx.reject(error)?;
         return show(cx).await;
     }
     Reply::redirect(domain_page(&cx, "/relay")).ok()
 }
 
-fn form(cx: &Context, relay: &Relay, version: &Version, is_stopped: bool) -> Markup {
+fn form(cx: &Context, route: &CustomerRoute, version: &Version, is_stopped: bool) -> Markup {
     let form = cx.form(&domain_page(cx, "/relay")).version(version);
-    let form = form.with("hosts", readable(&relay.hosts.join("\n"))).with("tls", relay.tls.word());
-    let offered = TLS_CHOICES.iter().filter(|(tls, _)| *tls != RelayTls::None || *tls == relay.tls);
+    let form = form.with("hosts", readable(&route.hosts.join("\n"))).with("tls", route.tls.word());
+    let offered = TLS_CHOICES.iter().filter(|(tls, _)| *tls != RouteTls::None || *tls == route.tls);
     let choices: Vec<_> = offered.map(|(tls, label)| (tls.word(), *label)).collect();
-    let hosts = form.textarea("hosts", "Mail servers").rows(relay.hosts.len().max(3) as u32).mono().hint(
+    let hosts = form.textarea("hosts", "Mail servers").rows(route.hosts.len().max(3) as u32).mono().hint(
         "Usually the server that your MX named before us, such as `mail.example.com`. Add `:2525` for a port \
          other than 25. Further lines name backups, which are tried in order.",
     );
     let tls = form.radios("tls", "Encrypt mail to these servers", &choices);
     form.post(html! {
-        @if relay.set_by_operator {
+        @if route.set_by_operator {
             (ui::callout(Tone::Info, html! { p { "Our staff set up this relay. Saving replaces their entry." } }))
         }
         (hosts)
@@ -136,31 +138,31 @@ fn form(cx: &Context, relay: &Relay, version: &Version, is_stopped: bool) -> Mar
     })
 }
 
-fn facts(relay: &Relay) -> Markup {
-    if relay.state == RelayState::Unset {
+fn facts(route: &CustomerRoute) -> Markup {
+    if route.state == CustomerRouteState::Unset {
         return html! { p { "No mail server is named yet." } };
     }
     let hosts = html! {
-        @if relay.hosts.is_empty() { "The domain's MX" }
-        @for host in &relay.hosts { div { code { (readable(host)) } } }
+        @if route.hosts.is_empty() { "The domain's MX" }
+        @for host in &route.hosts { div { code { (readable(host)) } } }
     };
-    let tls = html! { @for (tls, label) in TLS_CHOICES { @if tls == relay.tls { (label) } } };
+    let tls = html! { @for (tls, label) in TLS_CHOICES { @if tls == route.tls { (label) } } };
     ui::facts(vec![("Mail servers", hosts), ("Encryption", tls)])
 }
 
 /// Renders the last check, unless newer evidence contradicts it.
-fn last_check(cx: &Context, relay: &Relay, may_change: bool) -> Markup {
-    let report: Option<&RelayReport> = relay.check.as_ref().filter(|_| relay.status.agrees_with_check);
+fn last_check(cx: &Context, route: &CustomerRoute, may_change: bool) -> Markup {
+    let report: Option<&RouteReport> = route.check.as_ref().filter(|_| route.status.agrees_with_check);
     let title = match report {
         Some(report) if report.good => "Your server answers",
-        Some(_) if relay.status.state == MailState::Setup => "No recipient was accepted yet",
+        Some(_) if route.status.state == MailState::Setup => "No recipient was accepted yet",
         Some(_) => "No server is ready for mail",
         None => "Check your server",
     };
-    let button = if relay.check.is_some() { "Check again" } else { "Check now" };
+    let button = if route.check.is_some() { "Check again" } else { "Check now" };
     let test_mail = domain_page(cx, "/test-mail");
     let buttons = html! {
-        @if may_change && matches!(relay.status.state, MailState::Ok | MailState::Rejecting) {
+        @if may_change && matches!(route.status.state, MailState::Ok | MailState::Rejecting) {
             (ui::primary_link(&test_mail, "Send a test mail"))
         } @else if may_change {
             (ui::link_button(&test_mail, "Send a test mail"))
@@ -177,7 +179,7 @@ fn last_check(cx: &Context, relay: &Relay, may_change: bool) -> Markup {
         } @else {
             p {
                 "A check asks each server to accept a recipient, and sends no mail. "
-                @if relay.status.waiting > 0 { "If one does, we send the waiting mail at once. " }
+                @if route.status.waiting > 0 { "If one does, we send the waiting mail at once. " }
                 "Mail may come from any of " a href="/addresses" { "our addresses" } "."
             }
         }
