@@ -205,8 +205,7 @@ impl Cluster {
             }
         }
         let left = left.saturating_sub(clock::now() - began);
-        // How much room there is is asked for once a second, and this may be the moment after it went. At the next try it is refused for
-        // want of room, or there is another leader; whoever proposes waits meanwhile, with its octets.
+        // `admit` learns of a full disk only once a second. By the next try it refuses, or another node leads.
         let bytes = proposal.body.len() as u64;
         if bytes > 0 && !frees_space && !self.inner.has_room_for(bytes, 0) {
             self.cancel_admitted(&proposal.command);
@@ -235,6 +234,7 @@ impl Cluster {
         };
         let at = position(&written.log_id);
         let mut proof = None;
+        // A majority may share one power feed, so the commit alone does not allow a 250 (P2).
         if placed {
             match tokio::time::timeout(left, self.placement_waiter().placed(at)).await {
                 Ok(Ok(placed)) => proof = Some(placed),

@@ -25,7 +25,7 @@ pub(super) async fn run((cluster, readiness): (Cluster, Readiness), job: Backgro
         let report = cluster.shared_report().await;
         let own = NodeStatus::of_member(&report, cluster.id());
         handicap.set(own.and_then(|own| own.handicap(&NodeStatus::of_others(&report, cluster.id()))));
-        let health = intake.health();
+        let health = &intake.handles.health;
         health.set_cluster_view(view_of(&report, cluster.id()));
         // Only the leader knows whether there is room for one more, and whether the cluster steps aside.
         let leader = report.leader.filter(|leader| *leader != cluster.id());

@@ -27,6 +27,7 @@ use holdfast_fleet::{Fleet, FleetSettings};
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::deliver::tls::sts_cache::StsCache;
 use holdfast_relay::receive::context::ListenerContext;
+use holdfast_relay::receive::handles::Handles;
 use holdfast_relay::receive::intake::Intake;
 use holdfast_relay::receive::limits::admission::Admission;
 use holdfast_relay::receive::limits::sessions::SessionLimits;
@@ -82,10 +83,11 @@ impl MailService {
             why_unplaced: Box::new(move || Option::clone(&reason.get()).map(String::from)),
         };
         let fleet = Fleet::start(cluster.clone(), queue.clone(), log.clone(), settings, background);
+        let handles = Handles::new(&cluster, &queue, fleet);
         let intake = Intake::new(
             cluster.clone(),
             queue.clone(),
-            fleet,
+            handles.clone(),
             config.queue.accept_timeout.0,
             config.storage.reserve_bytes.0,
             config.smtp.receive_memory.0,
@@ -96,11 +98,11 @@ impl MailService {
         let setup = delivery_config(config, policies, Arc::default())?;
         let ids = intake.clone();
         let new_id = Box::new(move || ids.new_id());
-        let shared_settings = intake.shared_settings().clone();
+        let shared_settings = handles.shared_settings.clone();
         shared_settings.start(new_id.clone());
-        intake.model().set_seed(holdfast_filter::rules::seed::MODEL);
-        intake.scanners().configure(&config.filter);
-        intake.scanners().watch(&queue, background);
+        handles.model.set_seed(holdfast_filter::rules::seed::MODEL);
+        handles.scanners.configure(&config.filter);
+        handles.scanners.watch(&queue, background);
         let settings = shared_settings.clone();
         Upkeep { cluster: cluster.clone(), queue: queue.clone(), settings, log: log.clone() }
             .start(background);
@@ -122,7 +124,7 @@ impl MailService {
         let readiness =
             Readiness { admission, intake, from_peers, sessions, listed, handicap: Arc::default() };
         publish_status(&cluster, &delivery, &readiness, background.clone(), facts, steering.clone());
-        let state = (cluster.clone(), queue.clone(), readiness.intake.fleet().clone());
+        let state = (cluster.clone(), queue.clone(), handles.fleet.clone());
         background.start("feature_level", RunsOn::Leader, &state, |(cluster, queue, fleet), job| {
             feature_level::run(cluster, queue, fleet, job)
         });
@@ -164,7 +166,7 @@ impl MailService {
         &self,
         config: &Config,
     ) -> anyhow::Result<BTreeMap<SocketAddr, Arc<Reloadable<ListenerContext>>>> {
-        self.readiness.intake.fleet().link().open(config).await?;
+        self.readiness.intake.handles.fleet.link().open(config).await?;
         let mut bound = Vec::new();
         for (address, context) in self.listeners.contexts(config)? {
             let listener = if config.is_ipv6_only(address) {
@@ -203,6 +205,7 @@ impl MailService {
             cluster: cluster.clone(),
             queue: queue.clone(),
             delivery: self.delivery.clone(),
+            handles: self.readiness.intake.handles.clone(),
             readiness: self.readiness.clone(),
             steering: self.steering.clone(),
             drill: DrillState::new(config),

@@ -70,7 +70,7 @@ struct Probes {
 impl Probes {
     fn look(&mut self, lookups_fail: bool) -> Failures {
         let cluster = self.cluster.clone();
-        let fleet = self.intake.fleet().clone();
+        let fleet = self.intake.handles.fleet.clone();
         let has_quorum = cluster.quorum_age() < QUORUM_AGE_MAX;
         let mut failures = Failures::new();
         let mut add = |work, peer, why: Option<String>| failures.extend(why.map(|why| ((work, peer), why)));
@@ -109,7 +109,7 @@ impl Probes {
             _ if lag >= WRITE_LAG_MAX => {
                 Some(format!("its disk is {} behind", short_duration(lag.as_secs())))
             }
-            _ if self.intake.health().cluster_view().is_catching_up => {
+            _ if self.intake.handles.health.cluster_view().is_catching_up => {
                 Some("its log is still catching up with the leader's".into())
             }
             _ => None,
@@ -123,7 +123,7 @@ impl Probes {
             self.applied = (applied, now);
         }
         // A quorum that comes and goes must not hide that nothing is committed.
-        if !has_quorum && !self.intake.health().has_stopped(Work::Commit) {
+        if !has_quorum && !self.intake.handles.health.has_stopped(Work::Commit) {
             self.cut_off_at = now;
         }
         let is_overdue =
@@ -146,7 +146,7 @@ pub(super) async fn run(
     (cluster, intake, delivery): (Cluster, Arc<Intake>, Arc<DeliveryEngine>),
     job: BackgroundJob,
 ) {
-    let health: Arc<Health> = intake.health().clone();
+    let health: Arc<Health> = intake.handles.health.clone();
     let write_lag = WriteLag { index: last_applied(&cluster), at: clock::now() };
     let mut probes = Probes {
         cluster: cluster.clone(),

@@ -340,7 +340,7 @@ impl Reload {
         self.admin_tls.set(admin_tls);
         self.operations.fleet().link().apply(link);
         self.panel.apply(panel);
-        self.operations.readiness.intake.scanners().configure(&new.filter);
+        self.operations.handles.scanners.configure(&new.filter);
         self.operations.signer.set(signer);
         self.operations.journal.set_retention(new.trace.clone());
         // Only a reload of the node file shows that the file is usable again.

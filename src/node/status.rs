@@ -103,7 +103,7 @@ pub(super) fn publish_status(
         ];
         let mut fleet_problems =
             cluster.leading().map(|_| fleet_health::problems(&intake.queue())).unwrap_or_default();
-        let awaited = intake.shared_settings().awaited_names();
+        let awaited = intake.handles.shared_settings.awaited_names();
         let mut jobs = BTreeMap::new();
         for (name, state) in background.states().into_iter().filter(|(_, it)| *it != JobState::default()) {
             fleet_problems.extend(state.problem(name));
@@ -115,7 +115,7 @@ pub(super) fn publish_status(
                 address: own.and_then(|own| fleet.link_address(host_of(&own.address))).unwrap_or_default(),
                 region: fleet.region.clone(),
                 public: fleet.public.clone(),
-                refusals: intake.fleet().link().refusals(),
+                refusals: intake.handles.fleet.link().refusals(),
             }
         });
         let status = NodeStatus {
@@ -144,11 +144,11 @@ pub(super) fn publish_status(
             activity: Some(activity),
             looks_up_names: config.resolver.trials().demand().is_needed(),
             resolved_name: config.resolver.trials().demand().last_resolved,
-            symptoms: intake.health().symptoms(),
+            symptoms: intake.handles.health.symptoms(),
             stalled_s: delivery.pulse().stalled_s(),
             outputs: outputs.map(|(name, state)| (name.into(), state)).into(),
             reach: Arc::unwrap_or_clone(delivery.reach()),
-            model: Some(intake.model().state()),
+            model: Some(intake.handles.model.state()),
             jobs,
             fleet_problems,
             awaited,
@@ -159,9 +159,9 @@ pub(super) fn publish_status(
 }
 
 fn filter(intake: &Intake, counters: &Counters, config: &Config) -> Option<FilterStatus> {
-    let scanners = intake.scanners().health();
+    let scanners = intake.handles.scanners.health();
     let usage = intake.queue().quarantine_usage(None);
-    let defers_mail = intake.scanners().defers_mail(&intake.queue());
+    let defers_mail = intake.handles.scanners.defers_mail(&intake.queue());
     (!scanners.is_empty() || usage.items > 0).then(|| FilterStatus {
         scanners,
         defers_mail,

@@ -202,7 +202,7 @@ fn sample(operations: &Operations) -> metrics::Sample {
     let peers = members.keys().filter(|id| leads && **id != node.id);
     metrics::Sample {
         jobs: operations.background.states(),
-        failing: readiness.intake.health().cluster_view().blamed,
+        failing: operations.handles.health.cluster_view().blamed,
         commit: operations.commit,
         // Full session slots concern load balancers; they are no outage.
         is_accepting: readiness.why_not().is_none_or(|why| why == NotAccepting::TooManySessions),

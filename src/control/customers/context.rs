@@ -110,7 +110,7 @@ impl Service {
 
     /// Returns this node's `[filter]`.
     pub(super) fn filter_section(&self) -> Arc<FilterSection> {
-        self.operations.readiness.intake.scanners().section()
+        self.operations.handles.scanners.section()
     }
 
     /// Waits until this node has every change that was confirmed on any node.

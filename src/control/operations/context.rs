@@ -21,6 +21,7 @@ use holdfast_fleet::settings::SharedSettings;
 use holdfast_fleet::settings::confirm::NotPrimary;
 use holdfast_relay::deliver::engine::DeliveryEngine;
 use holdfast_relay::deliver::host::next_hop::{NextHop, next_hop_for};
+use holdfast_relay::receive::handles::Handles;
 use holdfast_relay::receive::not_accepting::Readiness;
 
 use super::audit_recorder::AuditRecorder;
@@ -50,6 +51,8 @@ pub struct Operations {
     pub audit: Arc<AuditRecorder>,
     /// Delivery.
     pub delivery: Arc<DeliveryEngine>,
+    /// Fleet, health, scanners and model.
+    pub handles: Handles,
     /// Knows why no mail is taken.
     pub readiness: Readiness,
     /// Held by [`Operations::set_route`] from its read to its commit.
@@ -91,12 +94,12 @@ pub trait Sink<T>: Sync {
 impl Operations {
     /// Returns this node's part in a fleet.
     pub fn fleet(&self) -> &Fleet {
-        self.readiness.intake.fleet()
+        &self.handles.fleet
     }
 
     /// Returns this node's part in the settings of a fleet.
     pub fn shared_settings(&self) -> &SharedSettings {
-        self.readiness.intake.shared_settings()
+        &self.handles.shared_settings
     }
 
     pub(super) fn require_leader(&self) -> Result<(), OperationError> {

@@ -212,7 +212,7 @@ impl Operations {
     pub(super) async fn follow_model(self: Arc<Self>, job: BackgroundJob) {
         let mut watch = job.watch(&[background::Topic::Settings], POLL_INTERVAL);
         loop {
-            self.readiness.intake.model().follow(&self.cluster, &self.queue).await;
+            self.handles.model.follow(&self.cluster, &self.queue).await;
             watch.rest(IDLE_PAUSE).await;
         }
     }

@@ -241,7 +241,7 @@ impl Operations {
         // The domain's list may have changed since.
         for banned in own.into_iter().chain([BannedExtensions::recommended()]) {
             if reading.banned_files.is_empty() {
-                let found = self.readiness.intake.scanners().banned_files(&content, banned).await;
+                let found = self.handles.scanners.banned_files(&content, banned).await;
                 reading.banned_files = found.unwrap_or_default();
             }
         }
@@ -296,7 +296,7 @@ impl Operations {
             return Ok(());
         } else if domain == "*" {
             "the route `*` takes no mail from strangers, so it has no filter"
-        } else if !self.readiness.intake.scanners().section().serves(now.filter_profile) {
+        } else if !self.handles.scanners.section().serves(now.filter_profile) {
             "the filter needs scanners: name their sockets in [filter] on every node, and reload"
         } else if now.filter_profile != Default::default() && owner().is_some_and(|owner| owner.restricted) {
             "a restricted customer's mail is scanned only with the profile `local`"

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_base::clock;
+use holdfast_base::sync::lock;
 use holdfast_cluster::{Cluster, Fence, LogIndex, PlacementProof, ProposeError};
 use holdfast_core::queue::answer::CommandResult;
 use holdfast_relay::deliver::engine::DeliveryEngine;
@@ -61,7 +62,7 @@ impl Operations {
             self.shared_settings().wait_as_primary(LEASE_TIMEOUT).await?;
             read_barrier(&self.cluster).await?;
             // Half of the records may lack what restricts the other half.
-            if self.readiness.intake.queue().is_restoring() { Err(OperationError::Restoring) } else { Ok(()) }
+            if lock(&self.queue).is_restoring() { Err(OperationError::Restoring) } else { Ok(()) }
         })
     }
 }
@@ -113,7 +114,7 @@ pub async fn commit(
     }
     let is_shared = intake.queue().changes_shared_settings(&command);
     if is_shared {
-        intake.shared_settings().wait_as_primary(LEASE_TIMEOUT).await?;
+        intake.handles.shared_settings.wait_as_primary(LEASE_TIMEOUT).await?;
     }
     let (result, proof) = match propose(cluster, command, body).await {
         // The answer or the placement may be missing although this node has applied the change.
@@ -127,7 +128,7 @@ pub async fn commit(
         log_notice(delivery.log(), created, id, hostname, notice, proof.as_ref());
     }
     if is_shared {
-        confirm(cluster, intake.shared_settings(), index).await?;
+        confirm(cluster, &intake.handles.shared_settings, index).await?;
     }
     let stored_on = proof.iter().flat_map(PlacementProof::nodes).map(|(node, _)| node).collect();
     Ok(Committed { index, message_id: notice.map(|_| id), stored_on })

@@ -300,7 +300,7 @@ impl Operations {
         let lacks_certificate =
             route.client_certificate && self.delivery.config().tls_with_certificate.is_none();
         let mut notes = Vec::from_iter(lacks_certificate.then_some(RouteNote::NoClientCertificate));
-        let scorer = self.readiness.intake.scanners().section().scorer(route.filter_profile);
+        let scorer = self.handles.scanners.section().scorer(route.filter_profile);
         let falls_back = route.filter_profile == Profile::Full && scorer == Some(Scanner::Local);
         notes.extend(falls_back.then_some(RouteNote::NoFullScanner));
         if !route.guarded && !route.hosts.is_empty() && !self.has_login(route) {

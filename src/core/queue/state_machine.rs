@@ -52,6 +52,9 @@ impl Queue {
     /// Queues the message of entry `at`. `news` tells the leader who copies it to the keepers.
     fn insert(&mut self, at: LogPosition, mut message: Message, news: fn(MessageId) -> FleetChange) {
         let id = message.id;
+        debug_assert!(!message.bodies.is_empty(), "a message has content");
+        debug_assert!(message.bodies.iter().all(|body| *body <= at.index), "its content is committed");
+        // The custody comes first, because marks, counts and the row all read the finished envelope.
         if let Some(custody) = self.new_custody(at, id, message.envelope.arrival_unix_s) {
             message.envelope.extensions.tagged.custody = Some(Box::new(custody));
             self.fleet_notes.push(news(id));
@@ -69,6 +72,7 @@ impl Queue {
     pub(super) fn finish_or_share(&mut self, message: &Message, erase: &mut Vec<LogIndex>) {
         if message.unsettled().next().is_none() {
             self.remove_finished(message, erase);
+            // A proposal that is repeated late must hear `Accepted`, and must not be queued again.
             self.tables.recent_ids.insert(message.id, false);
             return self.announce(Change::Removed(message.id));
         }
@@ -124,6 +128,7 @@ impl Queue {
         }
     }
 
+    /// Queues a message once, however often it is proposed. Each body that it does not keep goes to `erase`.
     fn accept(
         &mut self,
         at: LogPosition,
@@ -144,6 +149,7 @@ impl Queue {
         if let Err(refusal) = self.admit_message(id, &envelope, size, &pieces) {
             erase.push(at.index);
             self.drop_pieces(id, erase);
+            // The client gets a 4yz, so a repeated proposal must not succeed later.
             self.tables.recent_ids.insert(id, true);
             return refusal;
         }
@@ -180,6 +186,7 @@ impl Queue {
         if self.fleet().is_some_and(FleetTable::refuses_mail) {
             return Err(CommandResult::Withdrawn);
         }
+        // The limits come last, because a message that passes them is counted at once.
         let Some(outgoing) = envelope.outgoing() else { return Ok(()) };
         let recipients = envelope.recipients.len() as u32;
         let may_borrow = self.may_borrow();
@@ -217,6 +224,7 @@ impl Queue {
         CommandResult::Done
     }
 
+    /// Makes sure that message `id` is never delivered, or says that it is too late for that.
     fn withdraw(
         &mut self,
         at: LogPosition,
@@ -252,6 +260,7 @@ impl Queue {
         Ok(CommandResult::Withdrawn)
     }
 
+    /// Applies delivery results. The DSN is in the same entry, so that no crash can part it from its cause.
     fn settle(
         &mut self,
         at: LogPosition,
@@ -264,6 +273,7 @@ impl Queue {
         for outcome in outcomes {
             let number = outcome.recipient as usize;
             let Some(message) = self.messages.get(outcome.id)? else { continue };
+            // A recipient settles once. Results may be repeated, or come late from a deposed leader.
             if !message.envelope.is_pending(outcome.recipient) {
                 continue;
             }
@@ -435,6 +445,7 @@ impl Queue {
     }
 
     fn tick(&mut self, now: ClusterTime, erase: &mut Vec<LogIndex>) {
+        // Cluster time never goes back, or a forgotten id could look new again.
         self.tables.now = self.tables.now.max(now);
         let horizon = self.tables.now.0.saturating_sub(RECENT_IDS_MS);
         let oldest = MessageId::new(ClusterTime(horizon), 0, 0, 0);
@@ -556,6 +567,7 @@ impl StateMachine for Queue {
         if cfg!(debug_assertions) {
             self.check_touched();
         }
+        debug_assert!(erase.iter().all(|body| *body <= at.index), "only committed bodies are erased");
         Ok(ApplyResult { outcome: answer.encode(), erase })
     }
 
@@ -583,6 +595,7 @@ impl StateMachine for Queue {
         }
         let has_room = match decoded {
             Ok(Command::Withdraw { id }) => {
+                // A worker has opened it, and the destination may have it before this commits.
                 if self.opened.contains(&id) {
                     return refuse(CommandResult::NotWithdrawn);
                 }

@@ -58,7 +58,7 @@ pub(super) fn check_recipient(
     if wishes.is_blocked && wishes.mailbox != "postmaster" {
         return Err(RejectReason::SenderBlocked);
     }
-    let scanners = context.intake.scanners();
+    let scanners = &context.intake.handles.scanners;
     let profile = settings.filter_profile;
     let waits = scanners.is_waited_for(profile, settings.if_away) && scanners.is_away(profile);
     // Without checks of senders a forged field of ours would pass.
@@ -220,9 +220,9 @@ impl<'a> Filtering<'a> {
             source,
         };
         // Asked first, because a scanner may come up right after it has missed this message.
-        let waits = context.intake.scanners().is_waited_for(settings.filter_profile, settings.if_away);
+        let waits = context.intake.handles.scanners.is_waited_for(settings.filter_profile, settings.if_away);
         let began = clock::now();
-        let scans = context.intake.scanners().scan(order).await;
+        let scans = context.intake.handles.scanners.scan(order).await;
         let took_s = clock::now().duration_since(began).as_secs_f64();
         context.counters.scan_seconds.observe(took_s);
         let scans = scans
@@ -256,7 +256,7 @@ impl<'a> Filtering<'a> {
         }
         let refusal = judged.first().filter(|(_, action)| *action == Action::Refuse);
         // While a datacenter is away, mail that should have expired may take the room.
-        if is_full && refusal.is_some() && !context.intake.shared_settings().hears_all() {
+        if is_full && refusal.is_some() && !context.intake.handles.shared_settings.hears_all() {
             return Err(Reply::new(451, "4.3.1", "Error: the quarantine is full, try again later"));
         }
         let recipient = |(wishes, (class, _)): (Wishes, &(Class, Action))| Judged {

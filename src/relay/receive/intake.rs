@@ -28,14 +28,12 @@ use holdfast_core::queue::tables::greylist::GreylistKey;
 use holdfast_core::queue::{MessageId, Queue};
 use holdfast_core::smtp::reply::Reply;
 use holdfast_events::mail_event::NO_COPIES;
-use holdfast_filter::model::in_use::ModelInUse;
 use holdfast_filter::model::weights::Model;
 use holdfast_filter::policy::Room;
-use holdfast_filter::scanners::Scanners;
 use holdfast_filter::source::Source;
-use holdfast_fleet::settings::SharedSettings;
-use holdfast_fleet::{FirstCopy, Fleet};
+use holdfast_fleet::FirstCopy;
 
+use super::handles::Handles;
 use super::limits::partial_quota::PartialQuota;
 use super::limits::receive_memory::ReceiveMemory;
 
@@ -73,8 +71,8 @@ pub enum AcceptOutcome {
 pub struct Intake {
     cluster: Cluster,
     queue: Arc<Mutex<Queue>>,
-    fleet: Fleet,
-    shared_settings: Arc<SharedSettings>,
+    /// The parts that it shares with the rest of the node.
+    pub handles: Handles,
     ids: Mutex<IdGenerator>,
     /// The time at which the state was first seen to be too old for ids.
     behind_since: Mutex<Option<Instant>>,
@@ -86,8 +84,6 @@ pub struct Intake {
     expects_restore: bool,
     /// The last failure to sign a customer's mail, and its time.
     signing_failure: Mutex<Option<(Instant, String)>>,
-    scanners: Arc<Scanners>,
-    model: ModelInUse,
 }
 
 impl Intake {
@@ -95,31 +91,24 @@ impl Intake {
     pub fn new(
         cluster: Cluster,
         queue: Arc<Mutex<Queue>>,
-        fleet: Fleet,
+        handles: Handles,
         accept_timeout: Duration,
         reserve_bytes: u64,
         memory_bytes: u64,
     ) -> Intake {
         let ids = IdGenerator::new(cluster.id(), cluster.starts(), clock::now());
-        let memory = ReceiveMemory::new(memory_bytes);
-        let ids = Mutex::new(ids);
-        let unfinished = Arc::default();
-        let behind_since = Mutex::default();
         Intake {
-            shared_settings: SharedSettings::new(cluster.clone(), queue.clone(), fleet.clone()),
             cluster,
             queue,
-            fleet,
-            ids,
-            behind_since,
+            handles,
+            ids: Mutex::new(ids),
+            behind_since: Mutex::default(),
             accept_timeout,
             reserve_bytes,
-            memory,
-            partial_quota: unfinished,
+            memory: ReceiveMemory::new(memory_bytes),
+            partial_quota: Arc::default(),
             expects_restore: false,
             signing_failure: Mutex::default(),
-            scanners: Arc::default(),
-            model: ModelInUse::default(),
         }
     }
 
@@ -134,30 +123,15 @@ impl Intake {
         queue.is_restoring() || self.expects_restore && queue.is_blank()
     }
 
-    /// Returns this node's learned model, as it was last loaded.
-    pub fn model(&self) -> &ModelInUse {
-        &self.model
-    }
-
     /// Returns the model that counts now.
     pub(super) async fn current_model(&self) -> Option<Arc<Model>> {
-        self.model.get(&self.cluster, &self.queue).await
-    }
-
-    /// Returns this node's part in a fleet.
-    pub fn fleet(&self) -> &Fleet {
-        &self.fleet
-    }
-
-    /// Returns this node's part in the settings of a fleet.
-    pub fn shared_settings(&self) -> &Arc<SharedSettings> {
-        &self.shared_settings
+        self.handles.model.get(&self.cluster, &self.queue).await
     }
 
     /// Begins the copies of a message's pieces; `None` while mail is not shared.
     pub(crate) fn first_copy(&self) -> Option<FirstCopy> {
         let shares = self.queue().fleet().is_some_and(FleetTable::shares);
-        shares.then(|| self.fleet.first_copy())
+        shares.then(|| self.handles.fleet.first_copy())
     }
 
     /// Notes why a customer's mail could not be signed.
@@ -169,11 +143,6 @@ impl Intake {
     pub fn signing_failure(&self) -> Option<String> {
         let (at, why) = lock(&self.signing_failure).clone()?;
         (clock::now() < at + SIGNING_FAILURE_SHOWN).then_some(why)
-    }
-
-    /// Returns this node's scanners.
-    pub fn scanners(&self) -> &Arc<Scanners> {
-        &self.scanners
     }
 
     /// Returns the bounds on the quarantine, given `[quarantine] max_bytes`.
@@ -283,6 +252,7 @@ impl Intake {
         complete.is_some_and(|at| clock::now().saturating_duration_since(at) < ROUTES_FRESH_MAX)
     }
 
+    /// Proposes `command`, and keeps "certainly not kept" apart from "unknown".
     async fn propose(
         &self,
         command: &Command,
@@ -326,6 +296,7 @@ impl Intake {
             let Some(copy) = &copy else { return true };
             copy.send_piece(id, seq, &bytes, deadline).await
         };
+        // A failed piece gets a certain 4yz: without an `Accept`, pieces never become a message.
         match tokio::join!(self.propose(&command, bytes.clone(), false, deadline), is_copied) {
             (ProposalReply::Answer(Some(CommandResult::Done), _), true) => Ok(piece),
             (ProposalReply::Answer(Some(CommandResult::NoRoom), _), _) => Err(AcceptOutcome::NoRoom),
@@ -378,9 +349,11 @@ impl Intake {
         body: Bytes,
         (pieces, copy): (Vec<PieceRef>, Option<FirstCopy>),
     ) -> AcceptOutcome {
+        assert!(pieces.is_empty() || body.is_empty(), "a message is one body, or pieces");
+        debug_assert_eq!(size, body.len() as u64 + pieces.iter().map(|it| u64::from(it.bytes)).sum::<u64>());
         // The link may have filled since MAIL, and after the proposal no 451 is certain.
         if pieces.is_empty()
-            && self.fleet.has_slow_copies()
+            && self.handles.fleet.has_slow_copies()
             && self.queue().fleet().is_some_and(FleetTable::shares)
         {
             return AcceptOutcome::NotAccepted;
@@ -397,7 +370,8 @@ impl Intake {
             ProposalReply::NotTaken => AcceptOutcome::NotAccepted,
             ProposalReply::Unknown => AcceptOutcome::Unknown,
             ProposalReply::Answer(Some(CommandResult::Shared(custody)), Some(proof)) => {
-                let copy = copy.unwrap_or_else(|| self.fleet.first_copy());
+                // The copy follows the commit, because it carries the custody that the commit has fixed.
+                let copy = copy.unwrap_or_else(|| self.handles.fleet.first_copy());
                 let keeper = Box::pin(self.copy_to_keepers(&copy, accept, custody, &body)).await;
                 keeper.map_or(AcceptOutcome::Unknown, |keeper| AcceptOutcome::Accepted(proof, Some(keeper)))
             }
@@ -445,6 +419,7 @@ impl Intake {
 
     /// Seeks certainty about an `accept` that may have been committed, by withdrawing the message.
     async fn resolve_unknown(&self, id: MessageId, accept: &Command, body: Bytes) -> ProposalReply {
+        // Either order in the log gives certainty: a withdrawal that comes first blocks the id.
         let deadline = clock::after(self.accept_timeout);
         match self.propose(&Command::Withdraw { id }, Bytes::new(), false, deadline).await {
             withdrawn @ ProposalReply::Answer(Some(CommandResult::Withdrawn), _) => return withdrawn,

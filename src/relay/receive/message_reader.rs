@@ -584,6 +584,7 @@ impl IncomingMessage {
             (proof, copies.as_deref()),
             accepted,
         );
+        // The line precedes the reply, so that a crash leaves no 250 without one.
         batch.write_shared().await;
         reply
     }

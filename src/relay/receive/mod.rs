@@ -26,7 +26,7 @@
 //! | `intake`, `accept_log` | proposals to the cluster; the log lines of a 250 |
 //! | `client`, `client_name` | a connection's stream and its client's identity |
 //! | `refused_command` | the log text of a refused line |
-//! | `context` | settings and handles that a listener's sessions share |
+//! | `context`, `handles` | what a listener's sessions share; what the whole node shares |
 //! | `not_accepting`, `health` | reasons for taking no mail, and the check for load balancers |
 //! | `plain_http` | the server behind that check, and behind ACME's challenges |
 //! | `policy/` | which client may send to which recipient |
@@ -42,6 +42,7 @@ mod envelope;
 mod filtering;
 mod findings;
 mod framing;
+pub mod handles;
 pub mod health;
 pub mod intake;
 pub mod limits;

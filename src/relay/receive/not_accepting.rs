@@ -17,7 +17,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_base::health::{Health, Work};
+use holdfast_base::health::Work;
 use holdfast_base::reloadable::Reloadable;
 use holdfast_core::smtp::reply::Reply;
 use holdfast_fleet::Closed;
@@ -223,11 +223,6 @@ impl Readiness {
 }
 
 impl Intake {
-    /// Returns this node's health.
-    pub fn health(&self) -> &Arc<Health> {
-        self.fleet().health()
-    }
-
     /// Returns the first reason to report. A cut-off leader reports it before it refuses MAIL,
     /// because a short cut must only delay its clients (P5).
     pub fn why_not(&self) -> Option<NotAccepting> {
@@ -260,8 +255,8 @@ impl Intake {
             let reply = Reply::new(451, "4.3.0", "Error: catching up, try again later");
             return Some((NotAccepting::CatchingUp, reply));
         }
-        let health = self.health();
-        let (reason, text) = match self.fleet().why_closed(&self.queue()) {
+        let health = &self.handles.health;
+        let (reason, text) = match self.handles.fleet.why_closed(&self.queue()) {
             Some(Closed::NotInFleet) => (NotAccepting::NotInFleet, "not in service"),
             Some(Closed::NotOpen) => (NotAccepting::NotOpen, "not in service"),
             Some(Closed::NoKeeper) => (NotAccepting::NoKeeper, "no second datacenter"),

@@ -284,7 +284,7 @@ impl Files {
                 let mut shown = lock(&shown);
                 shown.orders = Some(orders);
                 let (intake, delivery) = relay.intake_and_delivery();
-                let fleet = intake.fleet().clone();
+                let fleet = intake.handles.fleet.clone();
                 shown.running =
                     Some(Running { cluster: cluster.clone(), queue, fleet, intake, delivery, operations });
             }

@@ -158,10 +158,11 @@ impl Eraser {
         self.inner.store_synced_end().map_err(|e| format!("superblock: {e}"))
     }
 
-    /// Overwrites what a salvage found that nobody can read, which may be octets of mail, and then takes the salvage for done. Until that is
-    /// durable the next start salvages again, so nothing may be promised meanwhile.
+    /// Overwrites the unreadable `holes` that a salvage found, which may hold mail, and ends the salvage.
+    ///
+    /// Until that is durable the next start salvages again, so nothing may be acknowledged meanwhile.
     pub(crate) fn end_salvage(&self, holes: &[(SegmentId, u32, u32)]) -> Result<(), String> {
-        // With whatever is written first the reset is durable.
+        // The first batch carries the salvage's reset, which must be durable before any hole is zeroed.
         self.write(vec![(
             Record::of(Kind::Reset, codec::encode(&SalvageReset::default())),
             WriteEffect::None,
@@ -182,7 +183,7 @@ impl Eraser {
         }
     }
 
-    /// Says now and then to the superblock how far the log is synced.
+    /// Records in the superblock how far the log is synced, if that is due.
     fn store_synced_end(&self, end_stored_at: &mut Instant) -> Result<(), String> {
         let now = clock::now();
         if now < *end_stored_at + self.synced_end_interval() {
@@ -204,16 +205,22 @@ impl Eraser {
                     delay = Duration::ZERO;
                 }
                 state.eraser.intent_waits = !delay.is_zero();
-                state.take_dying(count)
+                let (taken, ranges) = state.take_dying(count);
+                for dying in &taken {
+                    let live = state.bodies.get(&dying.index).and_then(|(_, location)| location);
+                    assert!(live != Some(dying.location), "a live body is never erased");
+                }
+                (taken, ranges)
             };
             let Some(oldest) = taken.first() else { return Ok(()) };
             count -= taken.len();
             let max_wait = (oldest.since + 2 * delay).saturating_duration_since(clock::now());
+            // The intent must be durable first, or a start would take the zeros for damage.
             self.write_within(max_wait, intents(&ranges))?;
             self.inner.state().eraser.intent_waits = false;
             for (id, list) in &ranges {
                 let Some(slot) = self.inner.state().segments.get(id).map(|s| s.slot) else { continue };
-                // Not by the writer's descriptor: an error is told to each of them once, and the writer must hear of its own.
+                // The kernel reports an error once to each descriptor, so the writer's is not used here.
                 let overwritten = self.inner.open_segment_file(slot).and_then(|file| overwrite(&*file, list));
                 overwritten.map_err(|e| format!("erasing in segment {id}: {e}"))?;
             }
@@ -249,6 +256,7 @@ impl Eraser {
             }
             // Their zeros would fill the page cache until the segments are recycled.
             emptied.iter().for_each(|file| file.evict());
+            // An erasure is reported last, because a receipt says that the zeros are on the disk.
             let erased: Vec<(LogIndex, Duration)> = erased.into_iter().collect();
             (self.inner.options.on_erased)(&erased);
         }
@@ -286,8 +294,9 @@ impl Eraser {
         self.write(copies).map(|()| true)
     }
 
-    /// Gives back those of these segments in which nothing is live. What their records still say about other segments is said again
-    /// first: erase intents, and keys whose rows are void.
+    /// Recycles those of `segments` in which nothing is live.
+    ///
+    /// Their erase intents and deleted keys may concern other segments, so those are written again first.
     fn recycle(&self, segments: &BTreeSet<SegmentId>) -> Result<(), String> {
         let mut repeated = Vec::new();
         let mut empty = Vec::new();
@@ -316,11 +325,13 @@ impl Eraser {
         }
         // All that is said again was overwritten long ago.
         repeated.push((Record::of(Kind::Intent, codec::encode(&Intent::none())), WriteEffect::None));
-        // Also without records this waits for what stands before it: the floor or the truncation that emptied the segments.
+        // This also waits for the floor or the truncation that has emptied the segments.
         self.write(repeated)?;
         for id in empty {
             let io = |e: std::io::Error| format!("recycling segment {id}: {e}");
+            // The superblock forgets the segment before its file is zeroed, or a start would find it damaged.
             if let Some(segment) = self.inner.retire(id).map_err(io)? {
+                assert_eq!(segment.live_body_bytes, 0, "a segment with a live body is never recycled");
                 tracing::debug!(segment = id.0, "recycled");
                 let zeroing = Zeroing::of(&segment);
                 self.inner
@@ -345,6 +356,7 @@ fn intents(ranges: &BTreeMap<SegmentId, Vec<Range>>) -> Vec<(Record, WriteEffect
 
 /// Overwrites ranges with zeros and syncs.
 pub(crate) fn overwrite(file: &dyn crate::disk::DiskFile, ranges: &[Range]) -> std::io::Result<()> {
+    debug_assert!(ranges.is_sorted(), "they are read ahead in runs");
     let longest = ranges.iter().map(|(_, len)| *len).max().unwrap_or(0);
     let zeros = vec![0; longest as usize];
     // Writing part of a page that is not cached first reads it, one page at a time.

@@ -149,6 +149,7 @@ impl Writer {
 
     /// Stops the log and fails every waiting and future request.
     fn fail(&mut self, why: &str, requests: &Receiver<WriteRequest>) {
+        // After a failed sync, the kernel may have dropped the pages. A retry could report a false success.
         self.inner.fail(why);
         let waiting = self.waiting.drain(..).filter_map(|(_, queued)| queued.done);
         for done in waiting.chain(requests.iter().filter_map(|request| request.done)) {
@@ -174,15 +175,19 @@ impl Writer {
             self.roll(start)?;
             return self.commit();
         }
+        assert!(u64::from(batch.end) <= self.inner.segment_bytes, "a batch stays within its segment");
+        assert!((self.active, start) >= self.synced, "synced bytes are never written again");
         if let Err(why) = self.write_batch(&*file, start) {
             let failed = StoreFailed(why.clone());
             batch.placed.into_iter().filter_map(|p| p.tag.done).for_each(|done| done(Err(failed.clone())));
             return Err(why);
         }
+        // From here on the batch is durable. Nobody may learn of it earlier (P2).
         self.heads.committed = committed;
         self.repeats_heads = false;
         self.salvage_reset = None;
         self.synced = (self.active, batch.end);
+        // The state comes first, because whoever is told may read its record at once.
         for done in self.publish(batch) {
             done(Ok(()));
         }
@@ -330,10 +335,12 @@ impl Writer {
             superblock.store().map_err(|e| format!("superblock: {e}"))?;
             id
         };
+        assert!(id > self.active, "replay reads the segments in the order of their ids");
         let mut state = self.inner.state();
         if let Some(old) = state.segments.get_mut(&self.active) {
             old.end = end;
         }
+        assert!(state.segments.values().all(|it| it.slot != slot), "a file holds one segment");
         state.segments.insert(id, Segment::new(slot, file));
         drop(state);
         tracing::debug!(segment = id.0, "opened");

@@ -128,7 +128,7 @@ impl Service {
             if section.corpus().is_none()
                 || !intake.is_current()
                 || intake.awaits_restore()
-                || !intake.shared_settings().is_complete()
+                || !intake.handles.shared_settings.is_complete()
             {
                 continue;
             }

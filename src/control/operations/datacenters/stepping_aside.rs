@@ -66,7 +66,7 @@ impl Operations {
 
     /// Steps aside whenever this cluster cannot deliver for want of name servers, and another can.
     pub(crate) async fn step_aside(self: Arc<Self>, job: BackgroundJob) {
-        let health = self.readiness.intake.health();
+        let health = &self.handles.health;
         let mut trend = Trend::default();
         let mut next_hand_over = clock::now();
         loop {
@@ -112,7 +112,7 @@ impl Operations {
 
     /// Returns a keeper that has name servers, if this cluster needs them and has none.
     async fn abler_heir(&self) -> Option<ClusterNumber> {
-        let health = self.readiness.intake.health();
+        let health = &self.handles.health;
         let demand = self.delivery.config().resolver.trials().demand();
         let is_needed = health.is_aside() || demand.is_within(NEEDED_FOR);
         if !is_needed || !health.symptoms().iter().any(|it| it.work == Work::Lookup) {

@@ -39,7 +39,7 @@ impl Operations {
             self.record_timed_takeovers().await;
             // A follower keeps the facts of a sick cluster ready, or the fleet would look well when it begins to lead.
             let leads = job.leads();
-            let is_needed = leads || self.readiness.intake.health().cluster_view().has_problems;
+            let is_needed = leads || self.handles.health.cluster_view().has_problems;
             if !is_needed || lock(&self.queue).fleet().is_none() {
                 note.set(Vec::new());
                 continue;

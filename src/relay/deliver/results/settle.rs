@@ -114,6 +114,7 @@ impl Settler {
         for outcome in &mut settlement.outcomes {
             cut(&mut outcome.reply);
         }
+        // They are marked before the wait below, because the worker releases them once this returns.
         {
             let mut uncommitted = lock(&self.shared.uncommitted);
             uncommitted.extend(finished_recipients(&settlement.outcomes));
@@ -210,6 +211,7 @@ async fn commit(shared: &Shared, entry: Entry) {
     names.sort_unstable();
     let (dsn, body) = dsn.unzip();
     let body = body.unwrap_or_default();
+    debug_assert_eq!(dsn.is_some(), !body.is_empty(), "the entry's body is the DSN");
     let command: Bytes = Command::Settle { outcomes, dsn }.encode().into();
     loop {
         let deadline = clock::after(PROPOSE_TIMEOUT);
@@ -231,6 +233,7 @@ async fn commit(shared: &Shared, entry: Entry) {
             uncommitted.remove(name);
         }
     }
+    // Only now may the connections send further dots. That bounds the duplicates of a crash (P4).
     drop(final_dots);
     if fence != Fence::Any {
         // A decision that was not committed leaves recipients that nobody tries.

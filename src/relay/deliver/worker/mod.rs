@@ -233,6 +233,8 @@ impl Worker<'_> {
         job: Job,
         connect_time: Duration,
     ) -> bool {
+        debug_assert!(job.recipients.iter().all(|it| usize::from(*it) < message.envelope.recipients.len()));
+        // A hand-over waits for this guard, so it lives until the results are with the settler.
         let open = self.in_flight.open();
         let started = clock::now();
         let (mut end, mut findings, final_dot) = self.transact(connection, ahead, message, &job).await;
@@ -240,6 +242,7 @@ impl Worker<'_> {
         let is_usable = matches!(end, TransactionEnd::Done(_));
         let mut changes_family = false;
         let mut is_passed_on = false;
+        // A rejection may still become a deferral here. Once it is recorded, the mail has bounced.
         if let TransactionEnd::Done(results) | TransactionEnd::Lost(results, _) = &mut end {
             changes_family = self.try_other_family(connection, message, results, &mut findings);
         }
@@ -539,6 +542,7 @@ impl Worker<'_> {
         source: &AttemptSource,
     ) -> Option<Retry> {
         let id = message.id;
+        debug_assert!(!results.is_empty(), "claimed recipients without a result would never be released");
         self.results.expire_excess_backscatter(message, attempts, &mut results);
         let next = FollowUp::of(&results, parts);
         // Settle before releasing, so the recipients are never free for another claim.

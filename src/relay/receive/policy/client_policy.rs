@@ -154,7 +154,7 @@ impl SessionPolicy for ClientPolicy<'_> {
         // Read before the lookup and checked after it, because this process may be paused in
         // between while a route is added.
         let complete = self.context.intake.complete_as_of();
-        let lease = self.context.intake.shared_settings().lease();
+        let lease = self.context.intake.handles.shared_settings.lease();
         // A node that is behind may have a deleted route, or lack a mailbox list.
         if !may_relay && !self.context.intake.is_current() {
             return Err(RejectReason::RoutesIncomplete);
@@ -176,7 +176,7 @@ impl SessionPolicy for ClientPolicy<'_> {
                 route.map(|route| route.recipient_check).unwrap_or_default(),
                 route.map(|route| (route.greylist, route.require_sender_tls)).unwrap_or_default(),
                 return_tags::look_up(sender, mailbox, |to| queue.lookup_mailbox(to)),
-                queue.is_blank() || !self.context.intake.shared_settings().is_current_in(&queue, lease),
+                queue.is_blank() || !self.context.intake.handles.shared_settings.is_current_in(&queue, lease),
             )
         };
         let callout = Callout::of(check, listing, mailbox);

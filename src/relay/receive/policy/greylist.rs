@@ -95,7 +95,7 @@ impl GreylistPolicy {
 
     /// Has the cluster remember what was noted, for as long as the node runs.
     pub async fn run(self: Arc<Self>, job: BackgroundJob) {
-        let mut other_clusters = self.intake.fleet().greylist_forwarder();
+        let mut other_clusters = self.intake.handles.fleet.greylist_forwarder();
         if job.is_restarted() {
             self.wake.notify_one();
         }

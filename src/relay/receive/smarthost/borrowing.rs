@@ -151,7 +151,7 @@ impl Borrower {
 
     /// Asks more and more clusters at once, until all `wants` are met or none is left to ask.
     async fn borrow(&self, intake: &Intake, account: &Account, limits: Quota, mut wants: Vec<Want>) {
-        let mut lenders = intake.fleet().lenders();
+        let mut lenders = intake.handles.fleet.lenders();
         let deadline = clock::after(ROUND_MAX);
         let mut steps = Vec::new();
         let mut at_once = 1;
@@ -175,7 +175,7 @@ impl Borrower {
             LoanStep::Reached(Loan { recipients: it.count, lasts_ms: it.first_end_ms, ..it.loan })
         }));
         if !steps.is_empty()
-            && let Err(why) = intake.fleet().commit_loans(account.clone(), steps).await
+            && let Err(why) = intake.handles.fleet.commit_loans(account.clone(), steps).await
         {
             tracing::warn!("fleet: a loan for customer {} was not taken up: {why}", account.customer);
         }

@@ -136,7 +136,7 @@ impl Smarthost {
     ) -> Result<T, Denial> {
         // Read before the records and checked after them, because the process may pause in between.
         let complete = self.intake.complete_as_of();
-        let lease = self.intake.shared_settings().lease();
+        let lease = self.intake.handles.shared_settings.lease();
         let is_current = self.intake.is_current();
         let queue = self.intake.queue();
         let view = &View::new(&queue, clock::wall());
@@ -152,7 +152,7 @@ impl Smarthost {
         result.map_err(|denial| {
             // A cluster that lost its disks has neither routes nor proven domains.
             let is_complete = Intake::is_recent(complete)
-                && self.intake.shared_settings().is_current_in(&queue, lease)
+                && self.intake.handles.shared_settings.is_current_in(&queue, lease)
                 && (!queue.is_blank() || credential.is_ok() || Owner::exists(&queue));
             let rests_on_absence =
                 matches!(denial, Denial::Unknown | Denial::ForeignSender | Denial::ForeignAuthor);
