@@ -397,7 +397,7 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "A server refuses {{ $labels.cluster }}, whose mail leaves through another datacenter."
+          summary: "{{ $labels.cluster }} cannot reach a server, whose mail leaves through another datacenter."
           runbook: docs/alerts.md#holdfastmaildetoured
 
       - alert: HoldfastDatacenterLost

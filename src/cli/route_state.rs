@@ -41,6 +41,9 @@ pub(super) fn check(domain: &str, access: &Access) -> anyhow::Result<ExitCode> {
         println!("{}", verdict_line(&checked));
         others.iter().for_each(|other| println!("{}", other.line()));
         checked.other_datacenters.iter().for_each(|other| println!("{}", datacenter_line(other)));
+        if let Some(datacenter) = &checked.detour {
+            println!("for now, its mail takes a detour through {datacenter}");
+        }
     }
     let mut verdicts = others.iter().filter_map(|other| other.verdict).chain([checked.verdict]);
     let is_refused_elsewhere = checked.other_datacenters.iter().any(|it| it.good == Some(false));

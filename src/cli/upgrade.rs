@@ -157,6 +157,9 @@ fn print(status: &Status, plan: &Plan) {
              # on its machine: install this version, then `systemctl restart holdfast`\n  holdfast upgrade plan"
         ),
     }
+    if plan.wait_for.is_none() && !status.problems.is_empty() {
+        println!("\nthese problems need not delay the upgrade:\n  {}", status.problems.join("\n  "));
+    }
     if !plan.other_clusters.is_empty() {
         let (order, names) = match plan.other_clusters.len() {
             ..=2 => ("one datacenter at a time", plan.other_clusters.join(" and ")),

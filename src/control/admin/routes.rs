@@ -15,8 +15,7 @@ use super::audit_words::{because, flags};
 use super::endings::Endings;
 use super::operation::{Activity, Answer, Audit, Context, Operation, Outcome, Policy, RunsOn};
 use crate::customers::Service;
-use crate::operations::audit_recorder::Scope;
-use crate::operations::audit_recorder::{Act, changes};
+use crate::operations::audit_recorder::{Act, Scope, changes};
 use crate::operations::error::OperationError;
 use crate::operations::route_check::HostCheck;
 use crate::operations::route_survey::RouteSurvey;
@@ -236,7 +235,9 @@ impl Operation for CheckRoute {
     async fn run(self, context: &Context<'_>, answer: Answer<'_, Self>) -> Outcome {
         let item = |host: HostCheck| CheckItem::Host(CheckedHost::from(host));
         let check = context.operations.check_route(&self.domain, &answer.sink(&item)).await?;
-        answer.end(CheckItem::Domain(CheckedDomain::new(&self.domain, check))).await
+        let mut checked = CheckedDomain::new(&self.domain, check);
+        checked.detour = context.operations.delivery.reach().detours.get(&checked.domain).cloned();
+        answer.end(CheckItem::Domain(checked)).await
     }
 }
 

@@ -347,7 +347,7 @@ impl DeliveryEngine {
             .shape(&self.context.queue, max)
     }
 
-    /// Ends the transactions with `destinations` that are before their final dot, so that they take a new way.
+    /// Interrupts the attempts at `destinations` that are before their final dot, so that they take a new way.
     pub fn reroute(&self, destinations: Vec<DestinationId>) {
         if let Some(leadership) = self.leadership() {
             leadership.rerouted.send_replace(destinations);

@@ -75,6 +75,9 @@ pub struct CheckedDomain {
     /// The results from the other datacenters of a fleet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_datacenters: Vec<DatacenterCheck>,
+    /// The datacenter through which its mail leaves now. The verdict is that of the direct way.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detour: Option<String>,
 }
 
 /// The fate of mail for a checked domain.
@@ -127,6 +130,7 @@ impl CheckedDomain {
                 why,
                 why_unconfirmed: None,
                 other_datacenters: Vec::new(),
+                detour: None,
             };
         };
         let doubt = verdict.as_ref().ok().cloned().flatten().filter(|_| pause.is_none());
@@ -144,6 +148,7 @@ impl CheckedDomain {
             why,
             why_unconfirmed: doubt.and_then(Doubt::into_reply),
             other_datacenters: elsewhere,
+            detour: None,
         }
     }
 }

@@ -108,9 +108,9 @@ impl ClusterFacts {
         }
         let statuses = Vec::from_iter(answering.iter().map(|(_, status)| *status));
         self.unable = lost_by_all(&statuses);
-        let in_service = || statuses.iter().filter(|it| !it.drained);
-        self.has_name_servers = in_service().any(|it| it.looks_up_names && !it.has_symptom(Work::Lookup));
-        self.lacks_name_servers = in_service().all(|it| it.has_symptom(Work::Lookup));
+        // A drained node counts, because it leads if only it has name servers.
+        self.has_name_servers = statuses.iter().any(|it| it.looks_up_names && !it.has_symptom(Work::Lookup));
+        self.lacks_name_servers = statuses.iter().all(|it| it.has_symptom(Work::Lookup));
     }
 
     /// Words the problems of the cluster `name`, whose report has these `notes`.
@@ -212,4 +212,21 @@ fn the_doubt_of_a_follower_reaches_the_fleet() {
     let problem = "node 3 of la: it may lack changes of ny, so it answers unknown recipients with 451";
     assert_eq!(facts.all_problems("la", &BTreeMap::new(), &[]), [problem]);
     assert!(facts.all_problems("la", &BTreeMap::new(), &["ny".into()]).is_empty());
+}
+
+#[test]
+fn a_cluster_whose_drained_node_has_name_servers_lacks_none() {
+    let why = String::new();
+    let symptom = holdfast_base::health::Symptom {
+        work: Work::Lookup,
+        peer: None,
+        why,
+        is_current: true,
+        is_lasting: true,
+    };
+    let sick = NodeStatus { symptoms: vec![symptom], ..NodeStatus::default() };
+    let drained = NodeStatus { drained: true, looks_up_names: true, ..NodeStatus::default() };
+    let mut facts = ClusterFacts::default();
+    facts.add_health(&[(1, Some(sick.clone())), (2, Some(sick)), (3, Some(drained))]);
+    assert!(facts.has_name_servers && !facts.lacks_name_servers);
 }

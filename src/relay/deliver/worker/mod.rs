@@ -159,12 +159,26 @@ impl Worker<'_> {
             self.set_idle(false);
             return self.reroute_jobs();
         };
-        let connected = self.connector.connect(next_hop, self.session).await;
+        let connected = self.connect(next_hop).await;
         self.set_idle(false); // The scheduler counts a connecting worker as idle.
         match connected {
             Ok(connection) => self.serve(next_hop, connection, clock::now().duration_since(started)).await,
             Err(ResolveError::Temporary(why)) => self.defer_probe(next_hop, &why).await,
             Err(ResolveError::Failed(why)) => self.fail_all_jobs(&why).await,
+        }
+    }
+
+    /// Connects, and begins again whenever the destination gets another way.
+    ///
+    /// A late failure of the old way would mark the destination as down, and pause the new one.
+    async fn connect(&self, next_hop: &NextHop) -> Result<Connection, ResolveError> {
+        loop {
+            let rerouted = self.leadership.rerouted.subscribe();
+            tokio::select! {
+                biased;
+                connected = self.connector.connect(next_hop, self.session) => return connected,
+                () = self.rerouted_before_dot(rerouted, self.slots.taken()) => {}
+            }
         }
     }
 
