@@ -214,8 +214,8 @@ fn append_help(page: &mut String, words: &[&str]) {
 fn the_page_of_commands_is_the_programs_help() {
     let mut page = String::from(
         "# Commands\n\n\
-         This page is the output of `--help` for every command. A test compares the two, and rewrites the\n\
-         page when it runs with `HOLDFAST_BLESS=1`.\n\n\
+         This page is the output of `--help` for every command. A test compares the two. To rewrite the page,\n\
+         run `HOLDFAST_BLESS=1 cargo suite the_page_of_commands`.\n\n\
          Exit status: 0 done, 1 failed, 2 wrong usage, 3 outcome unknown. `holdfast run` exits with 4 when\n\
          its log or consensus has stopped for good, as after a disk error, and with 5 when the node was\n\
          removed. `status --check` exits with 2 when a certificate will soon expire.\n",

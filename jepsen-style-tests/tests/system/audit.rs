@@ -151,7 +151,7 @@ fn identity(nodes: &Nodes, name: &str) -> String {
     format!("{}/pki/operator-{name}.pem", nodes.dir().display())
 }
 
-fn issue(nodes: &Nodes, name: &str, role: &str) {
+pub(crate) fn issue(nodes: &Nodes, name: &str, role: &str) {
     let dir = nodes.dir().join("pki");
     succeeded(holdfast(&["pki", "operator", name, "--role", role, "--dir", dir.to_str().unwrap()]));
 }
@@ -210,8 +210,10 @@ fn send(nodes: &Nodes, id: u64, name: &str, line: &str) -> impl Read + use<> {
         )
         .unwrap();
     let server = ServerName::try_from(format!("node-{id}.peer.holdfast.internal")).unwrap();
-    let smtp_port: u16 = nodes.smtp(id).rsplit(':').next().unwrap().parse().unwrap();
-    let socket = TcpStream::connect(("127.0.0.1", smtp_port + 20)).unwrap();
+    let smtp: std::net::SocketAddr = nodes.smtp(id).parse().unwrap();
+    // A node on a host of its own has the usual ports.
+    let admin_port = if smtp.port() == 25 { 2520 } else { smtp.port() + 20 };
+    let socket = TcpStream::connect((smtp.ip(), admin_port)).unwrap();
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut stream = StreamOwned::new(ClientConnection::new(Arc::new(config), server).unwrap(), socket);
     stream.write_all(format!("{line}\r\n\r\n").as_bytes()).unwrap();
@@ -219,7 +221,7 @@ fn send(nodes: &Nodes, id: u64, name: &str, line: &str) -> impl Read + use<> {
     stream
 }
 
-fn answer(nodes: &Nodes, id: u64, name: &str, line: &str) -> String {
+pub(crate) fn answer(nodes: &Nodes, id: u64, name: &str, line: &str) -> String {
     std::io::read_to_string(send(nodes, id, name, line)).unwrap()
 }
 

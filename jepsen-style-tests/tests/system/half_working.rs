@@ -15,6 +15,8 @@ use jepsen_style_tests::run::nodes::Nodes;
 use jepsen_style_tests::run::sender::{Client, message};
 use jepsen_style_tests::tools::wait_for;
 
+use crate::audit;
+
 const PATIENCE: Duration = Duration::from_secs(90);
 
 /// Three machines, whose mail goes to a named host.
@@ -129,6 +131,10 @@ fn a_full_follower_is_named() {
     site.restart_with(full, usual, huge);
     site.wait_red(&format!("node {full} accepts no mail: no room"));
     site.relay_at(well);
+    // The panel on this node reads the same verdict.
+    audit::issue(&site.nodes, "reader", "read");
+    let status = audit::answer(&site.nodes, full, "reader", r#"{"request":"status"}"#);
+    assert!(status.starts_with(r#"{"item":{"accepting":true"#), "it speaks for its cluster: {status}");
     site.restart_with(full, huge, usual);
     site.finish();
 }

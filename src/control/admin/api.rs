@@ -58,6 +58,7 @@ requests! {
         Node(NodeRequest),
         RouteList(routes::ListRoutes),
         RouteUpdate(routes::UpdateRoute),
+        // The command `route set` sends `RouteUpdate`, unless the leader is too old for it.
         RouteSet(routes::ReplaceRoute),
         RouteRemove(routes::RemoveRoute),
         RoutePause(routes::PauseRoute),

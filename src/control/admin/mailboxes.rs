@@ -9,8 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::answers::mailboxes::{ListChanged, ListItem};
 use super::endings::{Endings, ListNames};
 use super::operation::{Activity, Answer, Audit, Context, Operation, Outcome, Policy, RunsOn};
-use crate::operations::audit_recorder::Scope;
-use crate::operations::audit_recorder::changes;
+use crate::operations::audit_recorder::{Scope, changes};
 
 /// Mailbox names in one item.
 pub(super) const NAMES_PER_ITEM: usize = 1000;

@@ -7,8 +7,7 @@ use serde_json::json;
 use super::answers::members::{JoinItem, Location, MemberRemoved, MemberUpdated, Transferred};
 use super::audit_words::flags;
 use super::operation::{Activity, Answer, Audit, Context, Operation, Outcome, Policy, RunsOn};
-use crate::operations::audit_recorder::Scope;
-use crate::operations::audit_recorder::changes;
+use crate::operations::audit_recorder::{Scope, changes};
 use crate::operations::members::{MemberUpdate, NewMember};
 
 /// Brings a node into the cluster.

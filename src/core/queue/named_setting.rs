@@ -21,7 +21,7 @@ pub struct NamedSetting<S> {
     pub tag: Tag,
     /// Its key in JSON and TOML. Its option on the command line has hyphens for underscores.
     pub name: &'static str,
-    /// Its label in the panel; `None` if customers neither see nor change it.
+    /// Its label in the panel; `None` if the domain's form lacks it. The activity names it either way.
     pub label: Option<&'static str>,
     /// Its doc comment.
     pub(super) doc: &'static str,

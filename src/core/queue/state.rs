@@ -151,7 +151,7 @@ impl Queue {
         self.messages.waiting().young()
     }
 
-    /// All routes.
+    /// All routes, and the removed ones whose mail is held.
     pub fn routes(&self) -> &BTreeMap<String, RouteEntry> {
         self.row_tables.routes.entries()
     }

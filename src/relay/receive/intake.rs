@@ -200,6 +200,11 @@ impl Intake {
         self.cluster.free_bytes() < self.reserve_bytes
     }
 
+    /// True if this node leads.
+    pub(super) fn leads(&self) -> bool {
+        self.cluster.leading().is_some()
+    }
+
     /// True if the cluster has no second voter to store a copy.
     pub(super) fn has_one_voter(&self) -> bool {
         self.cluster.has_one_voter()

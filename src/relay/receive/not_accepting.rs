@@ -32,120 +32,107 @@ const QUORUM_LOST_AFTER: Duration = Duration::from_secs(10);
 /// Time with outdated state after which MAIL gets 451. A node that just started catches up sooner.
 const CATCH_UP_GRACE: Duration = Duration::from_secs(10);
 
-/// The reason why a node or the cluster takes no mail. Serialized as its text.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "String", into = "String")]
-pub enum NotAccepting {
+/// Declares each reason once: its text, and the code and the words with which it refuses MAIL, if it does.
+macro_rules! reasons {
+    ($($(#[$doc:meta])* $name:ident: $text:literal, $refusal:expr;)*) => {
+        /// The reason why a node or the cluster takes no mail. Serialized as its text.
+        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        #[serde(from = "String", into = "String")]
+        pub enum NotAccepting {
+            $($(#[$doc])* $name,)*
+            /// A reason that another version published in words unknown to this one.
+            Other {
+                /// The published text.
+                text: String,
+                /// True if the text reports a lack of room.
+                is_no_room: bool,
+            },
+        }
+
+        impl NotAccepting {
+            const KNOWN: &[Self] = &[$(Self::$name),*];
+
+            /// Returns the text for operators, load balancers and peers.
+            pub fn text(&self) -> &str {
+                match self {
+                    $(Self::$name => $text,)*
+                    Self::Other { text, .. } => text,
+                }
+            }
+
+            fn refusal(&self) -> Option<(u16, &'static str)> {
+                match self {
+                    $(Self::$name => $refusal,)*
+                    Self::Other { .. } => None,
+                }
+            }
+        }
+    };
+}
+
+reasons! {
     /// The node has not opened its listeners yet.
-    Starting,
+    Starting: "starting", None;
     /// An operator has drained the node.
-    Drained,
+    Drained: "drained by an operator", None;
     /// The node is shutting down.
-    Stopping,
+    Stopping: "shutting down", None;
     /// A restore is awaited, or has begun and not ended.
-    Restoring,
+    Restoring: "waiting for `holdfast restore` to finish", Some((451, "the service is being restored"));
     /// The node's free disk space is below `[storage] reserve_bytes`.
-    DiskFull,
+    DiskFull: "no room: free disk space is below reserve_bytes", Some((452, "no room"));
     /// Too few nodes have disk space, or the queue holds `[queue] messages_max`.
-    ClusterFull,
+    ClusterFull: "no room: too few nodes have any to place a message on, or messages_max are in the queue",
+        Some((452, "no room"));
     /// The node has lost contact with a quorum.
-    NoQuorum,
+    NoQuorum: "no quorum", Some((451, "no quorum"));
     /// The node's state is too old for new message ids.
-    CatchingUp,
+    CatchingUp: "it was away, and is catching up", Some((451, "catching up"));
     /// The node hears a quorum, but has applied no commit for seconds.
-    NoCommits,
+    NoCommits: "nothing is being committed", Some((451, "replication is slow"));
     /// The node hears its leader, but cannot pass mail to it.
-    NoLeaderLink,
+    NoLeaderLink: "it cannot call the leader", Some((451, "replication is slow"));
     /// The cluster could not deliver, and leaves new mail to other datacenters.
-    Aside,
+    Aside: "no name server answers, so other datacenters take the mail", Some((451, "not in service"));
     /// The reachable, up-to-date voters form no placement.
-    NoPlacement,
+    NoPlacement: "no two nodes with power and network of their own", Some((451, "no second node"));
     /// The cluster is empty and awaits its fleet, or was removed from it.
-    NotInFleet,
+    NotInFleet: "in no fleet: waiting for `holdfast fleet init` or `fleet add`",
+        Some((451, "not in service"));
     /// The cluster is not open yet, or is drained.
-    NotOpen,
+    NotOpen: "the datacenter is closed until `holdfast fleet open`", Some((451, "not in service"));
     /// No other datacenter takes copies, and the cluster does not stand alone.
-    NoKeeper,
+    NoKeeper: "no other datacenter takes copies", Some((451, "no second datacenter"));
     /// The link to the other datacenters does not carry more copies in time.
-    SlowCopies,
+    SlowCopies: "copies reach the other datacenters too slowly", Some((451, "replication is slow"));
     /// All session slots are in use.
-    TooManySessions,
+    TooManySessions: "too many sessions", None;
     /// In `status` only: no leader is known.
-    NoLeader,
+    NoLeader: "no leader", None;
     /// In `status` only: the member does not answer.
-    Unreachable,
+    Unreachable: "unreachable", None;
     /// In `status` only: the member is repairing its log from its peers.
-    Recovering,
+    Recovering: "it gets what it lacks from the others", None;
     /// In `status` only: the member is drained or stopping; it publishes one flag for both.
-    OutOfService,
+    OutOfService: "drained by an operator, or stopping", None;
     /// In `status` only: every member has a reason of its own.
-    NoNodeAccepts,
-    /// A reason that another version published in words unknown to this one.
-    Other {
-        /// The published text.
-        text: String,
-        /// True if the text reports a lack of room.
-        is_no_room: bool,
-    },
+    NoNodeAccepts: "no node takes mail; see why_not of each", None;
 }
 
 impl NotAccepting {
-    /// The reasons that a node publishes to its peers: those of [`Intake::not_accepting`].
-    const PUBLISHED: [Self; 13] = [
-        Self::NoCommits,
-        Self::NoLeaderLink,
-        Self::Aside,
-        Self::NotInFleet,
-        Self::NotOpen,
-        Self::NoKeeper,
-        Self::SlowCopies,
-        Self::Restoring,
-        Self::DiskFull,
-        Self::ClusterFull,
-        Self::NoQuorum,
-        Self::NoPlacement,
-        Self::CatchingUp,
-    ];
-
     /// Returns true if disk space or queue space is lacking.
     pub fn is_no_room(&self) -> bool {
         matches!(self, Self::DiskFull | Self::ClusterFull | Self::Other { is_no_room: true, .. })
     }
 
-    /// Returns true if the cluster waits for an operator's next step, and nothing has failed.
-    pub fn is_on_purpose(&self) -> bool {
-        matches!(self, Self::NotOpen | Self::NotInFleet)
+    /// True if it stops only this node, unless this node leads.
+    fn is_of_one_node(&self) -> bool {
+        matches!(self, Self::DiskFull | Self::CatchingUp | Self::NoLeaderLink)
     }
 
-    /// Returns the text for operators, load balancers and peers.
-    pub fn text(&self) -> &str {
-        match self {
-            Self::Starting => "starting",
-            Self::Drained => "drained by an operator",
-            Self::Stopping => "shutting down",
-            Self::Restoring => "waiting for `holdfast restore` to finish",
-            Self::DiskFull => "no room: free disk space is below reserve_bytes",
-            Self::ClusterFull => {
-                "no room: too few nodes have any to place a message on, or messages_max are in the queue"
-            }
-            Self::NoQuorum => "no quorum",
-            Self::CatchingUp => "it was away, and is catching up",
-            Self::NoCommits => "nothing is being committed",
-            Self::NoLeaderLink => "it cannot call the leader",
-            Self::Aside => "no name server answers, so other datacenters take the mail",
-            Self::NoPlacement => "no two nodes with power and network of their own",
-            Self::NotInFleet => "in no fleet: waiting for `holdfast fleet init` or `fleet add`",
-            Self::NotOpen => "the datacenter is closed until `holdfast fleet open`",
-            Self::NoKeeper => "no other datacenter takes copies",
-            Self::SlowCopies => "copies reach the other datacenters too slowly",
-            Self::TooManySessions => "too many sessions",
-            Self::NoLeader => "no leader",
-            Self::Unreachable => "unreachable",
-            Self::Recovering => "it gets what it lacks from the others",
-            Self::OutOfService => "drained by an operator, or stopping",
-            Self::NoNodeAccepts => "no node takes mail; see why_not of each",
-            Self::Other { text, .. } => text,
-        }
+    /// True if the cluster waits for an operator's next step. Such a reason is no problem in `status`.
+    pub fn is_on_purpose(&self) -> bool {
+        matches!(self, Self::NotOpen | Self::NotInFleet)
     }
 }
 
@@ -158,7 +145,7 @@ impl From<NotAccepting> for String {
 /// Parses the reason that a peer published.
 impl From<String> for NotAccepting {
     fn from(text: String) -> Self {
-        let known = Self::PUBLISHED.into_iter().find(|reason| reason.text() == text);
+        let known = Self::KNOWN.iter().find(|reason| reason.text() == text).cloned();
         known.unwrap_or_else(|| Self::Other { is_no_room: text.starts_with("no room"), text })
     }
 }
@@ -214,10 +201,10 @@ impl Readiness {
 
     /// Returns the first reason why the whole cluster takes no mail, as this node sees it.
     ///
-    /// The leader's reason counts because every proposal goes there. This node's drain state and
-    /// sessions do not count, because clients can use another node.
+    /// The leader's reason counts because every proposal goes there. A follower's own reasons, a
+    /// drain and full session slots do not count, because clients can use another node.
     pub fn why_not_cluster(&self, at_leader: Option<NotAccepting>) -> Option<NotAccepting> {
-        let here = self.intake.why_not();
+        let here = self.intake.why_not().filter(|it| !it.is_of_one_node() || self.intake.leads());
         here.or(at_leader).or_else(|| self.from_peers.get().as_ref().clone())
     }
 }
@@ -226,47 +213,51 @@ impl Intake {
     /// Returns the first reason to report. A cut-off leader reports it before it refuses MAIL,
     /// because a short cut must only delay its clients (P5).
     pub fn why_not(&self) -> Option<NotAccepting> {
-        let refusal = self.not_accepting().map(|(reason, _)| reason);
-        refusal.or_else(|| self.is_cut_off().then_some(NotAccepting::NoQuorum))
+        self.why_refuse().or_else(|| self.is_cut_off().then_some(NotAccepting::NoQuorum))
     }
 
     /// Returns the first reason to refuse MAIL, with the reply.
     pub fn not_accepting(&self) -> Option<(NotAccepting, Reply)> {
-        let no_room = || Reply::new(452, "4.3.1", "Error: no room, try again later");
+        let reason = self.why_refuse()?;
+        let (code, words) = reason.refusal().unwrap_or((451, "not in service"));
+        let status = if code == 452 { "4.3.1" } else { "4.3.0" };
+        Some((reason, Reply::new(code, status, &format!("Error: {words}, try again later"))))
+    }
+
+    /// Decides whether MAIL is refused.
+    ///
+    /// A node publishes only its first reason, and the leader's counts for the whole cluster. Followers
+    /// copy a lack of room and `Aside` from it, so a reason before those hides them.
+    fn why_refuse(&self) -> Option<NotAccepting> {
         if self.awaits_restore() {
-            let reply = Reply::new(451, "4.3.0", "Error: the service is being restored, try again later");
-            return Some((NotAccepting::Restoring, reply));
+            return Some(NotAccepting::Restoring);
         }
         if self.is_below_reserve() {
-            return Some((NotAccepting::DiskFull, no_room()));
+            return Some(NotAccepting::DiskFull);
         }
         if !self.queue().takes_mail() {
-            return Some((NotAccepting::ClusterFull, no_room()));
+            return Some(NotAccepting::ClusterFull);
         }
         if self.quorum_age() > QUORUM_LOST_AFTER {
-            let reply = Reply::new(451, "4.3.0", "Error: no quorum, try again later");
-            return Some((NotAccepting::NoQuorum, reply));
+            return Some(NotAccepting::NoQuorum);
         }
         if self.has_one_voter() {
-            let reply = Reply::new(451, "4.3.0", "Error: no second node, try again later");
-            return Some((NotAccepting::NoPlacement, reply));
+            return Some(NotAccepting::NoPlacement);
         }
         if self.time_behind() > CATCH_UP_GRACE {
-            let reply = Reply::new(451, "4.3.0", "Error: catching up, try again later");
-            return Some((NotAccepting::CatchingUp, reply));
+            return Some(NotAccepting::CatchingUp);
         }
         let health = &self.handles.health;
-        let (reason, text) = match self.handles.fleet.why_closed(&self.queue()) {
-            Some(Closed::NotInFleet) => (NotAccepting::NotInFleet, "not in service"),
-            Some(Closed::NotOpen) => (NotAccepting::NotOpen, "not in service"),
-            Some(Closed::NoKeeper) => (NotAccepting::NoKeeper, "no second datacenter"),
-            Some(Closed::SlowCopies) => (NotAccepting::SlowCopies, "replication is slow"),
-            None if health.has_stopped(Work::Commit) => (NotAccepting::NoCommits, "replication is slow"),
-            None if health.has_stopped(Work::Forward) => (NotAccepting::NoLeaderLink, "replication is slow"),
-            None if health.is_aside() => (NotAccepting::Aside, "not in service"),
-            None => return None,
-        };
-        Some((reason, Reply::new(451, "4.3.0", &format!("Error: {text}, try again later"))))
+        match self.handles.fleet.why_closed(&self.queue()) {
+            Some(Closed::NotInFleet) => Some(NotAccepting::NotInFleet),
+            Some(Closed::NotOpen) => Some(NotAccepting::NotOpen),
+            Some(Closed::NoKeeper) => Some(NotAccepting::NoKeeper),
+            Some(Closed::SlowCopies) => Some(NotAccepting::SlowCopies),
+            None if health.has_stopped(Work::Commit) => Some(NotAccepting::NoCommits),
+            None if health.has_stopped(Work::Forward) => Some(NotAccepting::NoLeaderLink),
+            None if health.is_aside() => Some(NotAccepting::Aside),
+            None => None,
+        }
     }
 }
 
@@ -276,7 +267,7 @@ mod tests {
 
     #[test]
     fn a_published_reason_keeps_its_text_and_meaning() {
-        for reason in NotAccepting::PUBLISHED {
+        for reason in NotAccepting::KNOWN.iter().cloned() {
             let published = serde_json::to_value(&reason).unwrap();
             assert_eq!(published, reason.text());
             assert_eq!(serde_json::from_value::<NotAccepting>(published).unwrap(), reason);
