@@ -66,7 +66,7 @@ fn link_of(view: &View<'_>, owner: &QuarantineOwner, name: &str) -> ServiceResul
     Ok(decode::<Links>(bytes)?.by_name.remove(name).filter(|_| is_listed(view, owner, name)))
 }
 
-/// True if the holder's list has `name` itself. A catch-all does not count.
+/// True if the owner's list has `name` itself. A catch-all does not count.
 pub fn is_listed(view: &View<'_>, owner: &QuarantineOwner, name: &str) -> bool {
     !name.is_empty() && view.queue().list_for(&owner.domain).is_some_and(|list| list.has(name))
 }

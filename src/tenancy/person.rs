@@ -160,7 +160,7 @@ impl Person {
         Self::prefix(realm).key(id.as_str())
     }
 
-    /// Lists the customer's people whose address is one of `names`, in the holder's domain or its aliases.
+    /// Lists the customer's people whose address is one of `names`, in the owner's domain or its aliases.
     pub fn with_addresses(
         view: &View<'_>,
         owner: &QuarantineOwner,

@@ -69,7 +69,7 @@ pub struct HolderUpdate {
 /// A listed mailbox that the caller may act on.
 struct Found {
     scope: Scope,
-    /// The holder of its list.
+    /// The owner of its list.
     owner: QuarantineOwner,
     /// The names of its addresses, the main one first.
     names: Vec<String>,

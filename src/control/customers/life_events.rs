@@ -352,7 +352,7 @@ impl Service {
         Ok(())
     }
 
-    /// Gives the holder `to` the settings of `from` that `event` copies.
+    /// Gives the owner `to` the settings of `from` that `event` copies.
     pub(super) async fn copy_settings(
         &self,
         event: LifeEvent,

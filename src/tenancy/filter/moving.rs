@@ -18,7 +18,7 @@ use crate::record::{decode, encode_new};
 use crate::transaction::Transaction;
 use crate::view::View;
 
-/// Time for which a former holder's records are kept.
+/// Time for which a former owner's records are kept.
 const SET_ASIDE_MS: u64 = 30 * 86_400_000;
 /// Most records of one kind that a customer gets by these steps. That is twice the largest quota.
 const RECORDS_MAX: usize = 40_000;
@@ -221,7 +221,7 @@ pub fn hand_down_some(
     Ok(())
 }
 
-/// Gives the holder `to` the records of `from` that `event` copies.
+/// Gives the owner `to` the records of `from` that `event` copies.
 pub fn copy_some(
     tx: &mut Transaction<'_>,
     event: LifeEvent,

@@ -26,18 +26,18 @@ const DELETIONS_MAX: usize = 500;
 /// Most records of one kind that a customer may reach while their partition is crowded.
 const CROWDED_MAX: usize = 500;
 
-/// Returns the holder that a claim is once it is proven.
+/// Returns the owner that a claim is once it is proven.
 pub fn quarantine_owner_of(claim: &Domain) -> QuarantineOwner {
     QuarantineOwner { customer: claim.customer.to_string(), domain: claim.name.clone() }
 }
 
-/// Returns the holder whose settings count: for an alias, that of its main domain.
+/// Returns the owner whose settings count: for an alias, that of its main domain.
 pub fn followed(view: &View<'_>, owner: &QuarantineOwner) -> QuarantineOwner {
     let main = view.queue().alias_of(&owner.domain).filter(|_| is_owned(view, owner) == Ok(true));
     QuarantineOwner { customer: owner.customer.clone(), domain: main.unwrap_or(&owner.domain).into() }
 }
 
-/// Lists the holder of a main domain, and those of its aliases.
+/// Lists the owner of a main domain, and those of its aliases.
 pub fn family(view: &View<'_>, main: &QuarantineOwner) -> Vec<QuarantineOwner> {
     let aliases = view
         .queue()
@@ -47,7 +47,7 @@ pub fn family(view: &View<'_>, main: &QuarantineOwner) -> Vec<QuarantineOwner> {
     std::iter::once(main.clone()).chain(aliases.filter(|it| is_owned(view, it) == Ok(true))).collect()
 }
 
-/// True if the holder's customer owns its domain now.
+/// True if the owner's customer owns its domain now.
 pub fn is_owned(view: &View<'_>, quarantine_owner: &QuarantineOwner) -> ServiceResult<bool> {
     Ok(view
         .get(&Owner::key(&quarantine_owner.domain))?
@@ -63,7 +63,7 @@ pub(super) fn segment(mailbox: Option<&str>) -> String {
     mailbox.map_or("-".into(), |name| secret::hash(name)[..24].into())
 }
 
-/// Checks that the holder's customer has room for `more` records of `kind`, of which it may have `max`.
+/// Checks that the owner's customer has room for `more` records of `kind`, of which it may have `max`.
 pub(super) fn check_quota(
     view: &View<'_>,
     kind: Kind,
@@ -115,18 +115,18 @@ fn mark_key<T>(kind: Kind, owner: &QuarantineOwner) -> Key<T> {
     Key::new(kind, &format!("{}/{}", owner.customer, owner.domain))
 }
 
-/// True if the holder's quarantine is to be erased.
+/// True if the owner's quarantine is to be erased.
 pub fn is_removed(view: &View<'_>, owner: &QuarantineOwner) -> bool {
     let mark = view.get(&mark_key::<Removal>(Kind::FilterRemoval, owner));
     matches!(mark, Ok(Some(_))) && is_owned(view, owner) == Ok(false)
 }
 
-/// True if the holder's customer has lost the domain, so that none of its quarantine can be delivered.
+/// True if the owner's customer has lost the domain, so that none of its quarantine can be delivered.
 pub fn is_lost(view: &View<'_>, owner: &QuarantineOwner) -> ServiceResult<bool> {
     Ok(!owner.customer.is_empty() && !is_owned(view, owner)?)
 }
 
-/// Returns how long a holder's quarantined mail stays.
+/// Returns how long an owner's quarantined mail stays.
 pub fn quarantine_days(queue: &Queue, owner: &QuarantineOwner) -> Days {
     let view = View::new(queue, Default::default());
     let present = queue.quarantine_days(owner);
@@ -158,7 +158,7 @@ pub fn lost(view: &View<'_>) -> Vec<QuarantineOwner> {
     names.iter().filter_map(|name| name.split_once('/')).map(owner).collect()
 }
 
-/// Deletes some records of a holder that [`lost`] has listed.
+/// Deletes some records of an owner that [`lost`] has listed.
 pub fn clean_up(tx: &mut Transaction<'_>, owner: &QuarantineOwner) -> ServiceResult<()> {
     let key = mark_key::<FormerDomain>(Kind::FormerDomain, owner);
     if is_lost(tx, owner)?
@@ -178,7 +178,7 @@ fn former_ttl_ms() -> u64 {
     Days::MAX.ms() + Days(1).ms()
 }
 
-/// Deletes some of the records that end with a holder's domain. Returns true if more may be left.
+/// Deletes some of the records that end with an owner's domain. Returns true if more may be left.
 fn delete_some(tx: &mut Transaction<'_>, owner: &QuarantineOwner) -> bool {
     let records = tx.queue().records();
     let kinds = LifeEvent::DomainRemoved.kinds(Fate::deletes);
@@ -228,7 +228,7 @@ pub(crate) fn regain(tx: &mut Transaction<'_>, owner: &QuarantineOwner) -> Servi
     Ok(was_removed || mark.is_some())
 }
 
-/// Lists every holder under which a customer may have quarantined mail.
+/// Lists every owner under which a customer may have quarantined mail.
 pub fn possible_owners(view: &View<'_>, customer: &CustomerId) -> Vec<QuarantineOwner> {
     let mut owners = view.queue().owners_of(customer.as_str());
     if view.queue().has_other_cells() {

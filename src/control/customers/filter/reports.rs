@@ -66,7 +66,7 @@ fn write(folder: &Path, message: &[u8]) -> io::Result<()> {
     OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?.write_all(message)
 }
 
-/// Lists the folders of reports, each with its holder. Folders that name no customer are the operator's own.
+/// Lists the folders of reports, each with its owner. Folders that name no customer are the operator's own.
 fn folders(corpus: &Path) -> Vec<(QuarantineOwner, PathBuf)> {
     let name = |path: &Path| Some(path.file_name()?.to_str()?.to_owned());
     let owner = |folder: &Path| {
@@ -88,7 +88,7 @@ fn erase(folder: &Path) -> io::Result<()> {
 }
 
 impl Service {
-    /// True if reports of this holder reach a corpus.
+    /// True if reports of this owner reach a corpus.
     pub(in crate::customers) fn takes_reports(
         &self,
         view: &View<'_>,
