@@ -38,7 +38,8 @@ pub(super) fn check(domain: &str, access: &Access) -> anyhow::Result<ExitCode> {
     if access.json {
         println!("{}", json!(AllNodes { verdict, node: leader, other_nodes: &others }));
     } else {
-        println!("{}", verdict_line(&checked));
+        let way = if checked.detour.is_some() { "without a detour, " } else { "" };
+        println!("{way}{}", verdict_line(&checked));
         others.iter().for_each(|other| println!("{}", other.line()));
         checked.other_datacenters.iter().for_each(|other| println!("{}", datacenter_line(other)));
         if let Some(datacenter) = &checked.detour {
