@@ -32,7 +32,7 @@ impl Gateway {
     }
 
     pub(super) fn ask<T: DeserializeOwned>(&self, request: LogsRequest) -> anyhow::Result<Item<T>> {
-        self.0.call(&calls::logs(request))
+        self.0.call(calls::logs(request))
     }
 
     pub(super) fn step(&self, customer: &str, step: RetentionStep) -> anyhow::Result<Item<LogRetention>> {
