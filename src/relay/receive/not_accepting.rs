@@ -267,10 +267,10 @@ mod tests {
 
     #[test]
     fn a_published_reason_keeps_its_text_and_meaning() {
-        for reason in NotAccepting::KNOWN.iter().cloned() {
-            let published = serde_json::to_value(&reason).unwrap();
+        for reason in NotAccepting::KNOWN {
+            let published = serde_json::to_value(reason).unwrap();
             assert_eq!(published, reason.text());
-            assert_eq!(serde_json::from_value::<NotAccepting>(published).unwrap(), reason);
+            assert_eq!(serde_json::from_value::<NotAccepting>(published).unwrap(), *reason);
         }
         for (text, is_no_room) in [
             ("no room: free disk space is below reserve_bytes", true),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use holdfast_base::clock;
 use holdfast_base::sync::lock;
+use holdfast_core::queue::feature_level;
 use holdfast_core::queue::fleet::{ClusterNumber, ClusterState, FleetTable, Roster};
 use holdfast_core::text::counted;
 use holdfast_fleet::timers;
@@ -98,8 +99,11 @@ impl Operations {
         if state == ClusterState::Joined {
             self.wait_for_reports(&|| {
                 let status = self.fleet_status()?;
+                // Without a way through another datacenter, the check of the routes would find nothing.
+                let has_exit = !self.exits().0.is_empty();
+                let can_compare = has_exit || lock(&self.queue).level() < feature_level::MERGES;
                 let is_ready = status.cluster(name).is_some_and(ClusterLine::has_settings)
-                    && (force || status.others(name).any(ClusterLine::is_working));
+                    && (force || can_compare && status.others(name).any(ClusterLine::is_working));
                 let text = "lacks the settings or its link to the others; see `holdfast fleet status`";
                 if is_ready { Ok(()) } else { Err(Refused(format!("{name} {text}"))) }
             })
