@@ -332,7 +332,7 @@ fn a_drill_that_the_cluster_cannot_bear_is_refused() {
         Drill::start(&nodes, "node-down --node 1").is_refused(why);
     }
     nodes.kill(nodes.wait_leader() % 3 + 1);
-    Drill::start(&nodes, "handover").is_refused("does not answer");
+    Drill::start(&nodes, "handover").is_refused("unreachable; a drill needs every node");
     assert_eq!(count_logged(&nodes, "drill: fault"), 0);
     wait_for("the drills' routes to go", PATIENCE, || routes(&nodes).is_empty());
 }
