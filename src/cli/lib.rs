@@ -15,6 +15,7 @@
 //! | `init`, `new_node`, `bundle`, `store`, `tlsa` | commands that work on local files |
 //! | `export`, `copies`, `recover`, `rescue_text` | rescue from a surviving data directory |
 //! | `access`, `fleet_directory`, `fleet_reach` | the connection to the admin port, of one cluster or of each in a fleet |
+//! | `help`, `habits` | the groups in the help; answers to Postfix's commands |
 //! | `parse`, `print` | argument values and output |
 
 /// Replaces the standard macro, which panics when a reader such as `head` closes the pipe.
@@ -44,6 +45,8 @@ mod fleet_force;
 mod fleet_groups;
 mod fleet_reach;
 mod fleet_text;
+mod habits;
+mod help;
 pub(crate) mod init;
 mod knot_config;
 mod learn;
@@ -83,11 +86,11 @@ mod trace;
 mod upgrade;
 
 use std::io::Read;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use holdfast_base::config::Config;
 use holdfast_control::admin::client::RequestFailed;
 use holdfast_events::maillog::diagnostics::{self, Diagnostics};
@@ -122,7 +125,7 @@ enum Command {
         #[arg(long, env = "HOLDFAST_CONFIG")]
         config: PathBuf,
     },
-    /// Check a node file and print the effective settings, without reading the files it names
+    /// Tell what would keep a node from starting, or else print its effective settings
     Check {
         /// The node file; on a node, /etc/holdfast/node.toml by default
         #[arg(long, env = "HOLDFAST_CONFIG", hide_default_value = true)]
@@ -174,7 +177,7 @@ enum Command {
     /// Plan a rolling upgrade
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeCommand),
-    /// Manage the key that signs the service's own mail
+    /// Manage the DKIM keys that sign your applications' mail, and Holdfast's own
     #[command(subcommand)]
     Dkim(dkim::DkimCommand),
     /// Suspend, resume and move customers, and print their usage and single sign-on
@@ -226,6 +229,8 @@ enum Command {
     /// Inspect a data directory or export its mail, without changing it
     #[command(subcommand)]
     Store(store::StoreCommand),
+    /// Print the version
+    Version,
     /// Print the script that completes these commands in a shell
     Completions {
         /// The shell
@@ -262,7 +267,13 @@ pub fn main(commit: &'static str) -> ExitCode {
     let filter = log_filter::from_env();
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| Diagnostics).with_target(false).init();
     forbid_core_dumps();
-    match dispatch(Cli::parse().command) {
+    let arguments = Vec::from_iter(std::env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned()));
+    if let Some(answer) = habits::answer(&arguments) {
+        eprintln!("holdfast: {answer}");
+        return ExitCode::from(2);
+    }
+    let cli = Cli::from_arg_matches(&help::arrange(Cli::command()).get_matches());
+    match dispatch(cli.unwrap_or_else(|error| error.exit()).command) {
         Ok(code) => code,
         Err(e) => {
             diagnostics::line(&format!("holdfast: {e:#}"));
@@ -286,10 +297,23 @@ fn forbid_core_dumps() {
     }
 }
 
+/// Prints the settings in effect, and fails if the node would not start with them.
+fn check(file: &Path) -> anyhow::Result<ExitCode> {
+    let config = Config::load_strict(file)?;
+    let report = doctor::examine_start(file, &config)?;
+    if report.obstacles.is_empty() {
+        println!("{}", config.effective().trim_end());
+    }
+    report.warnings.iter().for_each(|warning| eprintln!("holdfast: warning: {warning}"));
+    report.obstacles.iter().for_each(|why| eprintln!("holdfast: the node would not start: {why}"));
+    Ok(ExitCode::from(u8::from(!report.obstacles.is_empty())))
+}
+
 fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Run { config } => node::run(&config)?,
-        Command::Check { config } => println!("{}", Config::load_strict(&config)?.effective().trim_end()),
+        Command::Check { config } => return check(&config),
+        Command::Version => println!("holdfast {}", version()),
         Command::Init(options) => init::run(&options)?,
         Command::Install(options) => bundle::install(&options)?,
         Command::Doctor { config, json } => {
@@ -368,6 +392,6 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
+        help::arrange(Cli::command()).debug_assert();
     }
 }

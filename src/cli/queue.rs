@@ -46,6 +46,8 @@ pub(super) enum QueueCommand {
     },
     /// Retry waiting messages now
     Retry(ChangeOptions),
+    /// Retry all waiting messages now, or the selected ones
+    Flush(ChangeOptions),
     /// Put messages on hold: they are not tried and do not expire
     Hold(ChangeOptions),
     /// End the hold of messages, and try them now
@@ -61,6 +63,7 @@ pub(super) enum QueueCommand {
     /// Return messages to their senders as if their lifetime had passed
     Expire(ChangeOptions),
     /// Remove messages without telling their senders
+    #[command(visible_alias = "delete")]
     Remove(ChangeOptions),
 }
 
@@ -71,6 +74,7 @@ pub(super) fn run(command: QueueCommand) -> anyhow::Result<()> {
         QueueCommand::Show { id, access } => queue_list::show(id, &access),
         QueueCommand::Shape { limit, access } => print_shape(limit, &access),
         QueueCommand::Retry(options) => change(&QueueAction::Retry, &options),
+        QueueCommand::Flush(options) => change(&QueueAction::Retry, &options.or_all()),
         QueueCommand::Hold(options) => change(&QueueAction::Hold, &options),
         QueueCommand::Release(options) => change(&QueueAction::Release, &options),
         QueueCommand::Bounce { because, options } => change(&QueueAction::Bounce(because), &options),

@@ -36,6 +36,13 @@ pub(super) struct ChangeOptions {
     selection: MessageSelection,
 }
 
+impl ChangeOptions {
+    /// Selects all messages, as far as no selector narrows that.
+    pub(super) fn or_all(self) -> ChangeOptions {
+        ChangeOptions { selection: self.selection.or_all(), ..self }
+    }
+}
+
 /// The sum of one cluster's answers to the requests of a command.
 #[derive(Default)]
 struct Counts {

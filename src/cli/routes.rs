@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use holdfast_base::clock;
 use holdfast_control::admin::answers::routes::{ListedRoute, RouteChanged, RouteRemoved};
@@ -17,7 +17,7 @@ use holdfast_control::operations::error::OperationError;
 use holdfast_control::operations::routes::{QueuedMail, route_name};
 use holdfast_control::operations::settings_patch::{Limit, LimitsUpdate, RouteLifetime, SettingsPatch};
 use holdfast_core::queue::named_setting::NamedValues;
-use holdfast_core::queue::tables::routes::Protocol;
+use holdfast_core::queue::tables::routes::{Protocol, TlsPolicy};
 use serde_json::{Value, json};
 
 use super::access::Access;
@@ -32,9 +32,12 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Subcommand)]
 pub(super) enum RouteCommand {
     /// Create a route, or change the named options of a route and keep the others
-    #[command(override_usage = "holdfast route set <DOMAIN> <OPTION>... --config <CONFIG>")]
+    #[command(
+        override_usage = "holdfast route set <DOMAIN> <OPTION>... --config <CONFIG>",
+        visible_alias = "add"
+    )]
     Set {
-        /// The domain; .example.com for its subdomains, * for all others
+        /// The domain; .example.com for its subdomains, '*' for all others
         domain: String,
         #[command(flatten)]
         options: WithNamed<SetOptions>,
@@ -72,6 +75,7 @@ pub(super) enum RouteCommand {
         access: Access,
     },
     /// Remove a route; needs --hold or --bounce while mail waits for it
+    #[command(visible_alias = "delete")]
     Remove {
         /// The domain
         domain: String,
@@ -151,7 +155,7 @@ impl SetOptions {
             replace: self.replace,
             named,
             hosts: to.transpose()?.or(self.mx.then(Vec::new)),
-            tls: self.tls.map(|policy| policy.to_ascii_lowercase()),
+            tls: self.tls.as_deref().map(tls_policy).transpose()?,
             tls_min: tls_min.transpose()?,
             lifetime: match self.lifetime.as_deref() {
                 Some("default") => Some(RouteLifetime::Default),
@@ -168,6 +172,22 @@ impl SetOptions {
             },
         })
     }
+}
+
+/// Checks the value of `--tls`. A level of Postfix is answered with ours.
+fn tls_policy(typed: &str) -> anyhow::Result<String> {
+    let word = typed.to_ascii_lowercase();
+    let ours = match word.as_str() {
+        _ if TlsPolicy::parse(&word).is_some() => return Ok(word),
+        "may" => "opportunistic",
+        "encrypt" => "require",
+        "secure" => "verify",
+        "dane-only" => "dane",
+        "fingerprint" => "verify with --pin",
+        _ => "",
+    };
+    let hint = if ours.is_empty() { String::new() } else { format!("; Postfix's {word} is {ours}") };
+    bail!("`{typed}` is no TLS policy: use none, opportunistic, require, verify or dane{hint}")
 }
 
 /// Runs a `route` subcommand. Names are normalized here too, because older nodes do not do that.

@@ -24,7 +24,7 @@ const INPUT_BYTES_MAX: usize = 1 << 30;
 const IDS_PER_REQUEST: usize = 40_000;
 
 /// The options that select messages.
-#[derive(Args, Clone)]
+#[derive(Args, Clone, Default, PartialEq)]
 #[command(next_help_heading = "Selectors, all of which must match")]
 pub(super) struct MessageSelection {
     /// Ids of messages; - reads them from standard input, also from the output of `queue list`
@@ -70,6 +70,12 @@ pub(super) struct MessageSelection {
 }
 
 impl MessageSelection {
+    /// Selects all messages if there is no selector.
+    pub(super) fn or_all(self) -> MessageSelection {
+        let is_empty = self == MessageSelection { limit: self.limit, ..MessageSelection::default() };
+        MessageSelection { all: self.all || is_empty, ..self }
+    }
+
     /// True if ids come from standard input, which then cannot answer a question.
     pub(super) fn reads_stdin(&self) -> bool {
         self.ids.iter().any(|id| id == "-")
@@ -77,6 +83,7 @@ impl MessageSelection {
 
     /// Returns the selectors of all requests. There are several only for very many ids.
     pub(super) fn selectors(&self) -> anyhow::Result<Vec<Selector>> {
+        ensure!(!self.ids.iter().any(|id| id == "ALL"), "ALL is no id; to select all messages, use --all");
         let mut typed: Vec<String> =
             self.ids.iter().chain(&self.named).filter(|id| *id != "-").cloned().collect();
         if self.reads_stdin() {

@@ -42,6 +42,10 @@ fn of_leader(access: &Access) -> anyhow::Result<Item<Status>> {
 fn print(status: &Status) {
     println!("cluster {}  leader {}  term {}", status.cluster, or_dash(status.leader), status.term);
     match &status.why_not {
+        None if status.no_route => println!(
+            "accepting mail only from clients that may relay\n\
+             There is no route yet, so all others get 451. Add one: holdfast route set DOMAIN --to HOST"
+        ),
         None => println!("accepting mail"),
         Some(why) => println!("NOT accepting mail: {why}"),
     }
@@ -65,14 +69,15 @@ fn print(status: &Status) {
     print_versions(&status.nodes);
     print_queue(status);
     print_filter(&status.nodes);
-    print_capacity(&status.capacity);
+    print_capacity(&status.capacity, status.no_panel);
     status.fleet.iter().for_each(|fleet| println!("{}", fleet_line(fleet)));
 }
 
-/// Prints the shared bounds that are in use.
-fn print_capacity(all: &[Capacity]) {
+/// Prints the shared bounds that are in use. Those of the panel mean nothing without one.
+fn print_capacity(all: &[Capacity], no_panel: bool) {
+    let is_shown = |it: &&Capacity| it.used > 0 && (!no_panel || !it.is_of_panel() || it.is_short());
     let table = Table::new(1).left("room for", 14).right("used", 12).right("of", 12).right("full", 6);
-    for (number, it) in all.iter().filter(|it| it.used > 0).enumerate() {
+    for (number, it) in all.iter().filter(is_shown).enumerate() {
         if number == 0 {
             println!("{}", table.heading());
         }

@@ -111,6 +111,9 @@ impl Screen {
         let mut screen = Screen::default();
         let Some(Poll { status, shape, .. }) = &history.last else { return screen };
         let (tone, verdict) = match &status.why_not {
+            None if status.no_route => {
+                (Tone::Good, "accepting mail only from clients that may relay: no route yet".into())
+            }
             None => (Tone::Good, "accepting mail".into()),
             Some(why) => (Tone::Bad, format!("NOT accepting mail: {why}")),
         };

@@ -72,6 +72,7 @@ pub struct Counters {
     pub quarantine_full: IntCounter,
     pub scan_seconds: Histogram,
     pub outgoing_messages: IntCounter,
+    pub signed_messages: IntCounter,
     delivered: IntCounter,
     /// Recipients whose delivery was deferred.
     pub deferred: IntCounter,
@@ -152,6 +153,10 @@ impl Default for Counters {
             outgoing_messages: counter(
                 "outgoing_messages_total",
                 "Customers' outgoing messages that got 250.",
+            ),
+            signed_messages: counter(
+                "signed_messages_total",
+                "Messages that got 250 and the DKIM signature of one of your own domains.",
             ),
             checks,
             connections: counter("smtp_connections_total", "Connections from clients."),

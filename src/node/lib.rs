@@ -9,6 +9,7 @@
 //! | `file_system` | refusing a disk on which erasure cannot work |
 //! | `mail_service` | start and stop of intake and delivery |
 //! | `panel` | start and settings of the panel |
+//! | `open_relay` | settings that let strangers relay |
 //! | `preflight`, `start_check` | reading the files that a start needs; whether a restart would work |
 //! | `supervisor` | readiness and signs of life for systemd |
 //! | `signals`, `reload` | SIGTERM, SIGHUP, SIGUSR1, renewed certificates and changed members |
@@ -37,6 +38,7 @@ pub mod file_system;
 mod leadership;
 mod listeners;
 mod mail_service;
+pub mod open_relay;
 mod panel;
 pub mod preflight;
 mod probes;
@@ -142,6 +144,7 @@ pub fn run(file: &Path) -> anyhow::Result<()> {
     let facts =
         NodeFileFacts { acme: acme.state.clone(), ..reload::facts(file, &config, &config, certificates)? };
     facts.failures.values().for_each(|failure| tracing::warn!("{failure}"));
+    open_relay::warn(&config);
     let key_ids = start_check::key_ids(&config)?;
     let log = MailLog::open(&config.node.name, &config.log.name, config.log.format, &config.log_output())
         .with_context(|| format!("[log] output = {}", config.log.output))?;

@@ -29,6 +29,7 @@ use holdfast_relay::receive::session::SessionSettings;
 use holdfast_relay::receive::smarthost::gate::Smarthost;
 use holdfast_relay::receive::smarthost::refusals::Refusals;
 use holdfast_relay::receive::tls;
+use holdfast_relay::signing::Signing;
 use tokio::sync::{Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 
@@ -49,6 +50,15 @@ pub(super) struct ListenerFactory {
     checks: Arc<Semaphore>,
     refusals: Arc<Refusals>,
     mailbox_servers: Arc<dyn MailboxServers>,
+}
+
+/// The state that all SMTP listeners share and that a reload replaces.
+struct Shared {
+    block_lists: Option<Arc<Dnsbl>>,
+    reverse_dns: Option<Arc<ReverseDns>>,
+    sender_checker: Option<Arc<SenderChecker>>,
+    smarthost: Option<Arc<Smarthost>>,
+    signing: Arc<Signing>,
 }
 
 impl ListenerFactory {
@@ -92,24 +102,22 @@ impl ListenerFactory {
         let reverse_dns = smtp.reverse_dns.then(|| ReverseDns::new(&config.dns).map(Arc::new));
         let reverse_dns = reverse_dns.transpose().context("[dns]")?;
         let sender_checker = SenderChecker::new(config, self.checks.clone()).context("[dns]")?.map(Arc::new);
-        let smarthost = signing(config)?.filter(|_| smtp.is_smarthost()).map(|signing| {
-            Smarthost::new(config, signing, self.intake.clone(), self.counters.clone(), self.refusals.clone())
+        let signing = Arc::new(signing(config)?);
+        let smarthost = smtp.is_smarthost().then(|| {
+            Smarthost::new(
+                config,
+                signing.clone(),
+                self.intake.clone(),
+                self.counters.clone(),
+                self.refusals.clone(),
+            )
         });
         let smarthost = smarthost.transpose().context("[dns]")?.map(Arc::new);
+        let shared = Shared { block_lists, reverse_dns, sender_checker, smarthost, signing };
         all_listeners(config)
             .map(|listener| {
-                Ok((
-                    listener.address,
-                    self.listener_context(
-                        config,
-                        &listener,
-                        &block_lists,
-                        &reverse_dns,
-                        &sender_checker,
-                        &smarthost,
-                    )
-                    .with_context(|| format!("listener {}", listener.name))?,
-                ))
+                let context = self.listener_context(config, &listener, &shared);
+                Ok((listener.address, context.with_context(|| format!("listener {}", listener.name))?))
             })
             .collect()
     }
@@ -118,10 +126,7 @@ impl ListenerFactory {
         &self,
         config: &Config,
         listener: &ListenerSection,
-        block_lists: &Option<Arc<Dnsbl>>,
-        reverse_dns: &Option<Arc<ReverseDns>>,
-        sender_checker: &Option<Arc<SenderChecker>>,
-        smarthost: &Option<Arc<Smarthost>>,
+        Shared { block_lists, reverse_dns, sender_checker, smarthost, signing }: &Shared,
     ) -> anyhow::Result<ListenerContext> {
         let smtp = &config.smtp;
         let Ok(postmaster) = Mailbox::parse(&smtp.postmaster) else { bail!("smtp.postmaster was checked") };
@@ -146,6 +151,8 @@ impl ListenerFactory {
             settings: Arc::new(settings),
             relay_networks: parse_networks(&listener.relay_networks),
             normalizes_line_ends: smtp.normalizes_line_ends(listener),
+            is_for_submission: listener.submission.unwrap_or(smtp.submission),
+            signing: signing.clone(),
             reverse_dns: reverse_dns.clone(),
             proxy_from: parse_networks(&listener.proxy_from),
             xclient_from: parse_networks(&listener.xclient_from),

@@ -35,10 +35,10 @@ use super::listeners::ListenerFactory;
 use super::panel::{Panel, PanelSettings};
 use super::settings::delivery_config;
 use super::signals::{SignalAction, Signals};
-use super::{preflight, supervisor, tls};
+use super::{open_relay, preflight, supervisor, tls};
 
 /// Prefixes of the settings that a reload applies. All others wait for the next start.
-const RELOADABLE: [&str; 58] = [
+const RELOADABLE: [&str; 59] = [
     "acme.ca",
     "acme.contact",
     "acme.directory",
@@ -93,6 +93,7 @@ const RELOADABLE: [&str; 58] = [
     "smtp.refusals_per_minute",
     "smtp.relay_networks",
     "smtp.reverse_dns",
+    "smtp.submission",
     "smtp.tls_cert",
     "smtp.tls_key",
     "smtp.tls_networks",
@@ -200,6 +201,7 @@ impl Reload {
             .map(|e| format!("its last reload failed, and the settings stay as they were: {e:#}"));
         self.set_failure(Reread::NodeFile, failure.as_deref());
         if failure.is_none() {
+            open_relay::warn(&self.newest.0);
             self.acme.hurry();
         }
         match result {
@@ -473,6 +475,7 @@ pub(super) fn facts(
         start_check: None,
         acme: Arc::default(),
         failures: preflight::corpus_failure(new).map(|why| (Reread::Corpus, why)).into_iter().collect(),
+        risks: open_relay::findings(new),
         unnamed_host: None,
         members: new.unconfirmed_members(),
         certificates,

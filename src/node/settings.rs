@@ -182,12 +182,12 @@ pub(crate) fn delivery_config(
     })
 }
 
-/// Reads the keys that wrap DKIM keys; `None` if our own mail is not to be signed.
+/// Reads the keys that wrap DKIM keys. Without a file there are none.
 ///
 /// # Errors
 /// If the file cannot be read, anybody may read it, or it is no keyring.
-pub(super) fn signing(config: &Config) -> anyhow::Result<Option<Signing>> {
+pub(super) fn signing(config: &Config) -> anyhow::Result<Signing> {
     let section = &config.authentication;
     let keyring = super::at_rest_keys::named_keyring("[authentication] key_file", &section.key_file)?;
-    Ok(section.signs().then(|| Signing::new(section.domain.clone(), keyring)))
+    Ok(Signing::new(section.domain.clone(), keyring))
 }

@@ -138,8 +138,9 @@ pub(super) fn publish_status(
             why_unsigned: delivery.signing_key().and_then(Result::err),
             signing_failure: intake
                 .signing_failure()
-                .or_else(|| delivery.config().signing.as_ref()?.why_locked(&intake.queue())),
+                .or_else(|| delivery.config().signing.why_locked(&intake.queue())),
             reload_failures: facts.failures.values().cloned().collect(),
+            risks: facts.risks.clone(),
             unnamed_host: facts.unnamed_host.clone(),
             activity: Some(activity),
             looks_up_names: config.resolver.trials().demand().is_needed(),

@@ -19,15 +19,21 @@ use holdfast_tenancy::{Key, Timestamp, View};
 
 /// Most keys that are kept unwrapped. A further one empties the cache.
 const PARSED_MAX: usize = 4096;
+const NO_PRIVATE_HALF: &str = "the DKIM key has no private half";
 
 /// The service's domain, and the means to unwrap keys.
 pub struct Signing {
-    /// The value of `[authentication] domain`.
+    /// The value of `[authentication] domain`; empty without one.
     pub domain: String,
     keyring: Keyring,
     /// The unwrapped keys by their names, because parsing takes longer than signing.
     parsed: Mutex<BTreeMap<String, (WrappedKey, Arc<SigningKey>)>>,
+    /// The state of the operator's keys at the last look, and why one of them did not open.
+    operator_keys: Mutex<(KeysVersion, Option<String>)>,
 }
+
+/// The number of the operator's domains, and the log index of the last change among them.
+type KeysVersion = (usize, u64);
 
 /// The key that signs now.
 pub struct ActiveKey {
@@ -39,16 +45,22 @@ pub struct ActiveKey {
 impl Signing {
     /// Signs for `domain`, with keys that `keyring` wraps.
     pub fn new(domain: String, keyring: Keyring) -> Signing {
-        Signing { domain, keyring, parsed: Mutex::default() }
+        Signing { domain, keyring, parsed: Mutex::default(), operator_keys: Mutex::default() }
     }
 
-    /// Reads the domain's keys.
-    ///
-    /// # Errors
-    /// If a newer version has written them.
-    pub fn keys(&self, queue: &Queue) -> Result<DkimKeys, String> {
-        let keys = View::new(queue, clock::wall()).get(&DkimKeys::of_service(&self.domain));
-        keys.map(Option::unwrap_or_default).map_err(|why| why.to_string())
+    /// True if `[authentication] key_file` is set.
+    pub fn has_keyring(&self) -> bool {
+        self.keyring.active_key().is_some()
+    }
+
+    /// True if our own mail is to be signed.
+    pub fn signs_own_mail(&self) -> bool {
+        self.has_keyring() && !self.domain.is_empty()
+    }
+
+    /// Reads the keys of the service's domain.
+    fn keys(&self, queue: &Queue) -> Result<DkimKeys, String> {
+        read_keys(queue, &DkimKeys::of_service(&self.domain))
     }
 
     /// Generates a pending key for the record `owner`. It blocks for a tenth of a second or more.
@@ -57,8 +69,15 @@ impl Signing {
     /// If the cryptographic library fails.
     pub fn generate(&self, owner: &Key<DkimKeys>) -> Result<DkimKey, String> {
         let key = SigningKey::generate().map_err(|why| why.to_string())?;
-        let now = clock::wall();
-        let selector = format!("hf{}{}", now.format("%Y%m"), hex(&clock::random().to_be_bytes()[..2]));
+        let month = clock::wall().format("%Y%m");
+        self.wrap(owner, format!("hf{month}{}", hex(&clock::random().to_be_bytes()[..2])), &key)
+    }
+
+    /// Encrypts `key` as a pending key for the record `owner`.
+    ///
+    /// # Errors
+    /// If the cryptographic library fails.
+    pub fn wrap(&self, owner: &Key<DkimKeys>, selector: String, key: &SigningKey) -> Result<DkimKey, String> {
         let secret = key.to_pkcs8().map_err(|why| why.to_string())?;
         let (id, encrypted) =
             self.keyring.wrap(&name_of(owner, &selector), &secret).ok_or("no wrapping key")?;
@@ -67,7 +86,7 @@ impl Signing {
             public_key: key.public_key(),
             private_key: Some(WrappedKey { key_id: id.0, encrypted: BASE64.encode(&encrypted) }),
             state: KeyState::Pending,
-            since: Timestamp::from(now),
+            since: Timestamp::from(clock::wall()),
             found_since: None,
             missing_since: None,
         })
@@ -90,26 +109,42 @@ impl Signing {
         Ok(ActiveKey { key: self.open(&DkimKeys::of_service(&domain), active)?, domain, selector })
     }
 
-    /// Returns why this node cannot unwrap the active key, which shows a wrong `key_file` before any mail does.
+    /// Returns why this node cannot unwrap an active key, which shows a wrong `key_file` before any mail does.
     pub fn why_locked(&self, queue: &Queue) -> Option<String> {
-        self.open(&DkimKeys::of_service(&self.domain), self.keys(queue).ok()?.find(KeyState::Active)?).err()
+        let why_of = |owner: Key<DkimKeys>| {
+            self.unwrap_key(&owner, read_keys(queue, &owner).ok()?.find(KeyState::Active)?).err()
+        };
+        let domains = || DkimKeys::operator_domains(queue);
+        let version = (domains().count(), domains().map(|(_, changed)| changed).max().unwrap_or(0));
+        let mut known = lock(&self.operator_keys);
+        // Each status report asks, and there may be a thousand domains.
+        if known.0 != version {
+            *known = (version, domains().find_map(|(domain, _)| why_of(DkimKeys::of_operator(domain))));
+        }
+        let service = self.signs_own_mail().then(|| DkimKeys::of_service(&self.domain));
+        service.and_then(why_of).or_else(|| known.1.clone())
     }
 
-    /// Unwraps a key of the record `owner`.
-    pub(crate) fn open(&self, owner: &Key<DkimKeys>, key: &DkimKey) -> Result<Arc<SigningKey>, String> {
-        let name = name_of(owner, &key.selector);
-        let wrapped = key.private_key.as_ref().ok_or("the DKIM key has no private half")?;
-        if let Some((_, parsed)) = lock(&self.parsed).get(&name).filter(|(known, _)| known == wrapped) {
-            return Ok(parsed.clone());
-        }
+    /// Returns the private half of `key` in PKCS #8.
+    fn unwrap_key(&self, owner: &Key<DkimKeys>, key: &DkimKey) -> Result<Vec<u8>, String> {
+        let wrapped = key.private_key.as_ref().ok_or(NO_PRIVATE_HALF)?;
         let id = KeyId(wrapped.key_id);
-        let encrypted = BASE64.decode(wrapped.encrypted.as_bytes());
-        let secret = self.keyring.unwrap_secret(id, &name, &encrypted.unwrap_or_default());
-        let secret = secret.ok_or_else(|| {
+        let encrypted = BASE64.decode(wrapped.encrypted.as_bytes()).unwrap_or_default();
+        self.keyring.unwrap_secret(id, &name_of(owner, &key.selector), &encrypted).ok_or_else(|| {
             format!(
                 "[authentication] key_file lacks the key {id}; copy the file from another node, and reload"
             )
-        })?;
+        })
+    }
+
+    /// Unwraps and parses a key of the record `owner`.
+    pub(crate) fn open(&self, owner: &Key<DkimKeys>, key: &DkimKey) -> Result<Arc<SigningKey>, String> {
+        let name = name_of(owner, &key.selector);
+        let wrapped = key.private_key.as_ref().ok_or(NO_PRIVATE_HALF)?;
+        if let Some((_, parsed)) = lock(&self.parsed).get(&name).filter(|(known, _)| known == wrapped) {
+            return Ok(parsed.clone());
+        }
+        let secret = self.unwrap_key(owner, key)?;
         let parsed = Arc::new(SigningKey::from_pkcs8(&secret).map_err(|why| why.to_string())?);
         let mut all = lock(&self.parsed);
         if all.len() >= PARSED_MAX {
@@ -118,6 +153,15 @@ impl Signing {
         all.insert(name, (wrapped.clone(), parsed.clone()));
         Ok(parsed)
     }
+}
+
+/// Reads the keys in the record `owner`.
+///
+/// # Errors
+/// If a newer version has written them.
+pub fn read_keys(queue: &Queue, owner: &Key<DkimKeys>) -> Result<DkimKeys, String> {
+    let keys = View::new(queue, clock::wall()).peek(owner);
+    keys.map(Option::unwrap_or_default).map_err(|why| why.to_string())
 }
 
 /// Returns the name to which a private key is bound, so that it opens in no other place.

@@ -10,13 +10,16 @@
 //!
 //! At most one key is pending and one active. Only these two keep their private halves.
 
+use holdfast_core::queue::Queue;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::error::ServiceResult;
 use super::ids::CustomerId;
 use super::kind::Kind;
 use super::record::Key;
 use super::timestamp::Timestamp;
+use super::view::View;
 
 /// Time for which a successor's record is visible first, because resolvers remember its absence.
 const SUCCESSION_S: u64 = 3600;
@@ -26,6 +29,10 @@ pub const RETIRED_S: u64 = 37 * 86_400;
 const MISSING_S: u64 = 3 * 86_400;
 /// Most keys of a domain in all states.
 pub const KEYS_MAX: usize = 12;
+/// Most domains of the operator that have keys.
+pub const OPERATOR_DOMAINS_MAX: usize = 1000;
+/// The beginning of the records of those domains.
+const OPERATOR_PREFIX: &str = "dkim/operator/";
 
 /// The state of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -108,6 +115,34 @@ impl DkimKeys {
         Key::new(Kind::Dkim, &format!("service/{domain}"))
     }
 
+    /// Returns the key of the record for a domain of the operator.
+    pub fn of_operator(domain: &str) -> Key<DkimKeys> {
+        Key::new(Kind::Dkim, &format!("operator/{domain}"))
+    }
+
+    /// Lists the operator's domains that have keys, each with the log index of its last change.
+    pub fn operator_domains(queue: &Queue) -> impl Iterator<Item = (&str, u64)> {
+        let records = queue.records().range(OPERATOR_PREFIX, None);
+        records.map(|(key, record)| (&key[OPERATOR_PREFIX.len()..], record.changed_by.0))
+    }
+
+    /// Returns the operator's active key for `domain` or for its nearest parent, with that domain.
+    ///
+    /// # Errors
+    /// If a newer version has written the keys.
+    pub fn operator_key_for<'a>(
+        view: &View<'_>,
+        domain: &'a str,
+    ) -> ServiceResult<Option<(&'a str, DkimKey)>> {
+        for domain in std::iter::successors(Some(domain), |name| Some(name.split_once('.')?.1)) {
+            let keys = view.peek(&DkimKeys::of_operator(domain))?.unwrap_or_default();
+            if let Some(active) = keys.find(KeyState::Active) {
+                return Ok(Some((domain, active.clone())));
+            }
+        }
+        Ok(None)
+    }
+
     /// Returns the key of the record for a customer's domain.
     pub fn of_customer(customer: &CustomerId, domain: &str) -> Key<DkimKeys> {
         Key::new(Kind::Dkim, &format!("{customer}/{domain}"))
@@ -131,6 +166,25 @@ impl DkimKeys {
         }
         self.keys.push(key);
         Ok(())
+    }
+
+    /// Adds a pending key whose selector the operator chose. A repetition changes nothing.
+    ///
+    /// # Errors
+    /// If another key has the selector or is pending, or there is no room.
+    pub fn import(&mut self, key: DkimKey) -> Result<(), String> {
+        let selector = &key.selector;
+        // The first import may have had the wrong file.
+        self.keys.retain(|known| known.selector != *selector || known.state != KeyState::Revoked);
+        let in_the_way = self.keys.iter().find(|known| known.selector == *selector);
+        match in_the_way.or(self.find(KeyState::Pending)) {
+            None => self.add(key),
+            Some(known) if known.selector != *selector => {
+                Err(format!("the key {} still waits for its record; revoke it first", known.selector))
+            }
+            Some(known) if known.public_key == key.public_key && known.private_key.is_some() => Ok(()),
+            Some(_) => Err(format!("the selector {selector} is taken; revoke its key first")),
+        }
     }
 
     /// Returns the key in `state`.
@@ -219,6 +273,24 @@ mod tests {
         assert_eq!(after(&mut keys, "b", true, 7600), [Retired, Active]);
         assert_eq!(after(&mut keys, "a", true, 7599 + RETIRED_S), [Retired, Active]);
         assert_eq!(after(&mut keys, "a", true, 7600 + RETIRED_S), [Active]);
+    }
+
+    #[test]
+    fn an_import_replaces_only_a_revoked_key() {
+        let key = |selector: &str, public_key: &str| {
+            let mut one = DkimKeys::default();
+            add(&mut one, selector);
+            DkimKey { public_key: public_key.into(), ..one.keys.remove(0) }
+        };
+        let mut keys = DkimKeys::default();
+        assert_eq!(keys.import(key("mail", "wrong")), Ok(()));
+        assert_eq!(keys.import(key("mail", "wrong")), Ok(()));
+        assert!(keys.import(key("mail", "right")).unwrap_err().contains("is taken"));
+        assert!(keys.import(key("other", "right")).unwrap_err().contains("still waits"));
+        keys.revoke("mail", Timestamp(1));
+        assert_eq!(keys.import(key("mail", "right")), Ok(()));
+        assert_eq!(keys.keys, [key("mail", "right")]);
+        assert!(DkimKeys::of_operator("a.example").as_str().starts_with(OPERATOR_PREFIX));
     }
 
     #[test]

@@ -63,13 +63,22 @@ pub struct Signer<'a> {
 }
 
 impl Signer<'_> {
+    /// Checks that selector and domain make a DNS name.
+    ///
+    /// # Errors
+    /// If they do not.
+    pub fn check_name(&self) -> Result<(), KeyError> {
+        let name = format!("{}._domainkey.{}", self.selector, self.domain);
+        dns_name(name.as_bytes()).map(drop).ok_or(KeyError::BadName)
+    }
+
     /// Returns the folded field with its final CRLF, to be put above `header`.
     ///
     /// # Errors
     /// If selector and domain do not make a DNS name, or the cryptographic library fails.
     pub fn sign(&self, header: &Header<'_>, body: &BodyHash, now_unix_s: u64) -> Result<Vec<u8>, KeyError> {
+        self.check_name()?;
         let Signer { key, domain, selector } = self;
-        dns_name(format!("{selector}._domainkey.{domain}").as_bytes()).ok_or(KeyError::BadName)?;
         let names = names_to_sign(header);
         let mut field = format!("{LABEL}: v=1; a=rsa-sha256; c=relaxed/relaxed; t={now_unix_s};");
         append(&mut field, " ", &format!("d={domain};"));

@@ -15,7 +15,7 @@ pub(super) const MODULUS_BYTES_MAX: usize = 512;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// The stored bytes are no usable key.
-    #[error("not an RSA key of 2048 to 4096 bits in PKCS #8")]
+    #[error("not an RSA key of 2048 to 4096 bits")]
     Unreadable,
     /// The signer's domain and selector do not make a DNS name.
     #[error("the selector and the domain do not make a DNS name")]
@@ -45,9 +45,15 @@ impl SigningKey {
     /// # Errors
     /// If `der` is not an RSA key of 2048 to 4096 bits.
     pub fn from_pkcs8(der: &[u8]) -> Result<SigningKey, KeyError> {
-        let pair =
-            KeyPair::from_pkcs8(der).ok().filter(|pair| pair.public_modulus_len() <= MODULUS_BYTES_MAX);
-        SigningKey::of(pair.ok_or(KeyError::Unreadable)?)
+        SigningKey::of(KeyPair::from_pkcs8(der).map_err(|_| KeyError::Unreadable)?)
+    }
+
+    /// Reads an `RSAPrivateKey` (PKCS #1), as older versions of `opendkim-genkey` write it.
+    ///
+    /// # Errors
+    /// As [`SigningKey::from_pkcs8`].
+    pub fn from_pkcs1(der: &[u8]) -> Result<SigningKey, KeyError> {
+        SigningKey::of(KeyPair::from_der(der).map_err(|_| KeyError::Unreadable)?)
     }
 
     /// Returns the private key as unencrypted PKCS #8 in DER.
@@ -70,6 +76,9 @@ impl SigningKey {
     }
 
     fn of(pair: KeyPair) -> Result<SigningKey, KeyError> {
+        if pair.public_modulus_len() > MODULUS_BYTES_MAX {
+            return Err(KeyError::Unreadable);
+        }
         let der = pair.public_key().as_der().map_err(|_| KeyError::Failed)?;
         Ok(SigningKey { public_key: BASE64.encode(der.as_ref()), pair })
     }

@@ -49,17 +49,21 @@ impl AuthenticationSection {
         format!("_spf.{}", self.domain)
     }
 
+    /// True if there is a keyring for DKIM keys.
+    pub fn has_key_file(&self) -> bool {
+        !self.key_file.as_os_str().is_empty()
+    }
+
     /// True if our own mail is to be signed.
     pub fn signs(&self) -> bool {
-        !self.key_file.as_os_str().is_empty()
+        self.has_key_file() && !self.domain.is_empty()
     }
 
     /// Checks the section. `own_names` are the settings that name the senders of our own mail.
     pub(super) fn check(&self, own_names: &[(&'static str, &str)]) -> Result<(), (&'static str, String)> {
         let domain = &self.domain;
         if domain.is_empty() {
-            let remedy = "needs `domain`, under which our own mail is signed";
-            return if self.signs() { Err(("authentication.key_file", remedy.into())) } else { Ok(()) };
+            return Ok(());
         }
         let is_plain = domain.is_ascii() && *domain == domain.to_ascii_lowercase() && !domain.ends_with('.');
         if !(is_plain && is_host_name(domain) && domain.contains('.') && domain.len() <= DOMAIN_BYTES_MAX) {
@@ -104,6 +108,6 @@ mod tests {
         for domain in ["Relay.example", "relay", "relay.example.", "a; b.example", "bücher.example"] {
             assert_eq!(refused(domain, "", "relay.example"), Some("authentication.domain"), "{domain}");
         }
-        assert_eq!(refused("", "k", "relay.example"), Some("authentication.key_file"));
+        assert_eq!(refused("", "k", "relay.example"), None);
     }
 }

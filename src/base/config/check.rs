@@ -20,6 +20,10 @@ use crate::tls::certificate::parse_key_digest;
 /// Longest queue lifetime: ten years.
 pub const LIFETIME_MAX_MS: u64 = 3650 * 86_400_000;
 
+/// The warning about a cluster of one node, which is valid as the start of a larger one.
+pub const ONE_NODE: &str = "a cluster of one node accepts no mail, because a message must be on two nodes \
+                            before its 250. Run three: `holdfast init DIR` puts them on one machine, for a trial";
+
 /// The key of an invalid setting, and the remedy. A contradiction names the first of its keys.
 type InvalidSetting = (&'static str, String);
 
@@ -39,7 +43,7 @@ pub(super) fn check(config: &Config) -> Result<(), InvalidSetting> {
     config.trace.check()?;
     config.panel.check()?;
     config.fleet.check()?;
-    config.acme.check(smtp.tls_cert.is_some(), config.authentication.signs())?;
+    config.acme.check(smtp.tls_cert.is_some(), config.authentication.has_key_file())?;
     let sender = if config.panel.sender.is_empty() { "smtp.postmaster" } else { "panel.sender" };
     config.filter.check(&config.authentication.domain)?;
     config.authentication.check(&[("smtp.hostname", &smtp.hostname), (sender, config.panel_sender())])?;

@@ -1,28 +1,39 @@
 //! Reads the node file, validates it and resolves its relative paths.
 #![expect(clippy::disallowed_methods, reason = "this is the edge to the node file")]
 
-use std::fmt;
 use std::path::Path;
 
 use super::check::{check, check_strictly};
 use super::location::line_of;
 use super::node_file::Config;
+use super::remedy::{Remedy, remedy};
+
+/// Most characters of a line that an error shows.
+const SHOWN_CHARS_MAX: usize = 160;
 
 /// An error in the node file, with its location and remedy.
 #[derive(Debug, thiserror::Error)]
-#[error("{file}{line}: {what}")]
-pub struct ConfigError {
-    file: String,
-    line: SettingLine,
-    what: String,
-}
+#[error("{0}")]
+pub struct ConfigError(String);
 
-#[derive(Debug)]
-struct SettingLine(Option<usize>);
+impl ConfigError {
+    /// Words `what` is wrong on a line of `text`, the content of `file`. It shows that line and a valid one.
+    fn new(file: &str, text: &str, line: Option<usize>, what: &str) -> ConfigError {
+        let Some(number) = line else { return ConfigError(format!("{file}: {what}")) };
+        let written = text.lines().nth(number - 1).unwrap_or_default().trim();
+        let written = String::from_iter(written.chars().filter(|c| !c.is_control()).take(SHOWN_CHARS_MAX));
+        ConfigError(match remedy(text, number) {
+            Some(Remedy::Misplaced(remedy)) => format!("{file}:{number}: {remedy}\n  the line: {written}"),
+            Some(Remedy::Example(valid)) if valid != written => {
+                format!("{file}:{number}: {what}\n  the line: {written}\n  example:  {valid}")
+            }
+            _ => format!("{file}:{number}: {what}\n  the line: {written}"),
+        })
+    }
 
-impl fmt::Display for SettingLine {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.map_or(Ok(()), |line| write!(f, ":{line}"))
+    /// Words a setting that has the right form, but a wrong value.
+    fn invalid(file: &str, text: &str, (key, what): (&str, String)) -> ConfigError {
+        ConfigError::new(file, text, line_of(text, key, &what), &format!("{key}: {what}"))
     }
 }
 
@@ -33,11 +44,7 @@ impl Config {
     /// [`ConfigError`] names file, line and remedy.
     pub fn load(file: &Path) -> Result<Config, ConfigError> {
         let name = file.display().to_string();
-        let text = std::fs::read_to_string(file).map_err(|e| ConfigError {
-            file: name.clone(),
-            line: SettingLine(None),
-            what: e.to_string(),
-        })?;
+        let text = std::fs::read_to_string(file).map_err(|why| ConfigError(format!("{name}: {why}")))?;
         let base = file.parent().unwrap_or(Path::new("."));
         Config::parse(&name, &text, base)
     }
@@ -48,28 +55,20 @@ impl Config {
     /// [`ConfigError`] names file, line and remedy.
     pub fn load_strict(file: &Path) -> Result<Config, ConfigError> {
         let config = Config::load(file)?;
-        let Err((key, what)) = check_strictly(&config) else { return Ok(config) };
-        let line = std::fs::read_to_string(file).ok().and_then(|text| line_of(&text, key, &what));
-        Err(ConfigError {
-            file: file.display().to_string(),
-            line: SettingLine(line),
-            what: format!("{key}: {what}"),
-        })
+        let name = file.display().to_string();
+        check_strictly(&config).map_err(|setting| ConfigError::invalid(&name, &config.text, setting))?;
+        Ok(config)
     }
 
     /// Reads a node file from `text`. Errors call it `name`, and relative paths start at `base`.
     pub fn parse(name: &str, text: &str, base: &Path) -> Result<Config, ConfigError> {
-        let error = |line: Option<usize>, what: String| ConfigError {
-            file: name.into(),
-            line: SettingLine(line),
-            what,
-        };
-        let line_at = |offset: usize| text[..offset.min(text.len())].matches('\n').count() + 1;
-        let mut config: Config = toml::from_str(text)
-            .map_err(|e| error(e.span().map(|s| line_at(s.start)), e.message().to_string()))?;
-        let located =
-            |(key, what): (&str, String)| error(line_of(text, key, &what), format!("{key}: {what}"));
-        check(&config).map_err(located)?;
+        let mut config: Config = toml::from_str(text).map_err(|error| {
+            // A missing section has an empty span at the start.
+            let span = error.span().filter(|span| span.end > 0);
+            let line = span.map(|span| text[..span.start.min(text.len())].matches('\n').count() + 1);
+            ConfigError::new(name, text, line, error.message())
+        })?;
+        check(&config).map_err(|setting| ConfigError::invalid(name, text, setting))?;
         config.text = text.into();
         for path in config.paths() {
             if path.is_relative() {
@@ -178,6 +177,34 @@ mod tests {
         assert!(
             by("127.0.0.1").is_ok() && by("192.0.2.1").unwrap_err().to_string().contains("on this machine")
         );
+    }
+
+    #[test]
+    fn a_postfix_administrators_mistakes_get_their_remedy() {
+        let good = include_str!("../../../config/node-1.toml");
+        let within = |line: &str| good.replace("[smtp]\n", &format!("[smtp]\n{line}\n"));
+        let below = |lines: &str| format!("{good}\n[dns]\n{lines}\n");
+        for (text, shown, remedy) in [
+            (within("relay_networks = 10.0.0.0/8"), "= 10.0.0.0/8", "relay_networks = [\"10.20.0.0/24\""),
+            (within("relay_networks = [\n  10.0.0.0/8,\n]"), "10.0.0.0/8,", "relay_networks = [\"10.20"),
+            (within("relay_networks = \"10.0.0.0/8\""), "\"10.0.0.0/8\"", "relay_networks = [\"10.20"),
+            (within("relay_networks = [\"[::1]/128\"]"), "[::1]", "\"2001:db8::/64\""),
+            (within("max_message_bytes = 52428800"), "52428800", "max_message_bytes = \"50MiB\""),
+            (within("reverse_dns = no"), "= no", "reverse_dns = true"),
+            (within("mynetworks = 127.0.0.0/8 [::1]/128"), "mynetworks =", "set relay_networks"),
+            (within("smtpd_helo_required = yes"), "= yes", "Coming from Postfix"),
+            (within("hostname = \"a.example\""), "hostname =", "is already set on line"),
+            (below("relayhost = [a.example]:587"), "relayhost =", "route set '*'"),
+            (below("relay_networks = []"), "relay_networks", "in [dns]: move it into [smtp] or"),
+            (below("[smtp]\nrelay_networks = []"), "[smtp]", "[smtp] is already on line"),
+            (below("[smtp.listener]\nname = \"a\""), "[smtp.listener]", "[[smtp.listener]], with double"),
+        ] {
+            for text in [text.replace('\n', "\r\n"), text] {
+                let error = parse(&text).unwrap_err().to_string();
+                let line = error.lines().nth(1).unwrap_or_default();
+                assert!(line.contains(shown) && error.contains(remedy), "{error}");
+            }
+        }
     }
 
     #[test]

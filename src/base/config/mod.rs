@@ -8,6 +8,7 @@
 //! | `common` | the settings that nodes compare |
 //! | `template` | the file of a new node |
 //! | `check`, `location` | validation; the line of an invalid setting |
+//! | `remedy`, `postfix` | the way out of a mistake; our counterparts of Postfix's names |
 //! | `quantity`, `network` | durations, sizes and CIDR networks |
 //! | `host` | a host with its port, as people write it |
 //! | `installed` | renewed certificates that stand in for the named files |
@@ -31,7 +32,9 @@ pub mod network;
 mod node_file;
 pub mod panel;
 pub mod pki;
+mod postfix;
 mod quantity;
+mod remedy;
 pub mod secret_file;
 mod sections;
 mod smtp;

@@ -25,6 +25,9 @@ pub struct SmtpSection {
     /// Networks that may send anywhere.
     #[serde(default)]
     pub relay_networks: Vec<String>,
+    /// True if the mail of clients that may relay counts as submitted by its author.
+    #[serde(default)]
+    pub submission: bool,
     /// Treatment of bare CR and LF in messages from outside `relay_networks`.
     #[serde(default)]
     pub bare_line_ends: BareLineEnds,
@@ -120,6 +123,9 @@ pub struct ListenerSection {
     /// Networks that may send anywhere through it.
     #[serde(default)]
     pub relay_networks: Vec<String>,
+    /// Overrides `[smtp] submission`.
+    #[serde(default)]
+    pub submission: Option<bool>,
     /// Overrides `[smtp] bare_line_ends`.
     #[serde(default)]
     pub bare_line_ends: Option<BareLineEnds>,
@@ -154,6 +160,7 @@ impl ListenerSection {
             proxy_from: Vec::new(),
             xclient_from: Vec::new(),
             relay_networks: relay_networks.to_vec(),
+            submission: None,
             bare_line_ends: None,
             customers: false,
             users: None,

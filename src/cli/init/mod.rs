@@ -24,10 +24,13 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use holdfast_base::clock;
+use holdfast_base::config::check::ONE_NODE;
 use holdfast_base::config::fleet::parse_name;
 use holdfast_base::tls::cluster_ca::{Authority, write_new};
 use holdfast_core::smtp::address::Mailbox;
 use holdfast_tenancy::import::address;
+use holdfast_tools::pki::bundle::WRAPPING_KEY_FILE;
+use holdfast_tools::pki::service_keys;
 pub(crate) use options::Options;
 use plan::{Planned, plan};
 use service::Service;
@@ -78,6 +81,8 @@ fn node_file(
         Err(_) => "0.0.0.0".into(),
     };
     let data_dir = if shared_host { format!("data/node-{id}") } else { "/var/lib/holdfast".into() };
+    let reference =
+        if options.has_bundles() { "/usr/share/holdfast/reference.toml" } else { "config/reference.toml" };
     let postmaster =
         toml::Value::from(postmaster.map_or(format!("postmaster@{hostname}"), Mailbox::to_string));
     let panel =
@@ -89,7 +94,7 @@ fn node_file(
         format!("\n[fleet]\nlisten = \"{listen}\"\naddress = \"{address}\"\n{}", region.unwrap_or_default())
     });
     format!(
-        "# Node {id} of cluster {cluster}. Every setting with its meaning: config/reference.toml.\n\n\
+        "# Node {id} of cluster {cluster}. Every setting with its meaning: {reference}.\n\n\
          [node]\nid = {id}\nname = \"node-{id}\"\ndata_dir = \"{data_dir}\"\nplacement = {}\n\n\
          [cluster]\nid = \"{cluster}\"\nlisten = \"{}\"\npeers = [\n{peers}]\n\
          ca = \"pki/ca.crt\"\ncert = \"pki/node-{id}.crt\"\nkey = \"pki/node-{id}.key\"\n\n\
@@ -97,13 +102,18 @@ fn node_file(
          # Mail to <Postmaster> goes here. An address at `hostname` needs a route.\n\
          postmaster = {postmaster}\n\
          tls_cert = \"pki/node-{id}.crt\"\ntls_key = \"pki/node-{id}.key\"\n\n\
-         [admin]\nlisten = \"{}\"\nca = \"pki/ca.crt\"\ncert = \"pki/node-{id}.crt\"\nkey = \"pki/node-{id}.key\"\n{}{}{}",
+         [admin]\nlisten = \"{}\"\nca = \"pki/ca.crt\"\ncert = \"pki/node-{id}.crt\"\nkey = \"pki/node-{id}.key\"\n{}{}{}{}",
         placement(own),
         with_port(&listen, own.peer),
         with_port(&listen, own.smtp),
         with_port(&listen, own.admin),
         fleet.unwrap_or_default(),
         panel.unwrap_or_default(),
+        if options.is_plain_relay() {
+            format!("\n[authentication]\nkey_file = \"{WRAPPING_KEY_FILE}\"\n")
+        } else {
+            String::new()
+        },
         if options.has_bundles() { PACKAGE_LOG } else { "" },
     )
 }
@@ -157,16 +167,28 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         write_new(&options.dir.join(format!("node-{}.toml", n.id)), text, 0o644)?;
     }
     service.iter().try_for_each(|service| service.write(&authority))?;
+    if options.is_plain_relay() {
+        write_new(&options.dir.join(WRAPPING_KEY_FILE), &service_keys::keyring()?, 0o600)?;
+    }
     if options.has_bundles() {
         bundle::write_all(&options.dir, &Vec::from_iter(nodes.iter().map(|n| n.id)))?;
     }
     println!("cluster {cluster}: wrote {} node files to {}", nodes.len(), options.dir.display());
+    if nodes.len() == 1 {
+        eprintln!("holdfast: warning: {ONE_NODE}");
+    }
     if let Some(service) = service {
         service.print_steps();
         return Ok(());
     }
     model.iter().try_for_each(|model| model.print_needs(&texts))?;
     println!("keep {} safe: it signs certificates of new nodes", pki.join("ca.key").display());
+    if options.is_plain_relay() {
+        println!(
+            "keep {} with your backups: it opens your DKIM keys",
+            options.dir.join(WRAPPING_KEY_FILE).display()
+        );
+    }
     if !options.bundle {
         print_next_steps(options, nodes[0].id);
         return Ok(());
@@ -190,15 +212,11 @@ fn print_next_steps(options: &Options, id: u64) {
             "then found a fleet with `holdfast fleet init {name}`, or join one with `holdfast fleet add {name}`"
         );
     }
-    match options.panel_url() {
-        Some(url) => println!(
+    if let Some(url) = options.panel_url() {
+        println!(
             "then get your link to the panel at {url}:\n  \
              holdfast panel invite YOUR-ADDRESS --superuser --config {file}\n  \
              (add --us-person if you may see restricted customers)"
-        ),
-        None if options.no_panel => {}
-        None => {
-            println!("the panel is off: set [panel] listen and url in each file, or use `init --panel URL`")
-        }
+        );
     }
 }

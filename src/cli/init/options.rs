@@ -78,6 +78,11 @@ impl Options {
         self.bundle || self.has_inventory()
     }
 
+    /// True for bundles of a cluster that shares no keys with a service or a fleet.
+    pub(super) fn is_plain_relay(&self) -> bool {
+        self.bundle && self.service.domain.is_none() && !self.fleet
+    }
+
     pub(super) fn datacenter(&self) -> &str {
         let of_dir = self.dir.file_name().and_then(|name| name.to_str()).filter(|_| self.has_inventory());
         self.datacenter.as_deref().or(of_dir.filter(|name| parse_name(name).is_ok())).unwrap_or(DATACENTER)

@@ -80,6 +80,7 @@ requests! {
         DkimShow(dkim::ShowKeys),
         DkimNew(dkim::AddKey),
         DkimRevoke(dkim::RevokeKey),
+        DomainKey(DomainKeyRequest),
         PanelInvite(panel::InviteStaff),
         Quarantine(quarantine::QuarantineRequest),
         Model(model::ModelRequest),
@@ -99,6 +100,16 @@ requests! {
     /// A request about the files of the node that is asked.
     NodeRequest, tag = "action" {
         Settings(node::ShowSettings),
+    }
+}
+
+requests! {
+    /// A request about the DKIM keys of the operator's domains.
+    DomainKeyRequest, tag = "action" {
+        Show(dkim::ShowDomainKeys),
+        New(dkim::AddDomainKey),
+        Import(dkim::ImportDomainKey),
+        Revoke(dkim::RevokeDomainKey),
     }
 }
 

@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::api::{FleetRequest, LINE_BYTES_MAX, Request, ResponseLine};
+use super::api::{DomainKeyRequest, FleetRequest, LINE_BYTES_MAX, Request, ResponseLine};
 use super::items::send;
 use super::{backup, dispatch, metrics};
 use crate::customers::Service;
@@ -127,6 +127,15 @@ async fn serve(
                     Ok(keys) => send(&sender, keys).await,
                     Err(error) => Err(error),
                 }
+            }
+            (None, Ok(Request::DomainKey(DomainKeyRequest::Show(_)))) if is_member() => {
+                let send_all = async {
+                    for keys in operations.domain_keys(None).await? {
+                        send(&sender, keys).await?;
+                    }
+                    Ok(())
+                };
+                Box::pin(send_all).await
             }
             (None, Ok(Request::Fleet(FleetRequest::Links(_)))) if is_member() => {
                 match Box::pin(operations.fleet_links()).await {

@@ -17,6 +17,8 @@ const WARNING_PERCENT: u64 = 80;
 const FULL_PERCENT: u64 = 99;
 /// The bounds that only ever warn: mail and the panel work beyond them, and room may be long in coming.
 const WARNING_ONLY: [&str; 2] = ["quarantine_bytes", "revocations"];
+/// The bounds of records, which hardly anything but the panel writes.
+const OF_PANEL: [&str; 4] = ["panel_records_bytes", "history_bytes", "logins_bytes", "releases_bytes"];
 /// The end of the name of a bound that counts bytes.
 const BYTES: &str = "_bytes";
 
@@ -60,6 +62,11 @@ impl Capacity {
 
     fn is_problem(&self) -> bool {
         self.percent() >= FULL_PERCENT && !WARNING_ONLY.contains(&self.name.as_str())
+    }
+
+    /// True if it bounds the panel's records.
+    pub fn is_of_panel(&self) -> bool {
+        OF_PANEL.contains(&self.name.as_str())
     }
 
     /// True from the use at which the status warns.

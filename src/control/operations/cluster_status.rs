@@ -19,6 +19,7 @@ use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::capability::{Ability, Capability};
 use super::capacity::Capacity;
 use super::context::Operations;
 use super::fleet_health::FleetHealth;
@@ -55,6 +56,10 @@ pub struct ClusterStatus {
     pub term: u64,
     /// The reason why the cluster takes no mail, if it takes none.
     pub why_not: Option<NotAccepting>,
+    /// True if the cluster has never had a route, and so defers all clients that may not relay.
+    pub is_blank: bool,
+    /// True if no member that answers serves the panel.
+    pub lacks_panel: bool,
     /// The cluster's feature level.
     pub feature_level: u8,
     /// The members, ordered by id.
@@ -212,6 +217,7 @@ impl Operations {
         let is_stale = report.leader.is_none() || !self.cluster.has_earlier_commits();
         let facts = self.facts.get();
         let feature_level = lock(&self.queue).level();
+        let is_blank = lock(&self.queue).is_blank();
         let leader = report.leader.and_then(|leader| NodeStatus::of_member(&report, leader));
         let queue = self.queue_status(leader.as_ref()).await;
         let members = MemberStatus::all(&report);
@@ -223,6 +229,8 @@ impl Operations {
         let fleet = FleetHealth::of(&lock(&self.queue));
         let none_accepts = !members.iter().any(MemberStatus::is_accepting);
         let capacity = self.capacity();
+        let statuses = members.iter().filter_map(|member| member.status.as_ref());
+        let lacks_panel = statuses.map(|it| it.ability(Capability::Panel)).all(|it| it == Ability::Unused);
         // The cluster's own refusal has a line of its own.
         let is_news =
             |it: &&Problem| !matches!(&it.kind, Kind::Refusal(why) if Some(why) == why_not.as_ref());
@@ -235,6 +243,8 @@ impl Operations {
             leader: report.leader,
             term: report.term,
             why_not: why_not.or(none_accepts.then_some(NotAccepting::NoNodeAccepts)),
+            is_blank,
+            lacks_panel,
             feature_level,
             problems,
             stranded,
@@ -299,6 +309,11 @@ fn warnings(members: &[MemberStatus], facts: &NodeFileFacts) -> Vec<String> {
     let members = members.iter().map(|m| (m.id, m.member.clone())).collect();
     certificates
         .chain(renewals)
+        .chain(
+            statuses
+                .iter()
+                .flat_map(|(id, it)| it.risks.iter().map(move |risk| format!("node {id}: {risk}"))),
+        )
         .chain(unnamed_hosts(&statuses))
         .chain(statuses.iter().flat_map(|(_, status)| status.detours_in_words()))
         .chain(differing_settings(&statuses))

@@ -12,7 +12,7 @@ use holdfast_base::dns::answer::LookupFailure;
 use holdfast_base::dns::current::Zone;
 use holdfast_base::sync::lock;
 use holdfast_relay::deliver::config::DeliveryConfig;
-use holdfast_relay::signing::Signing;
+use holdfast_relay::signing::{Signing, read_keys};
 use holdfast_tenancy::ServiceError;
 use holdfast_tenancy::dkim_keys::{DkimKey, DkimKeys, KeyState, RETIRED_S};
 use holdfast_tenancy::{Key, Timestamp, encode_new};
@@ -24,7 +24,7 @@ use super::error::OperationError;
 use super::records::{RecordChange, RecordWrite};
 
 /// Pause between looks for a pending key's record.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Longest string of a TXT record (RFC 1035 §3.3).
 const STRING_BYTES_MAX: usize = 255;
 /// Attempts at a change that others keep overtaking.
@@ -99,11 +99,10 @@ impl KeyReport {
 }
 
 fn signing_of(config: &DeliveryConfig) -> Result<&Signing, OperationError> {
-    let remedy = "set `domain` and `key_file` in [authentication] on every node, and reload";
-    config
-        .signing
-        .as_ref()
-        .ok_or_else(|| OperationError::Refused(format!("this node signs nothing: {remedy}")))
+    let remedy = "set `domain` and `key_file` in [authentication] on every node, and reload. To sign your \
+                  applications' mail instead, add --domain NAME";
+    let signing = Some(&config.signing).filter(|signing| signing.signs_own_mail());
+    signing.ok_or_else(|| OperationError::Refused(format!("this node does not sign its own mail: {remedy}")))
 }
 
 /// Describes `key` with the state of its record.
@@ -119,6 +118,16 @@ async fn look_up(zone: &Zone<'_>, domain: &str, key: &DkimKey) -> KeyReport {
     KeyReport { differs, ..KeyReport::of(key, domain, published) }
 }
 
+/// Ends all use of the key `selector`.
+pub(super) fn revoke(keys: &mut DkimKeys, selector: &str) -> Result<(), OperationError> {
+    let missing =
+        || OperationError::NotFound("no key has that selector; `holdfast dkim show` lists them".into());
+    keys.revoke(selector, clock::wall().into()).then_some(()).ok_or_else(missing)
+}
+
+/// An edit of a domain's keys. It may run several times.
+type KeysChange<'a> = &'a (dyn Fn(&mut DkimKeys) -> Result<(), OperationError> + Sync);
+
 impl Operations {
     /// Lists the keys, and looks up their records.
     ///
@@ -127,7 +136,8 @@ impl Operations {
     pub async fn service_keys(&self) -> Result<ServiceKeys, OperationError> {
         let config = self.delivery.config();
         let signing = signing_of(&config)?;
-        let (keys, domain) = (signing.keys(&lock(&self.queue)), &signing.domain);
+        let domain = &signing.domain;
+        let keys = read_keys(&lock(&self.queue), &DkimKeys::of_service(domain));
         let zone = self.own_zone(&config, domain).await;
         let keys = KeyReport::of_all(&zone, domain, &keys.map_err(OperationError::Unavailable)?).await;
         Ok(ServiceKeys { domain: domain.clone(), keys, why_unsigned: signing.active(&self.queue).err() })
@@ -147,7 +157,7 @@ impl Operations {
     /// Makes a pending key for the record `owner`, on a thread of its own.
     pub(crate) async fn generate_key(&self, owner: Key<DkimKeys>) -> Result<DkimKey, OperationError> {
         let config = self.delivery.config();
-        let generate = move || signing_of(&config)?.generate(&owner).map_err(OperationError::Unavailable);
+        let generate = move || config.signing.generate(&owner).map_err(OperationError::Unavailable);
         tokio::task::spawn_blocking(generate).await.map_err(|_| OperationError::Cancelled)?
     }
 
@@ -156,12 +166,7 @@ impl Operations {
     /// # Errors
     /// If there is no such key, or as [`Operations::commit_records`].
     pub async fn revoke_service_key(&self, selector: &str) -> Result<ServiceKeys, OperationError> {
-        let missing =
-            || OperationError::NotFound("no key has that selector; `holdfast dkim show` lists them".into());
-        self.change_service_keys(&|keys| {
-            keys.revoke(selector, clock::wall().into()).then_some(()).ok_or_else(missing)
-        })
-        .await?;
+        self.change_service_keys(&|keys| revoke(keys, selector)).await?;
         self.service_keys().await
     }
 
@@ -180,17 +185,29 @@ impl Operations {
 
     async fn advance_service_keys(&self, job: &BackgroundJob) -> Result<(), OperationError> {
         let config = self.delivery.config();
-        let Some(signing) = &config.signing else { return Ok(()) };
-        let known = signing.keys(&lock(&self.queue));
+        let Ok(signing) = signing_of(&config) else { return Ok(()) };
+        let record = DkimKeys::of_service(&signing.domain);
+        let known = read_keys(&lock(&self.queue), &record);
         let known =
             known.inspect_err(|unreadable| job.fail(unreadable)).map_err(OperationError::Unavailable)?;
         if known.keys.is_empty() {
             return self.take_first_key(signing, job).await;
         }
+        self.advance_keys(&record, &signing.domain, &known).await
+    }
+
+    /// Looks for the record of the pending one among the `known` keys, and forgets old keys.
+    pub(super) async fn advance_keys(
+        &self,
+        record: &Key<DkimKeys>,
+        domain: &str,
+        known: &DkimKeys,
+    ) -> Result<(), OperationError> {
         let mut found = None;
         if let Some(key) = known.find(KeyState::Pending) {
-            let zone = self.own_zone(&config, &signing.domain).await;
-            found = Some(&key.selector).zip(look_up(&zone, &signing.domain, key).await.published);
+            let config = self.delivery.config();
+            let zone = self.own_zone(&config, domain).await;
+            found = Some(&key.selector).zip(look_up(&zone, domain, key).await.published);
         }
         let advance = |keys: &mut DkimKeys| {
             let now = clock::wall().into();
@@ -200,7 +217,7 @@ impl Operations {
         };
         let mut next = known.clone();
         advance(&mut next)?;
-        if next == known { Ok(()) } else { self.change_service_keys(&advance).await }
+        if next == *known { Ok(()) } else { self.change_keys(record, &advance).await }
     }
 
     /// Adds the key in `[authentication] first_key_file`, if the service has never had one.
@@ -223,29 +240,38 @@ impl Operations {
         .await
     }
 
-    async fn own_zone<'a>(&self, config: &'a DeliveryConfig, domain: &str) -> Zone<'a> {
+    pub(super) async fn own_zone<'a>(&self, config: &'a DeliveryConfig, domain: &str) -> Zone<'a> {
         let guard = Box::pin(self.delivery.guard()).await;
         Zone::find(config.resolver.dns_and_tls().0, domain, &|address| guard.check_address(address).is_ok())
             .await
     }
 
-    async fn change_service_keys(
+    async fn change_service_keys(&self, change: KeysChange<'_>) -> Result<(), OperationError> {
+        let record = DkimKeys::of_service(&signing_of(&self.delivery.config())?.domain);
+        self.change_keys(&record, change).await
+    }
+
+    /// Commits `change` of the keys in `record`.
+    pub(super) async fn change_keys(
         &self,
-        change: &(dyn Fn(&mut DkimKeys) -> Result<(), OperationError> + Sync),
+        record: &Key<DkimKeys>,
+        change: KeysChange<'_>,
     ) -> Result<(), OperationError> {
-        let config = self.delivery.config();
-        let signing = signing_of(&config)?;
-        let key = DkimKeys::of_service(&signing.domain).as_str().to_string();
+        let key = record.as_str().to_string();
         let mut result = Ok(());
         for _ in 0..ATTEMPTS_MAX {
             self.read_barrier().await?;
             let (keys, version) = {
                 let queue = lock(&self.queue);
-                (signing.keys(&queue), queue.records().version(&key))
+                (read_keys(&queue, record), queue.records().version(&key))
             };
             let mut keys = keys.map_err(OperationError::Unavailable)?;
             change(&mut keys)?;
-            let writes = vec![RecordWrite { key: key.clone(), value: Some(encode_new(&keys)), ttl_ms: None }];
+            // The service's empty record shows that it has had its first key.
+            let is_needed = !keys.keys.is_empty()
+                || *record == DkimKeys::of_service(&self.delivery.config().signing.domain);
+            let value = is_needed.then(|| encode_new(&keys));
+            let writes = vec![RecordWrite { key: key.clone(), value, ttl_ms: None }];
             let seen = vec![(key.clone(), version)];
             result =
                 self.commit_records(RecordChange { seen, writes, ..RecordChange::default() }).await.map(drop);

@@ -12,7 +12,7 @@
 //! | `capability` | what a node can do now |
 //! | `route_end` | end the route of a domain that a customer gives up |
 //! | `mailboxes` | read and change the lists of valid recipients |
-//! | `dkim` | the keys that sign the service's own mail |
+//! | `dkim`, `domain_keys` | the keys that sign the service's own mail; those of the operator's domains |
 //! | `model` | the filter's learned model |
 //! | `records` | commit changes of records; the read barrier |
 //! | `quarantine` | read quarantined mail |
@@ -52,6 +52,7 @@ pub(crate) mod context;
 pub mod datacenters;
 mod detours;
 pub mod dkim;
+pub mod domain_keys;
 pub mod drain;
 pub mod drill;
 pub mod error;

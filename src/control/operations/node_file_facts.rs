@@ -43,6 +43,8 @@ pub struct NodeFileFacts {
     pub acme: Arc<Reloadable<Option<AcmeState>>>,
     /// Each reread that failed and has not succeeded since, with its warning.
     pub failures: BTreeMap<Reread, String>,
+    /// See [`NodeStatus::risks`].
+    pub risks: Vec<String>,
     /// The host to which the node has moved, while its certificate names only the former one.
     pub unnamed_host: Option<String>,
     /// The node file's members, without those that once agreed with the cluster.

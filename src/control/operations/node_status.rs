@@ -72,6 +72,9 @@ pub struct NodeStatus {
     /// The reason why it could not sign a customer's mail in the last minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signing_failure: Option<String>,
+    /// Settings with which the node runs, but which are surely a mistake.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub risks: Vec<String>,
     /// The host to which the node has moved, while its certificate names only the former one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unnamed_host: Option<String>,
@@ -254,9 +257,7 @@ impl NodeStatus {
         });
         let unsigned = self.why_unsigned.iter().map(|why| format!("its own mail leaves unsigned: {why}"));
         let unsigned = unsigned.chain(
-            self.signing_failure
-                .iter()
-                .map(|why| format!("it defers customers' mail that it cannot sign: {why}")),
+            self.signing_failure.iter().map(|why| format!("it defers mail that it cannot sign: {why}")),
         );
         let others = self.reload_failures.iter().chain(&self.fleet_problems).cloned().chain(unsigned);
         let scanners = self

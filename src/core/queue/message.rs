@@ -248,11 +248,17 @@ tagged! {
         1006 owners: BTreeMap<String, String>,
         /// The quarantine owner of each recipient's domain, where that is not the judgement's.
         1007 quarantine_owners: BTreeMap<String, QuarantineOwner>,
+        /// True if the author has submitted it, so that a recipient without NOTIFY gets a delay DSN.
+        1008 is_submitted: bool,
     }
 }
 
 /// The tag of an envelope's `quarantine_owners`. Members that know it also take bounces at SRS addresses.
 pub const HOLDERS_TAG: Tag = Tag(1007);
+/// The tag of an envelope's `prefix`.
+pub const PREFIX_TAG: Tag = Tag(1001);
+/// The tag of an envelope's `is_submitted`.
+pub const SUBMITTED_TAG: Tag = Tag(1008);
 
 /// Bits of the first byte of encoded [`Extensions`].
 const UTF8_HEADER_FLAG: u8 = 1;
@@ -543,9 +549,10 @@ impl Message {
     pub fn awaiting_delay_dsn(&self) -> impl Iterator<Item = u16> + '_ {
         let extensions = &self.envelope.extensions;
         let has_sender = self.envelope.sender.0.is_some();
+        // Without NOTIFY the choice is ours (RFC 3461 §4.1).
         let wants = move |n: &u16| {
-            has_sender
-                && extensions.recipients.get(n).is_some_and(dsn_options::DsnRecipientOptions::wants_delay)
+            let asked = extensions.recipients.get(n).and_then(|options| options.notify);
+            has_sender && asked.map_or(extensions.tagged.is_submitted, |notify| notify.delay)
         };
         self.pending().filter(move |n| wants(n) && !extensions.delay_reported.contains(n))
     }

@@ -126,11 +126,6 @@ impl DsnRecipientOptions {
         self.notify.is_some_and(|notify| notify.success)
     }
 
-    /// Whether the sender wants to hear that this recipient has to wait.
-    pub fn wants_delay(&self) -> bool {
-        self.notify.is_some_and(|notify| notify.delay)
-    }
-
     /// Whether nothing was asked.
     pub fn is_empty(&self) -> bool {
         *self == DsnRecipientOptions::default()

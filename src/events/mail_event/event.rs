@@ -65,6 +65,8 @@ pub enum MailEvent<'a> {
     LeftQuarantine { id: MessageId, recipient: Address<'a>, act: &'a str, by: &'a str },
     /// A customer sends a message. `key` is the DNS name of the key that signed it, or `none`.
     Outgoing { id: MessageId, customer: &'a str, credential: &'a str, key: &'a str },
+    /// A message got the signature of an operator's domain. `key` is the key's DNS name.
+    Signed { id: MessageId, key: &'a str },
     /// A message entered the queue, or an attempt took it up.
     Active { id: MessageId, sender: Address<'a>, size_bytes: u64, recipient_count: usize },
     /// A message is synced on `nodes`, at log index `index`. Their labels are joined by `+`.
@@ -170,6 +172,7 @@ impl<'a> MailEvent<'a> {
             | Self::MessageIdHeader { .. }
             | Self::Checked { .. }
             | Self::Judged { .. }
+            | Self::Signed { .. }
             | Self::Outgoing { .. } => Service::Cleanup,
             Self::Active { .. }
             | Self::OperatorAct { .. }
@@ -277,6 +280,7 @@ impl<'a> MailEvent<'a> {
             | Self::Judged { id, .. }
             | Self::LeftQuarantine { id, .. }
             | Self::Outgoing { id, .. }
+            | Self::Signed { id, .. }
             | Self::Active { id, .. }
             | Self::Durable { id, .. }
             | Self::Acknowledged { id, .. }

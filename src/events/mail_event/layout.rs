@@ -67,6 +67,7 @@ kinds! {
     Summary = b'B',
     Checked = b'V',
     Outgoing = b'Y',
+    Signed = b's',
     Judged = b'j',
     LeftQuarantine = b'q',
     RefusedRecipient = b'r',

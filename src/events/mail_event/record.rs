@@ -163,6 +163,7 @@ fn event<'a>(id: MessageId, kind: Kind, fields: &Fields<'a>) -> Option<MailEvent
             credential: fields.get(Key::Credential)?,
             key: fields.get(Key::Signed)?,
         },
+        Kind::Signed => MailEvent::Signed { id, key: fields.get(Key::Signed)? },
         Kind::Checked => MailEvent::Checked {
             id,
             spf: fields.get(Key::Spf)?,

@@ -70,6 +70,9 @@ impl<'a> Writer<'a> {
             MailEvent::Outgoing { customer, credential, key, .. } => {
                 (self.outgoing(customer, credential, key), Some(Kind::Outgoing))
             }
+            MailEvent::Signed { key, .. } => {
+                (self.field("signed=", Key::Signed, Word(key)), Some(Kind::Signed))
+            }
             MailEvent::Checked { spf, dkim, dmarc, author, .. } => {
                 (self.checked([spf, dkim, dmarc], author), Some(Kind::Checked))
             }

@@ -140,6 +140,7 @@ fn later_examples() -> Vec<MailEvent<'static>> {
         Summary { id, sender: "s@o.example".into(), size_bytes: 422 },
         Checked { id, spf: "softfail", dkim: "pass", dmarc: "pass", author: "o.example" },
         Outgoing { id, customer: "c1", credential: "d2", key: "s._domainkey.o.example" },
+        Signed { id, key: "s._domainkey.o.example" },
         Judged {
             id,
             result: super::values::FilterResult {

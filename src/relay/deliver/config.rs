@@ -37,8 +37,8 @@ pub struct DeliveryConfig {
     pub identity: Identity,
     /// TLS that presents `[delivery] client_cert`, if that is set.
     pub tls_with_certificate: Option<ClientTls>,
-    /// The signer of our own mail, if `[authentication] key_file` is set.
-    pub signing: Option<Signing>,
+    /// Opens DKIM keys, and signs our own mail.
+    pub signing: Signing,
     /// The destinations that are reached through another datacenter.
     pub detours: Mutex<BTreeMap<DestinationId, Tunnel>>,
     /// The denials by which a detour is chosen, beside the checks.

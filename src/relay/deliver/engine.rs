@@ -167,7 +167,8 @@ impl DeliveryEngine {
 
     /// Returns the key for our own mail, or why there is none; `None` if it is not to be signed.
     pub fn signing_key(&self) -> Option<Result<ActiveKey, String>> {
-        self.config().signing.as_ref().map(|signing| signing.active(&self.context.queue))
+        let signing = &self.config().signing;
+        signing.signs_own_mail().then(|| signing.active(&self.context.queue))
     }
 
     /// Returns the client that asks domains' servers about recipients. It works on every node.

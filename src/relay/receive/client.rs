@@ -24,6 +24,7 @@ use super::limits::pace::{IDLE_MAX_UNDER_LOAD, IdleLimit, POLL_INTERVAL, drain_t
 use super::refused_command::RefusedCommand;
 use super::session::SessionSettings;
 use super::tls::ReadAhead;
+use super::transaction::Transaction;
 
 /// Time allowed for a TLS handshake, for sending replies, and for closing.
 const IO_TIMEOUT: Duration = Duration::from_secs(30);
@@ -125,6 +126,22 @@ impl Client {
     /// True if the client may relay by its address or its TLS key.
     pub(crate) fn may_relay(&self, context: &ListenerContext) -> bool {
         self.has_listed_key || self.is_in_relay_networks(context)
+    }
+
+    /// True if the client may relay in `transaction`: by its address, its key or its login.
+    pub(crate) fn may_relay_in(&self, context: &ListenerContext, transaction: &Transaction) -> bool {
+        context.smarthost.is_none() && (transaction.user.is_some() || self.may_relay(context))
+    }
+
+    /// True if the client is the author's side: one that may relay, and that passes on no stranger's mail.
+    pub(crate) fn is_author(&self, context: &ListenerContext, transaction: &Transaction) -> bool {
+        let is_listed = |address| context.relay_networks.iter().any(|network| network.contains(address));
+        self.may_relay_in(context, transaction) && transaction.forwarded_for.is_none_or(is_listed)
+    }
+
+    /// True if `transaction` is a submission (RFC 6409), whose header is repaired.
+    pub(crate) fn submits(&self, context: &ListenerContext, transaction: &Transaction) -> bool {
+        context.smarthost.is_some() || context.is_for_submission && self.is_author(context, transaction)
     }
 
     /// Describes the client for the rules of customers' sending.

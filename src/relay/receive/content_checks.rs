@@ -1,5 +1,5 @@
 //! The work on a message's content before its 250: checks of incoming mail, or the signature of a
-//! customer's outgoing mail.
+//! customer's domain or of the operator's.
 
 use holdfast_core::queue::MessageId;
 use holdfast_core::queue::message::Envelope;
@@ -11,6 +11,7 @@ use holdfast_tenancy::sending::denial::Denial;
 
 use super::client::Client;
 use super::context::ListenerContext;
+use super::domain_signature::{DomainSignature, Signed};
 use super::sender_checks::{self, CheckedSender, SenderChecks};
 use super::smarthost::submission::{Submission, Submitted};
 use super::transaction::Transaction;
@@ -18,6 +19,7 @@ use super::transaction::Transaction;
 enum Work {
     Incoming(Box<SenderChecks>),
     Outgoing(Box<Submission>),
+    Signing(Box<DomainSignature>),
 }
 
 /// The work on one message while it arrives.
@@ -31,28 +33,38 @@ pub(super) struct ContentChecks {
 pub(super) enum CheckedContent {
     Incoming(Box<CheckedSender>),
     Outgoing(Box<Submitted>),
+    Signed(Signed),
 }
 
 impl ContentChecks {
     /// Begins with the client's header `fields`, if there is work. The stored body begins at `body_offset`.
+    ///
+    /// # Errors
+    /// The deferral of a message that is to be signed, and cannot be.
     pub(super) fn begin(
         context: &ListenerContext,
         client: &Client,
         transaction: &Transaction,
         fields: &[u8],
         body_offset: usize,
-    ) -> Option<ContentChecks> {
+    ) -> Result<Option<ContentChecks>, Reply> {
         let work = if let Some(smarthost) = &context.smarthost {
             let is_from_cloud = client.applicant(transaction.user.as_deref()).cloud.is_some();
             Work::Outgoing(Submission::new(smarthost.clone(), fields, is_from_cloud).into())
-        } else if client.may_relay(context) || transaction.user.is_some() {
-            return None;
+        } else if client.may_relay_in(context, transaction) {
+            let Some(signature) = DomainSignature::begin(context, client, transaction, fields)? else {
+                return Ok(None);
+            };
+            Work::Signing(signature.into())
         } else {
             let action = sender_checks::action_for(&context.intake.queue(), transaction);
-            let sender_checker = context.sender_checker.clone().filter(|_| action != DmarcAction::Off)?;
+            let Some(sender_checker) = context.sender_checker.clone().filter(|_| action != DmarcAction::Off)
+            else {
+                return Ok(None);
+            };
             Work::Incoming(SenderChecks::new(sender_checker, action, fields).into())
         };
-        Some(ContentChecks { work, header_bytes_left: body_offset })
+        Ok(Some(ContentChecks { work, header_bytes_left: body_offset }))
     }
 
     /// Takes the next stored bytes, from the message's first byte on.
@@ -62,6 +74,7 @@ impl ContentChecks {
         match &mut self.work {
             Work::Incoming(sender_checks) => sender_checks.absorb(body),
             Work::Outgoing(submission) => submission.absorb(body),
+            Work::Signing(signature) => signature.absorb(body),
         }
     }
 
@@ -81,6 +94,7 @@ impl ContentChecks {
                 let submitted = submission.finish(applicant, transaction).await.map_err(Denial::reply)?;
                 Ok(CheckedContent::Outgoing(submitted.into()))
             }
+            Work::Signing(signature) => signature.finish(context).await.map(CheckedContent::Signed),
             Work::Incoming(sender_checks) => {
                 let result =
                     sender_checks.finish(transaction.forwarded_for.or(applicant.address), transaction).await;
@@ -104,6 +118,7 @@ impl CheckedContent {
         match self {
             CheckedContent::Incoming(sender) => envelope.extensions.tagged.prefix.clone_from(&sender.field),
             CheckedContent::Outgoing(submitted) => submitted.mark(envelope),
+            CheckedContent::Signed(signed) => envelope.extensions.tagged.prefix.clone_from(&signed.field),
         }
     }
 
@@ -116,6 +131,7 @@ impl CheckedContent {
     pub(super) fn event(&self, id: MessageId) -> MailEvent<'_> {
         match self {
             CheckedContent::Incoming(sender) => sender.findings.event(id),
+            CheckedContent::Signed(signed) => MailEvent::Signed { id, key: &signed.key_name },
             CheckedContent::Outgoing(submitted) => {
                 let Outgoing { account, key_name, .. } = &submitted.outgoing;
                 let key = key_name.as_deref().unwrap_or("none");

@@ -29,6 +29,7 @@ use super::policy::users::Users;
 use super::sender_checks::SenderChecker;
 use super::session::SessionSettings;
 use super::smarthost::gate::Smarthost;
+use crate::signing::Signing;
 
 /// A listener's settings, and its handles to the rest of the node.
 pub struct ListenerContext {
@@ -42,6 +43,10 @@ pub struct ListenerContext {
     pub relay_networks: Vec<Network>,
     /// True if bare CR and LF are repaired for all clients, not only for `relay_networks`.
     pub normalizes_line_ends: bool,
+    /// True if the mail of clients that may relay counts as submitted.
+    pub is_for_submission: bool,
+    /// Opens the DKIM keys of the operator's domains.
+    pub signing: Arc<Signing>,
     /// Lookup of client names, unless it is turned off.
     pub reverse_dns: Option<Arc<ReverseDns>>,
     /// Load balancers, whose connections begin with a PROXY header.

@@ -2,7 +2,7 @@
 
 use holdfast_base::clock;
 use holdfast_base::config::OutboundTls;
-use holdfast_core::queue::message::{Envelope, Extensions, Recipient, Submitter, TlsRequest};
+use holdfast_core::queue::message::{Envelope, Extensions, Recipient, SUBMITTED_TAG, Submitter, TlsRequest};
 
 use super::client::Client;
 use super::context::ListenerContext;
@@ -45,6 +45,8 @@ pub(super) fn envelope(
     };
     let owners = accepted.iter().filter_map(|it| Some((it.mailbox.domain().into(), it.owner.clone()?)));
     extensions.tagged.owners.extend(owners);
+    extensions.tagged.is_submitted =
+        client.submits(context, transaction) && context.intake.queue().tags().contains(&SUBMITTED_TAG);
     let recipient = |accepted: &AcceptedRecipient| {
         Recipient::new(accepted.mailbox.clone(), accepted.right != RelayRight::Route)
     };

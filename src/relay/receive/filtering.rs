@@ -190,9 +190,12 @@ impl<'a> Filtering<'a> {
         facts.retain(|(_, it)| it.is_ascii() && (!it.starts_with('<') || it.contains('@') || it == "<>"));
         facts.extend(self.client.map(|client| ("IP", client.to_string())));
         facts.extend(host.filter(|_| forwarded_for.is_none()).map(|host| ("Hostname", host.into())));
-        facts.extend(self.content.map(|content| match content {
-            CheckedContent::Incoming(sender) => ("Holdfast-Auth", sender.findings.for_scanner()),
-            CheckedContent::Outgoing(submitted) => ("User", submitted.outgoing.account.credential.clone()),
+        facts.extend(self.content.and_then(|content| match content {
+            CheckedContent::Incoming(sender) => Some(("Holdfast-Auth", sender.findings.for_scanner())),
+            CheckedContent::Outgoing(submitted) => {
+                Some(("User", submitted.outgoing.account.credential.clone()))
+            }
+            CheckedContent::Signed(_) => None,
         }));
         facts
     }

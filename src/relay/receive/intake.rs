@@ -82,7 +82,7 @@ pub struct Intake {
     partial_quota: Arc<PartialQuota>,
     /// True if the operator has said that a blank cluster is to be restored.
     expects_restore: bool,
-    /// The last failure to sign a customer's mail, and its time.
+    /// The last failure to sign a client's mail, and its time.
     signing_failure: Mutex<Option<(Instant, String)>>,
 }
 
@@ -134,12 +134,12 @@ impl Intake {
         shares.then(|| self.handles.fleet.first_copy())
     }
 
-    /// Notes why a customer's mail could not be signed.
+    /// Notes why a client's mail could not be signed.
     pub(crate) fn note_signing_failure(&self, why: String) {
         *lock(&self.signing_failure) = Some((clock::now(), why));
     }
 
-    /// Returns why a customer's mail could not be signed in the last minutes.
+    /// Returns why a client's mail could not be signed in the last minutes.
     pub fn signing_failure(&self) -> Option<String> {
         let (at, why) = lock(&self.signing_failure).clone()?;
         (clock::now() < at + SIGNING_FAILURE_SHOWN).then_some(why)

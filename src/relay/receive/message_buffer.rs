@@ -6,7 +6,7 @@ use holdfast_core::smtp::line_ends::Normalizer;
 
 use super::framing::Framing;
 use super::received_header::MessageHeader;
-use super::smarthost::repair::{Defaults, repair};
+use super::repair::{Defaults, repair};
 
 /// Most message bytes in one log entry. A longer message is cut into pieces.
 pub(super) const PIECE_BYTES: usize = holdfast_cluster::BODY_BYTES_MAX;
@@ -116,7 +116,7 @@ impl MessageBuffer {
         self.size += added as u64;
     }
 
-    /// Repairs the header of a customer's outgoing message.
+    /// Repairs the header of a submitted message.
     pub(super) fn repair_header(&mut self, defaults: &Defaults<'_>) {
         let start = self.trace_bytes as usize;
         let (length, fields) = repair(&self.bytes[start..], defaults);

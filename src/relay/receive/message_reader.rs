@@ -35,6 +35,7 @@ use super::accept_log::{add_acknowledgement, add_arrival};
 use super::client::{Client, SessionResult};
 use super::content_checks::{CheckedContent, ContentChecks};
 use super::context::ListenerContext;
+use super::domain_signature;
 use super::envelope::envelope;
 use super::filtering::{Filtered, Filtering};
 use super::framing::Framing;
@@ -46,8 +47,9 @@ use super::pieces::{PieceInFlight, Pieces};
 use super::received_header::{self, Trace};
 use super::refused_mail::RefusedMail;
 use super::reject_replies::filter_away;
+use super::repair::Defaults;
+use super::sender_checks::header_end;
 use super::smarthost::provenance::poses_as;
-use super::smarthost::repair::Defaults;
 use super::transaction::Transaction;
 
 /// Pieces of one message that are being replicated at the same time.
@@ -358,7 +360,10 @@ impl IncomingMessage {
             recipient: only.as_deref(),
             date: &clock::rfc5322(clock::unix_s()),
         });
-        if context.smarthost.is_none() && received_header::begins_with_body(self.buffer.bytes()) {
+        // The repair of a submitted message does this itself.
+        if received_header::begins_with_body(self.buffer.bytes())
+            && !client.submits(context, &self.transaction)
+        {
             header.push_str("\r\n"); // An indented first line would otherwise continue our field.
         }
         self.buffer.add_fields(&header);
@@ -374,9 +379,13 @@ impl IncomingMessage {
         client: &Client,
         id: MessageId,
     ) -> Result<Option<ContentChecks>, Reply> {
-        let Some(sender_checker) = &context.sender_checker else { return Ok(None) };
+        let is_submitted = client.submits(context, &self.transaction);
+        let may_be_signed = domain_signature::is_possible(context, client, &self.transaction);
+        if context.sender_checker.is_none() && !is_submitted && !may_be_signed {
+            return Ok(None);
+        }
         // The repair comes first, because the signature must cover it.
-        if context.smarthost.is_some() {
+        if is_submitted {
             self.buffer.repair_header(&Defaults {
                 sender: self.transaction.sender.0.as_ref(),
                 date: &clock::rfc5322(clock::unix_s()),
@@ -384,15 +393,18 @@ impl IncomingMessage {
             });
         }
         let (bytes, start) = self.buffer.clients_bytes();
-        let end = sender_checker.screen(bytes)?;
-        let fields = &bytes[..end.fields_bytes];
-        if self.transaction.is_return()
-            && context.smarthost.is_none()
-            && poses_as(&Header::parse(fields), &[sender_checker.domain()])
-        {
-            return Err(Reply::new(550, "5.7.1", "Error: the address in From is ours"));
+        let end = header_end(bytes)?;
+        let fields = &mut bytes[..end.fields_bytes];
+        if let Some(sender_checker) = &context.sender_checker {
+            sender_checker.screen(fields);
+            if self.transaction.is_return()
+                && context.smarthost.is_none()
+                && poses_as(&Header::parse(fields), &[sender_checker.domain()])
+            {
+                return Err(Reply::new(550, "5.7.1", "Error: the address in From is ours"));
+            }
         }
-        Ok(ContentChecks::begin(context, client, &self.transaction, fields, start + end.body_offset))
+        ContentChecks::begin(context, client, &self.transaction, fields, start + end.body_offset)
     }
 
     /// Cuts pieces off the buffer and starts replicating them, until the rest fits in one.
@@ -564,6 +576,9 @@ impl IncomingMessage {
         counters.accepted_messages.inc();
         if context.smarthost.is_some() {
             counters.outgoing_messages.inc();
+        }
+        if matches!(content, Some(CheckedContent::Signed(_))) {
+            counters.signed_messages.inc();
         }
         counters.accepted_recipients.inc_by(self.transaction.recipients.len() as u64);
         counters.accepted_bytes.inc_by(size);

@@ -20,6 +20,7 @@
 //! | `framing`, `message_buffer`, `pieces` | the end of its data; its bytes in memory; those that have left |
 //! | `received_header`, `envelope` | the `Received` header; the envelope |
 //! | `content_checks` | the choice between checking a message and signing it |
+//! | `repair`, `domain_signature` | the changes to a submitted header; the signature of an operator's domain |
 //! | `sender_checks`, `findings` | SPF, DKIM and DMARC; their field and their refusals |
 //! | `filtering` | the content filter's part at RCPT and before the 250 |
 //! | `smarthost/` | customers' outgoing mail: logins, rights, signatures, refusals |
@@ -38,6 +39,7 @@ mod client_name;
 pub mod connection;
 mod content_checks;
 pub mod context;
+mod domain_signature;
 mod envelope;
 mod filtering;
 mod findings;
@@ -58,6 +60,7 @@ pub mod received_header;
 pub mod refused_command;
 mod refused_mail;
 mod reject_replies;
+pub mod repair;
 pub mod sender_checks;
 pub mod session;
 mod session_policy;

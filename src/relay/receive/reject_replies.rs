@@ -13,6 +13,7 @@ pub(crate) fn to_recipient(why: RejectReason, mailbox: &Mailbox) -> Reply {
         RejectReason::Relaying => {
             Reply::new(550, "5.7.1", &format!("<{}>: Relay access denied", address_for_log(mailbox)))
         }
+        RejectReason::OnlyBounces => only_bounces(),
         RejectReason::NoMailbox => {
             Reply::new(550, "5.1.1", &format!("<{}>: No such mailbox", address_for_log(mailbox)))
         }
@@ -59,7 +60,14 @@ pub(super) fn filter_away() -> Reply {
 
 /// Answers DATA or BDAT after all recipients were rejected.
 pub(crate) fn no_valid_recipients(why: &RejectReason) -> Reply {
-    all_rejected(why.is_temporary())
+    match why {
+        RejectReason::OnlyBounces => only_bounces(),
+        _ => all_rejected(why.is_temporary()),
+    }
+}
+
+fn only_bounces() -> Reply {
+    Reply::new(550, "5.7.1", "Error: this address takes only bounces")
 }
 
 /// True if `reply` only repeats that the recipients were rejected.

@@ -15,8 +15,8 @@ use holdfast_base::clock;
 use holdfast_base::config::Config;
 use holdfast_base::dns::sender_records::SenderRecords;
 use holdfast_core::queue::Queue;
+use holdfast_core::queue::message::PREFIX_TAG;
 use holdfast_core::queue::settings::DmarcAction;
-use holdfast_core::queue::tagged::Tag;
 use holdfast_core::smtp::reply::Reply;
 use holdfast_tenancy::domain::Owner;
 use tokio::sync::Semaphore;
@@ -29,8 +29,6 @@ use super::transaction::Transaction;
 const HEADER_BYTES_MAX: usize = 240 << 10;
 /// Most messages that wait for DNS at once. A further one gets 451, so a flood turns no check off.
 pub const CHECKS_MAX: usize = 512;
-/// The tag of the envelope's prefix, which carries our field.
-const PREFIX_TAG: Tag = Tag(1001);
 
 /// The means of the checks, which all listeners share.
 pub struct SenderChecker {
@@ -58,20 +56,23 @@ impl SenderChecker {
         &self.identifier
     }
 
-    /// Renames forged fields in `start`, the first bytes that the client sent, and finds their end.
-    ///
-    /// # Errors
-    /// The refusal of a header that is too long.
-    pub(super) fn screen(&self, start: &mut [u8]) -> Result<HeaderEnd, Reply> {
-        let all = |bytes| HeaderEnd { fields_bytes: bytes, body_offset: bytes };
-        let end = match header::end(&start[..start.len().min(HEADER_BYTES_MAX)]) {
-            _ if begins_with_body(start) => all(0),
-            Some(end) => end,
-            None if start.len() <= HEADER_BYTES_MAX => all(start.len()),
-            None => return Err(Reply::new(552, "5.3.4", "Error: the header is longer than 240 KiB")),
-        };
-        results::rename_forged(&mut start[..end.fields_bytes], &self.identifier);
-        Ok(end)
+    /// Renames the forged ones among a client's `fields`.
+    pub(super) fn screen(&self, fields: &mut [u8]) {
+        results::rename_forged(fields, &self.identifier);
+    }
+}
+
+/// Finds the end of the header in `start`, the first bytes that the client sent.
+///
+/// # Errors
+/// The refusal of a header that is too long.
+pub(super) fn header_end(start: &[u8]) -> Result<HeaderEnd, Reply> {
+    let all = |bytes| HeaderEnd { fields_bytes: bytes, body_offset: bytes };
+    match header::end(&start[..start.len().min(HEADER_BYTES_MAX)]) {
+        _ if begins_with_body(start) => Ok(all(0)),
+        Some(end) => Ok(end),
+        None if start.len() <= HEADER_BYTES_MAX => Ok(all(start.len())),
+        None => Err(Reply::new(552, "5.3.4", "Error: the header is longer than 240 KiB")),
     }
 }
 

@@ -61,6 +61,11 @@ impl Findings {
         self.add(Level::Failure, text.to_string());
     }
 
+    /// Returns the texts of the failures.
+    pub(super) fn failures(&self) -> Vec<String> {
+        self.all.iter().filter(|it| it.is_failure()).map(|it| it.text.clone()).collect()
+    }
+
     fn add(&mut self, level: Level, text: String) {
         let text = holdfast_base::cause::plain(text);
         if !self.all.iter().any(|known| known.text == text) {

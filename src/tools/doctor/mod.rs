@@ -11,9 +11,10 @@
 //! | `routes` | the routes, from every running node |
 //! | `fleet` | the link to the other datacenters |
 //! | `names` | the node's names and addresses in DNS |
-//! | `own_mail` | DKIM, SPF and DMARC of our own mail |
+//! | `own_mail`, `own_domains` | DKIM, SPF and DMARC of our own mail; of the operator's domains |
 //! | `smarthost` | the name and certificate that customers send to |
 //! | `scanners` | rspamd and clamd, and their confinement |
+//! | `start` | the part that `holdfast check` runs: what would stop a start |
 //! | `finding` | results and their report |
 
 mod disk;
@@ -21,6 +22,7 @@ mod files;
 mod finding;
 mod fleet;
 mod names;
+mod own_domains;
 mod own_mail;
 mod peers;
 mod ports;
@@ -28,6 +30,7 @@ mod rights;
 mod routes;
 mod scanners;
 mod smarthost;
+mod start;
 mod user;
 
 use std::path::Path;
@@ -37,6 +40,7 @@ use holdfast_base::config::Config;
 use self::finding::Findings;
 
 pub use finding::{Finding, lines};
+pub use start::{StartReport, examine_start};
 
 /// Runs all checks for the node of `file`.
 ///
@@ -55,12 +59,16 @@ pub fn examine(file: &Path) -> anyhow::Result<Vec<Finding>> {
         let own = answers.own_view(&config);
         rights::check(&config, file, own, findings.about("rights"));
         files::check_acme(&config, own, findings.about("ACME"));
-        ports::check(&config, own.is_some(), &mut findings).await;
+        let listeners = ports::check(&config, own.is_some(), findings.about("ports")).await;
+        ports::check_relay(&config, &listeners, findings.about("relay")).await;
         peers::check(&known, &answers, &mut findings);
         routes::check(&config, &answers.running(), findings.about("routes")).await;
         fleet::check(&config, &answers.running(), findings.about("fleet")).await;
         let egress = own.map(|view| &view.egress[..]);
-        names::check(&config, egress, findings.about("DNS")).await;
+        let domains = own_domains::keys(&config, &answers.running()).await;
+        names::check(&config, egress, domains.as_ref().is_ok_and(|it| !it.is_empty()), findings.about("DNS"))
+            .await;
+        own_domains::check(&config, domains, egress, findings.about("signing")).await;
         own_mail::check(&config, &answers.running(), egress, findings.about("own mail")).await;
         smarthost::check(&config, findings.about("sending")).await;
         scanners::check(&config, findings.about("filter")).await;

@@ -16,9 +16,9 @@ use super::finding::Findings;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// `egress` has the source addresses that the running node reports.
-pub(super) async fn check(config: &Config, egress: Option<&[IpAddr]>, findings: &mut Findings) {
-    if all_listeners(config).all(|listener| listener.address.ip().is_loopback()) {
+/// `egress` has the source addresses that the running node reports. `signs` is true if it signs for a domain.
+pub(super) async fn check(config: &Config, egress: Option<&[IpAddr]>, signs: bool, findings: &mut Findings) {
+    if !signs && all_listeners(config).all(|listener| listener.address.ip().is_loopback()) {
         return findings.ok("not checked, because the node takes mail only on loopback");
     }
     let (dns, reverse) = match Dns::new(&config.dns).and_then(|dns| Ok((dns, ReverseDns::new(&config.dns)?)))
@@ -42,11 +42,18 @@ pub(super) async fn check(config: &Config, egress: Option<&[IpAddr]>, findings: 
     check_public_names(config, &dns, findings).await;
     let delivery = &config.delivery;
     let helo = if delivery.helo.is_empty() { hostname } else { &delivery.helo };
-    let configured =
-        if delivery.public_addresses.is_empty() { &delivery.bind } else { &delivery.public_addresses };
-    for address in
-        egress.unwrap_or(configured).iter().filter(|it| Guard::default().check_address(**it).is_ok())
-    {
+    let is_public = |address: &&IpAddr| {
+        signs && delivery.public_addresses.contains(address)
+            || Guard::default().check_address(**address).is_ok()
+    };
+    let addresses = Vec::from_iter(source_addresses(config, egress).iter().filter(is_public));
+    if signs && addresses.is_empty() {
+        findings.warn(
+            "no reverse name was checked, because this node knows no public address of its own; behind NAT, set \
+             [delivery] public_addresses",
+        );
+    }
+    for address in addresses {
         let name = match reverse.look_up(*address) {
             ReverseName::Ready(name) => name,
             ReverseName::Pending(lookup) => lookup.wait().await,
@@ -63,6 +70,14 @@ pub(super) async fn check(config: &Config, egress: Option<&[IpAddr]>, findings: 
             )),
         }
     }
+}
+
+/// Returns the addresses from which the running node delivers, or else those in its settings.
+pub(super) fn source_addresses<'a>(config: &'a Config, egress: Option<&'a [IpAddr]>) -> &'a [IpAddr] {
+    let delivery = &config.delivery;
+    let configured =
+        if delivery.public_addresses.is_empty() { &delivery.bind } else { &delivery.public_addresses };
+    egress.unwrap_or(configured)
 }
 
 /// Checks that the names of MX, smarthost and panel lead to this node, and that replies find a way.

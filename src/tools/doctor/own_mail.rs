@@ -15,6 +15,7 @@ use holdfast_control::operations::dkim::ServiceKeys;
 use holdfast_tenancy::dkim_keys::KeyState;
 
 use super::finding::Findings;
+use super::names::source_addresses;
 
 /// `running` has the members' admin addresses, and `egress` this node's source addresses.
 pub(super) async fn check(
@@ -33,7 +34,7 @@ pub(super) async fn check(
         _ => None,
     };
     match keys {
-        Some(Ok(keys)) => judge_keys(&keys.typed, findings),
+        Some(Ok(keys)) => judge_keys("our own mail", &keys.typed, findings),
         Some(Err(why)) => findings.warn(format!("the DKIM key was not checked: {why:#}")),
         None => findings.warn("the DKIM key is checked once this node runs"),
     }
@@ -41,20 +42,17 @@ pub(super) async fn check(
     let delivery = &config.delivery;
     let hostname = &config.smtp.hostname;
     let helo = if delivery.helo.is_empty() { hostname } else { &delivery.helo };
-    let configured =
-        if delivery.public_addresses.is_empty() { &delivery.bind } else { &delivery.public_addresses };
     let panel_sender = config.panel.listen.map(|_| config.panel_sender());
     // Customers include this record in theirs.
     let included =
         config.smtp.is_smarthost().then(|| format!("postmaster@{}", config.authentication.spf_include()));
     let of_forwards = config.smtp.is_smarthost().then(|| format!("postmaster@{}", config.srs_host()));
     let of_forwards = of_forwards.filter(|_| config.srs_host() != helo);
-    let addresses = egress.unwrap_or(configured);
+    let addresses = source_addresses(config, egress);
     if addresses.is_empty() {
         findings
             .warn("SPF was not checked, because no source address is known; set [delivery] public_addresses");
     }
-    let term_of = |client: &IpAddr| format!("{}:{client}", if client.is_ipv4() { "ip4" } else { "ip6" });
     let terms = Vec::from_iter(addresses.iter().map(term_of)).join(" ");
     for &client in addresses {
         // A notice has the null sender, so receivers check the HELO name.
@@ -112,9 +110,19 @@ pub(super) async fn check(
     }
 }
 
-fn judge_keys(ServiceKeys { keys, why_unsigned, .. }: &ServiceKeys, findings: &mut Findings) {
+/// Returns the term of an SPF record that allows `client`.
+pub(super) fn term_of(client: &IpAddr) -> String {
+    format!("{}:{client}", if client.is_ipv4() { "ip4" } else { "ip6" })
+}
+
+/// Checks the keys that sign `mail`, and their records.
+pub(super) fn judge_keys(
+    mail: &str,
+    ServiceKeys { keys, why_unsigned, .. }: &ServiceKeys,
+    findings: &mut Findings,
+) {
     if let Some(why) = why_unsigned {
-        findings.warn(format!("our own mail leaves unsigned: {why}"));
+        findings.warn(format!("{mail} leaves unsigned: {why}"));
     }
     for key in keys {
         let name = &key.name;

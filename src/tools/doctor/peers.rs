@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use futures_util::future::join_all;
 use holdfast_base::clock;
+use holdfast_base::config::check::ONE_NODE;
 use holdfast_base::config::{Config, PeerSection};
 use holdfast_control::admin::calls::{Call, Item, Unreadable};
 use holdfast_control::admin::client::{AdminClient, Target, reason_of};
@@ -119,7 +120,13 @@ pub(super) fn check(config: &Config, answers: &Answers, findings: &mut Findings)
     findings.else_ok(format!("{count} nodes are within a second of this machine"));
 }
 
+/// Words why a cluster of one node is useless.
+pub(super) fn why_alone(config: &Config) -> Option<String> {
+    (config.cluster.peers.len() == 1).then(|| ONE_NODE.into())
+}
+
 fn check_connections(config: &Config, answers: &Answers, findings: &mut Findings) {
+    why_alone(config).into_iter().for_each(|why| findings.fail(why));
     let own = config.node.id;
     let is_running = |id: &u64| answers.0.get(id).is_some_and(|answer| answer.view.is_ok());
     for peer in config.cluster.peers.iter().filter(|peer| peer.id != own) {

@@ -5,11 +5,9 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
-use holdfast_base::config::network::Network;
 use holdfast_base::config::{Config, ListenerSection, ListenerTls};
 use holdfast_events::maillog::sanitize;
-use holdfast_node::{all_listeners, cluster_marker};
-use holdfast_relay::deliver::host::guard::Guard;
+use holdfast_node::{all_listeners, cluster_marker, open_relay};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -20,14 +18,16 @@ use crate::testmail::smtp_client::Connection;
 /// Time for one conversation with a listener, besides its `greet_pause`.
 const TALK_TIMEOUT: Duration = Duration::from_secs(5);
 const GREETING_BYTES_MAX: u64 = 512;
-/// Prefix lengths below which a public network is larger than one organisation's.
-const OWN_PREFIX_MIN_V4: u32 = 16;
-const OWN_PREFIX_MIN_V6: u32 = 32;
 
+/// Checks the ports, and returns the SMTP listeners that the node has open.
+///
 /// `is_serving` is true if the node answers on its admin port.
-pub(super) async fn check(config: &Config, is_serving: bool, findings: &mut Findings) {
+pub(super) async fn check(
+    config: &Config,
+    is_serving: bool,
+    findings: &mut Findings,
+) -> Vec<ListenerSection> {
     let time_limit = TALK_TIMEOUT + config.smtp.greet_pause.0;
-    findings.about("ports");
     let mut own_listeners = Vec::new();
     for listener in all_listeners(config) {
         let address = listener.address;
@@ -58,9 +58,13 @@ pub(super) async fn check(config: &Config, is_serving: bool, findings: &mut Find
         }
     }
     findings.else_ok(if is_serving { "the node is running on its ports" } else { "all ports are free" });
+    own_listeners
+}
 
-    findings.about("relay");
-    all_listeners(config).for_each(|listener| check_networks(&listener, findings));
+/// Checks who may relay, by the settings and by trying `own_listeners`.
+pub(super) async fn check_relay(config: &Config, own_listeners: &[ListenerSection], findings: &mut Findings) {
+    let time_limit = TALK_TIMEOUT + config.smtp.greet_pause.0;
+    open_relay::findings(config).into_iter().for_each(|finding| findings.fail(finding));
     for listener in
         own_listeners.iter().filter(|it| it.tls != ListenerTls::Implicit && it.proxy_from.is_empty())
     {
@@ -114,46 +118,4 @@ async fn relays(address: SocketAddr) -> Option<bool> {
     let code = connection.command("RCPT TO:<relay-test@doctor.invalid>").await.ok()?.code;
     drop(connection.command("QUIT").await);
     Some(code == 250)
-}
-
-/// Fails networks that give large parts of the internet the right to relay, or to claim it.
-fn check_networks(listener: &ListenerSection, findings: &mut Findings) {
-    let claims = [("xclient_from", &listener.xclient_from), ("proxy_from", &listener.proxy_from)];
-    let claims = claims.into_iter().filter(|_| !listener.relay_networks.is_empty());
-    for (setting, networks) in [("relay_networks", &listener.relay_networks)].into_iter().chain(claims) {
-        for network in networks.iter().filter(|text| Network::parse(text).is_some_and(is_wide_and_public)) {
-            findings.fail(format!(
-                "{} is an open relay: {setting} has {network}; list only your own networks",
-                listener.address
-            ));
-        }
-    }
-}
-
-fn is_wide_and_public(network: Network) -> bool {
-    let (first, length) = network.prefix();
-    // The shortest private prefixes are 10.0.0.0/8 and fc00::/7.
-    let (private_min, own_min) =
-        if first.is_ipv4() { (8, OWN_PREFIX_MIN_V4) } else { (7, OWN_PREFIX_MIN_V6) };
-    length < private_min || length < own_min && Guard::default().check_address(first).is_ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_wide_public_networks_make_an_open_relay() {
-        let is_open = |text| is_wide_and_public(Network::parse(text).unwrap());
-        assert!(
-            ["0.0.0.0/0", "::/0", "128.0.0.0/1", "52.0.0.0/10", "2000::/3", "2a00::/12"]
-                .into_iter()
-                .all(is_open)
-        );
-        assert!(
-            !["10.0.0.0/8", "127.0.0.0/8", "172.16.0.0/12", "fc00::/7", "52.1.2.0/24", "2a00:1::/32"]
-                .into_iter()
-                .any(is_open)
-        );
-    }
 }

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use holdfast_base::config::{Config, secret_file};
+use holdfast_base::config::{Config, LogOutput, secret_file};
 use holdfast_control::operations::cluster_status::PeerView;
 use rustix::fs::{Access, AtFlags, access, accessat};
 
@@ -27,6 +27,21 @@ pub(super) fn check(config: &Config, file: &Path, own: Option<&PeerView>, findin
         view.file_failures.iter().for_each(|why| findings.fail(format!("the node reports: {why}")));
     }
     check_scanners(config, &file.with_file_name(FILTER_DIR), findings);
+    check_node(config, file, findings);
+}
+
+/// Tries the files that `file` names with the rights of the node's user.
+pub(super) fn check_node(config: &Config, file: &Path, findings: &mut Findings) {
+    let log = if let LogOutput::File(log) = config.log_output() { Some(log) } else { None };
+    let log_dir = log.as_ref().and_then(|log| Some(std::path::absolute(log).ok()?.parent()?.to_owned()));
+    if let Some(dir) = log_dir.as_ref().filter(|dir| !dir.exists() && !dir.starts_with(&config.node.data_dir))
+    {
+        findings.fail(format!(
+            "[log] output: there is no directory {}; create it for the node's user",
+            dir.display()
+        ));
+    }
+    let log = log.filter(|log| log.exists()).or(log_dir);
     // The owner of the data directory is the node's user. Root reads everything.
     let Some(owner) = config.node.data_dir.metadata().ok().filter(|owner| owner.uid() != 0) else {
         return findings.else_ok("the keys are private");
@@ -34,20 +49,27 @@ pub(super) fn check(config: &Config, file: &Path, own: Option<&PeerView>, findin
     let user = User::owning(&owner);
     let mut paths = Vec::from_iter(config.clone().paths().map(|path| path.clone()));
     paths.push(file.into());
+    paths.extend(log.clone());
     let needs = Vec::from_iter(paths.into_iter().filter_map(|path| {
         let is_socket = config.filter.scanners().any(|(_, socket)| socket == path);
-        let writes = is_socket || path == config.filter.corpus;
+        let writes = is_socket || path == config.filter.corpus || Some(&path) == log.as_ref();
         Some((path.canonicalize().ok()?, std::path::absolute(path).ok()?, writes))
     }));
     let Some(obstacles) = user.run(|| Vec::from_iter(needs.iter().filter_map(obstacle))) else {
         return findings.warn(format!("the rights of user {} were not tried; run doctor as root", user.uid));
     };
     for (verb, path) in obstacles {
+        let path = path.display();
+        let group = user.group_name();
+        let mode = match verb {
+            "read" => "g+r",
+            "enter" => "g+x",
+            _ => "g+w",
+        };
         findings.fail(format!(
-            "user {}, who owns the data directory, may not {verb} {}; give group {} that right",
-            user.uid,
-            path.display(),
-            user.groups[0]
+            "user {}, who owns the data directory, may not {verb} {path}; give group {} that right: \
+             chgrp {group} {path} && chmod {mode} {path}",
+            user.uid, user.groups[0]
         ));
     }
     findings.else_ok(format!("the keys are private, and user {} can read its files", user.uid));

@@ -30,6 +30,13 @@ impl User {
         User { uid: file.uid(), groups: ids("-G", &file.uid().to_string()).unwrap_or(vec![file.gid()]) }
     }
 
+    /// Returns the name of the primary group, or else its number.
+    pub(super) fn group_name(&self) -> String {
+        let output = Command::new("id").args(["-gn", &self.uid.to_string()]).output().ok();
+        let name = output.filter(|it| it.status.success()).and_then(|it| String::from_utf8(it.stdout).ok());
+        name.map_or(self.groups[0].to_string(), |name| name.trim().into())
+    }
+
     /// Runs `work` on a thread with this user's rights. Returns `None` if this process may not take them.
     pub(super) fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Option<T> {
         let as_user = || {

@@ -42,6 +42,12 @@ pub struct Status {
     pub accepting: bool,
     /// The reason why it takes none.
     pub why_not: Option<String>,
+    /// True if the cluster has never had a route, and so defers all clients that may not relay.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_route: bool,
+    /// True if no node serves the panel.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_panel: bool,
     /// The cluster's feature level; 0 from a node that knows no levels.
     #[serde(default)]
     pub feature_level: u8,
@@ -253,6 +259,8 @@ impl From<&ClusterStatus> for Status {
             term: status.term,
             accepting: status.why_not.is_none(),
             why_not: status.why_not.clone().map(String::from),
+            no_route: status.is_blank && !status.is_stale,
+            no_panel: status.lacks_panel,
             feature_level: status.feature_level,
             nodes: status.members.iter().map(Node::from).collect(),
             problems: status.problems.clone(),

@@ -143,6 +143,8 @@ fn the_status_keeps_its_json() {
         leader: Some(1),
         term: 7,
         why_not: Some("no quorum".to_string().into()),
+        is_blank: false,
+        lacks_panel: false,
         feature_level: 12,
         members: vec![reporting_member().0],
         problems: Vec::new(),

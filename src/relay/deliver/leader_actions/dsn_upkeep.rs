@@ -19,7 +19,7 @@ use crate::deliver::results::record::Results;
 /// Unreachable destinations checked per tick, and jobs checked for each.
 const DROP_BATCH: usize = 100;
 
-/// Notifies the senders that asked for it once their mail has waited `delay_notice_ms`.
+/// Notifies the authors, and the senders that asked for it, once their mail has waited `delay_notice_ms`.
 pub(crate) async fn send_delay_notices(
     context: &DeliveryContext,
     results: &Results,

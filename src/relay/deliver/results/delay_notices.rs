@@ -1,4 +1,4 @@
-//! Pure. Tracks the messages whose senders asked for a delay DSN (`NOTIFY=DELAY`, RFC 3461 §4.1).
+//! Pure. Tracks the messages whose senders get a delay DSN (RFC 3461 §4.1).
 //!
 //! The leader notes them as it schedules the queue. The DSN's log entry also marks the sender as
 //! notified, so the next leader does not repeat it.

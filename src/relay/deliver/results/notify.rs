@@ -191,7 +191,11 @@ impl Notifier {
             || required_tls
             || route_may_require_tls(&lock(&self.context.queue), message);
         let hostname = &config.settings.hostname;
-        let key = config.signing.as_ref().and_then(|signing| signing.active(&self.context.queue).ok());
+        let key = config
+            .signing
+            .signs_own_mail()
+            .then(|| config.signing.active(&self.context.queue).ok())
+            .flatten();
         // A stranger could replay a body of its choice under our signature.
         let withholds_body =
             confidential || key.is_some() && !is_routed(&lock(&self.context.queue), sender.domain());

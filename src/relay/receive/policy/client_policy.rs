@@ -8,7 +8,8 @@
 //!
 //! Other clients reach routed domains only, and must pass `check_untrusted`.
 //!
-//! The null sender also reaches whoever stands behind one of our SRS addresses.
+//! The null sender also reaches whoever stands behind one of our SRS addresses. Any other sender
+//! may verify such an address with RCPT, but its message is refused.
 //!
 //! At a listener for customers nobody may relay. A sender that passes there reaches any domain.
 
@@ -183,7 +184,10 @@ impl SessionPolicy for ClientPolicy<'_> {
         let listing = if callout.is_some() { MailboxLookup::None } else { listing };
         // A blank cluster may have lost its routes with its disks, and one of a fleet may lag.
         let facts = DomainFacts { is_routed, listing, is_complete: !may_lack && Intake::is_recent(complete) };
-        let right = recipient_policy::recipient(may_relay, facts)?;
+        let right = recipient_policy::recipient(may_relay, facts).map_err(|why| match why {
+            RejectReason::Relaying if self.original_sender(mailbox).is_some() => RejectReason::OnlyBounces,
+            why => why,
+        })?;
         if !may_relay {
             self.check_untrusted(sender, mailbox, wishes)?;
             self.check_room()?;

@@ -20,6 +20,8 @@ pub enum RelayRight {
 pub enum RejectReason {
     /// 550 5.7.1: its domain has no route, and the client may not relay.
     Relaying,
+    /// 550 5.7.1, at DATA if it is the first recipient: it is an SRS address, and the mail is no bounce.
+    OnlyBounces,
     /// 550 5.1.1: the list of its domain lacks it.
     NoMailbox,
     /// 550 5.1.3: a customer's recipient has an address literal or a bare host name.

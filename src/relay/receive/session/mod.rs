@@ -621,6 +621,10 @@ impl Session {
         if !dsn.is_empty() && !policy.keeps_extensions() {
             return (not_offered("NOTIFY and ORCPT"), SessionAction::Continue);
         }
+        // The refusal at DATA must hit no other recipient.
+        if *refused == Some(RejectReason::OnlyBounces) && recipients.is_empty() {
+            return simple(452, "4.5.3", "Error: too many recipients");
+        }
         let taken = *recipient_bytes + recipients.len() * RECIPIENT_OVERHEAD_BYTES;
         let most = if recipients.len() < 100 { FEW_RECIPIENTS_BYTES_MAX } else { MANY_RECIPIENTS_BYTES_MAX };
         let is_much = !may_relay && taken >= most;
@@ -645,6 +649,11 @@ impl Session {
                     Some((policy.original_sender(&mailbox).unwrap_or(mailbox), right))
                 }
                 Ok(right) => Some((mailbox, right)),
+                // A receiver verifies the sender of a forwarded message, and sends no data.
+                Err(why @ RejectReason::OnlyBounces) if recipients.is_empty() => {
+                    *refused = Some(why);
+                    return simple(250, "2.1.5", "Ok");
+                }
                 Err(why @ RejectReason::NotAsked) => {
                     return (to_recipient(why, &mailbox), SessionAction::Ask(mailbox));
                 }

@@ -27,7 +27,7 @@ use crate::signing::Signing;
 
 /// The means that all listeners for customers share.
 pub struct Smarthost {
-    pub(super) signing: Signing,
+    pub(super) signing: Arc<Signing>,
     pub(super) records: SenderRecords,
     pub(super) intake: Arc<Intake>,
     /// The domain of rewritten senders.
@@ -45,7 +45,7 @@ impl Smarthost {
     /// If the resolver cannot be built.
     pub fn new(
         config: &Config,
-        signing: Signing,
+        signing: Arc<Signing>,
         intake: Arc<Intake>,
         counters: Arc<Counters>,
         refusals: Arc<Refusals>,

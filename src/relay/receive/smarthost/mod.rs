@@ -3,7 +3,6 @@
 //! | file | content |
 //! | --- | --- |
 //! | `gate` | the decisions at AUTH and MAIL |
-//! | `repair` | the changes to a header before it is signed |
 //! | `provenance` | what a header tells of its customer, and of its way so far |
 //! | `submission` | one message: its last check and its signature |
 //! | `borrowing` | other clusters' shares of a customer's limits |
@@ -13,5 +12,4 @@ mod borrowing;
 pub mod gate;
 pub(super) mod provenance;
 pub mod refusals;
-pub mod repair;
 pub(super) mod submission;

@@ -239,6 +239,8 @@ impl Submitted {
             .submitter
             .iter_mut()
             .for_each(|it| it.user = Some(self.outgoing.account.credential.clone()));
+        // The sender of a forwarded message is a stranger, and may be forged.
+        extensions.tagged.is_submitted &= self.rewritten.is_none();
         extensions.tagged.prefix.clone_from(&self.field);
         extensions.tagged.outgoing = Some(Box::new(self.outgoing.clone()));
     }

@@ -10,7 +10,7 @@ use holdfast_authentication::verdict::Verdict;
 use holdfast_authentication::zone::{Zone, finish};
 use holdfast_authentication::{author, spf};
 use holdfast_core::smtp::address::Mailbox;
-use holdfast_relay::receive::smarthost::repair::{Defaults, repair};
+use holdfast_relay::receive::repair::{Defaults, repair};
 use holdfast_tenancy::pasted_list::Pasted;
 use holdfast_tenancy::sending::srs;
 

@@ -1,0 +1,85 @@
+//! Answers what a Postfix administrator types from habit, before the arguments are parsed.
+
+use std::collections::BTreeSet;
+
+/// Commands that Holdfast lacks, each with the way to do the same.
+const COUNTERPARTS: &[(&[&str], &str)] = &[
+    (&["mailq"], "list the queue with `holdfast queue list`"),
+    (
+        &["postqueue", "flush"],
+        "list the queue with `holdfast queue list`, and retry all of it with `holdfast queue flush`",
+    ),
+    (&["qshape"], "see what waits for which domain with `holdfast queue shape`"),
+    (
+        &["postsuper"],
+        "use these commands, with --all in place of ALL:\n  \
+         postsuper -d ID    holdfast queue delete ID\n  \
+         postsuper -h ID    holdfast queue hold ID\n  \
+         postsuper -H ID    holdfast queue release ID\n  \
+         postsuper -r ID    holdfast queue retry ID\n  \
+         postsuper -e ID    holdfast queue expire ID",
+    ),
+    (
+        &["reload"],
+        "on each node, run `holdfast check` and then `systemctl reload holdfast`, or send the process SIGHUP. \
+         Routes and recipient lists need no reload",
+    ),
+    (
+        &["start", "stop", "restart"],
+        "use systemctl on one node at a time, as in `systemctl restart holdfast`",
+    ),
+    (
+        &["postconf"],
+        "`holdfast check` prints the settings in effect. To change one, edit the configuration file",
+    ),
+    (
+        &["postmap", "transport"],
+        "there are no maps to compile; use `holdfast route set` and `holdfast mailbox load`",
+    ),
+    (&["postcat"], "no command shows a queued message's text; `holdfast queue show ID` shows its envelope"),
+    (
+        &["sendmail", "newaliases"],
+        "Holdfast takes mail only by SMTP; for local programs, install msmtp-mta and point it here",
+    ),
+];
+
+/// Returns the answer to `arguments`, which follow the program's name, if they are such a mistake.
+pub(super) fn answer(arguments: &[String]) -> Option<String> {
+    let (command, rest) = arguments.split_first()?;
+    if command == "route" && has_expanded_star(rest, &visible_files()) {
+        return Some(
+            "the shell has replaced * by the names of the files here; write '*' in quotes. \
+             For a domain that has such a name, add a final dot"
+                .into(),
+        );
+    }
+    let (_, ours) = COUNTERPARTS.iter().find(|(names, _)| names.contains(&command.as_str()))?;
+    Some(format!("there is no command `{command}`; {ours}"))
+}
+
+fn visible_files() -> BTreeSet<String> {
+    let entries = std::fs::read_dir(".").into_iter().flatten().flatten();
+    let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
+    names.filter(|name| !name.starts_with('.')).collect()
+}
+
+/// True if all `files` stand in a row where a domain belongs.
+fn has_expanded_star(arguments: &[String], files: &BTreeSet<String>) -> bool {
+    let is_all_files = |run: &[String]| run.iter().collect::<BTreeSet<_>>() == files.iter().collect();
+    // The word before the run is the subcommand or a value. After an option, the run is that option's value.
+    let mut runs = arguments.windows(files.len() + 1);
+    !files.is_empty() && runs.any(|run| !run[0].starts_with('-') && is_all_files(&run[1..]))
+}
+
+#[test]
+fn a_star_is_known_by_all_the_files_that_it_became() {
+    let is_star = |line: &str, files: &str| {
+        let words = |text: &str| Vec::from_iter(text.split_whitespace().map(String::from));
+        has_expanded_star(&words(line), &words(files).into_iter().collect())
+    };
+    assert!(is_star("set cluster --to a.example", "cluster"));
+    assert!(is_star("set --to a.example cluster Notes", "Notes cluster"));
+    assert!(!is_star("set a.example --to b.example", "a.example cluster"));
+    assert!(!is_star("list --config node.toml", "node.toml"));
+    assert!(!is_star("set * --mx", ""));
+}
