@@ -1,14 +1,43 @@
-//! The manual's links, commands and settings, compared with what exists.
+//! The manual's links, commands and settings, compared with what exists, and its terms.
 //!
-//! Commands are looked up in `commands.md`, which another test compares with the program's help.
+//! Commands are looked up in [`COMMANDS`], which another test compares with the program's help.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::tree::{Sources, assert_none, forged, read_all, root};
 
 const MANUAL: &str = "docs/";
+/// The customers' help, which is a book of its own.
+const HELP: &str = "docs/help/";
+const COMMANDS: &str = "docs/reference/commands.md";
+/// A book's table of contents.
+const SUMMARY: &str = "SUMMARY.md";
+/// The parts of the manual that a plain relay needs.
+const RELAY_PARTS: [&str; 3] = ["Start", "Configure", "Operate"];
+/// The other parts for operators. Pages for contributors use the names of the code.
+const SERVICE_PARTS: [&str; 2] = ["Several datacenters", "Hosted service"];
+/// Markdown files that benchmarks write, and that the repository lacks.
+const OUTPUTS: [&str; 2] = ["compare.md", "scale.md"];
 /// Endings of the files that may name a place in the manual.
 const CODE: [&str; 5] = ["rs", "toml", "yml", "py", "cfg"];
+
+/// Retired terms in each of their forms, and what to write instead. A plural in `s` counts too.
+const RETIRED: [(&[&str], &str); 14] = [
+    (&["node file"], "configuration file"),
+    (&["hand off", "hands off", "handed off", "handing off", "handoff"], "deliver"),
+    (&["settled", "settlement"], "finished"),
+    (&["relay host"], "smarthost"),
+    (&["mailbox list"], "recipient list"),
+    (&["trace journal"], "trace data"),
+    (&["log store"], "log archive"),
+    (&["sealed"], "encrypted, or finished"),
+    (&["stranded"], "unreachable from the leader, or awaiting takeover"),
+    (&["keeper", "heir"], "backup or successor datacenter"),
+    (&["stand alone", "stands alone", "standing alone"], "runs without remote copies"),
+    (&["guarded route"], "customer route"),
+    (&["detour", "detoured"], "delivery through another datacenter"),
+    (&["judgement"], "verdict"),
+];
 
 /// The words of each command's help, by the command's name, such as `route set`.
 type Commands<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
@@ -87,18 +116,95 @@ fn broken_links(documents: &Sources) -> Vec<String> {
     offenders
 }
 
-/// Checks the places that messages, alerts and comments name as `page.md#anchor` or `/help/page#anchor`.
+/// Returns the page that `path` names in code, with `.md` as its ending, or `None` if it names none.
+///
+/// | `path` | Page |
+/// | --- | --- |
+/// | `a.md`, `docs/a.md`, `/usr/share/doc/holdfast/manual/a.md` | `a.md` |
+/// | `/usr/share/doc/holdfast/html/reference/a.html`; `reference/a.html` with an anchor | `reference/a.md` |
+/// | `/help/a` with an anchor | `help/a.md` |
+fn named_page(path: &str, has_anchor: bool) -> Option<String> {
+    let is_remote = path.starts_with("//") && !path.starts_with("///");
+    let is_html = has_anchor || path.contains("holdfast/html/");
+    let stem = (path.strip_suffix(".md"))
+        .or(path.strip_suffix(".html").filter(|_| is_html))
+        .or(path.strip_prefix('/').filter(|it| has_anchor && it.starts_with("help/")))?;
+    let page = ["docs/", "manual/", "html/"].iter().find_map(|it| Some(stem.rsplit_once(it)?.1));
+    let page = page.unwrap_or(stem).trim_start_matches(['.', '/']);
+    let page = page.strip_suffix("index").map_or(page.into(), |folder| format!("{folder}README"));
+    let is_page = !is_remote && !page.is_empty() && !page.ends_with('/') && !OUTPUTS.contains(&path);
+    is_page.then(|| format!("{page}.md"))
+}
+
+/// Checks the pages and headings that messages, alerts and comments name.
 fn broken_references(documents: &Sources, code: &Sources) -> Vec<String> {
     let mut offenders = Vec::new();
     for (file, text) in code {
         let names = text.split(|c: char| !c.is_ascii_alphanumeric() && !"-_./#".contains(c));
-        for name in names.filter(|it| it.contains(".md#") || it.starts_with("/help/")) {
-            let last = name.trim_end_matches('.').rsplit('/').next().unwrap_or_default();
-            let Some((page, anchor)) = last.split_once('#').filter(|it| !it.1.is_empty()) else { continue };
-            let page = documents.get(&format!("{MANUAL}{}.md", page.trim_end_matches(".md")));
-            if !page.is_some_and(|it| has_heading(it, anchor)) {
-                offenders.push(format!("{file}: the manual has no {last}"));
+        for name in names.map(|it| it.trim_end_matches('.')) {
+            let (path, anchor) = name.split_once('#').unwrap_or((name, ""));
+            let Some(page) = named_page(path, !anchor.is_empty()) else { continue };
+            // A path may also begin at the root or beside the file, and a bare name may omit its folder.
+            let is_meant = |it: &str| {
+                [format!("{MANUAL}{page}"), page.clone(), resolve(file, path)].iter().any(|place| it == place)
+                    || path == page && it.ends_with(&format!("/{page}"))
+            };
+            let mut meant = documents.iter().filter(|(it, _)| is_meant(it));
+            if !meant.any(|(_, it)| anchor.is_empty() || has_heading(it, anchor)) {
+                offenders.push(format!("{file}: the manual has no {name}"));
             }
+        }
+    }
+    offenders
+}
+
+/// Returns the pages that the summary of their book lacks.
+fn unlisted_pages(documents: &Sources) -> Vec<String> {
+    let mut offenders = Vec::new();
+    for file in documents.keys().filter(|it| it.starts_with(MANUAL) && !it.ends_with(SUMMARY)) {
+        let summary = format!("{}{SUMMARY}", if file.starts_with(HELP) { HELP } else { MANUAL });
+        if !documents.get(&summary).is_some_and(|text| links(&summary, text).any(|it| it.0 == *file)) {
+            offenders.push(format!("{summary} lacks {file}"));
+        }
+    }
+    offenders
+}
+
+/// Returns the pages of these `parts` of the manual, and those of the help.
+fn pages_and_help(documents: &Sources, parts: &[&str]) -> Sources {
+    let summary = format!("{MANUAL}{SUMMARY}");
+    let mut listed = BTreeSet::new();
+    for part in parts {
+        let (_, rest) = documents[&summary].split_once(&format!("# {part}\n")).expect(part);
+        listed.extend(links(&summary, rest.split("\n# ").next().unwrap_or_default()).map(|it| it.0));
+    }
+    let mut pages = documents.clone();
+    pages.retain(|file, _| listed.contains(file) || file.starts_with(HELP));
+    pages
+}
+
+/// Returns a page's words in lower case, each between spaces. Omits code and the targets of links.
+fn plain_words(page: &str) -> String {
+    let texts = prose(page).flat_map(|text| text.split('`').step_by(2)).map(|text| {
+        let mut parts = text.split("](");
+        let first = parts.next();
+        let rest = parts.map(|it| it.split_once(')').unwrap_or_default().1);
+        Vec::from_iter(first.into_iter().chain(rest)).join(" ")
+    });
+    let text = Vec::from_iter(texts).join(" code ").to_lowercase();
+    let words = text.split(|c: char| !c.is_alphanumeric()).filter(|it| !it.is_empty());
+    format!(" {} ", Vec::from_iter(words).join(" "))
+}
+
+/// Finds the `terms` in the prose of `pages`. Each comes with what to write instead.
+fn unwanted_terms(pages: &Sources, terms: &[(&[&str], &str)]) -> Vec<String> {
+    let mut offenders = Vec::new();
+    for (file, page) in pages {
+        let text = plain_words(page);
+        let is_used = |term: &&&str| ["", "s"].iter().any(|end| text.contains(&format!(" {term}{end} ")));
+        for (forms, better) in terms {
+            let used = forms.iter().find(is_used);
+            offenders.extend(used.map(|term| format!("{file}: for \"{term}\", write {better}")));
         }
     }
     offenders
@@ -141,7 +247,7 @@ fn command_fault(commands: &Commands<'_>, line: &str) -> Option<String> {
 fn wrong_commands(documents: &Sources, reference: &str) -> Vec<String> {
     let commands = commands(reference);
     let mut offenders = Vec::new();
-    for (file, page) in documents.iter().filter(|(file, _)| !file.ends_with("commands.md")) {
+    for (file, page) in documents.iter().filter(|(file, _)| *file != COMMANDS) {
         let scripts = String::from_iter(blocks(page).filter(|it| it.starts_with("sh"))).replace("\\\n", " ");
         let typed = blocks(page).flat_map(str::lines).filter_map(|it| it.trim().strip_prefix("$ "));
         let lines = scripts.lines().chain(typed).chain(spans(page));
@@ -195,13 +301,9 @@ fn links_lead_to_files_and_headings() {
 }
 
 #[test]
-fn the_index_has_each_page_and_some_page_each_picture() {
+fn a_summary_has_each_page_and_some_page_each_picture() {
     let documents = read_all("md");
-    let index = format!("{MANUAL}README.md");
-    let listed = BTreeSet::from_iter(links(&index, &documents[&index]).map(|it| it.0));
-    let is_page = |file: &&String| file.strip_prefix(MANUAL).is_some_and(|name| !name.contains('/'));
-    let pages = documents.keys().filter(is_page).filter(|it| **it != index && !listed.contains(*it));
-    assert_none(&Vec::from_iter(pages.map(|it| format!("the index lacks {it}"))));
+    assert_none(&unlisted_pages(&documents));
 
     let shown =
         BTreeSet::from_iter(documents.iter().flat_map(|(file, page)| links(file, page)).map(|it| it.0));
@@ -215,13 +317,27 @@ fn the_index_has_each_page_and_some_page_each_picture() {
 #[test]
 fn commands_and_their_options_exist() {
     let documents = read_all("md");
-    assert_none(&wrong_commands(&documents, &documents[&format!("{MANUAL}commands.md")]));
+    assert_none(&wrong_commands(&documents, &documents[COMMANDS]));
 }
 
 #[test]
 fn settings_exist() {
     let read = |name| std::fs::read_to_string(root().join("config").join(name)).unwrap();
     assert_none(&wrong_settings(&read_all("md"), &["reference.toml", "logs.toml"].map(read).join("[]\n")));
+}
+
+#[test]
+fn retired_terms_are_not_used() {
+    let documents = read_all("md");
+    let mut pages = pages_and_help(&documents, &[&RELAY_PARTS[..], &SERVICE_PARTS].concat());
+    pages.insert("README.md".into(), documents["README.md"].clone());
+    assert_none(&unwanted_terms(&pages, &RETIRED));
+}
+
+#[test]
+fn the_relay_and_the_help_need_no_feature_level() {
+    let pages = pages_and_help(&read_all("md"), &RELAY_PARTS);
+    assert_none(&unwanted_terms(&pages, &[(&["feature level"], "what the reader sees or must do")]));
 }
 
 #[test]
@@ -232,10 +348,35 @@ fn dead_links_are_caught() {
         broken_links(&documents),
         ["docs/a.md: there is no docs/gone.md", "docs/a.md: docs/a.md has no #end"]
     );
-    let code = forged(&[("a.rs", "see a.md#a-top-too, a.md#end. \"/help/b#top\"")]);
+}
+
+#[test]
+fn dead_references_are_caught() {
+    let documents =
+        forged(&[("docs/a.md", "# A"), ("docs/help/b.md", "# B"), ("docs/reference/c.md", "# C")]);
+    let check = |code: &str| broken_references(&documents, &forged(&[("a.rs", code)]));
+    assert_none(&check("a.md#a. \"/help/b#b\" docs/reference/c.md c.md https://example.org/d.html#d d.html"));
+    assert_none(&check("file:///usr/share/doc/holdfast/html/reference/c.html#c"));
+    for name in ["a.md#b", "d.md", "docs/c.md", "/help/a#a", "reference/c.html#a", "/holdfast/html/c.html"] {
+        assert_eq!(check(name), [format!("a.rs: the manual has no {name}")]);
+    }
+}
+
+#[test]
+fn unlisted_pages_and_retired_terms_are_caught() {
+    let documents = forged(&[
+        ("docs/SUMMARY.md", "# Start\n- [A](a.md)\n# Other\n- [B](b.md) [C](help/c.md)"),
+        ("docs/a.md", "Their [Node\nfiles](b.md#keeper), `heir` and\n```\nstranded\n```"),
+        ("docs/b.md", "An heir."),
+        ("docs/help/c.md", "A hand-off."),
+    ]);
+    assert_eq!(unlisted_pages(&documents), ["docs/help/SUMMARY.md lacks docs/help/c.md"]);
     assert_eq!(
-        broken_references(&documents, &code),
-        ["a.rs: the manual has no a.md#end", "a.rs: the manual has no b#top"]
+        unwanted_terms(&pages_and_help(&documents, &["Start"]), &RETIRED),
+        [
+            "docs/a.md: for \"node file\", write configuration file",
+            "docs/help/c.md: for \"hand off\", write deliver"
+        ]
     );
 }
 
