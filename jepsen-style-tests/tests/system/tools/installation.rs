@@ -9,7 +9,7 @@ use std::process::{Child, Command, Output, Stdio};
 
 use jepsen_style_tests::machines::network;
 use jepsen_style_tests::run::nodes::{binary, holdfast};
-use jepsen_style_tests::tools::{programs, signal, wait_for};
+use jepsen_style_tests::tools::{is_installed, needed, programs, signal, wait_for};
 
 use super::{TIMEOUT, assert_fails, said};
 
@@ -137,6 +137,8 @@ fn the_kernel_is_told_not_to_dump_the_program() {
 /// Builds the package in `dir`, and returns its path.
 fn build_package(dir: &Path) -> Option<String> {
     programs(&["dpkg-shlibdeps", "dpkg-deb", "dpkg", "bash", "strip", "tar", "gzip"])?;
+    let peer = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("target/peers/mdbook/bin/mdbook");
+    needed("mdbook", (peer.exists() || is_installed("mdbook")).then_some(()))?;
     let build = concat!(env!("CARGO_MANIFEST_DIR"), "/../config/debian/build");
     Some(succeeded(Command::new(build).arg(binary()).arg(dir).output().unwrap()).trim().into())
 }
@@ -173,7 +175,8 @@ fn the_package_has_a_hardened_unit_and_the_programs_help() {
     in_root(
         "usr/bin/holdfast --version; test -f etc/logrotate.d/holdfast -a -f usr/share/holdfast/alerts.yml",
     );
-    in_root("test -f usr/share/holdfast/ansible/site.yml -a -f usr/share/doc/holdfast/manual/setup.md");
+    in_root("test -f usr/share/holdfast/ansible/site.yml");
+    in_root("cd usr/share/doc/holdfast; ls manual/install.md html/{index,reference/alerts,help/index}.html");
     assert!(in_root("zcat usr/share/man/man1/holdfast-queue-hold.1.gz").contains("on hold"));
     let complete =
         "COMP_WORDS=(holdfast queue sh) COMP_CWORD=2; _holdfast holdfast sh queue; echo ${COMPREPLY[@]}";
