@@ -1,5 +1,6 @@
-//! A node whose disk is gone makes way for a new one, with an empty disk and an id that was never used, as docs/operating.md tells
-//! operators to do it. What this harness calls node 2 stays node 2: its machine, whatever id lives there.
+//! A node whose disk is gone makes way for a new one, with an empty disk and an id that was never
+//! used, as docs/replace-node.md tells operators to do it. What this harness calls node 2 stays
+//! node 2: its machine, whatever id lives there.
 
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -41,24 +41,26 @@ fn assert_refused(nodes: &Nodes, script: &str, reason: &str) {
     assert!(run(nodes, script, 1).contains(reason), "{script}: {reason}");
 }
 
-/// Returns the commands of the manual's section `title`, each with the output that it shows.
-fn commands(title: &str) -> Vec<(&'static str, &'static str)> {
+/// Returns the lines of the blocks of `language` in the manual's section `title`.
+fn block_lines(title: &str, language: &str) -> Vec<&'static str> {
     let section =
         MANUAL.split("\n#").find(|it| it.trim_start_matches(['#', ' ']).starts_with(title)).unwrap();
-    let blocks = section.split("```").filter_map(|block| block.strip_prefix("console"));
-    let steps = blocks.flat_map(|block| block.split("\n$ ").skip(1));
-    let steps = Vec::from_iter(steps.map(|step| step.split_once('\n').unwrap_or((step, ""))));
+    let blocks = section.split("```").filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n'));
+    blocks.flat_map(str::lines).collect()
+}
+
+/// Returns the commands of the manual's section `title`.
+fn commands(title: &str) -> Vec<&'static str> {
+    let steps = block_lines(title, "sh");
     assert!(!steps.is_empty(), "{title}");
     steps
 }
 
 /// Runs a section's commands on the operator's machine. Each line must begin as the manual shows.
 fn follow(nodes: &Nodes, title: &str) {
-    for (command, shown) in commands(title) {
-        let said = run(nodes, command, 0);
-        for word in shown.lines().filter_map(|line| line.split(' ').next()) {
-            assert!(said.lines().any(|line| line.starts_with(word)), "{command}: {word}");
-        }
+    let said = String::from_iter(commands(title).into_iter().map(|command| run(nodes, command, 0)));
+    for word in block_lines(title, "text").into_iter().filter_map(|line| line.split(' ').next()) {
+        assert!(said.lines().any(|line| line.starts_with(word)), "{title}: {word}");
     }
 }
 
@@ -183,7 +185,7 @@ fn the_runbook_restores_the_service_after_a_rotation_and_no_sender_gets_a_5yz() 
         lose_all_disks(nodes);
         run(nodes, "rm -r mx?/holdfast", 0);
         follow(nodes, "1. ");
-        for (id, (command, _)) in (1..=3).flat_map(|id| commands("2. ").into_iter().map(move |it| (id, it))) {
+        for (id, command) in (1..=3).flat_map(|id| commands("2. ").into_iter().map(move |it| (id, it))) {
             match command.starts_with("systemctl") {
                 true => nodes.start(id),
                 false => drop(run(nodes, &on_machine(id, command), 0)),

@@ -14,7 +14,7 @@ use jepsen_style_tests::tools::{files_contain, programs, secret, signal, wait_fo
 
 use super::{TIMEOUT, edit, run, wait_log};
 
-const MANUAL: &str = include_str!("../../../../docs/operating.md");
+const MANUAL: &str = include_str!("../../../../docs/replace-node.md");
 /// Gives node 1 the manual's ports, 2510 and 2520.
 const BASE_PORT: u16 = 2499;
 const CREDENTIALS: &str = "relay.example ann:canary-password\n";
@@ -66,7 +66,7 @@ fn start_configured(nodes: &mut Nodes) {
 
 /// Returns the shell blocks of the runbook, without the first, which sets the reader's variables.
 fn runbook() -> Vec<&'static str> {
-    let section = MANUAL.split("\n## Replace a node\n").nth(1).unwrap().split("\n##").next().unwrap();
+    let section = MANUAL.split("\n## Steps\n").nth(1).unwrap().split("\n##").next().unwrap();
     let blocks = Vec::from_iter(section.split("```").filter_map(|block| block.strip_prefix("sh\n")));
     assert!(blocks[0].starts_with("NEW=") && blocks.len() > 4);
     blocks[1..].to_vec()

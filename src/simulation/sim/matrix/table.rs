@@ -8,7 +8,7 @@ pub const HEADING: &str = "| Fault | Where | What Holdfast does | Mail is delaye
                            What the operator sees |\n| --- | --- | --- | --- | --- | --- |\n";
 
 /// The page of the manual that ends with the table.
-pub const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/faults.md");
+pub const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/faults.md");
 
 /// Returns the first two columns of a cell's row.
 pub fn start_of_row(cell: Cell) -> String {
