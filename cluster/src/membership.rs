@@ -2,6 +2,11 @@
 //!
 //! A new node is empty and has an unused id. It catches up as a learner, then becomes a voter.
 //! Unless forced, a change must leave a quorum and a placement among the reachable nodes.
+//!
+//! With one of three nodes dead, a fourth would raise the majority to three while only two work, so
+//! the dead one must be removed first. The highest id is forgotten once that node is removed, so
+//! only the operator can keep it from being reused. New labels apply only to new mail; queued mail
+//! is on all nodes once they are healthy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;

@@ -6,6 +6,10 @@
 //!
 //! A joining node has no entry before a leader lists it. A stale peer has no lease, and can only
 //! name its leader.
+//!
+//! So a removed node runs on until it reaches a member that it knew, and through that member the
+//! leader. A dropped node must reach the survivor. It then exits with status 5. A version without
+//! `cluster recover` never stops by itself, and the survivor must not be downgraded to one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,9 @@
 //! Reads `[storage] key_file`: the keys that encrypt the log ([`holdfast_storage::encryption`]).
+//!
+//! Data from before the active key is rewritten by compaction, at up to 10 MiB/s and only with free
+//! space. A leader cannot finish while it keeps old entries for a member that is down. The deleted
+//! old index may survive on the drive. There is no way back: to turn encryption off, or to run a
+//! version without it, the node must be replaced.
 
 use std::path::Path;
 

@@ -15,6 +15,9 @@
 //!
 //! A follower without room refuses bodies and keeps running. Settlements still reach it, because
 //! the entries of settled messages carry no body (`cluster/src/peer/room.rs`).
+//!
+//! A node without room for a new segment logs `no room for another segment` and waits. It erases
+//! nothing meanwhile.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,6 +1,11 @@
 //! Raises the cluster's feature level, and the tags that it allows, once every member knows them.
 //!
 //! In a fleet that means every member of every cluster, because rows and settings travel.
+//!
+//! A new cluster moves to the highest level that all its members support before it serves its first
+//! client. Each node reports the tags that it knows, as `tags` in `status --json`. A version that
+//! does not know an allowed tag does not start. Until tag 1007 is allowed, outgoing mail that needs
+//! a rewritten sender is deferred, and each filtered domain needs its own SMTP transaction.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

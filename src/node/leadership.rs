@@ -1,5 +1,11 @@
 //! Hands leadership over when the leader is removed or unfit: ends open transactions, transfers,
 //! and backs off after a failure. `operations/succession.rs` chooses the next leader.
+//!
+//! An old leader still waits for the reply to each message that it has sent completely, and the new
+//! leader leaves those alone meanwhile. If a slow server holds up an automatic transfer, the leader
+//! stops waiting after a few minutes, and the messages without a reply may be sent twice. So may a
+//! message whose result is uncommitted when its leader is removed, because a removed node cannot
+//! commit.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -3,6 +3,10 @@
 //! A reload takes effect as a whole, or changes nothing and logs the reason. Open sessions and
 //! connections keep the settings they began with. Operators' `pki` requests run here too,
 //! as do the reopening of the mail log and the recording of changed members.
+//!
+//! The mail log is reopened even if the reload fails; SIGUSR1 does only that. Until a reload
+//! succeeds, the failure shows in `status` and on the panel's cluster page, fails `status --check`,
+//! and raises an alert.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,4 +1,8 @@
 //! The signals that stop a node, reload its settings or reopen its mail log.
+//!
+//! On SIGTERM the node exits with 0 within about 30 s. Clients get 421, but have 10 s to finish a
+//! message. Leadership goes to the most up-to-date follower, and the rest of the time is spent
+//! waiting for the replies to mail that was sent.
 
 use holdfast_events::maillog::diagnostics;
 use tokio::signal::unix::{Signal, SignalKind, signal};

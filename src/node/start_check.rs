@@ -1,4 +1,8 @@
 //! Finds out whether a running node would start again with its files as they are now.
+//!
+//! It reads the configuration file and every file named there, tries the listen addresses, and
+//! checks that the ids, the data directory and the at-rest keys still match the log. A drain and a
+//! drill depend on it. The running version does the check, so it refuses a newer one's settings.
 #![expect(clippy::disallowed_methods, reason = "it tries the addresses of a changed node file")]
 
 use std::net::{SocketAddr, TcpListener};

@@ -2,6 +2,10 @@
 //!
 //! Without `NOTIFY_SOCKET` nothing is sent. The result of a reload goes to a file, for the unit's
 //! `ExecReload`.
+//!
+//! A node is ready once it has read its log, contacted its peers, erased the mail that left the
+//! queue while it was down, opened its SMTP ports and logged `serving`. The unit's watchdog
+//! restarts a node that hangs for two minutes.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};

@@ -10,6 +10,14 @@
 //! The second row lets a lagging node elect and follow a leader that joined meanwhile (Raft §6).
 //! The third row changes nothing and reveals no mail; joining and recovering nodes need it.
 //! A fenced node must not even learn the term, because it could then hold an election above it.
+//!
+//! Removal does not revoke a certificate. Whoever has a removed node's key could pose as the leader
+//! to a node that is starting, lagging or without a quorum.
+//!
+//! Each node judges by its own log, or by `peers` while that has no members. It answers a removed
+//! node until it has applied the removal. It sends a new member no body, even for a repair, until
+//! it has the entry that adds it. If only those two run, the repair waits for a third node, and
+//! nothing is discarded.
 
 use std::time::Duration;
 

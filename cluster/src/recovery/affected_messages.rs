@@ -1,4 +1,7 @@
 //! Names the messages that damage may have destroyed, from the remains of the log directory.
+//!
+//! The report also says where the damage is, and which indices are lost. It can miss messages that
+//! arrived after the last checkpoint, by default at most 10 s ago.
 
 use std::collections::{BTreeMap, BTreeSet};
 

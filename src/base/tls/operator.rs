@@ -8,6 +8,11 @@
 //! | `operator.holdfast.internal` | an admin; by itself, the one named `operator` |
 //!
 //! Older versions know only the last form and grant it everything, so only admins carry it.
+//!
+//! A site with its own authority for `[admin] ca` puts these names into its client certificates. A
+//! version before feature level 9 records nothing, and refuses the roles `read` and `queue`. One
+//! before level 19 gives `monitor` all metrics. The totals that `monitor` gets include restricted
+//! customers, and it needs no US-person mark.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,6 +1,13 @@
 //! The client of the admin port. It tries the configured node first, then the other peers.
 //!
 //! Members that the node file lacks are remembered beside the operator's identity.
+//!
+//! `[cluster] peers` only forms the cluster. Commands keep the current members in `NAME.members`
+//! beside the operator's `NAME.pem`, if that directory is writable, whenever they differ from the
+//! configuration file. A node and the commands on its machine use its `members.toml`. If every node
+//! was replaced since an operator's last command, that operator needs a current member's file.
+//!
+//! A leader of an older version answers a new request with `not a request`. The old program works.
 #![expect(
     clippy::disallowed_methods,
     reason = "this is the edge to the nodes' admin ports, and to the operator's key"

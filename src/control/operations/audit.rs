@@ -1,4 +1,20 @@
 //! Authorises and revokes operators, and reads the audit log.
+//!
+//! A lagging node accepts a newly revoked certificate until it has caught up, and a revocation
+//! stops no running request. It misses a certificate that a wrong clock dated in the future.
+//! Requests that are refused for their role or a revocation go only to standard error, so that they
+//! cannot push records out of the log. An admin can do that, and `audit --verify --head` then
+//! fails.
+//!
+//! Each cluster of a fleet has its own authority, revocations and audit log. The log is lost with
+//! its datacenter, unless a log archive has it. A change that is forwarded to the primary is
+//! recorded by both clusters. With `HOLDFAST_FLEET`:
+//!
+//! * `pki operator` issues a certificate in each cluster's directory, unless `--dir` names one. One
+//!   of these as `--identity` stands for the file of the same name in each other cluster.
+//! * `pki revoke` names the clusters that did not answer, and exits with 3.
+//! * `audit` merges the actions by time, adds `datacenter`, and prints each cluster's head.
+//! * `audit --verify` exits with 1 if a cluster does not answer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

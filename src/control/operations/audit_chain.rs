@@ -1,5 +1,13 @@
 //! Pure. Verifies the nodes' audit logs: each by itself, against the others, and against a head
 //! that was noted earlier.
+//!
+//! A record's `hash` can be recomputed with standard tools:
+//!
+//! ```text
+//! holdfast audit --records | tail -1 |
+//!   jq -r '.number,.previous,.act,.stage,.unix_ms,.node,.operator,.role,.action,.messages' |
+//!   sha256sum
+//! ```
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -3,6 +3,15 @@
 //! The file is allocated at start and overwritten in place, so it works on a full disk. A slot
 //! holds a CRC-32, a 16-bit length and an event; it is in use if and only if these agree. A crash
 //! may leave a committed event behind, which the audit log then ignores as a repeat.
+//!
+//! It serves the acts that need no quorum (drain, resume, drills and certificate repair), and all
+//! acts below feature level 9, where only `pki revoke` is refused. An event is synced before its
+//! act begins, and joins the chain with its original time. Until then `audit` shows the answering
+//! node's events without a number, and `--verify` counts each node's.
+//!
+//! The spool holds 1,023 events, is not encrypted, and is lost with its disk. If it is full or
+//! cannot be written, acts still work, and their events go to standard error. A record in the chain
+//! then marks an overflow.
 #![expect(clippy::disallowed_methods, reason = "this is the edge to the spool file")]
 
 use std::collections::BTreeMap;

@@ -1,4 +1,9 @@
 //! Copies the service's state for a backup, and proposes the steps of a restore.
+//!
+//! A cluster that has never had a route answers strangers with 451, and sends the mail of clients
+//! that may relay to the MX. Any route turns that 451 into 550. If `await-restore` was in the data
+//! directory at the start, it defers both, as does an unfinished restore; `/ready` and
+//! `status --check` then fail. The file has no effect after a restore or a first route.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,9 @@
 //!
 //! A drained node admits no clients and leads only if no other node is as fit (`succession.rs`).
 //! It still votes and keeps its replicas.
+//!
+//! `/ready` fails at once, and clients get 421 after `[smtp] stop_delay`. A client that is still
+//! sending a message gets up to 100 s to finish.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

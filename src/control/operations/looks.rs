@@ -1,6 +1,19 @@
 //! Journals which operator was shown which customer. It needs no quorum, and so holds in an outage.
 //!
 //! It reads the answer itself for customers' domains and ids, so no new command can be forgotten.
+//!
+//! A read is noted at most once an hour for each operator, command and customer. The customer's
+//! evidence lists it, and a log archive keeps it. Nothing is noted while the trace journal is off.
+//!
+//! Access to machines and keys is neither recorded nor stopped by `[admin] us_persons_only`:
+//!
+//! | whoever has | can read |
+//! | --- | --- |
+//! | root on a node | all mail, even if encrypted at rest; all settings; the trace data |
+//! | the mail log or standard error | addresses and domains |
+//! | root on a log archive, or its database | 30 days of logs; with a superuser's key, all |
+//! | a backup and its key | all customers, people, mailboxes, and passwords of directories |
+//! | `ca.key` | all that an admin can, under any name and with the mark |
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,13 @@
 //! Adds, updates and removes members, and transfers leadership.
+//!
+//! Unless forced, a new node is refused before it gets any mail if a shared setting, `users` or
+//! `credentials` has a value that no running member has. Older versions report no settings. If the
+//! leader or the new node runs one, nothing is compared, and `status` shows any differences later.
+//! If all members do, `node new` warns and copies the operator's own configuration file.
+//!
+//! `status` and `doctor` warn only about an entry of `peers` that never matched the cluster, not
+//! about an outdated one. An older version keeps no list of members, so its file is said to differ
+//! until it is upgraded.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -7,6 +7,20 @@
 //! | identity | a new key is in the same file as its certificate |
 //! | authorities | the issuer of the node's own certificate cannot be retired |
 //! | successors | each is validated again before use; one for another key or issuer is ignored |
+//!
+//! These are `cluster.pem`, `cluster-ca.crt` and `cluster-successors.crt` in `DATA_DIR/pki/`, and
+//! the same with `admin` if `[admin]` names other files. They are not encrypted. The identity also
+//! stands in for any other setting that names the same file. `status --json` shows the paths in
+//! use.
+//!
+//! A node with `self_renew` warns while it has no successor, and before the last one expires. One
+//! that was down when a change was due makes it at its next start.
+//!
+//! An installed file counts only while the file that it replaces is unchanged. So a certificate can
+//! be installed by hand: for a new host name, from another PKI, on an older version, or if
+//! `DATA_DIR/pki/` is lost. Move the node's old files away from `ca.key`, because `pki node` never
+//! overwrites one. Run `holdfast pki node 1 --host mx1.example.org --dir pki`, and copy the
+//! certificate, the key and `ca.crt` to the node, which loads them within ten seconds.
 
 use std::time::Duration;
 

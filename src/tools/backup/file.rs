@@ -13,6 +13,12 @@
 //! A file is valid if and only if every digest fits, every seal opens, and nothing follows the end.
 //! The last digest is the backup's id. The framing and the header's `format` never change, so that
 //! every version can tell a newer file from a damaged one.
+//!
+//! The magic is the line `Holdfast backup`. The header has `format` (1), `key` and `origin`, and so
+//! shows the cluster's id and the members' addresses. A part is about 128 KiB of bincode, and a
+//! payload at most 640 KiB. An encrypted payload is a random nonce, the AES-256-GCM ciphertext and
+//! the tag, so no frame can be changed, moved or dropped unnoticed. Without a key, the digests
+//! reveal damage but not forgery.
 
 use std::io::{self, Read, Write};
 

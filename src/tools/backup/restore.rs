@@ -1,4 +1,30 @@
 //! Restores a backup that has been read whole. Each step may be repeated, at any node.
+//!
+//! `--verify` shows only that the file is whole, that the key opens it, and that this version reads
+//! it. `--dry-run` also checks the cluster. Nothing changes if:
+//!
+//! * the file is cut short, damaged, altered, or not a backup;
+//! * it is from a newer version, which both the command and the nodes then need;
+//! * it has another key, or a key was given and it has none;
+//! * it is of another cluster, unless `--from-cluster` names that;
+//! * it revokes the caller's certificate;
+//! * the cluster has routes or customers, or is a replica in a fleet.
+//!
+//! | already in the cluster | after the restore |
+//! | --- | --- |
+//! | staff, recipient lists | replaced by the backup's |
+//! | revocations, pauses | kept as well, so `route pause '*'` allows a look before any delivery |
+//! | audit records | follow the backup's, which keep their hashes, so an old head still verifies |
+//! | queued mail | stays, and follows the restored routes |
+//!
+//! A restore resumes under another leader, and a different backup replaces an unfinished one. Until
+//! it ends, no setting can change and the panel answers 503. Everybody then logs in again. The
+//! cluster acts as the real service at once: even with delivery paused, it calls webhooks and syncs
+//! directories. A rehearsal therefore needs the files of a plain `init`, which have no ACME,
+//! steering or fleet settings, and no network.
+//!
+//! A new cluster is restored as a single one, which `fleet init` makes a primary. If the primary of
+//! an empty fleet is restored, its replicas copy the settings.
 
 use std::io::Read;
 use std::time::Duration;

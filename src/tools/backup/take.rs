@@ -2,6 +2,18 @@
 //!
 //! The target is therefore the previous file or a whole new one. Only a killed command leaves its
 //! partial file, which the next backup to that target removes.
+//!
+//! The file has mode 0600. A key file that everybody can read is refused. `--json` prints `id`,
+//! `bytes`, `origin`, `counts` and `audit_head`.
+//!
+//! `holdfast_backup_timestamp_seconds` advances only after the file was read back, and not for a
+//! backup without a quorum (`--allow-stale`). The audit log in a backup shows that backup as
+//! `unfinished`, because it was copied before the outcome was recorded. To give the timer its own
+//! name there, install another admin's file as `/etc/holdfast-backup/pki/operator.pem`.
+//!
+//! Any cluster of a fleet gives the fleet's routes, lists and customers, with its own audit log and
+//! revocations. Each has its own alert. A replica that cannot reach the primary marks its backup as
+//! possibly out of date.
 #![expect(clippy::disallowed_methods, reason = "this is the edge that writes backups")]
 
 use std::fs::{self, File};

@@ -1,4 +1,12 @@
 //! The last datacenter's part in the drill `run-alone`.
+//!
+//! It also works in a fleet of two, and cannot be scheduled. The fleet defers all new mail until
+//! `--alone-after` has passed, which must be five minutes or less. A client that has sent its final
+//! dot at the crash waits for `accept_timeout`, gets no reply, and causes a duplicate by retrying.
+//!
+//! The report states how long each node took to accept test mail again. `take_over` also requires
+//! that this datacenter becomes the primary. It ignores mail of the last 3 s before the crash,
+//! which may have been copied only to the other crashed datacenter.
 
 use std::time::Duration;
 

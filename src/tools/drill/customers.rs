@@ -2,6 +2,18 @@
 //!
 //! A hand-off is repeated if the journals have two for one recipient of one message. A leader that
 //! crashes cannot record its last hand-offs, so their repeats can only be bounded.
+//!
+//! So `leader-crash` bounds the duplicates, while `isolate-leader` and `freeze` count them. The
+//! report has only these counts, as `customer_mail` in JSON:
+//!
+//! * `accepted`, `delivered`, `deferred`, `bounced`: messages; one can count for several results.
+//! * `lost`: messages that have dropped out of the balance.
+//! * `twice`: repeated hand-offs. If a record is missing, this is a minimum, or unknown.
+//! * `twice_max`: two for each connection that a failed leader had at one time, and none for a
+//!   planned handover. A takeover adds the deliveries of the last second, or of the last three in
+//!   `run-alone`.
+//! * `possibly_twice`: hand-offs without a reply, and two for each connection of a crashed leader.
+//!   It is unknown if a datacenter crashed while mail flowed.
 
 use std::collections::BTreeSet;
 

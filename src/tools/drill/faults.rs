@@ -1,6 +1,9 @@
 //! Causes one fault, confirms its effect, holds it, and waits for the cluster to recover.
 //!
 //! An error means that the drill could not be carried out. Broken promises go into the history.
+//!
+//! A fault lasts as long as `--for` says, and at least until the other nodes have relayed a new
+//! message. It ends early if they relay nothing in the first 30 s, or for 10 s later on.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

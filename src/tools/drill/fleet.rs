@@ -2,6 +2,21 @@
 //!
 //! Each cluster has its own session and its own route to the one sink, all under one secret. The
 //! heir therefore delivers the adopted test mail without any replicated setting.
+//!
+//! `datacenter-loss NAME` needs a fleet of three, `HOLDFAST_FLEET` with an admin for each cluster,
+//! and `allow_faults` in `NAME`. With cells, it crashes every cluster of that datacenter. It is
+//! refused, again just before the crash, if a datacenter is unreachable, takes no mail or no
+//! copies, runs without remote copies, or lacks copies of another's mail. It can be scheduled with
+//! `drill schedule datacenter-loss -- NAME`.
+//!
+//! The takeover is real: queued mail moves for good, and deliveries in progress can be repeated. If
+//! `NAME` is the primary, the settings and the panel move too, and are unavailable until then. If
+//! the command dies before the takeover, the nodes restart and the datacenter returns with its
+//! mail. DNS, load balancers and the loss of disks are not tested; `demo --datacenters 3` shows the
+//! last.
+//!
+//! These drills add their route and record their verdict in every cluster. All others affect only
+//! the cluster of `--config`.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

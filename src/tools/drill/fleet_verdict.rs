@@ -1,4 +1,8 @@
 //! Pure. The judgements that a fleet's drill adds: the takeover, and one finding for all clusters.
+//!
+//! `take_over` is broken if the takeover fails, or if test mail that was queued in the crashed
+//! datacenter does not arrive while that is down. `recovery` also requires that it is back in the
+//! fleet, and that all copies are up to date. In JSON, `datacenters` has each cluster's balances.
 
 use holdfast_control::operations::drill::record::Verdict::{self, Broken, Kept, Unchecked};
 use holdfast_core::text::{counted, measured_duration};

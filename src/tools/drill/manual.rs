@@ -1,4 +1,7 @@
 //! Faults that the operator causes. The drill goes by what it observes, never by the Enter key.
+//!
+//! If other nodes fail too, the labels are wrong and the verdict is `broken`. If a node was
+//! unreachable during `power-feed` but kept running, it is `unchecked`.
 
 use std::io::Read;
 use std::time::Duration;

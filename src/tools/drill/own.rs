@@ -1,4 +1,9 @@
 //! The parts of a drill of one's own: `sink`, `send`, `judge` and `clean`. They share a directory.
+//!
+//! `send` may run several times in a row. `judge` checks all but `service` and `recovery`. The
+//! headline says if living nodes turned mail away, or if delivery stopped for 10 s. A node lives
+//! while it answers the sink. Within 3 s of a time in which it did not, its refusals are ignored,
+//! except those for lack of space.
 #![expect(clippy::disallowed_methods, reason = "the drill's directory is on the operator's machine")]
 
 use std::fs::{self, File, OpenOptions};

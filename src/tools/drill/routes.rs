@@ -1,4 +1,14 @@
 //! Pure. Judges the real routes: each that worked before a drill must work after it.
+//!
+//! Every node tests the routes before and after, without sending mail, and repeats a failed test
+//! once. A route also fails if its host accepted the test before, and afterward refuses it
+//! permanently for another reason than an unknown recipient. Only nodes that have led can break the
+//! promise, but the report names the others too. If no route worked before or after, it is
+//! unchecked.
+//!
+//! A route is in doubt if its host defers or refuses any node's test afterward. An unknown
+//! recipient counts only if the host accepted the test before. The report counts these routes,
+//! names the nodes and the first route, and keeps its verdict, because the host may be greylisting.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,14 @@
 //! A running drill: its pre-flight checks, its route, and the polls that watch the nodes.
+//!
+//! A drill is refused if another runs, a node is unhealthy, the remaining nodes would lack a quorum
+//! or a placement, or a first test message does not get through each node. It is also refused if a
+//! node's version does not know the fault, or its files, keys or program have changed so that it
+//! would not restart as it runs now. The audit log records the start, the faults and the end.
+//!
+//! The route is for `ID.drill.invalid`, a new domain each time. Its only valid recipient derives
+//! from the command's secret, and all others get 550. The mail never follows the route `*`. Adding
+//! and removing the route makes the leader rescan its queue, as any route does. The clients use
+//! STARTTLS, but no login, implicit TLS or PROXY header.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

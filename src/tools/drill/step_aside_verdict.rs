@@ -1,4 +1,12 @@
 //! Pure. The judgements that the drills of a half-working leader add: its successor, and `status`.
+//!
+//! `slow-disk` and `one-way-link` need a green `status --check` before the fault. `step_aside` is
+//! kept if within 30 s another node leads, and each healthy node has accepted a test message that
+//! then arrived. Otherwise the fault ends. `status` is kept if within 30 s a problem has the words
+//! `disk` or `cannot call`, and all is green within 30 s after the fault.
+//!
+//! Until the leader has stepped aside, clients of any node may wait or get 451. The report counts
+//! them, but only later failures break `service`.
 
 use std::time::Duration;
 

@@ -1,4 +1,11 @@
 //! Pure. The result of a drill. Its field names are the JSON output, on which scripts depend.
+//!
+//! With `--json`, the result goes to standard output and the timeline to standard error. An unknown
+//! figure is `null`, never 0. A drill that was refused before any fault has no report.
+//!
+//! Whatever the verdict, the headline names a second or more without a quorum: no leader, and most
+//! nodes unreachable or without contact with a majority. If no node answered at all it says that
+//! instead, because the command itself may have been cut off.
 
 use chrono::{DateTime, SecondsFormat};
 use holdfast_control::operations::drill::record::DrillRecord;

@@ -1,4 +1,7 @@
 //! Keeps a drill's history and prints its timeline. Own drills also append it to a shared file.
+//!
+//! The history is in memory, so a drill stops at four million records. It has two for each test
+//! message, and four a second for each node.
 
 use std::fs::File;
 use std::io::Write;

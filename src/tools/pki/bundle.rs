@@ -4,6 +4,11 @@
 //! | --- | --- |
 //! | a node's | `node-N.toml`, `pki/ca.crt`, `pki/node-N.crt`, `pki/node-N.key`; the files of `init --domain` that it names |
 //! | an operator's | one `node-N.toml`, `pki/ca.crt`, `pki/operator.pem` |
+//!
+//! The archive of `node new` lacks `users`, `credentials`, `[authentication] key_file` and the
+//! at-rest key, because nodes never send keys or passwords over the admin port. After
+//! `init --domain` it has both keys. `node new` keeps a copy of the new configuration file on the
+//! operator's machine, from which `pki rotate-ca` later makes the node's bundle.
 #![expect(clippy::disallowed_methods, reason = "this is the edge that reads and writes bundles")]
 
 use std::collections::BTreeMap;

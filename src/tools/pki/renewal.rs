@@ -1,4 +1,17 @@
 //! Signs new certificates for the keys that nodes hold, and has the nodes install them.
+//!
+//! The node checks a certificate's name, key, dates and issuer, and uses it for new connections. A
+//! renewal adds a moved node's new host name and keeps its key, so pins and TLSA records still
+//! match. Each id's lifetime is 1/64 shorter than the previous one's, about 13 days, and the
+//! pattern repeats after 16 ids. With `self_renew`, a node also gets up to 64 successors, which all
+//! expire before the authority. The exit status is 1 if a node was unreachable.
+//!
+//! A renewed operator gets a new key, with the same name, role and US-person mark. A revoked one
+//! stays revoked, and the old file works until it expires. The caller's own certificate is renewed
+//! whenever a third of its lifetime or less is left.
+//!
+//! Strict X.509 verification, Python's default from 3.13 on, accepts these certificates. It reports
+//! `Missing Authority Key Identifier` for those of earlier versions, until they are renewed.
 
 use anyhow::{Context, anyhow, bail, ensure};
 use holdfast_base::clock;

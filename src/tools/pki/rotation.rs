@@ -10,6 +10,20 @@
 //!
 //! No progress is recorded. Each run goes through all steps, asks the nodes what they have, and
 //! does what is missing.
+//!
+//! A repeated run needs the same `--lifetime`. An unreachable node ends the run with 1 before any
+//! step that could lock it out; the cluster can stay so, and nodes can restart. Step 3 overwrites
+//! the old `ca.key`, and step 4 replaces the successors too. Nodes trust only an authority that the
+//! old one has signed, so `--key-lost` stops at step 2 until `ca.crt` was copied by hand. If
+//! `[admin] ca` is a separate authority, each command is run once for each, with its `--dir`.
+//!
+//! In a fleet, each cluster has its own authority. A node presents its `[cluster]` certificate to
+//! the others, which accept it only if its own authority issued it to that node. An operator's
+//! certificate thus gives no access there, and a renewal needs no change there. Step 2 fails while
+//! a cluster is unreachable or lost, or if no node says whether it is in a fleet. After step 5, the
+//! others close the connections of the old authority. They learn of a new one only over those
+//! connections, so a cluster whose authority was replaced while it was down or cut off must be
+//! taken over, removed and added again.
 
 use std::path::Path;
 use std::time::Duration;

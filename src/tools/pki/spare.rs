@@ -7,6 +7,10 @@
 //! | --- | --- |
 //! | in the directory, in its old bundle, or in a data directory on this machine | that key |
 //! | on the node alone | a spare key, with a certificate for the same names |
+//!
+//! A bundle is written for each node whose configuration file or old bundle is beside `pki/`. Until
+//! it is installed, `doctor` names the node's outdated files. A node changes to a spare key when
+//! its bundle is installed, so pins, TLSA records and successors must then be renewed.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,8 @@
 //! Asks each member itself for its certificates. This needs no leader, and reaches expired nodes.
+//!
+//! An expired certificate is still checked for its name, issuer and key. `pki status` needs no
+//! `ca.key`. It names an authority by the start of its SHA-256 fingerprint, and lists only the
+//! operators whose files are on this machine.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,9 @@
 //! The first line names the cluster. Each further line is one transaction, synced before the next:
 //! `ID NUMBER[,NUMBER...] TIME REPLY`, with recipients numbered from 0. A crash between the relay's
 //! 250 and that sync repeats one transaction.
+//!
+//! The file serves all directories of its cluster. A copy is recorded in the file of the cluster
+//! that accepted it, so exports from all clusters of a fleet that share it send each message once.
 #![expect(clippy::disallowed_methods, reason = "writes the file that the operator named")]
 
 use std::collections::BTreeSet;

@@ -7,6 +7,23 @@
 //! | `node-N-entry-I.fragment` | an intact body that is part of no whole message |
 //! | `INCOMPLETE-node-N` | present until an export has ended without a loss; lists the losses |
 //! | `*.partial` | a file being written; it gets its name once it is synced |
+//!
+//! Only the owner can read the files. `quarantine/` includes viruses. The next export replaces the
+//! `*.partial` files of one that was killed.
+//!
+//! | field of `ID.json` | meaning |
+//! | --- | --- |
+//! | `id`, `sender`, `arrival_time` | the message's id, envelope sender and time of arrival |
+//! | `size`, `sha256` | the size and hash of `ID.eml` |
+//! | `recipients` | those that still need the message |
+//! | `settled_recipients` | those that must not get it again |
+//! | `ret`, `envid`, `smtputf8`, `eight_bit`, `requiretls` | parameters for MAIL |
+//! | `outbound_tls` | it must not be sent in plaintext |
+//! | `confidential` | a bounce or DSN must not include its content |
+//! | `index`, `committed` | its log entry, and whether that is known to be committed |
+//! | `copy_of` | for a copy, the cluster that accepted it, which may have delivered it since |
+//!
+//! Each recipient has `address`, `state`, `attempts`, `last_reply`, `notify` and `orcpt`.
 #![expect(clippy::disallowed_methods, reason = "writes the folder that the operator named")]
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};

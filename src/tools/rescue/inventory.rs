@@ -4,6 +4,10 @@
 //! no queued message owns. Their envelopes are sought in all rows and entries still on disk.
 //!
 //! An inventory is of the cluster's own mail or of its copies. It passes over the other kind.
+//!
+//! An export of the own mail reports how many copies it left out. A damaged message of one kind
+//! does not fail the export of the other, but both report damage to the log itself. A message whose
+//! records are all destroyed cannot be named, and shows only as `log damage`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,6 +5,17 @@
 //! | one accepts a connection | the node runs, or is frozen | refused |
 //! | both refuse it | the node is down, has moved, or is behind a firewall | allowed, with a warning |
 //! | anything else | the machine is gone, or only cut off | allowed if the operator vouches |
+//!
+//! No flag overrides the first row. If a majority is in fact still running, it stops as soon as it
+//! reaches the recovered node, whose term is above any that the dropped nodes can reach.
+//!
+//! The node keeps its queue, its quarantine, and all settings that had reached it. A damaged log is
+//! refused. A message whose body alone is damaged is given up, and the operator must notify its
+//! sender. The audit log lists the recovery under the local user id.
+//!
+//! In a fleet, the node keeps its copies and the cluster's place. If it lacks a message of which
+//! the others have a copy, or that body is damaged, another cluster takes over when it rejoins, and
+//! delivers all its queued mail. It stores no new copies until it has a second node.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

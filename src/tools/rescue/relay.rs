@@ -2,6 +2,10 @@
 //!
 //! Nothing bounces here. A recipient that the relay does not take is reported, and tried again by
 //! the next run. A message never goes with less TLS than it asks for.
+//!
+//! Mail that needs SMTPUTF8, REQUIRETLS or TLS is sent only if the relay supports that. DSN options
+//! are passed on if it offers DSN; otherwise they are dropped and counted. Quarantined mail and a
+//! drill's test mail are never sent.
 
 use std::net::ToSocketAddrs;
 use std::path::PathBuf;

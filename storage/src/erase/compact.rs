@@ -6,6 +6,10 @@
 //!
 //! A crash between copy and erasure leaves two copies. Replay keeps the later one and erases the
 //! other.
+//!
+//! A segment is sparse below 60 % of live data, and is copied at up to 10 MiB/s. That keeps
+//! `sealed_bytes` below twice `sealed_live_bytes`. Under heavy load (`log/load.rs`) up to 64
+//! segments wait, as long as they take at most a quarter of the free space.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

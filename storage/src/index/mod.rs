@@ -16,6 +16,10 @@
 //! | `sled` | the index on disk |
 //! | `encrypted` | a wrapper that encrypts rows |
 //! | `sim` | an in-memory index with injected faults (feature `sim`) |
+//!
+//! It is named `index`, or with encryption `index-key-` and the key's id, and gets the suffix
+//! `.aside` when it fails. An operator may delete it while the node is stopped. The `summary-`
+//! files are caches too: without them, the next start reads and verifies the whole log.
 
 mod encrypted;
 #[cfg(any(test, feature = "sim"))]

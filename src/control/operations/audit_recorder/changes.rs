@@ -1,6 +1,13 @@
 //! Pure. Words the old and new values of a change for the audit log, and fits them into records.
 //!
 //! A change reads `SUBJECT: OLD -> NEW` or `SUBJECT: KEY OLD -> NEW, ...`. Mailboxes are counted.
+//!
+//! Routes, pauses, recipient lists, members and the leader are worded so. `apply` lists its pauses,
+//! then its routes, then its lists. A pinned key appears as its first 16 digits. The values are in
+//! the `action` of the act's last record, so the hash covers them, and a crash leaves none.
+//!
+//! An action holds 600 bytes. The rest follows as `apply (continued)`, up to 64 records in all, of
+//! which the last says how many changes were left out.
 
 use std::num::NonZeroU32;
 

@@ -2,6 +2,22 @@
 //!
 //! An event that cannot be committed waits in the spool. A crash leaves an act without an outcome,
 //! never an effect without a record. The closing record also holds the old and new values.
+//!
+//! An act that removes, holds or returns messages has a third record in between, which counts those
+//! that it is about to change. `audit` shows the node that carried an act out, and the time by that
+//! node's clock. `--json` has the columns as keys, and the values in `changes`.
+//!
+//! | outcome | `messages` counts those that were |
+//! | --- | --- |
+//! | `done` | retried, removed, held or returned |
+//! | `failed` | changed before the failure |
+//! | `interrupted` | known to have been changed |
+//! | `unfinished` | selected |
+//!
+//! Records name no mailbox, except that `panel invite` records the new account's address. The mail
+//! log names the recipients and the operator, but a bounce does not. It reports a removal before
+//! the commit; if that fails, `removal by NAME not confirmed` follows, and the message may still be
+//! queued. `store` commands and a node's own renewal of its certificate are not recorded.
 
 pub mod changes;
 

@@ -2,6 +2,29 @@
 //!
 //! The test mail can show that a promise was kept. Customers' mail can break a promise too, but a
 //! cluster may have none. [`Judge::not_shown`] lists all that the drill could not show, either way.
+//!
+//! The checks have these names in JSON, and are broken if:
+//!
+//! * `no_loss`: a test message got 250, did not arrive, and is no longer queued; or any message
+//!   left the queue without an outcome.
+//! * `intact`: any byte after the `Received` header differs, or a refused message arrives.
+//! * `duplicates`: a test message arrives again, unless it first arrived within 3 s of an unplanned
+//!   change of leader; or other mail gets more duplicates than P4 allows.
+//! * `erasure`: a test message's body is readable in a data directory after `erase_within`. Each
+//!   node searches the files that changed during the drill, and must first find a queued message.
+//! * `balance`: on any node, accepted messages do not equal delivered, waiting and otherwise
+//!   finished ones. All messages since feature level 9 count, DSNs too. Each outcome has its own
+//!   replicated counter, and the queue counts those that wait independently.
+//! * `service`: a client gets an error from a node that the fault did not affect, or the cluster
+//!   stops relaying.
+//! * `recovery`: a node does not accept mail again within `--timeout` after the fault.
+//! * `routes`, `step_aside`, `status`, `take_over`: see their modules.
+//!
+//! A check without evidence is in `not_shown`, and makes the verdict `unchecked`. Two more entries
+//! there leave the verdict alone, but stand in the headline and the cluster's record.
+//! `customer_mail` means that none was delivered, a leader crashed, or a node's trace journal is
+//! off, has a gap, is unreadable or has over a million records of the drill. `all_routes` means
+//! that the cluster has no routes, or that some passed no test.
 
 use std::collections::{BTreeMap, BTreeSet};
 
