@@ -27,7 +27,8 @@ pub(crate) const FILTER_GAUGES: [&str; 6] = [
     "holdfast_scanner_up",
     "holdfast_virus_signatures_timestamp_seconds",
 ];
-const RUNBOOKS: &str = include_str!("../../../../../docs/alerts.md");
+const RUNBOOKS: &str = include_str!("../../../../../docs/reference/alerts.md");
+const METRICS: &str = include_str!("../../../../../docs/reference/metrics.md");
 
 /// A process that ends with the test.
 pub(crate) struct Background(pub(crate) Child);
@@ -105,7 +106,8 @@ fn each_alert_has_a_runbook() {
     let after = |prefix| ALERTS.lines().filter_map(move |line| line.trim().strip_prefix(prefix));
     let headings = Vec::from_iter(RUNBOOKS.lines().filter_map(|line| line.strip_prefix("### ")));
     assert_eq!(Vec::from_iter(after("- alert: ")), headings);
-    assert!(after("runbook: docs/alerts.md#").eq(headings.iter().map(|name| name.to_lowercase())));
+    let anchors = after("runbook: /usr/share/doc/holdfast/html/reference/alerts.html#");
+    assert!(anchors.eq(headings.iter().map(|name| name.to_lowercase())));
 }
 
 /// For each alert, the minutes until it fires, and a series with its healthy and its bad values.
@@ -298,7 +300,7 @@ pub(crate) fn assert_dashboard_and_manual(prometheus: &Prometheus, dashboard: &s
         BTreeSet::from_iter(series.iter().map(|it| family(it["metric"]["__name__"].as_str().unwrap())));
     let optional = ["holdfast_log_store_behind_seconds", "holdfast_model_timestamp_seconds"];
     served.extend(FILTER_GAUGES.into_iter().chain(optional).filter(is_wanted));
-    assert_eq!(served, names(RUNBOOKS));
+    assert_eq!(served, names(METRICS));
     assert!(names(ALERTS).is_subset(&served));
 }
 
