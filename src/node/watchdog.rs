@@ -1,6 +1,11 @@
 //! Replaces a leader that makes no progress, from a thread that shares nothing with delivery.
 //!
 //! Consensus has its own thread, so a leader whose other threads hang would keep its office.
+//!
+//! A leader with a quorum is stalled once it has committed no entry, or none of its results, for 15
+//! s. If the hand-over fails, it pauses its heartbeats, so that the others elect a leader. The node
+//! then shows as unhealthy, and is not chosen again until it makes progress. If all its worker
+//! threads hang, systemd's watchdog restarts it after two minutes.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,20 @@
 //! Pure. Decides whether a background job is failing or overdue.
 //!
 //! All times are seconds for which the process has run, so a paused process makes no job late.
+//!
+//! | a job that | is | until |
+//! | --- | --- | --- |
+//! | has three errors in a row, over at least 20 s | failing | its failed steps are retried, and a run has no error |
+//! | has a transient error for over 30 minutes | failing | the same |
+//! | panics three times, less than 20 minutes apart | failing | 20 minutes pass without a panic |
+//! | waits 10 minutes for a step, or runs for an hour | overdue | it continues |
+//!
+//! Only our own faults count, such as an unreadable record or a file that cannot be written. A
+//! customer's broken server or directory, an unreachable datacenter and a missing quorum do not.
+//! The failures of a leader's job are cleared when the node stops leading.
+//!
+//! Such a job fails `status --check` and `fleet status --check`. Its node still counts as healthy,
+//! stays in steering, and can be drained, restarted or upgraded.
 
 use serde::{Deserialize, Serialize};
 

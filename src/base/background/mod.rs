@@ -9,6 +9,14 @@
 //!
 //! Locks ignore poison, so a restarted job finds shared state as the panic left it. A job that
 //! cannot bear that is vital. A job that hangs is not canceled, because it may be amid a change.
+//!
+//! Vital jobs include the scheduling of deliveries, the SMTP listeners, hand-overs and the sending
+//! of copies. The process then ends with status 4, and systemd restarts it. A delivery connection
+//! that panics stops nothing else, but its message waits for the next leader, and `delivery_worker`
+//! is failing until `holdfast cluster transfer`.
+//!
+//! A log store ends at any panic. It is failing if a round of fetching takes an hour, or a round of
+//! maintenance 12 hours.
 
 mod health;
 #[cfg(test)]

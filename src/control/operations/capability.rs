@@ -1,6 +1,10 @@
 //! Pure. The closed list of what a node can do now. `problems` lists what is wrong with it.
 //!
 //! It follows from the status that a node publishes, so it also covers nodes of earlier versions.
+//!
+//! `upgrade plan` and drills wait while any node lacks a capability. `node drain` and `fleet drain`
+//! refuse the last node or datacenter that has one. `fleet status` and the cluster page name a
+//! datacenter that has lost one.
 
 use std::collections::BTreeMap;
 

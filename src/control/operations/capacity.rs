@@ -1,4 +1,17 @@
 //! The bounds that all customers of a cluster share, and how much of each is used.
+//!
+//! "Capacity" in `docs/reference/log-fields.md` says what happens at each. The cluster page shows
+//! them all, but only to staff who are marked as US persons.
+//!
+//! A newly listed sender takes about 400 bytes until the leader packs it into its list's record,
+//! within seconds. In a fleet, packing waits while a datacenter is unreachable or a conflict of
+//! settings is open.
+//!
+//! | below feature level | the bounds differ |
+//! | --- | --- |
+//! | 23 | all panel records share 256 MiB, and the lists hold a million addresses |
+//! | 24 | senders are not packed; from 24 on, those of earlier versions are packed too |
+//! | 25 | the history has 512 MiB |
 
 use holdfast_base::sync::lock;
 use holdfast_core::queue::feature_level;

@@ -3,6 +3,14 @@
 //! With `to_domain`, every action but a retry changes only the recipients at that domain.
 //!
 //! In a fleet, a change takes only mail that this cluster may deliver, and waits for the keepers.
+//!
+//! A change waits up to `KEEPERS_TIMEOUT` for them, and a retry not at all. A cluster that has been
+//! taken over is not waited for. `--limit` takes the oldest messages of all clusters together, up
+//! to [`ARRIVALS_MAX`].
+//!
+//! After the operator has confirmed a count, mail that arrived later is not changed. `release` asks
+//! only at a terminal. A retry of up to 1,000 messages goes ahead of other mail; a larger one waits
+//! its turn.
 
 use std::time::Duration;
 

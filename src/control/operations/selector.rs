@@ -1,4 +1,7 @@
 //! Pure. The conditions by which operators select messages, as typed and as they are tested.
+//!
+//! Every condition but ids reads the whole queue. Only a list can select by recipient. Mail that
+//! was accepted below feature level 11 records neither its client nor its login.
 
 use holdfast_base::config::network::Network;
 use holdfast_core::queue::{Message, MessageId, Queue};

@@ -4,6 +4,9 @@
 //! A DSN returns the original header. It returns the body only on request (RFC 3461 §4.3), and
 //! only if the message is short and not confidential. A DSN is valid mail whatever it quotes: an
 //! invalid header is repaired, and an invalid body is left out.
+//!
+//! Header lines above 998 octets are folded. A body with such a line, a NUL or a bare line end is
+//! invalid. `In-Reply-To` and `References` name the original message.
 
 use super::message::{Message, MessageId};
 use super::quoting::{cut_point, fold, has_valid_lines, message_id, valid_header};

@@ -1,4 +1,7 @@
 //! Pure. Retry backoff and message expiry.
+//!
+//! The grace of [`GRACE_MS`] is never longer than the lifetime itself: mail with a lifetime of 30
+//! minutes gets 30 more.
 
 use super::message::ClusterTime;
 

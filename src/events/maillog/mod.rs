@@ -3,6 +3,12 @@
 //! Callers hand in a [`MailEvent`], or a [`Batch`] of them. Events about a message also go to the
 //! trace journal, whatever the output. No output can stop mail.
 //!
+//! While the output keeps up, a refusal or a 250 is logged before it is sent, and a delivery's
+//! result before it is committed. A write that fails, or has taken 5 s, is a problem in `status`. A
+//! node that stops does not wait for a blocked output, so the buffered lines are lost.
+//!
+//! SIGUSR1 reopens the output without a reload. SIGHUP reopens it too, even if its reload fails.
+//!
 //! | file | content |
 //! | --- | --- |
 //! | `sink` | opening an output; the form of its lines |

@@ -3,6 +3,20 @@
 //! Files are named `NUMBER-MILLISECONDS.journal`, after their order and their beginning. Each start
 //! begins a new file, so a file has one key and nothing follows a torn write. An orderly stop
 //! leaves the empty file `closed`; a start that does not find it records a gap.
+//!
+//! Messages are in the folder `trace` of the data directory, and refusals in `refusals`, which
+//! takes a further quarter of `max_bytes`. Only the node's user can read them. With one recipient,
+//! one attempt and arrivals spread over three nodes, a message takes about 780 bytes on the leader
+//! and 280 on a follower.
+//!
+//! Records older than `keep` are hidden at once, but stay up to a sixteenth of `keep` longer, until
+//! their file is deleted. It is not overwritten. Age goes by the wall clock, so a clock that is set
+//! far ahead deletes the journal. Below 1.25 times `[storage] reserve_bytes` of free space, writing
+//! stops and a gap is recorded.
+//!
+//! At its first start with a new at-rest key, a node rewrites the journal before it joins the
+//! cluster. A version without traces neither writes nor expires these files, and records no gap, so
+//! whoever downgrades to one deletes both folders.
 #![expect(clippy::disallowed_methods, reason = "this is the edge to the journal's files")]
 
 use std::collections::VecDeque;

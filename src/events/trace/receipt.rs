@@ -3,6 +3,14 @@
 //! A node signs `DOMAIN`, followed by the compact JSON array of the inquiry, its own statement and
 //! its certificates. The inquiry lists the nodes that answered, so no statement can be dropped,
 //! added or taken from another receipt. In a fleet, all clusters' nodes sign the same inquiry.
+//!
+//! A fleet's receipt has the format `holdfast-fleet-receipt-1`. Each node also signs the list of
+//! clusters, so none can be left out unnoticed.
+//!
+//! A receipt quotes the hosts' replies, but has no subject, body, From field or refusals. It proves
+//! only that the holders of the nodes' keys made these statements. A stolen key, even an expired or
+//! retired one, can sign a backdated receipt, and root on a node can alter the journal beforehand.
+//! Nor does it prove that no other message matched.
 
 use serde::{Deserialize, Serialize};
 

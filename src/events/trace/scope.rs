@@ -8,6 +8,9 @@
 //! | any other | nothing |
 //!
 //! The caller shows a message only if some node names a recipient of the customer for it.
+//!
+//! A customer sees no event from before the nodes recorded owners, or from the tenth of a second in
+//! which a domain changed its owner. With `[trace] keep = "0s"`, its log is empty.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,11 @@
 //! Searches one node's journal: first for the ids of matching messages, then for their records.
 //!
 //! There is no index. A search reads the journal's files, which keeps writing cheap.
+//!
+//! It reads the newest first, and the answer says if it ran out of time. A sender matches by the
+//! envelope or by From, and a domain with its subdomains. `--since` limits which messages are
+//! found, but not their history. Mail that is still queued or quarantined is also looked for in the
+//! queue, so it is always found by id and by address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

@@ -4,6 +4,13 @@
 //! A cluster counts as having erased a message only if each of its nodes vouches for itself. The
 //! nodes name the fleet's clusters, so one that the operator did not ask is still reported.
 //! Receipt pages are verified by rendering them again, so existing results must not change.
+//!
+//! Keepers record a copy's sender and recipients, so mail of a destroyed cluster is still found by
+//! id or recipient. Its Message-ID, From, client and that cluster's attempts are lost. A removed
+//! cluster is still named, but cannot be asked. One that was replaced under its name has two lines.
+//!
+//! Each time is by its own node's clock. A delivery may also precede `adopted`, which is logged
+//! only after a whole batch has been taken over.
 
 use std::collections::{BTreeMap, BTreeSet};
 

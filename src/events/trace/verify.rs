@@ -2,6 +2,11 @@
 //!
 //! The signatures cover the data. The file must also equal, octet for octet, the text that this
 //! data produces, so a page cannot show anything but what the nodes signed.
+//!
+//! Each form verifies without the other. Nothing is trusted by default: the authorities come from
+//! `--ca`, from `--ca-fingerprint` (as `openssl x509 -noout -fingerprint -sha256` prints it), or
+//! else from `[cluster] ca` and the `retired-ca.crt` beside it. A fleet's receipt needs the
+//! authority of each cluster that signed, and one authority may sign for only one cluster.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,13 @@
 //!
 //! The port speaks plain HTTP to anybody and reveals nothing else. It answers before the node has
 //! joined its cluster, so that a supervisor does not kill a slow start.
+//!
+//! `/ready` stays at 200 while untrusted clients get 421 for lack of sessions. Otherwise they could
+//! make a load balancer take the node away from trusted clients.
+//!
+//! A leader that no quorum answers for one lease logs a warning, and answers `/ready` with 503
+//! `no quorum`. Its metrics `leading`, `has_leader` and `accepting` fall to 0, and its status shows
+//! a follower without a leader. Its clients see only a delay, until it refuses MAIL after 10 s.
 
 use std::sync::{Arc, OnceLock};
 

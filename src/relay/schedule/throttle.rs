@@ -9,6 +9,10 @@
 //!
 //! A pause covers only what the refusals had in common. If they all concerned one sender or one
 //! recipient, other mail flows. Refusals of that other mail widen the pause.
+//!
+//! Unlike an operator's pause, this one holds nothing: the mail can still expire. The mail log
+//! records each pause, and `queue retry` ends it. Domains that share an MX host are separate
+//! destinations, and a new leader has to find out again which of them throttle.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -13,6 +13,15 @@
 //! | stumbles: refuses the dot for what follows | is sent again by itself | the same |
 //!
 //! One connection makes a trial before others send ahead. No refusal counts in a trial.
+//!
+//! This doubles the rate to a distant host. It needs PIPELINING, and begins with a connection's
+//! third message. Other messages use BDAT if the host offers it. LMTP and routes with `--max-rate`
+//! never send ahead. A connection still has at most one unanswered message, so a crash or a lost
+//! reply repeats no more mail than it otherwise would.
+//!
+//! A host logs a refused envelope twice. One that is slower than `PATIENCE` stumbles too, but the
+//! reply to its final dot still gets `reply_timeout`. A failed trial is remembered for a day, and a
+//! later stumble for a minute. A reload or a new leader begins a new trial.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,6 +9,12 @@
 //!
 //! Each part is smaller than its transaction, so splitting ends. A sole recipient is never in
 //! excess: its reply counts as it stands.
+//!
+//! "Too many" is 452, 552 or x.5.3. A 552 to the only recipient, or with a text that names a full
+//! mailbox, fails that recipient. If a reused connection finds even the first recipient too many,
+//! the message goes at once to another connection. The recipient at which a host breaks off is
+//! retried alone, and halves go without pipelining. A host that refuses "multiple destination
+//! domains" gets one domain per transaction for a day.
 
 use holdfast_core::smtp::reply::ReceivedReply;
 

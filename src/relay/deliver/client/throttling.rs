@@ -10,6 +10,10 @@
 //! | all others | about one message, or an outage |
 //!
 //! A 421 is at least [`Throttling::Closing`].
+//!
+//! `Stated` and `Likely` pause from `retry_min` to `retry_max`; `Closing` only from `probe_min` to
+//! `probe_max`, because mail must go soon after an outage. `Likely` counts only at a message's
+//! first attempt.
 
 use holdfast_core::smtp::reply::ReceivedReply;
 

@@ -1,4 +1,19 @@
 //! Makes the DSN for a set of results, or suppresses it. `queue/dsn.rs` has the format.
+//!
+//! | DSN | made when | if the sender asked for |
+//! | --- | --- | --- |
+//! | failed | a recipient is rejected or expires | `NOTIFY=FAILURE`, or gave no `NOTIFY` |
+//! | delayed | the message has waited for `[queue] delay_notice`; only once | `NOTIFY=DELAY` |
+//! | relayed | a host without DSN took the message | `NOTIFY=SUCCESS` |
+//! | delivered | an LMTP store took the message | `NOTIFY=SUCCESS` |
+//!
+//! Even with `RET=FULL`, the body is withheld if the message expired, if TLS was mandatory on its
+//! way in or out, or if the DSN is signed and the sender's domain has no route. Further DSNs about
+//! one message quote only its sender, recipient, date, subject and id fields. A DSN goes out with
+//! `NOTIFY=NEVER`, and does not inherit `TLS-Required: No`.
+//!
+//! Any route exempts a sender's domain from the limits on backscatter. `route set DOMAIN --mx` thus
+//! exempts a customer that only sends, but also lets anybody send mail to it through this relay.
 
 use std::sync::Arc;
 

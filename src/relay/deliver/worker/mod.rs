@@ -2,6 +2,15 @@
 //!
 //! A worker connects, then repeats: claim a job, run the transaction, tell the scheduler how the
 //! host behaved, record the results.
+//!
+//! An idle connection closes after `KEEPALIVE`, or at once if other mail waits for a free one. If a
+//! reused connection gets a 5yz to MAIL that says "too many" or reports a protocol error, the
+//! message goes to a new connection. A host that is slow to open the session, breaks it off, or
+//! answers MAIL with 4.3.x is tried last for ten minutes, or until a reload.
+//!
+//! Some hosts hang up at MAIL to block a sender. That message is deferred, and the host's other
+//! mail waits for the next connection: for seconds if one sender is blocked, and up to a minute if
+//! several are. A message that was deferred so for hours may wait `retry_max` after the block ends.
 
 mod claims;
 mod next_hosts;

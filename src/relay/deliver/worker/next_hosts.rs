@@ -8,6 +8,9 @@
 //!
 //! A rejection does not count, because a backup server may be set up wrongly, and the first host
 //! may still take the mail.
+//!
+//! One attempt tries at most five hosts. The mail log has the replies that did not count, after
+//! `is passed over`. A host that defers three transactions in a row is tried last for a minute.
 
 use holdfast_base::clock;
 use holdfast_base::sync::lock;

@@ -13,6 +13,12 @@
 //! | unresponsive domains | at most a quarter |
 //! | backscatter | at most an eighth |
 //! | further connections: all but a destination's first | at most half, or `FURTHER_MIN` |
+//!
+//! With the default limits, hosts that never answer use up all connections only if there are a
+//! thousand of them, however much mail waits. A site that expects more raises `max_connections`. A
+//! deliberately slow host can hold a connection for half an hour, so a client that may relay can
+//! tie up most connections for MX delivery with many domains on one such host, but none of the
+//! reserve.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
