@@ -1,4 +1,8 @@
 //! Pure. Reads what a domain and its mailboxes want of the filter, and the room in its quarantine.
+//!
+//! The bound on a node includes its copies from other datacenters, and each cell has its own. A
+//! message counts as at least 16 KiB, and 8 KiB for each recipient. It counts in full for each
+//! domain that quarantines it.
 
 use holdfast_core::queue::quarantine::QuarantineOwner;
 use holdfast_core::queue::quarantine::options::Profile;

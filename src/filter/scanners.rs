@@ -10,6 +10,19 @@
 //!
 //! A scanner that has not answered since the node's start is starting. Filtered mail waits for it.
 //! Probes run only while some domain is filtered, so the scanners of a pass-through get no byte.
+//!
+//! A probe is a standard sample, sent every 10 s. While it fails, waiting domains get 451 4.7.1 at
+//! RCPT, and the mail of the others is marked at once. A starting scanner defers even the mail of
+//! domains with `if_away = pass`, for ten minutes at most. A busy node defers it too, and never
+//! marks it. Under `pass`, the other scanner can still have a message quarantined or refused.
+//! Programs then pass while rspamd is away, unless the domain has `banned_extensions`.
+//!
+//! One failed probe, or three failed scans, fail `status --check`. If that holds on every node, the
+//! domain's page in the panel says so. `/ready` stays ready, or unfiltered mail would stop too. A
+//! node without `[filter] full` uses `local` instead.
+//!
+//! Two faults go unnoticed: a scanner that detects the sample but calls all else clean, and a clamd
+//! without the official signatures that detects nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -8,6 +8,11 @@
 //!
 //! Each step needs the message's custody. The last two also need current settings, so that no
 //! recovery that is under way loses to them.
+//!
+//! A released recipient's lifetime in the queue begins anew. `trace` and its receipt show who
+//! released or deleted a message. `quarantine recover` warns of a virus, and asks at a terminal.
+//! Quarantined mail raises no alert about old mail. A customer that loses a domain can still read
+//! or delete that domain's quarantined mail.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

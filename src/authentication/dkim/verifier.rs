@@ -1,4 +1,6 @@
 //! The check of a message's signatures: header, then body, then keys (RFC 6376 §6).
+//!
+//! Of more than ten signatures, only the ten whose domains are closest to the author's are checked.
 
 use futures_util::future::join_all;
 

@@ -2,6 +2,9 @@
 //!
 //! Unknown and repeated tags are ignored. `pct=0` of RFC 7489 counts as `t=y`. A bad value means
 //! the tag's default, except in `p`, `sp` and `np`.
+//!
+//! Under `t=y`, `reject` counts as `quarantine`, and `quarantine` as `none`. Other values of `pct`
+//! are ignored.
 
 /// The treatment that a domain asks for if its mail fails, mildest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -8,6 +8,9 @@
 //! | A bare CR or LF ends the field, and more follows | Some readers see a longer value |
 //! | An encoded word is malformed or in an unusual charset | We cannot tell what it decodes to |
 //! | The field's own identifier is not ASCII | Unicode has other spellings of ours |
+//!
+//! An `Authentication-Results` that has our domain becomes `X-Untrusted-Auth-Field`, and
+//! `X-Holdfast-Filter` becomes `X-Untrusted-Field`. That happens in all mail, checked or not.
 
 use data_encoding::{BASE64_NOPAD, HEXUPPER_PERMISSIVE};
 use memchr::{memchr2, memchr2_iter, memmem};

@@ -2,6 +2,11 @@
 //!
 //! Connections from one address share one lookup and its cached result, including a failure. Names
 //! grant no rights, so they are looked up without DNSSEC.
+//!
+//! A confirmed name stands in the mail log and in `Received`; other clients are `unknown`. The
+//! lookup never delays the greeting, and a reload empties the cache. `127.0.0.1` and `::1` are
+//! `localhost` without a query, and the hosts file is not read. Addresses from PROXY and XCLIENT
+//! are looked up too, but XCLIENT's `NAME` is taken as it is. XFORWARD's client stays `unknown`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};

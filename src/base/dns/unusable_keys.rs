@@ -8,6 +8,9 @@
 //! | any other | stays bogus |
 //!
 //! Nothing that a forger can add or remove makes a zone with only usable keys insecure.
+//!
+//! All zones below such a zone count as unsigned too. Their mail goes without DANE, or not at all
+//! under `--tls dane`.
 
 use aws_lc_rs::digest::{self, digest};
 use hickory_resolver::net::xfer::FirstAnswer;

@@ -1,4 +1,9 @@
 //! Shows and sets the route of a customer's domain. A route that is set here is always guarded.
+//!
+//! Saving keeps an operator's lifetime, limits, greylisting and `--tls-min`. It turns the client
+//! certificate off, and drops pinned keys if a host is new or the TLS policy changes. A customer
+//! cannot set a route that an operator holds, save an operator's host that uses a login or the
+//! client certificate, or remove a domain while mail waits for it.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Sends a real mail through the queue to a customer's own domain, and shows its way.
+//!
+//! It goes ahead of the waiting mail, and never causes a DSN. Its delivery, like a good check, ends
+//! the wait for the destination's next retry.
 
 use holdfast_core::queue::settings::RecipientCheck;
 use holdfast_core::queue::tables::mailboxes::MailboxLookup;

@@ -1,4 +1,13 @@
 //! Reads and changes the lists of valid recipients.
+//!
+//! `mailbox load` never joins addresses into one mailbox, even if its file names them as aliases.
+//! It and `mailbox remove` need `--force` to remove over a fifth of a list, its catch-all or its
+//! last mailbox. A change during a change of leader may be reported as a conflict, and can be
+//! repeated. Operators cannot edit a list that a directory feeds.
+//!
+//! A list from before feature level 21 has no record of when an address such as `ann-marie` left
+//! it, which decides what the log of `ann` shows. The list's last change before the upgrade stands
+//! in, or the next change if an operator made that one.
 
 use holdfast_base::sync::lock;
 use holdfast_cluster::{Fence, LogIndex};

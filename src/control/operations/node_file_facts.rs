@@ -1,4 +1,13 @@
 //! The facts from a node file that `status` shows, and their differences from the cluster's view.
+//!
+//! Drift is a difference in the settings that all nodes should share. Addresses, host names, name
+//! servers, memory limits and most of `[storage]` are not compared. Of keys and certificates, only
+//! their presence is. The files `users` and `credentials` are compared by the entries that each
+//! node last loaded, in any order. `holdfast password` salts each line, so `users` must be made
+//! once and copied.
+//!
+//! For those two files a node sends only 16 bits of an Argon2id hash. That cannot confirm a guessed
+//! password, but one difference in 65,536 goes unnoticed.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

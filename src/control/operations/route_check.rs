@@ -1,4 +1,28 @@
 //! Tries a domain's hosts and their TLS without sending mail.
+//!
+//! Each node connects as a delivery would. The leader prints each host's required TLS, the reason
+//! for it, and the result. In JSON the last line is the leader's verdict, with the others' under
+//! `other_nodes`.
+//!
+//! Two senders are tried: our postmaster and the null sender. The check fails if the host refuses
+//! both permanently, unless it blames the address (5.1.x). A host that hangs up after the first is
+//! not asked again. A route's own host is asked as far as RCPT. An MX is asked that far only if TLS
+//! failed, and mail would go in the clear.
+//!
+//! | recipient | the check fails if the host |
+//! | --- | --- |
+//! | addresses that it took before (customers, `--wait-if-refused`) | refuses them all |
+//! | else the domain's postmaster | denies relaying or rejects the client, even by 4xx |
+//! | either | accepts none, and demands TLS or a login, by 530 or in the usual words |
+//! | either, after TLS failed | neither accepts one nor calls it unknown |
+//!
+//! In a fleet, a waiting or listed recipient is preferred to the postmaster.
+//!
+//! Other replies pass, because many hosts have no postmaster, greylist, or block one sender. The
+//! host's line then ends with the doubt. `but it did not accept a test` (`why_unconfirmed`) means
+//! that it refused or deferred the first sender or its recipients; other nodes and datacenters
+//! report that too. `no recipient was tried` (`no_recipient_tried`) means that the test ended after
+//! MAIL.
 
 use std::time::Duration;
 

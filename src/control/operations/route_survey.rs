@@ -1,4 +1,13 @@
 //! Tries many domains from this node, without sending mail.
+//!
+//! `doctor` and every drill use this for the 1,000 busiest destinations. `doctor` warns of each
+//! route that fails, and of each whose host did not accept the test for another reason than an
+//! unknown recipient. A survey is less thorough than `route check`:
+//!
+//! - It allows 15 s for a host and 45 s in all, so a slow host may count as unreachable.
+//! - It knows no real domain under `.parent` or `*`, and so stops after MAIL there.
+//! - Of the domains that share a destination it tests only the busiest. The others get the same
+//!   warning, marked `for another domain on the same host`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

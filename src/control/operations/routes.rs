@@ -1,4 +1,24 @@
 //! Lists, sets and removes routes.
+//!
+//! A route's name ignores case and a final dot. `bücher.example` is stored as
+//! `xn--bcher-kva.example`, and `*.example.org` as `.example.org`. A host may stand in brackets and
+//! name its port, as in Postfix's `[mail.example.org]:submission`.
+//!
+//! `route set` needs `--to` or `--mx` for a new or held route, and with `--replace`. It refuses
+//! contradictions, such as `--mx` with pinned keys, and warns on standard error if pins or a login
+//! may not fit the new hosts. It prints the route before and after: `was`, `now` and `notes` in
+//! JSON. Across a change of leader it retries for 15 s, and exits with 3 if the outcome is still
+//! unknown.
+//!
+//! A guarded route becomes an operator's by `--mx`, `--replace`, or `--to` with none of its hosts,
+//! and the command says so. Any other change leaves it guarded. `route list` ends its line with
+//! `guarded`, and has `"guarded": true` in JSON.
+//!
+//! A route cannot be removed while another domain is its alias. Removal forgets all its options,
+//! even with `--hold`, and an interrupted removal can leave it held. `status` counts held mail, and
+//! `route list` shows its domain. `route set` releases that mail, with the same extra time as after
+//! a pause, and `route remove --bounce` returns it. A sender in the removed domain gets no bounce,
+//! because it has nowhere to go, but the mail counts as returned.
 
 use std::fmt;
 use std::time::{Duration, Instant};

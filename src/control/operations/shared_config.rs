@@ -2,6 +2,11 @@
 //!
 //! The routes and lists of customers' domains belong to the panel, and those of drills to their
 //! drill. Neither is read or changed here.
+//!
+//! `export` sorts names and leaves out defaults. A route that was removed with `--hold` has only
+//! `held = true`. `apply` commits one log entry of at most 1 MiB, and is refused if somebody has
+//! changed the same route or list meanwhile. The audit log keeps the old and new values. In a
+//! fleet, `export`, `diff` and `apply` cover all clusters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -8,6 +8,11 @@
 //! | 4 | leader | asks also about the busiest domains that it serves |
 //! | 5 | leader | hands over if [`best_trade`] finds a better leader |
 //! | 6 | leader | in a fleet, seeks [`Detours`] for the routed domains that stay down |
+//!
+//! A server is silent if it has answered nothing for 5 s, and then takes no connection within 4 s.
+//! A follower that fails tries again after 15 s, and then ever later, up to 15 minutes. Mail is
+//! counted in recipients that wait, or were delivered in this hour or the last. `status`, the
+//! panel's cluster page and an alert report the stranded domains.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,6 +2,20 @@
 //!
 //! These functions only remove decoration. The address that remains is parsed strictly, and is the
 //! one that the relay rules see and that is passed on.
+//!
+//! | the client sends | it is read as |
+//! | --- | --- |
+//! | `HELO Zabbix Monitoring`, `EHLO Müller-PC` | `Zabbix?Monitoring`, `M?ller-PC` |
+//! | `HELO` without a name | no name; `Received` shows the address |
+//! | `a@example.org`, `Name <a@example.org>`, `<Name <a@example.org>>` | `<a@example.org>` |
+//! | `<a@example.org.>`, `< a @ example.org >` | `<a@example.org>` |
+//! | `<first..last@example.org>` | `<"first..last"@example.org>` |
+//! | `MAIL FROM:<root>` | `root@` and the node's `hostname` |
+//! | tabs or more spaces around verb, colon or parameters | one space; BDAT must be exact |
+//!
+//! A HELO name may have any encoding, and up to 255 bytes.
+//! A recipient without a domain gets 501, except `postmaster`, because the domain decides where
+//! mail goes.
 
 use std::borrow::Cow;
 

@@ -5,6 +5,8 @@
 //!
 //! CR CR LF is one line end. It comes from converting CR LF text a second time, and two line ends
 //! would end the header after its first field.
+//!
+//! The added bytes count toward `max_message_bytes`.
 
 /// The CRs that directly precede the next byte.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

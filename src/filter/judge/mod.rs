@@ -24,6 +24,15 @@
 //! One reply answers for all recipients, so a refusal needs them all. Otherwise a wish to refuse
 //! becomes quarantine. Without a quarantine all but a virus or a banned file is delivered, with its
 //! class. A full quarantine refuses nothing for learned points, or for being bulk mail.
+//!
+//! Bulk mail has `List-Unsubscribe` but no `List-Post`, and a sender that SPF or DKIM verifies. A
+//! high score gets the class `banned`, `bad-header` or `bad-mime` if its highest rule is of that
+//! kind. A refusal is 550 5.7.1 with the reason. A blocked envelope sender already gets it at RCPT.
+//!
+//! Mail to `postmaster` is quarantined instead of refused, unless it has a virus that the domain
+//! refuses, or the quarantine is off or full. With a full quarantine, a message that one recipient
+//! gets is delivered to all. Other suspicious mail gets 550, or 451 while a datacenter is
+//! unreachable.
 
 use std::collections::BTreeSet;
 

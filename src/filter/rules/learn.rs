@@ -1,4 +1,19 @@
 //! Pure. Teaches a model labelled mail: a logistic regression with a rate for each slot (AdaGrad).
+//!
+//! `filter learn` takes at least 100 messages of each label and at most 500,000 in all, and counts
+//! those with the same words once. Each run starts from the seed and adds the seed's samples of
+//! today's mail, unless `--no-seed` is given. To make the model forget a message, teach it again
+//! without that one.
+//!
+//! A fifth of the mail is held back, and judged by the old and the new model; `--dry-run` stops
+//! there. Without `--force`, nothing changes in two cases:
+//!
+//! - The seed scores the ham clearly higher than the spam. The labels are probably swapped.
+//! - The new model quarantines over 1 % of the ham, and at least two more messages than the old
+//!   one. Labels are wrong, or one kind of ham is too rare.
+//!
+//! The command needs the role `admin`, and is audited. It returns once every reachable node of the
+//! fleet uses the model. The others fetch it when they are back.
 
 use super::fit::reaches;
 use crate::model::choice::{Rates, SCORES};

@@ -10,6 +10,15 @@
 //! | `schedule` | the pauses between orders |
 //! | `rehearsal` | the node's own check of its names |
 //! | `order` | the talk with the authority |
+//!
+//! The certificate covers `[smtp] hostname` and the names of the MX, the smarthost and the panel,
+//! which must all resolve to the nodes. A listener or panel with its own `tls_cert` keeps that.
+//! Each node needs its own `hostname`, because Let's Encrypt issues only five certificates a week
+//! for one set of names. `[smtp] tls_cert` is served until the first certificate lies in
+//! `DATA_DIR/pki/acme.crt`. Renewal begins when a third of the lifetime is left.
+//!
+//! There is no DNS challenge, no external account binding, and no early renewal at the authority's
+//! request (RFC 9773).
 #![expect(clippy::disallowed_methods, reason = "listeners bind")]
 
 mod account;

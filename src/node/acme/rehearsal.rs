@@ -1,4 +1,7 @@
 //! Tries the authority's check of each name before an order, because failed checks are limited.
+//!
+//! It fails if a name has no address, if another server answers, or if only some nodes answer. The
+//! node then waits up to an hour for it to pass, and orders anyway.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

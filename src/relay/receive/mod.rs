@@ -8,6 +8,8 @@
 //! | whether a connection is served | `listener.rs`: `admit` |
 //! | the reply to each command | `session/`: `Session::line` |
 //!
+//! `README.md` has the order of checks, and the rules for a message to several domains.
+//!
 //! A message passes three files from DATA to 250: `SessionLoop::data` in `connection.rs` calls
 //! `IncomingMessage::receive_data` in `message_reader.rs`, which calls `Intake::accept`.
 //!

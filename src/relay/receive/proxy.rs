@@ -2,6 +2,13 @@
 //!
 //! The header is read only from peers in `proxy_from`. Their connections are closed if it is
 //! missing, because the unknown client would otherwise get the load balancer's rights.
+//!
+//! Other peers are served under their own address, and a header from them is not honored.
+//!
+//! After XCLIENT, rights, limits and logs use the original client too, but `tls_networks` still
+//! applies to the proxy's address. It is allowed once on a connection, so a proxied client cannot
+//! send it again. Its `HELO` and `PROTO` are ignored in favor of the client's EHLO. XFORWARD's
+//! client is only logged, as `orig_client`, and STARTTLS resets it.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -1,5 +1,10 @@
 //! Pure. Describes a refused command line for the mail log: shortened, escaped, and without
 //! credentials.
+//!
+//! The word after `NOQUEUE: reject:` is the verb, `UNKNOWN` or `END-OF-MESSAGE`, or `CONNECT` for a
+//! reply to the whole connection. The field `command` has the line, unless `from` and `to` already
+//! show what was refused. It is cut after 100 characters or at a bare CR. Of AUTH it has only the
+//! mechanism.
 
 use holdfast_core::smtp::lenient::{after_keyword, has_verb, split_address, split_verb};
 use holdfast_core::smtp::line::KEPT_BYTES;

@@ -1,4 +1,12 @@
 //! Pure. A cluster's part of a route's limits, which hold for its whole fleet.
+//!
+//! Limits apply to a destination, which is shared by all routes with the same hosts, TLS options
+//! and limits. Two such routes with `--max-connections 5` get five connections together. Under
+//! `--mx` each domain is a destination, and messages with a TLS requirement of their own form
+//! another. The rate counts refused transactions too.
+//!
+//! Limits need feature level 9. In JSON, a route's `limits` has `connections`,
+//! `messages_per_connection` and `messages_per_hour`.
 
 use super::job::{DestinationId, limits_of};
 

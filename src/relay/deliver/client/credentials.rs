@@ -2,6 +2,14 @@
 //!
 //! They go only to a host with a verified certificate, because an interceptor could otherwise read
 //! them.
+//!
+//! Lines of Postfix's `sasl_passwd` work as they are, such as `[smtp.provider.example]:submission`.
+//! A line without a port covers all ports that have no line of their own. Of two spellings of one
+//! host, the plain one counts (no brackets, a numeric port), or else the first. `status` warns of
+//! each line that no route uses, and `route set` of one that was probably meant for the route.
+//!
+//! Logins use PLAIN or LOGIN. There is no XOAUTH2, NTLM or GSSAPI, and no login for each sender.
+//! Mail waits, and does not bounce, if a route's host demands a login or TLS by 530.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -7,6 +7,13 @@
 //! | has not seen this message | does not count; the message goes there at once |
 //! | is IPv4, and failed for now | only defers |
 //! | has refused the message too, is missing, or is unreachable IPv6 | counts |
+//!
+//! Such a refusal is X.7.23, X.7.25 to X.7.27, X.7.51, X.7.64, or a reply that mentions IPv6. The
+//! destination's other mail then takes the other version for ten minutes. A refusal over IPv4 also
+//! counts if only a host of another preference has IPv6.
+//!
+//! The address family orders hosts of equal preference. Under `ipv4` or `ipv6`, mail for a host
+//! without such an address waits with 4.4.4.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -9,6 +9,24 @@
 //! | in `[panel] private_networks` | [`MAIL_PORTS`] and `[panel] extra_ports` |
 //! | special-purpose (RFC 6890), or IPv6 outside 2000::/3 | none |
 //! | any other | [`MAIL_PORTS`] |
+//!
+//! It keeps customers out of the operator's network. Mapped, ISATAP and `64:ff9b::/96` addresses
+//! count as their IPv4 address; 6to4, Teredo and the other forms are refused. The panel refuses to
+//! save a forbidden host. DNS can change, so each connection and check tests the addresses again,
+//! and skips the forbidden ones. If none is left, mail waits with 4.7.1.
+//!
+//! A guarded route's names are looked up without the hosts file and the search list. It gets no
+//! login and no client certificate. It is a destination of its own, with its own connections,
+//! throttling and hints, even if another route names the same host. All customers share
+//! `[delivery] max_connections`, without a limit for each.
+//!
+//! A customer can choose the recipient of an invitation, and the sender of mail that its server
+//! bounces. So the guard also covers the MX hosts and the MTA-STS server for all mail from the
+//! panel, and for DSNs about mail with a recipient in a customer's domain. Such mail causes no TLS
+//! report. It follows an operator's route unguarded, unless that is `* --mx`.
+//!
+//! Only addresses are judged. The operator's other public addresses, and a NAT64 prefix from its
+//! own range, are unknown here and need a firewall.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

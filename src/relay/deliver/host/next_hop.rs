@@ -12,6 +12,8 @@
 //! Whatever its route, mail is also held by `queue hold` and by `route pause`. In a fleet it
 //! is held while it is stranded, or its home has no lease. Mail for a domain that has gone to
 //! another customer has no next hop either, but it expires, so that its sender is told.
+//!
+//! Mail that was accepted under a route never falls back to the MX, because that may be this relay.
 
 use holdfast_core::queue::DomainSettings;
 use holdfast_core::queue::message::{ClusterTime, Envelope, Recipient, TlsRequest};

@@ -1,4 +1,7 @@
 //! Collects the cluster's own addresses, which the guard forbids even if they are public.
+//!
+//! They are all addresses of this machine, the members' peer, admin and egress addresses, and those
+//! of the names in `[panel] mx`.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

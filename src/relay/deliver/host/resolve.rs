@@ -2,6 +2,14 @@
 //!
 //! TLSA records (RFC 7672) and MTA-STS policies are looked up here, and evaluated in
 //! [`crate::deliver::tls::requirement`].
+//!
+//! Up to 10 hosts are looked up in parallel, and up to 5 addresses of each are tried. One that
+//! timed out is tried last for five minutes, or until it answers. A domain without MX and address
+//! bounces with 5.4.4, and a null MX with 5.1.10. An operator's MX lookups may yield internal
+//! addresses, because relays often serve internal hosts.
+//!
+//! The search list applies only to names without a dot, and not with `[dns] servers`. A change of
+//! `/etc/resolv.conf` or `/etc/hosts` is read within 10 s.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -3,6 +3,14 @@
 //! Mail never goes to a host that would send it back to this relay (RFC 5321 §5.1). This relay
 //! is known by its greeting. Behind NAT it may not reach itself, so a silent host with one of its
 //! names or addresses counts too. Such a guess only defers mail.
+//!
+//! Its names are the members' `[smtp] hostname`, this node's `[delivery] helo`, and `[panel] mx`.
+//! Its addresses are those of these names in DNS, and the members' source addresses and
+//! `public_addresses`. Nodes ask each other for them every 30 s, and forget them at a restart, so
+//! only `[panel] mx` covers a member that stays down.
+//!
+//! A route that leads back here defers mail with 4.4.6. If this relay is the best MX of a domain
+//! without a route, the mail bounces with 5.4.6.
 
 use holdfast_core::queue::Queue;
 

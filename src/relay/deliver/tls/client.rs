@@ -1,5 +1,19 @@
 //! TLS client configurations. They accept any certificate, one valid for a name, or one matching
 //! TLSA records or pinned keys.
+//!
+//! A listed self-signed certificate may name its host by the common name, if it has no other names.
+//! An RSA key below 2048 bits authenticates no host, so one that a pin or a TLSA record identifies
+//! by such a key gets no mail. Pins need `--to`, and a route has up to 16. `--tls-min 1.3` applies
+//! only where TLS is mandatory, because TLS 1.2 is better than plaintext.
+//!
+//! All routes share one client certificate. A route that presents it needs `--to`, and `verify`,
+//! `dane` or `require`. While the leader has none, the route's mail waits with 4.7.8.
+//!
+//! Key exchange follows the order of rustls, also for incoming mail: X25519MLKEM768, which needs
+//! TLS 1.3 and protects recorded traffic from a future quantum computer; P-384; X25519; P-256. The
+//! server has the last word. OpenSSL has ML-KEM from 3.5 on, so an older peer usually gets P-384,
+//! which costs both sides more time. A client that begins with another key exchange needs one more
+//! round trip.
 
 use std::sync::Arc;
 use std::time::Duration;

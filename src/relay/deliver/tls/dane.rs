@@ -5,6 +5,8 @@
 //! | 0, 1 (PKIX) | nothing here: unusable (RFC 7672 §3.1.3) | |
 //! | 2 (DANE-TA) | an authority that the server sends along | checked |
 //! | 3 (DANE-EE) | the server's own certificate or key | not looked at (RFC 7672 §3.1.1) |
+//!
+//! Under usage 2, X.509 version 1 is accepted, and so is a host's name in the common name alone.
 
 use std::sync::Arc;
 

@@ -1,4 +1,9 @@
 //! Sends daily TLS reports over HTTPS to the domains that ask for them (RFC 8460 §5.4).
+//!
+//! A domain asks by a `_smtp._tls` TXT record with `rua=https:`, and each node that delivered to
+//! its MX reports. Policies that could not be fetched or used are included. Routes with `none` or
+//! `require` look up no policies, and so report nothing. Those with `verify` report only on the
+//! policies that they look up.
 
 use std::sync::Weak;
 use std::time::Duration;

@@ -1,4 +1,15 @@
 //! Keeps mail from bouncing while a watched host refuses us altogether, or has just been repaired.
+//!
+//! Customers' hosts are watched, and those of routes with `--wait-if-refused`. The addresses that
+//! they have accepted are replicated, so a new leader knows them. Under `.parent` or `*` the option
+//! needs `--to`, and all domains of the route share the addresses.
+//!
+//! Two kinds of rejection are retried before they bounce:
+//!
+//! - One that the probe does not repeat bounces at the fifth try, or at the second if it blames the
+//!   address, the size or the content.
+//! - A denial of relaying or of the client bounces at the fifth try, even if the host accepts other
+//!   addresses, or says so only after the data.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,10 @@
 //! The cluster holds at most [`PIECE_BYTES_MAX`] of them, and slow senders must not use that up. A
 //! network gets no more than it leaves free (dynamic thresholds, Choudhury and Hahne, 1998). With
 //! several messages it gets at most a quarter of the quota.
+//!
+//! Messages over 256 KiB are replicated while they arrive, and untrusted clients share 512 MiB for
+//! them. A single message may exceed the quarter while as much stays free, or no other uses the
+//! quota.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

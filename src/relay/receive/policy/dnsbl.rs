@@ -1,5 +1,8 @@
 //! DNS block lists (RFC 5782). A list is ignored if it does not answer in time, or if it lists
 //! every address.
+//!
+//! The lists are asked before an untrusted client's first recipient. One that lists every address
+//! is named on standard error.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};

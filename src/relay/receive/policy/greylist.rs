@@ -3,6 +3,10 @@
 //! `queue::tables::greylist` decides each attempt. This file commits new rows in batches, after the
 //! reply, and forwards them to the other clusters of a fleet. If a batch is lost, the sender has to
 //! retry once more.
+//!
+//! Only 15 new triplets of a network are recorded in ten minutes. Beyond that, a new sender there
+//! may be deferred repeatedly, until one of its retries is recorded; `exempt_networks` avoids that.
+//! Mail to `postmaster` is never greylisted.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,4 +1,14 @@
 //! Pure. The relay rule: a recipient is accepted if its domain has a route or the client may relay.
+//!
+//! Nodes poll the leader every 300 ms, and answer 451 if their last update is over two seconds old.
+//! So a new route or mailbox may get 550 at another node for two seconds. The leader is not asked
+//! about each recipient, because untrusted clients could then cause traffic in the cluster. A node
+//! that is cut off does not learn of a new mailbox list, and accepts all recipients of the domain
+//! until it notices the partition.
+//!
+//! A list applies while its domain has a route other than `*`. Mail to `postmaster` at one of the
+//! cluster's names, or at a node's address literal, goes to `[smtp] postmaster`, unless a route for
+//! the name or its parent applies.
 
 use std::sync::Arc;
 

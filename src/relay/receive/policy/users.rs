@@ -2,6 +2,9 @@
 //!
 //! Verifying a password takes tens of milliseconds and about 20 MiB by design (RFC 9106), so few
 //! verifications run at once. An unknown name takes as long as a known one.
+//!
+//! A flood from very many networks can therefore block logins. A user may name any sender. Open
+//! connections keep their rights when a user or a client key is removed.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -2,6 +2,9 @@
 //!
 //! A client gets the first certificate that matches its SNI name (RFC 6066 §3), or else the first
 //! of all. Certificates whose signature schemes it does not support are skipped.
+//!
+//! Listeners with a certificate offer STARTTLS, and inside TLS also REQUIRETLS. All offer
+//! PIPELINING, SIZE, ENHANCEDSTATUSCODES, 8BITMIME, CHUNKING, DSN and SMTPUTF8.
 
 mod read_ahead;
 mod server_name;

@@ -4,6 +4,15 @@
 //! With opportunistic TLS, a failed or stalled handshake is followed by a plaintext connection.
 //! With required TLS the mail waits. Everything received before the handshake is discarded
 //! (RFC 3207 §4.2).
+//!
+//! Port 465 has implicit TLS without a fallback, except under the policy `none`. After a failed
+//! optional handshake the host gets plaintext for 15 minutes. If it rejects a message for which TLS
+//! was skipped, TLS is tried again before the message bounces.
+//!
+//! The second handshake leaves out ML-KEM, whose ClientHello is larger than one packet. It follows
+//! if the first breaks off, takes over 5 s, or gets an alert that the size can cause. It keeps the
+//! policy, and logs `trying TLS without post-quantum key exchange`. If it helps, the host gets no
+//! ML-KEM for 15 minutes. So whoever can break connections can force P-384.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
