@@ -1,6 +1,6 @@
-//! The customers' part of the manual, rendered from its Markdown.
+//! The customers' help, rendered from its Markdown in `docs/help/`.
 //!
-//! A link to a page for operators becomes plain text. Prose gets the service's name.
+//! A link to any other page of the manual becomes plain text. Prose gets the service's name.
 
 use holdfast_tenancy::site::PRODUCT;
 use maud::{Markup, PreEscaped};
@@ -9,27 +9,32 @@ use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd, html};
 /// Declares the pages by their file names, each with what it tells.
 macro_rules! pages {
     ($($name:literal $about:literal,)*) => {
-        pub(super) const PAGES: &[Page] = &[$(Page { name: $name, about: $about, text: include_str!(concat!("../../docs/", $name, ".md")) },)*];
+        pub(super) const PAGES: &[Page] = &[$(Page { name: $name, about: $about, text: include_str!(concat!("../../docs/help/", $name, ".md")) },)*];
     };
 }
 
 pages! {
     "customers" "From the invitation to your first relayed mail.",
     "customer-server" "Settings for Exchange, Postfix, Google Workspace and others.",
-    "log" "Find a message, see what waits, pause for planned work, and read the charts.",
-    "retention" "Choose how long your logs are kept, or leave with them.",
-    "evidence" "Get signed answers for your auditor.",
-    "notices" "Get notified of an outage by mail or webhook.",
-    "quarantine" "Get a message back, and set up the filter.",
-    "mailboxes" "Keep the list of your addresses.",
-    "directories" "Sync that list from Active Directory, LDAP or Microsoft 365.",
-    "single-sign-on" "Log in with your organization's identity provider.",
+    "log" "See what happened to a message and what waits, or pause for planned work.",
+    "release" "Get a message back from the quarantine.",
+    "quarantine" "Stop spam and viruses, and allow or block senders.",
+    "mailboxes" "Import your addresses, or sync them from a directory.",
     "sending" "Send your own mail through us.",
-    "roles" "People, rights, a lost phone, and keys.",
+    "roles" "People, a lost phone, single sign-on, and who sees your mail.",
+    "notices" "Get notified of an outage by mail or webhook.",
+    "retention" "Keep your logs, answer an auditor, feed a SIEM, or leave.",
     "resellers" "Manage many customers, or choose what your reseller sees.",
-    "feed" "Get mail events and activity as JSON lines.",
     "api" "Do all this from your own programs.",
 }
+
+/// Former pages, each with the page that has its topic. People may have bookmarked them.
+const MOVED: [(&str, &str); 4] = [
+    ("directories", "mailboxes"),
+    ("single-sign-on", "roles"),
+    ("evidence", "retention"),
+    ("feed", "retention"),
+];
 
 /// One page.
 pub(super) struct Page {
@@ -53,6 +58,12 @@ fn target(link: &str) -> Option<String> {
 }
 
 impl Page {
+    /// Returns the page `name`, or the one that has taken it over.
+    pub(super) fn find(name: &str) -> Option<&'static Page> {
+        let name = MOVED.iter().find(|it| it.0 == name).map_or(name, |it| it.1);
+        PAGES.iter().find(|page| page.name == name)
+    }
+
     pub(super) fn title(&self) -> &'static str {
         self.text.lines().next().unwrap_or_default().trim_start_matches("# ")
     }
@@ -105,6 +116,14 @@ impl Page {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_former_address_shows_the_page_that_took_it_over() {
+        for (former, present) in MOVED {
+            assert_eq!(Page::find(former).map(|page| page.name), Some(present));
+        }
+        assert!(Page::find("architecture").is_none());
+    }
 
     #[test]
     fn every_link_leads_to_a_page_and_heading_of_the_panel() {

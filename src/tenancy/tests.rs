@@ -305,10 +305,15 @@ fn the_search_follows_each_change_of_a_customer_even_after_it_has_missed_many() 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "an included page would be rebuilt with each edit")]
 fn the_manual_has_the_matrix() {
-    let manual =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/roles.md")).unwrap();
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/help/roles.md");
+    let manual = std::fs::read_to_string(page).unwrap();
+    // The customers' help has only their own roles.
+    let roles = [Role::MailboxUser, Role::QuarantineManager, Role::DomainAdmin, Role::CustomerAdmin];
     for permission in Permission::ALL {
-        let cells = Role::ALL.map(|role| match role.permissions().contains(permission) {
+        if !roles.iter().any(|role| role.permissions().contains(permission)) {
+            continue;
+        }
+        let cells = roles.map(|role| match role.permissions().contains(permission) {
             true if role.needs_consent(*permission) => "consent",
             true => "yes",
             false => "-",

@@ -1,6 +1,6 @@
 //! The pages of the customers' manual. They need no login, because some readers have lost theirs.
 
-use crate::manual::PAGES;
+use crate::manual::{self, PAGES};
 use crate::prelude::*;
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -17,7 +17,7 @@ async fn contents(_: Context) -> PageResult {
 }
 
 async fn topic(cx: Context) -> PageResult {
-    let page = PAGES.iter().find(|page| page.name == cx.param("topic")).ok_or_else(Failure::not_found)?;
+    let page = manual::Page::find(cx.param("topic")).ok_or_else(Failure::not_found)?;
     let body = html! { article.card.manual { (page.render(&cx.site().name)) } };
     Screen::new(page.title(), body).actions(ui::link_button("/help", "All topics")).ok()
 }

@@ -235,7 +235,7 @@ fn administrators_set_and_check_the_relay_on_any_node() {
 /// Runs Postfix with the settings in the customers' manual.
 #[test]
 fn postfix_by_the_manual_takes_encrypted_mail_from_us_alone() {
-    let manual = include_str!("../../../../docs/customer-server.md");
+    let manual = include_str!("../../../../docs/help/customer-server.md");
     let blocks =
         |kind: &str| -> String { manual.split("```").filter_map(|block| block.strip_prefix(kind)).collect() };
     let dir = tempfile::tempdir().unwrap();

@@ -78,7 +78,7 @@ async fn list(cx: Context) -> PageResult {
                     (ui::link_button(&format!("{path}/new?kind=ldap"), "Other LDAP server"))
                 }))
                 p.small.muted {
-                    "If you grant no access, " a href="/help/directories#push-from-exchange" { "push the list from Exchange" }
+                    "If you grant no access, " a href="/help/mailboxes#push-from-exchange" { "push the list from Exchange" }
                     " with " a href="/Push-Mailboxes.ps1" { "our PowerShell script" } "."
                 }
             }))
