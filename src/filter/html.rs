@@ -1,6 +1,9 @@
 //! Pure. The words and links of HTML, by a tokenizer that follows the HTML standard.
 //!
 //! No tree is built, so the work grows with the length alone, and a missing end tag hides nothing.
+//!
+//! In the text, `|` separates the cells of a table and `^` precedes a superscript. What a tag
+//! strikes out or hides is marked. Style sheets are not applied.
 
 use html5gum::{State, Token, Tokenizer};
 

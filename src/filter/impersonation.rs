@@ -7,6 +7,13 @@
 //! | a protected name, without proof that the address is theirs | protected name |
 //! | an address of the customer or the service, beside a foreign author | protected name |
 //! | a look-alike of a known domain in From, or in Reply-To | look-alike |
+//!
+//! Case, word order, accents, titles and look-alike letters make no difference to a name. Proof is
+//! SPF or DKIM for an address that is in the customer's domains, or listed for that name. Known
+//! domains are the customer's, ours, its partners' and those that its list allows. A look-alike
+//! appears identical to one; from six letters on, it may also differ by one letter or two swapped
+//! ones. If a DNS failure prevents the proof, mail that would be quarantined for its lack is
+//! deferred.
 
 use std::collections::BTreeSet;
 

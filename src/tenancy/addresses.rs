@@ -2,6 +2,25 @@
 //!
 //! Any other address is a mailbox by itself, and costs nothing here. The links are sorted by name
 //! into records, each of which is named after the first name that it does not hold.
+//!
+//! One row of a file, or one object of a directory, makes one mailbox. A plain list joins nothing,
+//! and parts nothing. An address stays by itself if two people claim it, or if it has filter
+//! settings that the other mailbox lacks. Directories, LDIF, Zimbra's exports and a `RecipientType`
+//! column mark groups.
+//!
+//! | change | earlier mail |
+//! | --- | --- |
+//! | an address moves to another mailbox | is hidden from that mailbox's user |
+//! | a mailbox with all its addresses gets a new main one | stays: it is a change of name |
+//! | the first complete source after a plain list joins an address | comes along, with a warning |
+//! | an address becomes a group | is left to the quarantine managers |
+//! | the list is deleted and imported again | is hidden; senders and settings stay |
+//!
+//! Such a joined address brings its mail because its owner could already log in with it.
+//!
+//! When a list is deleted, each further address becomes a mailbox, with a copy of the settings and,
+//! within the quota, of the blocks. A manager whose address leaves the list stops being one.
+//! Whenever a group loses a manager, the links in its earlier digests end.
 
 use std::collections::{BTreeMap, BTreeSet};
 

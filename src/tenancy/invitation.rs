@@ -1,4 +1,7 @@
 //! Pure. Invitations: the only way to an account. The caller checks who may invite whom.
+//!
+//! A link works once. It ends early if its sender is removed, reset or demoted. An open invitation
+//! does not count as an administrator who could replace the last one.
 
 use std::collections::BTreeSet;
 

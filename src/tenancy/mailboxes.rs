@@ -1,4 +1,8 @@
 //! Pure. Reads a customer's change to a mailbox list, and works out what it would do.
+//!
+//! A truncated file would make a domain refuse good mail. So a change must be forced if it removes
+//! over a fifth of the list (except one mailbox by name), the catch-all or the last mailbox, if its
+//! file ends within an address, or if it begins a first list with single addresses.
 
 use std::collections::BTreeSet;
 

@@ -9,6 +9,11 @@
 //! | superuser | also those of staff and resellers |
 //!
 //! A reader who sees no envelopes gets the entries without them.
+//!
+//! An operator's command is here if it changes a domain that it names; the others are only in the
+//! audit log. The key of a US person among staff appears under its id, without its name. Opening
+//! the list of customers or the cluster's page is no look at a customer. While the service records
+//! over 50,000 entries an hour, a repeated look may be recorded more than once an hour.
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,13 @@
 //! account has no such limit confirms it. Otherwise a TXT record in the confirming domain does. The
 //! record that first proves that domain serves for a customer's only account.
 //! With a reseller, `reseller_accounts` limits what a record confirms.
+//!
+//! An account that an unconfirmed one invites is unconfirmed too; one that a confirmed
+//! administrator invites is not. A reset confirms nothing. An unconfirmed account cannot give
+//! consent, create an organization's key, or report mail, which staff would read. A proof by a
+//! reseller confirms no account. So whoever holds the first account and verifies the first domain
+//! controls the customer, and an administrator who joins later should review its people, keys and
+//! confirming domain.
 
 use data_encoding::HEXLOWER;
 use holdfast_tenancy::activity::ActivityKind;

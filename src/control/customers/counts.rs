@@ -1,4 +1,9 @@
 //! A domain's mail over time, and the task that replicates the nodes' counts.
+//!
+//! Each retry by a sender counts again. Incoming mail is the sum of passed, quarantined and
+//! refused. Figures lag by a few seconds, or by up to four minutes if 10,000 domains get mail at
+//! once. A node that restarts loses only its newest unknown addresses; one that crashes also loses
+//! the counts of its last two seconds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

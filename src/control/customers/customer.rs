@@ -1,4 +1,13 @@
 //! Creates, changes and removes customers.
+//!
+//! Staff without the mark of a US person see no log, quarantine or list of senders of any customer.
+//! They do see its own addresses, in its lists and under outgoing mail. Marked support needs the
+//! consent to support for those and for the activity, and both consents for a text. A marked
+//! superuser needs only the consent to reading, and only for a text. Staff can end a consent, but
+//! never give one. They read nothing while the customer has no confirmed administrator to tell.
+//!
+//! Restricting a customer keeps its accounts, which unmarked staff may have accepted themselves. It
+//! does not hide the MX records, or which recipients the SMTP port accepts.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,15 @@
 //! Makes a customer's domain an alias of another, and ends that.
+//!
+//! An alias keeps its own queue, pause, DKIM key and `mailbox_login`, and can have no aliases. Its
+//! main domain needs a route. A right that was withdrawn from one of its mailboxes stays withdrawn
+//! for the alias's mail, until that mailbox's rights change in the main domain.
+//!
+//! A name in both lists is one person, who also sees the alias's earlier mail, unless the lists
+//! join it to different mailboxes. Only administrators see the rest. If over 1,500 names are in
+//! both lists and over 1,500 are not, only 1,500 users keep their earlier mail.
+//!
+//! An alias that ends keeps the route, the filter, the rights and the senders, and has no list. Its
+//! further addresses become mailboxes, as when a list is deleted.
 
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::DomainSettings;

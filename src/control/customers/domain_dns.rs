@@ -1,4 +1,8 @@
 //! Looks up a customer's proof and MX records. Reads nothing of any other customer.
+//!
+//! The proof is asked of the domain's own name servers, so it counts as soon as they have it. If
+//! they cannot be reached, a resolver's cache may hide it for a while, usually an hour at most. The
+//! record is needed only until the domain is verified.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! The named settings of a domain that its customer sees and changes: those with a label.
+//!
+//! They need a route, and end with it. For `subaddress_delimiter`, a listed address always matches
+//! as it is, and any other is cut at its first delimiter: with `-`, `front-desk-news` counts as
+//! `front`.
 
 use std::borrow::Cow;
 

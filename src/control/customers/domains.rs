@@ -1,4 +1,8 @@
 //! Claims, proves, assigns, configures and removes a customer's domains.
+//!
+//! A message that arrives during a removal is kept, and an operator can deliver it. The domain's
+//! quarantined mail can be read and deleted until it expires, but released only if the domain is
+//! added again.
 
 use holdfast_cluster::LogIndex;
 use holdfast_core::queue::DomainSettings;

@@ -1,4 +1,9 @@
 //! Shows and changes who is behind a mailbox: its addresses, a group's managers, and a new holder.
+//!
+//! A new holder, and its undoing, log the mailbox's user out. An account with that address stays,
+//! but its digests have no senders or subjects until somebody says that it is the same person. The
+//! same holds once the address has left the list. Administrators see all earlier mail, and are
+//! warned before they release it.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,9 @@
 //!
 //! The keys of US persons are absent for their unmarked colleagues: a name or a domain could reveal
 //! a restricted customer.
+//!
+//! A key that is limited to domains manages no people, keys, settings or list of domains. Revoking
+//! a key removes none of the keys and accounts that it has made.
 
 use std::collections::BTreeSet;
 

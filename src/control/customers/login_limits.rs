@@ -1,4 +1,7 @@
 //! One node's bounds on the work that strangers can cause: guesses, password hashes, login links.
+//!
+//! An account is never locked, so an attacker with many networks gets more guesses. Networks take
+//! turns at the hashes. Requests for login links beyond their allowance are dropped silently.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

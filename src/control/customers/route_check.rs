@@ -2,6 +2,10 @@
 //!
 //! The node that is asked connects, because any node may lead and must be let in. In a fleet it
 //! also connects through each other open datacenter.
+//!
+//! Waiting mail follows a new route at once. So while mail waits, a new server that refuses it is
+//! saved only by force, because the mail could bounce. One that is unreachable is saved, and the
+//! mail goes on waiting. Neither saving nor checking ends a pause.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! Reads an LDAP server in pages (RFC 2696). Runs only in the child, because a reply may panic.
+//!
+//! Referrals are never followed.
 
 use std::sync::Arc;
 use std::time::Duration;

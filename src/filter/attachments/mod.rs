@@ -10,6 +10,16 @@
 //! | `containers` | those of ZIP, gzip, tar and `winmail.dat` |
 //! | `listings` | the names in RAR and 7z archives |
 //! | `bytes` | numbers and texts at an offset |
+//!
+//! | a file in | counts by |
+//! | --- | --- |
+//! | the message, an enclosed one, `winmail.dat`, ZIP, gzip or tar | its name and its first bytes |
+//! | RAR, 7z, or ZIP with a password or a rare method | its name; archives and messages are banned |
+//! | a ZIP, Office file or `winmail.dat` that a bounce quotes in part | its name |
+//! | PDF, Outlook's `.msg` or encrypted mail, or embedded in an Office file | nothing |
+//!
+//! A damaged archive counts as banned, and so does one whose password hides its names. Nested
+//! archives are unpacked in full, and of any other file only the start.
 
 mod bytes;
 mod containers;

@@ -10,6 +10,14 @@
 //! | the envelope sender's domain | always | the same, for a mailing list only |
 //! | a mailing list's address | always | the same |
 //! | the client's network | always | always |
+//!
+//! Up to 20 addresses of From are checked. A mailing list is known by `List-Id` or `List-Post`, and
+//! `staff@` is the address of one that sends as `staff-bounces@`.
+//!
+//! A release that allows its sender adds the client's /24, or /48 in IPv6. A user might do that
+//! with a forgery. So in a domain with any of the protections, users' networks do not count for
+//! mail that is forged or claims an own domain without proof. Users' allowances never count for
+//! impersonation.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,4 +1,7 @@
 //! Pure. Finds the addresses in one cell of a table.
+//!
+//! A cell may hold `Name <address>`, `mailto:`, `SMTP:a;smtp:b;X500:...`, `["a", "b"]`, `{a, b}` or
+//! `a (b)`. A vertical bar, a slash or a plus may stand between addresses.
 
 use super::address::{ListEntry, after, bare, trim};
 

@@ -1,4 +1,9 @@
 //! Pure. Chooses the columns of a table that hold mailboxes, and reads them.
+//!
+//! The address column and all alias columns are read. Those for managers, forwarding and recovery
+//! are left out, with a note. Several columns with different addresses refuse the file until the
+//! user names some. But a comma-separated file with addresses in its first column is read from
+//! that, with a note, unless only another column has a heading such as `Email`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,12 @@
 //! Pure. Reads one domain's mailboxes from an exported file.
 //!
 //! A mailbox that is missed here is refused for good, so every doubt becomes an error or a note.
+//!
+//! The content decides the format, alike in the panel and the API. Bare names count as addresses of
+//! the domain if the file has no `@`, or the user names their column. Addresses of other domains
+//! refuse the file, unless they are aliases or the user skips them. Only comments, `sip:` and X.500
+//! addresses, and Exchange's `Alias` beside a list of addresses are left out without a note. A user
+//! who names the columns gets notes only about the alias columns that were left out.
 
 use std::collections::BTreeSet;
 

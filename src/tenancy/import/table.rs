@@ -1,4 +1,8 @@
 //! Pure. Splits text into a header and rows. The separator is the one that yields most addresses.
+//!
+//! Comma, semicolon, tab and vertical bar separate, and so do columns under a rule of dashes. A
+//! `sep=` line is honored. In a line of a Postfix table, such as `address OK`, only the first word
+//! counts. Titles, `#TYPE`, comments and the header are skipped.
 
 use anyhow::ensure;
 use holdfast_core::queue::tables::mailboxes::MAILBOXES_MAX;

@@ -1,4 +1,10 @@
 //! Pure. A notice, its words, and its way to each contact.
+//!
+//! A mail has its times in the zone of the reader's account, or else in that of the digests. A
+//! webhook gets `type`, `timestamp` and `data`, which always has `customer` and `summary`. An
+//! outage adds `since`, `domain_count` and `domains`, each with `domain`, `state`, `waiting`,
+//! `reply`, `detail`, `remedy` and `expires_at`. Planned addresses add `addresses`, and a directory
+//! its page's `url`.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;

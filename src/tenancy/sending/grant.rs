@@ -9,6 +9,19 @@
 //! | any | own, but unproven | unsigned, with any sender rewritten |
 //!
 //! *Own* is a domain that the credential covers and its customer owns now, or a subdomain of one.
+//!
+//! A subdomain is not own if another customer has verified it, or if it has a route of its own. A
+//! foreign sender's message with an own author is signed only if it was made on the customer's
+//! server, as by a web form. Mail with the null sender is never deferred for a missing key; it
+//! leaves unsigned.
+//!
+//! Mail that came in through us and is forwarded must not gain our word. With an own author and no
+//! DMARC pass, it is unproven; with `dmarc` off, all such mail is. With an own envelope sender, a
+//! foreign author and no SPF pass, its sender is rewritten. So is the sender of mail whose From
+//! does not have exactly one address.
+//!
+//! A sender in a foreign domain or a subdomain counts under a name in the own domain, such as
+//! `via=ann=lab.example@example.org`. Bounces count only for the credential and the customer.
 
 use holdfast_authentication::author::is_within;
 use holdfast_base::limit_share::LimitShare;

@@ -3,6 +3,10 @@
 //! A forwarded message leaves under such a sender, so that SPF passes and bounces come to us.
 //! `HOST` is ours and not the customer's, or a forged From of the customer would pass DMARC.
 //! The hash is keyed with the cluster's secret, which a fleet shares and a backup keeps.
+//!
+//! Such an address takes mail only from the null sender. Each node passes on 50 bounces an hour to
+//! one outside sender, and defers the rest. For an original sender in a domain that we serve, that
+//! domain's rules for incoming mail apply instead.
 
 use data_encoding::BASE32_NOPAD;
 use holdfast_core::smtp::address::Mailbox;

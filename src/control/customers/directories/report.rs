@@ -1,4 +1,8 @@
 //! Pure. Stores the end of a directory's run, and tells people what needs them.
+//!
+//! Administrators get a mail at once if removals wait (it names ten), if a domain has no addresses,
+//! or if a run that nobody started has moved addresses to other mailboxes. They hear of failures at
+//! the third in a row, though the domain's overview warns of the first.
 
 use holdfast_core::text::thousands;
 use holdfast_tenancy::customer::Customer;

@@ -1,4 +1,8 @@
 //! Gathers all that the answers rest on, from each store and each cluster.
+//!
+//! Without a store, the figures about mail cover only what the nodes' journals still have, and only
+//! as much as is read in 15 seconds. The rest is a gap. A list names up to 10,000 cases, and only
+//! counts the others.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,4 +1,8 @@
 //! The answers about mail: its TLS, its copies, its erasure, and its domains' settings.
+//!
+//! One hop without TLS, or one late erasure, makes an answer "not met". An erasure is late if more
+//! than the allowed time has passed since the message's last result, even on a node that was
+//! stopped. That compares the clocks of two nodes.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,10 @@
 //! The answers about the service: its logs, its cryptography, its drills and its availability.
+//!
+//! Availability counts the seconds in which some node was ready to accept mail, from the first that
+//! any node has recorded. A failover that only delays senders is no outage; a lasting loss of the
+//! majority is one from its first second. It is not met if any of the customer's mail was deferred
+//! for a fault of ours, such as a scanner that was down. The sources name each node that did not
+//! report its uptime. If datacenters probe the published addresses, that result is shown too.
 
 use std::collections::BTreeSet;
 

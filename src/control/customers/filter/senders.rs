@@ -1,4 +1,8 @@
 //! Lists, adds and removes allowed and blocked senders.
+//!
+//! Mailbox users may block a network, but neither allow one nor name one for a sender. A refused
+//! line of the log offers the entry that its message needs, with the client's network if neither
+//! SPF nor DKIM verifies the sender.
 
 use holdfast_core::queue::named_setting::quoted;
 use holdfast_core::queue::tables::mailboxes::MailboxList;

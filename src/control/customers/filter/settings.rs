@@ -1,4 +1,9 @@
 //! A domain's filter: its switch, thresholds, quarantine, digests, and its users' rights.
+//!
+//! Turning the filter on also turns on `learned`, `impersonation`, `banned_extensions` and `bulk`,
+//! and sets `dmarc` to `quarantine` unless it is `follow` or `off`. `recommended` does the same for
+//! a filter that is on, but keeps only `follow`. Restricted customers can have neither the profile
+//! `full` nor `share_reports`, and staff cannot consent to reports for a customer.
 
 use std::time::Duration;
 

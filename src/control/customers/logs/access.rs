@@ -1,4 +1,10 @@
 //! A caller's scope in the journals, and the nodes' statements within it.
+//!
+//! A caller sees only its own recipients of a message, and a domain administrator only those of
+//! their domains. A mailbox user who may view the quarantine sees the mail to their addresses since
+//! each became theirs. Lines stay with the customer who had the domain then. No customer's log has
+//! a client that was refused before it named a recipient, nor the refusals and attempts of the
+//! first moment after a domain is verified or assigned.
 
 use holdfast_base::clock;
 use holdfast_core::queue::quarantine::QuarantineOwner;

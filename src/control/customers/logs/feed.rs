@@ -2,6 +2,24 @@
 //!
 //! The cursor has a position in each node's journal, and a time in the activity. A node that is
 //! silent keeps its position, so its events come later. Only what is lost for good is a gap.
+//!
+//! A cursor works on any node and with any key of the customer, and never expires. A client that
+//! stores each answer before its cursor gets each event once, though not always in time order.
+//! After a lost answer it repeats the request, and drops the `event_id`s that it has.
+//!
+//! | `kind` | meaning | fields beside `time` |
+//! | --- | --- | --- |
+//! | `mail` | a message's step | `event_id`, `event`, `id`, `from`, `recipients`, and its own |
+//! | `activity` | an entry | `event_id`, `event`, `actor`, `client`, `domain`, `subject`, `text` |
+//! | `delay` | a node does not answer | `of` |
+//! | `gap` | events may be lost | `of`, `from`, `to`, `cause` |
+//! | `cursor` | the last line | only `next` and `more` |
+//!
+//! The `event` of mail is `connected`, `message_id`, `sender_checked`, `accepted`, `filtered`,
+//! `delivery_attempt`, `left_quarantine`, `operator_action` or `refused`. None has a subject, or
+//! another customer's recipient. A gap follows if the client is further behind than journals or
+//! activity reach, after a restore from a backup, and after another datacenter has become the
+//! primary.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,10 @@
 //!
 //! A round has two steps. Each node names its newest matches; then all nodes state what they know
 //! of those messages, because one takes a message and another delivers it.
+//!
+//! A sender matches by the envelope and by From; mail that was refused before its content has only
+//! the former. `bo@` finds `bo+lab@`, but not `jimbo@`. Quotes, `mailto:` and a name before the
+//! address are ignored. A deferral has the outcome `refused`, with `put_off`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -8,6 +8,11 @@
 //! | the class `blocked` | nobody |
 //!
 //! A round reads its mail anew at each leader, and goes on after the last reader in its cursor.
+//!
+//! A manager or administrator whose address is outside the customer's domains gets only the number
+//! of messages. So does the postmaster, while no administrator has an account. After the loss of a
+//! datacenter, a digest may name again the mail of the two minutes before the previous one. After a
+//! join, a mailbox with its own hours may see a message in one more digest.
 
 use std::collections::BTreeMap;
 

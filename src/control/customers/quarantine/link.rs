@@ -1,6 +1,9 @@
 //! A digest's link: the rights of a mailbox's user, for one message.
 //!
 //! Opening it shows what the digest did, and writes nothing, so a link scanner changes nothing.
+//!
+//! For that reason the opening is not in the activity either. Whoever has the link can act, and of
+//! two acts the first counts.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -1,4 +1,10 @@
 //! Creates, lists, changes and removes resellers.
+//!
+//! A reseller has no resellers of its own. Its people see a restricted customer, or create one,
+//! only with the mark of a US person. Its defaults, senders and brand apply to restricted customers
+//! even if an unmarked administrator sets them, who learns nothing of those. Its people hear of a
+//! new customer's running outage with the next daily reminder. Removing one of them removes no
+//! account that they have invited.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,9 @@
 //!
 //! A caller who is limited to some domains sees the credentials that reach them, and changes only
 //! those that reach no others.
+//!
+//! `forwarding` is on by default in the panel, and off in the API. Staff get a mail about a network
+//! that awaits approval, for up to three of a customer's in a day.
 
 use std::collections::BTreeSet;
 

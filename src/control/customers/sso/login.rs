@@ -1,6 +1,9 @@
 //! Logs in, accepts an invitation, or links an account, by way of the customer's issuer.
 //!
 //! No login creates an account. Our second factor follows, unless the issuer enforces one.
+//!
+//! A person is known by the issuer's `sub`, never by an address. The usual login page does not link
+//! to a customer's login address, because that would reveal who our customers are.
 
 use std::net::IpAddr;
 

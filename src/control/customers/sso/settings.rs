@@ -1,4 +1,15 @@
 //! Shows and changes a customer's single sign-on. No change locks all administrators out.
+//!
+//! The issuer needs a public name and a publicly trusted certificate, on port 443 or 8443. Saving
+//! reads its endpoints again. If the statement about its second factor is withdrawn, people without
+//! one of ours set it up at their next login.
+//!
+//! Requiring single sign-on takes at least one linked account. It logs out those who are not linked
+//! and stops their keys. The keys of linked people then manage no people, keys or single sign-on.
+//! Support can lift the requirement.
+//!
+//! Accounts that are linked to an issuer which staff entered need confirmation, until a confirmed
+//! administrator saves the settings. Removing such an issuer ends their sessions and personal keys.
 
 use holdfast_core::queue::feature_level;
 use holdfast_tenancy::allowance::{Allowance, Renewal};

@@ -1,6 +1,16 @@
 //! Pure. A row: one line of JSON, as files, archives and ClickHouse hold it.
 //!
 //! `layout` and `owners` lead back to the journal's record, so that one search reads both.
+//!
+//! | key | value |
+//! | --- | --- |
+//! | `time`, `customer` | the time in UTC, by which readers sort rows; the customer's id |
+//! | `cluster`, `place` | where the row came from; rows that agree in both are duplicates |
+//! | `kind` | `mail`, `refusal`, `activity`, an operator's `look`, `gap`, or the service's `audit` |
+//! | `line` | for mail and refusals: the line in Postfix's format |
+//! | `node`, `domain`, `id`, `from`, `to`, `status` and more | the fields of that line |
+//! | `record` | for `activity` and `audit`: the entry |
+//! | `until`, `cause` | for `gap`: its end and reason. Each archive of a day repeats them |
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -2,6 +2,11 @@
 //!
 //! The probe ends at the first recipient that is accepted. It tries several senders, because a host
 //! may block one sender, and may say so only at RCPT.
+//!
+//! The senders are the message's own, our postmaster and the null sender. The recipients are up to
+//! three that the host took before, one from the domain's list, and `postmaster`. Without a
+//! postmaster, deleting the only mailboxes that got mail looks like an outage, until mail for
+//! another arrives or they leave the list.
 
 use std::time::Instant;
 

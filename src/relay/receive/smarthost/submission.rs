@@ -1,6 +1,11 @@
 //! One outgoing message of a customer: its last check, its sender, and its signature.
 //!
 //! The body is hashed piece by piece. The signature goes into the envelope's prefix.
+//!
+//! A cloud's mail must come from an address in the cloud's SPF record, and have a valid signature
+//! of one of the credential's domains that covers a recent `Date`. Microsoft's must also have the
+//! tenant's id in `X-MS-Exchange-CrossTenant-Id`. That id and the address suffice for its mail with
+//! the null sender or a foreign From, which is deferred if two customers have entered the id.
 
 use std::sync::Arc;
 
