@@ -1,4 +1,8 @@
 //! Tells one keeper what has changed, in batches, and checks the copies that it has stored.
+//!
+//! Ten times a second, the home tells what was delivered, bounced, held or removed. A home that is
+//! destroyed therefore leaves its heir to repeat the deliveries of its last 0.2 s plus one round
+//! trip, and those of mail that was copied but got no 250.
 
 use std::sync::Arc;
 use std::time::Duration;

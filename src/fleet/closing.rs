@@ -6,6 +6,10 @@
 //! | a witness | it is asked, and has granted nothing for 15 s | once both keepers have closed it |
 //! | a keeper that hears of a closing | 15 s after its last grant | the same |
 //! | a keeper that is forced | the same | at once |
+//!
+//! A home that is restored from old disks, or runs `cluster recover`, closes its epoch if a keeper
+//! has newer data. Mail that the old disks show as queued, but that was delivered, may be delivered
+//! again. A home that returns with empty disks answers 451, and its heir takes over.
 
 use holdfast_base::clock;
 use holdfast_base::sync::lock;

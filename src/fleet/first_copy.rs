@@ -6,6 +6,11 @@
 //! Delivery does not wait for the copy. A message that is settled meanwhile needs none, once a
 //! keeper has its waiting DSNs. That happens on a narrow link, and when the message's drop erases
 //! its pieces before its row arrives.
+//!
+//! Such a message is logged with `copies=not-needed`. One that is neither copied nor settled within
+//! `accept_timeout` gets no reply: the connection closes, the message stays queued, and the
+//! sender's retry is a duplicate. The pieces of a message that was never fully received stay at the
+//! keepers as long as at its home, which is ten minutes if the receiving node dies.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,9 @@
 //! Answers the other clusters' requests of custody. Any node takes copies and batches of the
 //! greylist; the rest needs a leader.
+//!
+//! Copies are never tried and never expire, but they count toward `[queue] messages_max`. A keeper
+//! refuses them once its free space is below twice `reserve_bytes`, which is before it refuses its
+//! own mail.
 
 use std::sync::Arc;
 

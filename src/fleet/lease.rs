@@ -1,5 +1,11 @@
 //! A home's lease: the leader asks each keeper for one, and holds shared mail while it has none.
 //! It also holds shared mail while no keeper confirms the results.
+//!
+//! A home that is cut off thus stops one second after its first unconfirmed delivery, and its heir
+//! repeats that second. Either keeper can renew the lease. After a start, shared mail also waits
+//! for the first comparison with the keepers, and a silent keeper delays the first lease by 5 s.
+//!
+//! In a fleet of two, a cluster that stands alone delivers all its mail without a lease.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,6 +1,14 @@
 //! Lends and borrows shares of a customer's limits on sending.
 //!
 //! The lender commits a loan before the borrower does, so a failure in between only wastes it.
+//!
+//! Each cluster starts with an even share, and borrows while the client waits, so one cluster can
+//! use a whole limit. A silent cluster keeps the share that it has. The limit on rejected
+//! recipients is not lent: it is divided evenly within each cell, so each added cell raises the
+//! total. Below feature level 26, all shares are even and fixed.
+//!
+//! A suspension takes effect at once in the cluster where the limit was reached. The primary passes
+//! it on to the others, and notifies the customer's administrators.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,9 @@
 //! Walks over the rows when their counts show work: sharing, adopting, or erasing after a removal.
+//!
+//! A removed cluster erases only its copies of the others' mail, and only if it was drained, could
+//! reach all other clusters at its removal, and keeps its leader until the erasure is done. If it
+//! keeps running, the others refuse its connections. It then accepts no mail, and delivers only the
+//! mail that it never copied to them.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

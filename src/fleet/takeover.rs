@@ -1,4 +1,21 @@
 //! A takeover from the first request to the last adoption, and a drain's hand-over.
+//!
+//! The heir is the next open cluster in the order of `fleet status`, and the other keeper is the
+//! witness. The heir adopts mail with its holds, ages and DSNs, tries it at once, and lets none of
+//! it expire within two hours. A cluster that runs and still delivers cannot be taken over. A
+//! takeover needs `--force` while a keeper is unreachable.
+//!
+//! These rare cases deliver mail twice:
+//!
+//! * An heir is itself taken over while it adopts, and returns. It and the next heir may both
+//!   deliver a message that neither had adopted before.
+//! * A keeper that lags behind takes over by force.
+//! * Two clusters that were taken over by force return together, and cannot reach the survivor, or
+//!   were never stopped. They may deliver the adopted mail again.
+//! * A cluster is restored from disks older than a takeover, after the adopted ids were forgotten.
+//!   That happens a day after every cluster has caught up.
+//! * A cluster that was removed from a fleet of two is started again, and cannot reach the
+//!   survivor. It stands alone, and delivers its old mail.
 
 use std::time::{Duration, Instant};
 

@@ -3,6 +3,9 @@
 //! A [`Policy`]'s version holds the Unix time of each timer's last change, that of
 //! `alone_after_ms` in its upper half. The state machine keeps the higher version whole, so the
 //! leader merges before it proposes.
+//!
+//! If clusters that are cut off from each other set the same timer, the later command wins. An
+//! upgrade changes no timer, so a fleet that an early version founded may still have `never`.
 
 use holdfast_core::queue::fleet::{Policy, Roster};
 

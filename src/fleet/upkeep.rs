@@ -1,5 +1,12 @@
 //! The leader's decisions from the reports: merging rosters, fencing, standing alone, and takeovers
 //! without an operator.
+//!
+//! A cluster stops standing alone once another has been able to store copies for 2 s, and then
+//! copies the mail that it took meanwhile. It does not stand alone while another cell's cluster in
+//! its datacenter can still copy mail: it answers 451, so that senders move to that cell.
+//!
+//! The timer of a takeover runs while a cluster is silent, or asks for no lease. The heir's audit
+//! log names the operator `(timer)`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,6 +3,9 @@
 //!
 //! The primary makes every check. A large body is read only once the primary has asked for it, so
 //! that a stranger cannot make a replica buffer one.
+//!
+//! While the primary is unreachable, a replica answers 503 and fails `/health`. It still serves
+//! `/addresses`, and the cluster page to staff who are logged in.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,8 @@
 //! Logs refused connections and requests, at a bounded rate.
+//!
+//! A line shows the path's pattern, because the real path could hold the secret of a link.
+//! `omitted=` counts the lines beyond the rate. Each failed login is logged as `panel login refused
+//! client=IP`, and each entry of the activity as a line with `panel` and its kind.
 
 use std::net::IpAddr;
 use std::sync::Mutex;

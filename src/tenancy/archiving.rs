@@ -1,4 +1,8 @@
 //! Pure. How far the log stores have fetched the activity. The rest is kept for them.
+//!
+//! While a store of the primary is down, up to 5,000 further entries of each kind are kept beyond a
+//! customer's usual limits, as long as the history is less than 80 % full. If entries are dropped
+//! before every store has them, an entry of the activity says so.
 
 use super::ids::CustomerId;
 use super::kind::Kind;

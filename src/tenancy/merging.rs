@@ -1,4 +1,19 @@
 //! Pure. Decides what becomes of a record that both sides of a divided fleet have changed.
+//!
+//! | record | the value that counts |
+//! | --- | --- |
+//! | key, credential, invitation, person | a revocation; the lower role; the newer password |
+//! | legal hold, suspension, pause | it stays in force |
+//! | retention of logs | the longer period |
+//! | consent that staff give support or read mail | the one that ends first |
+//! | a redirection by staff | it stays until the customer saves the relay again |
+//! | sessions, counters, other bookkeeping | merged without a conflict |
+//! | anything else | a deletion, or else the primary's |
+//!
+//! Two changes also override what only the other side has changed, each time with a conflict. A
+//! domain with a new owner gets that owner's route, mailbox list, directory, keys and filter, and
+//! loses the former owner's aliases. A removed customer loses the domains, people and keys that it
+//! has gained on the other side, but a legal hold stays.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,6 +7,15 @@
 //! | another customer's | is refused in the same words | counts with `take_over`; route and list stay |
 //!
 //! A proof never takes a domain over: brief control of a zone must not yield its waiting mail.
+//!
+//! A `.parent` route, or mail left from a removed route, also makes a domain the operators'. No
+//! assignment takes a domain from a restricted customer to an unrestricted one. The new owner gets
+//! the mailbox users' rights too. A former owner keeps its quarantine, and loses its lists of
+//! senders. Mail that was accepted for it is not delivered, and waits until it expires or is
+//! bounced.
+//!
+//! Mail that is still being received while a customer removes its domain follows a wider route, or
+//! is held until the domain has a route again.
 
 use super::beginnings::{self, Beginning};
 use super::customer::Customer;

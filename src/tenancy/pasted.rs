@@ -1,6 +1,11 @@
 //! Pure. Takes an address or a host out of what people paste around it.
 //!
 //! Text of any other form comes back as it is, for its parser to refuse.
+//!
+//! * An address also accepts `Desk <desk@example.org>`, `desk@example.org (Desk)`, a `mailto:`
+//!   link, quotes, final punctuation; not several addresses.
+//! * A domain or server also accepts a final dot; a web address, of which only the host counts.
+//! * A search also accepts all of those, and either spelling of an international domain.
 
 use std::borrow::Cow;
 

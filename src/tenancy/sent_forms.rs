@@ -1,4 +1,7 @@
 //! Pure. The forms that a session has sent lately, so that a reload repeats no change.
+//!
+//! A reload thus creates no second API key, and resets no account again. An invitation's page keeps
+//! showing the same secret of the second factor in the same browser.
 
 use super::error::{ServiceError, ServiceResult};
 use super::kind::Kind;

@@ -2,6 +2,18 @@
 //!
 //! For staff without the mark, the figures are sums over the domains of the customers they see.
 //! The members' states come from a background poll, so no request waits for a node's queue.
+//!
+//! The figures have these limits:
+//!
+//! * Traffic is counted by hour of cluster time, which stops without a leader, so an outage of the
+//!   whole cluster leaves no gap in the chart. It includes DSNs and the panel's own mail.
+//! * Waiting mail is counted for up to 20,000 domains. Mail for further ones is only in the total,
+//!   which only marked staff see.
+//! * A domain whose mail has not been tried shows the failure of another listed domain with the
+//!   same route settings. Otherwise it "Waits for its turn", even if its server is down.
+//! * A fleet's figures are sums over its clusters. The nodes are those of the serving cluster, and
+//!   the drills those of the primary.
+//! * A drill is listed only if the cluster was reachable at its end. Otherwise its command warns.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,20 @@
 //! The state of nodes and certificates, and the verdict on whether mail flows.
+//!
+//! The verdict, which the API calls `health`, is one of these:
+//!
+//! * `flowing`: nothing needs attention.
+//! * `degraded`: a node accepts no mail or has a problem; a domain needs attention; a certificate
+//!   expires soon; node files differ; a capacity is 80 % used (for marked staff only); the last
+//!   drill found a guarantee broken; a datacenter has a fault.
+//! * `not_delivering`: the leader makes no progress; or a domain needs attention, and in this hour
+//!   and the last no server that still works took mail.
+//! * `not_accepting`: no two working nodes differ in power and network, the queue or the disks are
+//!   full, or all nodes are drained; in a fleet, no datacenter accepts mail.
+//!
+//! A domain needs attention if it has a route and its server fails, its mail is held, or its oldest
+//! mail has waited 15 minutes. The verdict also warns if at least ten recent recipients bounced,
+//! and more than were delivered. Without a quorum the API answers 503, and staff who are logged in
+//! still see nodes, certificates and drills.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

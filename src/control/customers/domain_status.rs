@@ -1,4 +1,12 @@
 //! A domain's status as one caller may see it, with the state of the cluster added.
+//!
+//! The leader replicates a changed result within a second, and an unchanged one once a minute. It
+//! keeps the server's last reply, without local parts, and the last three recipients that were
+//! delivered to, for 400 days or until the domain is removed. After a restore, the status rests on
+//! the last check of the relay until mail flows again.
+//!
+//! A customer sees an operator's pause or hold as "Paused by us", without name or reason. Without a
+//! quorum, pages and API answer 503, and say that the fault is the service's.
 
 use holdfast_base::config::filter::Scanner;
 use holdfast_core::queue::quarantine::options::Profile;

@@ -1,4 +1,11 @@
 //! The addresses from which mail leaves, and the poll of the members that keeps them current.
+//!
+//! `/addresses` and `/api/v1/egress` need neither a login nor a quorum, and also show the answering
+//! node's limit on a message's size. The list follows a node that joins or leaves within seconds,
+//! and has a cluster from `fleet add` to `fleet remove`. Only nodes that serve the panel record
+//! addresses, so `since` is never before the panel's first start. While a node has never reported
+//! one, `complete` is false, and the page offers no lines to copy. Those lines include an announced
+//! address at once. The commands for Exchange Online have not been run by this project.
 
 use std::sync::Arc;
 use std::time::Duration;

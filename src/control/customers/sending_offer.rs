@@ -1,4 +1,8 @@
 //! The facts of the node file that customers need in order to send through us.
+//!
+//! If an address from which we send is missing from our SPF record, the panel proposes single
+//! addresses to customers in place of the include. Without a usable name for Microsoft, a
+//! credential's page shows a warning in place of the connector's settings.
 
 use holdfast_base::config::{Cloud, Config, DnsSection, ListenerTls};
 use schemars::JsonSchema;

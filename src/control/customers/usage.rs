@@ -1,4 +1,7 @@
 //! Customers' usage by month, for billing.
+//!
+//! Mailbox lists are sampled every ten minutes. Usage is kept for 400 days, and is erased with its
+//! customer.
 
 use std::collections::BTreeMap;
 

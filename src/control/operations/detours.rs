@@ -3,6 +3,20 @@
 //! The leader tries a server that has been down through each tunnel, and then directly. Checks
 //! repeat, so a detour ends when the server admits us, and moves when its datacenter fails.
 //! A way on which the server has lately denied mail after RCPT fails, whatever its check says.
+//!
+//! * A detour needs feature level 20, and a server whose address is public or in `[panel]
+//!   private_networks`. So does a check from another datacenter.
+//! * It begins once delivery has failed for 10 s, and ends within five minutes after the server
+//!   admits us again. A leader considers the 500 domains with the most queued mail.
+//! * If our name servers give no answer about the server, the other datacenter resolves it, with
+//!   DANE and MTA-STS.
+//! * Mail to the smarthost of the route `*` can take a detour. Mail to MX hosts under `*`, or
+//!   without a route, cannot.
+//! * A reply such as `Relay access denied` from a route's host bounces mail only at the fifth
+//!   attempt, which leaves time for a detour. A 4yz reply with such words leads to one too. For
+//!   other wording, an operator's route needs `--wait-if-refused`.
+//! * Checks stop at RCPT, and miss a server that refuses later. Then the mail itself is tried
+//!   through each datacenter in turn, and directly again every few minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -2,6 +2,9 @@
 //! theirs.
 //!
 //! They feed the guard, loop detection, the list of our addresses, and the warnings of drift.
+//!
+//! `fleet status` names each setting that should be the same in all clusters and is not, including
+//! the key that wraps DKIM keys. Password files are not compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -2,6 +2,13 @@
 //!
 //! Figures for the panel leave out a silent cluster, and name it. The end of a route needs them
 //! all: mail that nobody counted could reach the domain's next owner.
+//!
+//! So a removal is refused while an open cluster is silent and not taken over, or a whole cell is
+//! silent. Mail that turns up later is still tied to its customer: it expires undelivered if the
+//! domain has another owner, and is held if the domain has no route. An operator's route belongs to
+//! no customer, and gets the queued mail of a domain that nobody owns any more.
+//!
+//! A lost cluster's counts of traffic are lost with it.
 
 use std::time::Duration;
 

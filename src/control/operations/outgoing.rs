@@ -1,4 +1,7 @@
 //! Customers' outgoing mail in all clusters: its counts, its reached limits, and its removal.
+//!
+//! Mail to another customer goes to that domain's MX, where it is checked like any incoming mail.
+//! From its acceptance on, it counts as waiting for the recipient's domain.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,10 @@
 //! Reads the quarantine of other cells for the primary, and answers its questions in those cells.
 //!
 //! Each cluster has all rows of its cell, so one is asked. Only the primary checks rights.
+//!
+//! The order across cells is accurate to a few seconds. The panel names a silent cell above the
+//! list, the API names it in `missing_cells`, and `holdfast quarantine` names it and fails. Its
+//! mail is in the first digest after its return.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,17 @@
 //! Pure. The first exchange on a connection, and refusals. Both are JSON, so fields can be added.
+//!
+//! The calling cluster shows a refusal as the cause of the silence. The refusing node logs it once
+//! a minute, and `fleet status` lists it for a minute.
+//!
+//! | the link fails with | cause |
+//! | --- | --- |
+//! | `foreign authority` | another cluster runs at that address, or the cluster was rebuilt |
+//! | `is in no fleet` | the cluster at that address has empty disks |
+//! | `belongs to another fleet` | its address is wrong, or it has founded its own fleet |
+//! | `was removed from the fleet` | the cluster still runs after `fleet remove` |
+//! | `is no member of` | the node was removed from its cluster, and still runs |
+//! | `is at feature level` | the named cluster runs an older version |
+//! | `a frame was cut off`, `repeated` | the connection broke, and the node reconnects |
 
 use bytes::Bytes;
 use holdfast_core::queue::fleet::ClusterNumber;

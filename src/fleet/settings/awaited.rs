@@ -3,6 +3,19 @@
 //! A primary without a witness cannot know what the others did while it heard nothing. It names
 //! each in a record, so that later members and primaries know too. So does a primary that has
 //! nothing of the term before its own, because the primary of that term may have been forced.
+//!
+//! A node takes its settings for incomplete when it has not heard a cluster for 10 s, or not since
+//! its own start. A primary without a witness does so from the moment that it takes office. This
+//! outlasts a takeover. It ends when that cluster is removed, or has a quorum again and the node
+//! has all its changes, which usually takes a second. Meanwhile:
+//!
+//! * Unknown recipients get 451, and customers' outgoing mail that would be rejected is deferred.
+//! * No archive is deleted, and no quarantined mail expires. A full quarantine therefore defers
+//!   mail, and rejects none.
+//! * `fleet status --check` fails.
+//!
+//! A forced takeover by one cluster while the other two still run together splits the fleet. Those
+//! two defer mail for mailboxes that exist only in the forced cluster.
 
 use holdfast_core::queue::fleet::{ClusterNumber, FleetTable, Primacy};
 use holdfast_core::queue::record_change::RecordWrite;

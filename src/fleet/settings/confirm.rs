@@ -1,5 +1,16 @@
 //! The steps around a change of settings: the primary's lease before it, a second datacenter after
 //! it, and the way of a replica's records to the primary.
+//!
+//! The answer waits until a second datacenter has the change. So a confirmed change or login
+//! survives the loss of the primary, and no TOTP code works twice. If none has it after 15 s, a
+//! command exits with 3, and the panel answers 503.
+//!
+//! A primary that reaches no other cluster changes nothing, except in a fleet of two once it stands
+//! alone, and after `fleet take-over --force`. It then confirms changes that no other cluster has,
+//! and logs each.
+//!
+//! While the primary is away, a command that reads settings shows the copy in the cluster that it
+//! asks. One that changes them exits with 1, and changes nothing.
 
 use std::time::{Duration, Instant};
 

@@ -3,6 +3,10 @@
 //!
 //! A full copy is fetched whole before any of it is applied, so a source that fails leaves no
 //! mixture.
+//!
+//! A replica takes one if it is new, is behind the journal's oldest change, or has come across a
+//! merge. Its leader holds the copy in memory. A replica that is cut off from the primary follows
+//! the other replica.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

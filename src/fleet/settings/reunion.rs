@@ -2,6 +2,13 @@
 //!
 //! That cluster keeps its settings until the primary's history includes them. An interrupted merge
 //! therefore begins anew, and loses nothing.
+//!
+//! The panel answers 503 for a moment during a merge. If one side has changed more settings than
+//! the table of last changes holds, there are extra conflicts. If the merged mailbox lists exceed
+//! their limit, the operator must stop the returning cluster and remove some mailboxes.
+//!
+//! Below feature level 20, nothing is merged. The settings of the more recent primary win, and
+//! `fleet status` lists the discarded changes for a week, so that they can be made again.
 
 use holdfast_base::sync::lock;
 use holdfast_cluster::Term;

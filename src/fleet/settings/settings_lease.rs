@@ -9,6 +9,9 @@
 //! reads nor changes settings for anybody.
 //!
 //! An operator may force a cluster that is cut off, so the lease covers no changes of a silent one.
+//!
+//! From 4 s after a new mailbox is confirmed, no node therefore rejects it with 550, and a revoked
+//! key works nowhere.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -2,6 +2,10 @@
 //!
 //! A confirmed change is at the heir or at the witness, which confirm none after they have closed
 //! the epoch. The later of their two positions therefore includes every confirmed change.
+//!
+//! The heir first fetches the changes that only the witness has, and takes office a few seconds
+//! after the closing. Cookies and API keys stay valid. The former primary returns as a replica. A
+//! restored primary that finds newer settings at a replica closes its own epoch.
 
 use std::time::Duration;
 

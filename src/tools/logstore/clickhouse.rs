@@ -5,6 +5,10 @@
 //! | `lines` | a row of mail, by customer and queue id; a refusal has its place as its id |
 //! | `names` | the addresses, Message-ID and outcomes of a message's adjacent rows, by time |
 //! | `loaded` | a generation that is wholly loaded; without any, all are loaded again |
+//!
+//! The store creates the tables, searches the files while ClickHouse is down, and refills it after
+//! `DROP DATABASE`. By default ClickHouse refuses to drop a partition above 50 GB. The store lifts
+//! that limit to drop an expired day, and deletes the day's rows if it cannot.
 
 use std::fmt::Write;
 use std::sync::Arc;

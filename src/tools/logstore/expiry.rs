@@ -1,4 +1,8 @@
 //! Deletes what is due. Each deletion needs a [`Permit`]: a fresh policy, and clocks that agree.
+//!
+//! Nothing is deleted while the store's clock is five minutes from a node's, or while the primary
+//! does not answer or awaits a datacenter's settings. Nor are the archives of a customer that the
+//! cluster does not know. A legal hold also keeps the `service` archives, but no clear days.
 
 use anyhow::ensure;
 use holdfast_base::sync::lock;

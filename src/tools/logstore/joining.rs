@@ -2,6 +2,10 @@
 //!
 //! A joined part hides those that it was made of. They are deleted an hour later, when no search
 //! reads them.
+//!
+//! A customer thus needs about 200 inodes for its clear days. Each archived day needs one more, or
+//! three if the archive is on the same disk. A version below feature level 24 cannot read joined
+//! parts, so a store must not be downgraded to one.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -13,6 +13,19 @@
 //! | `sealing`, `expiry`, `verify` | making, deleting and checking archives |
 //! | `search`, `answers` | the nodes' questions |
 //! | `upkeep`, `run` | the thread for slow work; the start, and the calls to the nodes |
+//!
+//! | when | step |
+//! | --- | --- |
+//! | each second | fetches new lines into `spool/`, where they can be searched |
+//! | each hour | splits them by customer into `clear/` |
+//! | at the start, and each hour | tests its permissions by writing `archive/probe-STORE` |
+//! | an hour after a UTC day's end | encrypts the day, reads it back, and lists it in a manifest |
+//! | after that | joins each customer's hourly files of that day |
+//! | 30 days after a day's end | deletes its clear files, if it is archived |
+//! | at the end of the retention | deletes the archive, and records that in a manifest |
+//!
+//! A new store first fetches the activity of 400 days. Until then it is behind: new mail can be
+//! searched, but nothing is archived or exported.
 #![expect(
     clippy::disallowed_methods,
     reason = "the store is a process of its own, with its own files and sockets"

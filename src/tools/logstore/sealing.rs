@@ -1,6 +1,14 @@
 //! Encrypts finished days, and takes them to the archive under a manifest.
 //!
 //! Files are made in `staging/`. One rename makes that the outbox, which is sent until it arrives.
+//!
+//! Lines that arrive after their day was archived go into a further archive of that day. While the
+//! archive is unreachable, clear days are kept. A customer whose key or file is unreadable is not
+//! archived yet, but the others are; `logs status` names the file, which for a key can take an
+//! hour. An unreadable directory stops fetching, archiving or deleting for all customers.
+//!
+//! A store that has lost its disk resumes after the last archived day. If a part of a day was
+//! archived, those lines are archived again, with equal `cluster` and `place` fields.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -1,4 +1,8 @@
 //! Reads the archive back: the chain of manifests up to the audit log, and each listed file.
+//!
+//! Each manifest has the digest of the one before, and the audit log has that of the newest, so a
+//! store cannot rewrite its history unnoticed. The evidence quotes the last result, and a fault
+//! keeps the store's alert firing.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -8,6 +8,9 @@
 //! | all | [`SCHEDULED_MAX`] |
 //! | after a failure | [`AFTER_FAILURE_MAX`] |
 //! | of large directories | [`LARGE_MAX`] |
+//!
+//! Each run reads in a process of up to 96 MiB. One that needs more starts again with 1 GiB, as a
+//! large directory (over 10,000 addresses) does at once. [`LARGE_READERS_MAX`] bounds those.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

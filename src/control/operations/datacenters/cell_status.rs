@@ -1,4 +1,12 @@
 //! Pure. The problems and next steps that concern a whole cell or datacenter.
+//!
+//! A cell is silent when none of its clusters answers. Meanwhile:
+//!
+//! * No domain is shown as delivering. Waiting mail includes the cell's last count that the serving
+//!   node knows. Each customer's contacts are notified after their chosen delay.
+//! * A request for a message of that cell gets 503, unless a log store has its records.
+//! * Counts and usage lack a silent cluster's latest mail, and name it in `missing_datacenters`.
+//!   The name of the CSV file ends in `-incomplete`.
 
 use std::collections::BTreeSet;
 

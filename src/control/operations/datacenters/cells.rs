@@ -1,6 +1,11 @@
 //! Closes the clusters of a further cell, and decides whether that cell can go.
 //!
 //! Custody never leaves a cell, so a closed one stays until its last message is settled.
+//!
+//! A cluster that is lost during the drain accepts mail again when it returns, so the cell must be
+//! drained again. A further cell must keep two clusters while it has mail: to replace one of only
+//! two, the operator stops it, takes it over, and removes it. The first cell cannot go, and no
+//! other can take its place.
 
 use std::time::Duration;
 

@@ -5,6 +5,24 @@
 //! | [`Operations::candidacy`] | the new cluster | nothing |
 //! | [`Operations::invite`] | the primary | an invited cluster, on which nothing depends |
 //! | [`Operations::join_fleet`] | the new cluster | a keeper, which catches up by itself |
+//!
+//! A new cluster accepts no mail, and fails `status --check`, until `fleet open`. The addresses to
+//! announce are its `[delivery] public_addresses`, or else those from which its nodes deliver.
+//!
+//! | `fleet add` refuses if | remedy |
+//! | --- | --- |
+//! | the new cluster has mail, routes, lists or customers | empty its data directories |
+//! | it names the `datacenter` of a member | choose another cell, correct the label, or `--force` |
+//! | it declares another region | correct `[fleet] region` |
+//! | a new node is down, or lacks `[fleet] listen` | start it, or set that and reload |
+//! | it and the fleet cannot reach each other | check `[fleet] address` and both firewalls |
+//! | its version has other features | install the fleet's version |
+//! | a common setting differs, such as encryption or a scanner | correct it, or `--force` |
+//! | a cluster of the fleet is silent | bring it back, or take it over |
+//! | the fleet lists an earlier cluster of this name | remove that one |
+//!
+//! A fleet needs feature level 15, and a second cell 26. Over its lifetime a fleet can have 256
+//! clusters, counting removed ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,17 @@
 //! Opening, draining, taking over and removing a cluster, and the fleet's timers.
+//!
+//! Without `--force`, a new cluster does not open if it lacks a capability, or a route's server
+//! refuses it. A cluster of a further cell opens only once a cluster of that cell, in another
+//! datacenter, stores its copies.
+//!
+//! A drain needs all other clusters of the cell to be reachable or taken over, and one of them to
+//! be open and as capable. The cluster answers 451 from the start, finishes its deliveries, and
+//! hands its mail over; a primary also hands over the settings. A drain that fails leaves it
+//! `draining`, and a new leader finishes the drain. `fleet status --check` may fail for some
+//! seconds afterward, until all clusters have the new state.
+//!
+//! A removal is refused until all of the cluster's mail is adopted. The cluster can return only
+//! with empty disks, and gets a new number.
 
 use std::time::Duration;
 

@@ -1,4 +1,25 @@
 //! Pure. The state of a fleet as one cluster sees it, and its problems. Scripts depend on the keys.
+//!
+//! | state | accepts mail | stores copies | meaning |
+//! | --- | --- | --- | --- |
+//! | `open` | yes | yes | normal; with `ALONE`, its new mail has no copy elsewhere |
+//! | `silent` | unknown | unknown | no report for 5 s; its counts are those of the last |
+//! | `lost` | no | no | it was taken over, and has not returned |
+//! | `draining`, `drained` | no | yes | it hands its mail over, or has done so |
+//! | `invited` | no | no | `fleet add` has not finished |
+//! | `joined` | no | yes | it waits for `fleet open` |
+//! | `closed` | no | yes | its cell is being removed, and it delivers what it has |
+//!
+//! These are problems, on which `--check` exits with 1:
+//!
+//! * A cluster is silent, lost, leaderless or alone, stores no copies, is 5 s behind another, lacks
+//!   settings, or has mail that nobody has adopted after a takeover.
+//! * A node is unreachable, has no link to the other datacenters, declares another region, has an
+//!   expired certificate, or has a problem of its own.
+//! * Settings have conflicts, or may be incomplete because a cluster is silent.
+//!
+//! If the asked cluster reaches no other, the command tries those in `HOLDFAST_FLEET` directly, and
+//! suggests no takeover if one answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,6 +1,14 @@
 //! Pure. The record of the intervals in which a listed address took mail.
 //!
 //! Only success is recorded, so records merge by union. An interval without a witness is down.
+//!
+//! An interval is available if a listed address answered another datacenter's probe with 250, and
+//! that node was not deferring mail for want of a scanner. A datacenter's probes of its own
+//! addresses count only while it reaches no other. Time with probes turned off counts as down, and
+//! so may some seconds in which the fleet was formed. The last 15 s are not counted yet.
+//!
+//! Each node keeps the record in `steering.json` in its data directory, which no backup includes. A
+//! new node gets the last 50 gaps from the others.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,14 @@
 //! Pure. The fleet as its leaders' recent notes show it: the decider, health and faults.
+//!
+//! These are the faults that `fleet status` shows, with their remedies:
+//!
+//! * `is flapping`: it failed twice without a healthy minute; find the cause, or drain it.
+//! * `is ready, but fails the probes`: check the firewall and NAT before the named addresses.
+//! * `is under high load`: ask its `status`; if all are loaded, none is unlisted, so add capacity.
+//! * A name server does not answer, or refuses updates: start it, or correct its ACL; it serves old
+//!   addresses meanwhile.
+//! * A name server's TSIG key or clock: give it the nodes' key, or correct its clock.
+//! * `the clock of node N`: correct that clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

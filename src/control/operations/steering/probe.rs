@@ -1,4 +1,6 @@
 //! A leader's probes: in each interval it speaks to every public address, up to the reply to MAIL.
+//!
+//! The sender is `<>`. With several cells, a leader probes only the addresses of its own cell.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

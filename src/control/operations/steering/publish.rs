@@ -1,4 +1,15 @@
 //! A leader's updates of name servers: its own datacenter's, and that of a silent cluster.
+//!
+//! A leader checks its server every 10 s. It manages the A, AAAA and TLSA records of the configured
+//! names, and replaces any that it did not publish. A silent cluster's server is updated by its
+//! heir. A datacenter that reaches no other updates their servers only after a takeover.
+//!
+//! TLSA records (`3 1 1`) cover the SMTP keys of all nodes, listed or not. There are none if any
+//! node offers no TLS. A running node keeps serving its old certificate until all name servers have
+//! had the new record for twice the TTL. A restarted one serves the new key at once.
+//!
+//! A node whose clock is wrong signs updates, and dates probes, by the time of the majority of
+//! nodes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

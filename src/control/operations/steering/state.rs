@@ -1,4 +1,6 @@
 //! A node's memory of steering, and the file in which it outlasts a stop of the whole fleet.
+//!
+//! A node that has no current list answers `/listed` as it does `/ready`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -7,6 +7,12 @@
 //! | --- | --- |
 //! | reports its claims | those |
 //! | is silent, runs an older version, or has too many claims | its even share of every limit |
+//!
+//! A cluster starts without a share, so its first message waits about a second for its claim. The
+//! clusters that have mail for a route share its limit evenly, and take turns of 10 s if that is
+//! less than one each. A silent cluster's share leaves the others at least one connection. Below
+//! feature level 26, all shares are even and fixed: 10 becomes 4, 3 and 3, and each gets at least
+//! 1.
 
 use std::collections::BTreeMap;
 

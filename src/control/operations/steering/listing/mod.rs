@@ -14,6 +14,14 @@
 //!
 //! If no node qualifies, any that is well is listed. If none is well, the last set stays.
 //! Times are counters and no clock's readings, so any leader can go on with another's listing.
+//!
+//! * Load is the highest percentage in use, on any node, of `max_sessions`, receive memory,
+//!   `messages_max` or disk. It lowers the number of listed nodes at most once in 30 s.
+//! * A node fails its probes after two failures from each other datacenter. One that cannot filter
+//!   mail is unlisted too, unless none can.
+//! * A cluster that no other has heard for 5 s lists nothing. It returns with one node, and gains
+//!   another each minute. By itself, it keeps listing the addresses that pass its own probes.
+//! * A datacenter lists more than four addresses only to list one node of each cluster with room.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
