@@ -1,5 +1,5 @@
 ---
-# Makes the fleet match the inventory. Manual: docs/ansible.md.
+# Makes the fleet match the inventory. Manual: README.md, and docs/setup.md.
 - name: Compare all nodes, and start those that do not run
   hosts: holdfast
   gather_facts: false
