@@ -17,6 +17,9 @@
 //! A node is under load while three quarters of its sessions are in use, or of the memory that is
 //! open to untrusted clients. It then disconnects those that are idle for 10 s or send less than
 //! 16 KiB/s.
+//!
+//! A client that goes on to four times `max_message_bytes` is disconnected. Only the first 256 KiB
+//! of a header are inspected.
 
 pub mod admission;
 pub mod client_rates;
