@@ -1,4 +1,7 @@
 //! Measures by turns what checking and signing cost. Every relayed message must show their result.
+//!
+//! The load is 4 KiB over 48 connections without PIPELINING, with cached DNS. Mail that gets signed
+//! arrives over STARTTLS, and at Holdfast also with a login.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,4 +1,16 @@
 //! The loads of `compare`.
+//!
+//! A load uses 50 connections that stay open, with PIPELINING, unless it says otherwise. Clients
+//! use all three nodes, so two thirds of the mail is forwarded to the leader. The nodes always talk
+//! over mutual TLS 1.3.
+//!
+//! | case | method |
+//! | --- | --- |
+//! | `real` | STARTTLS both ways, and a new connection with a full handshake for each message |
+//! | `far` | 2,500 messages of 4 KiB over 20 TLS connections, which Postfix reuses too. One round trip for each message allows 286 a second. The time includes opening the connections |
+//! | `many` | 900 servers get messages of 4 KiB, under default settings |
+//! | `dead` | of another hundred servers, 80 are silent and 20 refuse connections; 30 messages wait for each |
+//! | `failover` | the leader is killed at 500 messages a second |
 
 /// One kind of load.
 #[derive(Clone, Copy)]

@@ -2,6 +2,23 @@
 //!
 //! Each turn starts its system afresh and warms it up. Postfix has its own spool, no
 //! `in_flow_delay`, X25519 as its key exchange, and otherwise its defaults.
+//!
+//! Postfix is Debian's package, without replication. It gets an eighth of the messages, except in
+//! the backlog, so that the turns take about as long. Both systems store their mail on one ext4
+//! file system with a journal, on a loop device.
+//!
+//! Holdfast's key exchange is ML-KEM, which Postfix's OpenSSL lacks. Postfix is held to its own
+//! first choice, because the load generator would otherwise make it use P-384 and halve its rate.
+//! Asking for X25519 costs it a second ClientHello on each incoming connection.
+//!
+//! CPU time includes the two seconds after the load, in which bodies are erased and the index
+//! catches up. Bytes written are counted by the device, for all three nodes. `--before PROGRAM`
+//! lets an earlier Holdfast take turns too.
+//!
+//! With real mail, no function takes a tenth of the processor. Each of the three nodes receives a
+//! body over TLS, writes it and overwrites it. The cores are idle for a part of the time, because
+//! 50 clients wait for the syncs of three nodes on one disk. That wait also sets the time to the
+//! final reply.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

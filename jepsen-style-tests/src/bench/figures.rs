@@ -1,7 +1,13 @@
-//! Runs each benchmark of `performance.md` with one program, and writes the tables into that page.
+//! Runs each benchmark with one program, and writes the tables into `docs/reference/benchmarks.md`.
 //!
 //! The page marks a table's place with a line `<!-- figures: NAME -->` and a line [`END`]. Each
 //! benchmark's output is kept under the program's checksum, so a run that was stopped can go on.
+//!
+//! `--only NAME` measures one table anew. Each benchmark's command is printed, and also runs with
+//! other sizes.
+//!
+//! The package is built with a profile, which saves about a tenth of the processor time. To measure
+//! that build, first run `export HOLDFAST_BINARY=$(config/optimize)`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +26,7 @@ const END: &str = "<!-- end -->";
 const BUILD: &str = "build";
 /// The place whose benchmark also draws the plot.
 const PLOTTED: &str = "postfix";
-const PLOT: &str = "![The rates of the table below, as bars.](pictures/speed.svg)\n\n";
+const PLOT: &str = "![The rates of the table below, as bars.](../pictures/speed.svg)\n\n";
 
 /// The places whose Postfix has its spool in `TMPDIR`, which needs a journal to be fair.
 const JOURNALED: [&str; 2] = ["authentication", "filter"];
@@ -56,7 +62,7 @@ pub struct Options {
     #[arg(long, value_delimiter = ',', value_parser = BENCHMARKS.map(|(name, _)| name))]
     only: Vec<String>,
     /// The page that gets the tables, once all are measured
-    #[arg(long, default_value = "docs/performance.md")]
+    #[arg(long, default_value = "docs/reference/benchmarks.md")]
     page: PathBuf,
 }
 
@@ -64,7 +70,7 @@ fn at(path: &Path) -> impl Fn(std::io::Error) -> String {
     move |why| format!("{}: {why}", path.display())
 }
 
-/// Runs one benchmark, and keeps its output in `dir` as `NAME.md`.
+/// Runs one benchmark, and keeps its output in `dir`, as a Markdown file of its name.
 fn measure(dir: &Path, name: &str, words: &str) -> Result<(), String> {
     eprintln!("measuring {name}: {}", words.trim_end_matches(" --dir {dir}"));
     let scratch = dir.join(name);
@@ -114,7 +120,7 @@ fn fill(page: &str, name: &str, text: &str) -> Result<String, String> {
     Ok(format!("{before}{start}\n{text}\n{END}{after}"))
 }
 
-/// Writes the outputs in `dir` into `page`, and the plot beside it.
+/// Writes the outputs in `dir` into `page`, and the plot into the manual's pictures.
 fn publish(dir: &Path, page: &Path) -> Result<(), String> {
     let build = format!("These figures are those of `{}` on {}.\n", version(&binary())?, hardware());
     let mut text = fill(&fs::read_to_string(page).map_err(at(page))?, BUILD, &build)?;
@@ -123,7 +129,7 @@ fn publish(dir: &Path, page: &Path) -> Result<(), String> {
         let tables = tables(&fs::read_to_string(&file).map_err(at(&file))?);
         text = fill(&text, name, &format!("{}{tables}", if name == PLOTTED { PLOT } else { "" }))?;
     }
-    let plot = page.with_file_name("pictures/speed.svg");
+    let plot = page.with_file_name("../pictures/speed.svg");
     fs::copy(dir.join("speed.svg"), &plot).map_err(at(&plot))?;
     fs::write(page, text).map_err(at(page))
 }
@@ -173,7 +179,7 @@ mod tests {
 
     #[test]
     fn each_table_of_the_page_comes_from_a_benchmark() {
-        let mut page = include_str!("../../../docs/performance.md").to_owned();
+        let mut page = include_str!("../../../docs/reference/benchmarks.md").to_owned();
         for name in BENCHMARKS.map(|(name, _)| name).into_iter().chain([BUILD]) {
             page = fill(&page, name, "").unwrap();
         }

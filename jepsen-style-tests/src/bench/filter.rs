@@ -1,4 +1,8 @@
 //! Measures by turns what the filter costs, and what a flood for one domain costs the others.
+//!
+//! The load is that of `authentication`. The filtered rows include the checks of the sender, the
+//! learned model and the other protections that come with the filter. The CPU time leaves out the
+//! scanners. The flood, its scans and the nodes share the cores.
 
 use std::path::PathBuf;
 use std::time::Instant;

@@ -1,4 +1,7 @@
 //! Measures by turns what a new TLS connection costs, with and without post-quantum key exchange.
+//!
+//! Each message has 75 kB and arrives on a new TLS connection, from one of 48 clients. It leaves
+//! without TLS. These clients compute P-384 quickly, unlike OpenSSL 3.0.
 
 use rustls::crypto::SupportedKxGroup;
 use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};

@@ -1,4 +1,11 @@
 //! Fills the journals with mail and refusals, and measures what a customer's search then takes.
+//!
+//! One node first refuses a million recipients, which must evict no message. Then 300,000 messages
+//! with ten recipients fill the leader's journal.
+//!
+//! A page with results reads the records from three seconds before its oldest line. If a message
+//! then lacks its beginning or an outcome, as with a wrong clock or a node that is away, it reads
+//! ten minutes of records. Here that is the whole journal.
 
 use std::time::Instant;
 

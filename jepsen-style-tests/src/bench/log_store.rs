@@ -1,4 +1,6 @@
 //! Relays a customer's mail, and measures how fast a new log store then fetches its records.
+//!
+//! The time can be up to 3 s too long, because the store reports every 2 s.
 
 use std::time::{Duration, Instant};
 

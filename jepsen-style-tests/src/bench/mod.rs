@@ -1,8 +1,9 @@
-//! Benchmarks of real processes, driven by `holdfast bench`. `docs/performance.md` has results.
+//! Benchmarks of real processes, driven by `holdfast bench`. The head of each file has its method,
+//! and `docs/reference/benchmarks.md` the results.
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `figures` | all that `performance.md` publishes, with one build |
+//! | `figures` | all that the manual publishes, with one build |
 //! | `compare`, `cases`, `results`, `plot` | Holdfast beside other systems, by turns |
 //! | `authentication`, `filter`, `key_exchange` | the cost of checking and signing; of scanning; of a handshake |
 //! | `turns` | the method of those three |

@@ -1,4 +1,6 @@
 //! Fills the quarantine of one customer with ten domains, without a real scan, and measures its cost.
+//!
+//! Page times are medians of nine. The time of a start includes rebuilding the quarantine's index.
 
 use std::time::Instant;
 

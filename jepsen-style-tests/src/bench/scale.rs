@@ -2,6 +2,10 @@
 //!
 //! The mail waits for two domains that are down; a tenth of it for `doomed.test`. Rates and
 //! latencies are measured by turns with a second cluster whose queue is empty.
+//!
+//! A start loads the segments' summaries, and replays the removal of each row that is not yet
+//! compacted away. A removal by domain first scans the whole queue, and then keeps pace with the
+//! erasure of the bodies.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};

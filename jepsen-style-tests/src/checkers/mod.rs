@@ -1,5 +1,12 @@
 //! What a history means. Each checker is a function of the history that returns what offends against one promise; `docs/guarantees.md`
 //! has the promises P1 to P10.
+//!
+//! A message is *acknowledged* (250), *refused* (4yz, 5yz, or cut off before the final dot) or
+//! *unknown* (no reply to the dot). Each checker is itself tested on forged histories.
+//!
+//! The checkers tolerate temporary errors for clients of a faulty node, and for all clients while
+//! two nodes are faulty, but never a 5yz. They also tolerate one repeated hand-off for each
+//! intervening fault, and late erasure on a faulty node and of the pieces of an aborted message.
 
 mod custody;
 mod damage;

@@ -1,6 +1,20 @@
 //! Measures a fleet of nine nodes, and prints each figure beside its target.
 //!
-//! `docs/testing.md` describes the method. All rows but `rate` and `cells` need namespaces and tap devices.
+//! All rows but `rate` and `cells` need namespaces and tap devices.
+//!
+//! The command exits with 1 if a target is missed. Each row has a new fleet. All frames between
+//! datacenters pass through the harness, on the same cores.
+//!
+//! | row | method |
+//! | --- | --- |
+//! | `destroy` | The nemesis `burn`, again and again in one fleet. A random cluster holds 10 MiB and is receiving 10 MiB more when its nodes are killed and its disks emptied. It is taken over, removed and added anew. The run is judged like any other. |
+//! | `reply` | The median time from the final dot to the 250 in each datacenter, less that of one cluster under the same load. The first 2 s are left out. |
+//! | `erasure` | From the destination's receipt of a message to the last `erased` line for it on any node. Mail that waited is left out. |
+//! | `rate` | `holdfast bench send` relays 4 KiB over 180 connections on loopback, by turns through one cluster and through three. The best of three turns counts. |
+//! | `take-over` | One cluster is filled with messages of 1 KiB, becomes a fleet, and is destroyed. The first time runs from the start of `fleet take-over`. The others run from the heir's line `fleet: closed epoch` to the first delivery, and to the end of the command. |
+//! | `list` | A fleet of two is filled as for `take-over`. Under load, the keeper changes its leader; the time runs until the home's line `fleet: compared`. |
+//! | `cells` | A fleet of two datacenters on loopback grows from one cell to three. A control group holds each node to `--cpu-percent` of a core. At each size, 96 connections for each cell relay `--messages` messages of 4 KiB for each cell, three times; the medians count. CPU is that of all nodes, and bytes are all that cross the loopback interface. Needs root. |
+//! | `availability` | Random faults strike one datacenter at a time, with probes and automatic takeovers. The run is judged like any other, and `fleet availability` must show no gap. One disk that stalls stops all nine nodes, so set `TMPDIR` to a tmpfs on a busy machine. |
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,4 +1,15 @@
 //! A fleet under load, with the history of all that senders, destinations and nodes saw.
+//!
+//! `run --fleet` sends 100 messages a second to nine nodes. A fifth of them wait for a server that
+//! is down, some bounce, and most faults coincide with messages of 10 MiB. With namespaces and tap
+//! devices each datacenter has its own network, at round trips of 8, 70 and 70 ms. Otherwise all
+//! nodes run on loopback, behind relays that can cut a link.
+//!
+//! Only senders to the struck datacenter may see an error, and none when only a link is cut. Nobody
+//! may see a 5yz. No message or notice may be lost, each 250 must name another datacenter in
+//! `copies=` or follow the hand-off, each cluster's counters must add up, and no body may remain in
+//! any data directory. A valid run also needs evidence: the other datacenters took mail during each
+//! fault, and mail was adopted after each takeover.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,4 +1,9 @@
 //! A fleet's zone: one Knot in each datacenter, a third party's secondary, and the senders' resolver.
+//!
+//! The tests in `fleet::steering` need root. Each node has a public address, and each Knot is set
+//! up by `fleet knot-config`. Postfix and Exim send with DANE through a validating Unbound. The TTL
+//! is 5 s, a takeover comes after 20 s, and the senders wait 2 s for a silent address. Other fleets
+//! of the harness take over only on command.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,17 @@
 //! What has to have happened in a run for its verdict to mean something.
+//!
+//! A valid run needs this evidence, as far as its nemeses and workload apply:
+//!
+//! | Subject | Evidence |
+//! | --- | --- |
+//! | Each nemesis | Mail was acknowledged during it, or right after it if it stops all nodes. |
+//! | Leader faults | Another node led before the next fault. A killed or stopped leader owed a reply to a final dot. |
+//! | No space or no second node | Mail was refused. |
+//! | Each kind of damage | A node recovered before the next fault (old copies: if there were three). After flipped bits or on a new disk, waiting bodies came by snapshot. |
+//! | Absent or replaced node | Mail that the node stored was handed off during its absence. Its replacement stored mail. |
+//! | Wrong clock | The node's output shows the wrong time. |
+//! | Failing destinations | A sender got a notice. A destination took a whole copy without replying. |
+//! | End of the run | Each node took a message and the queue emptied. All files were searched for lines of every message above about 40 bytes. |
 
 use std::collections::BTreeSet;
 

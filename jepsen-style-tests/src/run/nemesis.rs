@@ -31,7 +31,7 @@ const SYNC: Duration = Duration::from_secs(5);
 const STARTS: usize = 4;
 const LIFE_MS: u64 = 1_200;
 const AWAY_MS: u64 = 700;
-/// Age of an old copy: longer than what a node may forget of a file without noticing (docs/limits.md).
+/// Age of an old copy: longer than what a node may forget of a file without noticing (decision 5).
 const COPY_AGE: Duration = Duration::from_secs(12);
 
 /// What a nemesis needs of the machine.

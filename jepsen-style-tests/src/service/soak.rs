@@ -1,6 +1,23 @@
 //! One run of the whole service. The first primary burns halfway through.
 //!
 //! No process of the third datacenter is ever ended, so a leak has the whole run to show.
+//!
+//! Three datacenters run with panel, scanners, a learned model, smarthost and log stores in a
+//! network of their own, where rspamd reports at each start that it has no network. Nine faults of
+//! a cluster take turns. After each, a log store or rspamd is killed, a person joins the directory,
+//! and a reseller releases a quarantined message.
+//!
+//! The verdict's counts and guarantees are those of the fleet's workload. These checks appear as
+//! the guarantee `S`:
+//!
+//! | Checked besides the guarantees | Against |
+//! | --- | --- |
+//! | Each acknowledged message is delivered, reported or listed in the quarantine | The customers' server and the API |
+//! | Each such message is in its customer's log export, once, and in no other customer's | The exports. Only a datacenter that had a fault may lack a message, and the evidence must then report a gap |
+//! | After each fault, only its recipient and their reseller see a message that was quarantined for an alias | The panel and the API, asked as two mailbox users and two resellers |
+//! | After each fault, all nodes use the learned model | `holdfast filter model` |
+//! | The evidence's counts of messages, TLS and copies; its downtime | What the senders saw |
+//! | Memory, and disk without journals, at the end | Their values after the first fault, plus 64 MiB for caches and 40 MiB for spare segments |
 
 use std::path::Path;
 use std::time::{Duration, Instant};

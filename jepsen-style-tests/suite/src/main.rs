@@ -130,7 +130,7 @@ fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
     // A filter finds its tests in every folder.
     let built = if options.filters.is_empty() { options.set } else { Set::Release };
     let mut tests = discover::tests(root, built, options.profile.as_deref())?;
-    test::check_guarantees(&tests, &std::fs::read_to_string(root.join("docs/guarantees.md"))?)?;
+    test::check_guarantees(&tests, &std::fs::read_to_string(root.join("jepsen-style-tests/guarantees.md"))?)?;
     if built == Set::Release {
         times.keep_only(&tests);
     }

@@ -1,4 +1,9 @@
 //! Fills a new cluster for each number of customers, and measures what that number and their history cost.
+//!
+//! The customers get 400 days of history through a backup: daily counts, and twelve entries of
+//! activity a year for each person. If a shared bound refuses a step, the command prints the
+//! earlier steps, names the refusal, and exits with 2. `--log-store` also measures how long a new
+//! log store takes to archive that history.
 
 mod history;
 mod population;

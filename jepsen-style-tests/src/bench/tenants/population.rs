@@ -1,6 +1,10 @@
 //! Customers of skewed sizes, who are set up through the API and get mail through SMTP.
 //!
 //! A customer's number decides all about it, and each hundred are alike.
+//!
+//! A customer has 7 to 1,500 people, 50 on average, each with four addresses. Every second person
+//! has a quarantined message, and there are two blocked senders for five people. A tenth of the
+//! customers have a directory, and a tenth of those never answer.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
