@@ -6,7 +6,7 @@
 
 use std::process::ExitCode;
 
-/// Suits memory that one thread allocates and another frees (`docs/dependencies.md`).
+/// Suits memory that one thread allocates and another frees (decision 28).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
