@@ -216,13 +216,11 @@ fn the_page_of_commands_is_the_programs_help() {
         "# Commands\n\n\
          This page is the output of `--help` for every command. A test compares the two. To rewrite the page,\n\
          run `HOLDFAST_BLESS=1 cargo suite the_page_of_commands`.\n\n\
-         Exit status: 0 done, 1 failed, 2 wrong usage, 3 outcome unknown. `holdfast run` exits with 4 when\n\
-         its log or consensus has stopped for good, as after a disk error, and with 5 when the node was\n\
-         removed. `status --check` exits with 2 when a certificate will soon expire.\n",
+         [Exit statuses](exit-statuses.md) has what scripts can test.\n",
     );
     append_help(&mut page, &["holdfast"]);
     assert!(page.contains("\n### holdfast route set\n"), "{page}");
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/commands.md");
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/commands.md");
     if std::env::var_os("HOLDFAST_BLESS").is_some() {
         std::fs::write(file, &page).unwrap();
     }
