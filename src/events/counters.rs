@@ -101,6 +101,8 @@ impl Default for Counters {
             let options = HistogramOpts::from(options(name, help)).buckets(bounds.into());
             register(&registry, Histogram::with_opts(options))
         };
+        // Note: Label: `reason`, as in the last table. A refused DATA or BDAT is not counted if all
+        // recipients were already refused.
         let refusals = IntCounterVec::new(options("refusals_total", "Refusals of clients."), &["reason"]);
         let refusals = register(&registry, refusals);
         // A series that begins at 0 shows its first event as an increase.
@@ -109,6 +111,7 @@ impl Default for Counters {
         {
             refusals.with_label_values(&[reason]);
         }
+        // Note: One of each per message. Labels: `check` (`spf`, `dkim`, `dmarc`) and `result`.
         let checks = options("sender_checks_total", "Results of SPF, DKIM and DMARC.");
         let checks = register(&registry, IntCounterVec::new(checks, &["check", "result"]));
         for check in CHECKS {
@@ -116,11 +119,14 @@ impl Default for Counters {
                 checks.with_label_values(&[check, verdict.as_str()]);
             }
         }
+        // Note: Label `reason`: `credential`, `identity`, `dkim_key`, `limit`, `cannot_sign`, or
+        // `unsure` if the node is behind or DNS does not answer.
         let denials = options("sending_refusals_total", "Refusals of customers' outgoing mail and logins.");
         let denials = register(&registry, IntCounterVec::new(denials, &["reason"]));
         for reason in Denial::LABELS {
             denials.with_label_values(&[reason]);
         }
+        // Note: Labels: `class`, `action`.
         let judgements = options("filter_judgements_total", "Recipients that the filter judged.");
         let judgements = register(&registry, IntCounterVec::new(judgements, &["class", "action"]));
         for class in Class::ALL {
@@ -128,11 +134,16 @@ impl Default for Counters {
                 judgements.with_label_values(&[class.word(), action]);
             }
         }
+        // Note: Cached answers count too. Label `answer`: `exists`, `unknown`, `accepts_all` or
+        // `none`.
         let callouts = options("callouts_total", "Recipients on which their own server's word was needed.");
         let callouts = register(&registry, IntCounterVec::new(callouts, &["answer"]));
         for answer in CALLOUT_ANSWERS {
             callouts.with_label_values(&[answer]);
         }
+        // Note: Label `event`: `staff_reading` (staff read a quarantined message),
+        // `activity_dropped` (entries were dropped before every log archive had them) or
+        // `nobody_told` (an email for a customer's administrators had no recipient).
         let events = options("customer_events_total", "Events that concern customers' privacy and records.");
         let customer_events = register(&registry, IntCounterVec::new(events, &["event"]));
         for event in CustomerEvent::LABELS {
@@ -159,17 +170,20 @@ impl Default for Counters {
             accepted_recipients: counter("accepted_recipients_total", "Recipients of those messages."),
             accepted_bytes: counter("accepted_bytes_total", "Size of those messages."),
             refusals,
+            // Note: This and the other final results include the recipients of bounces.
             delivered: counter("delivered_recipients_total", "Recipients that their destination took."),
             deferred: counter("deferred_recipients_total", "Attempts for a recipient that failed for now."),
             bounced: counter("bounced_recipients_total", "Recipients that failed for good."),
             expired: counter("expired_recipients_total", "Recipients whose time was over."),
             removed: counter("removed_recipients_total", "Recipients that an operator removed."),
+            // Note: Every node counts every change, so take the maximum.
             leader_changes: counter("leader_changes_total", "Changes of leader that this node has seen."),
             accept_seconds: histogram(
                 "accept_duration_seconds",
                 "Time from the end of a message to its 250.",
                 &LATENCY_BOUNDS_S,
             ),
+            // Note: Measured in whole seconds.
             queue_seconds: histogram(
                 "queue_duration_seconds",
                 "Time from arrival to delivery, by recipient.",

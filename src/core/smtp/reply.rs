@@ -43,6 +43,8 @@ impl Reply {
 
     /// A refusal by the content filter. Its codes are also those of a denied relay.
     pub fn filter_refusal(why: &str) -> Reply {
+        // Cause: The filter refused the message, or the recipient has blocked the sender. Remedy:
+        // Run `holdfast trace ID` with the id in the reply, and see filter.md.
         let text = format!("Refused by the content filter: {why}");
         Reply { is_filter_refusal: true, ..Reply::new(550, "5.7.1", &text) }
     }

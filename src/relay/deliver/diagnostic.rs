@@ -17,29 +17,81 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct EnhancedStatus(pub(crate) u16, pub(crate) u16, pub(crate) u16);
 
 impl EnhancedStatus {
+    /// DNS says that the domain does not exist. Under `--tls dane`, that is not trusted.
+    /// Remedy: Check the domain's DNS, or bounce the mail.
     pub(crate) const NO_DOMAIN_UNPROVEN: Self = Self(4, 1, 2);
+    /// This node could not read the message, or the host takes no mail now.
+    /// Remedy: Check `holdfast status`, or the host that the text names.
     pub(crate) const SYSTEM_ERROR: Self = Self(4, 3, 0);
+    /// The connection ended before this recipient was tried.
+    /// Remedy: None. It is retried.
     pub(crate) const NOT_ACCEPTING: Self = Self(4, 3, 2);
+    /// The host is down, or the connection is blocked.
+    /// Remedy: Check the host and the firewall. For a long outage, raise the route's `--lifetime`.
     pub(crate) const NO_ANSWER: Self = Self(4, 4, 1);
+    /// The host drops the connection, refuses the session or answers too late.
+    /// Remedy: Check the host's log and the firewall.
     pub(crate) const BAD_CONNECTION: Self = Self(4, 4, 2);
+    /// For one domain: its DNS or DNSSEC is broken. For all: your name servers are failing, or the
+    /// DNSSEC root signatures do not validate.
+    /// Remedy: For one domain, notify its owner or give it a route with `--to`; for a private zone,
+    /// set `[dns] unsigned_zones`. For all, check the leader's resolver, clock and `[dns]
+    /// trust_anchor`.
     pub(crate) const DNS_FAILURE: Self = Self(4, 4, 3);
+    /// The host name has no usable IP address.
+    /// Remedy: Correct the route, its `--address-family`, or DNS.
     pub(crate) const NO_ADDRESS: Self = Self(4, 4, 4);
+    /// The host is throttling, so Holdfast is backing off.
+    /// Remedy: Read the host's reply in the mail log. Wait, or limit the route with `--max-rate`.
     pub(crate) const CONGESTION: Self = Self(4, 4, 5);
+    /// The destination is this cluster itself. That is also assumed of an MX host that does not
+    /// answer and has one of the cluster's names or addresses.
+    /// Remedy: Point `--to` at the real server.
     pub(crate) const ROUTING_LOOP: Self = Self(4, 4, 6);
+    /// The mail has waited a long time, and no other reason is known.
+    /// Remedy: Run `holdfast queue show ID`, and look for a hold or a pause.
     pub(crate) const TIME_EXPIRED: Self = Self(4, 4, 7);
+    /// The host's replies do not follow SMTP.
+    /// Remedy: Check the route's port and `--lmtp`, and any firewall that inspects SMTP.
     pub(crate) const PROTOCOL_ERROR: Self = Self(4, 5, 0);
+    /// The host refuses even addresses that it accepted before, or wants TLS or a login. With `is
+    /// not contacted`: a customer's route names an address or port that is not allowed.
+    /// Remedy: Ask the host's owner to allow all nodes. For a customer's route, have the host
+    /// corrected, or list it in `[panel] private_networks` on every node.
     pub(crate) const BLOCKED: Self = Self(4, 7, 1);
+    /// TLS is required, and the host does not offer it.
+    /// Remedy: Turn on STARTTLS at the host, or relax the route's `--tls`.
     pub(crate) const TLS_NOT_OFFERED: Self = Self(4, 7, 4);
+    /// The handshake failed, or the host does not meet the route's policy, DANE or MTA-STS.
+    /// Remedy: Run `holdfast route check DOMAIN`, which says what is missing (tls.md).
     pub(crate) const TLS_FAILED: Self = Self(4, 7, 5);
+    /// The login at the host failed, or the host is not verified and so gets no password.
+    /// Remedy: Correct `[delivery] credentials`, and give the route `--tls verify`.
     pub(crate) const LOGIN_FAILED: Self = Self(4, 7, 8);
     pub(crate) const UNDEFINED_FAILURE: Self = Self(5, 0, 0);
+    /// The recipient's domain does not exist.
+    /// Remedy: The sender must correct the address.
     pub(crate) const NO_DOMAIN: Self = Self(5, 1, 2);
+    /// The domain declares by a null MX that it takes no mail.
+    /// Remedy: The sender must correct the address.
     pub(crate) const NULL_MX: Self = Self(5, 1, 10);
+    /// The domain has neither an MX nor an address, or its route was removed with `--bounce`.
+    /// Remedy: Correct the address, DNS or the route, and send the message again.
     pub(crate) const UNROUTABLE: Self = Self(5, 4, 4);
+    /// The domain's best MX is this cluster.
+    /// Remedy: Give the domain a route with `--to`, or publish a better MX for its server.
     pub(crate) const PERMANENT_LOOP: Self = Self(5, 4, 6);
+    /// The message reached the end of its lifetime, or an operator expired it.
+    /// Remedy: Run `holdfast trace ID` to see why the attempts failed.
     pub(crate) const GIVEN_UP: Self = Self(5, 4, 7);
+    /// An operator bounced the message.
+    /// Remedy: See who did it in `holdfast audit`.
     pub(crate) const NOT_AUTHORIZED: Self = Self(5, 7, 1);
+    /// The sender demanded REQUIRETLS, and the host offers no TLS.
+    /// Remedy: The host must offer TLS, or the sender must drop the demand.
     pub(crate) const ENCRYPTION_NEEDED: Self = Self(5, 7, 10);
+    /// The sender demanded REQUIRETLS, and the host lacks it or cannot be verified.
+    /// Remedy: The host must support it, or the sender must drop the demand.
     pub(crate) const REQUIRETLS_UNMET: Self = Self(5, 7, 30);
 
     /// Returns the status in `reply`, or `X.0.0` if it has none.

@@ -249,6 +249,8 @@ impl Client {
             Err(_) => return Ok(false),
             Ok(more) => more?,
         }
+        // Cause: An untrusted client talked during `[smtp] greet_pause`. Remedy: If it is
+        // legitimate, add its address to `[smtp] exempt_networks`.
         let reply = Reply::new(554, "5.5.1", "Error: wait for the greeting");
         let sent = RefusedCommand::early_input(&self.buffer);
         self.log_refusal(context, "CONNECT", Some(&reply), None, Some(&sent)).await;
@@ -304,6 +306,8 @@ impl Client {
             drop(self.lingering_close(&[closing]).await);
             return "nobody is let in any more".into();
         }
+        // Cause: The client was idle or too slow. Remedy: Check the client and its network, or
+        // raise `[smtp] idle_timeout`.
         let text = format!("{} Error: timeout exceeded", context.settings.hostname);
         let closing = self.log_closing(context, Reply::new(421, "4.4.2", &text)).await;
         drop(self.close(&[closing]).await);
@@ -331,6 +335,7 @@ impl Client {
 
     /// Sends `refusal` and 421, and closes. Returns why the session ended.
     pub(crate) async fn reject_and_close(&mut self, refusal: &[Reply], context: &ListenerContext) -> String {
+        // Cause: The session cannot go on after the previous refusal. Remedy: Look up that refusal.
         let text = format!("{} Error: closing connection", context.settings.hostname);
         let closing = self.log_closing(context, Reply::new(421, "4.7.0", &text)).await;
         drop(self.lingering_close(&[refusal, &[closing]].concat()).await);

@@ -211,6 +211,8 @@ impl<'a> SessionLoop<'a> {
         let context = self.context;
         if self.client.enforces_greet_pause(context) && !self.client.buffer.is_empty() {
             // DATA must be the last command of a pipelined group (RFC 2920 §3.1).
+            // Cause: `[smtp] greet_pause` is set, and an untrusted client sent data before the 354
+            // reply. Remedy: If it is legitimate, add its address to `[smtp] exempt_networks`.
             let refusal = Reply::new(554, "5.5.1", "Error: wait for 354");
             self.log_refused_command(b"DATA", false, &refusal).await;
             context.rates.on_refusal(self.client.rate_limit_key(context));
@@ -276,6 +278,8 @@ impl<'a> SessionLoop<'a> {
     /// AUTH: verifies `credentials`, and returns `success` or the refusal.
     async fn auth(&mut self, credentials: Credentials, success: Reply) -> SessionResult<Reply> {
         let context = self.context;
+        // Cause: The node cannot check the login now, or the client was refused too often. Remedy:
+        // If it persists, check `holdfast status` and the client's earlier refusals.
         let try_later = || Reply::new(454, "4.7.0", "Temporary authentication failure");
         // Without this check, each of many open connections could still try a password.
         if context.rates.refusals_exhausted(self.client.rate_limit_key(context)) {
@@ -300,6 +304,8 @@ impl<'a> SessionLoop<'a> {
                 context.log.write(number, &MailEvent::LoginFailed { client, user: &name });
                 context.log.written().await;
                 sleep(AUTH_FAILURE_PAUSE).await;
+                // Cause: The name or password is wrong, or the credential has expired. Remedy:
+                // Correct the client's login, or the listener's `users` file.
                 Reply::new(535, "5.7.8", "Error: authentication failed")
             }
             None => try_later(),
@@ -351,6 +357,8 @@ impl<'a> SessionLoop<'a> {
             Some(421) => self.client.lingering_close(&self.replies).await?,
             _ => {
                 // A server announces that it closes the connection (RFC 5321 §3.8).
+                // Cause: The previous command broke the protocol: for example, it ended in a bare
+                // LF or looked like HTTP. Remedy: Look up the previous reply.
                 let text = format!("{} Error: closing connection", self.context.settings.hostname);
                 let closing = self.client.log_closing(self.context, Reply::new(421, "4.5.2", &text)).await;
                 self.replies.push(closing);

@@ -170,11 +170,16 @@ impl ListenerContext {
 
     /// Builds the 421 for a client that exceeds the limit on `what`.
     pub(crate) fn too_many_reply(&self, what: &str) -> Reply {
+        // Cause: The client exceeded a limit on connections, commands or errors. Remedy: Raise
+        // `max_sessions_per_client` or the rate in `[smtp]`. Behind a load balancer, set
+        // `proxy_from`.
         Reply::new(421, "4.7.0", &format!("{} Error: too many {what}", self.settings.hostname))
     }
 
     /// Builds the 421 of a node that no longer admits clients (RFC 5321 §3.8).
     pub(crate) fn shutting_down_reply(&self) -> Reply {
+        // Cause: The node is drained or stopping. Remedy: To end a drain, run `holdfast node resume
+        // ID`.
         let text = format!("{} Service not available, closing transmission channel", self.settings.hostname);
         Reply::new(421, "4.3.2", &text)
     }

@@ -171,6 +171,8 @@ impl<'a> Filtering<'a> {
             .iter()
             .any(|to| to.owner.as_ref().is_some_and(|it| has_moved(to.mailbox.domain(), it)))
         {
+            // Cause: The domain changed its owner while the message arrived. Remedy: None. The
+            // sender retries.
             return Err(Reply::new(451, "4.3.0", "Error: the domain has just moved, try again later"));
         }
         let client = transaction.forwarded_for.or(client.applicant(None).address).map(|it| it.to_canonical());
@@ -226,6 +228,8 @@ impl<'a> Filtering<'a> {
         let took_s = clock::now().duration_since(began).as_secs_f64();
         context.counters.scan_seconds.observe(took_s);
         let scans = scans
+            // Cause: The scanners are overloaded. Remedy: Check their load, and look for a flood in
+            // the mail log.
             .ok_or_else(|| Reply::new(451, "4.7.1", "Error: the content filter is busy, try again later"))?;
         if scans.is_away() && waits {
             return Err(filter_away());
@@ -257,6 +261,8 @@ impl<'a> Filtering<'a> {
         let refusal = judged.first().filter(|(_, action)| *action == Action::Refuse);
         // While a datacenter is away, mail that should have expired may take the room.
         if is_full && refusal.is_some() && !context.intake.handles.shared_settings.hears_all() {
+            // Cause: The quarantine has no room, and nothing in it expires while a datacenter is
+            // unreachable. Remedy: Bring that datacenter back, or remove it.
             return Err(Reply::new(451, "4.3.1", "Error: the quarantine is full, try again later"));
         }
         let recipient = |(wishes, (class, _)): (Wishes, &(Class, Action))| Judged {

@@ -28,6 +28,8 @@ impl Findings {
         let author = self.dmarc.domain.as_deref().filter(|_| self.dmarc.policy == Some(Policy::Reject))?;
         match self.dmarc.verdict {
             Verdict::Fail => {
+                // Cause: The message fails DMARC, and the route follows the author's policy.
+                // Remedy: The sender must correct their SPF or DKIM.
                 let text =
                     format!("Error: neither SPF nor DKIM passes for {author}, whose DMARC policy is reject");
                 Some(Reply::new(550, "5.7.26", &text))
@@ -60,6 +62,9 @@ impl Findings {
     }
 
     fn deferral(&self) -> Reply {
+        // Cause: An SPF, DKIM or DMARC lookup failed, and its result decides what happens to the
+        // message. Remedy: If only one sending domain is affected, notify its owner. Otherwise
+        // check the node's name servers.
         let text =
             format!("Error: DNS gives no answer for SPF or DKIM of {}, try again later", self.author());
         Reply::new(451, "4.4.3", &text)

@@ -475,11 +475,15 @@ fn accept_outcome(
 pub fn reply(outcome: &AcceptOutcome, id: MessageId) -> Option<Reply> {
     match outcome {
         AcceptOutcome::Accepted(..) => Some(Reply::new(250, "2.0.0", &format!("Ok: queued as {id}"))),
+        // Cause: Too few nodes stored the message within `[queue] accept_timeout`. Remedy: Run
+        // `holdfast status`, and look up its reason in reasons.md.
         AcceptOutcome::NotAccepted => {
             Some(Reply::new(451, "4.3.0", "Error: not replicated, nothing was kept, try again later"))
         }
         AcceptOutcome::NoRoom => Some(Reply::new(452, "4.3.1", "Error: no room, try again later")),
         AcceptOutcome::OverLimit => {
+            // Cause: A customer's outgoing mail reached a limit while it arrived. Remedy: Wait, or
+            // raise the limit (smarthost.md).
             Some(Reply::new(450, "4.7.1", "A limit on sending is reached, try again later"))
         }
         AcceptOutcome::Unknown => None,

@@ -213,6 +213,8 @@ impl IncomingMessage {
     ) -> SessionResult<ChunkOutcome> {
         client.check_chunk_size(length, context).await?;
         if self.framing.begin_chunk(length) > CHUNKS_FREE + self.buffer.size() / 1024 {
+            // Cause: The client sent very many small BDAT chunks. Remedy: Have it send larger
+            // chunks, or use DATA.
             self.refuse(Reply::new(552, "5.3.4", "Error: message in too many chunks"));
         }
         self.read(context, client, last).await?;
@@ -274,6 +276,8 @@ impl IncomingMessage {
     /// Refuses a message that is too big or gets no memory.
     async fn enforce_limits(&mut self, context: &ListenerContext, in_flight: &mut InFlight) {
         if self.buffer.clients_size() > context.settings.message_bytes_max {
+            // Cause: The message exceeds `[smtp] max_message_bytes`. Remedy: Raise that setting,
+            // within the scanners' 128 MiB and what the destination servers accept.
             self.refuse(Reply::new(552, "5.3.4", "Error: message too big"));
         }
         loop {
@@ -390,6 +394,8 @@ impl IncomingMessage {
             && context.smarthost.is_none()
             && poses_as(&Header::parse(fields), &[sender_checker.domain()])
         {
+            // Cause: A bounce to a forwarding address names the service's own domain in From.
+            // Remedy: None. The message is forged.
             return Err(Reply::new(550, "5.7.1", "Error: the address in From is ours"));
         }
         Ok(ContentChecks::begin(context, client, &self.transaction, fields, start + end.body_offset))
@@ -409,6 +415,8 @@ impl IncomingMessage {
             }
             let pieces = pieces.get_or_insert_with(|| Pieces::new(&context.intake, *id, self.untrusted));
             if !pieces.try_reserve(PIECE_BYTES) {
+                // Cause: Too many large messages from untrusted clients are arriving at once.
+                // Remedy: None. The sender retries.
                 return self.refuse(Reply::new(
                     452,
                     "4.3.1",
@@ -437,10 +445,15 @@ impl IncomingMessage {
     /// Refuses a complete message that must not be relayed as it is.
     fn check_form(&mut self) {
         if self.framing.has_bare_line_end() && !self.buffer.normalizes_line_ends() {
+            // Cause: A line does not end in CR LF. Remedy: Fix the sending program, or set
+            // `bare_line_ends = "normalize"`.
             self.refuse(Reply::new(550, "5.6.0", "Error: a bare CR or LF in the message"));
         } else if self.framing.has_nul() {
+            // Cause: The message contains a zero byte. Remedy: Fix the sending program.
             self.refuse(Reply::new(550, "5.6.0", "Error: a NUL in the message"));
         } else if self.buffer.parse_header().hops > HOPS_MAX {
+            // Cause: The message has so many `Received` fields that it must be looping. Remedy:
+            // Read them in the bounce, and correct the route or forwarding that leads back.
             self.refuse(Reply::new(554, "5.4.6", "Error: too many hops"));
         }
     }

@@ -72,50 +72,77 @@ macro_rules! reasons {
 
 reasons! {
     /// The node has not opened its listeners yet.
+    /// Remedy: Wait. If it lasts, read the node's standard error.
     Starting: "starting", None;
     /// An operator has drained the node.
+    /// Remedy: Run `holdfast node resume ID`.
     Drained: "drained by an operator", None;
     /// The node is shutting down.
+    /// Remedy: Wait. If it lasts, read the node's standard error.
     Stopping: "shutting down", None;
     /// A restore is awaited, or has begun and not ended.
+    /// Remedy: Load the backup (backup.md). If the cluster is meant to start empty, delete
+    /// `await-restore` from the data directory and restart the node.
     Restoring: "waiting for `holdfast restore` to finish", Some((451, "the service is being restored"));
     /// The node's free disk space is below `[storage] reserve_bytes`.
+    /// Remedy: Free disk space on this node (disks.md).
     DiskFull: "no room: free disk space is below reserve_bytes", Some((452, "no room"));
     /// Too few nodes have disk space, or the queue holds `[queue] messages_max`.
+    /// Remedy: Free disk space on the other nodes, or raise that setting.
     ClusterFull: "no room: too few nodes have any to place a message on, or messages_max are in the queue",
         Some((452, "no room"));
-    /// The node has lost contact with a quorum.
+    /// The node has lost contact with a majority of the nodes.
+    /// Remedy: Start the other nodes. If they are running, check the peer port (`[cluster] listen`)
+    /// and the certificates. If they are gone, see rescue.md.
     NoQuorum: "no quorum", Some((451, "no quorum"));
-    /// The node's state is too old for new message ids.
+    /// The node is behind the cluster: its state is too old for new message ids.
+    /// Remedy: Wait. In `status`, the node's `matched` approaches the leader's `last index`.
     CatchingUp: "it was away, and is catching up", Some((451, "catching up"));
     /// The node hears a quorum, but has applied no commit for seconds.
+    /// Remedy: Repair the disk or link that `holdfast status` names.
     NoCommits: "nothing is being committed", Some((451, "replication is slow"));
     /// The node hears its leader, but cannot pass mail to it.
+    /// Remedy: Repair the link that `holdfast status` names.
     NoLeaderLink: "it cannot call the leader", Some((451, "replication is slow"));
     /// The cluster could not deliver, and leaves new mail to other datacenters.
+    /// Remedy: Repair this datacenter's name servers.
     Aside: "no name server answers, so other datacenters take the mail", Some((451, "not in service"));
-    /// The reachable, up-to-date voters form no placement.
+    /// No two reachable, up-to-date voters differ in both their `power` and `network` labels.
+    /// Remedy: Bring back a node with different labels, or wait until it has caught up. After
+    /// `cluster recover`, add a node (rescue.md).
     NoPlacement: "no two nodes with power and network of their own", Some((451, "no second node"));
     /// The cluster is empty and awaits its fleet, or was removed from it.
+    /// Remedy: Create the fleet, or add this datacenter to it (fleet-setup.md).
     NotInFleet: "in no fleet: waiting for `holdfast fleet init` or `fleet add`",
         Some((451, "not in service"));
     /// The cluster is not open yet, or is drained.
+    /// Remedy: Run `holdfast fleet open` when it should accept mail.
     NotOpen: "the datacenter is closed until `holdfast fleet open`", Some((451, "not in service"));
-    /// No other datacenter takes copies, and the cluster does not stand alone.
+    /// No other datacenter takes copies, and the cluster does not run without remote copies.
+    /// Remedy: Check the others with `holdfast fleet status`. By default, the cluster accepts mail
+    /// again after a minute (fleet.md).
     NoKeeper: "no other datacenter takes copies", Some((451, "no second datacenter"));
-    /// The link to the other datacenters does not carry more copies in time.
+    /// The link carries less than the incoming mail, or the other datacenters' disks are slow.
+    /// Remedy: Check `holdfast fleet status`. Widen the link, or send mail to another datacenter.
     SlowCopies: "copies reach the other datacenters too slowly", Some((451, "replication is slow"));
     /// All session slots are in use.
+    /// Remedy: Find the busiest clients in the mail log, or raise `[smtp] max_sessions`.
     TooManySessions: "too many sessions", None;
     /// In `status` only: no leader is known.
+    /// Remedy: Start a majority of the nodes. If they are running, check the peer port and the
+    /// certificates.
     NoLeader: "no leader", None;
     /// In `status` only: the member does not answer.
+    /// Remedy: Start that node, or check its peer port.
     Unreachable: "unreachable", None;
-    /// In `status` only: the member is repairing its log from its peers.
+    /// In `status` only: the member is repairing its Raft log from its peers.
+    /// Remedy: Keep all nodes running until it is done (disks.md).
     Recovering: "it gets what it lacks from the others", None;
     /// In `status` only: the member is drained or stopping; it publishes one flag for both.
+    /// Remedy: To end a drain, run `holdfast node resume ID`.
     OutOfService: "drained by an operator, or stopping", None;
     /// In `status` only: every member has a reason of its own.
+    /// Remedy: Read each node's `why_not` in `holdfast status --json`.
     NoNodeAccepts: "no node takes mail; see why_not of each", None;
 }
 

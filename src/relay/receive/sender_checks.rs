@@ -68,6 +68,8 @@ impl SenderChecker {
             _ if begins_with_body(start) => all(0),
             Some(end) => end,
             None if start.len() <= HEADER_BYTES_MAX => all(start.len()),
+            // Cause: The header is too long to be checked for forged fields. Remedy: The sender
+            // must shorten it.
             None => return Err(Reply::new(552, "5.3.4", "Error: the header is longer than 240 KiB")),
         };
         results::rename_forged(&mut start[..end.fields_bytes], &self.identifier);
@@ -153,6 +155,8 @@ impl SenderChecks {
     ) -> Result<CheckedSender, (Reply, Option<Findings>)> {
         let SenderChecks { sender_checker, follows, author, verifier } = self;
         let Ok(_running) = sender_checker.running.try_acquire() else {
+            // Cause: Too many messages on this node are waiting for SPF, DKIM or DMARC lookups.
+            // Remedy: Check the node's name servers.
             return Err((
                 Reply::new(451, "4.4.3", "Error: too many messages wait for DNS, try again later"),
                 None,

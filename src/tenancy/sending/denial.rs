@@ -11,42 +11,63 @@ use crate::error::ServiceError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denial {
     /// The client has no credential, or none for the sender's domain.
+    /// Remedy: Log in, or create a credential under Outgoing mail in the panel.
     Unknown,
     /// The password is wrong.
+    /// Remedy: Correct it, or create a new credential.
     WrongPassword,
     /// The credential has reached its end.
+    /// Remedy: Create a new credential.
     Expired,
     /// The login is limited to other networks.
+    /// Remedy: Send from one of them, or create a credential for this one.
     WrongNetwork,
     /// Staff have not approved the network.
+    /// Remedy: Have staff approve it (smarthost.md).
     Unapproved,
     /// Several customers have the client's address, and the message names none of them.
+    /// Remedy: Use a login.
     SharedAddress,
     /// The envelope sender is too long, or too odd, to be rewritten.
+    /// Remedy: Use a simpler envelope sender.
     UnfitSender,
     /// The author is in the service's domain, which has not signed the message.
+    /// Remedy: Put an address of the customer's domain in From.
     ServiceAuthor,
-    /// The envelope sender is not in the credential's proven domains, and it may not forward.
+    /// The envelope sender is not in the credential's verified domains, and it may not forward.
+    /// Remedy: Verify the domain, or use a credential that covers it or allows forwarding.
     ForeignSender,
-    /// The author is not in them, and the mail is no permitted forwarding.
+    /// The author is not in the credential's verified domains, and the mail is no permitted
+    /// forwarding.
+    /// Remedy: Verify the domain, or use a credential that covers it or allows forwarding.
     ForeignAuthor,
     /// The header has no From with exactly one address.
+    /// Remedy: Fix the sending program.
     NoAuthor,
     /// A cloud's mail lacks the tenant's id, or a recent signature of its domain.
+    /// Remedy: Check the credential's tenant, and turn on DKIM for the domain at the cloud
+    /// provider.
     NotOfTenant,
     /// The domain has no active DKIM key.
+    /// Remedy: Publish the DKIM record shown under Outgoing mail in the panel.
     NoKey,
     /// DNS has lacked the active key's record for days.
+    /// Remedy: Publish the record again.
     KeyUnpublished,
-    /// The sender waits for an administrator.
+    /// The sender reached a limit, and waits for an administrator.
+    /// Remedy: Check the account for abuse, then resume it under Outgoing mail in the panel.
     Suspended,
     /// Staff have set the limit of the customer to zero.
+    /// Remedy: Have staff raise it (smarthost.md).
     Stopped,
-    /// This limit leaves no room.
+    /// A limit on outgoing mail leaves no room.
+    /// Remedy: Wait until the period ends, or have the limit raised (smarthost.md).
     OverLimit(Limit),
     /// This node cannot open the domain's key.
+    /// Remedy: Give it the same `[authentication] key_file` as the other nodes.
     CannotSign,
-    /// This node may lack records, or DNS gave no answer.
+    /// This node's settings may be outdated, or a DNS lookup for a cloud's credential failed.
+    /// Remedy: Check `holdfast status`, `holdfast fleet status` and the node's name servers.
     Unsure,
 }
 

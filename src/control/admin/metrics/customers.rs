@@ -42,7 +42,9 @@ fn capacity(operations: &Operations, out: &mut Gauges) {
     let series = |amount: fn(&Capacity) -> u64| {
         all.iter().map(|it| (format!("{{bound=\"{}\"}}", it.name), amount(it) as f64)).collect()
     };
+    // Note: Label: `bound`.
     out.family("capacity_used", "The use of a bound that all customers share.", series(|it| it.used));
+    // Note: Label: `bound`.
     out.family("capacity_max", "That bound.", series(|it| it.max));
 }
 
@@ -54,6 +56,7 @@ fn log_stores(operations: &Operations, out: &mut Gauges) {
     let lags = stores
         .iter()
         .filter_map(|it| Some((format!("{{store=\"{}\"}}", it.store.name), it.behind_s? as f64)));
+    // Note: Label: `store`, for each one that answers.
     out.family("log_store_behind_seconds", "Time since a log store last had all records.", lags.collect());
 }
 

@@ -30,9 +30,11 @@ type Column = (&'static str, &'static str, fn(&Datacenter) -> Option<u64>);
 const COLUMNS: [Column; 19] = [
     ("cell", "The cell to which the cluster belongs.", |it| Some(it.line.cell.0.into())),
     ("primary", "Whether the datacenter owns the settings.", |it| Some(it.line.primary.into())),
+    // Note: It is 1 after 5 s without a report or without a leader, until the takeover.
     ("silent", "Whether the datacenter should answer with a leader, and does not.", |it| {
         Some((!it.line.is_working() && !matches!(&*it.line.state, "invited" | "lost")).into())
     }),
+    // Note: Absent if this node has received none since it started.
     ("heard_age_seconds", "Age of the datacenter's last report.", |it| Some(it.line.heard_ms? / 1000)),
     ("waiting_messages", "Messages that the datacenter is to deliver.", |it| it.heard()?.waiting),
     ("uncopied_messages", "Those of them that no keeper has.", |it| it.led()?.uncopied),
@@ -94,34 +96,41 @@ pub(in crate::admin) fn text(operations: &Operations) -> String {
         Datacenter { line, is_by_leader, has_lease, adopted }
     };
     let mut out = gauges(&Vec::from_iter(status.clusters.iter().cloned().map(datacenter)));
+    // Note: No `datacenter` label.
     out.one(
         "fleet_settings_conflicts",
         "Values that lost in a merge of settings, and wait for an operator.",
         status.conflicts,
     );
+    // Note: No `datacenter` label.
     out.one(
         "fleet_awaited_datacenters",
         "Datacenters whose changes of settings may be missing.",
         status.awaited.len() as u64,
     );
+    // Note: No `datacenter` label.
     out.one(
         "fleet_detours",
         "Domains whose mail this leader sends through another datacenter.",
         operations.delivery.reach().detours.len() as u64,
     );
     let held = fleet_health::awaiting_lease(&lock(&operations.queue));
+    // Note: No `datacenter` label.
     out.one(
         "fleet_unleased_messages",
         "Messages that this leader holds for want of a lease. 0 on a follower.",
         held as u64,
     );
     if let Some(month) = operations.steering.availability(MONTH_S).filter(|it| it.measured_s > 0) {
+        // Note: No `datacenter` label.
         out.one(
             "fleet_available",
             "Whether a listed address passed its probe 15 s ago.",
             (!month.is_down()).into(),
         );
+        // Note: No `datacenter` label.
         out.one("fleet_measured_seconds", "Time of the last 30 days that was measured.", month.measured_s);
+        // Note: No `datacenter` label.
         out.one("fleet_unavailable_seconds", "The part of it without a passed probe.", month.unavailable_s);
     }
     out.0
@@ -131,6 +140,7 @@ fn gauges(datacenters: &[Datacenter]) -> Gauges {
     let mut out = Gauges::default();
     let labels = |it: &Datacenter, more: &str| format!("{{datacenter=\"{}\"{more}}}", quoted(&it.line.name));
     let states = datacenters.iter().map(|it| (labels(it, &format!(",state=\"{}\"", it.line.state)), 1.0));
+    // Note: Label `state`, as in `holdfast fleet status`.
     out.family("fleet_state", "The state of a datacenter.", states.collect());
     for (name, help, value) in COLUMNS {
         let series = datacenters.iter().filter_map(|it| Some((labels(it, ""), value(it)? as f64)));
@@ -156,16 +166,20 @@ fn gauges(datacenters: &[Datacenter]) -> Gauges {
         let lacks_mail = keeper.is_behind() || home.uncopied > Some(0);
         Some((lacks_mail && is_working.get(&*keeper.name) == Some(&true)).into())
     };
+    // Note: That is, it is 5 s behind, has not yet compared its messages, or lacks mail that has no
+    // copy. Label `keeper`: the backup datacenter.
     out.family(
         "fleet_keeper_behind",
         "Whether a keeper answers, and yet lags behind the datacenter.",
         by_keeper(&is_behind),
     );
+    // Note: Label: `keeper`.
     out.family(
         "fleet_keeper_owed_messages",
         "Messages whose latest state a keeper lacks.",
         by_keeper(&|_, it| Some(it.owed)),
     );
+    // Note: Known once the two have compared their messages. Label: `keeper`.
     out.family(
         "fleet_keeper_behind_seconds",
         "Age of the oldest change that a keeper lacks.",

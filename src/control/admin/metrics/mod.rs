@@ -109,6 +109,7 @@ impl Sample {
         let release = env!("CARGO_PKG_VERSION");
         let build =
             format!("{{version=\"{release}\",commit=\"{}\",node=\"{}\"}}", quoted(self.commit), node.id);
+        // Note: Always 1. Labels: `version`, `commit`, `node`.
         out.family("build_info", "The program's version and commit, and the node's id.", vec![(build, 1.0)]);
         out.one("feature_level", "The cluster's feature level.", self.feature_level.into());
         out.one("accepting", "Whether this node takes mail.", self.is_accepting.into());
@@ -122,6 +123,7 @@ impl Sample {
         let lag = |(id, index): (&u64, &u64)| {
             (format!("{{peer=\"{id}\"}}"), last_index.saturating_sub(*index) as f64)
         };
+        // Note: Label: `peer`.
         out.family(
             "peer_lag_entries",
             "Log entries that a peer lacks. Leader only.",
@@ -131,12 +133,14 @@ impl Sample {
         out.one("smtp_sessions", "Open sessions of clients.", sessions as u64);
         out.one("smtp_sessions_max", "The setting max_sessions.", self.sessions_max as u64);
         let checksum = crc32fast::hash(self.status.settings.as_bytes());
+        // Note: It is the same on all nodes, unless their settings differ.
         out.one(
             "settings_checksum",
             "Checksum of the settings that all nodes should share.",
             checksum.into(),
         );
         let has_failed = !self.status.reload_failures.is_empty();
+        // Note: It stays 1 until a reload succeeds.
         out.one(
             "reload_failed",
             "Whether a reload of settings, certificates or the log has failed.",
@@ -153,6 +157,7 @@ impl Sample {
             (format!("{{setting=\"{}\",file=\"{file}\"}}", quoted(&c.setting)), c.expires_unix_s as f64)
         };
         let expiries = self.status.certificates.iter().map(expiry).collect();
+        // Note: Labels: `setting`, `file`.
         out.family("certificate_expiry_timestamp_seconds", "When a certificate ends, Unix time.", expiries);
         let expiring = self.status.certificates.iter().filter(|it| it.warning().is_some()).count();
         out.one(
@@ -179,6 +184,7 @@ impl Sample {
             (format!("{{work=\"{}\"}}", work.name()), f64::from(u8::from(self.failing.contains(&work))))
         };
         let help = "Whether a kind of work keeps failing on this node.";
+        // Note: Label: `work`.
         out.family("work_failing", help, Work::ALL.map(is_failing).into());
         let help = "Domains that only other nodes than the leader reach. 0 on a follower.";
         out.one("stranded_domains", help, status.reach.stranded.len() as u64);
@@ -187,8 +193,10 @@ impl Sample {
             status.outputs.iter().map(series).collect()
         };
         let help = "Whether a log or journal is blocked, or cannot be written.";
+        // Note: Label `output`: `mail_log`, `diagnostics` or `trace_journal`.
         out.family("output_failing", help, by_output(|state| state.problem.is_some().into()));
         let help = "Lines that a log or journal did not take.";
+        // Note: Label: `output`.
         out.family("output_dropped_lines_total", help, by_output(|state| state.dropped_lines));
     }
 
@@ -197,9 +205,13 @@ impl Sample {
         let by_name = |value: fn(&JobState) -> u64| {
             self.jobs.iter().map(|(name, it)| (format!("{{name=\"{name}\"}}"), value(it) as f64)).collect()
         };
+        // Note: Label: `name`.
         out.family("job_failing", "Whether a background job keeps failing.", by_name(|it| it.failing.into()));
+        // Note: Label: `name`.
         out.family("job_overdue", "Whether a background job hangs.", by_name(|it| it.overdue.into()));
+        // Note: Label: `name`.
         out.family("job_errors_total", "Failed steps of a background job.", by_name(|it| it.errors));
+        // Note: Unexpected exits count too. Label: `name`.
         out.family("job_panics_total", "Panics of a background job.", by_name(|it| it.panics));
     }
 
@@ -226,12 +238,14 @@ impl Sample {
             (format!("{{hosts=\"{}\",status=\"{}\"}}", quoted(hosts), quoted(status)), 1.0)
         };
         let help = "A route whose hosts could not be reached when they were last tried. Leader only.";
+        // Note: Labels: `hosts`, `status`.
         out.family("route_down", help, self.routes_down.iter().map(down).collect());
         let alarm = |(domain, state): &(String, MailState)| {
             let state = if *state == MailState::Refusing { "refusing" } else { "rejecting" };
             (format!("{{domain=\"{}\",state=\"{state}\"}}", quoted(domain)), 1.0)
         };
         let help = "A domain whose server refuses us altogether, or rejects one message after another.";
+        // Note: Up to 200 domains. Labels: `domain`, and `state`: `refusing` or `rejecting`.
         out.family("domain_refused", help, self.alarms.iter().map(alarm).collect());
         let by_domain = |value: fn(&DomainShape) -> u64| {
             self.domains
@@ -240,13 +254,16 @@ impl Sample {
                 .collect()
         };
         let help = "Recipients that wait at one of the 50 largest domains. Leader only.";
+        // Note: Label: `domain`.
         out.family("domain_waiting_recipients", help, by_domain(|it| it.ages.total()));
         let help = "Age of that domain's oldest recipient, to the minute. Leader only.";
+        // Note: Label: `domain`.
         out.family("domain_oldest_age_seconds", help, by_domain(|it| it.ages.oldest_s));
         let state = |it: &DomainShape| {
             (format!("{{domain=\"{}\",state=\"{}\"}}", quoted(&it.domain), it.state.word()), 1.0)
         };
         let help = "The state of that domain's mail. Leader only.";
+        // Note: Labels: `domain`, and `state` as in `holdfast queue shape`.
         out.family("domain_state", help, self.domains.iter().map(state).collect());
     }
 
@@ -263,6 +280,7 @@ impl Sample {
         let up = filter.scanners.iter().map(|(scanner, health)| {
             (format!("{{scanner=\"{}\"}}", scanner.word()), health.fault().is_none().into())
         });
+        // Note: Label: `scanner`.
         out.family(
             "scanner_up",
             "Whether a scanner finds its test sample, and gives results for mail.",

@@ -219,6 +219,8 @@ impl SessionPolicy for ClientPolicy<'_> {
         // An older node would stop on such mail (`queue::feature_level`).
         let is_too_old = self.context.outbound_tls == OutboundTls::Require
             && self.context.intake.queue().level() < feature_level::OUTBOUND_TLS;
+        // Cause: The listener's `outbound_tls` needs a newer version on all nodes. Remedy: Finish
+        // the upgrade (operating.md).
         let upgrade = Reply::new(451, "4.3.0", "Error: the cluster is being upgraded, try again later");
         let not_accepting = || self.context.intake.not_accepting().map(|(_, reply)| reply);
         is_too_old.then_some(upgrade).or_else(not_accepting)

@@ -321,6 +321,7 @@ impl Session {
     pub fn long_line(&mut self, line: &[u8]) -> (Reply, SessionAction) {
         self.exchange = None;
         let action = if may_begin_a_chunk(line) { SessionAction::Close } else { SessionAction::Continue };
+        // Cause: A command exceeds its limit (limits.md). Remedy: Fix the client.
         let reply = Reply::new(500, "5.5.2", "Error: line too long");
         self.count_error(if self.must_encrypt() { tls_required() } else { reply }, action, false)
     }
@@ -328,6 +329,7 @@ impl Session {
     /// Answers a line that ends in a bare LF. Closes, because the previous hop may have taken the
     /// following input for data (RFC 5321 §2.3.8).
     pub fn bare_line(&mut self) -> (Reply, SessionAction) {
+        // Cause: A command ends in a bare LF. Remedy: Fix the client.
         let reply = Reply::new(500, "5.5.2", "Error: a line must end with CR LF");
         self.count_error(
             if self.must_encrypt() { tls_required() } else { reply },
@@ -351,6 +353,7 @@ impl Session {
             self.errors += 1;
         }
         if self.errors > ERRORS_MAX && action != SessionAction::Close {
+            // Cause: Too many commands were refused. Remedy: Look up the earlier replies.
             let text = format!("{} Error: too many errors", self.settings.hostname);
             return (Reply::new(421, "4.7.0", &text), SessionAction::Close);
         }
@@ -407,6 +410,7 @@ impl Session {
             }
             SmtpCommand::Noop => simple(250, "2.0.0", "Ok"),
             SmtpCommand::Xclient(_) | SmtpCommand::Xforward(_) if !policy.may_use_xclient() => {
+                // Cause: The client may not use XCLIENT or XFORWARD. Remedy: Set `xclient_from`.
                 simple(550, "5.7.0", "Error: insufficient authorization")
             }
             SmtpCommand::Xclient(_) | SmtpCommand::Xforward(_) if self.is_within_message() => {
@@ -426,6 +430,7 @@ impl Session {
             SmtpCommand::Auth(mechanism, response) => self.auth(&mechanism, response, deferral),
             SmtpCommand::Help => simple(214, "2.0.0", "See RFC 5321"),
             SmtpCommand::Vrfy => simple(252, "2.0.0", "Send some mail, and it will be tried"),
+            // Cause: The client sent EXPN. Remedy: None.
             SmtpCommand::Expn => simple(502, "5.5.1", "Error: command not implemented"),
             SmtpCommand::Quit => (Reply::new(221, "2.0.0", "Bye"), SessionAction::Close),
             SmtpCommand::StartTls => self.starttls(),
@@ -452,10 +457,12 @@ impl Session {
 
     fn starttls(&self) -> (Reply, SessionAction) {
         match &self.state {
+            // Cause: The client sent STARTTLS within TLS. Remedy: Use only one of the two.
             SessionState::Greeted { .. } if self.tls => simple(503, "5.5.1", "Error: TLS already active"),
             SessionState::Greeted { .. } if self.settings.starttls => {
                 (Reply::new(220, "2.0.0", "Ready to start TLS"), SessionAction::StartTls)
             }
+            // Cause: The listener has no certificate. Remedy: Set `tls_cert` and `tls_key`.
             SessionState::Greeted { .. } => simple(454, "4.7.0", "TLS not available"),
             _ => (self.out_of_order(), SessionAction::Continue),
         }
@@ -482,12 +489,15 @@ impl Session {
         deferral: Option<Reply>,
     ) -> (Reply, SessionAction) {
         match (&self.state, Exchange::of(mechanism)) {
+            // Cause: The listener has no logins. Remedy: Set its `users`, or use another port.
             _ if !self.settings.logins => simple(503, "5.5.1", "Error: authentication not enabled"),
+            // Cause: The client sent AUTH without TLS. Remedy: Turn on STARTTLS in the client.
             _ if !self.tls => simple(538, "5.7.11", "Encryption required"),
             (SessionState::Greeted { .. }, Some(exchange)) if self.user.is_none() => match initial {
                 Some(response) => self.auth_response(exchange, response.as_bytes()),
                 None => self.challenge(exchange),
             },
+            // Cause: The login method is not offered. Remedy: Use PLAIN or LOGIN.
             (SessionState::Greeted { .. }, None) => simple(504, "5.5.4", "Error: mechanism not known"),
             _ => (deferral.unwrap_or_else(bad_sequence), SessionAction::Continue),
         }
@@ -505,6 +515,7 @@ impl Session {
             AuthStep::Done(credentials) => {
                 (Reply::new(235, "2.7.0", "Authentication successful"), SessionAction::LogIn(credentials))
             }
+            // Cause: The AUTH exchange was malformed or canceled. Remedy: Fix the client.
             AuthStep::Bad(why) => simple(501, "5.5.2", why),
         }
     }
@@ -572,6 +583,7 @@ impl Session {
             return (bad_sequence(), SessionAction::Continue);
         };
         if self.settings.logins && !self.may_relay(policy) && !policy.is_for_customers() {
+            // Cause: The listener takes mail only from clients that may relay. Remedy: Log in.
             return simple(530, "5.7.0", "Authentication required");
         }
         if with.auth && !self.settings.logins {
@@ -615,6 +627,7 @@ impl Session {
         let may_relay = self.may_relay(policy);
         let SessionState::Mail { sender, recipients, recipient_bytes, room, refused, .. } = &mut self.state
         else {
+            // Cause: RCPT came without an accepted MAIL. Remedy: Look up the reply to MAIL.
             let reply = Reply::new(503, "5.5.1", "Error: need MAIL command");
             return (self.deferral.clone().unwrap_or(reply), SessionAction::Continue);
         };
@@ -625,6 +638,7 @@ impl Session {
         let most = if recipients.len() < 100 { FEW_RECIPIENTS_BYTES_MAX } else { MANY_RECIPIENTS_BYTES_MAX };
         let is_much = !may_relay && taken >= most;
         if recipients.len() >= *room || *recipient_bytes >= RECIPIENT_BYTES_MAX || is_much {
+            // Cause: The transaction is full. Remedy: None. The client sends the rest separately.
             return simple(452, "4.5.3", "Error: too many recipients");
         }
         let postmaster = &self.settings.postmaster;
@@ -659,6 +673,7 @@ impl Session {
         };
         if named.is_none() && !reaches_postmaster() {
             *refused = Some(RejectReason::RoutesIncomplete);
+            // Cause: The postmaster's domain has no route. Remedy: Set `[smtp] postmaster`.
             return simple(451, "4.3.5", "Error: no way is known to the postmaster yet, try again later");
         }
         let (mailbox, right) = named.unwrap_or_else(|| (postmaster.clone(), RelayRight::Anywhere));
@@ -666,6 +681,7 @@ impl Session {
         let other = recipients.first().map(|first| first.mailbox.domain());
         let other = other.filter(|other| !may_relay && !other.eq_ignore_ascii_case(mailbox.domain()));
         if other.is_some_and(|other| !policy.may_share_transaction([other, mailbox.domain()])) {
+            // Cause: The domains' rules differ. Remedy: None. The client sends it separately.
             return simple(452, "4.5.3", "Error: multiple destination domains, send this recipient again");
         }
         // A duplicate recipient gets one copy, with the DSN options given first.
