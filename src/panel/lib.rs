@@ -10,12 +10,14 @@
 //! | `context`, `body`, `input`, `cookies`, `realm` | a request and its readers |
 //! | `failure`, `response` | errors and problem details; security headers |
 //! | `api/`, `payload` | API operations by area; their bodies and results |
-//! | `openapi`, `reference` | the API's description, as JSON and as a page |
+//! | `openapi`, `reference`, `api_page` | the API's description: as JSON, as a page, and for the manual |
 //! | `pages/`, `reply` | pages by area; their results |
 //! | `unicode` | international domains in a finished page |
 //! | `frame`, `navigation`, `form`, `ui`, `flow`, `status`, `assets` | the parts of a page |
 
 mod api;
+#[cfg(test)]
+mod api_page;
 mod assets;
 pub mod body;
 mod chart;

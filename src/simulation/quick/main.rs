@@ -6,5 +6,6 @@ mod fuzz;
 mod matrix;
 mod panics;
 mod quarantine;
+mod reference;
 mod succession;
 mod tidy;
