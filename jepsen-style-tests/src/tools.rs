@@ -24,7 +24,7 @@ pub fn wait_for(what: &str, patience: Duration, condition: impl FnMut() -> bool)
 }
 
 /// The same; whether it did. A costly condition, such as one that runs a command, is asked less often.
-pub(crate) fn waited(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
+pub fn waited(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + patience;
     loop {
         let asked = Instant::now();

@@ -4,6 +4,7 @@
 mod common;
 
 mod api_keys;
+mod examples;
 mod filter;
 mod fleet;
 mod log_store_upgrade;
