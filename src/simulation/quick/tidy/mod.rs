@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | this one | pure files, crate boundaries, leftovers, and the code that documents cite |
 //! | `imports` | the order of modules, and import circles |
-//! | `manual` | links, commands and settings in documents |
+//! | `manual` | links, commands, settings and terms in documents |
 //! | `panel` | the panel's lack of rights of its own |
 //! | `programs` | the one way to run a foreign program |
 //! | `style` | function length and module heads |
@@ -126,13 +126,13 @@ fn nothing_is_left_over() {
     assert_none(&leftovers(&other_sources()));
 }
 
-/// Each rule in `standards.md` names the code that follows it and the test that proves it.
+/// Each rule in the README of `src/core/smtp` names the code that follows it and the test that proves it.
 #[test]
 fn files_and_tests_that_rules_name_are_there() {
-    let page = std::fs::read_to_string(root().join("docs/standards.md")).unwrap();
+    let page = std::fs::read_to_string(root().join("src/core/smtp/README.md")).unwrap();
     assert_none(&missing_names(&page, &other_sources()));
     let tests = cited_names(&page).filter(|name| !name.contains('/')).count();
-    assert!(tests > 50, "standards.md names only {tests} tests");
+    assert!(tests > 50, "the README names only {tests} tests");
 }
 
 /// Each row of "Where is it decided?", on the architecture's page or a crate's, names a file and functions in it.
