@@ -72,6 +72,7 @@ pub(super) fn header_end(start: &[u8]) -> Result<HeaderEnd, Reply> {
         _ if begins_with_body(start) => Ok(all(0)),
         Some(end) => Ok(end),
         None if start.len() <= HEADER_BYTES_MAX => Ok(all(start.len())),
+        // Cause: The header is too long to be checked or signed. Remedy: The sender must shorten it.
         None => Err(Reply::new(552, "5.3.4", "Error: the header is longer than 240 KiB")),
     }
 }
@@ -154,6 +155,8 @@ impl SenderChecks {
     ) -> Result<CheckedSender, (Reply, Option<Findings>)> {
         let SenderChecks { sender_checker, follows, author, verifier } = self;
         let Ok(_running) = sender_checker.running.try_acquire() else {
+            // Cause: Too many messages on this node are waiting for SPF, DKIM or DMARC lookups.
+            // Remedy: Check the node's name servers.
             return Err((
                 Reply::new(451, "4.4.3", "Error: too many messages wait for DNS, try again later"),
                 None,
