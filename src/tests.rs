@@ -195,18 +195,82 @@ fn wrapped(line: &str) -> String {
     text + "\n"
 }
 
-/// Appends the help of the command `words`, then that of each of its subcommands.
-fn append_help(page: &mut String, words: &[&str]) {
+fn help_of(words: &[&str]) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
     // The help shows the values of environment variables.
-    let output = command.args(&words[1..]).arg("--help").env_clear().output().unwrap();
+    let output = command.args(words).env_clear().output().unwrap();
     assert!(output.status.success(), "{}", said(&output));
-    let help = String::from_utf8(output.stdout).unwrap();
-    let text: String = help.lines().map(str::trim_end).map(wrapped).collect();
-    *page += &format!("\n{} {}\n\n```text\n{text}```\n", "#".repeat(words.len().max(2)), words.join(" "));
-    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    for name in listed.map_while(|line| line.split_whitespace().next()).filter(|name| *name != "help") {
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Returns the lines of `help`, with each option and its description on one line.
+fn entries(help: &str) -> Vec<String> {
+    let mut all = Vec::<String>::new();
+    let mut lines = help.lines().map(str::trim_end).peekable();
+    while let Some(line) = lines.next() {
+        let is_within_list = |next: &&str| next.starts_with(' ');
+        match all.last_mut() {
+            Some(last) if line.starts_with("          ") && last.starts_with("  ") => {
+                let gap = if last.trim_start().contains("  ") { " " } else { "  " };
+                *last += &format!("{gap}{}", line.trim_start());
+            }
+            Some(last) if line.is_empty() && last.starts_with("  ") && lines.peek().is_some_and(is_within_list) => {}
+            _ => all.push(line.into()),
+        }
+    }
+    all
+}
+
+/// True for an entry of `--config`, `--identity` or `--help` as most commands have it.
+fn is_shared(entry: &str) -> bool {
+    let is_access = entry.contains("--config <CONFIG>") && entry.contains("of any member");
+    entry.starts_with("  ") && (is_access || entry.contains("--identity <IDENTITY>") || entry.contains("-h, --help"))
+}
+
+/// Appends the help of the command `words`, then that of each of its subcommands.
+fn append_help(page: &mut String, words: &[&str]) {
+    let help = help_of(&[&words[1..], &["--help"]].concat());
+    let text: String = entries(&help).iter().filter(|it| !is_shared(it)).map(|it| wrapped(it)).collect();
+    let text = text.trim_end().trim_end_matches("Options:").trim_end();
+    *page += &format!("\n{} {}\n\n```text\n{text}\n```\n", "#".repeat(words.len().max(2)), words.join(" "));
+    let lists = help.split("\n\n").filter(|list| words.len() == 1 || list.starts_with("Commands:"));
+    let listed = lists.flat_map(str::lines).filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    for name in listed.filter(|name| *name != "help") {
         append_help(page, &[words, &[name]].concat());
+    }
+}
+
+#[test]
+fn short_help_leads_to_the_relay_and_the_common_options() {
+    let short = help_of(&["-h"]);
+    assert!(short.contains("  route ") && !short.contains("customer"), "{short}");
+    let long = help_of(&["--help"]);
+    assert!(long.find("  route ").unwrap() < long.find("  customer ").unwrap(), "{long}");
+    let options = |flag| entries(&help_of(&["route", "set", flag])).iter().filter(|it| it.starts_with("      --")).count();
+    assert!(options("-h") <= 10 && options("--help") > 30);
+}
+
+#[test]
+fn habits_of_postfix_are_answered() {
+    assert_eq!(help_of(&["version"]), help_of(&["--version"]));
+    for words in [["queue", "flush"], ["queue", "delete"], ["route", "add"]] {
+        help_of(&[words[0], words[1], "-h"]);
+    }
+    let dir = tempfile::tempdir().unwrap();
+    assert!(said(&holdfast(&["init", &format!("{}/one", dir.path().display()), "--nodes", "1"])).contains("accepts no mail"));
+    for (line, remedy) in [
+        ("mailq", "holdfast queue list"),
+        ("postsuper -d ALL", "holdfast queue delete"),
+        ("reload", "systemctl reload holdfast"),
+        ("queue delete ALL", "use --all"),
+        ("route set a.example --mx --tls encrypt", "verify or dane; Postfix's encrypt is require"),
+        ("route set * --to a.example", "'*' in quotes"),
+        ("doctor", "one node accepts no mail"),
+    ] {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("\"$0\" {line}"), env!("CARGO_BIN_EXE_holdfast")]);
+        let output = shell.current_dir(&dir).env("HOLDFAST_CONFIG", "one/node-1.toml").output().unwrap();
+        assert!(!output.status.success() && said(&output).contains(remedy), "{line}: {}", said(&output));
     }
 }
 
@@ -218,6 +282,9 @@ fn the_page_of_commands_is_the_programs_help() {
          run `HOLDFAST_BLESS=1 cargo suite the_page_of_commands`.\n\n\
          [Exit statuses](exit-statuses.md) has what scripts can test.\n",
     );
+    let shared = entries(&help_of(&["status", "--help"])).into_iter().filter(|it| is_shared(it));
+    let shared: String = shared.map(|it| wrapped(&it)).collect();
+    page += &format!("\nThe commands that ask a cluster share these options:\n\n```text\n{shared}```\n");
     append_help(&mut page, &["holdfast"]);
     assert!(page.contains("\n### holdfast route set\n"), "{page}");
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/commands.md");

@@ -45,7 +45,7 @@ enum Command {
     Soak(Soak),
     /// Soak the whole service: three datacenters with customers, filter, sending, a directory and log stores; needs root
     Service(Service),
-    /// Measure all figures of performance.md with one build, and write them into that page; needs root
+    /// Measure all figures of docs/reference/benchmarks.md with one build, and write them into that page; needs root
     Figures(bench::figures::Options),
     /// Measure Holdfast and the installed Postfix, NATS and etcd by turns; needs root
     Compare(bench::compare::Options),

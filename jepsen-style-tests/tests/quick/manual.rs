@@ -149,7 +149,8 @@ impl InitialFile {
         }
         let mut settings = self.settings.clone();
         merge(&mut settings, changes);
-        let copy = self.dir.path().join("node.toml");
+        // Away from its keys, `check` does not look for the files that an example names.
+        let copy = self.dir.path().join("pki/node.toml");
         fs::write(&copy, settings.to_string()).unwrap();
         let output = holdfast(&["check", "--config", copy.to_str().unwrap()]);
         if output.status.success() { Ok(()) } else { Err(said(&output)) }

@@ -240,7 +240,7 @@ fn command_fault(commands: &Commands<'_>, line: &str) -> Option<String> {
         }
     }
     let options = line.split_whitespace().filter(|it| it.starts_with("--")).filter_map(|it| words(it).next());
-    let unknown = options.filter(|it| *it != "--").find(|it| !commands[&*name].contains(it));
+    let unknown = options.filter(|it| !["--", "--config", "--identity", "--help"].contains(it)).find(|it| !commands[&*name].contains(it));
     unknown.map(|option| format!("`holdfast {name}` has no {option}"))
 }
 
