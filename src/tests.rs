@@ -198,12 +198,13 @@ fn wrapped(line: &str) -> String {
 fn help_of(words: &[&str]) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
     // The help shows the values of environment variables.
-    let output = command.args(words).env_clear().output().unwrap();
+    let variables = std::env::vars().map(|(name, _)| name).filter(|name| name.starts_with("HOLDFAST_"));
+    let output = variables.fold(command.args(words), Command::env_remove).output().unwrap();
     assert!(output.status.success(), "{}", said(&output));
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Returns the lines of `help`, with each option and its description on one line.
+/// Splits `help` into its lines, but keeps each option together with its description.
 fn entries(help: &str) -> Vec<String> {
     let mut all = Vec::<String>::new();
     let mut lines = help.lines().map(str::trim_end).peekable();
@@ -211,10 +212,10 @@ fn entries(help: &str) -> Vec<String> {
         let is_within_list = |next: &&str| next.starts_with(' ');
         match all.last_mut() {
             Some(last) if line.starts_with("          ") && last.starts_with("  ") => {
-                let gap = if last.trim_start().contains("  ") { " " } else { "  " };
-                *last += &format!("{gap}{}", line.trim_start());
+                *last += &format!("\n{line}");
             }
-            Some(last) if line.is_empty() && last.starts_with("  ") && lines.peek().is_some_and(is_within_list) => {}
+            Some(last)
+                if line.is_empty() && last.starts_with("  ") && lines.peek().is_some_and(is_within_list) => {}
             _ => all.push(line.into()),
         }
     }
@@ -224,13 +225,19 @@ fn entries(help: &str) -> Vec<String> {
 /// True for an entry of `--config`, `--identity` or `--help` as most commands have it.
 fn is_shared(entry: &str) -> bool {
     let is_access = entry.contains("--config <CONFIG>") && entry.contains("of any member");
-    entry.starts_with("  ") && (is_access || entry.contains("--identity <IDENTITY>") || entry.contains("-h, --help"))
+    entry.starts_with("  ")
+        && (is_access || entry.contains("--identity <IDENTITY>") || entry.contains("-h, --help"))
 }
 
 /// Appends the help of the command `words`, then that of each of its subcommands.
 fn append_help(page: &mut String, words: &[&str]) {
     let help = help_of(&[&words[1..], &["--help"]].concat());
-    let text: String = entries(&help).iter().filter(|it| !is_shared(it)).map(|it| wrapped(it)).collect();
+    let text: String = entries(&help)
+        .iter()
+        .filter(|it| !is_shared(it))
+        .flat_map(|it| it.split('\n'))
+        .map(wrapped)
+        .collect();
     let text = text.trim_end().trim_end_matches("Options:").trim_end();
     *page += &format!("\n{} {}\n\n```text\n{text}\n```\n", "#".repeat(words.len().max(2)), words.join(" "));
     let lists = help.split("\n\n").filter(|list| words.len() == 1 || list.starts_with("Commands:"));
@@ -246,7 +253,9 @@ fn short_help_leads_to_the_relay_and_the_common_options() {
     assert!(short.contains("  route ") && !short.contains("customer"), "{short}");
     let long = help_of(&["--help"]);
     assert!(long.find("  route ").unwrap() < long.find("  customer ").unwrap(), "{long}");
-    let options = |flag| entries(&help_of(&["route", "set", flag])).iter().filter(|it| it.starts_with("      --")).count();
+    let options = |flag| {
+        entries(&help_of(&["route", "set", flag])).iter().filter(|it| it.starts_with("      --")).count()
+    };
     assert!(options("-h") <= 10 && options("--help") > 30);
 }
 
@@ -257,7 +266,10 @@ fn habits_of_postfix_are_answered() {
         help_of(&[words[0], words[1], "-h"]);
     }
     let dir = tempfile::tempdir().unwrap();
-    assert!(said(&holdfast(&["init", &format!("{}/one", dir.path().display()), "--nodes", "1"])).contains("accepts no mail"));
+    assert!(
+        said(&holdfast(&["init", &format!("{}/one", dir.path().display()), "--nodes", "1"]))
+            .contains("accepts no mail")
+    );
     for (line, remedy) in [
         ("mailq", "holdfast queue list"),
         ("postsuper -d ALL", "holdfast queue delete"),
@@ -283,7 +295,7 @@ fn the_page_of_commands_is_the_programs_help() {
          [Exit statuses](exit-statuses.md) has what scripts can test.\n",
     );
     let shared = entries(&help_of(&["status", "--help"])).into_iter().filter(|it| is_shared(it));
-    let shared: String = shared.map(|it| wrapped(&it)).collect();
+    let shared: String = Vec::from_iter(shared).join("\n").lines().map(wrapped).collect();
     page += &format!("\nThe commands that ask a cluster share these options:\n\n```text\n{shared}```\n");
     append_help(&mut page, &["holdfast"]);
     assert!(page.contains("\n### holdfast route set\n"), "{page}");

@@ -1,4 +1,4 @@
-//! Arranges the help: the commands in groups with the relay first, and only the common options under `-h`.
+//! Arranges the help: commands in groups with the relay first, and the common options under `-h`.
 
 use std::fmt::Write;
 

@@ -1,6 +1,6 @@
 //! The command line. Exit status: 0 done, 1 failed, 2 usage, 3 outcome unknown, 5 node removed.
 //!
-//! The doc comments of commands and arguments are the `--help` text and `docs/reference/commands.md`.
+//! The doc comments of commands and arguments become `--help` and `docs/reference/commands.md`.
 //!
 //! | file | content |
 //! | --- | --- |

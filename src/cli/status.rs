@@ -44,7 +44,7 @@ fn print(status: &Status) {
     match &status.why_not {
         None if status.no_route => println!(
             "accepting mail only from clients that may relay\n\
-             There is no route yet, so all others get 451. Add one: holdfast route set DOMAIN --to HOST"
+             There is no route yet, so all others get 451. To receive mail for a domain, run `holdfast route set`"
         ),
         None => println!("accepting mail"),
         Some(why) => println!("NOT accepting mail: {why}"),

@@ -10,6 +10,7 @@
 //!
 //! Wait 30 seconds before testing a new archive, because it remembers the TOTP codes just used.
 
+mod applications;
 mod customers;
 mod filter;
 mod fleet;
@@ -29,8 +30,9 @@ use jepsen_style_tests::tools::program;
 /// Brings a cluster into some state, and archives it in a folder.
 type Writer = fn(&Path);
 
-const PARTS: [(&str, Writer); 14] = [
+const PARTS: [(&str, Writer); 15] = [
     ("relay", relay::write),
+    ("applications", applications::write),
     ("fleet", fleet::write),
     ("cells", fleet::cells),
     ("watermarks", fleet::watermarks),

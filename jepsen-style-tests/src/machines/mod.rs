@@ -5,4 +5,5 @@ pub mod disk;
 pub mod hosts;
 pub mod links;
 pub mod network;
+pub mod packaged;
 pub mod wires;

@@ -1,6 +1,7 @@
 //! Debian's Postfix as a stranger on either side: an instance of its own in a temporary directory, which relays everything to one
 //! address, or takes everything over STARTTLS.
 
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -18,7 +19,7 @@ const RETRIES: &str = "minimal_backoff_time = 3s\nmaximal_backoff_time = 3s\nque
 /// A running Postfix; it ends with this value.
 pub struct Postfix {
     dir: tempfile::TempDir,
-    port: u16,
+    address: SocketAddrV4,
 }
 
 impl Postfix {
@@ -95,6 +96,14 @@ impl Postfix {
 
     /// Starts like [`Postfix::start_with`], with its spool and log below `parent`.
     pub(crate) fn start_within(parent: &Path, port: u16, settings: &str) -> Option<Postfix> {
+        Postfix::start_at(parent, SocketAddrV4::new(Ipv4Addr::LOCALHOST, port), settings)
+    }
+
+    /// Starts like [`Postfix::start_with`] at any address, with its spool and log below `parent`.
+    ///
+    /// # Panics
+    /// See [`Postfix::start`].
+    pub fn start_at(parent: &Path, address: SocketAddrV4, settings: &str) -> Option<Postfix> {
         let postfix = program("postfix")?;
         let postconf = program("postconf")?;
         crate::tools::root()?;
@@ -119,19 +128,19 @@ impl Postfix {
         );
         std::fs::write(dir.path().join("etc/main.cf"), overridden(&main, settings))
             .expect("the directory is ours");
-        std::fs::write(dir.path().join("etc/master.cf"), master(port)).expect("the directory is ours");
+        std::fs::write(dir.path().join("etc/master.cf"), master(address)).expect("the directory is ours");
         assert_no_warnings(&postconf, &at("etc"));
         run(Command::new(postfix).args(["-c", &at("etc"), "start"]));
-        let postfix = Postfix { dir, port };
+        let postfix = Postfix { dir, address };
         wait_for("Postfix to listen", Duration::from_secs(20), || {
-            std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
+            std::net::TcpStream::connect(address).is_ok()
         });
         Some(postfix)
     }
 
     /// Where it takes mail.
     pub fn address(&self) -> String {
-        format!("127.0.0.1:{}", self.port)
+        self.address.to_string()
     }
 
     /// Returns the process id of its master.
@@ -157,7 +166,7 @@ impl Drop for Postfix {
             .status();
         drop(stop);
         // The master's children end after it, and hold the port until then.
-        let bound = || std::net::TcpListener::bind(("127.0.0.1", self.port));
+        let bound = || std::net::TcpListener::bind(self.address);
         let is_free = || !bound().is_err_and(|error| error.kind() == std::io::ErrorKind::AddrInUse);
         crate::tools::waited(std::time::Duration::from_secs(10), is_free);
     }
@@ -178,7 +187,7 @@ fn assert_no_warnings(postconf: &Path, etc: &str) {
 }
 
 /// Debian's master.cf with nothing chrooted, on our port, with the log service.
-fn master(port: u16) -> String {
+fn master(address: SocketAddrV4) -> String {
     let debian =
         std::fs::read_to_string("/usr/share/postfix/master.cf.dist").expect("Debian's package has it");
     let mut lines = Vec::new();
@@ -191,7 +200,7 @@ fn master(port: u16) -> String {
         if fields[0] == "postlog" {
             continue;
         }
-        let own = format!("127.0.0.1:{port}");
+        let own = address.to_string();
         fields[4] = "n";
         if fields[..2] == ["smtp", "inet"] {
             fields[0] = &own;

@@ -70,9 +70,7 @@ impl<'a> Writer<'a> {
             MailEvent::Outgoing { customer, credential, key, .. } => {
                 (self.outgoing(customer, credential, key), Some(Kind::Outgoing))
             }
-            MailEvent::Signed { key, .. } => {
-                (self.field("signed=", Key::Signed, Word(key)), Some(Kind::Signed))
-            }
+            MailEvent::Signed { key, .. } => (self.signed(key), Some(Kind::Signed)),
             MailEvent::Checked { spf, dkim, dmarc, author, .. } => {
                 (self.checked([spf, dkim, dmarc], author), Some(Kind::Checked))
             }
@@ -254,6 +252,10 @@ impl<'a> Writer<'a> {
             Key::Signed,
             Word(key),
         )
+    }
+
+    fn signed(&mut self, key: &str) -> &mut Self {
+        self.field("signed=", Key::Signed, Word(key))
     }
 
     fn checked(&mut self, [spf, dkim, dmarc]: [&str; 3], author: &str) -> &mut Self {

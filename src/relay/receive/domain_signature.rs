@@ -1,7 +1,7 @@
 //! Signs the mail of clients that may relay, with the DKIM key of the operator's domain in From.
 //!
 //! A subdomain without a key gets the signature of its nearest parent that has one, which passes
-//! DMARC's relaxed alignment. Mail of any other domain, or without one clear author, stays unsigned.
+//! DMARC's relaxed alignment. Mail of other domains, or without one clear author, stays unsigned.
 //! A node that cannot open the key defers the message, because receivers may refuse it unsigned.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Pure. Repairs a submitted header before it is signed, because a later repair breaks the signature.
+//! Pure. Repairs a submitted header before it is signed. A later repair would break the signature.
 //!
 //! | fault | repair |
 //! | --- | --- |

@@ -93,7 +93,9 @@ pub(super) fn check(config: &Config, answers: &Answers, findings: &mut Findings)
     check_connections(config, answers, findings.about("peers"));
     check_open_files(config, answers.own_view(config), findings.about("limits"));
     if answers.own_view(config).is_some_and(|view| view.exposes_restricted) {
-        findings.about("operators").warn("any operator can see restricted customers; set [admin] us_persons_only, as panel.md describes");
+        findings.about("operators").warn(
+            "any operator can see restricted customers; set [admin] us_persons_only, as panel.md describes",
+        );
     }
     let count = answers.views().count();
     if count < 2 {

@@ -1,6 +1,6 @@
 //! Finds what would keep a node from starting with its file, on this machine.
 //!
-//! A file is also checked where its node does not run: on an operator's machine, or in a repository.
+//! A file is also checked where its node does not run: on an operator's machine, or in git.
 //! The files and ports that it names mean nothing there, so only its settings count.
 #![expect(clippy::disallowed_methods, reason = "it looks whether the node's files and address are here")]
 

@@ -1,5 +1,6 @@
 //! SPF, DKIM and DMARC: of incoming mail, of our own, and of customers' outgoing mail.
 
+mod applications;
 mod incoming;
 mod opendmarc;
 pub(crate) mod own_mail;

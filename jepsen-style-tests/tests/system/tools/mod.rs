@@ -9,6 +9,7 @@ mod installation;
 pub(crate) mod monitoring;
 mod queue;
 mod service;
+mod setups;
 mod status;
 mod unit;
 

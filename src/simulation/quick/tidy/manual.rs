@@ -230,6 +230,9 @@ fn command_fault(commands: &Commands<'_>, line: &str) -> Option<String> {
         let longer = format!("{name} {word}").trim().to_owned();
         if commands.contains_key(&*longer) {
             name = longer;
+        } else if !name.is_empty() && ["alias", word].iter().all(|it| commands[&*name].contains(it)) {
+            // The page has no section for an alias, so its options are not checked.
+            return None;
         } else if is_group(commands, &name)
             && word.chars().all(|c| c.is_ascii_lowercase() || c == '-')
             && !word.starts_with('-')
@@ -240,7 +243,9 @@ fn command_fault(commands: &Commands<'_>, line: &str) -> Option<String> {
         }
     }
     let options = line.split_whitespace().filter(|it| it.starts_with("--")).filter_map(|it| words(it).next());
-    let unknown = options.filter(|it| !["--", "--config", "--identity", "--help"].contains(it)).find(|it| !commands[&*name].contains(it));
+    let unknown = options
+        .filter(|it| !["--", "--config", "--identity", "--help"].contains(it))
+        .find(|it| !commands[&*name].contains(it));
     unknown.map(|option| format!("`holdfast {name}` has no {option}"))
 }
 

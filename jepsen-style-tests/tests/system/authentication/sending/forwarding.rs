@@ -56,6 +56,14 @@ fn forwarding_vouches_for_no_stranger_and_opens_no_relay() {
     });
     let mut stranger = panel.stranger(1);
     assert_refused(stranger.send("eve@far.example", kim, report), "550");
+    // The refusal of the probed address at DATA must not take a real recipient with it, or the other way round.
+    for (recipients, expected) in
+        [([kim, "in@acme.example"], [250, 452]), (["in@acme.example", kim], [250, 550])]
+    {
+        assert_eq!(stranger.0.say("MAIL FROM:<eve@far.example>\r\n").unwrap(), 250);
+        assert_eq!(recipients.map(|to| stranger.0.say(&format!("RCPT TO:<{to}>\r\n")).unwrap()), expected);
+        assert_eq!(stranger.0.say("RSET\r\n").unwrap(), 250);
+    }
     assert_refused(stranger.send("", &kim.replace("=kim", "=tim"), report), "550");
     assert_refused(stranger.send("", teller, report), "530");
     assert_eq!((0..99).take_while(|_| stranger.send("", kim, report).is_ok()).count(), 50);
@@ -70,6 +78,48 @@ fn forwarding_vouches_for_no_stranger_and_opens_no_relay() {
             mails.iter().any(|it| it.header.contains("We refused") && it.body.contains(cause))
         });
     }
+}
+
+#[test]
+fn a_postfix_that_verifies_senders_takes_forwarded_mail() {
+    let panel = Panel::start_smarthost();
+    let bracketed = |address: &str| format!("[{}", address.replace(':', "]:"));
+    let settings = format!(
+        "relayhost = {}\naddress_verify_relayhost = {}\nsmtpd_sender_restrictions = reject_unverified_sender\n\
+         address_verify_poll_delay = 1s\n",
+        bracketed(panel.server.address()),
+        bracketed(&panel.nodes.smtp(1))
+    );
+    let Some(postfix) = Postfix::start_with(free_port(), &settings) else { return };
+    let Sender { tenant, .. } = Sender::new(&panel, "acme");
+    let login = panel.credential(&tenant, json!({ "forwarding": true }));
+    panel.nodes.route("*", &postfix.address());
+    catch_up(&panel);
+    login.connect(&panel.nodes, 1).send_as("kim@lab.example", "out@far.example").unwrap();
+    assert!(arrived(&panel, "out").contains("(Postfix)"));
+    assert!(postfix.maillog().contains("status=deliverable"), "{}", postfix.maillog());
+}
+
+#[test]
+fn bcc_is_removed_and_only_a_customers_own_author_hears_of_a_delay() {
+    let Some(dkimpy) = Dkimpy::find() else { return };
+    let panel =
+        Panel::start_smarthost_with(&|_, text| text.replace("[queue]\n", "[queue]\ndelay_notice = \"1s\"\n"));
+    let Sender { tenant, record, .. } = Sender::new(&panel, "acme");
+    panel.relay_mailboxes(&tenant, &["ann"]);
+    let login = panel.credential(&tenant, json!({ "forwarding": true }));
+    catch_up(&panel);
+    let mut client = login.connect(&panel.nodes, 1);
+    client.send(ANN, "out@far.example", &format!("Bcc: pat@private.example\r\n{}", letter(ANN))).unwrap();
+    let mail = arrived(&panel, "out");
+    assert!(!mail.contains("pat@") && dkimpy.accepts(&record, mail.as_bytes()), "{mail}");
+
+    panel.server.set_refusal("RCPT TO:<slow", Some("451 4.3.0 Later"));
+    client.send_as("kim@lab.example", "slow@far.example").unwrap();
+    client.send_as(ANN, "slow@far.example").unwrap();
+    assert!(arrived(&panel, "ann").contains("Action: delayed"));
+    let logs = String::from_iter((1..=3).map(|id| panel.nodes.maillog(id)));
+    assert_eq!(logs.matches("sender delay notification").count(), 1, "{logs}");
 }
 
 #[test]
