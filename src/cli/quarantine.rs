@@ -23,9 +23,11 @@ pub(super) enum QuarantineCommand {
         #[command(flatten)]
         options: SelectionOptions,
     },
-    /// Deliver quarantined mail. It is not judged again
+    /// Deliver quarantined mail. It is not filtered again
+    #[command(visible_alias = "release")]
     Recover(ActOptions),
     /// Erase quarantined mail. No sender is notified
+    #[command(visible_alias = "delete")]
     Discard(ActOptions),
 }
 
@@ -102,7 +104,7 @@ pub(super) fn run(command: QuarantineCommand) -> anyhow::Result<()> {
             // A selection could deliver viruses by the thousand.
             ensure!(
                 !options.options.ids.is_empty(),
-                "name the ids to recover; `holdfast quarantine list` prints them"
+                "name the ids to release; `holdfast quarantine list` prints them"
             );
             warn_of_danger(&options)?;
             change(&options, QuarantineAct::Recover)
@@ -172,7 +174,7 @@ fn warn_of_danger(ActOptions { yes, dry_run, options }: &ActOptions) -> anyhow::
         true
     })?;
     let asks = !is_safe && !yes && !dry_run && std::io::stdin().is_terminal();
-    ensure!(!asks || print::confirm("Deliver it anyway?", false), "nothing was recovered");
+    ensure!(!asks || print::confirm("Deliver it anyway?", false), "nothing was released");
     Ok(())
 }
 
@@ -189,12 +191,12 @@ fn change(ActOptions { yes, dry_run, options }: &ActOptions, act: QuarantineAct)
         done.count > 0 || options.ids.is_empty(),
         "no such mail is in quarantine; `holdfast trace ID` tells what became of it"
     );
+    let participle = if act == QuarantineAct::Recover { "released" } else { "deleted" };
     if done.count > 0 && !dry_run {
-        let question = format!("{} will be {}. Go on?", counted(done.count, "recipient"), act.word());
+        let question = format!("{} will be {participle}. Go on?", counted(done.count, "recipient"));
         ensure!(
             *yes || !options.ids.is_empty() || print::confirm(&question, false),
-            "nothing was {}; --yes confirms in advance",
-            act.word()
+            "nothing was {participle}; --yes confirms in advance"
         );
         done = options.work(Work::Act(act), done.start, &mut |_| true)?;
     }
@@ -202,10 +204,9 @@ fn change(ActOptions { yes, dry_run, options }: &ActOptions, act: QuarantineAct)
         println!("{}", json!({ act.word(): done.count, "dry_run": dry_run }))
     } else {
         println!(
-            "{}{} {}",
+            "{}{} {participle}",
             counted(done.count, "recipient"),
-            if *dry_run { " would be" } else { "" },
-            act.word()
+            if *dry_run { " would be" } else { "" }
         )
     }
     require_all_cells(&done)

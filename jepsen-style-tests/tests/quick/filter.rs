@@ -162,7 +162,7 @@ fn p8_a_flood_fills_neither_the_relay_nor_the_quarantine_of_others() {
     site.expect(&letter(ANN, "Results", "They are ready."), "clean");
     panel.furnish_filter(&panel.customer("Other", "other.example"));
     panel.nodes.wait_drained(PATIENCE);
-    assert_has(&said(panel, "quarantine discard --domain acme.example --yes"), &["32 recipients discarded"]);
+    assert_has(&said(panel, "quarantine discard --domain acme.example --yes"), &["32 recipients deleted"]);
     wait_for("room", PATIENCE, || site.send_at(1, ANN, &flood).is_ok());
     assert_eq!(said(panel, "quarantine list --json").lines().count(), 2);
 }

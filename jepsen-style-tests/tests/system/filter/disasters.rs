@@ -42,7 +42,7 @@ fn p3_deleted_and_refused_mail_leaves_no_trace_and_a_receipt_says_so() {
         .key(&panel.administrator(acme), &[])
         .get(&format!("{}/quarantine/{id}-1/text", acme.path))
         .assert_text("usual range");
-    assert_has(&said(panel, &format!("quarantine discard {id}")), &["1 recipient discarded"]);
+    assert_has(&said(panel, &format!("quarantine discard {id}")), &["1 recipient deleted"]);
     wait_for("the erasure", PATIENCE, || !is_kept("Canary") && !is_kept("usual range"));
     let at = panel.nodes.dir().display();
     wait_for("all erasures in the story", PATIENCE, || {
@@ -103,10 +103,7 @@ fn p1_rescue_and_recovery_keep_the_quarantine_and_a_backup_its_settings() {
     panel.nodes.start(1);
     panel.server.set_down(false);
     wait_for("the survivor", PATIENCE, || said(&panel, "quarantine list").matches(ANN).count() == 2);
-    assert_has(
-        &said(&panel, &format!("quarantine recover {}", items.join(" "))),
-        &["2 recipients recovered"],
-    );
+    assert_has(&said(&panel, &format!("quarantine recover {}", items.join(" "))), &["2 recipients released"]);
     panel.wait_mail(ANN, 1);
 
     panel.nodes.kill_all();

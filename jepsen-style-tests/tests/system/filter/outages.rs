@@ -59,10 +59,7 @@ fn outage(name: &str, scanner: fn(&mut Site) -> &mut Daemon) {
     let item = site.send_at(1, ANN, &kept).unwrap() + "-0";
     assert_eq!(site.quarantine(&format!("/{item}")).json()["unchecked"], "filter away");
     assert_has(&said(&site.panel, &format!("trace {item}")), &["not wholly scanned: filter away"]);
-    assert_has(
-        &said(&site.panel, &format!("quarantine recover {item}")),
-        &[warning, "1 recipient recovered"],
-    );
+    assert_has(&said(&site.panel, &format!("quarantine recover {item}")), &[warning, "1 recipient released"]);
     assert_has(&site.panel.wait_mail(ANN, first).header, &["X-Holdfast-Filter: recovered", AWAY]);
     // After a reboot the scanner is merely late, so nothing passes it.
     site.panel.nodes.stop(1);

@@ -121,7 +121,7 @@ fn p1_two_cells_have_one_quarantine_and_one_leaves_only_when_it_is_empty() {
     browser.submit(browser.open(link("Fifth")).form("Release")).assert_ok();
     assert_has(
         &fleet.run("la", &format!("quarantine recover {} {} {sixth}", ids[0], ids[2])),
-        &["3 recipients recovered"],
+        &["3 recipients released"],
     );
     assert!(polled(PATIENCE, || fleet.ask("la", "fleet remove --cell 2").status.success()));
     fleet.of_cell(2).iter().for_each(|name| fleet.kill(name));
