@@ -1,7 +1,7 @@
 #Requires -Version 5.1
 <#
 .SYNOPSIS
-Sends the addresses of all Exchange recipients to the relay's lists of mailboxes.
+Sends the addresses of all Exchange recipients to the relay's recipient lists.
 
 .DESCRIPTION
 Run it in the Exchange Management Shell, or after Connect-ExchangeOnline.
